@@ -42,7 +42,7 @@ package final class RESPClient: Sendable {
     do {
       let channel = try await ClientBootstrap(group: group)
         .connectTimeout(patience ?? .seconds(10))
-        .channelOption(.socketOption(.tcp_nodelay), value: 1)
+        .channelOption(.tcpOption(.tcp_nodelay), value: 1)
         .channelOption(.socketOption(.so_keepalive), value: 1)
         .channelInitializer { channel in
           channel.eventLoop.makeCompletedFuture {

@@ -105,7 +105,7 @@ public final class RESPServer: Service, @unchecked Sendable {
           try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
         }
       }
-      .childChannelOption(.socketOption(.tcp_nodelay), value: 1)
+      .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)
       .childChannelOption(.socketOption(.so_keepalive), value: 1)
       .childChannelOption(Silence.idle, value: ClientHandler.silenceSeconds)
       .childChannelOption(.allowRemoteHalfClosure, value: true)

@@ -13,7 +13,7 @@ extension PeerAddress {
   ) -> EventLoopFuture<any Channel> {
     ClientBootstrap(group: loop)
       .connectTimeout(.seconds(1))
-      .channelOption(.socketOption(.tcp_nodelay), value: 1)
+      .channelOption(.tcpOption(.tcp_nodelay), value: 1)
       .channelOption(.socketOption(.so_keepalive), value: 1)
       .channelOption(Silence.option, value: Silence.limit)
       .channelOption(Silence.idle, value: Silence.seconds)

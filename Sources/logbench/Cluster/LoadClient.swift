@@ -67,7 +67,7 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
 
   private func connect(_ port: Int, on loop: any EventLoop) async throws -> any Channel {
     try await ClientBootstrap(group: loop)
-      .channelOption(.socketOption(.tcp_nodelay), value: 1)
+      .channelOption(.tcpOption(.tcp_nodelay), value: 1)
       .channelInitializer { [self] channel in
         channel.eventLoop.makeCompletedFuture {
           try channel.pipeline.syncOperations.addHandler(self)
