@@ -51,7 +51,7 @@ let package = Package(
     .library(name: "RaftLogTesting", targets: ["RaftLogTesting"]),
     .library(name: "Simulation", targets: ["Simulation"]),
     .library(name: "LogInspection", targets: ["LogInspection"]),
-    .executable(name: "raftlog", targets: ["raftlog"]),
+    .executable(name: "raftlog", targets: ["RaftLogCLI"]),
     .executable(name: "walinspect", targets: ["walinspect"]),
     .executable(name: "logbench", targets: ["logbench"]),
     .executable(name: "raftlog-sim", targets: ["raftlog-sim"]),
@@ -202,7 +202,7 @@ let package = Package(
       ] + nio,
       swiftSettings: settings),
     .executableTarget(
-      name: "raftlog",
+      name: "RaftLogCLI",
       dependencies: [
         "ByteBuffers", "LogFormat", "StorageIO", "Recovery", "LogStorage", "ProgramSupport",
         "Raft", "RaftLog", "RaftTransport", "RESPServer", "Monitoring", "RESP", "RESPClient",
