@@ -21,10 +21,11 @@ public struct CommittedTransaction: Sendable {
   /// - Returns: nil for an entry that is somebody else's.
   /// - Throws: for a transaction that this program does not understand: nobody may guess what other nodes have done.
   public init?(decoding bytes: RawSpan) throws(FormatError) {
-    guard bytes.byteCount > Transaction.magic.count,
-      bytes.extracting(..<Transaction.magic.count).isSame(as: Transaction.magic.span)
+    // A debug build rejects a span of a static property here, so borrow a local copy.
+    let magic = Transaction.magic
+    guard bytes.byteCount > magic.count, bytes.extracting(..<magic.count).isSame(as: magic.span)
     else { return nil }
-    var reader = ByteReader(bytes.extracting(Transaction.magic.count...))
+    var reader = ByteReader(bytes.extracting(magic.count...))
     let version = try reader.u8()
     guard (Transaction.version...Transaction.versionOfSessions).contains(version) else {
       throw FormatError(.unsupported, "a transaction of version \(version)")
