@@ -20,6 +20,7 @@
 #include <sys/syscall.h>
 #elif defined(__APPLE__)
 #include <os/os_sync_wait_on_address.h>
+#include <sys/mount.h>
 #else
 #error "raftlog runs on Linux and on Darwin"
 #endif
@@ -115,10 +116,38 @@ int raftlog_mutex_init(pthread_mutex_t *mutex) {
 #endif
 }
 
+int raftlog_thread_create(raftlog_thread *thread, void *(*run)(void *), void *argument) {
+  pthread_t created;
+#ifdef __APPLE__
+  // Darwin's default stack is 512 KiB. Use 8 MiB, the usual size on Linux.
+  pthread_attr_t attributes;
+  int error = pthread_attr_init(&attributes);
+  if (error != 0) return error;
+  error = pthread_attr_setstacksize(&attributes, 8 << 20);
+  if (error == 0) error = pthread_create(&created, &attributes, run, argument);
+  pthread_attr_destroy(&attributes);
+#else
+  int error = pthread_create(&created, NULL, run, argument);
+#endif
+  if (error == 0) *thread = (raftlog_thread)created;
+  return error;
+}
+
+void raftlog_thread_join(raftlog_thread thread) { pthread_join((pthread_t)thread, NULL); }
+
+void raftlog_thread_detach(raftlog_thread thread) { pthread_detach((pthread_t)thread); }
+
 uint64_t raftlog_free_bytes(const char *path) {
+#ifdef __APPLE__
+  // Darwin's statvfs has 32-bit block counts, which cannot represent 16 TiB of 4 KiB blocks.
+  struct statfs s;
+  if (statfs(path, &s) != 0) return UINT64_MAX;
+  return (uint64_t)s.f_bavail * (uint64_t)s.f_bsize;
+#else
   struct statvfs s;
   if (statvfs(path, &s) != 0) return UINT64_MAX;
   return (uint64_t)s.f_bavail * (uint64_t)s.f_frsize;
+#endif
 }
 
 uint64_t raftlog_raise_descriptor_limit(void) {
@@ -127,8 +156,9 @@ uint64_t raftlog_raise_descriptor_limit(void) {
   struct rlimit before = limit;
   limit.rlim_cur = limit.rlim_max;
 #ifdef __APPLE__
-  // It refuses "no limit".
+  // Darwin can reject a soft limit above OPEN_MAX. Keep an inherited limit that is already higher.
   if (limit.rlim_cur > OPEN_MAX) limit.rlim_cur = OPEN_MAX;
+  if (limit.rlim_cur < before.rlim_cur) return before.rlim_cur;
 #endif
   // A process that may not have more goes on with what it has.
   return setrlimit(RLIMIT_NOFILE, &limit) == 0 ? limit.rlim_cur : before.rlim_cur;

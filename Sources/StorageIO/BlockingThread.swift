@@ -3,6 +3,7 @@
 //
 // What must always hold: a thread is joined once, or detached; none is left behind as neither.
 
+private import CPOSIX
 package import SystemPackage
 
 #if canImport(Darwin)
@@ -20,48 +21,35 @@ package final class BlockingThread {
     init(_ run: @escaping @Sendable () -> Void) { self.run = run }
   }
 
-  private let thread: pthread_t
+  private let thread: raftlog_thread
   private var isJoined = false
 
   /// pthread_create(3).
   package init(_ run: @escaping @Sendable () -> Void) throws(Errno) {
     let argument = unsafe Unmanaged.passRetained(Body(run)).toOpaque()
-    #if canImport(Darwin)
-      var thread: pthread_t?
-    #else
-      var thread = pthread_t()
-    #endif
-    let reason = unsafe pthread_create(
-      &thread, nil,
+    var thread: raftlog_thread = 0
+    let reason = unsafe raftlog_thread_create(
+      &thread,
       { argument in
-        #if canImport(Darwin)
-          let opaque = unsafe argument
-        #else
-          let opaque = unsafe argument!
-        #endif
-        unsafe Unmanaged<Body>.fromOpaque(opaque).takeRetainedValue().run()
+        unsafe Unmanaged<Body>.fromOpaque(argument!).takeRetainedValue().run()
         return nil
       }, argument)
     guard reason == 0 else {
       unsafe Unmanaged<Body>.fromOpaque(argument).release()
       throw Errno(rawValue: reason)
     }
-    #if canImport(Darwin)
-      self.thread = unsafe thread!
-    #else
-      self.thread = thread
-    #endif
+    self.thread = thread
   }
 
   deinit {
-    if !isJoined { pthread_detach(thread) }
+    if !isJoined { raftlog_thread_detach(thread) }
   }
 
   /// Waits until the thread has ended; the second time it has.
   package func join() {
     guard !isJoined else { return }
     isJoined = true
-    pthread_join(thread, nil)
+    raftlog_thread_join(thread)
   }
 
   /// nanosleep(2), for this thread.

@@ -36,6 +36,19 @@ void raftlog_wake_all(uint32_t *word);
 /// Initializes a mutex that spins for a moment before it sleeps, where there is such a thing.
 int raftlog_mutex_init(pthread_mutex_t *mutex);
 
+/// A `pthread_t` stored as an integer. `pthread_t` itself is an integer in glibc and a pointer on
+/// Darwin, so Swift's strict memory safety would need different annotations on each platform.
+typedef uintptr_t raftlog_thread;
+
+/// Starts a thread with pthread_create(3). Returns 0 or an error number.
+int raftlog_thread_create(raftlog_thread *thread, void *(*run)(void *), void *argument);
+
+/// Waits for a thread to exit. The thread must not have been joined or detached.
+void raftlog_thread_join(raftlog_thread thread);
+
+/// Detaches a thread. The thread must not have been joined or detached.
+void raftlog_thread_detach(raftlog_thread thread);
+
 /// Bytes that are free to this process on the file system of `path`; UINT64_MAX if unknown.
 uint64_t raftlog_free_bytes(const char *path);
 
