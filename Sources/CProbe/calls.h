@@ -26,6 +26,15 @@ static inline int sync_data(int fd) {
 #endif
 }
 
+/// Like `sync_data`, but includes all metadata.
+static inline int sync_all(int fd) {
+#ifdef __APPLE__
+  return sync_data(fd);
+#else
+  return fsync(fd);
+#endif
+}
+
 /// open(2), with O_DIRECT where that is asked for and there is such a thing.
 static inline int open_file(const char *path, int flags, int direct) {
 #ifdef O_DIRECT

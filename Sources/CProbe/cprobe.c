@@ -48,7 +48,7 @@ int cprobe_prepare(const char *path, uint64_t bytes) {
   }
 #endif
   if (fill_with_zeros(fd, bytes) != 0) return closing(fd, -1);
-  if (fsync(fd) != 0) return closing(fd, -1);
+  if (sync_all(fd) != 0) return closing(fd, -1);
   return closing(fd, drop_pages(fd));
 }
 
@@ -134,7 +134,7 @@ int cprobe_read(const char *path, uint64_t length, size_t size, int direct,
 int cprobe_forget(const char *path) {
   int fd = open_file(path, O_RDONLY, 0);
   if (fd < 0) return -1;
-  if (fsync(fd) != 0) return closing(fd, -1);
+  if (sync_all(fd) != 0) return closing(fd, -1);
   return closing(fd, drop_pages(fd));
 }
 

@@ -114,7 +114,7 @@ public final class POSIXDirectory: StorageDirectory {
 
   public func sync(_ subdirectory: String?) throws(StorageError) {
     guard let subdirectory else {
-      _ = try retrying(.syncDirectory, path) { fsync(descriptor) }
+      _ = try retrying(.syncDirectory, path) { fullSync(descriptor) }
       return
     }
     try Self.syncDirectory("\(path)/\(subdirectory)")
@@ -123,7 +123,7 @@ public final class POSIXDirectory: StorageDirectory {
   private static func syncDirectory(_ path: String) throws(StorageError) {
     let directory = try openDirectory(path)
     defer { _ = close(directory) }
-    _ = try retrying(.syncDirectory, path) { fsync(directory) }
+    _ = try retrying(.syncDirectory, path) { fullSync(directory) }
   }
 
   /// Syncs the directory that holds `path`, where it may be opened: what somebody else made in a
@@ -133,7 +133,8 @@ public final class POSIXDirectory: StorageDirectory {
     do {
       try syncDirectory("\(path)/..")
     } catch {
-      guard error.errno == .permissionDenied || error.errno == .notPermitted else { throw error }
+      // An unreadable parent (mode 0711, for example) is acceptable. A failed sync is not.
+      guard error.operation == .open, error.isDenied else { throw error }
     }
   }
 

@@ -168,7 +168,7 @@ final class POSIXFile: StorageFile {
   func sync() throws(StorageError) {
     _ = try retrying(.sync, path) {
       #if canImport(Darwin)
-        fcntl(descriptor, F_FULLFSYNC)
+        fullSync(descriptor)
       #else
         fdatasync(descriptor)
       #endif

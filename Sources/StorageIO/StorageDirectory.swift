@@ -23,7 +23,7 @@ public protocol StorageDirectory: AnyObject, Sendable {
   func remove(_ name: String) throws(StorageError)
   /// mkdir(2); a directory that is there already is fine.
   func makeDirectory(_ name: String) throws(StorageError)
-  /// fsync(2) of this directory, or of a subdirectory: makes entries durable.
+  /// Makes the entries of this directory or a subdirectory durable (`fsync` or `F_FULLFSYNC`).
   func sync(_ subdirectory: String?) throws(StorageError)
   /// Takes the lock that only one writer has, until the result is released.
   func lock() throws(StorageError) -> any DirectoryLock

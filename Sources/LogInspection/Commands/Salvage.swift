@@ -196,9 +196,9 @@ struct Salvage: InspectCommand {
     }
   }
 
-  /// fsync(2) and close(2): what was salvaged is not to be lost a second time.
+  /// Syncs and closes the output file, so that the salvaged entries survive a power failure.
   private static func finish(_ file: FileDescriptor, name: String) throws {
-    guard fsync(file.rawValue) == 0 else {
+    guard fullSync(file.rawValue) == 0 else {
       throw Failure(
         .inputOutput, "cannot sync \(name): \(Errno(rawValue: errno)); it may be incomplete")
     }
@@ -210,7 +210,7 @@ struct Salvage: InspectCommand {
     try syncDirectory(of: name)
   }
 
-  /// fsync(2) of the directory: a file whose name is lost is lost.
+  /// Makes the output file's directory entry durable.
   private static func syncDirectory(of name: String) throws {
     let above = FilePath(name).removingLastComponent().string
     do {

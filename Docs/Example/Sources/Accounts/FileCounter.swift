@@ -51,7 +51,14 @@ public struct FileCounter: StateMachine {
     let next = file.appendingPathExtension("next")
     try JSONEncoder().encode(state).write(to: next)
     let handle = try FileHandle(forWritingTo: next)
-    try handle.synchronize()
+    #if canImport(Darwin)
+      // On Darwin, fsync does not flush the drive's write cache.
+      guard fcntl(handle.fileDescriptor, F_FULLFSYNC) != -1 else {
+        throw POSIXError(POSIXErrorCode(rawValue: errno) ?? .EIO)
+      }
+    #else
+      try handle.synchronize()
+    #endif
     try handle.close()
     guard rename(next.path, file.path) == 0 else {
       throw POSIXError(POSIXErrorCode(rawValue: errno) ?? .EIO)
