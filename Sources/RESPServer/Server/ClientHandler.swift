@@ -51,7 +51,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var lastSeen: Duration
 
   /// When the system asks whether a client that says nothing is there.
-  static let silenceSeconds = 300
+  static let silenceSeconds: SocketOptionValue = 300
   /// Replies that may wait for a client: some send all of a long pipeline before they read.
   static let unsentBytes = ChannelOptions.Types.WriteBufferWaterMark(low: 16 << 20, high: 64 << 20)
   /// A client may take so long to read something of what it is sent, once that is much.

@@ -16,7 +16,8 @@ enum BootClock {
   static var now: Duration {
     var time = timespec()
     #if canImport(Darwin)
-      unsafe clock_gettime(CLOCK_MONOTONIC, &time)
+      // This clock includes sleep. Darwin derives plain CLOCK_MONOTONIC from the wall clock.
+      unsafe clock_gettime(CLOCK_MONOTONIC_RAW, &time)
     #else
       unsafe clock_gettime(CLOCK_BOOTTIME, &time)
     #endif
