@@ -8,6 +8,7 @@ package import SystemPackage
 // The environment is a variable of the C library's; nobody changes it here.
 #if canImport(Darwin)
   import Darwin
+  import MachO
 #elseif canImport(Musl)
   @unsafe @preconcurrency import Musl
 #else
@@ -95,11 +96,7 @@ package final class ChildProcess: Sendable {
 
   /// The variables of this process, but those whose names begin with `prefix`.
   private static func environment(without prefix: String?) -> [UnsafeMutablePointer<CChar>?] {
-    #if canImport(Darwin)
-      var next = unsafe _NSGetEnviron().pointee!
-    #else
-      var next = unsafe environ
-    #endif
+    var next = unsafe environ
     var kept: [UnsafeMutablePointer<CChar>?] = unsafe []
     while let variable = unsafe next.pointee {
       let isHidden = prefix.map { unsafe strncmp(variable, $0, $0.utf8.count) == 0 } ?? false
@@ -113,7 +110,15 @@ package final class ChildProcess: Sendable {
     #if os(Linux)
       "/proc/self/exe"
     #else
-      CommandLine.arguments[0]
+      // argv[0] has no directory when the shell found the program in PATH. Symbolic links are
+      // resolved so that `sibling` searches the directory of the executable itself.
+      var size = UInt32(PATH_MAX)
+      var path = [CChar](repeating: 0, count: Int(size))
+      guard unsafe _NSGetExecutablePath(&path, &size) == 0,
+        let resolved = unsafe realpath(path, nil)
+      else { return CommandLine.arguments[0] }
+      defer { unsafe free(resolved) }
+      return unsafe String(cString: resolved)
     #endif
   }
 
