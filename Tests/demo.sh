@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# Three nodes on this machine take lines from clients and lose their leader on the way; then each line is looked for on
-# each of them. Installs what a build needs, and builds, which takes some minutes the first time.
+# Builds and runs `raftlog demo`: starts three nodes, kills the leader under load, and verifies that
+# every line is stored exactly once. The first build takes a few minutes.
 #
-#   demo.sh [OPTION...]        those of `raftlog demo`: --entries N, --input FILE, --nodes N, --keep
+#   Tests/demo.sh [--input FILE] [--entries N] [--nodes N] [--keep] [--json]
 set -euo pipefail
-package=$(cd "$(dirname "$0")/.." && pwd)
-"$package/Tests/setup.sh" build
-swift build -c release --package-path "$package" --product raftlog
-exec "$(swift build -c release --package-path "$package" --show-bin-path)/raftlog" demo "$@"
+root=$(cd "$(dirname "$0")/.." && pwd)
+"$root/Tests/setup.sh" build
+# The demo needs neither TLS nor debug information. Its own build directory keeps these options
+# from invalidating the regular build.
+swift build -c release --package-path "$root" --scratch-path "$root/.build/demo" \
+  --product raftlog --disable-default-traits -debug-info-format none >&2
+exec "$root/.build/demo/release/raftlog" demo "$@"

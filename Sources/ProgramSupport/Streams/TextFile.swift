@@ -5,15 +5,23 @@ import SystemPackage
 package enum TextFile {
   /// - Throws: `Errno`.
   package static func read(_ path: String) throws -> String {
+    var bytes: [UInt8] = []
+    try forEachChunk(of: path) { bytes += $0 }
+    return String(decoding: bytes, as: UTF8.self)
+  }
+
+  /// Reads a file or a pipe to its end, in chunks of at most 64 KiB.
+  ///
+  /// - Throws: `Errno`, or the error of `body`.
+  package static func forEachChunk(of path: String, _ body: ([UInt8]) throws -> Void) throws {
     let file = try FileDescriptor.open(FilePath(path), .readOnly)
-    return try file.closeAfter {
-      var bytes: [UInt8] = []
+    try file.closeAfter {
       while true {
-        let more = try unsafe [UInt8](unsafeUninitializedCapacity: 64 << 10) { buffer, count in
+        let chunk = try unsafe [UInt8](unsafeUninitializedCapacity: 64 << 10) { buffer, count in
           count = try unsafe file.read(into: UnsafeMutableRawBufferPointer(buffer))
         }
-        if more.isEmpty { return String(decoding: bytes, as: UTF8.self) }
-        bytes += more
+        if chunk.isEmpty { return }
+        try body(chunk)
       }
     }
   }

@@ -1,44 +1,49 @@
-// raftlog demo: a group of nodes loses its leader in the middle of its work, and nothing else.
-
 import ArgumentParser
 import LocalGroup
 import LogInspection
 import ProgramSupport
 import StorageIO
 
+/// The `raftlog demo` command.
 struct Demo: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract:
-      "Starts a group of nodes on this machine, kills their leader, and counts what was lost.",
+    abstract: "Starts a local cluster, kills its leader under load, and verifies the data.",
     discussion: """
-      Lines go into a stream that all nodes hold, through clients on all of them. In the middle the leader \
-      is killed with SIGKILL, and started again. In the end each line that was acknowledged has to be on \
-      every node, and the logs have to be equal. Exit status: 0 if nothing was lost; 2 if something was.
+      Concurrent clients append lines to a replicated stream. Halfway through, the leader is \
+      killed with SIGKILL and restarted. The clients retry through sessions, so each line is \
+      stored exactly once. The demo then reads the stream from every node and compares the logs.
+
+      The exit status is 0 on success, and 2 if a line is lost, duplicated or changed.
       """)
 
-  @Option(help: "How many nodes.")
+  @Option(help: "The number of nodes, 1 to 9.")
   var nodes = 3
 
-  @Option(help: "How many lines go in.")
-  var entries = 100_000
+  @Option(help: "The number of lines to append. (default: all lines of --input, or 100000)")
+  var entries: Int?
 
-  @Option(help: "Take the lines from this file, again and again if it has fewer.")
+  @Option(help: "A file with the lines to append. It is repeated if --entries exceeds its length.")
   var input: String?
 
-  @Flag(help: "Leave the nodes' directories, to be looked at.")
+  @Flag(help: "Keep the data directories for inspection.")
   var keep = false
 
+  @Flag(help: "Print the result as one JSON object.")
+  var json = false
+
   func validate() throws {
-    guard (1...9).contains(nodes) else { throw ValidationError("--nodes takes 1 to 9.") }
-    guard entries > 0 else { throw ValidationError("--entries takes 1 or more.") }
+    guard (1...9).contains(nodes) else { throw ValidationError("--nodes must be 1 to 9.") }
+    if let entries, !(1...DemoInput.linesMax).contains(entries) {
+      throw ValidationError("--entries must be 1 to \(DemoInput.linesMax).")
+    }
   }
 
   func run() throws {
     try exiting {
-      // Before there are other threads.
+      let lines = try DemoInput(path: input, count: entries)
+      // Block the signals before any other thread starts, so that all threads inherit the mask.
       let signals = SignalSet.ending
       signals.block()
-      let lines = try DemoLines(input, count: entries)
       let path = try DirectoryTree.makeTemporary("raftlog-demo")
       defer { if !keep { DirectoryTree.remove(path) } }
       let group = try LocalGroup(count: nodes, in: path)
@@ -49,16 +54,15 @@ struct Demo: ParsableCommand {
         if !keep { DirectoryTree.remove(path) }
         Program.end(by: signal)
       }
-      print("\(nodes) nodes on 127.0.0.1, in \(path)")
-      let report = try blocking { try await DemoRun(group, lines).report() }
-      let difference = try difference(in: group)
-      for line in report.lines { print(line) }
-      print("logs                \(difference ?? "equal on all nodes, says walinspect diff")")
-      return report.isWhole && difference == nil ? .clean : .damaged
+      if !json { print("\(Wording.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)") }
+      var report = try blocking { try await DemoRun(group, lines).run() }
+      report.logDifference = try difference(in: group)
+      print(json ? report.json : report.table)
+      return report.isSuccess ? .clean : .damaged
     }
   }
 
-  /// Asks all nodes to end, and compares what they leave; nil if there is nothing to say.
+  /// Shuts down all nodes and compares their logs. Returns nil if they are equal.
   private func difference(in group: LocalGroup) throws -> String? {
     if let complaint = try group.stop() { return complaint }
     for node in 1...group.count where node > 1 {
@@ -70,31 +74,5 @@ struct Demo: ParsableCommand {
       }
     }
     return nil
-  }
-}
-
-/// What goes in: lines of a file, or made up.
-struct DemoLines: Sendable {
-  let count: Int
-  private let lines: [String]
-
-  init(_ path: String?, count: Int) throws {
-    self.count = count
-    guard let path else {
-      lines = []
-      return
-    }
-    do {
-      lines = try TextFile.read(path).split(
-        omittingEmptySubsequences: false, whereSeparator: \.isNewline
-      )
-      .map(String.init)
-    } catch {
-      throw Failure(.badInput, "--input: \(path) cannot be read: \(error)")
-    }
-  }
-
-  subscript(number: Int) -> String {
-    lines.isEmpty ? "line \(number) of the demo" : lines[number % lines.count]
   }
 }

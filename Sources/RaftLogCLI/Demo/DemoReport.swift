@@ -1,38 +1,54 @@
-// DemoReport: what became of the lines, as a table.
-
 import ProgramSupport
 
+/// The result of the demo.
 struct DemoReport: Sendable {
-  var took: Duration
-  var killed: Int
+  /// The parent of the nodes' data directories.
+  let directory: String
   var acknowledged = 0
-  var unknown = 0
-  /// Those of unknown outcome that are there.
-  var found = 0
-  /// Over all nodes: acknowledged, and not there.
-  var lost = 0
-  /// There twice, or not as they were sent.
-  var changed = 0
-  /// From the kill to the first line that was taken without the leader.
-  var gap: Duration?
+  /// Lines that were sent more than once.
+  var retried = 0
+  /// Faulty lines, summed over all nodes.
+  var (lost, duplicated, changed) = (0, 0, 0)
+  var killedNode = 0
+  /// The time from the kill until a write that was sent after it was acknowledged.
+  var failover = Duration.zero
+  /// The time to append all lines, including the failover.
+  var duration = Duration.zero
+  /// Nil if the logs of all nodes are equal.
+  var logDifference: String?
 
-  var isWhole: Bool { lost == 0 && changed == 0 }
+  init(directory: String) { self.directory = directory }
 
-  init(took: Duration, killed: Int) {
-    self.took = took
-    self.killed = killed
+  var isSuccess: Bool { lost == 0 && duplicated == 0 && changed == 0 && logDifference == nil }
+
+  private var failoverMilliseconds: Int { Int(failover / .milliseconds(1)) }
+  private var linesPerSecond: Int { Int(Double(acknowledged) / max(duration / .seconds(1), 0.001)) }
+
+  var table: String {
+    """
+    acknowledged  \(Wording.count(acknowledged, "line", "lines"))
+    retried       \(Wording.count(retried, "line", "lines")), through client sessions
+    lost          \(Wording.count(lost))
+    duplicated    \(Wording.count(duplicated))
+    changed       \(Wording.count(changed))
+    failover      \(Wording.count(failoverMilliseconds)) ms after killing the leader, node \(killedNode)
+    throughput    \(Wording.count(linesPerSecond)) lines/s, including the failover
+    logs          \(logDifference ?? "equal on all nodes")
+    """
   }
 
-  var lines: [String] {
-    let seconds = took / .seconds(1)
-    let gap = gap.map { "\(Wording.count(Int($0 / .milliseconds(1)))) ms" } ?? "not seen"
-    return [
-      "acknowledged        \(Wording.count(acknowledged, "line", "lines"))",
-      "lost                \(Wording.count(lost))",
-      "twice or changed    \(Wording.count(changed))",
-      "outcome unknown     \(Wording.count(unknown)), sent as the leader died; \(Wording.count(found)) are there",
-      "without a leader    \(gap), after node \(killed) was killed",
-      "lines a second      \(Wording.count(Int(Double(acknowledged) / max(seconds, 0.001))))",
-    ]
+  var json: String {
+    var object = JSONWriter(format: "raftlog.demo/1")
+    object.field("directory", directory)
+    object.field("acknowledged", acknowledged)
+    object.field("retried", retried)
+    object.field("lost", lost)
+    object.field("duplicated", duplicated)
+    object.field("changed", changed)
+    object.field("killedNode", killedNode)
+    object.field("failoverMilliseconds", failoverMilliseconds)
+    object.field("linesPerSecond", linesPerSecond)
+    object.field("logDifference", logDifference)
+    return String(decoding: object.finish(), as: UTF8.self)
   }
 }
