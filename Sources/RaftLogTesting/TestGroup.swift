@@ -30,6 +30,7 @@ public final class TestGroup<Machine: StateMachine> {
   private let world: SimulatedWorld
   private let founders: [PeerAddress]
   private let options: NodeOptions
+  private let leaderTimeout: Duration
   private let makeMachine: (NodeID) throws -> sending Machine
   private var members: [NodeID: Member] = [:]
 
@@ -42,14 +43,17 @@ public final class TestGroup<Machine: StateMachine> {
   ///   - nodes: how many there are; they are numbered from 1.
   ///   - seed: the same one gives the same history.
   ///   - options: the defaults keep files small, for disks that lie in memory.
+  ///   - leaderTimeout: The `NodeSettings.leaderTimeout` of every node, in simulated time.
   ///   - machine: makes the state machine of a node, also when that starts again.
   public init(
     nodes: Int = 3, seed: UInt64 = 1, options: NodeOptions = .small,
+    leaderTimeout: Duration = NodeSettings.defaultLeaderTimeout,
     machine: @escaping (NodeID) throws -> sending Machine
   ) throws {
     world = SimulatedWorld(seed: seed)
     founders = (1...NodeID(nodes)).map(SimulatedWorld.address)
     self.options = options
+    self.leaderTimeout = leaderTimeout
     makeMachine = machine
     for peer in founders { try start(peer.id, on: SimulatedDisk()) }
   }
@@ -61,6 +65,7 @@ public final class TestGroup<Machine: StateMachine> {
       logger: Logger(label: "raftlog") { _ in SwiftLogNoOpLogHandler() })
     if !isFounder { settings.join = nodes.filter { $0 != id }.map(SimulatedWorld.address) }
     settings.options = options
+    settings.leaderTimeout = leaderTimeout
     let host = SimulatedHost(id, in: world)
     let log = try ReplicatedLog(settings, machine: try makeMachine(id), in: disk) { host }
     members[id] = Member(disk: disk, host: host, log: log)

@@ -9,6 +9,8 @@ import Testing
     #expect(TimeSpan(text)?.duration == .seconds(seconds))
   }
 
+  @Test func millisecondsAreParsed() { #expect(TimeSpan("250ms")?.duration == .milliseconds(250)) }
+
   @Test(arguments: ["", "1", "s", "0s", "-1s", "1x", "1.5h", "9223372036854775807d", "1000000d"])
   func anythingElseIsNot(_ text: String) { #expect(TimeSpan(text) == nil) }
 }

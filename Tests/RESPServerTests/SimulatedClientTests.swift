@@ -13,7 +13,7 @@ import Testing
 @Suite struct SimulatedClientTests {
   private let group: TestGroup<KeyspaceMachine>
 
-  init() throws { group = try TestGroup { _ in KeyspaceMachine() } }
+  init() throws { group = try TestGroup(leaderTimeout: .zero) { _ in KeyspaceMachine() } }
 
   /// A client of a node, who says everything at once.
   private func client(of node: NodeID) throws -> EmbeddedChannel {

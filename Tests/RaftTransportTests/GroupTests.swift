@@ -53,16 +53,12 @@ import TestSupport
     try await Self.withGroup { nodes in
       for round in 0..<10 {
         for (i, node) in nodes.enumerated() {
-          let value = try await patiently { () throws(ReplicatedLogError) in
-            try await node.perform(Bytes("\(round) \(i)"))
-          }
+          let value = try await node.perform(Bytes("\(round) \(i)"))
           #expect(value == round * 3 + i + 1)
         }
       }
       for node in nodes {
-        let seen = try await patiently { () throws(ReplicatedLogError) in
-          try await node.read { $0.value }
-        }
+        let seen = try await node.read { $0.value }
         #expect(seen == 30, "a read that lags behind")
       }
     }
@@ -71,15 +67,11 @@ import TestSupport
   /// Many at once: what comes together goes into the log together, and each gets its own answer.
   @Test func everybodyGetsTheirOwnAnswer() async throws {
     try await Self.withGroup { nodes in
-      _ = try await patiently { () throws(ReplicatedLogError) in
-        try await nodes[0].perform(Bytes("first"))
-      }
+      _ = try await nodes[0].perform(Bytes("first"))
       let values = try await withThrowingTaskGroup { group in
         for i in 0..<300 {
           group.addTask {
-            try await patiently { () throws(ReplicatedLogError) in
-              try await nodes[i % 3].perform(Bytes("entry \(i)"))
-            }
+            try await nodes[i % 3].perform(Bytes("entry \(i)"))
           }
         }
         var values: [Int] = []
@@ -102,9 +94,7 @@ import TestSupport
         return texts
       }()
       for i in 0..<20 {
-        _ = try await patiently { () throws(ReplicatedLogError) in
-          try await nodes[i % 2].append([Bytes("entry \(i)")])
-        }
+        _ = try await nodes[i % 2].append([Bytes("entry \(i)")])
       }
       #expect(try await followed == (0..<20).map { "entry \($0)" })
     }
@@ -113,9 +103,7 @@ import TestSupport
   /// A leader that stops has handed over before: the others need no election timeout.
   @Test func aLeaderHandsOver() async throws {
     try await Self.withGroup { nodes in
-      _ = try await patiently { () throws(ReplicatedLogError) in
-        try await nodes[0].perform(Bytes("first"))
-      }
+      _ = try await nodes[0].perform(Bytes("first"))
       let leader = try await Self.leader(of: nodes)
       let term = try await leader.status()?.hardState.term ?? 0
       leader.stop()
@@ -146,9 +134,7 @@ import TestSupport
     let first = try Node(try await Self.settings(directory), machine: Counter())
     async let end: Void = first.run()
     for text in ["a", "b"] {
-      _ = try await patiently { () throws(ReplicatedLogError) in
-        try await first.perform(Bytes(text))
-      }
+      _ = try await first.perform(Bytes(text))
     }
     #expect(try await first.takeSnapshot() == 3)
     _ = try await first.perform(Bytes("c"))
@@ -156,9 +142,7 @@ import TestSupport
     try await end
     let second = try Node(try await Self.settings(directory), machine: Counter())
     async let again: Void = second.run()
-    let texts = try await patiently { () throws(ReplicatedLogError) in
-      try await second.read { $0.texts }
-    }
+    let texts = try await second.read { $0.texts }
     #expect(texts == ["a", "b", "c"])
     second.stop()
     try await again
@@ -170,9 +154,7 @@ import TestSupport
     defer { withExtendedLifetime(directory) {} }
     let node = try Node(try await Self.settings(directory), machine: Counter())
     async let end: Void = node.run()
-    _ = try await patiently { () throws(ReplicatedLogError) in
-      try await node.perform(Bytes("first"))
-    }
+    _ = try await node.perform(Bytes("first"))
     try await withThrowingTaskGroup { group in
       for i in 0..<20 {
         group.addTask {
@@ -194,9 +176,7 @@ import TestSupport
     settings.options.engine.entryBytesMax = 100
     let node = try Node(settings, machine: Counter())
     async let end: Void = node.run()
-    _ = try await patiently { () throws(ReplicatedLogError) in
-      try await node.perform(Bytes("first"))
-    }
+    _ = try await node.perform(Bytes("first"))
     let codes = await withTaskGroup { group in
       for i in 0..<100 {
         group.addTask {
@@ -225,9 +205,7 @@ import TestSupport
     let node = try Node(try await Self.settings(directory), machine: Counter())
     if isStarted {
       async let end: Void = node.run()
-      _ = try await patiently { () throws(ReplicatedLogError) in
-        try await node.perform(Bytes("first"))
-      }
+      _ = try await node.perform(Bytes("first"))
       node.stop()
       try await end
     } else {
@@ -255,9 +233,7 @@ import TestSupport
     let node = try Node(try await Self.settings(directory), machine: Counter())
     let end = Task { try await node.run() }
     let error = await #expect(throws: ReplicatedLogError.self) {
-      try await patiently { () throws(ReplicatedLogError) in
-        try await node.perform(Bytes("fail"))
-      }
+      try await node.perform(Bytes("fail"))
     }
     #expect(error?.code == .unknownOutput)
     let reason = await #expect(throws: NodeError.self) { try await end.value }

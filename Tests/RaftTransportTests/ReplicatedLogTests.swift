@@ -52,7 +52,7 @@ import TestSupport
   private static func append(
     _ text: String, to node: Node
   ) async throws(ReplicatedLogError) -> LogPosition {
-    try await patiently { () throws(ReplicatedLogError) in try await node.append([Bytes(text)]) }
+    try await node.append([Bytes(text)])
   }
 
   private static func node(_ settings: NodeSettings) throws -> Node {

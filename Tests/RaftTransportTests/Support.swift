@@ -59,17 +59,3 @@ class SilentPeer: PeerDelegate, @unchecked Sendable {
   func fellSilent(_ peer: Announcement) {}
   func cannotListen(_ reason: String) {}
 }
-
-/// Asks until somebody leads.
-func patiently<T>(
-  _ body: () async throws(ReplicatedLogError) -> T
-) async throws(ReplicatedLogError) -> T {
-  while true {
-    do throws(ReplicatedLogError) {
-      return try await body()
-    } catch {
-      guard error.code == .notLeader else { throw error }
-      await Task.yield()
-    }
-  }
-}

@@ -1,11 +1,11 @@
 // TimeSpan: a duration as people write it.
 
-/// `90s`, `30m`, `24h` or `7d`.
+/// `500ms`, `90s`, `30m`, `24h` or `7d`.
 public struct TimeSpan: Hashable, Sendable {
   public var duration: Duration
 
-  private static let units: [(name: String, seconds: Int64)] = [
-    ("s", 1), ("m", 60), ("h", 3600), ("d", 86400),
+  private static let units: [(name: String, milliseconds: Int64)] = [
+    ("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000),
   ]
 
   /// - Returns: nil for what is no duration, for none at all, and for one of more than a thousand years.
@@ -13,8 +13,8 @@ public struct TimeSpan: Hashable, Sendable {
     let digits = text.prefix { $0.isASCII && $0.isNumber }
     let unit = text.dropFirst(digits.count).drop { $0 == " " }
     guard let number = Int64(digits), let factor = Self.units.first(where: { $0.name == unit }),
-      1...(1000 * 365 * 86400 / factor.seconds) ~= number
+      1...(1000 * 365 * 86_400_000 / factor.milliseconds) ~= number
     else { return nil }
-    duration = .seconds(number * factor.seconds)
+    duration = .milliseconds(number * factor.milliseconds)
   }
 }

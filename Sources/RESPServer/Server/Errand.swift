@@ -161,7 +161,7 @@ final class Errand: @unchecked Sendable {
   /// True where nothing was done: another node may have room, and lead. This one may be over.
   private func mayTryAgain(after error: ReplicatedLogError) -> Bool {
     [.notLeader, .storage].contains(error.code) && service.log.outcome == nil
-      && service.host.now < since + service.settings.patience
+      && service.host.now < since + service.settings.leaderTimeout
   }
 
   private func tryAgain() {

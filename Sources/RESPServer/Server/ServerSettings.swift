@@ -13,8 +13,11 @@ public struct ServerSettings: Sendable {
   /// Bytes of requests and replies that are held for all clients. Above it whoever wants more is cut off, if that is
   /// much already.
   public var heldBytesMax = 1 << 30
-  /// How long a request waits for somebody to lead the group.
-  public var patience = Duration.seconds(3)
+  /// How long a command waits for a leader before it fails with `CLUSTERDOWN`.
+  ///
+  /// The server retries commands itself, so that it can drop those of a client that disconnects.
+  /// Set `NodeSettings.leaderTimeout` of its node to zero.
+  public var leaderTimeout = Duration.seconds(3)
   /// Of the program.
   public var version = ""
 

@@ -42,9 +42,13 @@ package final class Intake: Sendable {
     private var askers: [Asker] = []
     private(set) var bytes = 0
     private let counts: ProposalCounts
+    /// The position of this batch in submission order, from 1.
+    package let sequence: UInt64
+    /// When this batch stops waiting for a leader; nil if it has not had to wait.
+    fileprivate var deadline: Duration?
 
-    fileprivate init(_ first: consuming Item, _ counts: ProposalCounts) {
-      (fence, self.counts) = (first.fence, counts)
+    fileprivate init(_ first: consuming Item, sequence: UInt64, _ counts: ProposalCounts) {
+      (fence, self.sequence, self.counts) = (first.fence, sequence, counts)
       add(first)
     }
 
@@ -97,6 +101,7 @@ package final class Intake: Sendable {
     /// Those that take no more, and the one behind them that does.
     var full: Deque<Group> = []
     var last: Group?
+    var lastSequence: UInt64 = 0
     /// Items in them, and what these have.
     var count = 0
     var entries = 0
@@ -122,7 +127,8 @@ package final class Intake: Sendable {
       last?.take(&item)
       guard let item else { return }
       if let grown = last.take() { full.append(grown) }
-      last = Group(item, counts)
+      lastSequence += 1
+      last = Group(item, sequence: lastSequence, counts)
     }
 
     mutating func next() -> Group? {
@@ -188,6 +194,42 @@ package final class Intake: Sendable {
     queue.withLock { queue in
       if queue.count < least, queue.mayGrow { return .gathering }
       return queue.next().map { .group($0) } ?? .nothing
+    }
+  }
+
+  /// Returns a rejected batch to its original position in the queue.
+  ///
+  /// The queue may then exceed its limit by the size of the batches that were in flight.
+  package func requeue(_ group: Group) {
+    queue.withLock { queue in
+      let position = queue.full.firstIndex { $0.sequence > group.sequence }
+      queue.full.insert(group, at: position ?? queue.full.endIndex)
+      queue.count += group.count
+      queue.entries += group.payloads.count
+      queue.bytes += group.bytes
+    }
+  }
+
+  /// Removes the batches that may not wait for a leader any longer.
+  ///
+  /// - Parameters:
+  ///   - now: The current time.
+  ///   - timeout: How long a batch may wait, counted from the first call that finds it queued.
+  ///   - sequence: Batches that precede this sequence number are removed regardless of time.
+  package func removeExpired(
+    at now: Duration, timeout: Duration, orBefore sequence: UInt64
+  ) -> [Group] {
+    queue.withLock { queue in
+      // Close the open batch, so that later requests get deadlines of their own.
+      if let open = queue.last.take() { queue.full.append(open) }
+      var limit = now + timeout
+      for i in queue.full.indices.reversed() {
+        // A batch that was requeued late must not delay the expiry of the batches after it.
+        limit = min(limit, queue.full[i].deadline ?? limit)
+        queue.full[i].deadline = limit
+      }
+      let expired = queue.full.prefix { $0.sequence < sequence || $0.deadline! <= now }.count
+      return (0..<expired).compactMap { _ in queue.next() }
     }
   }
 

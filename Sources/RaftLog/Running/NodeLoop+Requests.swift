@@ -25,7 +25,7 @@ extension NodeLoop {
     if case .over = stage { return }
     isProposing = true
     defer { isProposing = false }
-    while true {
+    while !leaderWait.isPaused {
       let (least, time): (Int, Duration?)
       switch departures.wait(at: host.now) {
       case .nothing: (least, time) = (1, nil)
@@ -43,11 +43,19 @@ extension NodeLoop {
     }
   }
 
-  /// What to tell whoever has asked for something that is decided.
-  func take(_ id: RequestID) -> Requests.OutcomeReply? {
-    guard let (group, since) = requests.take(group: id) else { return requests.take(id) }
-    departures.arrived(group.count, since: since, waiting: intake.count, at: host.now)
-    return { group.resolve($0) }
+  /// Reports the outcome of a proposal, a membership change or a leadership transfer.
+  func resolve(_ id: RequestID, _ outcome: Outcome) {
+    if let (group, since) = requests.take(group: id) {
+      departures.arrived(group.count, since: since, waiting: intake.count, at: host.now)
+      resolve(group, outcome)
+    } else if let reply = requests.take(id) {
+      if case .refused = outcome { refuse { reply(outcome) } } else { reply(outcome) }
+    }
+  }
+
+  private func resolve(_ group: Intake.Group, _ outcome: Outcome) {
+    if leaderWait.retries(group, after: outcome) { return scheduleRetry() }
+    if case .refused = outcome { refuse { group.resolve(outcome) } } else { group.resolve(outcome) }
   }
 
   private func propose(_ group: Intake.Group) {
@@ -55,8 +63,26 @@ extension NodeLoop {
       departures.left(group.count, at: host.now)
       step(.propose(requests.begin(group, at: host.now), group.payloads, fence: group.fence))
     } else {
-      let refusal = refusal
-      refuse { group.resolve(.refused(refusal)) }
+      resolve(group, .refused(refusal))
+    }
+  }
+
+  /// Completes `reply` when a request that found no leader should be attempted again.
+  func waitForRetry(_ reply: Reply<Void>) {
+    if case .over = stage { return reply.fail(ReplicatedLogError(refusal)) }
+    retryWaiters.append(reply)
+    scheduleRetry()
+  }
+
+  private func scheduleRetry() {
+    guard !isRetryScheduled else { return }
+    isRetryScheduled = true
+    host.execute(at: host.now + LeaderWait.retryInterval) { [self] in
+      if case .over = stage { return }
+      isRetryScheduled = false
+      for reply in exchange(&retryWaiters, with: []) { reply.succeed(()) }
+      leaderWait.poll(at: host.now, hasBatchesInFlight: requests.hasBatchesInFlight)
+      if leaderWait.isPaused { scheduleRetry() } else { proposeMore() }
     }
   }
 

@@ -48,6 +48,10 @@ final class NodeLoop: @unchecked Sendable {
   var book = PeerBook()
   var candidate: Candidate?
   let intake: Intake
+  var leaderWait: LeaderWait
+  /// Reads and administrative requests that wait for their next attempt, one per calling task.
+  var retryWaiters: [Reply<Void>] = []
+  var isRetryScheduled = false
   var requests = Requests()
   var snapshots = SnapshotRequests()
   var scrubs = ScrubRequests()
@@ -108,6 +112,7 @@ final class NodeLoop: @unchecked Sendable {
     metrics = NodeMetrics(settings.id, settings.metrics)
     addresses = AddressBook(of: settings.id, hints: settings.peers)
     intake = Intake(ProposalCounts(settings.id, settings.metrics))
+    leaderWait = LeaderWait(intake, timeout: settings.leaderTimeout)
     announcement = Announcement(id: settings.id, incarnation: UID(high: 0, low: 0))
   }
 
@@ -313,9 +318,7 @@ final class NodeLoop: @unchecked Sendable {
       snapshots.isDue = true
       captureIfAsked()
     case .save(let header): save(header)
-    case .resolve(let id, let outcome):
-      guard let reply = take(id) else { break }
-      if case .refused = outcome { refuse { reply(outcome) } } else { reply(outcome) }
+    case .resolve(let id, let outcome): resolve(id, outcome)
     case .readReady(let id, let index): requests.take(read: id)?(.success(index))
     case .readFailed(let id, let refusal):
       guard let reply = requests.take(read: id) else { break }
@@ -490,6 +493,7 @@ final class NodeLoop: @unchecked Sendable {
     for (_, reply) in followers + stalled { reply.fail(.stopped) }
     followers = []
     stalled = []
+    for reply in exchange(&retryWaiters, with: []) { reply.fail(.stopped) }
     candidate.take()?.reply.fail(.stopped)
     intake.end(halt)
     let machine = machine

@@ -17,6 +17,13 @@ public struct NodeSettings: Sendable {
   /// The node takes part once a member has added it (`ReplicatedLog.add`).
   public var join: [PeerAddress] = []
   public var options = NodeOptions()
+  /// How long a request waits for a leader before it fails with `notLeader`. Zero disables waiting.
+  ///
+  /// The wait covers startup, elections and leadership transfers. It does not limit the time that
+  /// a leader takes to commit a request that it has accepted.
+  public var leaderTimeout = NodeSettings.defaultLeaderTimeout
+  /// Ten seconds.
+  public static let defaultLeaderTimeout = Duration.seconds(10)
   public var logger: Logger
   /// Where the node counts what it does.
   public var metrics: any MetricsFactory

@@ -19,7 +19,8 @@ import Synchronization
 ///     let value = try await log.perform(Bytes("up"))
 ///     let same = try await log.read { $0.value }
 ///
-/// Every node takes every request, and passes on to the leader what only that can do.
+/// Any node accepts appends and reads, and forwards them to the leader. While there is no leader,
+/// requests wait for up to `NodeSettings.leaderTimeout` and then fail with `notLeader`.
 public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   private let host: any NodeHost
   private let node: NodeLoop
@@ -169,10 +170,10 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func read<Value: Sendable>(
     _ body: @escaping @Sendable (Machine) -> Value
   ) async throws(ReplicatedLogError) -> Value {
-    try await Promise.to { reply in read { reply.give($0.map(body)) } }
+    try await waitingForLeader(isForwarded: true) { reply in read { reply.give($0.map(body)) } }
   }
 
-  /// The same without a task.
+  /// Makes one attempt at a linearizable read, without waiting for a leader.
   package func read(
     _ body: @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void
   ) {
@@ -248,31 +249,31 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func add(
     _ node: PeerAddress, replacing old: NodeID? = nil
   ) async throws(ReplicatedLogError) -> LogPosition {
-    try await ask { $0.add(node, as: .joining, replacing: old, $1) }
+    try await administer { $0.add(node, as: .joining, replacing: old, $1) }
   }
 
   /// Adds a node that receives the log, and decides nothing until it is promoted.
   @discardableResult
   public func addLearner(_ node: PeerAddress) async throws(ReplicatedLogError) -> LogPosition {
-    try await ask { $0.add(node, as: .learner, replacing: nil, $1) }
+    try await administer { $0.add(node, as: .learner, replacing: nil, $1) }
   }
 
   /// Has a learner vote, once it has the log; on the leader.
   @discardableResult
   public func promote(_ learner: NodeID) async throws(ReplicatedLogError) -> LogPosition {
-    try await ask { $0.promote(learner, $1) }
+    try await administer { $0.promote(learner, $1) }
   }
 
   /// Takes a member out of the group; on the leader, which may be the one. Stop its node afterwards.
   @discardableResult
   public func remove(_ member: NodeID) async throws(ReplicatedLogError) -> LogPosition {
-    try await ask { $0.remove(member, $1) }
+    try await administer { $0.remove(member, $1) }
   }
 
   /// Changes several members at once; on the leader.
   @discardableResult
   public func change(_ change: MembershipChange) async throws(ReplicatedLogError) -> LogPosition {
-    try await ask { node, reply in node.change(change) { reply.give($0.result) } }
+    try await administer { node, reply in node.change(change) { reply.give($0.result) } }
   }
 
   /// Has another voter lead; on the leader: `ReplicatedLogError.leader` says who that is. Returns when this node leads no
@@ -280,7 +281,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   ///
   /// - Throws: `unknownOutcome` where the other one did not take over in time, and may do so yet.
   public func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
-    let _: LogPosition = try await ask { node, reply in
+    let _: LogPosition = try await administer { node, reply in
       node.transfer(to: target) { outcome in
         reply.give(
           outcome == .refused(.timedOut) ? .failure(.notTaken(by: target)) : outcome.result)
@@ -293,14 +294,43 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// - Returns: the last entry that is in it.
   @discardableResult
   public func takeSnapshot() async throws(ReplicatedLogError) -> LogIndex {
-    try await ask { $0.takeSnapshot($1) }
+    try await administer { $0.takeSnapshot($1) }
   }
 
   /// Reads every byte of this node's log from its disk, and gets back from the other members what is damaged. That is done
   /// now and then without being asked for, too (`NodeOptions.scrubCycle`). Returns when nothing is in doubt any more.
   @discardableResult
   public func scrub() async throws(ReplicatedLogError) -> ScrubReport {
-    try await ask { $0.scrub($1) }
+    try await administer { $0.scrub($1) }
+  }
+
+  /// Runs an administrative request on the event loop. These requests are not forwarded.
+  private func administer<Value: Sendable>(
+    _ request: @escaping @Sendable (NodeLoop, Reply<Value>) -> Void
+  ) async throws(ReplicatedLogError) -> Value {
+    try await waitingForLeader(isForwarded: false) { reply in
+      if !host.execute({ [node] in request(node, reply) }) { reply.fail(.stopped) }
+    }
+  }
+
+  /// Repeats a request that fails with `notLeader` until the leader timeout expires.
+  ///
+  /// A request that is not forwarded fails as soon as another node is known to be the leader.
+  /// Proposals must keep their order, so they wait in their queue instead; see `LeaderWait`.
+  private func waitingForLeader<Value: Sendable>(
+    isForwarded: Bool, _ attempt: (Reply<Value>) -> Void
+  ) async throws(ReplicatedLogError) -> Value {
+    let start = host.now
+    while true {
+      do throws(ReplicatedLogError) {
+        return try await Promise.to(attempt)
+      } catch {
+        guard error.code == .notLeader, isForwarded || error.leader == nil,
+          host.now - start < node.settings.leaderTimeout
+        else { throw error }
+      }
+      try await ask { $0.waitForRetry($1) }
+    }
   }
 
   /// Asks something on the node's loop, and waits for the answer.

@@ -8,7 +8,8 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   public struct Code: Hashable, Sendable, CustomStringConvertible {
     public let description: String
 
-    /// No leader is known, or it cannot be reached: nothing was done. Ask again in a moment.
+    /// No leader accepted the request within `NodeSettings.leaderTimeout`, or the request must be
+    /// made on the leader and this node is a follower. It had no effect and can be retried.
     public static let notLeader = Code(description: "notLeader")
     /// Too much waits already: nothing was done. Ask again when some of it has its answer.
     public static let overloaded = Code(description: "overloaded")
@@ -87,7 +88,8 @@ extension ReplicatedLogError {
       self.init(
         .notLeader,
         hint.map { "node \($0) leads: ask it" }
-          ?? "no leader is known: a majority may be down, or an election under way", leader: hint)
+          ?? "no leader is known; check that a majority of the nodes is reachable, then retry",
+        leader: hint)
     case .transferring(let target):
       self.init(.notLeader, "leadership is being handed to node \(target)", leader: target)
     case .notYetEstablished: self.init(.notLeader, "the leader has only just been elected")

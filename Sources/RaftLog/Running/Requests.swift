@@ -14,6 +14,8 @@ struct Requests {
   private var changes: [RequestID: OutcomeReply] = [:]
   private var reads: [RequestID: IndexReply] = [:]
 
+  var hasBatchesInFlight: Bool { !groups.isEmpty }
+
   private mutating func newID() -> RequestID {
     last += 1
     return RequestID(rawValue: last)

@@ -62,6 +62,9 @@ struct ServeOptions: ParsableArguments {
   @Option(help: "Serve clients of Redis on HOST:PORT.")
   var client: String?
 
+  @Option(help: "How long a command waits for a leader before it fails with CLUSTERDOWN (3s).")
+  var leaderTimeout: String?
+
   @Option(
     help: "The most that its log takes, such as 256MB. Clients wait where that is too little.")
   var logMax: String?
@@ -109,7 +112,7 @@ struct ServeOptions: ParsableArguments {
   var given: [(name: String, value: String)] {
     [
       ("id", id), ("data", data), ("peers", peers), ("join", join), ("client", client),
-      ("metrics", metrics),
+      ("leader-timeout", leaderTimeout), ("metrics", metrics),
       ("log-max", logMax), ("snapshot-every", snapshotEvery),
       ("snapshot-entries", snapshotEntries), ("keep-entries", keepEntries),
       ("scrub-every", scrubEvery),
@@ -120,8 +123,8 @@ struct ServeOptions: ParsableArguments {
 
   /// All names, `config` aside.
   static let names = [
-    "id", "data", "peers", "join", "client", "metrics", "log-max", "snapshot-every",
-    "snapshot-entries", "keep-entries", "scrub-every",
+    "id", "data", "peers", "join", "client", "leader-timeout", "metrics", "log-max",
+    "snapshot-every", "snapshot-entries", "keep-entries", "scrub-every",
     "clock-drift", "requirepass", "tls-cert", "tls-key", "tls-ca",
   ]
 }

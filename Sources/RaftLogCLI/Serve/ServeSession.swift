@@ -36,6 +36,8 @@ struct ServeSession {
       id: settings.id, path: settings.path, peers: settings.peers, logger: logger, metrics: metrics)
     node.join = settings.join
     node.options = settings.node
+    // The server and `propose` retry requests themselves, for as long as their client is there.
+    node.leaderTimeout = .zero
     self.node = try ReplicatedLog(node, machine: KeyspaceMachine()) {
       let made = try TCPHost(logger: logger, certificates: settings.certificates)
       host = made

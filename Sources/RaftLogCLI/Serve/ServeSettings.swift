@@ -60,9 +60,11 @@ struct ServeSettings {
     } else if !files.isEmpty {
       throw Failure(.usage, "TLS takes tls-cert, tls-key and tls-ca together")
     }
+    let leaderTimeout = try sources.duration("leader-timeout")
     server = try sources.address("client").map { host, port in
       var server = ServerSettings(host: host, port: port)
       server.password = sources["requirepass"].map { Array($0.utf8) }
+      server.leaderTimeout = leaderTimeout ?? server.leaderTimeout
       server.version = Program.version
       return server
     }

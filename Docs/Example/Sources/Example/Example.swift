@@ -29,21 +29,10 @@ struct Example {
   }
 
   static func use(_ log: ReplicatedLog<Accounts>) async throws {
-    print(try await patiently { try await log.perform(Command.deposit(to: "anna", 10).encoded) })
+    print(try await log.perform(Command.deposit(to: "anna", 10).encoded))
     print(try await log.perform(Command.transfer(from: "anna", to: "ben", 3).encoded))
     print(try await log.perform(Command.transfer(from: "ben", to: "anna", 1000).encoded))
     let balances = try await log.read { $0.balances }
     for (name, balance) in balances.sorted(by: { $0.key < $1.key }) { print(name, balance) }
-  }
-
-  /// Until somebody leads nothing is done: it can be asked for again. What may have been done (`unknownOutcome`) is not.
-  static func patiently<T>(_ body: () async throws -> T) async throws -> T {
-    while true {
-      do {
-        return try await body()
-      } catch let error as ReplicatedLogError where error.code == .notLeader {
-        try await Task.sleep(for: .milliseconds(20))
-      }
-    }
   }
 }

@@ -1,0 +1,49 @@
+package import Raft
+
+/// Keeps proposals queued while no leader accepts them, and decides when to propose them again.
+///
+/// Invariant: entries reach the log in submission order and at most once. A batch is therefore
+/// retried only if it was rejected and no later batch can have been accepted.
+package struct LeaderWait {
+  /// The time between two attempts.
+  static let retryInterval = Duration.milliseconds(10)
+
+  private let queue: Intake
+  private let timeout: Duration
+  /// The rejection that paused the queue; nil while batches may be proposed.
+  private var rejection: Refusal?
+  /// The sequence number of the latest batch that is or may be in the log.
+  private var lastAccepted: UInt64 = 0
+
+  package init(_ queue: Intake, timeout: Duration) {
+    self.queue = queue
+    self.timeout = timeout
+  }
+
+  /// True while the caller must call `poll` periodically instead of proposing batches.
+  package var isPaused: Bool { rejection != nil }
+
+  /// Records the outcome of a batch.
+  ///
+  /// - Returns: True if the batch was requeued. Otherwise the caller reports the outcome.
+  package mutating func retries(_ batch: Intake.Group, after outcome: Outcome) -> Bool {
+    guard case .refused(let reason) = outcome else {
+      lastAccepted = max(lastAccepted, batch.sequence)
+      return false
+    }
+    guard timeout > .zero, ReplicatedLogError(reason).code == .notLeader else { return false }
+    rejection = reason
+    queue.requeue(batch)
+    return true
+  }
+
+  /// Fails the batches that have timed out or were overtaken, and resumes the queue once the
+  /// outcome of every proposed batch is known.
+  package mutating func poll(at now: Duration, hasBatchesInFlight: Bool) {
+    guard let reason = rejection else { return }
+    if !hasBatchesInFlight { rejection = nil }
+    for batch in queue.removeExpired(at: now, timeout: timeout, orBefore: lastAccepted) {
+      batch.resolve(.refused(reason))
+    }
+  }
+}

@@ -1,0 +1,121 @@
+import ByteBuffers
+import LogFormat
+import Raft
+import RaftLog
+import RaftLogTesting
+import Synchronization
+import Testing
+
+@Suite struct LeaderTimeoutTests {
+  typealias Log = ReplicatedLog<NoStateMachine>
+
+  enum Request: CaseIterable {
+    case append, perform, read, removeMember
+
+    /// Returns the error code, or nil on success.
+    func send(to log: Log) async -> ReplicatedLogError.Code? {
+      do throws(ReplicatedLogError) {
+        switch self {
+        case .append: try await log.append([Bytes("a")])
+        case .perform: _ = try await log.perform(Bytes("a"))
+        case .read: try await log.readBarrier()
+        case .removeMember: try await log.remove(9)
+        }
+        return nil
+      } catch {
+        return error.code
+      }
+    }
+  }
+
+  /// Simulated time runs on while a task waits for a thread, so tests that must not time out
+  /// use a timeout that is never reached.
+  private static let unlimited = Duration.seconds(Int64.max)
+
+  /// A cluster in which node 1 is partitioned from the others and knows no leader.
+  private func partitioned(timeout: Duration) throws -> TestGroup<NoStateMachine> {
+    let group = try TestGroup(leaderTimeout: timeout) { _ in NoStateMachine() }
+    try group.read(on: 1) { _ in }
+    group.isolate(1)
+    group.advance(by: .seconds(5))
+    return group
+  }
+
+  @Test(arguments: Request.allCases)
+  func requestFailsOnlyAfterTheTimeout(_ request: Request) async throws {
+    let group = try partitioned(timeout: .seconds(2))
+    let (log, start) = (group[1], group.now)
+    #expect(try await group.run { await request.send(to: log) } == .notLeader)
+    #expect(group.now - start >= .seconds(2))
+  }
+
+  @Test(arguments: Request.allCases, [true, false])
+  func waitEndsOnCancellationOrShutdown(_ request: Request, _ cancels: Bool) async throws {
+    let group = try partitioned(timeout: Self.unlimited)
+    let log = group[1]
+    let task = Task.immediate { await request.send(to: log) }
+    group.advance(by: .milliseconds(5))
+    if cancels { task.cancel() } else { log.stop() }
+    #expect(try await group.run { await task.value } == (cancels ? .cancelled : .stopped))
+  }
+
+  @Test(arguments: [Request.append, .perform, .read], [1, 3])
+  func firstRequestWaitsForTheFirstElection(_ request: Request, _ nodes: Int) async throws {
+    let group = try TestGroup(nodes: nodes, leaderTimeout: Self.unlimited) { _ in NoStateMachine() }
+    let log = group[1]
+    let task = Task.immediate { await request.send(to: log) }
+    #expect(try await group.run { await task.value } == nil)
+  }
+
+  @Test func followerRedirectsAdministrativeRequestsWithoutWaiting() async throws {
+    let group = try TestGroup(leaderTimeout: Self.unlimited) { _ in NoStateMachine() }
+    let leader = try group.leader()
+    let follower = group[leader % 3 + 1]
+    let error = await #expect(throws: ReplicatedLogError.self) {
+      try await group.run { try await follower.remove(9) }
+    }
+    #expect(error?.leader == leader)
+  }
+
+  @Test(arguments: [Duration.zero, .seconds(1)])
+  func expiredProposalIsNeverAppended(_ timeout: Duration) throws {
+    let group = try partitioned(timeout: timeout)
+    let outcomes = Outcomes()
+    outcomes.submit(0, to: group[1])
+    group.advance(by: timeout + .milliseconds(30))
+    #expect(outcomes.all == [0: .refused(.notLeader(hint: nil))])
+    group.heal()
+    group.advance(by: .seconds(5))
+    #expect(outcomes.all == [0: .refused(.notLeader(hint: nil))])
+  }
+
+  @Test(arguments: 1...10 as ClosedRange<UInt64>)
+  func proposalsKeepTheirOrderAcrossElections(_ seed: UInt64) throws {
+    let group = try TestGroup(seed: seed) { _ in NoStateMachine() }
+    let outcomes = Outcomes()
+    for number in 0..<600 {
+      if number % 100 == 99 {
+        group.heal()
+        if number < 599 { group.isolate(NodeID(number / 100 % 3 + 1)) }
+      }
+      outcomes.submit(number, to: group[1])
+      group.advance(by: .milliseconds(number % 20))
+    }
+    group.advance(by: .seconds(5))
+    let ordered = outcomes.all.sorted { $0.key < $1.key }.map(\.value)
+    let indices = ordered.compactMap { if case .done(let last) = $0 { last.index } else { nil } }
+    #expect(indices.count > 300 && indices == indices.sorted())
+    #expect(indices.count + ordered.count { $0 == .unknown } == 600)
+  }
+
+  private final class Outcomes: Sendable {
+    private let byNumber = Mutex<[Int: Outcome]>([:])
+
+    var all: [Int: Outcome] { byNumber.withLock { $0 } }
+
+    func submit(_ number: Int, to log: Log) {
+      log.submit([Bytes("\(number)")]) { outcome in self.byNumber.withLock { $0[number] = outcome }
+      }
+    }
+  }
+}
