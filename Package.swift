@@ -1,21 +1,22 @@
 // swift-tools-version: 6.2
 import PackageDescription
 
-/// Every Swift target is held to the same rules; a warning is an error, in a build of this package.
-let settings: [SwiftSetting] = [
-  .enableUpcomingFeature("ExistentialAny"),
-  .enableUpcomingFeature("MemberImportVisibility"),
-  .enableUpcomingFeature("InternalImportsByDefault"),
-  .enableUpcomingFeature("NonisolatedNonsendingByDefault"),
-  .enableExperimentalFeature("Lifetimes"),
-  .strictMemorySafety(),
-  .treatAllWarnings(as: .error),
-]
+/// Warnings are errors only in this project's CI, so that other compilers and platforms can build.
+let isStrict = Context.environment["RAFTLOG_WARNINGS_AS_ERRORS"] == "1"
 
-/// And so is every C target.
-let cSettings: [CSetting] = [
-  .enableWarning("all"), .enableWarning("extra"), .treatAllWarnings(as: .error),
-]
+let settings: [SwiftSetting] =
+  [
+    .enableUpcomingFeature("ExistentialAny"),
+    .enableUpcomingFeature("MemberImportVisibility"),
+    .enableUpcomingFeature("InternalImportsByDefault"),
+    .enableUpcomingFeature("NonisolatedNonsendingByDefault"),
+    .enableExperimentalFeature("Lifetimes"),
+    .strictMemorySafety(),
+  ] + (isStrict ? [.treatAllWarnings(as: .error)] : [])
+
+let cSettings: [CSetting] =
+  [.enableWarning("all"), .enableWarning("extra")]
+  + (isStrict ? [.treatAllWarnings(as: .error)] : [])
 
 /// Tests are never optimized, only what they call: with its macros their code takes long enough to compile.
 let testSettings = settings + [.unsafeFlags(["-Onone"])]
@@ -312,7 +313,7 @@ let package = Package(
       name: "RESPTests", dependencies: ["RESP", "ByteBuffers"], swiftSettings: testSettings),
     .testTarget(
       name: "KeyValueTests",
-      dependencies: ["KeyValue", "RESP", "Sessions", "LogFormat", "ByteBuffers"],
+      dependencies: ["KeyValue", "RESP", "Sessions", "LogFormat", "ByteBuffers", "TestSupport"],
       swiftSettings: testSettings),
     .testTarget(
       name: "RESPServerTests",
