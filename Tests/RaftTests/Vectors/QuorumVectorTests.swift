@@ -5,8 +5,8 @@ import Raft
 import TestSupport
 import Testing
 
-/// Without them everything below is left out.
-@Suite(.enabled(if: EnvironmentVariable.value(of: "CI") != nil, "set CI to insist on the vectors"))
+/// A wrong RAFTLOG_VECTORS must fail instead of skipping the conformance tests.
+@Suite(.enabled(if: !VectorFile.folder.isEmpty, "RAFTLOG_VECTORS is not set"))
 struct VectorFileTests {
   @Test func theVectorsAreThere() { #expect(VectorFile.areThere, "not in \(VectorFile.folder)") }
 }

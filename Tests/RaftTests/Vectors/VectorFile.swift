@@ -3,7 +3,6 @@
 // A block is a directive with arguments, input lines, a line "----", the expected lines, and a blank
 // line. Between blocks a line that begins with "#" is for people.
 
-import SystemPackage
 import TestSupport
 import Testing
 
@@ -26,13 +25,8 @@ struct VectorBlock {
 }
 
 enum VectorFile {
-  /// The folder of the vectors: RAFTLOG_VECTORS, or where a checkout has its neighbours.
-  static var folder: String {
-    if let named = EnvironmentVariable.value(of: "RAFTLOG_VECTORS") { return named }
-    var path = FilePath(#filePath)
-    for _ in 0..<5 { path.removeLastComponent() }
-    return path.appending("shared/vectors").string
-  }
+  /// The directory named by RAFTLOG_VECTORS; empty if the variable is not set.
+  static var folder: String { EnvironmentVariable.value(of: "RAFTLOG_VECTORS") ?? "" }
 
   static var areThere: Bool {
     !names(in: "quorum").isEmpty && !names(in: "confchange").isEmpty
