@@ -4,6 +4,7 @@ import ByteBuffers
 import KeyValue
 import LogFormat
 import RESP
+import TestSupport
 import Testing
 
 @Suite struct StringTests {
@@ -223,7 +224,8 @@ import Testing
   }
 
   /// What was too long once is not looked at again and again.
-  @Test mutating func whatIsTooLongIsLookedAtOnce() throws {
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  mutating func whatIsTooLongIsLookedAtOnce() throws {
     let value = String(repeating: "v", count: 1 << 20)
     for _ in 0..<70 { _ = shell.run("XADD s * f \(value)") }
     let range = Shell.words("XRANGE s - +")

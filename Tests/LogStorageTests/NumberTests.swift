@@ -124,7 +124,8 @@ import Testing
     try options.validate()
   }
 
-  @Test func theLargestManifestRoomCanBeReadBack() throws {
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func theLargestManifestRoomCanBeReadBack() throws {
     let bench = try Bench { $0.manifestRoom = EngineOptions.manifestRoomMax }
     _ = try bench.append("kept")
     try bench.settle()

@@ -1,10 +1,11 @@
 // ClusterSeedsTests: histories of groups of whole nodes, a few of the many that raftlog-sim runs.
 
 import Simulation
+import TestSupport
 import Testing
 
 @Suite struct ClusterSeedsTests {
-  @Test(arguments: 0..<8 as Range<UInt64>)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: 0..<8 as Range<UInt64>)
   func groupsKeepTheirPromisesAndServeAgain(_ part: UInt64) {
     for seed in part * 30 + 1...part * 30 + 30 {
       let history = ClusterExplorer(seed: seed, steps: 500).run()

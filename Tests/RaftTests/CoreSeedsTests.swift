@@ -1,10 +1,11 @@
 // CoreSeedsTests: random histories of groups of bare cores, a few of the many that raftlog-sim runs.
 
 import Simulation
+import TestSupport
 import Testing
 
 @Suite struct CoreSeedsTests {
-  @Test(arguments: 0..<8 as Range<UInt64>)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: 0..<8 as Range<UInt64>)
   func groupsKeepTheirPromisesAndServeAgain(_ part: UInt64) {
     for seed in part * 50 + 1...part * 50 + 50 {
       let finding = CoreExplorer(seed: seed, steps: 500).run()

@@ -157,7 +157,7 @@ private enum Injury: CaseIterable {
     return (drawn, what.joined(separator: ", "))
   }
 
-  @Test(arguments: RepairPlan.Keep.allCases)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: RepairPlan.Keep.allCases)
   func everyEntryIsThereOrNamed(_ keep: RepairPlan.Keep) throws {
     var repaired = 0
     var torn = 0

@@ -2,10 +2,12 @@
 // size.
 
 import Simulation
+import TestSupport
 import Testing
 
 @Suite struct RepairExplorationTests {
-  @Test func repairsSurviveEveryCrash() {
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func repairsSurviveEveryCrash() {
     var report = RepairReport()
     for seed in UInt64(1)...48 {
       var explorer = RepairExplorer(seed: seed, imagesPerPoint: 2)

@@ -16,7 +16,7 @@ import Testing
 @Suite struct StorageExplorationTests {
   /// A slice of all sequences of three operations under each seed; four seeds cover sync modes,
   /// compression and segment sizes. Below the floor the exploration itself is broken.
-  @Test(arguments: UInt64(1)...4)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...4)
   func sequencesOfThreeSurviveEveryCrash(seed: UInt64) {
     var exploration = StorageExploration()
     exploration.imagesPerPoint = 40
@@ -30,7 +30,7 @@ import Testing
     #expect(report.statesInRecovery >= 150, "only \(report.statesInRecovery) during recovery")
   }
 
-  @Test(arguments: UInt64(11)...14)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(11)...14)
   func longerSequencesSurviveEveryCrash(seed: UInt64) {
     var exploration = StorageExploration()
     exploration.imagesPerPoint = 40
@@ -42,7 +42,7 @@ import Testing
 
   /// Gone through in order, the first images of a point with many pending sectors have each sector
   /// as it was or as it should be. Drawn, those that read as zeros or as garbage are among them.
-  @Test(arguments: UInt64(1)...4)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...4)
   func everyFateOfASectorIsMetAndSurvived(seed: UInt64) {
     var exploration = StorageExploration()
     exploration.imagesPerPoint = 12
@@ -60,7 +60,8 @@ import Testing
 
   /// Truncations, appends, compactions and votes behind each other, while none of them has reached
   /// the disk yet; compactions that come behind a truncation are among them.
-  @Test func requestsThatWaitForNothingSurviveEveryCrash() {
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func requestsThatWaitForNothingSurviveEveryCrash() {
     var exploration = StorageExploration()
     exploration.imagesPerPoint = 4
     exploration.drawsImages = true
@@ -78,7 +79,8 @@ import Testing
 
   /// The rows that a crash can lead to are all met, so none of them goes untested here; the rarest
   /// ends the search.
-  @Test func everyRowOfACrashIsMet() {
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func everyRowOfACrashIsMet() {
     var exploration = StorageExploration()
     exploration.imagesPerPoint = 40
     var missing: Set = ["A", "B", "C", "D", "E", "K", "L", "M", "N", "T", "U", "V"]
@@ -90,7 +92,7 @@ import Testing
     #expect(missing.isEmpty, "never met: \(missing.sorted())")
   }
 
-  @Test(arguments: UInt64(1)...3)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...3)
   func everyFailedCallIsSurvived(seed: UInt64) {
     let explorer = StorageExplorer(seed: seed)
     explorer.exploreFaults(explorer.randomSequence())
@@ -99,7 +101,7 @@ import Testing
   }
 
   /// A call fails while other requests wait behind the one that it was for.
-  @Test(arguments: UInt64(51)...52)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(51)...52)
   func aFailedCallIsSurvivedWithRequestsBehindIt(seed: UInt64) {
     let explorer = StorageExplorer(seed: seed)
     explorer.exploreFaults(
@@ -148,11 +150,13 @@ import Testing
   /// The edit that ended a segment was in the page cache alone when the process died; the next opening
   /// sealed the segment before that edit was on the disk, and then the power went: a footer behind
   /// frames that nobody had ended looked like rot.
-  @Test func aSegmentIsSealedOnlyOnceItsEndIsDurable() { explore(seed: 676_553_795, sequences: 6) }
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func aSegmentIsSealedOnlyOnceItsEndIsDurable() { explore(seed: 676_553_795, sequences: 6) }
 
   /// Of two votes the newer was in the page cache alone when the process died; the next opening wrote
   /// over the other one first, the power went, and both were gone.
-  @Test func noVoteIsWrittenOver() {
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func noVoteIsWrittenOver() {
     let explorer = StorageExplorer(seed: 24)
     for _ in 0..<6 { explorer.explore(explorer.randomSequence()) }
     #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
@@ -173,7 +177,7 @@ import Testing
 @Suite struct FlipTests {
   /// One flipped bit at every byte of a directory of at most 64 KiB, and every truncated length of
   /// its last segment.
-  @Test(arguments: StopKind.allCases)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: StopKind.allCases)
   func noFlippedBitIsSilent(stop: StopKind) throws {
     var explorer = try FlipExplorer(stop: stop, seed: 1)
     #expect(explorer.bytes <= 64 << 10)
@@ -190,7 +194,8 @@ import Testing
   }
   /// Of batches that share a write, nothing says of any that it was synced: rot in the first takes the
   /// others along.
-  @Test func noFlippedBitInASharedWriteIsSilent() throws {
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func noFlippedBitInASharedWriteIsSilent() throws {
     let step = 17
     let ambiguous = try [1, 3].map { batches in
       var explorer = try FlipExplorer(lastWriteOf: batches, seed: 1)
@@ -233,7 +238,7 @@ import Testing
     }
   }
 
-  @Test(arguments: StopKind.allCases)
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: StopKind.allCases)
   func noSectorOfManyBatchesIsALoss(stop: StopKind) throws {
     for seed in UInt64(2)...3 {
       var explorer = try SectorExplorer(manyBatches: stop, seed: seed)
