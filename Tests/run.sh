@@ -1,67 +1,41 @@
 #!/usr/bin/env bash
-# Runs all tests: installs what they need, builds once (optimized: the simulator explores ten times
-# as much), then unit and simulation tests, crash states, and then real processes: their
-# contract, their memory, kills, pauses, system calls that fail, a full disk, clients, and peers that
-# mean harm.
+# Installs what the tests need, builds in release mode, and runs the Swift and integration tests.
 #
-# ROUNDS sets how often processes are killed (default 30), STATES how many crash states are recovered (default
-# 1,000,000), SEED the first seed of those (default 1), and PART=K/N makes of the failing system calls only the Kth part
-# of N, which is 4 at most. What is in TMPDIR goes away again.
+#   Tests/run.sh               the default tier: about five minutes after the build
+#   Tests/run.sh --extended    all tests, with larger workloads
+#   Tests/run.sh --part=K/N    the default tier and every Nth extended test, from the Kth
+#   Tests/run.sh --seed=N      repeats the random choices of an earlier run
+#
+# To run single tests, use `swift test --filter NAME` or Tests/Integration/run.sh.
 set -euo pipefail
+usage() { sed -n '2,/^set/s/^# \{0,1\}//p' "$0"; }
+tier="test"
+for argument in "$@"; do
+  case $argument in
+    --extended | --part=*) tier=extended ;;
+    --seed=* | --durations=*) ;;
+    -h | --help) usage; exit ;;
+    *) echo "unknown option: $argument" >&2; usage >&2; exit 64 ;;
+  esac
+done
 cd "$(dirname "$0")/.."
-Tests/setup.sh
-swift build -c release --build-tests
-swift test -c release --skip-build
-RAFTLOG_BIN=$(swift build -c release --show-bin-path)
-export RAFTLOG_BIN SWIFT_BACKTRACE=enable=no
-seed=${SEED:-1}
-states=${STATES:-1000000}
+step() { printf '=== %s (at %d:%02d)\n' "$1" $((SECONDS / 60)) $((SECONDS % 60)); }
 
-step() { echo "=== $* (at $((SECONDS / 60)):$(printf %02d $((SECONDS % 60))))"; }
-step "crash states, from seed $seed"
-"$RAFTLOG_BIN/raftlog-sim" storage --seeds "$seed-$((seed + 8999999))" --sequences 1 \
-  --states "$states" --at-least "$states"
-step "the contract of the programs"
-Tests/programs.sh
-step "many lines, little memory"
-Tests/round-trip.sh
-step "kill -9"
-Tests/Crash/kill-restart.sh "${ROUNDS:-30}"
-step "kill -9 in a group, under clients whose histories are checked"
-Tests/Crash/cluster-kill-restart.sh "${ROUNDS:-30}"
-step "lines through a group, and its leader killed"
-Tests/Crash/cluster.sh "${ROUNDS:-30}"
-step "every node replaced, under clients"
-Tests/Crash/rolling-replace.sh
-step "bits that rot"
-Tests/Crash/bitrot.sh
-step "a node that was away for long"
-Tests/Crash/catch-up.sh
-step "keys that are written over and over, under a cap"
-Tests/Crash/overwrites.sh
-step "a majority that is gone for good"
-Tests/Crash/lost-quorum.sh
-step "stopped, and going on"
-Tests/Crash/pause.sh
-step "system calls that fail"
-Tests/Crash/faults.sh
-step "system calls that fail, in a group"
-Tests/Crash/node-faults.sh
-step "a full disk"
-Tests/Crash/full-disk.sh
-step "the order of system calls"
-Tests/Crash/syncs.sh
-step "crash images, and the real programs"
-Tests/Crash/images.sh 100
-step "the settings of a node"
-Tests/serve.sh
-step "clients that nobody here wrote"
-Tests/Clients/clients.sh
-step "clients and peers that mean harm"
-Tests/hostile.sh
-step "certificates"
-Tests/tls.sh
-step "the page of a node, in a browser"
-Tests/page.sh
-step "groups are measured"
-Tests/measured.sh
+step "setup and build"
+Tests/setup.sh "$tier"
+swift build -c release --build-tests
+
+step "Swift tests"
+swift_test=(swift test -c release --skip-build)
+if [ "$(id -u)" -eq 0 ] && [ "$(uname)" = Linux ]; then
+  # These tests run nodes in their own process, so it must not have root's capabilities. It keeps
+  # file access only if it needs that for another user's checkout.
+  capabilities=-all
+  [ -O . ] || capabilities+=,+dac_override,+fowner
+  swift_test=(setpriv --inh-caps=-all "--bounding-set=$capabilities" "${swift_test[@]}")
+fi
+"${swift_test[@]}"
+
+step "integration tests"
+RAFTLOG_BIN=$PWD/.build/release Tests/Integration/run.sh "$@"
+step "all tests passed"

@@ -1,0 +1,145 @@
+"""`raftlog append`, `read`, `compact` and `truncate` on an intact log."""
+
+import filecmp
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.log import Log
+from harness.output import has_line, quiet
+from harness.process import Exit, raftlog, run
+from harness.sample import numbers
+
+INDEX_MAX = 2**64 - 1
+
+# An empty line, a carriage return, a NUL byte and a last line without a newline.
+UNUSUAL_LINES = "a\n\nb\r\nc\0d\nlast"
+
+
+def test_empty_input_creates_an_empty_log_and_its_parents():
+    log = Log("some/new/parents/log")
+    assert has_line(log.append([]).stderr, r"^0 entries, 0 bytes, [\d.]+ seconds, \d+ syncs?$")
+    assert quiet(log.read()).stdout == ""
+
+
+def test_unusual_lines_round_trip(log):
+    result = raftlog("append", "--data", log, "--acks", input=UNUSUAL_LINES)
+    assert result.stdout == numbers(1, 5)
+    assert has_line(result.stderr, r"^5 entries, 10 bytes,.* \d+ syncs?$")
+    assert quiet(log.read()).stdout == UNUSUAL_LINES + "\n"
+
+
+@pytest.mark.parametrize("codec", ["auto", "none", "lz4"])
+@pytest.mark.parametrize("sync", ["always", "interval", "never"])
+def test_every_sync_mode_and_codec_round_trips(log, sync, codec):
+    result = log.append(range(1, 301), "--acks", "--sync", sync, "--codec", codec)
+    assert has_line(result.stderr, "^300 entries")
+    assert result.stdout == quiet(log.read()).stdout == numbers(1, 300)
+
+
+def run_with_peak_memory(*command, **options):
+    """Returns the result and the peak resident set size in bytes.
+
+    Uses time(1), because the `ru_maxrss` of a direct child includes the memory of pytest.
+    """
+    flags, unit = (["-l"], 1) if sys.platform == "darwin" else (["-f", "%M maximum resident"], 1024)
+    result = run("time", *flags, "-o", "peak", *command, **options)
+    return result, int(re.search(r"(\d+) +maximum resident", Path("peak").read_text())[1]) * unit
+
+
+@pytest.mark.needs("time")
+def test_five_million_lines_round_trip_in_bounded_memory(log):
+    count, chunk = 5_000_000, 100_000
+    with open("input", "w") as file:
+        file.writelines(numbers(n + 1, n + chunk) for n in range(0, count, chunk))
+    result, append_peak = run_with_peak_memory("raftlog", "append", "--data", log, stdin="input")
+    assert result.stderr.splitlines()[-1].split()[0] == str(count)
+    _, read_peak = run_with_peak_memory("raftlog", "read", "--data", log, stdout="output")
+    assert filecmp.cmp("input", "output", shallow=False)
+    # The lower bound detects a failed measurement.
+    assert 500_000 < append_peak < 100_000_000
+    assert 500_000 < read_peak < 100_000_000
+
+
+def test_read_prints_json_with_checksum_and_base64_payload(log):
+    log.append([UNUSUAL_LINES])
+    line = (
+        '{"format":"raftlog.entry/1","index":%d,"term":0,"kind":"data","crc":"%s","payload":"%s"}\n'
+    )
+    entries = [(1, "c1d04330", "YQ=="), (2, "00000000", ""), (3, "e9902ee9", "Yg0=")]
+    assert quiet(log.read("--json", "--to", 3)).stdout == "".join(line % e for e in entries)
+
+
+@pytest.mark.parametrize(
+    "options, expected",
+    [
+        ("--from 5 --to 99", "last\n"),
+        ("--from 6", ""),
+        (f"--from {INDEX_MAX} --json", ""),
+        ("--follow --from 5 --to 5", "last\n"),
+    ],
+)
+def test_read_prints_the_existing_part_of_a_range(log, options, expected):
+    log.append([UNUSUAL_LINES])
+    assert quiet(log.read(*options.split())).stdout == expected
+
+
+@pytest.mark.parametrize(
+    "rest, options, acks",
+    [("\nshort\n", ["--acks"], "1\n"), ("", [], "")],
+    ids=["terminated", "unterminated"],
+)
+def test_append_stops_at_an_oversized_line(log, rest, options, acks):
+    command = ["append", "--data", log, "--max-entry-bytes", 10, *options]
+    result = raftlog(*command, input=f"0123456789\n01234567890{rest}", status=Exit.BAD_INPUT)
+    assert result.stdout == acks
+    assert has_line(result.stderr, "line 2.* 10 bytes")
+    assert has_line(result.stderr, "^1 entry, 10 bytes,")
+    log.append(["x"])
+    assert quiet(log.read()).stdout == "0123456789\nx\n"
+
+
+@pytest.fixture
+def trimmed():
+    """A log that holds only entry 3."""
+    log = Log("log")
+    log.append(["one", "two", "three", "four"])
+    assert "entry 3" in raftlog("truncate", "--data", log, "--after", 3).stderr
+    assert "entry 3" in raftlog("compact", "--data", log, "--through", 2).stderr
+    return log
+
+
+def test_truncate_and_compact_remove_both_ends(trimmed):
+    assert quiet(trimmed.read()).stdout == "three\n"
+
+
+@pytest.mark.parametrize(
+    "command, message",
+    [
+        ("raftlog read --from 2 --data", r"entry 2.*compacted.* 3\b"),
+        ("raftlog read --to 2 --data", r" 3\b"),
+        ("raftlog read --from 1 --follow --data", r" 3\b"),
+        ("walinspect follow --from 1", r" 3\b"),
+        ("raftlog compact --through 4 --data", "entry 3"),
+        (f"raftlog compact --through {INDEX_MAX} --data", "entry 3"),
+        ("raftlog truncate --after 4 --data", "entry 3"),
+        ("raftlog truncate --after 1 --data", "entry 3"),
+    ],
+)
+def test_index_outside_the_log_reports_the_available_range(trimmed, command, message):
+    assert has_line(run(*command.split(), trimmed, status=Exit.NOT_FOUND).stderr, message)
+
+
+def test_compacting_a_compacted_prefix_succeeds(trimmed):
+    raftlog("compact", "--data", trimmed, "--through", 1)
+    assert trimmed.read().stdout == "three\n"
+
+
+def test_emptied_log_continues_at_its_next_index(trimmed):
+    assert "entry 2" in raftlog("truncate", "--data", trimmed, "--after", 2).stderr
+    assert quiet(trimmed.read()).stdout == ""
+    trimmed.append(["again"])
+    assert quiet(trimmed.read("--from", 3)).stdout == "again\n"
+    assert quiet(trimmed.verify()).lines[-1] == "verdict: clean"

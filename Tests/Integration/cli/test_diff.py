@@ -1,0 +1,57 @@
+"""`walinspect diff` treats entries as equal only if it can verify both."""
+
+from harness.faults import overwrite
+from harness.output import has_line, quiet
+from harness.process import walinspect
+from harness.sample import FIRST_FRAME, select
+
+
+def differences(*arguments):
+    return walinspect("diff", *arguments, status=1)
+
+
+def test_log_equals_itself_and_its_segments(intact):
+    for other in (intact, intact.first_segment):
+        assert quiet(walinspect("diff", intact, other)).lines[-1].endswith("equal")
+
+
+def test_different_payloads_differ(intact, log):
+    log.append(["something", "else"])
+    assert "differ" in quiet(differences(intact, log)).lines[-1]
+
+
+def test_only_the_corrupt_entries_of_a_batch_differ(intact, sample):
+    sample.corrupt_sealed_batch()
+    result = quiet(differences("--json", intact, sample))
+    assert select(result, type="unreadable", **{"in": ["B"]})
+    count = result.records[-1]["differences"]
+    assert 0 < count < 100
+    text = quiet(differences(intact, sample))
+    assert has_line(text.stdout, r"^entr\w+ [\d-]+: .* in B$")
+    assert f" {count} entr" in text.lines[-1]
+
+
+def test_corrupt_entries_differ_from_themselves(sample):
+    sample.corrupt_sealed_batch()
+    assert has_line(quiet(differences(sample, sample)).stdout, r"^entr\w+ [\d-]+: .* A and B$")
+
+
+def test_corruption_is_detected_without_a_manifest(intact, sample):
+    sample.corrupt_sealed_batch()
+    sample.remove_manifests()
+    result = differences("--json", intact, sample)
+    assert "manifest" in result.stderr
+    assert select(result, type="unreadable", **{"in": ["B"]})
+
+
+def test_corrupt_last_batch_differs(intact, sample):
+    first = sample.corrupt_last_batch()
+    result = quiet(differences("--json", sample, intact))
+    assert select(result, type="unreadable", firstIndex=first, lastIndex=800, **{"in": ["A"]})
+
+
+def test_corrupt_compressed_batch_differs(log):
+    log.append(["x" * 100] * 1000, "--codec", "lz4")
+    corrupt = log.copy("corrupt")
+    overwrite(corrupt.segments()[0], FIRST_FRAME + 134, b"DAMAGED!")
+    assert quiet(differences("--json", log, corrupt)).records[-1]["differences"] > 0

@@ -1,0 +1,163 @@
+"""Every `logbench` command prints its rows and cleans up. The runs are too short to judge speed."""
+
+import re
+import shlex
+import signal
+from pathlib import Path
+
+import pytest
+
+from harness.output import has_line
+from harness.process import TIMEOUT, Exit, run, spawn, wait_until
+from harness.sample import select
+
+FAILURE = 1
+CLUSTER = "cluster --seconds 0.2 --rounds 2 --clients 4"
+BRIEFLY = "--seconds 0.1 --rounds 1"
+
+
+def command_line(arguments):
+    return ["logbench", *shlex.split(arguments), "--patience", 0, "--data", Path.cwd() / "data"]
+
+
+def logbench(arguments, status=Exit.OK):
+    result = run(*command_line(arguments), status=status)
+    assert not Path("data").exists()
+    return result
+
+
+def check_cluster(arguments, is_expected, status=Exit.OK):
+    """Retries once, because a leader change on a busy host fails the requests in flight."""
+    for _ in range(2):
+        result = logbench(f"{CLUSTER} {arguments}", status=None)
+        if result.status == status and is_expected(result):
+            return
+    pytest.fail(f"unexpected result: {result}")
+
+
+@pytest.mark.parametrize(
+    "arguments, row",
+    [
+        ("embedded", "raftlog"),
+        ("daemons --pipeline 4", "raftlog"),
+        pytest.param("daemons", "ceiling", marks=pytest.mark.extended),
+        pytest.param("daemons --pipeline 16", "ceiling", marks=pytest.mark.extended),
+        pytest.param("embedded --burdened", "burdened", marks=pytest.mark.extended),
+    ],
+)
+def test_cluster_reports_throughput(arguments, row):
+    check_cluster(arguments, lambda result: has_line(result.stdout, f"^{row} +4 +[1-9]"))
+
+
+@pytest.mark.extended
+def test_cluster_reports_the_ratio_to_the_device_as_json():
+    def has_ratio(result):
+        return any(row["ratio"] is not None for row in select(result, program="device", clients=4))
+
+    check_cluster("--json", has_ratio)
+
+
+@pytest.mark.extended
+def test_cluster_reports_an_external_benchmark():
+    check_cluster(
+        "--beside 'other=echo ops/s=100 p50=5us p99=2ms'",
+        lambda result: has_line(result.stdout, "^other +4 +100 .* 5 +2000 "),
+    )
+
+
+@pytest.mark.parametrize(
+    "command, message",
+    [
+        ("echo nothing", "other.*ops/s=.*recs/s=.*nothing"),
+        pytest.param("./no-such-program", "status 127", marks=pytest.mark.extended),
+    ],
+)
+def test_cluster_fails_if_an_external_benchmark_gives_no_result(command, message):
+    check_cluster(
+        f"--beside 'other={command}'", lambda result: has_line(result.stderr, message), FAILURE
+    )
+
+
+@pytest.mark.parametrize(
+    "arguments, message",
+    [
+        ("cluster --clients 10000 --bytes 1048576", "at once"),
+        ("cluster --clients 0,4", "'0,4'"),
+        ("cluster --beside other", "--beside"),
+        ("all --quick --only nothing", "--only"),
+    ],
+)
+def test_invalid_arguments_are_rejected(arguments, message):
+    assert message in logbench(arguments, Exit.USAGE).stderr
+
+
+@pytest.mark.needs("pgrep")
+def test_sigterm_leaves_no_nodes_or_files(scratch):
+    def node_count():
+        # Only the nodes have a data directory below that of the benchmark.
+        pattern = f"--data .*/{re.escape(scratch.name)}/data/"
+        return len(run("pgrep", "-f", "--", pattern, status=(0, 1)).lines)
+
+    process = spawn(*command_line("failover"), stderr="logbench.stderr")
+    wait_until(lambda: node_count() == 3 or process.poll() is not None, "three nodes run")
+    process.terminate()
+    assert process.wait(TIMEOUT) in (-signal.SIGTERM, 128 + signal.SIGTERM)
+    assert not Path("data").exists()
+    wait_until(lambda: node_count() == 0, "all nodes have exited")
+
+
+@pytest.mark.parametrize(
+    "command, label",
+    [("recover", "killed"), pytest.param("catchup", "away", marks=pytest.mark.extended)],
+)
+def test_rejoin_benchmark_reports_a_row(command, label):
+    result = logbench(f"{command} --bytes 8388608 --rounds 1")
+    assert has_line(result.stdout, f"{label}[a-z, ]* [1-9]")
+
+
+@pytest.mark.extended
+def test_wal_reports_the_loaded_baseline():
+    result = logbench(f"wal --burdened --cell '16 threads' {BRIEFLY}")
+    assert has_line(result.stdout, r"^1 KiB, 16 threads +[\d.]+ .* [\d.]+-[\d.]*[1-9]\d*$")
+
+
+@pytest.mark.extended
+def test_wal_reports_an_external_benchmark():
+    peer = "other=echo recs/s=700 p50=5us p99=2ms {dir}/file"
+    result = logbench(f"wal --only append --cell '1 KiB x 1 ' --peer '{peer}' {BRIEFLY}")
+    assert has_line(result.stdout, "^  other +700 .* 5 +2000 *$")
+
+
+def test_core_reports_throughput():
+    assert has_line(logbench("core --entries 10000 --rounds 1").stdout, r"^ +3 +64 +4 +[\d.]*[1-9]")
+
+
+def test_failover_reports_a_median_as_json():
+    assert logbench("failover --rounds 1 --json").records[0]["median_ms"] >= 1
+
+
+@pytest.mark.extended
+def test_curves_reports_points_and_draws_a_chart():
+    result = logbench(f"curves --only members --chart chart.svg {BRIEFLY}")
+    assert has_line(result.stdout, "^members +7 +[1-9]")
+    assert "</svg>" in Path("chart.svg").read_text()
+
+
+@pytest.mark.extended
+@pytest.mark.linux
+@pytest.mark.needs("valgrind", "strip")
+def test_cost_fails_when_the_budget_is_exceeded():
+    Path("budget").write_text("record syncs 0.5\n")
+    result = logbench("cost --only record --budget budget", FAILURE)
+    assert has_line(result.stderr, r"[\d.]+ syncs.* 0\.5000")
+
+
+@pytest.mark.extended
+def test_all_compares_a_measurement_with_its_target():
+    result = logbench("all --quick --only failover")
+    assert has_line(result.stdout, r"leader.* <= 350 ms +\d+ ms .* (met|missed)$")
+
+
+def test_all_skips_a_target_whose_reference_program_is_missing():
+    result = logbench("all --quick --only reads --redis no-such-program")
+    assert has_line(result.stdout, "not measured.*no-such-program")

@@ -1,0 +1,108 @@
+"""`walinspect repair` discards entries only when the operator accepts their loss."""
+
+import pytest
+
+from harness.faults import overwrite
+from harness.output import has_line, quiet
+from harness.process import Exit, walinspect
+from harness.sample import IN_BATCH_HEADER, IN_ENTRIES, IN_FRAME_HEADER, numbers, select
+
+
+def plan(log):
+    [record] = quiet(walinspect("repair", "--json", log)).records
+    return record
+
+
+def plan_text(log):
+    return quiet(walinspect("repair", log)).stdout
+
+
+def losses(log):
+    return [(loss["firstIndex"], loss["lastIndex"]) for loss in plan(log)["losses"]]
+
+
+def apply(log, *accepted, **options):
+    arguments = [word for loss in accepted for word in ("--accept-loss", loss)]
+    return walinspect("repair", log, "--apply", *arguments, **options)
+
+
+def test_nothing_changes_until_the_loss_is_accepted(sample):
+    first = sample.corrupt_last_batch()
+    before = sample.fingerprint()
+    assert losses(sample) == [(first, 800)]
+    text = plan_text(sample)
+    assert has_line(text, f"entries {first}-800$")
+    assert f"--accept-loss {first}-800" in text
+    assert "--accept-loss" in apply(sample, status=Exit.CORRUPT).stderr
+    assert sample.fingerprint() == before
+
+
+def test_accepted_repair_quarantines_the_corrupt_data(sample):
+    sample.corrupt_last_batch()
+    apply(sample, "1-800")
+    sample.verify(status=(Exit.OK, Exit.RECOVERABLE))
+    assert list((sample.path / "quarantine").iterdir())
+
+
+def test_intact_batch_bounds_the_loss_of_a_corrupt_frame_header(sample):
+    first = sample.corrupt_last_headers(IN_FRAME_HEADER)
+    assert losses(sample) == [(first, 800)]
+
+
+class TestLossWithUnknownEnd:
+    @pytest.fixture
+    def first(self, sample):
+        return sample.corrupt_last_headers(IN_FRAME_HEADER, IN_BATCH_HEADER)
+
+    def test_plan_has_no_last_index(self, sample, first):
+        assert losses(sample) == [(first, None)]
+        assert has_line(plan_text(sample), f"from {first} on$")
+
+    def test_smaller_ranges_do_not_accept_it(self, sample, first):
+        before = sample.fingerprint()
+        for accepted in (first, f"{first}-800", f"{first}-999999", f"{first + 1}-"):
+            result = apply(sample, accepted, status=Exit.CORRUPT)
+            assert has_line(result.stderr, rf"--accept-loss {first}-(?!\d)")
+        assert sample.fingerprint() == before
+
+    def test_open_range_accepts_it(self, sample, first):
+        apply(sample, f"{first}-")
+        assert sample.read().stdout == numbers(1, first - 1)
+
+
+def test_separate_losses_keep_the_entries_between_them(sample):
+    sample.remove_first_segment()
+    head = sample.sealed[0]["lastIndex"]
+    tail = sample.corrupt_last_headers(IN_FRAME_HEADER, IN_BATCH_HEADER)
+    assert losses(sample) == [(1, head), (tail, None)]
+    result = apply(sample, f"1-{head}", status=Exit.CORRUPT)
+    assert has_line(result.stderr, rf"--accept-loss 1-{head} --accept-loss {tail}-(?!\d)")
+    apply(sample, f"1-{head}", f"{tail}-")
+    assert sample.read().stdout == numbers(head + 1, tail - 1)
+
+
+def test_missing_active_segment_is_a_loss_with_unknown_end(sample):
+    sample.active_segment.unlink()
+    assert losses(sample) == [(sample.active["firstIndex"], None)]
+
+
+def test_corruption_in_the_middle_shows_the_cost_of_keeping_each_side(sample):
+    # The offset varies, because a busy host writes sync markers between batches.
+    dump = quiet(walinspect("dump", sample, "--from", 350, "--to", 350, "--json"))
+    [frame] = select(dump, type="frame")
+    overwrite(sample.path / frame["file"], frame["offset"] + IN_ENTRIES, b"DAMAGED!")
+    assert has_line(plan_text(sample), "--keep before.* entr.*--keep after.* entr")
+
+
+def test_missing_manifest_is_rebuilt_without_loss(sample):
+    sample.remove_manifests()
+    apply(sample)
+    assert sample.read().stdout == numbers(1, 800)
+
+
+def test_lost_vote_is_repaired_without_accepting_a_loss(sample):
+    sample.corrupt_votes(offset=30)
+    assert has_line(plan_text(sample), "^note: .*vote-0.*vote-1")
+    assert has_line(quiet(apply(sample)).lines[-1], r"vote.*term \d+")
+    assert plan(sample)["isNothing"]
+    assert plan_text(sample) == "nothing to repair\n"

@@ -1,0 +1,52 @@
+"""Seed selection and trace output of `raftlog-sim`."""
+
+import json
+import re
+
+import pytest
+
+from harness.output import quiet
+from harness.process import run
+
+EVENT_FIELDS = {"time", "node", "event", "sent", "term", "vote", "role"}
+LOG_FIELDS = {"commit", "applied", "durable", "compacted", "lastIndex", "lastTerm", "isMarked"}
+CLUSTER_FIELDS = {"leader", "configurationIndex", "members", "joint"}
+
+
+@pytest.mark.parametrize("option, seeds", [("--seeds", {"1", "2"}), ("--seed", {"2"})])
+def test_seeds_is_a_count_and_seed_is_a_value(option, seeds):
+    output = quiet(run("raftlog-sim", "sectors", option, 2)).stdout
+    assert set(re.findall(r"^seed (\d+),", output, re.MULTILINE)) == seeds
+
+
+@pytest.fixture
+def trace():
+    events = run("raftlog-sim", "cluster", "--seed", 2, "--steps", 2000, "--trace").records
+    assert events
+    return events
+
+
+def test_trace_events_have_all_fields(trace):
+    for event in trace:
+        assert EVENT_FIELDS <= event.keys()
+        if event["role"] != "down":
+            assert LOG_FIELDS | CLUSTER_FIELDS <= event.keys()
+        if event.get("received"):
+            assert "receivedFrom" in event
+
+
+def canonical(message):
+    """The message without the size of its entries, which each side computes separately."""
+    if isinstance(message.get("entries"), dict):
+        message = {**message, "entries": {**message["entries"], "bytes": None}}
+    return json.dumps(message, sort_keys=True)
+
+
+def test_every_received_message_in_a_trace_was_sent(trace):
+    sent, received_types = set(), set()
+    for event in trace:
+        sent.update(map(canonical, event["sent"]))
+        if message := event.get("received"):
+            assert canonical(message) in sent
+            received_types.add(message["type"])
+    assert len(received_types) >= 6

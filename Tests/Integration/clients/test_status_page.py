@@ -1,0 +1,58 @@
+"""The status page, rendered by Chromium. SCREENSHOT=FILE saves the leader's page as a PNG."""
+
+import os
+import re
+import shutil
+
+import pytest
+
+from harness.cluster import HOST
+from harness.process import run
+
+pytestmark = [pytest.mark.extended, pytest.mark.needs("chromium")]
+
+BROWSER = (
+    "chromium --headless --no-sandbox --disable-gpu --user-data-dir=browser "
+    "--window-size=1100,760 --virtual-time-budget=5000 --enable-logging=stderr"
+)
+
+
+def render(node, action="--dump-dom"):
+    """Runs the page for five seconds of virtual time. It must log nothing to the console."""
+    result = run(*BROWSER.split(), action, f"http://{HOST}:{node.admin_port}/")
+    assert "CONSOLE" not in result.stderr.upper()
+    return result.stdout
+
+
+def text_of(dom, id):
+    """The text of an element, with a space in place of each run of tags."""
+    element = re.search(rf'<(\w+)[^>]* id="{id}".*?</\1>', dom)
+    assert element, f"no element '{id}' in {dom}"
+    return re.sub(r"(<[^>]*>)+", " ", element[0]).strip()
+
+
+def test_leader_page_shows_term_members_and_segments(cluster, pytestconfig):
+    def check():
+        leader = cluster.leader()
+        leader.call("XADD", "stream", "*", "field", "value")
+        dom = render(leader)
+        assert re.match(rf"lead.* term {leader.status()['term']}\b", text_of(dom, "state"))
+        for node in cluster:
+            role = "leader" if node is leader else "follower"
+            assert f"{role} {node.peer_address}" in text_of(dom, "members")
+        assert re.match(r"1 segment, \d.*B\b", text_of(dom, "size"))
+
+    cluster.start().retry_on_election(check)
+    if destination := os.environ.get("SCREENSHOT"):
+        render(cluster.leader(), "--screenshot=page.png")
+        shutil.copyfile("page.png", pytestconfig.invocation_params.dir / destination)
+    cluster.stop()
+
+
+def test_follower_page_names_the_leader(cluster):
+    def check():
+        state = text_of(render(cluster.follower()), "state")
+        assert re.match(rf"follow.* node {cluster.leader().id}\b.* term \d", state)
+
+    cluster.start().retry_on_election(check)
+    cluster.stop()

@@ -1,0 +1,110 @@
+"""One bit flips on the disk of a running node."""
+
+import re
+
+import pytest
+import redis
+
+from harness.cluster import Workload, client_addresses
+from harness.faults import flip_bits
+from harness.process import Exit, raftlog
+
+
+def start(cluster, size, keys):
+    """Starts a cluster with two sealed segments or more, and entries in the active segment."""
+    cluster.start("--scrub-every", "3s", "--snapshot-every", "off", size=size)
+    cluster.retry_on_election(lambda: cluster.leader().fill(keys, keys, 8_000_000 // keys, 16))
+    cluster.converge()
+    assert len(cluster.leader().log.segments()) >= 3
+
+
+def corrupt(node, kind):
+    """Flips a bit in the tenth key of a file, and returns the file and the offset."""
+
+    def locate():
+        if kind == "snapshot":
+            file = max(node.log.path.glob("snapshot-*"))
+        else:
+            file = node.log.segments()[{"sealed": 0, "active": -1}[kind]]
+        offsets = [match.start() for match in re.finditer(b"key:0", file.read_bytes())]
+        # Valid frames must follow, or the corruption would look like a torn write.
+        if len(offsets) >= 100:
+            return file, offsets[9]
+        assert kind == "active", f"{file} has too few keys"
+        node.cluster.retry_on_election(lambda: node.fill(100, 100, 1000))
+        return None
+
+    if kind == "snapshot":
+        node.call("RAFT", "SNAPSHOT")
+    file, offset = node.cluster.wait_until(locate, "the active segment has entries")
+    flip_bits(file, offset)
+    return file, offset
+
+
+@pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=pytest.mark.extended)])
+def test_background_scrub_repairs_corruption_without_affecting_clients(cluster, scale, role):
+    start(cluster, size=3, keys=scale(2000, extended=8000))
+    node = cluster.leader() if role == "leader" else cluster.follower()
+
+    def wait_for_repairs(count):
+        metrics = ["raftlog_damaged_files_total", "raftlog_healed_files_total"]
+        cluster.wait_until(
+            lambda: all(node.metric(name) == count for name in metrics),
+            f"{node} has found and repaired {count} files",
+        )
+
+    workload = Workload("scrub", cluster)
+    for count, kind in enumerate(["sealed", "active", "snapshot"], 1):
+        corrupt(node, kind)
+        wait_for_repairs(count)
+        node.log.verify()
+    workload.stop_and_verify()
+
+    # The command also succeeds after a repair, so only its output shows that none was needed.
+    scrub = raftlog("scrub", "--at", client_addresses(cluster))
+    assert scrub.stdout.count("nothing is damaged") == 3
+    assert node.metric("raftlog_scrubbed_bytes_total") > 0
+    cluster.stop_and_verify()
+
+
+@pytest.mark.parametrize("kind", ["sealed", "active"])
+def test_single_node_reports_corrupt_segment_and_discards_nothing(cluster, scale, kind):
+    start(cluster, size=1, keys=scale(2000, extended=8000))
+    node = cluster[1]
+    file, offset = corrupt(node, kind)
+    keys = node.call("DBSIZE")
+    with pytest.raises(redis.ResponseError, match=f"^MISCONF.*{re.escape(file.name)}"):
+        node.call("RAFT", "SCRUB")
+    assert node.call("PING") == "PONG"
+
+    node.kill()
+    node.start()
+    assert node.wait() == Exit.CORRUPT
+    assert file.name in node.stderr.splitlines()[-1]
+
+    flip_bits(file, offset)
+    node.start()
+    cluster.wait_until(lambda: node.try_call("DBSIZE") == keys, "all keys are back")
+    assert node.call("SET", "after", "restart") == "OK"
+    assert node.call("RAFT", "SNAPSHOT") > 0
+    cluster.stop_and_verify()
+
+
+def test_verify_names_corrupt_snapshot_and_its_fallback(cluster):
+    node = cluster.start("--snapshot-every", "off", size=1)[1]
+    node.fill(100, 100, 1000)
+    node.call("RAFT", "SNAPSHOT")
+    cluster.stop()
+    fallback, newest = sorted(node.log.path.glob("snapshot-*"))
+    offset = newest.read_bytes().index(b"key:0")
+
+    flip_bits(newest, offset)
+    records = node.log.verify("--json", status=Exit.RECOVERABLE).records
+    (finding,) = [record for record in records if record["type"] == "snapshot"]
+    assert finding["file"] == newest.name
+    assert "snapshot-0-0" in finding["action"]
+    text = node.log.verify(status=Exit.RECOVERABLE).stdout
+    assert re.search(f"{newest.name}.*{fallback.name}", text)
+
+    flip_bits(newest, offset)
+    node.log.verify()

@@ -1,0 +1,97 @@
+"""`raftlog recover-quorum` creates a new cluster from one surviving node."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from harness.log import Log
+from harness.process import Exit, raftlog, walinspect
+
+VALUES = {"key1": "1", "key2": "2", "key3": "3", "after-snapshot": "4"}
+
+
+def recover_quorum(node, *arguments, **options):
+    return raftlog("recover-quorum", "--data", node.log, *arguments, **options)
+
+
+def write(node, key, value):
+    assert node.cluster.retry_on_election(lambda: node.call("SET", key, value)) == "OK"
+
+
+@pytest.fixture
+def survivor(cluster):
+    """Node 1 of a killed cluster. It holds `VALUES`, partly in a snapshot."""
+    for node in cluster.start():
+        write(node, f"key{node.id}", node.id)
+    assert cluster[1].call("RAFT", "SNAPSHOT") > 0
+    write(cluster[2], "after-snapshot", 4)
+    cluster.converge()
+    for node in cluster:
+        node.kill()
+    return cluster[1]
+
+
+def test_recovery_rejects_directory_of_running_node(cluster):
+    recover_quorum(cluster.start(size=1)[1], status=Exit.LOCKED)
+
+
+def test_dry_run_reports_first_lost_index_and_changes_nothing(survivor):
+    before = survivor.log.fingerprint()
+    plan = recover_quorum(survivor).stdout
+    last = walinspect("diff", "--json", survivor.log, survivor.log).records[-1]["lastIndex"]
+    assert f"from {last + 1} " in plan
+    assert "--into" in plan
+    assert survivor.log.fingerprint() == before
+
+
+def test_recovery_rejects_existing_destination(cluster, survivor):
+    result = recover_quorum(survivor, "--into", cluster[2].log, status=Exit.USAGE)
+    assert str(cluster[2].log) in result.stderr
+
+
+def test_interrupted_recovery_blocks_recovery_and_serve_until_removed(survivor):
+    leftover = Path("new.unfinished/leftover")
+    leftover.mkdir(parents=True)
+    assert "new.unfinished" in recover_quorum(survivor, "--into", "new", status=Exit.USAGE).stderr
+    serve = ["serve", "--id", 1, "--data", "new", "--peers", survivor.member]
+    assert "recover-quorum" in raftlog(*serve, status=Exit.USAGE).stderr
+
+    leftover.rmdir()
+    leftover.parent.rmdir()
+    recover_quorum(survivor, "--into", "new")
+
+
+def test_recovery_lists_old_members_and_the_command_to_start(cluster, survivor):
+    output = recover_quorum(survivor, "--into", "new").stdout
+    expected = [survivor.log, cluster[2].peer_address, cluster[3].peer_address, "serve --id 1"]
+    assert re.search(".*".join(re.escape(str(text)) for text in expected), output, re.DOTALL)
+
+
+def test_recovered_cluster_keeps_data_grows_and_rejects_old_member(cluster, survivor):
+    def restart(node, log):
+        node.kill()
+        node.log = log
+        node.start()
+
+    recover_quorum(survivor, "--into", "new-1")
+    old_log = cluster[3].log
+    for node in cluster:
+        node.log = Log(f"new-{node.id}")
+    survivor.start(peers=[survivor])
+    cluster.wait_until_ready()
+    assert {key: survivor.call("GET", key) for key in VALUES} == VALUES
+
+    for node in cluster[2], cluster[3]:
+        node.start("--join", survivor.peer_address, peers=[node])
+        raftlog("members", "add", node.member, "--at", survivor.client_address)
+    write(cluster[3], "after-join", 5)
+
+    restart(cluster[3], old_log)
+    cluster.wait_until(
+        lambda: any("it belongs to group" in node.stderr for node in cluster),
+        "the member of the old cluster is rejected",
+    )
+    restart(cluster[3], Log("new-3"))
+    write(cluster[3], "after-rejection", 6)
+    cluster.stop_and_verify()

@@ -1,0 +1,73 @@
+"""Nodes are replaced, or move to another address."""
+
+import pytest
+
+from harness.cluster import Node, Workload, client_addresses, free_port
+from harness.process import raftlog
+
+
+def measure_election(cluster, name):
+    """Kills the leader under load, and returns the resulting outage in milliseconds."""
+    workload = Workload(name, cluster)
+    cluster.wait_for_writes()
+    leader = cluster.leader()
+    leader.kill()
+    cluster.wait_for_writes()
+    leader.start()
+    return workload.stop_and_verify()
+
+
+def replace(cluster, old):
+    """Replaces a node under load, and returns the longest outage in milliseconds."""
+    new = Node(cluster, old.id + 3)
+    new.start("--join", ",".join(node.peer_address for node in cluster), peers=[new])
+    involved = [*cluster, new]
+    cluster.nodes.append(new)
+    remaining = [node for node in involved if node is not old]
+    workload = Workload(f"replace{old.id}", involved, "--finally", client_addresses(remaining))
+    cluster.wait_for_writes()
+    raftlog("members", "replace", old.id, new.member, "--at", client_addresses(involved))
+    old.stop()
+    cluster.nodes.remove(old)
+    cluster.wait_for_writes()
+    return workload.stop_and_verify()
+
+
+def test_rolling_replacement_stalls_clients_no_longer_than_two_elections(cluster):
+    cluster.start()
+    election = max(measure_election(cluster, f"election{number}") for number in range(3))
+    outages = [replace(cluster, old) for old in list(cluster)]
+    cluster.stop_and_verify()
+    print(f"outages: replacements {outages} ms, slowest election {election} ms")
+    assert max(outages) <= 2 * election
+
+
+@pytest.mark.parametrize(
+    "addresses", ["unused", pytest.param("of-former-members", marks=pytest.mark.extended)]
+)
+def test_moved_nodes_find_each_other_after_restart(cluster, addresses):
+    cluster.start()
+    if addresses == "unused":
+        ports = [free_port(), free_port()]
+    else:
+        ports = [node.peer_port for node in cluster]
+        for node in list(cluster):
+            replace(cluster, node)
+
+    # Each node is given only its own address, so it must take the others from its log.
+    *moved, unmoved = cluster
+    for node, port in zip(moved, ports):
+        node.stop()
+        node.peer_port = port
+        node.start(peers=[node])
+        raftlog("members", "add", node.member, "--at", client_addresses(cluster))
+    cluster.converge()
+
+    for node in cluster:
+        node.kill()
+    for node in moved:
+        node.start(peers=[node])
+    cluster.leader()
+    unmoved.start(peers=[unmoved])
+    cluster.wait_until_ready()
+    cluster.stop_and_verify()

@@ -1,0 +1,187 @@
+"""Options, test selection and shared fixtures of the integration tests."""
+
+import argparse
+import functools
+import os
+import random
+import re
+import shutil
+import signal
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from harness.cluster import Cluster, release_ports
+from harness.faults import Fault, compile_fault_library
+from harness.log import Log
+from harness.privileges import STARTED_BY_ROOT, drop_privileges
+from harness.process import REPOSITORY, kill_children, unavailable
+
+PROGRAMS = ["raftlog", "walinspect", "logbench", "raftlog-sim", "raftlog-clients"]
+
+
+def part(text):
+    match = re.fullmatch(r"(\d+)/(\d+)", text)
+    if not match or not 1 <= int(match[1]) <= int(match[2]):
+        raise argparse.ArgumentTypeError(f"expected K/N with K between 1 and N, got '{text}'")
+    return int(match[1]), int(match[2])
+
+
+def positive(text):
+    if not text.isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"expected a positive integer, got '{text}'")
+    return int(text)
+
+
+def pytest_addoption(parser):
+    add = parser.getgroup("raftlog").addoption
+    add("--extended", action="store_true", help="also run the extended tests")
+    add("--part", type=part, metavar="K/N", help="also run every Nth extended test from the Kth")
+    add("--rounds", type=positive, help="number of rounds in the kill and pause tests")
+    add("--seed", type=positive, default=random.randrange(1, 1 << 30), help="random by default")
+
+
+def pytest_report_header(config):
+    return f"repeat the random choices with --seed={config.option.seed}"
+
+
+def pytest_collection_modifyitems(config, items):
+    """Leaves out the extended tests and benchmarks that were not requested."""
+    named = {(config.invocation_params.dir / a.split("::")[0]).resolve() for a in config.args}
+    optional = [item for item in items if item.path.resolve() not in named]
+    omitted = {item for item in optional if item.get_closest_marker("benchmark")}
+    if not config.option.extended:
+        extended = [item for item in optional if item.get_closest_marker("extended")]
+        if config.option.part:
+            k, n = config.option.part
+            del extended[k - 1 :: n]
+        omitted.update(extended)
+    config.hook.pytest_deselected(items=list(omitted))
+    items[:] = [item for item in items if item not in omitted]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    """Adds the last messages of background processes to the report of a failed test."""
+    report = yield
+    if report.failed and report.when == "call":
+        for file in sorted(item.funcargs["scratch"].glob("*.stderr")):
+            lines = file.read_text(errors="replace").splitlines()
+            report.sections.append((file.name, "\n".join(lines[-15:])))
+    return report
+
+
+@pytest.fixture(scope="session", autouse=True)
+def session_directory(pytestconfig):
+    """Drops privileges and puts copies of the programs on PATH, where any user can run them."""
+    built = Path(os.environ.get("RAFTLOG_BIN") or REPOSITORY / ".build/release")
+    if not (built / "raftlog").is_file():
+        pytest.exit(f"no raftlog in {built}; run `swift build -c release`, or set RAFTLOG_BIN")
+    drop_privileges()
+    # Run the cleanup after any termination signal. Installing a handler also keeps children from
+    # inheriting an ignored signal from a shell that started the tests in the background.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    with (
+        tempfile.TemporaryDirectory(prefix="raftlog-") as name,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        directory = Path(name).resolve()
+        programs = directory / "bin"
+        programs.mkdir()
+        for program in PROGRAMS:
+            if (built / program).is_file():
+                shutil.copy(built / program, programs)
+        for variable in list(os.environ):
+            if variable.startswith(("RAFTLOG_", "LC_", "XDG_", "NO_COLOR", "COLUMNS")):
+                patch.delenv(variable)
+        patch.setenv("PATH", f"{programs}:{os.environ['PATH']}:/usr/sbin:/sbin")
+        patch.setenv("HOME", str(directory))
+        patch.setenv("LANG", "C.UTF-8")
+        patch.setenv("SWIFT_BACKTRACE", "enable=no")
+        yield directory
+
+
+@pytest.fixture(autouse=True)
+def prerequisites(request):
+    """Enforces the `linux`, `root` and `needs` markers."""
+    if request.node.get_closest_marker("linux") and sys.platform != "linux":
+        pytest.skip("needs Linux")
+    if request.node.get_closest_marker("root") and not STARTED_BY_ROOT:
+        unavailable("needs root for its setup")
+    for marker in request.node.iter_markers("needs"):
+        for program in marker.args:
+            if not shutil.which(program):
+                tier = "extended" if request.node.get_closest_marker("extended") else "test"
+                unavailable(f"needs {program}; run `Tests/setup.sh {tier}`")
+
+
+@pytest.fixture(autouse=True)
+def scratch(session_directory, monkeypatch):
+    """An empty directory, which is the working directory and TMPDIR of the test."""
+    with tempfile.TemporaryDirectory(dir=session_directory) as directory:
+        monkeypatch.chdir(directory)
+        monkeypatch.setenv("TMPDIR", directory)
+        yield Path(directory)
+        kill_children()
+        release_ports()
+
+
+@pytest.fixture
+def log(scratch):
+    """A standalone log whose directory does not exist yet."""
+    return Log(scratch / "log")
+
+
+@pytest.fixture
+def cluster():
+    """A cluster without nodes. Call `start`."""
+    return Cluster()
+
+
+@pytest.fixture(scope="session")
+def inject(session_directory):
+    """Creates a `Fault`: `inject(directory, "pwrite", "EIO", nth=3)`."""
+    if sys.platform != "linux":
+        pytest.skip("needs Linux")
+    return functools.partial(Fault, compile_fault_library(session_directory))
+
+
+@pytest.fixture
+def seed(pytestconfig):
+    return pytestconfig.option.seed
+
+
+@pytest.fixture
+def rng(seed, request):
+    """A random generator that depends only on `--seed` and the name of the test."""
+    return random.Random(f"{seed} {request.node.name}")
+
+
+@pytest.fixture
+def scale(pytestconfig):
+    """Chooses a workload size by tier: `scale(1_000, extended=50_000)`."""
+    return lambda default, extended: extended if pytestconfig.option.extended else default
+
+
+@pytest.fixture
+def rounds(pytestconfig, scale, capsys):
+    """Counts from 1 to `--rounds` and shows progress: `for number in rounds(10, extended=30)`."""
+
+    def show(text):
+        with capsys.disabled():
+            if sys.stderr.isatty():
+                # Save the cursor, replace the rest of the line, and restore the cursor.
+                print(f"\0337\033[K{text}\0338", end="", file=sys.stderr, flush=True)
+
+    def count(default, extended):
+        total = pytestconfig.option.rounds or scale(default, extended)
+        for number in range(1, total + 1):
+            print(f"round {number} of {total}")
+            show(f" round {number} of {total}")
+            yield number
+
+    yield count
+    show("")

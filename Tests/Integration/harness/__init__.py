@@ -1,0 +1,7 @@
+"""Shared code of the integration tests. Docs/Testing.md explains how to write and run a test."""
+
+import pytest
+
+pytest.register_assert_rewrite(
+    "harness.cluster", "harness.faults", "harness.log", "harness.process"
+)

@@ -1,0 +1,326 @@
+"""A cluster of `raftlog serve` processes on the loopback interface."""
+
+import contextlib
+import http.client
+import random
+import re
+import signal
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from .log import Log
+from .process import TIMEOUT, Exit, spawn, wait_until, walinspect
+
+HOST = "127.0.0.1"
+
+_port_locks = []
+
+
+def free_port():
+    """Reserves a TCP port until the test ends.
+
+    The port is below the ephemeral range, so no outgoing connection takes it while its node is
+    down. A UDP socket with the same number keeps concurrent test runs from choosing it.
+    """
+    for port in random.SystemRandom().sample(range(10000, 32000), 1000):
+        lock = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            lock.bind((HOST, port))
+            with socket.socket() as probe:
+                probe.bind((HOST, port))
+        except OSError:
+            lock.close()
+        else:
+            _port_locks.append(lock)
+            return port
+    raise OSError("no free TCP port between 10000 and 32000")
+
+
+def release_ports():
+    while _port_locks:
+        _port_locks.pop().close()
+
+
+def client_addresses(nodes):
+    """The value of `--at` for some nodes."""
+    return ",".join(node.client_address for node in nodes)
+
+
+class Node:
+    """One node. It keeps its ports and its data directory across restarts."""
+
+    def __init__(self, cluster, id):
+        self.cluster, self.id = cluster, id
+        self.peer_port, self.client_port, self.admin_port = free_port(), free_port(), free_port()
+        self.log = Log(Path(f"data-{id}").absolute())
+        self.process = None
+        self._stderr = Path(f"node-{id}.stderr").absolute()
+
+    def __repr__(self):
+        return f"node {self.id}"
+
+    @property
+    def peer_address(self):
+        return f"{HOST}:{self.peer_port}"
+
+    @property
+    def client_address(self):
+        return f"{HOST}:{self.client_port}"
+
+    @property
+    def member(self):
+        """This node as `--peers` and `raftlog members` take it."""
+        return f"{self.id}={self.peer_address}"
+
+    @property
+    def stderr(self):
+        """The log messages of all runs of this node."""
+        return self._stderr.read_text(errors="replace")
+
+    def start(self, *arguments, peers=None, **options):
+        """Starts the process. `peers` are the nodes in `--peers`: all members by default."""
+        assert self.process is None, f"{self} is already started"
+        settings = {
+            "--id": self.id,
+            "--data": self.log,
+            "--peers": ",".join(node.member for node in peers or self.cluster.nodes),
+            "--client": self.client_address,
+            "--metrics": f"{HOST}:{self.admin_port}",
+        }
+        command = ["raftlog", "serve", *(word for item in settings.items() for word in item)]
+        options = {"stdout": self._stderr, "stderr": self._stderr, **options}
+        self.process = spawn(*command, *self.cluster.arguments, *arguments, **options)
+
+    def has_exited(self):
+        return self.process.poll() is not None
+
+    def wait(self):
+        """Waits for the process to exit and returns its status."""
+        process, self.process = self.process, None
+        return process.wait(TIMEOUT)
+
+    def kill(self):
+        self.process.kill()
+        assert self.wait() == -signal.SIGKILL, f"{self} had already exited"
+
+    def stop(self):
+        self.process.terminate()
+        assert self.wait() == Exit.OK, f"{self} did not shut down cleanly"
+
+    @contextlib.contextmanager
+    def _connection(self):
+        options = dict(self.cluster.client_options)
+        connection = (redis.SSLConnection if options.pop("ssl", False) else redis.Connection)(
+            host=HOST,
+            port=self.client_port,
+            protocol=2,
+            decode_responses=True,
+            socket_timeout=TIMEOUT,
+            retry=Retry(NoBackoff(), 0),
+            **options,
+        )
+        try:
+            yield connection
+        finally:
+            connection.disconnect()
+
+    def call(self, *command):
+        """Sends one command on a new connection, without retries. Raises `redis.RedisError`."""
+        with self._connection() as connection:
+            connection.send_command(*command)
+            return connection.read_response()
+
+    def fill(self, writes, keys, value_bytes, clients=8):
+        """Sets keys such as `key:000000000042` to incompressible values, in a cycle of `keys`."""
+
+        def write(client):
+            value = random.Random(client).randbytes(value_bytes)
+            with self._connection() as connection:
+                for number in range(client, writes, clients):
+                    connection.send_command("SET", f"key:{number % keys:012}", value)
+                    assert connection.read_response() == "OK"
+
+        with ThreadPoolExecutor(clients) as pool:
+            list(pool.map(write, range(clients)))
+
+    def try_call(self, *command):
+        """Like `call`, but returns None if the node is unreachable or replies with an error."""
+        try:
+            return self.call(*command)
+        except redis.RedisError:
+            return None
+
+    def status(self):
+        """The fields of RAFT STATUS, with numbers as integers. Empty if the node is down."""
+        lines = (self.try_call("RAFT", "STATUS") or "").splitlines()
+        fields = (line.split(":", 1) for line in lines if ":" in line)
+        return {name: int(value) if value.isdigit() else value for name, value in fields}
+
+    def get(self, path):
+        """The status and body of an HTTP request, or `(None, "")` if the node is down."""
+        connection = http.client.HTTPConnection(HOST, self.admin_port, timeout=TIMEOUT)
+        try:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        except ConnectionError:
+            return None, ""
+        finally:
+            connection.close()
+
+    def is_ready(self):
+        return self.get("/readyz")[0] == 200
+
+    def metric(self, name):
+        """The value of a Prometheus metric, or None if the node does not export it."""
+        match = re.search(rf"^{name}(?:{{.*}})? (\S+)$", self.get("/metrics")[1], re.MULTILINE)
+        return float(match[1]) if match else None
+
+
+class Cluster:
+    """The members of a cluster. A test that changes the membership updates `nodes`."""
+
+    def __init__(self):
+        self.nodes = []
+        self.arguments = ()
+        self.client_options = {}  # For `redis.Connection`, plus `ssl=True` for TLS.
+
+    def __getitem__(self, id):
+        return next(node for node in self.nodes if node.id == id)
+
+    def __iter__(self):
+        return iter(self.nodes)
+
+    @property
+    def running(self):
+        return [node for node in self.nodes if node.process]
+
+    def start(self, *arguments, size=3):
+        """Starts `size` nodes with extra `serve` arguments, and waits until all are ready."""
+        self.arguments = arguments
+        self.nodes = [Node(self, id) for id in range(1, size + 1)]
+        for node in self.nodes:
+            node.start()
+        self.wait_until_ready()
+        return self
+
+    def wait_until(self, condition, description):
+        """Like `process.wait_until`, but fails as soon as a running node exits."""
+        __tracebackhide__ = True
+
+        def check():
+            for node in self.running:
+                assert not node.has_exited(), f"{node} exited with {node.process.returncode}"
+            return condition()
+
+        return wait_until(check, description)
+
+    def wait_until_ready(self):
+        self.wait_until(lambda: all(n.is_ready() for n in self.running), "all nodes are ready")
+
+    def current_leader(self):
+        """The running node that is leader in the highest term, or None."""
+        statuses = ((node, node.status()) for node in self.running)
+        terms = {node: s["term"] for node, s in statuses if s.get("role") == "leader"}
+        return max(terms, key=terms.get, default=None)
+
+    def leader(self):
+        return self.wait_until(self.current_leader, "a leader is elected")
+
+    def follower(self):
+        leader = self.leader()
+        return next(node for node in self.running if node is not leader)
+
+    def retry_on_election(self, action):
+        """Runs `action`, up to three times if it fails while the leader changes.
+
+        A busy host can cause an election at any time, and requests in flight may then fail.
+        """
+
+        def leader_changes():
+            self.wait_until_ready()
+            return [node.metric("raftlog_leader_changes_total") for node in self.running]
+
+        for _ in range(2):
+            before = leader_changes()
+            try:
+                return action()
+            except (AssertionError, redis.RedisError):
+                if leader_changes() == before:
+                    raise
+        return action()
+
+    def wait_for_writes(self, count=20):
+        """Waits until a running workload has had `count` more entries committed."""
+
+        def commit_index():
+            return max(node.status().get("commit", 0) for node in self.running)
+
+        target = self.leader().status()["last"] + count
+        self.wait_until(lambda: commit_index() >= target, f"entry {target} is committed")
+
+    def wait_until_logs_match(self):
+        try:
+            self.wait_until(lambda: self.log_difference() is None, "the logs match")
+        except pytest.fail.Exception:
+            print(self.log_difference())
+            raise
+
+    def converge(self):
+        """Waits until all running nodes have applied the same index, and returns it."""
+
+        def common_index():
+            indices = {node.status().get("applied") for node in self.running}
+            return indices if len(indices) == 1 and None not in indices else None
+
+        return self.wait_until(common_index, "all nodes have applied the same index").pop()
+
+    def log_difference(self, through=1):
+        """None if the logs match wherever they overlap, up to index `through` at least."""
+        first, *others = self.nodes
+        for other in others:
+            diff = walinspect("diff", "--json", first.log, other.log, status=None)
+            if diff.status != Exit.OK or (diff.records[-1].get("lastIndex") or 0) < through:
+                return diff
+        return None
+
+    def stop(self):
+        """Shuts down the running nodes once they converge, and returns their applied index."""
+        applied = self.converge()
+        for node in self.running:
+            node.process.terminate()
+        for node in self.running:
+            assert node.wait() == Exit.OK, f"{node} did not shut down cleanly"
+        return applied
+
+    def stop_and_verify(self):
+        """Shuts down, then checks that all logs are intact, complete and equal."""
+        applied = self.stop()
+        for node in self.nodes:
+            node.log.verify()
+        assert self.log_difference(through=applied) is None
+
+
+class Workload:
+    """Clients that write and read continuously, and record a history (`raftlog-clients`)."""
+
+    def __init__(self, name, nodes, *arguments):
+        self._output = Path(f"workload-{name}.out").absolute()
+        command = ["raftlog-clients", "--at", client_addresses(nodes), "--name", name, *arguments]
+        self._process = spawn(*command, stdout=self._output, stderr=self._output)
+        wait_until(self._output.read_text, "the workload starts")
+
+    def stop_and_verify(self):
+        """Checks the history and returns the longest time without any reply, in milliseconds.
+
+        The history must be linearizable, and every node must hold each acknowledged entry once.
+        """
+        self._process.terminate()
+        assert self._process.wait(TIMEOUT) == Exit.OK, self._output.read_text()
+        return int(re.search(r"up to (\d+) ms", self._output.read_text())[1])

@@ -1,0 +1,73 @@
+"""Fault injection: failing system calls and corrupt files."""
+
+import os
+import shutil
+from pathlib import Path
+
+from .process import run, unavailable
+
+
+def compile_fault_library(directory):
+    """Compiles fault_injection.c into `directory` and returns the path of the library."""
+    compiler = next(filter(shutil.which, [os.environ.get("CC", "cc"), "clang", "gcc"]), None)
+    if not compiler:
+        unavailable("needs a C compiler; run Tests/setup.sh")
+    source = shutil.copy(Path(__file__).with_name("fault_injection.c"), directory)
+    library = directory / "fault_injection.so"
+    flags = ["-std=gnu11", "-Wall", "-Wextra", "-O1", "-shared", "-fPIC"]
+    run(
+        compiler,
+        *flags,
+        *(["-Werror"] if os.environ.get("CI") else []),
+        "-o",
+        library,
+        source,
+        "-ldl",
+    )
+    return library
+
+
+class Fault:
+    """Makes system calls on the files of one directory fail. Start a program with `env`.
+
+    fault_injection.c documents the parameters.
+    """
+
+    def __init__(self, library, directory, call, kind, nth=1, step=1, count=1, files="*"):
+        self._report = Path("injected-faults").absolute()
+        self._report.unlink(missing_ok=True)
+        self.env = {
+            # The loader splits LD_PRELOAD at spaces, but not LD_LIBRARY_PATH.
+            "LD_PRELOAD": library.name,
+            "LD_LIBRARY_PATH": ":".join(
+                filter(None, [str(library.parent), os.environ.get("LD_LIBRARY_PATH")])
+            ),
+            "FAULT_UNDER": Path(directory).resolve(),
+            "FAULT_CALL": call,
+            "FAULT_KIND": kind,
+            "FAULT_NTH": nth,
+            "FAULT_STEP": step,
+            "FAULT_COUNT": count,
+            "FAULT_FILES": files,
+            "FAULT_LOG": self._report,
+        }
+
+    @property
+    def hits(self):
+        """The calls that have failed since this fault was created, each as `CALL FILE`."""
+        assert self._report.exists(), "the fault injection library was not loaded"
+        lines = self._report.read_text().splitlines()
+        return [line for line in lines if not line.startswith("loaded")]
+
+
+def overwrite(path, offset, data):
+    with open(path, "r+b") as file:
+        file.seek(offset)
+        file.write(data)
+
+
+def flip_bits(path, offset, mask=1):
+    """Inverts the `mask` bits of one byte. A second call restores it."""
+    with open(path, "rb") as file:
+        file.seek(offset)
+        overwrite(path, offset, bytes([file.read(1)[0] ^ mask]))

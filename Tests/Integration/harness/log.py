@@ -1,0 +1,92 @@
+"""A standalone log directory, operated through `raftlog` and `walinspect`."""
+
+import hashlib
+import select
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+from .process import TIMEOUT, raftlog, spawn, walinspect
+
+
+class Log:
+    """A data directory, which need not exist yet. Keyword options are those of `run`."""
+
+    def __init__(self, path):
+        self.path = Path(path)
+
+    def __str__(self):
+        return str(self.path)
+
+    def append(self, lines, *arguments, **options):
+        text = "".join(f"{line}\n" for line in lines)
+        return raftlog("append", "--data", self, *arguments, input=text, **options)
+
+    def read(self, *arguments, **options):
+        return raftlog("read", "--data", self, *arguments, **options)
+
+    def verify(self, *arguments, **options):
+        return walinspect("verify", *arguments, self, **options)
+
+    def writer(self, *arguments, **options):
+        return Writer(self, *arguments, **options)
+
+    def segments(self):
+        """The segment files, oldest first."""
+        return sorted(self.path.glob("*.wal"))
+
+    def copy(self, destination):
+        return Log(shutil.copytree(self.path, destination))
+
+    def fingerprint(self):
+        """A hash of each file by name, to show that a command changed nothing."""
+        return {
+            str(file.relative_to(self.path)): hashlib.sha256(file.read_bytes()).hexdigest()
+            for file in self.path.rglob("*")
+            if file.is_file()
+        }
+
+
+class Writer:
+    """A running `raftlog append --acks`. `prefix` is a command that wraps it, such as strace."""
+
+    def __init__(self, log, *arguments, prefix=(), **options):
+        self._stderr = Path(f"writer-{log.path.name}.stderr").absolute()
+        self._stderr.unlink(missing_ok=True)
+        command = [*prefix, "raftlog", "append", "--data", log, "--acks", *arguments]
+        streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": self._stderr}
+        self.process = spawn(*command, bufsize=0, **{**streams, **options})
+
+    @property
+    def stderr(self):
+        return self._stderr.read_text(errors="replace")
+
+    def try_send(self, line):
+        """Sends a line and returns its acknowledged index, or None if the writer exits first."""
+        try:
+            self.process.stdin.write(f"{line}\n".encode())
+        except BrokenPipeError:
+            return None
+        assert select.select([self.process.stdout], [], [], TIMEOUT)[0], "the writer hangs"
+        acknowledgement = self.process.stdout.readline()
+        return int(acknowledgement) if acknowledgement else None
+
+    def send(self, *lines):
+        """Appends each line as a batch of its own, and returns the last index."""
+        for line in lines:
+            index = self.try_send(line)
+            assert index is not None, f"the writer exited: {self.stderr}"
+        return index
+
+    def wait(self):
+        return self.process.wait(TIMEOUT)
+
+    def close(self):
+        """Ends the input and returns the exit status."""
+        self.process.stdin.close()
+        return self.wait()
+
+    def kill(self):
+        self.process.kill()
+        assert self.wait() == -signal.SIGKILL, f"the writer had already exited: {self.stderr}"

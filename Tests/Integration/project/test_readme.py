@@ -1,0 +1,120 @@
+"""Extracts the code blocks of README.md and runs them."""
+
+import re
+import shlex
+import socket
+from pathlib import Path
+
+import pytest
+
+from harness.cluster import HOST, free_port
+from harness.process import REPOSITORY, raftlog, run
+from harness.toolchain import SHARED_BUILD, copy_built, run_tool
+
+
+def code_blocks():
+    """Yields the heading, language and text of each fenced block."""
+    text = (REPOSITORY / "README.md").read_text(encoding="utf-8")
+    for match in re.finditer(r"^#+ ([^\n]+)|^```(\w*)\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
+        if match[1]:
+            heading = match[1]
+        else:
+            yield heading, match[2], match[3]
+
+
+def snippet(heading, language):
+    (text,) = (text for *key, text in code_blocks() if key == [heading, language])
+    return text
+
+
+def bash(script):
+    return "bash", "-euo", "pipefail", "-c", script
+
+
+def free_port_prefix():
+    """A prefix that gives a free port when followed by any of the digits 1 to 3."""
+    while True:
+        prefix = str(free_port() // 10)
+        try:
+            for digit in "123":
+                socket.create_server((HOST, int(prefix + digit))).close()
+            return prefix
+        except OSError:
+            continue
+
+
+def test_every_code_block_has_a_test_in_this_file():
+    assert [block[:2] for block in code_blocks()] == [
+        ("Try it", "sh"),
+        ("Try it", "text"),
+        ("Install", "sh"),
+        ("Run a cluster", "sh"),
+        ("Embedding", "swift"),
+        ("A standalone log", "swift"),
+        ("A replicated log", "swift"),
+        ("From the shell", "sh"),
+    ]
+
+
+def test_demo_output_matches_the_sample():
+    def without_numbers(lines):
+        return [re.sub(r"\d[\d,]*", "N", line) for line in lines]
+
+    sample = snippet("Try it", "text").splitlines()
+    assert without_numbers(raftlog("demo").lines[1:]) == without_numbers(sample)
+
+
+@pytest.mark.extended
+def test_demo_script_builds_without_tls():
+    demo, tests = (
+        shlex.split(line, comments=True) for line in snippet("Try it", "sh").splitlines()
+    )
+    # Running the second command in full would recurse.
+    assert "--extended" in run_tool(*tests, "--help").stdout
+    # Only the build may be privileged, so the demo itself runs separately.
+    assert "raftlog demo" in run_tool(*demo, "--help").stdout
+    program = copy_built("demo/release/raftlog")
+    assert b"BoringSSL" not in Path(program).read_bytes()
+    run(program, "demo")
+
+
+def test_install(scratch):
+    script = re.sub(r"~|\$HOME", "/home-directory", snippet("Install", "sh"))
+    run_tool(*bash(script.replace("/home-directory", str(scratch))))
+    run(scratch / ".local/bin/raftlog", "append", "--data", "log", input="line\n")
+    run(scratch / ".local/bin/walinspect", "verify", "log")
+
+
+@pytest.mark.needs("redis-cli")
+def test_run_a_cluster():
+    prefixes = {"700": free_port_prefix(), "640": free_port_prefix()}
+    script = re.sub(r"(?<=[: ])(700|640)", lambda m: prefixes[m[1]], snippet("Run a cluster", "sh"))
+    added, *read = run(*bash(script)).lines[-4:]
+    assert re.fullmatch(r"\d+-\d+", added)
+    assert read == [added, "item", "book"]
+
+
+def test_shell_commands():
+    run(*bash(snippet("From the shell", "sh")))
+    assert raftlog("read", "--data", "d").lines == [str(n) for n in range(11, 901)]
+
+
+@pytest.mark.parametrize(
+    "heading, first_output, second_output",
+    [
+        ("A standalone log", ["outOfRange", "hello"], ["outOfRange", "hello", "hello"]),
+        ("A replicated log", ["5", "5"], ["10", "10"]),
+    ],
+    ids=["standalone", "replicated"],
+)
+def test_swift_program_keeps_its_state_across_runs(scratch, heading, first_output, second_output):
+    package = scratch / "package"
+    (package / "Sources/App").mkdir(parents=True)
+    manifest = snippet("Embedding", "swift").replace("../raftlog", str(REPOSITORY))
+    (package / "Package.swift").write_text(manifest)
+    source = re.sub(r"port: \d+", f"port: {free_port()}", snippet(heading, "swift"))
+    (package / "Sources/App/main.swift").write_text(source)
+    run_tool("swift", "build", *SHARED_BUILD, "--package-path", package, "--product", "App")
+    program = copy_built("release/App")
+    assert run(program).lines == first_output
+    assert run(program).lines == second_output

@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# Runs integration tests. The arguments are those of pytest; see Docs/Testing.md.
+#
+#   Tests/Integration/run.sh Tests/Integration/cli -k truncate
+#
+# Builds the programs in release mode first, unless RAFTLOG_BIN names a directory that has them.
+set -euo pipefail
+root=$(cd "$(dirname "$0")/../.." && pwd)
+"$root/Tests/setup.sh" python
+if [ -z "${RAFTLOG_BIN:-}" ]; then
+  "$root/Tests/setup.sh" build
+  swift build -c release --package-path "$root"
+fi
+# Without a path among the arguments, pytest collects `testpaths` only when it runs in its root.
+exec "$root/.build/venv/bin/python" -B -m pytest -c "$root/Tests/Integration/pytest.ini" \
+  --rootdir "$PWD" -o "testpaths='$root/Tests/Integration'" "$@"

@@ -1,0 +1,55 @@
+"""Runs the deterministic simulators from `--seed`, and checks the cost budget."""
+
+import platform
+import shutil
+
+import pytest
+
+from harness.process import REPOSITORY, run
+
+
+def simulate(*arguments):
+    return run("raftlog-sim", *arguments, timeout=3600)
+
+
+@pytest.fixture
+def seeds(seed):
+    return lambda count: f"--seeds={seed}-{seed + count - 1}"
+
+
+def test_raft_cores(seeds):
+    simulate("cores", seeds(2000))
+
+
+def test_clusters(seeds):
+    simulate("cluster", seeds(300))
+
+
+@pytest.mark.extended
+def test_clusters_reach_every_coverage_point(seeds):
+    simulate("cluster", seeds(5000), "--every-mark")
+
+
+def test_storage_recovers_from_crash_states(seeds, scale):
+    states = scale(50_000, extended=1_000_000)
+    simulate("storage", seeds(9_000_000), "--sequences=1", "--states", states, "--at-least", states)
+
+
+@pytest.mark.extended
+def test_storage_recovers_from_sequences_of_three_operations(seed):
+    part = f"{seed // 24 % 24 + 1}/24"
+    simulate("storage", "--exhaustive", "--part", part, "--seed", seed, "--at-least=10000")
+
+
+@pytest.mark.extended
+def test_storage_survives_failing_calls(seeds):
+    simulate("storage", "--faults", seeds(5), "--sequences=1")
+
+
+@pytest.mark.extended
+@pytest.mark.linux
+@pytest.mark.needs("valgrind")
+@pytest.mark.skipif(platform.machine() != "x86_64", reason="the budget counts x86-64 instructions")
+def test_cost_per_entry_is_within_budget():
+    budget = shutil.copy(REPOSITORY / "Tests/cost.budget", ".")
+    run("logbench", "cost", "--budget", budget, "--data", "cost", timeout=1200)
