@@ -102,6 +102,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     machine.end()
   }
 
+  package var leaderTimeout: Duration { node.settings.leaderTimeout }
+
   /// How it has ended; nil while it goes on.
   package var outcome: Result<Void, any Error>? { end.answer }
 
@@ -325,8 +327,9 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
       do throws(ReplicatedLogError) {
         return try await Promise.to(attempt)
       } catch {
-        guard error.code == .notLeader, isForwarded || error.leader == nil,
-          host.now - start < node.settings.leaderTimeout
+        guard error.code == .notLeader,
+          isForwarded || error.leader == nil || error.isDuringTransfer,
+          host.now - start < leaderTimeout
         else { throw error }
       }
       try await ask { $0.waitForRetry($1) }

@@ -40,6 +40,8 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   public let message: String
   /// The node that may lead, of `notLeader`.
   public let leader: NodeID?
+  /// True if `leader` is the target of a leadership transfer that may still fail.
+  private(set) var isDuringTransfer = false
 
   package init(_ code: Code, _ message: String, leader: NodeID? = nil) {
     self.code = code
@@ -88,10 +90,11 @@ extension ReplicatedLogError {
       self.init(
         .notLeader,
         hint.map { "node \($0) leads: ask it" }
-          ?? "no leader is known; check that a majority of the nodes is reachable, then retry",
+          ?? "no leader is known; check that this node is a member and can reach a majority",
         leader: hint)
     case .transferring(let target):
       self.init(.notLeader, "leadership is being handed to node \(target)", leader: target)
+      isDuringTransfer = true
     case .notYetEstablished: self.init(.notLeader, "the leader has only just been elected")
     case .timedOut: self.init(.notLeader, "the leader did not answer in time")
     case .overloaded(let waiting, let limit):
