@@ -108,7 +108,10 @@ public final class TestGroup<Machine: StateMachine> {
     ask { answer.give($0) }
     let end = world.now + UInt64(Self.patience / .nanoseconds(1))
     while answer.result == nil, world.step(until: end) {}
-    guard let result = answer.result else { throw late }
+    // A request without a reply is still pending, and may take effect later.
+    guard let result = answer.result else {
+      throw ReplicatedLogError(.unknownOutcome, late.message)
+    }
     return try result.get()
   }
 

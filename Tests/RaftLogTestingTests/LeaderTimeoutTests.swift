@@ -7,7 +7,15 @@ import Synchronization
 import Testing
 
 @Suite struct LeaderTimeoutTests {
-  typealias Log = ReplicatedLog<NoStateMachine>
+  typealias Log = ReplicatedLog<Recorder>
+
+  struct Recorder: StateMachine {
+    var numbers: [Int] = []
+
+    mutating func apply(_ entry: CommittedEntry) { numbers.append(Int(entry.payload.text) ?? -1) }
+    func capture() -> StateCapture { { _ in } }
+    func restore(_ state: inout StateReader) {}
+  }
 
   enum Request: CaseIterable {
     case append, perform, read, removeMember
@@ -33,8 +41,8 @@ import Testing
   private static let unlimited = Duration.seconds(Int64.max)
 
   /// A cluster in which node 1 is partitioned from the others and knows no leader.
-  private func partitioned(timeout: Duration) throws -> TestGroup<NoStateMachine> {
-    let group = try TestGroup(leaderTimeout: timeout) { _ in NoStateMachine() }
+  private func partitioned(timeout: Duration) throws -> TestGroup<Recorder> {
+    let group = try TestGroup(leaderTimeout: timeout) { _ in Recorder() }
     try group.read(on: 1) { _ in }
     group.isolate(1)
     group.advance(by: .seconds(5))
@@ -61,14 +69,14 @@ import Testing
 
   @Test(arguments: [Request.append, .perform, .read], [1, 3])
   func firstRequestWaitsForTheFirstElection(_ request: Request, _ nodes: Int) async throws {
-    let group = try TestGroup(nodes: nodes, leaderTimeout: Self.unlimited) { _ in NoStateMachine() }
+    let group = try TestGroup(nodes: nodes, leaderTimeout: Self.unlimited) { _ in Recorder() }
     let log = group[1]
     let task = Task.immediate { await request.send(to: log) }
     #expect(try await group.run { await task.value } == nil)
   }
 
   @Test func followerRedirectsAdministrativeRequestsWithoutWaiting() async throws {
-    let group = try TestGroup(leaderTimeout: Self.unlimited) { _ in NoStateMachine() }
+    let group = try TestGroup(leaderTimeout: Self.unlimited) { _ in Recorder() }
     let leader = try group.leader()
     let follower = group[leader % 3 + 1]
     let error = await #expect(throws: ReplicatedLogError.self) {
@@ -86,12 +94,29 @@ import Testing
     #expect(outcomes.all == [0: .refused(.notLeader(hint: nil))])
     group.heal()
     group.advance(by: .seconds(5))
-    #expect(outcomes.all == [0: .refused(.notLeader(hint: nil))])
+    #expect(try group.read { $0.numbers } == [])
+  }
+
+  @Test func abandonedProposalHasAnUnknownOutcome() throws {
+    let group = try partitioned(timeout: Self.unlimited)
+    let error = #expect(throws: ReplicatedLogError.self) { try group.perform(Bytes("7"), on: 1) }
+    #expect(error?.code == .unknownOutcome)
+  }
+
+  @Test func membershipChangeWaitsForAFailingTransfer() async throws {
+    let group = try TestGroup(leaderTimeout: Self.unlimited) { _ in Recorder() }
+    let leader = try group.leader()
+    let (log, target) = (group[leader], leader % 3 + 1)
+    group.isolate(target)
+    let transfer = Task.immediate { try await log.transferLeadership(to: target) }
+    let removal = Task.immediate { try await log.remove(target) }
+    _ = try await group.run { try await removal.value }
+    await #expect(throws: ReplicatedLogError.self) { try await transfer.value }
   }
 
   @Test(arguments: 1...10 as ClosedRange<UInt64>)
   func proposalsKeepTheirOrderAcrossElections(_ seed: UInt64) throws {
-    let group = try TestGroup(seed: seed) { _ in NoStateMachine() }
+    let group = try TestGroup(seed: seed) { _ in Recorder() }
     let outcomes = Outcomes()
     for number in 0..<600 {
       if number % 100 == 99 {
@@ -106,6 +131,9 @@ import Testing
     let indices = ordered.compactMap { if case .done(let last) = $0 { last.index } else { nil } }
     #expect(indices.count > 300 && indices == indices.sorted())
     #expect(indices.count + ordered.count { $0 == .unknown } == 600)
+    let applied = try group.read { $0.numbers }
+    #expect(applied == Set(applied).sorted())
+    #expect(Set(applied).isSuperset(of: outcomes.all.filter { $0.value != .unknown }.keys))
   }
 
   private final class Outcomes: Sendable {
@@ -114,7 +142,9 @@ import Testing
     var all: [Int: Outcome] { byNumber.withLock { $0 } }
 
     func submit(_ number: Int, to log: Log) {
-      log.submit([Bytes("\(number)")]) { outcome in self.byNumber.withLock { $0[number] = outcome }
+      log.submit([Bytes("\(number)")]) { outcome in
+        let earlier = self.byNumber.withLock { $0.updateValue(outcome, forKey: number) }
+        #expect(earlier == nil)
       }
     }
   }
