@@ -20,6 +20,7 @@ func withServer(
 
 /// The same, and the node itself.
 func withNode(
+  leaderTimeout: Duration = .zero,
   _ change: (inout ServerSettings) -> Void = { _ in },
   _ body: @Sendable (Int, ReplicatedLog<KeyspaceMachine>) async throws -> Void
 ) async throws {
@@ -27,12 +28,11 @@ func withNode(
   defer { withExtendedLifetime(directory) {} }
   let logger = Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() }
   let host = try TCPHost(logger: logger)
-  let node = try ReplicatedLog(
-    NodeSettings(
-      id: 1, path: directory.path, peers: [PeerAddress(id: 1, host: "127.0.0.1", port: 0)],
-      logger: logger),
-    machine: KeyspaceMachine()
-  ) { host }
+  var nodeSettings = NodeSettings(
+    id: 1, path: directory.path, peers: [PeerAddress(id: 1, host: "127.0.0.1", port: 0)],
+    logger: logger)
+  nodeSettings.leaderTimeout = leaderTimeout
+  let node = try ReplicatedLog(nodeSettings, machine: KeyspaceMachine()) { host }
   var settings = ServerSettings(host: "127.0.0.1", port: 0)
   change(&settings)
   let server = RESPServer(node, on: host, settings, logger: logger)

@@ -15,6 +15,7 @@ import Synchronization
 
 /// Serves a node's keyspace. Run it in a service group behind its node, so that it stops first:
 ///
+///     settings.leaderTimeout = .zero  // the server uses ServerSettings.leaderTimeout instead
 ///     let host = try TCPHost(logger: logger)
 ///     let node = try ReplicatedLog(settings, machine: KeyspaceMachine()) { host }
 ///     let server = RESPServer(node, on: host, ServerSettings(host: "127.0.0.1", port: 6379), logger: logger)
@@ -48,8 +49,14 @@ public final class RESPServer: Service, @unchecked Sendable {
   /// Begins to listen; before `run`, which does so otherwise. Clients wait until the node has begun.
   ///
   /// - Returns: the port.
-  /// - Throws: `NodeError` if the address cannot be listened on.
+  /// - Throws: `NodeError` if binding fails, or if the node's `leaderTimeout` is not zero.
   public func bind() async throws -> Int {
+    guard service.log.leaderTimeout <= .zero else {
+      throw NodeError(
+        code: .badSettings,
+        message: "NodeSettings.leaderTimeout is \(service.log.leaderTimeout), but the server "
+          + "retries commands itself; set it to zero and use ServerSettings.leaderTimeout")
+    }
     let settings = service.settings
     let channel: any Channel
     do {
@@ -73,7 +80,7 @@ public final class RESPServer: Service, @unchecked Sendable {
 
   /// Serves until it is stopped.
   ///
-  /// - Throws: `NodeError` if the address cannot be listened on.
+  /// - Throws: `NodeError` if binding fails, or if the node's `leaderTimeout` is not zero.
   public func run() async throws {
     if !isBound.load(ordering: .relaxed) { _ = try await bind() }
     await withTaskCancellationOrGracefulShutdownHandler {
