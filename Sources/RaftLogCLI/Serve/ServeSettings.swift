@@ -184,7 +184,9 @@ private struct Sources {
   func duration(_ name: String) throws -> Duration? {
     guard let text = self[name] else { return nil }
     guard let span = TimeSpan(text) else {
-      throw Failure(.usage, "\(name): “\(text)” is no duration, such as 30m or 24h")
+      throw Failure(
+        .usage,
+        "\(name): invalid duration “\(text)”; use a positive integer followed by ms, s, m, h or d")
     }
     return span.duration
   }
