@@ -8,7 +8,7 @@
   import Glibc
 #endif
 
-package import SystemPackage
+import SystemPackage
 
 package enum DirectoryTree {
   /// Who still makes files in a directory that is being removed does so a few times at most.
@@ -24,11 +24,16 @@ package enum DirectoryTree {
   }
 
   /// A new directory in the system's place for such things, named after `prefix`.
-  package static func makeTemporary(_ prefix: String) throws(Errno) -> String {
+  package static func makeTemporary(_ prefix: String) throws(Failure) -> String {
     let parent = Environment.value("TMPDIR") ?? "/tmp"
     var template = Array("\(parent)/\(prefix).XXXXXX".utf8CString)
-    return try unsafe template.withUnsafeMutableBufferPointer { buffer throws(Errno) in
-      guard let made = unsafe mkdtemp(buffer.baseAddress!) else { throw SystemError.last }
+    return try unsafe template.withUnsafeMutableBufferPointer { buffer throws(Failure) in
+      guard let made = unsafe mkdtemp(buffer.baseAddress!) else {
+        let reason = SystemError.last
+        throw Failure(
+          .inputOutput,
+          "cannot create a directory in \(parent): \(reason); set TMPDIR to a writable directory")
+      }
       return unsafe String(cString: made)
     }
   }

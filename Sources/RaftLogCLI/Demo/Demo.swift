@@ -22,7 +22,7 @@ struct Demo: ParsableCommand {
   @Option(help: "The number of lines to append. (default: all lines of --input, or 100000)")
   var entries: Int?
 
-  @Option(help: "A file with the lines to append. It is repeated if --entries exceeds its length.")
+  @Option(help: "A file of lines to append, each up to 1 MiB. It repeats to fill --entries.")
   var input: String?
 
   @Flag(help: "Keep the data directories for inspection.")
@@ -54,10 +54,15 @@ struct Demo: ParsableCommand {
         if !keep { DirectoryTree.remove(path) }
         Program.end(by: signal)
       }
-      if !json { print("\(Wording.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)") }
+      var output = Output.standard
+      if !json {
+        try output.line("\(Wording.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)")
+        try output.flush()
+      }
       var report = try blocking { try await DemoRun(group, lines).run() }
       report.logDifference = try difference(in: group)
-      print(json ? report.json : report.table)
+      try output.line(json ? report.json : report.table)
+      try output.flush()
       return report.isSuccess ? .clean : .damaged
     }
   }

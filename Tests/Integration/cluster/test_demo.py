@@ -46,3 +46,13 @@ def test_input_is_repeated_and_directories_are_removed(nodes, entries):
 @pytest.mark.parametrize("path", ["missing", "/", "/dev/null", "/dev/zero"])
 def test_unusable_input_is_rejected(path):
     assert path in raftlog("demo", "--input", path, status=Exit.BAD_INPUT).stderr
+
+
+def test_unusable_temporary_directory_is_named():
+    assert "/missing" in raftlog("demo", env={"TMPDIR": "/missing"}, status=Exit.IO_ERROR).stderr
+
+
+@pytest.mark.linux
+def test_unwritable_output_is_an_error():
+    raftlog("demo", stdout="/dev/full", status=Exit.IO_ERROR)
+    assert not list(Path().iterdir())
