@@ -26,7 +26,7 @@ import TestSupport
     defer { withExtendedLifetime(directories) {} }
     let nodes = try zip(peers, directories).map { peer, directory in
       try Node(
-        NodeSettings(id: peer.id, path: directory.path, peers: peers, logger: silent),
+        NodeSettings.forTests(id: peer.id, path: directory.path, peers: peers, logger: silent),
         machine: Counter())
     }
     try await withThrowingTaskGroup { group in
@@ -123,7 +123,7 @@ import TestSupport
   // MARK: One node
 
   private static func settings(_ directory: TemporaryDirectory) async throws -> NodeSettings {
-    NodeSettings(
+    NodeSettings.forTests(
       id: 1, path: directory.path, peers: try await ReplicatedLogTests.addresses(1), logger: silent)
   }
 
@@ -247,7 +247,8 @@ import TestSupport
     defer { withExtendedLifetime(directory) {} }
     // The other node never comes: nothing is committed.
     let node = try Node(
-      NodeSettings(id: 1, path: directory.path, peers: peers, logger: silent), machine: Counter())
+      NodeSettings.forTests(id: 1, path: directory.path, peers: peers, logger: silent),
+      machine: Counter())
     let service = Task { try await node.run() }
     let follower = Task {
       var entries = node.committed().makeAsyncIterator()

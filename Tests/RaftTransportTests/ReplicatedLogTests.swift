@@ -74,7 +74,7 @@ import TestSupport
   private static func settings(
     _ id: NodeID, _ directory: TemporaryDirectory, _ peers: [PeerAddress]
   ) -> NodeSettings {
-    NodeSettings(id: id, path: directory.path, peers: peers, logger: silent)
+    NodeSettings.forTests(id: id, path: directory.path, peers: peers, logger: silent)
   }
 
   /// Before anything is made of it.

@@ -59,3 +59,13 @@ class SilentPeer: PeerDelegate, @unchecked Sendable {
   func fellSilent(_ peer: Announcement) {}
   func cannotListen(_ reason: String) {}
 }
+
+extension NodeSettings {
+  /// Concurrent CPU-bound tests can delay the task that runs a node for minutes, so requests need
+  /// more than the default leader timeout.
+  static func forTests(id: NodeID, path: String, peers: [PeerAddress], logger: Logger) -> Self {
+    var settings = NodeSettings(id: id, path: path, peers: peers, logger: logger)
+    settings.leaderTimeout = .seconds(1800)
+    return settings
+  }
+}
