@@ -68,6 +68,7 @@ venv=.build/venv
 requirements=Tests/Integration/requirements.txt
 if [[ $groups == *python* ]] &&
   ! { [ -x $venv/bin/python ] && cmp -s $requirements $venv/requirements.txt; }; then
+  python3 -c 'import sys; sys.exit("the tests need Python 3.9" if sys.version_info < (3, 9) else 0)'
   echo "installing Python packages in $venv" >&2
   python3 -m venv --clear $venv
   $venv/bin/python -m pip install --quiet --requirement $requirements

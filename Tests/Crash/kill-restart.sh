@@ -2,9 +2,11 @@
 # Kills the writer of a standalone log with SIGKILL at random times, also during recovery, and
 # checks after each kill that every acknowledged entry is intact.
 #
-#   Tests/Crash/kill-restart.sh [ROUNDS]    200 rounds by default
+#   Tests/Crash/kill-restart.sh [ROUNDS] [--seed=N]    200 rounds by default
 #
 # The log is created in TMPDIR. The programs are built first, unless RAFTLOG_BIN is set.
 tests=$(dirname "$0")/../Integration
-[[ ${1:-1} =~ ^0*[1-9][0-9]*$ ]] || { echo "usage: $0 [ROUNDS]" >&2; exit 64; }
-exec "$tests/run.sh" "$tests/crash/test_kill_restart.py" "--rounds=${1:-200}" "${@:2}"
+[[ ${1:---seed=} != --seed=* ]] || set -- 200 "$@"
+[[ $1 =~ ^0*[1-9][0-9]*$ ]] || { echo "usage: $0 [ROUNDS] [--seed=N]" >&2; exit 64; }
+"$tests/run.sh" "$tests/crash/test_kill_restart.py" "--rounds=$1" "${@:2}" &&
+  echo "$1 rounds: no acknowledged entry was lost, changed or reordered"

@@ -17,7 +17,7 @@ from harness.cluster import Cluster, release_ports
 from harness.faults import Fault, compile_fault_library
 from harness.log import Log
 from harness.privileges import STARTED_BY_ROOT, drop_privileges
-from harness.process import REPOSITORY, kill_children, unavailable
+from harness.process import REPOSITORY, kill_children, kill_process_groups, run, unavailable
 
 PROGRAMS = ["raftlog", "walinspect", "logbench", "raftlog-sim", "raftlog-clients"]
 
@@ -73,6 +73,12 @@ def pytest_runtest_makereport(item):
     return report
 
 
+def interrupt(*_):
+    # Killing the programs first ends the client threads that a test joins while it unwinds.
+    kill_process_groups()
+    raise KeyboardInterrupt
+
+
 @pytest.fixture(scope="session", autouse=True)
 def session_directory(pytestconfig):
     """Drops privileges and puts copies of the programs on PATH, where any user can run them."""
@@ -80,12 +86,16 @@ def session_directory(pytestconfig):
     if not (built / "raftlog").is_file():
         pytest.exit(f"no raftlog in {built}; run `swift build -c release`, or set RAFTLOG_BIN")
     drop_privileges()
+    # `tempfile` would silently fall back to another file system.
+    parent = os.environ.get("TMPDIR") or "/tmp"
+    if run("test", "-w", f"{parent}/.", status=None).status != 0:
+        pytest.exit(f"user {os.getuid()} cannot write to {parent}; set TMPDIR to another directory")
     # Run the cleanup after any termination signal. Installing a handler also keeps children from
     # inheriting an ignored signal from a shell that started the tests in the background.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
+        signal.signal(number, interrupt)
     with (
-        tempfile.TemporaryDirectory(prefix="raftlog-") as name,
+        tempfile.TemporaryDirectory(prefix="raftlog-", dir=parent) as name,
         pytest.MonkeyPatch.context() as patch,
     ):
         directory = Path(name).resolve()
@@ -101,6 +111,8 @@ def session_directory(pytestconfig):
         patch.setenv("HOME", str(directory))
         patch.setenv("LANG", "C.UTF-8")
         patch.setenv("SWIFT_BACKTRACE", "enable=no")
+        if (version := run("raftlog", "--version", status=None)).status != 0:
+            pytest.exit(f"user {os.getuid()} needs read access to the Swift runtime: {version}")
         yield directory
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from harness.log import Log
 from harness.process import Exit, run, unavailable
-from harness.sync_order import STRACE, SyncOrderChecker
+from harness.sync_order import STRACE, SyncOrderChecker, unescape
 
 pytestmark = [pytest.mark.linux, pytest.mark.needs("strace")]
 
@@ -98,6 +98,13 @@ def test_interval_mode_syncs_before_acknowledging(log):
 def test_checker_detects_missing_syncs(scratch, log, rule, file):
     check_single_appends(log, 1)
     syncs = rf"(sync\(\d+)<{re.escape(str(scratch))}{file}>"
-    TRACE.write_text(re.sub(syncs, r"\1</another/file>", TRACE.read_text()))
+    lines = TRACE.read_text().splitlines(keepends=True)
+    hidden = (
+        re.sub("<.*?>", "</another/file>", line, count=1)
+        if "sync(" in line and re.search(syncs, unescape(line))
+        else line
+        for line in lines
+    )
+    TRACE.write_text("".join(hidden))
     with pytest.raises(AssertionError, match=f"rule {rule}"):
         check_trace()

@@ -120,14 +120,21 @@ def run_as_root(*command, **options):
     return run(*command, user=0, group=0, **options)
 
 
+def kill_process_groups():
+    """Sends SIGKILL to every process that `spawn` started, and to its descendants."""
+    for process in _children:
+        with contextlib.suppress(ProcessLookupError):
+            os.getpgid(process.pid)
+            if process.returncode is not None:
+                continue  # The process was reaped, and its ID now belongs to another one.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+
 def kill_children():
-    """Kills every process that `spawn` started and that still runs, with its descendants."""
+    kill_process_groups()
     while _children:
         process = _children.pop()
-        # The ID of a reaped process may already belong to another one.
-        if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
         with contextlib.suppress(BrokenPipeError), process:
             pass  # Leaving the block closes the pipes and reaps the process.
 

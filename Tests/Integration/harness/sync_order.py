@@ -14,6 +14,7 @@ A sync covers the operations that completed before it started, and takes effect 
 
 import collections
 import math
+import os
 import re
 import struct
 from dataclasses import dataclass
@@ -35,6 +36,11 @@ OTHER_COPY = dict([MANIFESTS, MANIFESTS[::-1], VOTES, VOTES[::-1]])
 BATCH_HEADER = struct.Struct("<4s4xB79xQ8xI")
 
 
+def unescape(path):
+    """Decodes a path in the trace, where bytes outside ASCII are escaped as in C."""
+    return os.fsdecode(path.encode().decode("unicode_escape").encode("latin-1"))
+
+
 @dataclass
 class Call:
     """A system call. `start` and `end` are line numbers in the trace."""
@@ -47,12 +53,13 @@ class Call:
     @property
     def file(self):
         """The path of the first descriptor."""
-        return Path(re.search(r"<([^>]*)>", self.arguments)[1])
+        return Path(unescape(re.search(r"<([^>]*)>", self.arguments)[1]))
 
     @property
     def paths(self):
         """The path arguments, each resolved against its directory descriptor."""
-        return [Path(*pair) for pair in re.findall(r'(?:<([^>]*)>, )?"([^"]*)"', self.arguments)]
+        pairs = re.findall(r'(?:<([^>]*)>, )?"([^"]*)"', self.arguments)
+        return [Path(*map(unescape, pair)) for pair in pairs]
 
     @property
     def indices(self):
