@@ -5,7 +5,6 @@ let package = Package(
   name: "Example",
   platforms: [.macOS(.v26)],
   dependencies: [
-    // In a package of your own: .package(url: "https://github.com/OWNER/raftlog", from: "0.1.0")
     .package(name: "raftlog", path: "../.."),
     .package(url: "https://github.com/apple/swift-log", from: "1.16.2"),
     .package(url: "https://github.com/swift-server/swift-service-lifecycle", from: "2.13.0"),
