@@ -19,13 +19,16 @@ def start(cluster, size, keys):
 
 
 def corrupt(node, kind):
-    """Flips a bit in the tenth key of a file, and returns the file and the offset."""
+    """Flips a bit in the data of a file, and returns the file and the offset."""
 
     def locate():
         if kind == "snapshot":
+            # Snapshots are compressed, so keys cannot be found by searching.
             file = max(node.log.path.glob("snapshot-*"))
-        else:
-            file = node.log.segments()[{"sealed": 0, "active": -1}[kind]]
+            return file, file.stat().st_size // 2
+        # Order by first index, because a repaired segment gets a new file number.
+        segments = sorted(node.log.segments(), key=lambda file: file.stem.split("-")[::-1])
+        file = segments[{"sealed": 0, "active": -1}[kind]]
         offsets = [match.start() for match in re.finditer(b"key:0", file.read_bytes())]
         # Valid frames must follow, or the corruption would look like a torn write.
         if len(offsets) >= 100:
