@@ -25,6 +25,11 @@ step "setup and build"
 Tests/setup.sh "$tier"
 swift build -c release --build-tests
 
+# If nodes cannot connect at all, fail now instead of after a timeout in every other test.
+step "smoke test"
+export RAFTLOG_BIN=$PWD/.build/release
+Tests/Integration/run.sh --quiet Tests/Integration/cluster/test_unprivileged.py
+
 step "Swift tests"
 swift_test=(swift test -c release --skip-build)
 if [ "$(id -u)" -eq 0 ] && [ "$(uname)" = Linux ]; then
@@ -37,5 +42,5 @@ fi
 "${swift_test[@]}"
 
 step "integration tests"
-RAFTLOG_BIN=$PWD/.build/release Tests/Integration/run.sh "$@"
+Tests/Integration/run.sh "$@"
 step "all tests passed"
