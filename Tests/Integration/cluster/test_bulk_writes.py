@@ -81,8 +81,8 @@ def disk_usage(node):
     return total
 
 
-def test_lagging_follower_receives_sealed_segments_unchanged(cluster, scale, capsys):
-    mebibytes = REQUESTED_MIB or scale(64, extended=256)
+def test_lagging_follower_receives_sealed_segments_unchanged(cluster, capsys):
+    mebibytes = REQUESTED_MIB or 256  # Enough for several sealed segments of full size.
     follower = lagging_follower(cluster.start("--snapshot-every", "off"), mebibytes)
     leader = cluster.leader()
     catch_up_time = seconds(catch_up, follower, leader)
