@@ -276,7 +276,10 @@ class Cluster:
         """Waits until all running nodes have applied the same index, and returns it."""
 
         def common_index():
-            indices = {node.status().get("applied") for node in self.running}
+            statuses = [node.status() for node in self.running]
+            indices = {status.get("applied") for status in statuses}
+            # Restarted nodes can agree on a snapshot's index before they have replayed the log.
+            indices |= {status["durable"] for status in statuses if status.get("role") == "leader"}
             return indices if len(indices) == 1 and None not in indices else None
 
         return self.wait_until(common_index, "all nodes have applied the same index").pop()
