@@ -104,7 +104,7 @@ def test_peer_without_certificate_is_rejected(cluster):
 
 
 def test_status_command_verifies_node_certificates(cluster):
-    command = ["status", "--at", client_addresses(cluster.start().nodes[:2]), "--tls-ca"]
+    command = ["status", "--at", client_addresses(cluster.start()), "--tls-ca"]
     cluster.retry_on_election(lambda: raftlog(*command, "node-ca.pem"))
     raftlog(*command, "foreign-ca.pem", status=Exit.IO_ERROR)
     cluster.stop()
