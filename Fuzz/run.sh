@@ -10,11 +10,11 @@
 #
 # To repeat a crash (the path of its input is printed, and the seed of the run that found it):
 #
-#   SWIFT_BACKTRACE=enable=no Fuzz/.build/release/FUZZER PATH
+#   SWIFT_BACKTRACE=enable=no .build/fuzz/release/FUZZER PATH
 #
 # to make the input smaller first:
 #
-#   SWIFT_BACKTRACE=enable=no Fuzz/.build/release/FUZZER -minimize_crash=1 -runs=100000 PATH
+#   SWIFT_BACKTRACE=enable=no .build/fuzz/release/FUZZER -minimize_crash=1 -runs=100000 PATH
 #
 # and to repeat the run, with the corpus as it was then, add -seed=SEED to its options.
 #
@@ -60,20 +60,18 @@ folder=$keep
 [ -n "$folder" ] || folder=$(mktemp -d)
 mkdir -p "$folder"
 folder=$(cd "$folder" && pwd)
-resolved=$here/Package.resolved
-had_resolved=no
-[ -e "$resolved" ] && had_resolved=yes
 clean_up() {
   # Fuzzers that still run.
   # shellcheck disable=SC2046 # several numbers
   for job in $(jobs -p); do kill "$job" $(pgrep -P "$job") || true; done 2>/dev/null
-  [ "$had_resolved" = yes ] || rm -f "$resolved"
   [ -n "$keep" ] || rm -rf "$folder"
 }
 trap clean_up EXIT
 
-options=(--package-path "$here" -c release --sanitize fuzzer --disable-index-store)
-swift build "${options[@]}"
+export RAFTLOG_FUZZ=1
+options=(--package-path "$here/.." --scratch-path "$here/../.build/fuzz" -c release
+  --sanitize fuzzer --disable-index-store)
+for fuzzer in "${fuzzers[@]}"; do swift build "${options[@]}" --product "$fuzzer"; done
 [ "$seconds" -gt 0 ] || exit 0
 bin=$(swift build "${options[@]}" --show-bin-path)
 

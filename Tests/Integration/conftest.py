@@ -19,7 +19,7 @@ from harness.log import Log
 from harness.privileges import STARTED_BY_ROOT, drop_privileges
 from harness.process import REPOSITORY, kill_children, kill_process_groups, run, unavailable
 
-PROGRAMS = ["raftlog", "walinspect", "logbench", "raftlog-sim", "raftlog-clients"]
+PROGRAMS = ["raftlog", "walinspect", "logbench", "raftlog-sim"]
 
 
 def part(text):

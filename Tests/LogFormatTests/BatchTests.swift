@@ -1,6 +1,6 @@
 // BatchTests: a batch comes back as it went, or says that it does not.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import TestSupport
 import Testing

@@ -1,6 +1,6 @@
 // FrameTests: a frame belongs to one life of one file, and is believed nowhere else.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import TestSupport
 import Testing

@@ -1,6 +1,6 @@
 // Helpers: what the tests of this target share. Structures to encode, and bits to flip.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import TestSupport
 import Testing

@@ -1,6 +1,6 @@
 // ManifestFileTests: edits come back as they went, chained and checked; what is not one is refused.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import TestSupport
 import Testing

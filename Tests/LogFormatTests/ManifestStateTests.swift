@@ -1,6 +1,6 @@
 // ManifestStateTests: changes add up to a state that makes sense, or are refused and change nothing.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import TestSupport
 import Testing

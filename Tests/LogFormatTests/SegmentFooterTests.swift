@@ -1,6 +1,6 @@
 // SegmentFooterTests: what a sealed segment says about itself, in two parts with a checksum each.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import TestSupport
 import Testing

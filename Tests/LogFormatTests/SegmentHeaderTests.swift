@@ -1,6 +1,6 @@
 // SegmentHeaderTests: the first page of a segment, its versions, and the name of its file.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import TestSupport
 import Testing

@@ -1,6 +1,6 @@
 // SnapshotBlockTests: the state in a snapshot's file comes back as it was written, or not at all.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import Testing
 

@@ -1,6 +1,6 @@
 // SnapshotHeaderTests: what stands in front of a snapshot comes back whole, or not at all.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import Testing
 

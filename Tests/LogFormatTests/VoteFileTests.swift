@@ -1,6 +1,6 @@
 // VoteFileTests: term and vote come back together, from one checked sector, or not at all.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import TestSupport
 import Testing

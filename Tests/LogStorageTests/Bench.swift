@@ -2,12 +2,12 @@
 //
 // What must always hold: nothing is carried out that a test did not ask for.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 final class Bench {

@@ -1,11 +1,11 @@
 // A segment that a crash has cut keeps entries of the log, and never gets a footer that says where they are. What rots
 // in it is no hole in the log.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
 import LogStorage
-import Simulation
-import StorageIO
+import SimulatedIO
 import TestSupport
 import Testing
 

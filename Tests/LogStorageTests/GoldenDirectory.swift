@@ -4,9 +4,9 @@
 // What must always hold: nothing under Golden/ is ever written by a test. What is to be opened for
 // writing is copied first.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
-import StorageIO
+import LogIO
 import SystemPackage
 import Testing
 

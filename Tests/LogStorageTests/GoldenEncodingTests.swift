@@ -3,9 +3,9 @@
 // What must always hold: the bytes here were not taken from this encoder. A second implementation,
 // in another language and after Docs/Format.md, made them; they hold the document to its word, too.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
-import Recovery
+import LogRecovery
 import Testing
 
 @Suite struct GoldenEncodingTests {

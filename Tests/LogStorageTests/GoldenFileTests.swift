@@ -2,11 +2,11 @@
 //
 // Golden/README.md says what the directories are and how each was made.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import StorageIO
 import TestSupport
 import Testing
 

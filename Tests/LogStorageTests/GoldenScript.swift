@@ -5,12 +5,12 @@
 // reading back; no seed, size or order here changes once its directory was written, and a directory
 // that is there is never written over.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import TestSupport
 
 #if canImport(Darwin)

@@ -1,11 +1,11 @@
 // Opening a log when the disk is full: what makes room, and in which order.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import SystemPackage
 import TestSupport
 import Testing

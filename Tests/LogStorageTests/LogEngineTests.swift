@@ -1,11 +1,11 @@
 // LogEngine as a value: which jobs it emits, and when it believes them.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import SystemPackage
 import Testing
 

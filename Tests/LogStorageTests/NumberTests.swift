@@ -1,11 +1,11 @@
 // Numbers that run out: an error each, and never a trap, a wrap, or bytes that nobody reads back.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import TestSupport
 import Testing
 

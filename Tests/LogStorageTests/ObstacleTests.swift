@@ -1,11 +1,11 @@
 // Names that something else has: what the log does when a file that is no part of it yet cannot be
 // made, named or removed. Nothing that was acknowledged is in doubt, so the log goes on.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import StorageIO
 import TestSupport
 import Testing
 

@@ -1,10 +1,10 @@
 // ReplicatedEngineTests: what a member of a group asks of the engine: batches as another node encoded them,
 // a log that begins behind a snapshot, and a mark.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
 import LogStorage
-import StorageIO
 import Testing
 
 @Suite struct ReplicatedEngineTests {

@@ -1,11 +1,11 @@
 // SegmentedLog on a real file system: what an embedder sees.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import SystemPackage
 import TestSupport
 import Testing

@@ -4,8 +4,8 @@
 // What must always hold: what one thread leaves to another is a plain variable, so that the thread
 // sanitizer sees a hand-over that orders nothing; no test waits for time to pass.
 
+import LogIO
 import LogStorage
-import StorageIO
 import Synchronization
 import Testing
 

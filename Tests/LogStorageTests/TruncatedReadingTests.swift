@@ -1,11 +1,11 @@
 // Reading beside truncations: nothing is delivered that was taken back, and what took its place is.
 
-import ByteBuffers
 import Dispatch
+import LogBuffers
 import LogFormat
+import LogIO
 import LogStorage
-import Simulation
-import StorageIO
+import SimulatedIO
 import Synchronization
 import SystemPackage
 import TestSupport

@@ -1,8 +1,8 @@
 // ServerTests: connections, and what becomes of them when clients are hasty, slow, many or hostile.
 
-import ByteBuffers
-import KeyValue
+import LogBuffers
 import NIOCore
+import RESPKeyspace
 import RESPServer
 import RaftLog
 import Testing

@@ -7,8 +7,8 @@ import RESPServer
 import Raft
 import RaftLog
 import RaftTransport
-import Testing
 import TestSupport
+import Testing
 
 /// A node by itself, with a server, for as long as `body` runs.
 func withServer(

@@ -1,4 +1,4 @@
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import Raft
 import RaftLog

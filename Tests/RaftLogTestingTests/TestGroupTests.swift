@@ -1,6 +1,6 @@
 // TestGroupTests: nodes with the code of production, in a world that the test moves.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import LogStorage
 import Raft

@@ -1,13 +1,13 @@
 // BelongingTests: whose a directory is, and that no crash on the way to a group leaves it nobody's.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 import RaftNode
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 @Suite struct BelongingTests {

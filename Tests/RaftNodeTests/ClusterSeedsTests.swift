@@ -1,6 +1,6 @@
 // ClusterSeedsTests: histories of groups of whole nodes, a few of the many that raftlog-sim runs.
 
-import Simulation
+import RaftSimulation
 import TestSupport
 import Testing
 

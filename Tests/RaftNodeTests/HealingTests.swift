@@ -1,13 +1,13 @@
 // HealingTests: what a member's disk has lost of the log it gets back from others, and nothing else.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 import RaftNode
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 @Suite struct HealingTests {

@@ -1,6 +1,6 @@
 // HelloTests: who is greeted, who is refused, and why.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import RaftNode
 import Testing

@@ -1,18 +1,18 @@
 // ImportTests: a node is a value: nothing in it waits, so that the simulator runs the same code as production.
 
 import SystemPackage
-import Testing
 import TestSupport
+import Testing
 
 @Suite struct ImportTests {
   private static let allowed: Set<Substring> = [
-    "ByteBuffers", "DequeModule", "LogFormat", "LogStorage", "Raft", "Recovery", "StorageIO",
+    "LogBuffers", "DequeModule", "LogFormat", "LogStorage", "Raft", "LogRecovery", "LogIO",
   ]
 
   @Test func aNodeWaitsForNothing() throws {
     var package = FilePath(#filePath)
     for _ in 0..<3 { package.removeLastComponent() }
-    let folder = package.appending("Sources/RaftNode").string
+    let folder = package.appending("Sources/Consensus/RaftNode").string
     let names = try TextFile.names(below: folder, ending: ".swift")
     #expect(names.count >= 20)
     for name in names {

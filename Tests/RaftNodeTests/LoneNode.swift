@@ -1,13 +1,13 @@
 // LoneNode: the only member of its group, or one whose peers the test speaks for. Its disk does at once what
 // it is asked for, or when the test says so, and it applies what it may.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
 import LogStorage
 import Raft
 import RaftNode
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 final class LoneNode {

@@ -1,13 +1,13 @@
 // NodeTests: what a node does with its log, beyond what histories of whole groups show.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 import RaftNode
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 @Suite struct NodeTests {

@@ -1,11 +1,11 @@
 // PacketTests: what is sent is what is read, and nothing else is read.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import Raft
 import RaftNode
-import Testing
 import TestSupport
+import Testing
 
 @Suite struct PacketTests {
   private let group = UID(high: 1, low: 2)

@@ -1,13 +1,13 @@
 // SegmentArrivalTests: a sealed segment that the leader sends becomes part of a follower's log as it lies, or not at all.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 import RaftNode
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 @Suite struct SegmentArrivalTests {

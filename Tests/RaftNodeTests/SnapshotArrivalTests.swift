@@ -1,12 +1,12 @@
 // SnapshotArrivalTests: a follower that gets a snapshot while its disk is slow, or full.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
 import LogStorage
 import Raft
 import RaftNode
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 @Suite struct SnapshotArrivalTests {

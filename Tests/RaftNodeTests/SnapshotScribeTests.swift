@@ -1,12 +1,12 @@
 // SnapshotScribeTests: a state on its way into a file.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import Raft
 import RaftNode
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 @Suite struct SnapshotScribeTests {

@@ -1,12 +1,12 @@
 // SuccessionTests: a group of one that goes on from what a member of a lost group has.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
+import LogIO
 import LogStorage
 import Raft
 import RaftNode
-import Simulation
-import StorageIO
+import SimulatedIO
 import Testing
 
 @Suite struct SuccessionTests {

@@ -3,8 +3,8 @@
 
 import LogFormat
 import Raft
-import Testing
 import TestSupport
+import Testing
 
 @Suite struct ConfigurationTests {
   private func member(_ id: NodeID, incarnation: UInt64 = 1) -> Member {

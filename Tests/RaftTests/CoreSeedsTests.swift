@@ -1,6 +1,6 @@
 // CoreSeedsTests: random histories of groups of bare cores, a few of the many that raftlog-sim runs.
 
-import Simulation
+import RaftSimulation
 import TestSupport
 import Testing
 

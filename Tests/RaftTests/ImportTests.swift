@@ -2,8 +2,8 @@
 // reached from it, because it imports nothing but the types of the log's format, and a queue.
 
 import SystemPackage
-import Testing
 import TestSupport
+import Testing
 
 @Suite struct ImportTests {
   private static let allowed = ["LogFormat", "DequeModule"]
@@ -11,7 +11,7 @@ import TestSupport
   @Test func theCoreImportsNothingThatWaits() throws {
     var package = FilePath(#filePath)
     for _ in 0..<3 { package.removeLastComponent() }
-    let folder = package.appending("Sources/Raft").string
+    let folder = package.appending("Sources/Consensus/Raft").string
     let names = try TextFile.names(below: folder, ending: ".swift")
     #expect(names.count >= 3)
     var imported = 0

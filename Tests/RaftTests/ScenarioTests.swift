@@ -3,10 +3,10 @@
 // A transcript is there to be read: a change of it is a change of the protocol's behaviour, and is looked
 // at before it is kept. RAFTLOG_REWRITE=1 writes them anew.
 
-import Simulation
+import RaftSimulation
 import SystemPackage
-import Testing
 import TestSupport
+import Testing
 
 @Suite struct ScenarioTests {
   private static let folder = FilePath(#filePath).removingLastComponent().appending("Scenarios")

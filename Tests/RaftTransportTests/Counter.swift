@@ -1,6 +1,6 @@
 // Counter: the smallest state machine: it counts, and says how far it is.
 
-import ByteBuffers
+import LogBuffers
 import RaftLog
 
 struct Counter: StateMachine {

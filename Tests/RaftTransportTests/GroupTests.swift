@@ -1,7 +1,7 @@
 // GroupTests: what the users of a group see of it: outputs, reads, the log as a sequence, snapshots, and a leader that
 // hands over. Three nodes with threads, sockets and disks.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import LogStorage
 import NIOCore
@@ -11,8 +11,8 @@ import RaftLog
 import RaftNode
 import RaftTransport
 import ServiceLifecycle
-import Testing
 import TestSupport
+import Testing
 
 @Suite struct GroupTests {
   private typealias Node = ReplicatedLog<Counter>

@@ -1,6 +1,6 @@
 // PeerLinkTests: the connection on which a node speaks, as peers that are silent, wrong or gone see it.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import NIOCore
 import NIOEmbedded

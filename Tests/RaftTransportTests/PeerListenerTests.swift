@@ -1,6 +1,6 @@
 // PeerListenerTests: what a node hears, and from whom it hears nothing.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import NIOCore
 import NIOEmbedded

@@ -1,19 +1,19 @@
 // ReplicatedLogTests: nodes with threads, sockets and a disk of their own, on the loopback.
 
-import ByteBuffers
-import LocalGroup
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import Logging
 import NIOCore
 import NIOPosix
 import Raft
+import RaftClusterTools
 import RaftLog
 import RaftNode
 import RaftTransport
-import Recovery
-import StorageIO
-import Testing
 import TestSupport
+import Testing
 
 @Suite struct ReplicatedLogTests {
   private typealias Node = ReplicatedLog<Counter>

@@ -1,6 +1,6 @@
 // What the tests of connections share: channels without sockets, on a loop whose time the test moves.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import Logging
 import NIOCore

@@ -1,7 +1,7 @@
 // Bytes that somebody changed: by accident, or with the checksum put right again as a hostile writer
 // would.
 
-package import ByteBuffers
+package import LogBuffers
 
 extension Bytes {
   package var checksum: UInt32 { CRC32C.checksum(span) }

@@ -1,8 +1,8 @@
 // ForwardingDirectory: a directory in front of another one. What a test does not care about goes
 // straight through, so that a test's own directory says only what is different about it.
 
-package import ByteBuffers
-package import StorageIO
+package import LogBuffers
+package import LogIO
 
 /// A directory that does what `directory` does, unless the type says otherwise.
 package protocol ForwardingDirectory: StorageDirectory {

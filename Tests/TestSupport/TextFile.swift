@@ -1,7 +1,7 @@
 // TextFile: a file that a person wrote, for tests that hold code against text.
 
-import ByteBuffers
-import StorageIO
+import LogBuffers
+import LogIO
 
 package enum TextFile {
   /// The whole text of a file.

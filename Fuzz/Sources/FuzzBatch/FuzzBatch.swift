@@ -4,8 +4,8 @@
 // it calls valid has every entry that its header promises, is the same read in pieces, survives
 // being framed and taken out again, and says the same when its entries are batched anew.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
 
 @c(LLVMFuzzerInitialize)

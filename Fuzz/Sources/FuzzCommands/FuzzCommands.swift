@@ -7,11 +7,11 @@
 // What must always hold: nothing crashes; requests are the same in whatever pieces they arrive; what a command
 // answers can be read by a client; a transaction and a keyspace say the same once they are decoded.
 
-import ByteBuffers
 import FuzzSupport
-import KeyValue
+import LogBuffers
 import LogFormat
-import RESP
+import RESPCodec
+import RESPKeyspace
 
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {

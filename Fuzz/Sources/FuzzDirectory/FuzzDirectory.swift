@@ -10,7 +10,7 @@
 // is what disks do, a finding covers every entry that is missing.
 
 import FuzzSupport
-import Recovery
+import LogRecovery
 
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {

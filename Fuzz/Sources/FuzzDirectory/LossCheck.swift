@@ -5,7 +5,7 @@
 
 import FuzzSupport
 import LogFormat
-import Recovery
+import LogRecovery
 
 struct LossCheck {
   /// What the sample shows while nothing has happened to it.

@@ -6,8 +6,8 @@
 
 import FuzzSupport
 import LogFormat
+import LogIO
 import LogInspection
-import StorageIO
 
 struct InspectAnswer {
   let status: Int32

@@ -1,11 +1,11 @@
 // InspectRun: every command on one directory, and what they say held against what was written,
 // against the sample, and against each other.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
-import Simulation
-import StorageIO
+import LogIO
+import SimulatedIO
 
 struct InspectRun {
   private let input: InspectInput

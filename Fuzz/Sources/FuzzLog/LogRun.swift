@@ -1,11 +1,12 @@
 // LogRun: carries out a program on a LogEngine and on arrays, and compares them.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
+import RaftSimulation
+import SimulatedIO
 
 final class LogRun {
   private let disk = SimulatedDisk()

@@ -1,9 +1,9 @@
 // ManifestCheck: two manifest copies, each by itself and both in a directory.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
-import Recovery
+import LogRecovery
 
 enum ManifestCheck {
   static func run(_ input: ManifestInput) {

@@ -7,10 +7,10 @@
 //        2    2  sectors of the first copy
 //        4       the first copy, then the second
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
-import Recovery
+import LogRecovery
 
 struct ManifestInput {
   static let front = 4

@@ -1,8 +1,8 @@
 // ManifestMutation: changes manifest copies edit by edit and field by field, then mends their
 // checksums.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
 
 extension Mutation {

@@ -8,8 +8,8 @@
 // entries are those of its batches, and its bytes are of the group that was named; a configuration that
 // decodes is one that changes lead to, and encodes to the same bytes.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
 import Raft
 import RaftNode

@@ -1,12 +1,12 @@
 // SegmentCheck: a segment file that may be anything, by itself and in a directory.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
-import StorageIO
+import SimulatedIO
 
 struct SegmentCheck {
   private let bytes: Bytes

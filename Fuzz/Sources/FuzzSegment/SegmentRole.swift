@@ -1,7 +1,7 @@
 // SegmentRole: what the manifest says of the segment that is fuzzed.
 
 import LogFormat
-import Recovery
+import LogRecovery
 
 struct SegmentRole {
   enum Place {

@@ -1,7 +1,7 @@
 // SegmentSeeds: the segments of real logs, in the roles that they may play.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
 
 enum SegmentSeeds {

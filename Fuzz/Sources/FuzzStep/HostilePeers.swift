@@ -6,7 +6,7 @@
 import FuzzSupport
 import LogFormat
 import Raft
-import Simulation
+import RaftSimulation
 
 final class HostilePeers {
   private let group: CoreGroup

@@ -2,7 +2,7 @@
 
 import FuzzSupport
 import LogFormat
-import Simulation
+import RaftSimulation
 
 struct StepInput {
   static let front = 2

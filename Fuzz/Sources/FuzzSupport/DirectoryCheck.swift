@@ -4,12 +4,12 @@
 // refuses, with a reason that is not its own failure, or leaves a log that opens again and takes
 // appends; a repair that is planned can be carried out.
 
-import ByteBuffers
+import LogBuffers
 package import LogFormat
+import LogIO
+package import LogRecovery
 import LogStorage
-package import Recovery
-package import Simulation
-import StorageIO
+package import SimulatedIO
 
 package struct DirectoryCheck {
   private let disk: SimulatedDisk

@@ -10,10 +10,10 @@
 // is read was written. Everything around them (headers, frames, footers, manifests, votes) is
 // forged with the right checksums too.
 
-import ByteBuffers
+import LogBuffers
 import LogFormat
 import LogStorage
-package import Simulation
+package import SimulatedIO
 
 package struct DirectoryMutant {
   /// Bytes before the records; the first names the sample.

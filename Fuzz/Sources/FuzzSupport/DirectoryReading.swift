@@ -5,10 +5,10 @@
 // that its checksum names; every gap between them was reported as damage, one report for each; where
 // there is nothing to read a finding says so.
 
-import ByteBuffers
+import LogBuffers
 package import LogFormat
-package import Recovery
-package import Simulation
+package import LogRecovery
+package import SimulatedIO
 
 package struct DirectoryReading: Sendable {
   package let diagnosis: Diagnosis

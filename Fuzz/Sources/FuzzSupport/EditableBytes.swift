@@ -3,7 +3,7 @@
 // What must always hold: nothing reads or writes past the end. An integer that would reach there
 // reads as 0 and is not written: forged lengths are wrong more often than not.
 
-import ByteBuffers
+import LogBuffers
 
 extension [UInt8] {
   /// The little-endian integer at `offset`.

@@ -3,7 +3,7 @@
 // What must always hold: whatever is read here is JSON to any other reader too: the grammar, UTF-8,
 // and no name twice in an object. Numbers stay text: not every index fits into a double.
 
-package import ByteBuffers
+package import LogBuffers
 
 package enum JSON: Hashable, Sendable {
   case object([String: JSON])

@@ -4,10 +4,10 @@
 // it; the disk is healthy, so a request that fails is a finding. No thread, no clock.
 
 import LogFormat
+import LogIO
+package import LogRecovery
 package import LogStorage
-package import Recovery
-package import Simulation
-import StorageIO
+package import SimulatedIO
 
 package final class RunningLog {
   /// What opening found and did.

@@ -4,11 +4,11 @@
 // samples each time, so that an input means the same in every run. `written` has every entry that
 // any of the logs ever took: no other may ever be read from a sample, whatever is done to it.
 
-package import ByteBuffers
+package import LogBuffers
 package import LogFormat
+import LogIO
 import LogStorage
-package import Simulation
-import StorageIO
+package import SimulatedIO
 
 /// A file of a directory, in memory.
 package struct SampleFile: Hashable, Sendable {

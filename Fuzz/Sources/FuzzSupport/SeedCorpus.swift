@@ -3,8 +3,8 @@
 // What must always hold: seeds are made anew by each build, so that a change of the format never
 // leaves stale ones.
 
-import ByteBuffers
-import StorageIO
+import LogBuffers
+import LogIO
 
 #if canImport(Darwin)
   import Darwin

@@ -10,12 +10,12 @@
 // contradict each other, the term goes up, so that no vote is given twice; votes never keep a log
 // from opening, unless a newer program wrote them.
 
-import ByteBuffers
 import FuzzSupport
+import LogBuffers
 import LogFormat
+import LogRecovery
 import LogStorage
-import Recovery
-import Simulation
+import SimulatedIO
 
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {

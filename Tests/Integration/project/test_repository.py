@@ -29,7 +29,7 @@ def test_paths_differ_by_more_than_case():
 def test_build_outputs_differ_by_more_than_case():
     """SwiftPM names the files in one build directory after modules, products and source files."""
     modules, programs = [], []
-    for path in (".", "Fuzz", "Docs/Example"):
+    for path in (".", "Docs/Example"):
         describe = ["swift", "package", "--package-path", path, "--scratch-path", os.getcwd()]
         package = json.loads(run_tool(*describe, "describe", "--type", "json").stdout)
         programs += [p["name"] for p in package["products"] if "executable" in p["type"]]
@@ -54,7 +54,7 @@ def test_fuzzers_find_nothing():
 @pytest.mark.extended
 @pytest.mark.linux
 def test_api_reference_builds_without_warnings():
-    run_tool("Tests/docs.sh")
+    run_tool("Tests/Scripts/docs.sh")
 
 
 @pytest.mark.extended

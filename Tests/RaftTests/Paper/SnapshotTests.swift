@@ -2,7 +2,7 @@
 
 import LogFormat
 import Raft
-import Simulation
+import RaftSimulation
 import Testing
 
 @Suite struct SnapshotTests {

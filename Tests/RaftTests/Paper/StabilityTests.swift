@@ -3,7 +3,7 @@
 
 import LogFormat
 import Raft
-import Simulation
+import RaftSimulation
 import Testing
 
 @Suite struct StabilityTests {

@@ -1,0 +1,355 @@
+// Node: a member of a group with its log, as a value: the protocol's core joined to the log's engine.
+// Events go in, effects come out; there is no I/O, no clock and no randomness of its own in it.
+//
+// What must always hold: entries reach the engine in the step in which the core takes them; a message that
+// waits for a write leaves when the engine says that it is durable, and never if it failed; the state
+// machine is told of nothing that is not committed and durable here.
+
+public import LogBuffers
+public import LogFormat
+import LogIO
+import LogStorage
+public import Raft
+
+/// One member of one group. The same value runs in production, under threads and sockets, and in the
+/// simulator.
+public struct Node: ~Copyable {
+  var core: RaftCore
+  var engine: LogEngine
+  var tail: BatchTail
+  var writes = WriteLedger()
+  var snapshots: SnapshotShelf
+  var schedule: SnapshotSchedule
+  /// Up to where the state machine has the log.
+  public internal(set) var applied: LogIndex
+  /// The last entry that this life of the node has found in its log.
+  let foundIndex: LogIndex
+  /// The answer to parts of a file that are not written yet, which says how far it has come: as long as it
+  /// waits the leader sends no more than its window, and no more is in memory.
+  var partAnswer: (envelope: Envelope, after: WriteID?)?
+  /// How far a snapshot is that takes the place of the log; nil if there is none.
+  var installation: Installation?
+  /// True once a sync has failed: the next one may succeed and mean nothing, so the log is not closed.
+  var isInDoubt = false
+  /// Set while the disk is full.
+  var shortage: Shortage?
+  /// A segment that was received, until it was read.
+  var arrival: SegmentArrival?
+  /// A segment that was received, until the log has it on the disk: its entries are in no memory.
+  var adoption: ArrivedSegment?
+  /// What the core is told as soon as it is done with its step.
+  var reactions: [Event] = []
+  /// Segments that are smaller go entry by entry.
+  let shippedBytesMin: Int
+  var healer: Healer
+  var watch: SnapshotWatch
+  /// What is being read of the log.
+  var reads: [FetchID: Reading] = [:]
+  var lastLookUp: UInt64 = 0
+  /// True from the request to close until the log is closed.
+  private var isClosing = false
+  /// What the engine has refused in this step.
+  var refused: LogError?
+  var random: SplitMix64
+  /// What the event of this step brought along.
+  var attachment = Attachment.none
+  var effects: [NodeEffect] = []
+  private var coreEffects: [Effect] = []
+  var now = Duration.zero
+
+  enum Installation {
+    /// The log is beginning behind it: that is the request.
+    case beginning(SnapshotInfo, Ticket)
+    /// The state machine is given its state.
+    case restoring(SnapshotInfo)
+  }
+
+  enum Attachment {
+    case none
+    case entries(PayloadBatch)
+    case packet(Packet)
+    case fetched([StoredBatch])
+    indirect case segment(ArrivedSegment)
+  }
+
+  init(
+    core: consuming RaftCore, engine: consuming LogEngine, snapshots: SnapshotShelf,
+    options: NodeOptions, applied: LogIndex, seed: UInt64
+  ) {
+    let policy = options.snapshots ?? SnapshotPolicy()
+    let behind = snapshots.newest?.position.index ?? 0
+    schedule = SnapshotSchedule(
+      policy.fitting(engine.options.bytesMax), grown: engine.bytes(behind: behind))
+    tail = BatchTail(after: engine.lastIndex)
+    foundIndex = engine.lastIndex
+    self.core = core
+    self.engine = engine
+    self.snapshots = snapshots
+    shippedBytesMin = options.shippedBytesMin
+    healer = Healer(cycle: options.scrubCycle, start: seed)
+    watch = SnapshotWatch(cycle: options.scrubCycle)
+    self.applied = applied
+    random = SplitMix64(seed: seed)
+  }
+
+  // MARK: How it stands
+
+  public var id: NodeID { core.id }
+  public var group: UID { engine.group }
+  /// The name of its directory.
+  public var incarnation: UID { engine.manifest.incarnation }
+  public var status: Status { core.status }
+  public var boot: Boot { engine.boot }
+  /// The last lives of its directory, this one last.
+  public var boots: [Boot] { engine.manifest.boots }
+  /// When the next `NodeEvent.deadline` is due; nil for never.
+  public var deadline: Duration? {
+    var time = Duration.earlier(core.deadline, engine.deadline)
+    time = .earlier(time, shortage?.retry)
+    // A node that has halted heals nothing.
+    if core.roleKind == .halted { return time }
+    return .earlier(time, .earlier(healer.deadline, watch.deadline))
+  }
+
+  /// Entries from `index` through `last`: from memory, or where they lie on the disk. Nil for what the log does not
+  /// hold any more.
+  public func entries(
+    from index: LogIndex, through last: LogIndex, bytesMax: Int
+  ) -> EntrySource? {
+    if let batches = tail.batches(from: index, through: last, bytesMax: bytesMax) {
+      return .memory(batches)
+    }
+    return engine.place(of: index).map { .disk($0.ending(at: last)) }
+  }
+
+  // MARK: Stepping
+
+  /// Takes an event, and says what to do about it.
+  ///
+  /// - Parameters:
+  ///   - event: what has happened.
+  ///   - now: a monotonic time, on any scale that begins at 0 or above.
+  ///   - effects: what is to be done is added here.
+  public mutating func step(
+    _ event: consuming NodeEvent, at now: Duration, into effects: inout [NodeEffect]
+  ) {
+    self.now = max(self.now, now)
+    swap(&self.effects, &effects)
+    take(event)
+    settle()
+    swap(&self.effects, &effects)
+  }
+
+  private mutating func take(_ event: consuming NodeEvent) {
+    switch event {
+    case .received(let packet, let incarnation): receive(packet, from: incarnation)
+    case .deadline:
+      askAgainIfDue()
+      if let deadline = core.deadline, deadline <= now { step(.deadline) }
+    case .propose(let id, let payloads, let fence): propose(id, payloads, fence)
+    case .read(let id): step(.read(id))
+    case .changeMembers(let id, let change): step(.changeMembers(id, change))
+    case .transfer(let id, let target): step(.transfer(id, to: target))
+    case .finished(let job, let error): finished(job, error)
+    case .fetched(let fetch, let result): fetched(fetch, result)
+    case .unreadable(let index, let isVital): unreadable(index, isVital: isVital)
+    case .examined(let uid, let result): examined(uid, result)
+    case .scrub: scrub()
+    case .applied(let index):
+      applied = max(applied, index)
+      step(.applied(index))
+      takeSnapshotIfDue()
+    case .captured(let index): captured(at: index)
+    case .saved(let uid, let result): saved(uid, result)
+    case .inspected(let uid, let result): inspected(uid, result)
+    case .verified(let uid, let isSound): verified(uid, isSound: isSound)
+    case .restored(let uid): restored(uid)
+    case .fileGone(let uid): step(.fileGone(uid))
+    case .notSent(let envelope):
+      switch envelope.message {
+      case .propose(let request): step(.notForwarded(request.proposal.id))
+      case .lookUp: lookUpNotSent()
+      default: break
+      }
+    case .wasHeard(let term):
+      let stored = durableState.term
+      if term > stored { step(.stop(.voteLost(heard: term, stored: stored))) }
+    case .hears(let peer, let incarnation):
+      if core.incarnation(of: peer) == incarnation { step(.hears(peer)) }
+    case .unreachable(let peer): step(.unreachable(peer))
+    case .stateMachineFailed(let fault): step(.stop(.stateMachine(fault)))
+    case .close: close()
+    }
+  }
+
+  /// Has the core take an event, and carries out what follows.
+  mutating func step(_ event: consuming Event, with attachment: consuming Attachment = .none) {
+    self.attachment = attachment
+    var effects: [Effect] = []
+    swap(&effects, &coreEffects)
+    core.step(event, at: now, into: &effects)
+    for effect in effects { carryOut(effect) }
+    effects.removeAll(keepingCapacity: true)
+    swap(&effects, &coreEffects)
+    self.attachment = .none
+  }
+
+  /// Looks at what has come about on the disk, and gives its lanes more to do.
+  private mutating func settle() {
+    heal()
+    var job = engine.nextJob(.writer, now: now)
+    // Looking for a job may have failed a request, or done one.
+    while react() || lookAtDisk() { job = job ?? engine.nextJob(.writer, now: now) }
+    if let job { effects.append(.carryOut(.writer, job)) }
+    if let job = engine.nextJob(.background, now: now) {
+      effects.append(.carryOut(.background, job))
+    }
+    if let job = snapshots.nextJob() { effects.append(.carryOut(.snapshots, job)) }
+    // One that stops while it is being closed is as closed as it gets.
+    if isClosing, engine.isClosed || engine.poison != nil || isInDoubt {
+      isClosing = false
+      effects.append(.closed)
+    }
+    // What a truncation on its way takes back is not durable for the core any more, and stays here.
+    tail.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
+  }
+
+  /// Tells the core what came of its last steps.
+  ///
+  /// - Returns: true if there was anything.
+  private mutating func react() -> Bool {
+    guard !reactions.isEmpty else { return false }
+    step(reactions.removeFirst())
+    return true
+  }
+
+  /// Takes no further part, and closes the log once all is written that was asked for.
+  private mutating func close() {
+    step(.stop(.closed))
+    shortage = nil
+    guard !isInDoubt else { return effects.append(.closed) }
+    do throws(LogError) {
+      _ = try engine.close()
+      isClosing = true
+    } catch {
+      effects.append(.closed)
+    }
+  }
+
+  /// Takes a message. What another directory than the group's says is heard, for it may be right where
+  /// this node lags behind; but what it answers does not count (`isAnswer`): a wiped disk never votes twice.
+  private mutating func receive(_ packet: Packet, from incarnation: UID) {
+    let peer = packet.envelope.from
+    if packet.envelope.message.isAnswer, let known = core.incarnation(of: peer),
+      known != incarnation
+    {
+      effects.append(.stranger(peer, incarnation))
+      return
+    }
+    switch packet.envelope.message {
+    case .lookUp(let request): answer(request, to: peer)
+    case .lookUpReply(let reply): receive(reply, packet.batches, from: peer)
+    default:
+      step(.received(packet.envelope), with: .packet(packet))
+      if case .chunkReply(let reply) = packet.envelope.message { wasDeclined(reply) }
+    }
+  }
+
+  /// Why no log takes these entries together; nil if one may.
+  public static func refusal(of payloads: [Bytes], entryBytesMax: Int) -> Refusal? {
+    if payloads.isEmpty { return .malformed }
+    if let large = payloads.first(where: { $0.count > entryBytesMax }) {
+      return .tooLarge(bytes: large.count, limit: entryBytesMax)
+    }
+    // All of them are one batch, and on the way to the leader one message.
+    guard payloads.count <= Layout.batchEntriesMax else {
+      return .tooMany(entries: payloads.count, limit: Layout.batchEntriesMax)
+    }
+    let bytes = PayloadBatch(payloads, kind: .data).bytes
+    return bytes > Layout.entryBytesMax ? .tooLarge(bytes: bytes, limit: Layout.entryBytesMax) : nil
+  }
+
+  private mutating func propose(
+    _ id: RequestID, _ payloads: [Bytes], _ fence: Term?
+  ) {
+    let entries = PayloadBatch(payloads, kind: .data)
+    if let refusal = Self.refusal(of: payloads, entryBytesMax: engine.options.entryBytesMax) {
+      effects.append(.resolve(id, .refused(refusal)))
+      return
+    }
+    step(
+      .propose(Proposal(id: id, count: payloads.count, bytes: entries.bytes, fence: fence)),
+      with: .entries(entries))
+  }
+
+  private mutating func fetched(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>) {
+    guard let reading = reads.removeValue(forKey: fetch) else { return }
+    if case .failure(let error) = result, !error.isPassing {
+      unreadable(reading.first, isVital: false)
+    }
+    let batches = (try? result.get()) ?? []
+    if let peer = reading.peer {
+      // Whoever cannot read it now has not said that it does not have it.
+      return batches.isEmpty ? () : answer(reading.first, with: batches, to: peer)
+    }
+    // Of what it does not get it looks for the rest elsewhere, or asks again with the next answer of that follower.
+    step(
+      .fetched(
+        fetch, last: batches.last?.indices.upperBound ?? 0,
+        bytes: batches.reduce(0) { $0 + $1.batch.bytes.count }),
+      with: .fetched(batches))
+  }
+}
+
+extension Node {
+  public var term: Term { core.term }
+  public var roleKind: RoleKind { core.roleKind }
+  /// Set while the node may have forgotten something that it acknowledged.
+  public var mark: Mark? { core.mark }
+  public var commitIndex: LogIndex { core.commitIndex }
+  public var lastPosition: LogPosition { core.lastPosition }
+  public var firstIndex: LogIndex { engine.firstIndex }
+  /// The last entry of the newest snapshot that is kept; nil if there is none.
+  public var snapshotIndex: LogIndex? { snapshots.newest?.position.index }
+  /// What the disk refused, and left in doubt; nil if it is well.
+  public var diskFault: String? {
+    engine.poison?.message ?? (isInDoubt ? "a sync of a snapshot failed" : nil)
+  }
+  /// True once the log has taken much of the room that it may, or all that there is.
+  public var isShortOfRoom: Bool {
+    shortage != nil || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
+  }
+  /// True while the state machine's own state is on its way to the disk.
+  public var isTakingSnapshot: Bool { snapshots.isTaking }
+  /// True if this node belongs to the group, and is not only about to.
+  public var takesPart: Bool { core.takesPart }
+  /// The directory that the configuration in force has under this id; nil if it has none.
+  public func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
+  /// Where the configuration in force stands.
+  public var configurationIndex: LogIndex { core.configurationIndex }
+  /// The last entry that is on the disk, and that no truncation on its way there takes back, nor a
+  /// snapshot in whose place the log is beginning anew.
+  public var durableIndex: LogIndex { min(core.durableIndex, engine.lastIndex) }
+  /// Term and vote as they are on the disk.
+  public var durableState: HardState { engine.hardState }
+  /// The mark as it is on the disk.
+  public var durableMark: Mark? { engine.mark }
+  /// The terms of all entries of the protocol's log.
+  public var logTerms: TermTable { core.terms }
+  /// The terms of all entries that the disk has, or is about to.
+  public var terms: TermTable { engine.terms }
+}
+
+extension Message {
+  /// True for what only a member's own directory can say: what a quorum is counted of, and that a proposal was not taken,
+  /// for it may have been before the member was wiped. Who leads knows what it has committed, whether or not this node has
+  /// heard yet that it is a member.
+  fileprivate var isAnswer: Bool {
+    switch self {
+    case .proposeReply(let reply): if case .done = reply.outcome { false } else { true }
+    case .preVoteReply, .voteReply, .appendReply, .chunkReply, .lookUpReply: true
+    case .preVote, .vote, .append, .chunk, .timeoutNow, .read, .readReply, .propose, .lookUp:
+      false
+    }
+  }
+}

@@ -1,0 +1,203 @@
+// PacketReader: the fields of a message, read one after the other.
+//
+// What must always hold: flags are 0 or 1, counters are bounded, so that sums of them never overflow.
+
+import LogBuffers
+import LogFormat
+import Raft
+
+struct PacketReader: ~Escapable {
+  private var reader: ByteReader
+
+  @_lifetime(copy bytes)
+  init(_ bytes: RawSpan) { reader = ByteReader(bytes) }
+
+  var remaining: Int { reader.remaining }
+
+  @_lifetime(self: copy self)
+  private mutating func flag() throws(FormatError) -> Bool {
+    let at = reader.offset
+    let value = try reader.u8()
+    guard value <= 1 else { throw FormatError(.inconsistent, "a flag of \(value)", at: at) }
+    return value == 1
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func size() throws(FormatError) -> Int { Int(try reader.counter()) }
+
+  @_lifetime(self: copy self)
+  private mutating func position() throws(FormatError) -> LogPosition {
+    LogPosition(term: try reader.counter(), index: try reader.counter())
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func boot() throws(FormatError) -> Boot {
+    Boot(counter: try reader.counter(), random: try reader.u64())
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func session() throws(FormatError) -> Session {
+    let addedAt = try reader.counter()
+    let isKnown = try flag()
+    let boot = try boot()
+    return Session(addedAt: addedAt, boot: isKnown ? boot : nil)
+  }
+
+  @_lifetime(self: copy self)
+  mutating func vote() throws(FormatError) -> VoteRequest {
+    VoteRequest(
+      term: try reader.counter(), last: try position(), voter: try reader.uid(),
+      isTransfer: try flag())
+  }
+
+  @_lifetime(self: copy self)
+  mutating func voteReply() throws(FormatError) -> VoteReply {
+    VoteReply(term: try reader.counter(), isGranted: try flag())
+  }
+
+  /// The request without its entries, and the last of them; 0 without any.
+  @_lifetime(self: copy self)
+  mutating func append() throws(FormatError) -> (request: AppendRequest, last: LogIndex) {
+    var request = AppendRequest(
+      previous: try position(), commit: try reader.counter(), session: try session(),
+      contact: try reader.counter())
+    let isAcknowledged = try flag()
+    let acknowledged = try position()
+    request.acknowledged = isAcknowledged ? acknowledged : nil
+    request.round = try reader.u64()
+    return (request, try reader.counter())
+  }
+
+  @_lifetime(self: copy self)
+  mutating func appendReply() throws(FormatError) -> AppendReply {
+    let raw = try reader.u8()
+    guard let kind = AppendResultKind(rawValue: raw) else {
+      throw FormatError(.unsupported, "an answer of kind \(raw)")
+    }
+    let result: AppendReply.Result
+    switch kind {
+    case .matched: result = .matched(try reader.counter())
+    case .rejected: result = .rejected(previous: try reader.counter(), hint: try position())
+    case .otherLife: result = .otherLife
+    case .earlierTerm: result = .earlierTerm
+    case .busy: result = .busy
+    case .lacks: result = .lacks(try reader.counter())
+    }
+    return AppendReply(
+      result, session: try session(), round: try reader.u64(),
+      promise: .nanoseconds(Int64(try reader.counter())))
+  }
+
+  @_lifetime(self: copy self)
+  mutating func chunk(
+    _ bytes: Bytes, isOfSegment: Bool
+  ) throws(FormatError) -> ShipmentChunk {
+    let chunk = ShipmentChunk(
+      shipment: try isOfSegment ? .segment(segment()) : .snapshot(snapshot()), offset: try size(),
+      bytes: bytes.count, session: try session(),
+      contact: try reader.counter())
+    guard try reader.u32() == CRC32C.checksum(bytes.span) else {
+      throw FormatError(.badChecksum, "the chunk's checksum is wrong")
+    }
+    return chunk
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func segment() throws(FormatError) -> SegmentInfo {
+    SegmentInfo(
+      uid: try reader.uid(), previous: try position(), last: try position(), bytes: try size(),
+      digest: try reader.u32())
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func snapshot() throws(FormatError) -> SnapshotInfo {
+    let position = try position()
+    let index = try reader.counter()
+    let length = Int(try reader.u32())
+    let configuration = try Configuration(decoding: try reader.span(length))
+    return SnapshotInfo(
+      position: position,
+      configuration: ConfigurationEntry(index: index, configuration: configuration),
+      uid: try reader.uid(), bytes: try size())
+  }
+
+  @_lifetime(self: copy self)
+  mutating func chunkReply() throws(FormatError) -> ShipmentReply {
+    let uid = try reader.uid()
+    let isOfUse = try flag()
+    let received = try size()
+    return ShipmentReply(uid: uid, received: isOfUse ? received : nil, session: try session())
+  }
+
+  @_lifetime(self: copy self)
+  mutating func read() throws(FormatError) -> ReadRequest {
+    ReadRequest(id: RequestID(rawValue: try reader.u64()), boot: try boot())
+  }
+
+  @_lifetime(self: copy self)
+  mutating func readReply() throws(FormatError) -> ReadReply {
+    let id = RequestID(rawValue: try reader.u64())
+    let boot = try boot()
+    let isKnown = try flag()
+    let index = try reader.counter()
+    return ReadReply(id: id, boot: boot, index: isKnown ? index : nil)
+  }
+
+  /// - Parameter batches: the entries: how many and how large they are is read from them.
+  @_lifetime(self: copy self)
+  mutating func propose(_ batches: [Batch]) throws(FormatError) -> ProposeRequest {
+    let id = RequestID(rawValue: try reader.u64())
+    let boot = try boot()
+    let number = try reader.counter()
+    let isFenced = try flag()
+    let fence = try reader.counter()
+    guard batches.count == 1, let batch = batches.first, batch.header.firstIndex == 1 else {
+      throw FormatError(.inconsistent, "a proposal is one batch, which begins at 1")
+    }
+    // The leader may store them raw, and has to be able to send that.
+    let bytes = PayloadBatch.bytes(of: batch)
+    guard bytes <= Layout.entryBytesMax else {
+      throw FormatError(.inconsistent, "a proposal of \(bytes) bytes")
+    }
+    let proposal = Proposal(
+      id: id, count: batch.header.count, bytes: bytes, fence: isFenced ? fence : nil)
+    return ProposeRequest(proposal: proposal, boot: boot, number: number)
+  }
+
+  @_lifetime(self: copy self)
+  mutating func proposeReply() throws(FormatError) -> ProposeReply {
+    ProposeReply(
+      id: RequestID(rawValue: try reader.u64()), boot: try boot(), outcome: try outcome())
+  }
+
+  @_lifetime(self: copy self)
+  mutating func lookUp() throws(FormatError) -> LookUpRequest {
+    LookUpRequest(first: try reader.counter(), last: try reader.counter())
+  }
+
+  @_lifetime(self: copy self)
+  mutating func lookUpReply() throws(FormatError) -> LookUpReply {
+    LookUpReply(first: try reader.counter(), compacted: try reader.counter())
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func outcome() throws(FormatError) -> Outcome {
+    let raw = try reader.u8()
+    guard let kind = OutcomeKind(rawValue: raw) else {
+      throw FormatError(.unsupported, "an outcome of kind \(raw)")
+    }
+    // Ids of nodes are any number; the rest are counts.
+    let a = kind == .transferring ? try reader.u64() : try reader.counter()
+    let b = try reader.counter()
+    return switch kind {
+    case .done: .done(LogPosition(term: a, index: b))
+    case .unknown: .unknown
+    case .notLeader: .refused(.notLeader(hint: nil))
+    case .overloaded: .refused(.overloaded(waiting: Int(a), limit: Int(b)))
+    case .fenced: .refused(.fenced(current: a))
+    case .transferring: .refused(.transferring(to: a))
+    case .malformed: .refused(.malformed)
+    case .noSpace: .refused(.noSpace)
+    }
+  }
+}

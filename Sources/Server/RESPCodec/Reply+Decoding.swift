@@ -1,0 +1,77 @@
+// Replies out of bytes, as a client reads them: those that a node sends, in either version.
+//
+// What must always hold: nothing is allocated on the word of a count; a reply has an end to its depth.
+
+import LogBuffers
+
+extension Reply {
+  /// Lists within lists, as an answer to EXEC that reads streams has them.
+  private static let depthMax = 16
+
+  /// The first reply in `input`; nil if it is not all there.
+  ///
+  /// - Parameters:
+  ///   - input: what has arrived.
+  ///   - taken: how much of it was read already; grows by the reply.
+  public init?(decoding input: RawSpan, taken: inout Int) throws(ProtocolError) {
+    var offset = taken
+    guard let reply = try Self.next(in: input, &offset, depth: 0) else { return nil }
+    taken = offset
+    self = reply
+  }
+
+  private static func next(
+    in input: RawSpan, _ offset: inout Int, depth: Int
+  ) throws(ProtocolError) -> Reply? {
+    guard depth <= depthMax else { throw ProtocolError("a reply of more than \(depthMax) levels") }
+    guard offset < input.byteCount,
+      let end = input.firstOffset(of: UInt8(ascii: "\r"), from: offset), end + 1 < input.byteCount
+    else { return nil }
+    let kind = input.byte(at: offset)
+    let line = input.extracting(offset + 1..<end)
+    offset = end + 2
+    switch kind {
+    case UInt8(ascii: "+"): return .simple(String(decoding: line.array, as: UTF8.self))
+    case UInt8(ascii: "-"): return .error(String(decoding: line.array, as: UTF8.self))
+    case UInt8(ascii: "_"): return .null
+    default: break
+    }
+    guard let number = Int64(decimal: line), kind == UInt8(ascii: ":") || number >= -1,
+      number <= Int64(Int32.max) || kind == UInt8(ascii: ":")
+    else { throw ProtocolError("a reply without a number") }
+    switch kind {
+    case UInt8(ascii: ":"): return .integer(number)
+    case UInt8(ascii: "$") where number < 0: return .null
+    case UInt8(ascii: "*") where number < 0: return .nullArray
+    case UInt8(ascii: "$"), UInt8(ascii: "="):
+      guard number >= 0 else { throw ProtocolError("a text of \(number) bytes") }
+      guard let bytes = text(in: input, &offset, Int(number)) else { return nil }
+      guard kind == UInt8(ascii: "=") else { return .bulk(bytes) }
+      // Three letters say what kind of text it is.
+      return .text(String(decoding: bytes.dropFirst(4), as: UTF8.self))
+    case UInt8(ascii: "*"): return try list(in: input, &offset, Int(number), depth).map(Reply.array)
+    case UInt8(ascii: "~"): return try list(in: input, &offset, Int(number), depth).map(Reply.set)
+    case UInt8(ascii: "%"):
+      guard let items = try list(in: input, &offset, 2 * Int(number), depth) else { return nil }
+      return .map(stride(from: 0, to: items.count, by: 2).map { Pair(items[$0], items[$0 + 1]) })
+    default: throw ProtocolError("a reply of kind \(kind)")
+    }
+  }
+
+  private static func text(in input: RawSpan, _ offset: inout Int, _ count: Int) -> [UInt8]? {
+    guard input.byteCount - offset >= count + 2 else { return nil }
+    defer { offset += count + 2 }
+    return input.extracting(offset..<offset + count).array
+  }
+
+  private static func list(
+    in input: RawSpan, _ offset: inout Int, _ count: Int, _ depth: Int
+  ) throws(ProtocolError) -> [Reply]? {
+    var items: [Reply] = []
+    for _ in 0..<count {
+      guard let item = try next(in: input, &offset, depth: depth + 1) else { return nil }
+      items.append(item)
+    }
+    return items
+  }
+}

@@ -1,0 +1,21 @@
+// Lists and strings in entries and snapshots: a count of 32 bits, and then so many.
+
+import LogBuffers
+import LogFormat
+
+extension ByteWriter {
+  mutating func text(_ text: [UInt8]) {
+    u32(UInt32(text.count))
+    bytes(text.rawSpan)
+  }
+
+  mutating func list<T>(_ items: [T], _ encode: (inout ByteWriter, T) -> Void) {
+    u32(UInt32(items.count))
+    for item in items { encode(&self, item) }
+  }
+}
+
+extension ByteReader {
+  @_lifetime(self: copy self)
+  mutating func text() throws(FormatError) -> [UInt8] { try span(Int(try u32())).array }
+}

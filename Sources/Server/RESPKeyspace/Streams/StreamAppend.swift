@@ -1,0 +1,114 @@
+// StreamAppend: `XADD`: an entry behind the last one of a stream.
+
+import RESPCodec
+
+public struct StreamAppend: Hashable, Sendable {
+  public enum Name: Hashable, Sendable {
+    /// The time of the log's entry, or behind the last id.
+    case automatic
+    /// The next one of this millisecond.
+    case next(of: UInt64)
+    case id(StreamID)
+  }
+
+  public var key: [UInt8]
+  public var name: Name
+  /// Names and values, one behind the other.
+  public var fields: [[UInt8]]
+  public var trim: StreamTrim?
+  /// False to add nothing where there is no stream.
+  public var makesStream = true
+}
+
+extension StreamAppend {
+  init(_ arguments: inout Arguments) throws(CommandError) {
+    key = arguments.next()
+    var options = StreamTrim.Options()
+    while !arguments.isAtEnd {
+      if try options.take(&arguments) { continue }
+      guard arguments.take("NOMKSTREAM") else { break }
+      makesStream = false
+    }
+    guard !arguments.isAtEnd else { throw .arity("xadd") }
+    name = try Name(arguments.next())
+    trim = try options.finish()
+    fields = arguments.rest
+    guard !fields.isEmpty, fields.count.isMultiple(of: 2) else { throw .arity("xadd") }
+    guard name != .id(.min) else {
+      throw CommandError("ERR The ID specified in XADD must be greater than 0-0")
+    }
+  }
+}
+
+extension StreamAppend.Name {
+  fileprivate init(_ text: [UInt8]) throws(CommandError) {
+    if text == [UInt8(ascii: "*")] {
+      self = .automatic
+    } else if text.suffix(2) == [UInt8(ascii: "-"), UInt8(ascii: "*")] {
+      guard let milliseconds = StreamID.number(text.dropLast(2)) else { throw .badStreamID }
+      self = .next(of: milliseconds)
+    } else {
+      self = .id(try StreamID(text, missing: 0))
+    }
+  }
+}
+
+extension Keyspace {
+  mutating func apply(
+    _ append: StreamAppend, at time: UInt64
+  ) throws(CommandError) -> Reply {
+    let stream = try stream(append.key)
+    guard stream != nil || append.makesStream else { return .null }
+    let id = try (stream?.lastID ?? .min).following(append.name, at: time)
+    change(append.key) { stream in
+      stream.append(EntryStream.Entry(id: id, fields: append.fields))
+      if let trim = append.trim { _ = stream.trim(trim) }
+    }
+    return .bulk(id.description)
+  }
+
+  mutating func apply(_ trim: StreamTrim, to key: [UInt8]) throws(CommandError) -> Reply {
+    guard try stream(key) != nil else { return .integer(0) }
+    return .integer(Int64(change(key) { $0.trim(trim) }))
+  }
+
+  /// Changes a stream in place; there must be no string.
+  private mutating func change<T>(_ key: [UInt8], _ body: (inout EntryStream) -> T) -> T {
+    self[key, default: .stream(EntryStream())].change(body)
+  }
+}
+
+extension Value {
+  fileprivate mutating func change<T>(_ body: (inout EntryStream) -> T) -> T {
+    guard case .stream(var stream) = self else { preconditionFailure("this is no stream") }
+    // The only reference, or all of it would be copied each time.
+    self = .string([])
+    defer { self = .stream(stream) }
+    return body(&stream)
+  }
+}
+
+extension StreamID {
+  /// The id that an entry gets behind the one with this id.
+  fileprivate func following(
+    _ name: StreamAppend.Name, at time: UInt64
+  ) throws(CommandError) -> StreamID {
+    guard let next else {
+      throw CommandError(
+        "ERR The stream has exhausted the last possible ID, unable to add more items")
+    }
+    let id: StreamID
+    switch name {
+    // A clock that went back does not take ids back.
+    case .automatic: return time > milliseconds ? StreamID(time, 0) : next
+    case .next(let wanted) where wanted == milliseconds && sequence < .max: return next
+    case .next(let wanted): id = StreamID(wanted, 0)
+    case .id(let wanted): id = wanted
+    }
+    guard id > self else {
+      throw CommandError(
+        "ERR The ID specified in XADD is equal or smaller than the target stream top item")
+    }
+    return id
+  }
+}

@@ -1,0 +1,122 @@
+// StreamRead: `XREAD`: what several streams have behind the ids that a client knows.
+
+import RESPCodec
+
+public struct StreamRead: Hashable, Sendable {
+  public enum Position: Hashable, Sendable {
+    case after(StreamID)
+    /// Behind what is there when the question is asked.
+    case end
+    /// The last entry, and what comes behind it.
+    case last
+  }
+
+  public struct Source: Hashable, Sendable {
+    public var key: [UInt8]
+    public var position: Position
+  }
+
+  public var sources: [Source] = []
+  /// Entries of each stream at most; nil for all.
+  public var count: Int?
+  /// Milliseconds to wait for an entry, 0 without an end; nil not to wait.
+  public var patience: Int64?
+}
+
+extension StreamRead {
+  init(_ arguments: inout Arguments) throws(CommandError) {
+    while !arguments.takeOption("STREAMS") {
+      if arguments.takeOption("BLOCK") {
+        patience = try arguments.timeout()
+      } else if arguments.takeOption("COUNT") {
+        let limit = try arguments.integer()
+        count = limit > 0 ? Int(limit) : nil
+      } else if arguments.remaining > 2, arguments.take("GROUP") {
+        throw .onlyInGroups("GROUP")
+      } else if arguments.take("NOACK") {
+        throw .onlyInGroups("NOACK")
+      } else {
+        throw .syntax
+      }
+    }
+    let rest = arguments.rest
+    guard rest.count.isMultiple(of: 2) else {
+      throw CommandError(
+        "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be "
+          + "specified.")
+    }
+    for (key, id) in zip(rest.prefix(rest.count / 2), rest.suffix(rest.count / 2)) {
+      sources.append(Source(key: key, position: try Position(id)))
+    }
+  }
+}
+
+extension StreamRead.Position {
+  fileprivate init(_ text: [UInt8]) throws(CommandError) {
+    switch text {
+    case [UInt8(ascii: "$")]: self = .end
+    case [UInt8(ascii: "+")]: self = .last
+    case [UInt8(ascii: ">")]:
+      throw CommandError(
+        "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
+          + "<consumer> option.")
+    default: self = .after(try StreamID(text, missing: 0))
+    }
+  }
+}
+
+extension CommandError {
+  fileprivate static func onlyInGroups(_ option: String) -> CommandError {
+    CommandError(
+      "ERR The \(option) option is only supported by XREADGROUP. You called XREAD instead.")
+  }
+}
+
+extension Keyspace {
+  /// The same question with ids in place of "what is there now", to be asked again later.
+  public func pinned(_ read: StreamRead) -> StreamRead {
+    var read = read
+    for i in read.sources.indices {
+      guard let stream = try? stream(read.sources[i].key) else {
+        read.sources[i].position = read.sources[i].position.pinned(lastID: .min)
+        continue
+      }
+      read.sources[i].position = read.sources[i].position.pinned(lastID: stream.lastID)
+    }
+    return read
+  }
+
+  /// Entries that there is no room for come next time: whoever reads goes on from the last id.
+  func answer(_ read: StreamRead, _ room: inout Int) throws(CommandError) -> Reply {
+    var found: [Reply.Pair] = []
+    for source in read.sources {
+      guard room > 0 else { break }
+      guard let stream = try stream(source.key) else { continue }
+      let entries = stream.entries(from: source.position, limit: read.count ?? .max)
+      let replies = entries.replies(&room)
+      if !replies.isEmpty { found.append(Reply.Pair(.bulk(source.key), .array(replies))) }
+    }
+    return found.isEmpty ? .nullArray : .pairs(found)
+  }
+}
+
+extension StreamRead.Position {
+  fileprivate func pinned(lastID: StreamID) -> Self {
+    switch self {
+    case .after: self
+    case .end, .last: .after(lastID)
+    }
+  }
+}
+
+extension EntryStream {
+  fileprivate func entries(from position: StreamRead.Position, limit: Int) -> [Entry] {
+    switch position {
+    case .after(let id):
+      guard let next = id.next else { return [] }
+      return entries(in: next ... .max, limit: limit, isReversed: false)
+    case .end: return []
+    case .last: return entries(in: .min ... .max, limit: 1, isReversed: true)
+    }
+  }
+}

@@ -1,0 +1,62 @@
+// COMMAND: which commands there are, as clients ask before they send any.
+
+import RESPCodec
+import RESPKeyspace
+
+enum CommandTable {
+  private static let all = ServerCommand.allCases.map(\.signature) + CommandSignature.all
+
+  private static func named(_ name: String) -> CommandSignature? {
+    ServerCommand(rawValue: name)?.signature ?? CommandSignature.named(name)
+  }
+
+  static func answer(_ arguments: inout Arguments) throws(CommandError) -> Reply {
+    guard !arguments.isAtEnd else { return .array(all.map(\.reply)) }
+    let subcommand = arguments.next()
+    switch subcommand.name {
+    case "count" where arguments.isAtEnd: return .integer(Int64(all.count))
+    case "list" where arguments.isAtEnd: return .array(all.map { .bulk($0.name) })
+    case "info":
+      guard !arguments.isAtEnd else { return .array(all.map(\.reply)) }
+      return .array(arguments.rest.map { named($0.name)?.reply ?? .nullArray })
+    // Texts for people: redis-cli does without.
+    case "docs": return .map([])
+    case "getkeys" where !arguments.isAtEnd: return try keys(arguments.rest)
+    case "count", "list", "getkeys": throw .arity("command|\(subcommand.name)")
+    case "help": return .help(.command, ["count", "docs", "getkeys", "info", "list"])
+    default: throw .unknown(subcommand, of: .command)
+    }
+  }
+
+  private static func keys(_ request: [[UInt8]]) throws(CommandError) -> Reply {
+    guard let signature = named(request[0].name), signature.allows(request.count) else {
+      throw CommandError("ERR Invalid command specified")
+    }
+    var positions = signature.keyPositions(request.count)
+    if request[0].isWord("XREAD"), case .query(.read(let read)) = try Command(request) {
+      let first = request.count - 2 * read.sources.count
+      positions = Array(first..<first + read.sources.count)
+    }
+    guard !positions.isEmpty else {
+      throw CommandError("ERR The command has no key arguments")
+    }
+    return .array(positions.map { .bulk(request[$0]) })
+  }
+}
+
+extension CommandSignature {
+  /// Where keys stand in a request of `count` arguments.
+  fileprivate func keyPositions(_ count: Int) -> [Int] {
+    guard keyStep > 0 else { return [] }
+    let last = lastKey < 0 ? count + lastKey : lastKey
+    return Array(stride(from: firstKey, through: last, by: keyStep))
+  }
+
+  /// Name, arity, flags, first key, last key, step; then what this server has nothing to say about.
+  fileprivate var reply: Reply {
+    .array([
+      .bulk(name), .integer(Int64(arity)), .set(flags.map(Reply.simple)), .integer(Int64(firstKey)),
+      .integer(Int64(lastKey)), .integer(Int64(keyStep)), .set([]), .set([]), .set([]), .set([]),
+    ])
+  }
+}

@@ -1,0 +1,157 @@
+// RAFT: how the group stands, and what an operator wants of it.
+
+import LogFormat
+import RESPCodec
+import RESPKeyspace
+import Raft
+import RaftLog
+
+enum RaftCommand {
+  case status
+  case members
+  case leader
+  case transfer(NodeID)
+  case snapshot
+  case scrub
+  case add(PeerAddress, isLearner: Bool)
+  case replace(NodeID, PeerAddress)
+  case promote(NodeID)
+  case remove(NodeID)
+
+  private static let help =
+    "RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id | SNAPSHOT | SCRUB | ADD id host:port [LEARNER] "
+    + "| REPLACE old new host:port | PROMOTE id | REMOVE id"
+  /// How many arguments follow a subcommand.
+  private static let arities = [
+    "status": 0...0, "members": 0...0, "leader": 0...0, "snapshot": 0...0, "scrub": 0...0,
+    "transfer": 1...1,
+    "add": 2...3, "replace": 3...3, "promote": 1...1, "remove": 1...1,
+  ]
+
+  init(_ arguments: inout Arguments) throws(CommandError) {
+    let name = arguments.next().name
+    guard let arity = Self.arities[name] else {
+      throw CommandError("ERR unknown subcommand; there are \(Self.help)")
+    }
+    guard arity.contains(arguments.remaining) else { throw .arity("raft|\(name)") }
+    switch name {
+    case "status": self = .status
+    case "members": self = .members
+    case "leader": self = .leader
+    case "snapshot": self = .snapshot
+    case "scrub": self = .scrub
+    case "transfer": self = .transfer(try arguments.node())
+    case "promote": self = .promote(try arguments.node())
+    case "remove": self = .remove(try arguments.node())
+    case "replace": self = .replace(try arguments.node(), try arguments.nodeAndAddress())
+    default: self = .add(try arguments.nodeAndAddress(), isLearner: arguments.take("LEARNER"))
+    }
+    guard arguments.isAtEnd else { throw .syntax }
+  }
+
+  func answer(by log: ReplicatedLog<KeyspaceMachine>) async -> Reply {
+    do throws(ReplicatedLogError) {
+      switch self {
+      case .snapshot: return .integer(Int64(try await log.takeSnapshot()))
+      case .scrub: return try await log.scrub().reply
+      case .transfer(let id):
+        try await log.transferLeadership(to: id)
+      case .add(let node, isLearner: false): try await log.add(node)
+      case .add(let node, isLearner: true): try await log.addLearner(node)
+      case .replace(let old, let node): try await log.add(node, replacing: old)
+      case .promote(let id): try await log.promote(id)
+      case .remove(let id): try await log.remove(id)
+      case .status, .members, .leader:
+        guard let status = try await log.status() else {
+          return .error(
+            "CLUSTERDOWN this node belongs to no group yet: see whether all nodes run that --peers names, or one "
+              + "that --join names")
+        }
+        return describe(status)
+      }
+      return .ok
+    } catch {
+      return error.reply
+    }
+  }
+
+  private func describe(_ status: Status) -> Reply {
+    switch self {
+    case .members:
+      .array(
+        status.configuration.configuration.members.map {
+          .array([.integer(Int64($0.id)), .bulk($0.address), .bulk("\($0.suffrage)")])
+        })
+    case .leader: status.leader.map { .integer(Int64($0)) } ?? .null
+    default: .text(status.lines.map { "\($0):\($1)\r\n" }.joined())
+    }
+  }
+}
+
+extension Arguments {
+  fileprivate mutating func node() throws(CommandError) -> NodeID {
+    let id = try integer()
+    guard id > 0 else { throw CommandError("ERR a node has a number of 1 or more") }
+    return NodeID(id)
+  }
+
+  fileprivate mutating func nodeAndAddress() throws(CommandError) -> PeerAddress {
+    let id = try node()
+    let address = String(decoding: next(), as: UTF8.self)
+    guard let peer = PeerAddress("\(id)=\(address)") else {
+      throw CommandError("ERR “\(address)” is no host:port, such as 10.0.0.4:7001")
+    }
+    return peer
+  }
+}
+
+extension Status {
+  /// Fields with their values, in the order in which people want to read them.
+  var lines: [(String, String)] {
+    let configuration = configuration.configuration
+    var lines = [
+      ("id", "\(id)"), ("role", role.rawValue), ("term", "\(hardState.term)"),
+      ("leader", leader.map { "\($0)" } ?? "none"), ("commit", "\(commit)"),
+      ("applied", "\(applied)"), ("first", "\(compacted + 1)"), ("last", "\(last.index)"),
+      ("durable", "\(durable)"), ("whole", mark == nil ? "yes" : "no"),
+      ("snapshot", "\(snapshot?.index ?? 0)"),
+      ("members", "\(configuration.members.count)"),
+    ]
+    for member in configuration.members {
+      var fields = ["address=\(member.address)", "suffrage=\(member.suffrage)"]
+      if let peer = peers.first(where: { $0.id == member.id }) {
+        fields += ["state=\(peer.state.rawValue)", "match=\(peer.match)"]
+        fields.append("lag=\(last.index - min(peer.match, last.index))")
+        if let file = peer.delivery { fields.append("file=\(file.arrived)/\(file.bytes)") }
+      }
+      lines.append(("member\(member.id)", fields.joined(separator: ",")))
+    }
+    return lines
+  }
+}
+
+extension ScrubReport {
+  /// How many segments there are, and how many files were mended; an error where some are still damaged.
+  fileprivate var reply: Reply {
+    guard damages.isEmpty else {
+      return .error(
+        "MISCONF damaged, and nobody has what is lacking now: " + damages.joined(separator: "; "))
+    }
+    return .array([.integer(Int64(segments)), .integer(Int64(healed))])
+  }
+}
+
+extension ReplicatedLogError {
+  /// What a client is told; the first word says whether it may ask again.
+  var reply: Reply {
+    let kind =
+      switch code {
+      case .notLeader, .stopped: "CLUSTERDOWN"
+      case .unknownOutcome, .unknownOutput: "UNKNOWNOUTCOME"
+      case .overloaded: "OVERLOADED"
+      case .storage: "MISCONF"
+      default: "ERR"
+      }
+    return .error("\(kind) \(message)")
+  }
+}

@@ -1,0 +1,205 @@
+#ifndef _GNU_SOURCE
+#define _GNU_SOURCE
+#endif
+#include "CLogPOSIX.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <signal.h>
+#include <string.h>
+#include <time.h>
+#include <sys/file.h>
+#include <sys/resource.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#include <limits.h>
+
+#if defined(__linux__)
+#include <linux/futex.h>
+#include <sys/syscall.h>
+#elif defined(__APPLE__)
+#include <os/os_sync_wait_on_address.h>
+#include <sys/mount.h>
+#else
+#error "raftlog runs on Linux and on Darwin"
+#endif
+
+int raftlog_o_direct(void) {
+#ifdef O_DIRECT
+  return O_DIRECT;
+#else
+  return 0;
+#endif
+}
+
+int raftlog_fallocate(int fd, off_t offset, off_t length) {
+#ifdef __linux__
+  return fallocate(fd, 0, offset, length);
+#else
+  (void)fd;
+  (void)offset;
+  (void)length;
+  errno = ENOTSUP;
+  return -1;
+#endif
+}
+
+void raftlog_begin_writeback(int fd, off_t offset, off_t length) {
+#ifdef __linux__
+  (void)sync_file_range(fd, offset, length, SYNC_FILE_RANGE_WRITE);
+#else
+  (void)fd;
+  (void)offset;
+  (void)length;
+#endif
+}
+
+#ifdef F_OFD_SETLK
+// Linux: locks of open file descriptions. Like flock(2) they end with the file, however the process
+// ends; unlike it they can be asked for without being taken, so that a reader who wants to know
+// whether a writer lives never stands in the way of one that starts.
+int raftlog_try_lock(int fd) {
+  struct flock lock = {.l_type = F_WRLCK, .l_whence = SEEK_SET};
+  return fcntl(fd, F_OFD_SETLK, &lock);
+}
+
+int raftlog_is_locked(int fd) {
+  struct flock lock = {.l_type = F_WRLCK, .l_whence = SEEK_SET};
+  if (fcntl(fd, F_OFD_GETLK, &lock) != 0) return -1;
+  return lock.l_type != F_UNLCK;
+}
+#else
+int raftlog_try_lock(int fd) { return flock(fd, LOCK_EX | LOCK_NB); }
+
+int raftlog_is_locked(int fd) {
+  if (flock(fd, LOCK_SH | LOCK_NB) != 0) return errno == EWOULDBLOCK ? 1 : -1;
+  flock(fd, LOCK_UN);
+  return 0;
+}
+#endif
+
+#ifdef __linux__
+void raftlog_wait_while(uint32_t *word, uint32_t expected, uint64_t nanoseconds) {
+  struct timespec time = {.tv_sec = nanoseconds / 1000000000, .tv_nsec = nanoseconds % 1000000000};
+  syscall(SYS_futex, word, FUTEX_WAIT_PRIVATE, expected, nanoseconds == UINT64_MAX ? NULL : &time, NULL, 0);
+}
+
+void raftlog_wake_all(uint32_t *word) {
+  syscall(SYS_futex, word, FUTEX_WAKE_PRIVATE, INT_MAX, NULL, NULL, 0);
+}
+#else
+void raftlog_wait_while(uint32_t *word, uint32_t expected, uint64_t nanoseconds) {
+  if (nanoseconds == UINT64_MAX) {
+    os_sync_wait_on_address(word, expected, sizeof *word, OS_SYNC_WAIT_ON_ADDRESS_NONE);
+  } else {
+    os_sync_wait_on_address_with_timeout(
+      word, expected, sizeof *word, OS_SYNC_WAIT_ON_ADDRESS_NONE, OS_CLOCK_MACH_ABSOLUTE_TIME, nanoseconds);
+  }
+}
+
+void raftlog_wake_all(uint32_t *word) {
+  os_sync_wake_by_address_all(word, sizeof *word, OS_SYNC_WAKE_BY_ADDRESS_NONE);
+}
+#endif
+
+int raftlog_mutex_init(pthread_mutex_t *mutex) {
+#ifdef __GLIBC__
+  pthread_mutexattr_t attributes;
+  pthread_mutexattr_init(&attributes);
+  pthread_mutexattr_settype(&attributes, PTHREAD_MUTEX_ADAPTIVE_NP);
+  int reason = pthread_mutex_init(mutex, &attributes);
+  pthread_mutexattr_destroy(&attributes);
+  return reason;
+#else
+  return pthread_mutex_init(mutex, NULL);
+#endif
+}
+
+int raftlog_thread_create(raftlog_thread *thread, void *(*run)(void *), void *argument) {
+  pthread_t created;
+#ifdef __APPLE__
+  // Darwin's default stack is 512 KiB. Use 8 MiB, the usual size on Linux.
+  pthread_attr_t attributes;
+  int error = pthread_attr_init(&attributes);
+  if (error != 0) return error;
+  error = pthread_attr_setstacksize(&attributes, 8 << 20);
+  if (error == 0) error = pthread_create(&created, &attributes, run, argument);
+  pthread_attr_destroy(&attributes);
+#else
+  int error = pthread_create(&created, NULL, run, argument);
+#endif
+  if (error == 0) *thread = (raftlog_thread)created;
+  return error;
+}
+
+void raftlog_thread_join(raftlog_thread thread) { pthread_join((pthread_t)thread, NULL); }
+
+void raftlog_thread_detach(raftlog_thread thread) { pthread_detach((pthread_t)thread); }
+
+uint64_t raftlog_free_bytes(const char *path) {
+#ifdef __APPLE__
+  // Darwin's statvfs has 32-bit block counts, which cannot represent 16 TiB of 4 KiB blocks.
+  struct statfs s;
+  if (statfs(path, &s) != 0) return UINT64_MAX;
+  return (uint64_t)s.f_bavail * (uint64_t)s.f_bsize;
+#else
+  struct statvfs s;
+  if (statvfs(path, &s) != 0) return UINT64_MAX;
+  return (uint64_t)s.f_bavail * (uint64_t)s.f_frsize;
+#endif
+}
+
+uint64_t raftlog_raise_descriptor_limit(void) {
+  struct rlimit limit;
+  if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return 256;
+  struct rlimit before = limit;
+  limit.rlim_cur = limit.rlim_max;
+#ifdef __APPLE__
+  // Darwin can reject a soft limit above OPEN_MAX. Keep an inherited limit that is already higher.
+  if (limit.rlim_cur > OPEN_MAX) limit.rlim_cur = OPEN_MAX;
+  if (limit.rlim_cur < before.rlim_cur) return before.rlim_cur;
+#endif
+  // A process that may not have more goes on with what it has.
+  return setrlimit(RLIMIT_NOFILE, &limit) == 0 ? limit.rlim_cur : before.rlim_cur;
+}
+
+uint64_t raftlog_peak_resident_bytes(void) {
+  struct rusage usage;
+  if (getrusage(RUSAGE_SELF, &usage) != 0) return 0;
+#ifdef __APPLE__
+  return (uint64_t)usage.ru_maxrss;
+#else
+  return (uint64_t)usage.ru_maxrss * 1024;
+#endif
+}
+
+static _Thread_local volatile uint64_t current_seed;
+static struct sigaction previous[2];
+
+static void tell_seed(int number) {
+  char words[] = "trapped while seed                      was run\n";
+  // Only what is allowed in a handler: no library call but write(2) and sigaction(2).
+  char digits[20];
+  int count = 0;
+  uint64_t rest = current_seed;
+  do {
+    digits[count++] = (char)('0' + rest % 10);
+    rest /= 10;
+  } while (rest > 0);
+  for (int i = 0; i < count; i++) words[19 + i] = digits[count - 1 - i];
+  (void)!write(STDERR_FILENO, words, sizeof words - 1);
+  // The instruction is carried out again, and traps as it would have.
+  sigaction(number, &previous[number == SIGILL ? 0 : 1], NULL);
+}
+
+void raftlog_tell_seed_on_trap(void) {
+  struct sigaction action;
+  memset(&action, 0, sizeof action);
+  action.sa_handler = tell_seed;
+  sigemptyset(&action.sa_mask);
+  sigaction(SIGILL, &action, &previous[0]);
+  sigaction(SIGTRAP, &action, &previous[1]);
+}
+
+void raftlog_note_seed(uint64_t seed) { current_seed = seed; }

@@ -1,0 +1,245 @@
+// The writer lane's outcomes: what follows when a job is done, and when it failed.
+//
+// What must always hold: nothing is said to be durable before the sync that makes it so; after a failed sync
+// nothing is believed any more.
+
+import LogFormat
+import LogIO
+import LogRecovery
+
+extension LogEngine {
+  mutating func finished(_ work: WriterWork, now: Duration) {
+    switch work {
+    case .frame(let write, let tickets, let index, let syncs):
+      appender.commit(write)
+      if let cut = write.truncateAfter {
+        recent.truncate(after: cut)
+        truncationHistory.note(after: cut)
+      }
+      for batch in write.batches { recent.append(batch.recent) }
+      writtenIndex = index
+      durableIndex = min(durableIndex, write.truncateAfter ?? index)
+      writtenTicket = tickets.upperBound
+      if syncs { becomeDurable(through: appender.end.ordinal) } else { scheduleSync(now) }
+      if case .always = options.syncMode { markerDeadline = now + options.markerDelay }
+    case .marker(let write):
+      appender.commit(write)
+      becomeDurable(through: appender.end.ordinal)
+    case .erase(let tickets, let cause):
+      failForWantOfSpace(cause, [tickets])
+    case .sync(let ordinal, let ticket):
+      if ticket != nil { _ = queue.removeFirst() }
+      if restarting == ticket { restarting = nil }
+      writtenTicket = ticket ?? writtenTicket
+      // What somebody may rely on now is vouched for in the modes that sync late, too.
+      if !appender.isSynced { markerDeadline = now + options.markerDelay }
+      becomeDurable(through: ordinal)
+    case .roll(let record, let update):
+      install(update)
+      syncCount += 1
+      endActive()
+      begin(record)
+    case .cut(let record, let update, let index, let ticket):
+      _ = queue.removeFirst()
+      let dropped = Set(manifest.segments.map(\.uid)).subtracting(update.state.segments.map(\.uid))
+      install(update)
+      background.unsealed.removeAll { dropped.contains($0.record.uid) }
+      recent.truncate(after: index)
+      truncationHistory.note(after: index)
+      writtenIndex = index
+      durableIndex = min(durableIndex, index)
+      writtenTicket = ticket
+      durableTicket = ticket
+      begin(record)
+    case .restart(let record, let update, let ticket):
+      _ = queue.removeFirst()
+      restarting = nil
+      install(update)
+      terms = Self.terms(manifest, nil)
+      background.unsealed = []
+      background.unsealable = []
+      background.notes.sealed = []
+      background.notes.superseded = []
+      recent.truncate(after: 0)
+      truncationHistory.note(after: 0)
+      writtenIndex = record.previousIndex
+      durableIndex = writtenIndex
+      writtenTicket = ticket
+      durableTicket = ticket
+      begin(record)
+    case .adopt(let record, let update, let ticket):
+      _ = queue.removeFirst()
+      adopted(record, update, now: now)
+      writtenTicket = ticket
+      durableTicket = ticket
+    case .note(let update, let notes, let replacement):
+      background.remove(notes)
+      let damaged = manifest.segments.first { $0.uid == replacement }
+      install(update)
+      if let damaged { displace(damaged) }
+    case .compact(let update, let index, let ticket):
+      _ = queue.removeFirst()
+      if restarting == ticket { restarting = nil }
+      let kept = Set(update.state.segments.map(\.uid))
+      background.unsealed.removeAll { !kept.contains($0.record.uid) }
+      background.unsealable.formIntersection(kept)
+      install(update)
+      terms.compact(through: index)
+      writtenTicket = ticket
+      becomeDurable(through: appender.end.ordinal)
+    case .hardState(let state, let mark, let generation, let ticket):
+      _ = queue.removeFirst()
+      hardState = state
+      self.mark = mark
+      voteGeneration = generation
+      syncCount += 2
+      writtenTicket = ticket
+      if appender.isSynced { durableTicket = ticket }
+    case .close(let update, let ticket):
+      install(update)
+      becomeDurable(through: appender.end.ordinal)
+      writtenTicket = ticket
+      durableTicket = ticket
+      writer = .closed
+    case .release:
+      background.releasesReserve = false
+      background.hasReserve = false
+    }
+  }
+
+  private mutating func becomeDurable(through ordinal: UInt32) {
+    if !appender.isSynced || options.syncMode == .always { syncCount += 1 }
+    appender.commitSync(through: ordinal)
+    guard appender.isSynced else { return }
+    durableIndex = writtenIndex
+    durableTicket = writtenTicket
+    syncDeadline = nil
+  }
+
+  private mutating func scheduleSync(_ now: Duration) {
+    if case .interval(let interval) = options.syncMode, syncDeadline == nil {
+      syncDeadline = now + interval
+    }
+  }
+
+  mutating func install(_ update: ManifestUpdate) {
+    let gone = update.state.dropped.filter { !manifest.dropped.contains($0) }
+    manifest = update.state
+    position = update.position
+    background.removing += gone
+    syncCount += 2
+  }
+
+  /// Another one has the place of this segment: its file is kept for people, unless that is one of very many.
+  private mutating func displace(_ damaged: SegmentRecord) {
+    background.replacement = nil
+    background.unsealed.removeAll { $0.record.uid == damaged.uid }
+    background.unsealable.remove(damaged.uid)
+    guard background.quarantineRoom > 0 else { return }
+    background.quarantineRoom -= 1
+    background.removing.removeAll { $0 == damaged.name }
+    background.displaced.append((damaged.name, position.number))
+  }
+
+  /// The active segment has ended; its footer is written in the background.
+  mutating func endActive() {
+    appender.commitSync(through: appender.end.ordinal)
+    durableIndex = writtenIndex
+    durableTicket = writtenTicket
+    syncDeadline = nil
+    background.unsealed.append(UnsealedSegment(record: appender.record, footer: appender.footer))
+  }
+
+  mutating func begin(_ record: SegmentRecord) {
+    appender = SegmentAppender(record: record, group: group)
+    background.spare = nil
+    background.isTainted = false
+    background.isLeft = false
+    background.segmentBytes = min(segmentBytesMax, background.segmentBytes * 4)
+    dropSuperseded()
+  }
+
+  // MARK: Failure
+
+  mutating func failed(_ work: WriterWork, _ error: StorageError) {
+    if let record = work.newSegment, let spare = background.spare, error.leftAllAsItWas,
+      error.path.hasSuffix("/\(spare.name)")
+    {
+      // Nothing has the segment's name that is the log's, and no edit names it: the next attempt takes
+      // the next number.
+      background.debris.append(spare.name)
+      background.spare = nil
+      failForWantOfSpace(LogError(obstructed: error, name: record.fileName), [])
+      return
+    }
+    let cause = LogError(writing: error)
+    if case .note(_, _, _?) = work, error.operation == .rename,
+      let replacement = background.replacement,
+      error.concerns(replacement.segment.temporaryName),
+      error.leftAllAsItWas || cause.code == .diskFull
+    {
+      // The new segment has not got its name, and no edit names it: the damaged one stays.
+      return discard()
+    }
+    guard cause.code == .diskFull else {
+      poison(cause)
+      return
+    }
+    if error.path.hasSuffix(ManifestHeader.temporaryName), background.hasReserve {
+      // A manifest that is being rewritten may already be in one copy: this is carried through, with
+      // the space that was kept for it.
+      interrupted = work
+      background.releasesReserve = true
+      return
+    }
+    switch work {
+    case .frame(let write, let tickets, _, _):
+      // Part of the batch may lie behind the end of the log: the next one goes to a new segment.
+      background.isTainted = true
+      erasure = (tickets, cause, write.frames)
+    case .marker:
+      background.isTainted = true
+    case .roll, .cut, .restart, .adopt:
+      guard let spare = background.spare, error.path.hasSuffix(spare.name) else {
+        poison(LogError(poisoning: error))
+        return
+      }
+      // The spare did not get its name: it is no part of the log, and is made anew.
+      background.debris.append(spare.name)
+      background.spare = nil
+      failForWantOfSpace(cause, [])
+    case .note, .compact, .close, .hardState, .sync, .release, .erase:
+      poison(LogError(poisoning: error))
+    }
+  }
+
+  /// Everything that waits for space fails; the log stands as it was before it was asked.
+  mutating func failForWantOfSpace(_ error: LogError, _ tickets: [ClosedRange<Ticket>]) {
+    let waiting = queue.removeAllNeedingSpace()
+    restarting = nil
+    terms = termsOnTheirWay
+    failures.append(FailedRequests(tickets: tickets + waiting, error: error))
+  }
+}
+
+extension LogEngine {
+  /// The terms of what is written, and of what the job that is out writes.
+  private var termsOnTheirWay: TermTable {
+    switch writer {
+    case .busy(_, .frame(let write, _, _, _)): Self.terms(manifest, write.end)
+    case .busy(_, .cut(_, let update, _, _)), .busy(_, .restart(_, let update, _)),
+      .busy(_, .adopt(_, let update, _)):
+      Self.terms(update.state, nil)
+    default: Self.terms(manifest, appender.end)
+    }
+  }
+
+  /// The terms of all entries of a log whose active segment ends at `end`, or is empty.
+  static func terms(_ manifest: ManifestState, _ end: SegmentEnd?) -> TermTable {
+    var terms = TermTable(firstIndex: manifest.firstIndex, previousTerm: manifest.previousTerm)
+    for end in manifest.segments.compactMap(\.end) + [end].compactMap(\.self) {
+      terms.append(TermRuns(end.termRuns), through: end.index)
+    }
+    return terms
+  }
+}

@@ -1,0 +1,83 @@
+import ArgumentParser
+import LogIO
+import LogInspection
+import RaftClusterTools
+import RaftLogToolSupport
+
+/// The `raftlog demo` command.
+struct Demo: ParsableCommand {
+  static let configuration = CommandConfiguration(
+    abstract: "Starts a local cluster, kills its leader under load, and verifies the data.",
+    discussion: """
+      Concurrent clients append lines to a replicated stream. Halfway through, the leader is \
+      killed with SIGKILL and restarted. The clients retry through sessions, so each line is \
+      stored exactly once. The demo then reads the stream from every node and compares the logs.
+
+      The exit status is 0 on success, and 2 if a line is lost, duplicated or changed.
+      """)
+
+  @Option(help: "The number of nodes, 1 to 9.")
+  var nodes = 3
+
+  @Option(help: "The number of lines to append. (default: all lines of --input, or 100000)")
+  var entries: Int?
+
+  @Option(help: "A file of lines to append, each up to 1 MiB. It repeats to fill --entries.")
+  var input: String?
+
+  @Flag(help: "Keep the data directories for inspection.")
+  var keep = false
+
+  @Flag(help: "Print the result as one JSON object.")
+  var json = false
+
+  func validate() throws {
+    guard (1...9).contains(nodes) else { throw ValidationError("--nodes must be 1 to 9.") }
+    if let entries, !(1...DemoInput.linesMax).contains(entries) {
+      throw ValidationError("--entries must be 1 to \(DemoInput.linesMax).")
+    }
+  }
+
+  func run() throws {
+    try exiting {
+      let lines = try DemoInput(path: input, count: entries)
+      // Block the signals before any other thread starts, so that all threads inherit the mask.
+      let signals = SignalSet.ending
+      signals.block()
+      let path = try DirectoryTree.makeTemporary("raftlog-demo")
+      defer { if !keep { DirectoryTree.remove(path) } }
+      let group = try LocalGroup(count: nodes, in: path)
+      defer { group.end() }
+      _ = BlockingThread.start {
+        let signal = signals.wait()
+        group.end()
+        if !keep { DirectoryTree.remove(path) }
+        Program.end(by: signal)
+      }
+      var output = Output.standard
+      if !json {
+        try output.line("\(Wording.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)")
+        try output.flush()
+      }
+      var report = try blocking { try await DemoRun(group, lines).run() }
+      report.logDifference = try difference(in: group)
+      try output.line(json ? report.json : report.table)
+      try output.flush()
+      return report.isSuccess ? .clean : .damaged
+    }
+  }
+
+  /// Shuts down all nodes and compares their logs. Returns nil if they are equal.
+  private func difference(in group: LocalGroup) throws -> String? {
+    if let complaint = try group.stop() { return complaint }
+    for node in 1...group.count where node > 1 {
+      let outcome = InspectionProgram.run([
+        "diff", group.directory(of: 1), group.directory(of: node),
+      ])
+      guard outcome.status == 0 else {
+        return "differ:\n" + String(decoding: outcome.output + outcome.errors, as: UTF8.self)
+      }
+    }
+    return nil
+  }
+}

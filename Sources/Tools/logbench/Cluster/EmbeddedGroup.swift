@@ -1,0 +1,86 @@
+// EmbeddedGroup: nodes within this program, which meet over the loopback.
+
+import LogBuffers
+import LogFormat
+import Logging
+import Raft
+import RaftClusterTools
+import RaftLog
+import RaftLogToolSupport
+import RaftTransport
+
+struct EmbeddedGroup: MeasuredGroup {
+  private typealias Node = ReplicatedLog<NoStateMachine>
+
+  private let nodes: [Node]
+  private let ends: [Task<Void, any Error>]
+
+  init(in path: String, members: Int = 3) throws {
+    let ports = try blocking { try await LocalGroup.freePorts(members) }
+    let peers = ports.enumerated().map {
+      PeerAddress(id: NodeID($0 + 1), host: "127.0.0.1", port: $1)
+    }
+    nodes = try peers.map { peer in
+      let settings = NodeSettings(
+        id: peer.id, path: "\(path)/node\(peer.id)", peers: peers,
+        logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
+      return try Node(settings, machine: NoStateMachine())
+    }
+    ends = nodes.map { node in Task { try await node.run() } }
+  }
+
+  func end() throws {
+    for node in nodes { node.stop() }
+    try blocking { for end in ends { try await end.value } }
+  }
+
+  var processes: [Int32] { [] }
+
+  func serve(_ clients: Int, _ load: Load, for nanoseconds: UInt64) throws -> ClusterSlice {
+    let payloads = Payloads.noise(count: clients, bytes: load.bytes)
+    return try blocking {
+      let leader = try await leader()
+      return try await withThrowingTaskGroup(of: ClusterSlice.self) { tasks in
+        let start = Clock.nanoseconds
+        for payload in payloads {
+          tasks.addTask { try await Self.append(payload, to: leader, until: start + nanoseconds) }
+        }
+        var total = ClusterSlice()
+        for try await slice in tasks { total.merge(slice) }
+        total.nanoseconds = Clock.nanoseconds - start
+        return total
+      }
+    }
+  }
+
+  private func leader() async throws -> Node {
+    while true {
+      for node in nodes where try await node.status()?.role == .leader { return node }
+      try await Task.sleep(for: .milliseconds(10))
+    }
+  }
+
+  @concurrent
+  private static func append(
+    _ payload: Bytes, to node: Node, until end: UInt64
+  ) async throws -> ClusterSlice {
+    var slice = ClusterSlice()
+    var now = Clock.nanoseconds
+    while now < end {
+      if try await append(payload, to: node) { slice.add(Clock.nanoseconds - now) }
+      now = Clock.nanoseconds
+    }
+    return slice
+  }
+  /// - Returns: false if it is not in the log, or nobody knows: on a busy machine another one may lead from now on.
+  private static func append(_ payload: Bytes, to node: Node) async throws -> Bool {
+    do {
+      try await node.append([payload])
+      return true
+    } catch {
+      if error.code == .stopped { throw error }
+      try await Task.sleep(for: .milliseconds(1))
+      return false
+    }
+  }
+}

@@ -1,0 +1,32 @@
+// ReplyTests: each kind of answer, in both versions of the protocol.
+
+import LogBuffers
+import RESPCodec
+import Testing
+
+@Suite struct ReplyTests {
+  private func text(_ reply: Reply, _ version: ProtocolVersion) -> String {
+    var writer = ByteWriter(capacity: 64)
+    reply.encode(to: &writer, version)
+    return writer.finish().text
+  }
+
+  private static let pair = Reply.Pair(.bulk("k"), .integer(1))
+
+  @Test(
+    arguments: [
+      (.ok, "+OK\r\n", "+OK\r\n"), (.error("ERR a\r\nb"), "-ERR a  b\r\n", "-ERR a  b\r\n"),
+      (.integer(-5), ":-5\r\n", ":-5\r\n"), (.bulk("ab"), "$2\r\nab\r\n", "$2\r\nab\r\n"),
+      (.bulk(""), "$0\r\n\r\n", "$0\r\n\r\n"), (.null, "$-1\r\n", "_\r\n"),
+      (.nullArray, "*-1\r\n", "_\r\n"), (.array([]), "*0\r\n", "*0\r\n"),
+      (.array([.integer(1), .null]), "*2\r\n:1\r\n$-1\r\n", "*2\r\n:1\r\n_\r\n"),
+      (.set([.integer(1)]), "*1\r\n:1\r\n", "~1\r\n:1\r\n"),
+      (.map([pair]), "*2\r\n$1\r\nk\r\n:1\r\n", "%1\r\n$1\r\nk\r\n:1\r\n"),
+      (.pairs([pair]), "*1\r\n*2\r\n$1\r\nk\r\n:1\r\n", "%1\r\n$1\r\nk\r\n:1\r\n"),
+      (.text("hi"), "$2\r\nhi\r\n", "=6\r\ntxt:hi\r\n"),
+    ] as [(Reply, String, String)])
+  func repliesAreEncoded(_ reply: Reply, _ old: String, _ new: String) {
+    #expect(text(reply, .resp2) == old)
+    #expect(text(reply, .resp3) == new)
+  }
+}

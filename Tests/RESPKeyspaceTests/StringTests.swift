@@ -1,0 +1,240 @@
+// StringTests: commands on strings, with the answers that Redis 7 gives.
+
+import LogBuffers
+import LogFormat
+import RESPCodec
+import RESPKeyspace
+import TestSupport
+import Testing
+
+@Suite struct StringTests {
+  private var shell = Shell()
+
+  @Test mutating func valuesAreSetAndRead() {
+    shell.expect(
+      """
+      GET a
+      -> $-1
+      SET a 1
+      -> +OK
+      get a
+      -> $1 1
+      STRLEN a
+      -> :1
+      STRLEN none
+      -> :0
+      GETSET a 22
+      -> $1 1
+      GETSET b x
+      -> $-1
+      MSET a 3 c 4 a 5
+      -> +OK
+      MGET a none c
+      -> *3 $1 5 $-1 $1 4
+      EXISTS a a none
+      -> :2
+      DBSIZE
+      -> :3
+      DEL a a none
+      -> :1
+      TYPE a
+      -> +none
+      TYPE b
+      -> +string
+      SETNX a 1
+      -> :1
+      SETNX a 2
+      -> :0
+      FLUSHALL ASYNC
+      -> +OK
+      DBSIZE
+      -> :0
+      """)
+  }
+
+  /// The table of `SET` in its documentation, with and without `GET`.
+  @Test mutating func setHasConditions() {
+    shell.expect(
+      """
+      SET a 1 XX
+      -> $-1
+      SET a 1 XX GET
+      -> $-1
+      EXISTS a
+      -> :0
+      SET a 1 nx get
+      -> $-1
+      SET a 2 NX
+      -> $-1
+      SET a 2 NX GET
+      -> $1 1
+      GET a
+      -> $1 1
+      SET a 3 XX
+      -> +OK
+      SET a 4 GET XX
+      -> $1 3
+      SET a 5 NX XX
+      -> -ERR syntax error
+      SET a 5 EX 10
+      -> -ERR syntax error
+      SET a 5 KEEPTTL
+      -> -ERR syntax error
+      GET a
+      -> $1 4
+      """)
+  }
+
+  @Test mutating func numbersAreCounted() {
+    shell.expect(
+      """
+      INCR n
+      -> :1
+      INCRBY n 41
+      -> :42
+      DECR n
+      -> :41
+      DECRBY n 41
+      -> :0
+      SET n 9223372036854775807
+      -> +OK
+      INCR n
+      -> -ERR increment or decrement would overflow
+      DECRBY n -9223372036854775808
+      -> -ERR decrement would overflow
+      INCRBY n 1.5
+      -> -ERR value is not an integer or out of range
+      SET n " 1"
+      -> +OK
+      INCR n
+      -> -ERR value is not an integer or out of range
+      GET n
+      -> $2  1
+      APPEND n 23
+      -> :4
+      APPEND m ab
+      -> :2
+      GET n
+      -> $4  123
+      """)
+  }
+
+  @Test mutating func mistakesAreNamed() {
+    shell.expect(
+      """
+      GET
+      -> -ERR wrong number of arguments for 'get' command
+      mset a
+      -> -ERR wrong number of arguments for 'mset' command
+      MSET a 1 b
+      -> -ERR wrong number of arguments for 'mset' command
+      FoO
+      -> -ERR unknown command 'FoO', with args beginning with:
+      FoO a b
+      -> -ERR unknown command 'FoO', with args beginning with: 'a' 'b'
+      FLUSHALL now
+      -> -ERR syntax error
+      XADD s 1-1 f v
+      -> $3 1-1
+      GET s
+      -> -WRONGTYPE Operation against a key holding the wrong kind of value
+      SET s 1 GET
+      -> -WRONGTYPE Operation against a key holding the wrong kind of value
+      INCR s
+      -> -WRONGTYPE Operation against a key holding the wrong kind of value
+      MGET s
+      -> *1 $-1
+      SETNX s 1
+      -> :0
+      SET s 1
+      -> +OK
+      """)
+  }
+
+  /// What the log holds of a transaction is done as a whole, and what fails in it keeps nothing back.
+  @Test mutating func aTransactionGoesOn() throws {
+    let lines = ["SET a x", "INCR a", "SET b 1", "GET a"]
+    let transaction = Transaction(time: 5, requests: [.exec(lines.map(Shell.words))])
+    #expect(try transaction.committed().time == 5)
+    let text = Shell.text(try shell.keyspace.apply(transaction)[0].reply)
+    #expect(text == "*4 +OK -ERR value is not an integer or out of range +OK $1 x")
+  }
+
+  /// Other nodes may know what it does.
+  @Test(arguments: ["NOPE", "SET a 1 EX 10"])
+  mutating func aCommandOfANewerProgramStopsHere(_ line: String) {
+    let error = #expect(throws: FormatError.self) {
+      try shell.keyspace.apply(
+        Transaction(time: 5, requests: [.exec([Shell.words("SET b 1"), Shell.words(line)])]))
+    }
+    #expect(error?.code == .unsupported)
+  }
+
+  /// One after the other, as the client takes them.
+  @Test mutating func longAnswersComeInParts() throws {
+    let value = String(repeating: "v", count: 1 << 20)
+    #expect(shell.run("SET long \(value)") == "+OK")
+    let get = Request.command(Shell.words("GET long"))
+    let requests = Array(repeating: get, count: 10)
+    #expect(shell.keyspace.replies(to: requests, bytesMax: 3 << 20).count == 3)
+    // What an EXEC is answered is one.
+    let all = Request.exec(Array(repeating: Shell.words("GET long"), count: 70))
+    guard case .array(let items)? = shell.keyspace.replies(to: [all]).first
+    else {
+      Issue.record("an EXEC has no list of answers")
+      return
+    }
+    #expect(items.count == 70 && items[63] == .bulk(Array(value.utf8)))
+    #expect(Shell.text(items[64]).hasPrefix("-ERR the answers to this transaction"))
+  }
+
+  /// They are nowhere else any more.
+  @Test mutating func oldValuesAreToldHoweverLong() throws {
+    let value = String(repeating: "v", count: 1 << 20)
+    #expect(shell.run("SET long \(value)") == "+OK")
+    let exchange = Request.command(Shell.words("GETSET long \(value)"))
+    let changes = Transaction(time: 5, requests: Array(repeating: exchange, count: 70))
+    let replies = try shell.keyspace.apply(changes).map(\.reply)
+    #expect(replies.count == 70 && replies.allSatisfy { $0 == .bulk(Array(value.utf8)) })
+  }
+
+  /// Whenever the client takes its answer.
+  @Test mutating func queriesHearOfTheKeysAsTheyWereThen() throws {
+    let lines = ["SET a 1", "GET a", "SET a 2", "GET a", "DEL a", "GET a"]
+    let requests = lines.map { Request.command(Shell.words($0)) }
+    let pending = try shell.keyspace.apply(Transaction(time: 5, requests: requests))
+    #expect(shell.run("SET a 3") == "+OK")
+    #expect(pending.map { Shell.text($0.reply) } == ["+OK", "$1 1", "+OK", "$1 2", ":1", "$-1"])
+  }
+
+  /// A query between two changes holds no copy of the value that the second one makes longer; where nobody asked it is not
+  /// even answered.
+  @Test mutating func queriesBetweenChangesCostNoCopies() throws {
+    #expect(shell.run("SET long \(String(repeating: "v", count: 1 << 20))") == "+OK")
+    let lines = Array(repeating: ["STRLEN long", "APPEND long x"], count: 500).flatMap { $0 }
+    let requests = (lines + ["STRLEN long"]).map { Request.command(Shell.words($0)) }
+    let transaction = Transaction(time: 5, requests: requests)
+    var other = shell.keyspace
+    let pending = try shell.keyspace.apply(transaction)
+    let isHeld = pending.map { if case .query = $0 { true } else { false } }
+    #expect(isHeld.count { $0 } == 1 && isHeld.last == true)
+    #expect(pending[998].reply == .integer(1 << 20 + 499), "the order stays")
+    #expect(try other.apply(transaction, isAwaited: false).isEmpty)
+    #expect(other.answer(.length(Array("long".utf8))) == pending[1000].reply)
+  }
+
+  /// What was too long once is not looked at again and again.
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  mutating func whatIsTooLongIsLookedAtOnce() throws {
+    let value = String(repeating: "v", count: 1 << 20)
+    for _ in 0..<70 { _ = shell.run("XADD s * f \(value)") }
+    let range = Shell.words("XRANGE s - +")
+    let reply = shell.keyspace.replies(to: [.exec([range, range])])[0]
+    guard case .array(let items) = reply else {
+      Issue.record("an EXEC has no list of answers")
+      return
+    }
+    #expect(Shell.text(items[0]).hasPrefix("-ERR these entries have more than"))
+    #expect(Shell.text(items[1]).hasPrefix("-ERR the answers to this transaction"))
+  }
+}

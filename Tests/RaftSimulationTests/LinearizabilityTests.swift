@@ -1,0 +1,181 @@
+// LinearizabilityTests: histories that are known to be right or wrong, and every small one held against a
+// search that tries all orders.
+
+import LogFormat
+import RaftSimulation
+import Testing
+
+@Suite struct LinearizabilityTests {
+  typealias Step = RaftSimulation.Operation<RegisterModel.Input, RegisterModel.Output>
+  private let checker = LinearizabilityChecker(RegisterModel())
+
+  private func isLinearizable(_ history: [Step]) -> Bool { checker.violation(in: history) == nil }
+
+  @Test func whatIsDoneOneAfterTheOtherIsRight() {
+    #expect(isLinearizable([]))
+    #expect(
+      isLinearizable([
+        Step(.read, from: 0, to: 1, .value(nil)), Step(.write(1), from: 2, to: 3, .written),
+        Step(.compareAndSet(1, 2), from: 4, to: 5, .wasSet(true)),
+        Step(.compareAndSet(1, 3), from: 6, to: 7, .wasSet(false)),
+        Step(.read, from: 8, to: 9, .value(2)),
+      ]))
+  }
+
+  /// While a write goes on, one reader may see it before another that began earlier does not.
+  @Test func whatOverlapsMayBeInEitherOrder() {
+    let write = Step(.write(1), from: 0, to: 100, .written)
+    #expect(
+      isLinearizable([
+        write, Step(.read, from: 10, to: 60, .value(nil)), Step(.read, from: 20, to: 30, .value(1)),
+      ]))
+    #expect(
+      !isLinearizable([
+        write, Step(.read, from: 10, to: 20, .value(1)), Step(.read, from: 30, to: 40, .value(nil)),
+      ]), "a value that goes away again")
+  }
+
+  @Test func aStaleReadIsFound() throws {
+    let history = [
+      Step(.write(1), from: 0, to: 1, .written), Step(.write(2), from: 2, to: 3, .written),
+      Step(.read, from: 4, to: 5, .value(1)),
+    ]
+    let violation = try #require(checker.violation(in: history))
+    #expect(violation.stuckAt == 2 && violation.order.count == 2)
+  }
+
+  @Test func aLostWriteIsFound() {
+    #expect(
+      !isLinearizable([
+        Step(.write(1), from: 0, to: 1, .written), Step(.read, from: 2, to: 3, .value(nil)),
+      ]))
+  }
+
+  /// A write that nobody was told of may be seen, even much later, and is no error if it never is.
+  @Test func anUnknownOutcomeMayBeEither() {
+    let unknown = Step(.write(7), from: 0)
+    let before = Step(.read, from: 5, to: 6, .value(nil))
+    let after = Step(.read, from: 50, to: 60, .value(7))
+    #expect(isLinearizable([unknown, before, after]))
+    #expect(isLinearizable([unknown, before]))
+    #expect(isLinearizable([unknown, after]))
+    #expect(!isLinearizable([before, after]), "dropped from the history as if it had failed")
+    let gone = Step(.read, from: 70, to: 80, .value(nil))
+    #expect(!isLinearizable([unknown, after, gone]), "done and undone")
+  }
+
+  /// Two clients that both change 1 into something else: the comparison and the change were not one.
+  @Test func aCompareAndSetInTwoStepsIsFound() {
+    let first = Step(.write(1), from: 0, to: 1, .written)
+    let one = Step(.compareAndSet(1, 2), from: 2, to: 10, .wasSet(true))
+    let other = Step(.compareAndSet(1, 3), from: 3, to: 9, .wasSet(true))
+    #expect(!isLinearizable([first, one, other]))
+    #expect(
+      isLinearizable([first, one, Step(.compareAndSet(2, 3), from: 3, to: 9, .wasSet(true))]))
+  }
+
+  @Test func keysHaveNothingToDoWithEachOther() throws {
+    var history: [Step] = []
+    for i in 0..<200 as Range<UInt64> {
+      history.append(Step(key: "a", .write(i), from: 4 * i, to: 4 * i + 1, .written))
+      history.append(Step(key: "b", .read, from: 4 * i, to: 4 * i + 3, .value(nil)))
+    }
+    #expect(isLinearizable(history))
+    history.append(Step(key: "b", .read, from: 900, to: 901, .value(3)))
+    #expect(try #require(checker.violation(in: history)).key == "b")
+  }
+
+  /// Writes that nobody was told of are tried where nothing else explains an answer, so that it costs
+  /// little if there are many. (To find that no order explains it, all of them have to be tried.)
+  @Test func manyUnknownOutcomesCostLittle() {
+    func history(_ unknown: UInt64) -> [Step] {
+      (0..<unknown).map { Step(.write($0), from: $0) }
+        + (0..<unknown * 5).map {
+          Step(.read, from: 100 + 2 * $0, to: 101 + 2 * $0, .value($0 / 5))
+        }
+    }
+    #expect(isLinearizable(history(60)))
+    let again = Step(.read, from: 600, to: 601, .value(3))
+    #expect(!isLinearizable(history(10) + [again]), "done, undone and done again")
+  }
+
+  /// All histories of a register that answers at a moment of its own are right, however they overlap.
+  @Test func aRegisterIsRight() {
+    for seed in 1...200 as ClosedRange<UInt64> {
+      var random = SplitMix64(seed: seed)
+      var state: UInt64?
+      var history: [Step] = []
+      let model = RegisterModel()
+      for moment in 1...60 as ClosedRange<UInt64> {
+        let input = draw(&random)
+        let output = answer(input, state)
+        state = model.state(after: input, on: state, output)!
+        let begin = moment * 10 - random.next() % 30 % (moment * 10)
+        let isKnown = random.next() % 8 != 0
+        history.append(
+          isKnown
+            ? Step(input, from: begin, to: moment * 10 + random.next() % 30, output)
+            : Step(input, from: begin))
+      }
+      #expect(isLinearizable(history), "seed \(seed)")
+    }
+  }
+
+  /// Small histories with any answers: the checker says what trying every order says.
+  @Test func smallHistoriesAreJudgedLikeByTryingAllOrders() {
+    var right = 0
+    let seeds = 1...20_000 as ClosedRange<UInt64>
+    for seed in seeds {
+      var random = SplitMix64(seed: seed)
+      var history: [Step] = []
+      for _ in 0..<1 + random.next() % 5 {
+        let (input, begin) = (draw(&random), random.next() % 12)
+        let output = answer(input, random.next() % 3 == 0 ? nil : random.next() % 3)
+        history.append(
+          random.next() % 6 == 0
+            ? Step(input, from: begin)
+            : Step(input, from: begin, to: begin + random.next() % 8, output))
+      }
+      let expected = hasOrder(history, from: nil)
+      if expected { right += 1 }
+      #expect(isLinearizable(history) == expected, "seed \(seed)")
+    }
+    // Both kinds were there.
+    #expect(right > 1000 && right < seeds.count - 1000)
+  }
+
+  private func draw(_ random: inout SplitMix64) -> RegisterModel.Input {
+    switch random.next() % 6 {
+    case 0: .write(random.next() % 3)
+    case 1: .compareAndSet(random.next() % 3, random.next() % 3)
+    case 2: .exchange(random.next() % 3)
+    case 3: .increment
+    default: .read
+    }
+  }
+
+  private func answer(_ input: RegisterModel.Input, _ state: UInt64?) -> RegisterModel.Output {
+    switch input {
+    case .read: .value(state)
+    case .write: .written
+    case .compareAndSet(let expected, _): .wasSet(state == expected)
+    case .exchange: .value(state)
+    case .increment: .value((state ?? 0) + 1)
+    }
+  }
+
+  /// Tries every operation that may come first, and then the others.
+  private func hasOrder(_ left: [Step], from state: UInt64?) -> Bool {
+    if left.allSatisfy({ $0.output == nil }) { return true }
+    let firstAnswer = left.filter { $0.output != nil }.map(\.end).min()!
+    for (i, step) in left.enumerated() where step.begin <= firstAnswer {
+      guard let next = RegisterModel().state(after: step.input, on: state, step.output) else {
+        continue
+      }
+      var rest = left
+      rest.remove(at: i)
+      if hasOrder(rest, from: next) { return true }
+    }
+    return false
+  }
+}
