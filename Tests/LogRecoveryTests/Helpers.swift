@@ -248,12 +248,12 @@ struct LogFixture {
   }
 
   static func diagnose(
-    _ disk: SimulatedDisk, depth: DirectoryEvidence.Depth = .opening, isLive: Bool = false
+    _ disk: SimulatedDisk, depth: ScanDepth = .opening, isLive: Bool = false
   ) throws -> Diagnosis {
     Diagnosis(try DirectoryEvidence.gather(disk, depth: depth, isLive: isLive))
   }
 
-  func diagnose(_ depth: DirectoryEvidence.Depth = .opening) throws -> Diagnosis {
+  func diagnose(_ depth: ScanDepth = .opening) throws -> Diagnosis {
     try Self.diagnose(disk, depth: depth)
   }
 

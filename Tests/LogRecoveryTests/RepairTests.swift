@@ -143,7 +143,7 @@ struct RepairTests {
   }
 
   private func entries(
-    _ disk: SimulatedDisk, _ depth: DirectoryEvidence.Depth = .opening
+    _ disk: SimulatedDisk, _ depth: ScanDepth = .opening
   ) throws -> [Entry] {
     let diagnosis = try LogFixture.diagnose(disk, depth: depth)
     let view = try #require(LogView(diagnosis, in: disk))

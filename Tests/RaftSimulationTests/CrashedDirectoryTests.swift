@@ -33,7 +33,7 @@ import Testing
     var votes: [VoteFile?]
     var entries: [Entry] = []
 
-    init(_ directory: any StorageDirectory, _ depth: DirectoryEvidence.Depth) throws {
+    init(_ directory: any StorageDirectory, _ depth: ScanDepth) throws {
       let evidence = try DirectoryEvidence.gather(directory, depth: depth)
       let diagnosis = Diagnosis(evidence)
       files = evidence.files
@@ -79,7 +79,7 @@ import Testing
         #expect(
           try a.read(size, at: 0) == b.read(size, at: 0), "\(name), \(crashed.history)")
       }
-      for depth in [DirectoryEvidence.Depth.opening, .everything] {
+      for depth in [ScanDepth.opening, .everything] {
         let (there, here) = (try Reading(real, depth), try Reading(simulated, depth))
         #expect(there == here, "\(crashed.history)")
         #expect(there.entries == crashed.entries, "\(crashed.history)")

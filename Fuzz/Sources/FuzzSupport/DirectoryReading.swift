@@ -21,7 +21,7 @@ package struct DirectoryReading: Sendable {
 
   /// Reads everything; a directory is never so bad that this fails.
   package init(
-    _ disk: SimulatedDisk, depth: DirectoryEvidence.Depth = .everything, isLive: Bool = false
+    _ disk: SimulatedDisk, depth: ScanDepth = .everything, isLive: Bool = false
   ) {
     do {
       diagnosis = Diagnosis(

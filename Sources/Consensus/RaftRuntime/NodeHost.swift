@@ -4,11 +4,11 @@
 // What must always hold: the loop does one thing at a time, in the order in which it was asked, and so does each
 // lane; what was taken is done, also where the host is ending.
 
-public import LogFormat
-public import RaftNode
+package import LogFormat
+package import RaftNode
 
 /// A thread that may block.
-public enum HostLane: Hashable, Sendable, CaseIterable {
+package enum HostLane: Hashable, Sendable, CaseIterable {
   case writer
   case background
   case snapshots
@@ -19,7 +19,7 @@ public enum HostLane: Hashable, Sendable, CaseIterable {
   case machine
 }
 
-public protocol NodeHost: AnyObject, Sendable {
+package protocol NodeHost: AnyObject, Sendable {
   /// A monotonic time.
   var now: Duration { get }
   /// Milliseconds since 1970, for entries that want to know. Nothing in the protocol depends on it.
@@ -65,7 +65,7 @@ public protocol NodeHost: AnyObject, Sendable {
 }
 
 /// What the way to the peers asks and tells a node; on its loop.
-public protocol PeerDelegate: AnyObject, Sendable {
+package protocol PeerDelegate: AnyObject, Sendable {
   /// What this node says first on each connection that it makes.
   var hello: Hello { get }
   /// What it says to whoever greets it.

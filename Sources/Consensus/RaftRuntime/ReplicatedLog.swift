@@ -38,7 +38,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   ///   - machine: the state that the log builds, as it was when the program last ended, or new.
   ///   - host: makes the place where the node lives, once the directory is locked.
   /// - Throws: `LogError`, `locked` among them, and what `host` throws.
-  public convenience init(
+  package convenience init(
     _ settings: NodeSettings, machine: sending Machine, host: () throws -> any NodeHost
   ) throws {
     let directory: POSIXDirectory

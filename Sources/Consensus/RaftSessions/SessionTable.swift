@@ -5,8 +5,8 @@
 // request that was carried out never is again; whose session is gone is told so, for nobody knows any more.
 
 internal import HashTreeCollections
-public import LogBuffers
-public import LogFormat
+package import LogBuffers
+package import LogFormat
 
 /// Part of a state machine's state. A client that does not know what became of a request sends it again, with the number that
 /// it had, and gets the same answer.
@@ -16,7 +16,7 @@ public import LogFormat
 ///     ...
 ///
 /// It is a value: a copy costs nothing, and stays as it is.
-public struct SessionTable<Answer: Sendable>: Sendable {
+package struct SessionTable<Answer: Sendable>: Sendable {
   private struct Session: Sendable {
     /// The last request that was carried out; 0 for none.
     var number: UInt64
@@ -26,7 +26,7 @@ public struct SessionTable<Answer: Sendable>: Sendable {
   }
 
   /// What there is to say to a request.
-  public enum Standing {
+  package enum Standing {
     /// It is to be carried out.
     case new
     /// It was, and this was its answer.
@@ -42,17 +42,17 @@ public struct SessionTable<Answer: Sendable>: Sendable {
   private var uses: UInt64 = 0
 
   /// Of more sessions those go that were not used for longest.
-  public static var countMax: Int { 16_384 }
+  package static var countMax: Int { 16_384 }
   private static var partBytes: Int { 64 << 10 }
 
-  public init() {}
+  package init() {}
 
-  public var count: Int { sessions.count }
+  package var count: Int { sessions.count }
 
   /// Begins a session.
   ///
   /// - Returns: its name: no other one has it, before or after.
-  public mutating func open() -> UInt64 {
+  package mutating func open() -> UInt64 {
     last += 1
     uses += 1
     sessions[last] = Session(number: 0, answer: nil, used: uses)
@@ -67,7 +67,7 @@ public struct SessionTable<Answer: Sendable>: Sendable {
   }
 
   /// What there is to say to a request. Numbers rise, and a client waits for the answer to one before it sends the next.
-  public func standing(of number: UInt64, in session: UInt64) -> Standing {
+  package func standing(of number: UInt64, in session: UInt64) -> Standing {
     guard let session = sessions[session] else { return .expired }
     if number > session.number { return .new }
     if number == session.number, let answer = session.answer { return .done(answer) }
@@ -75,7 +75,7 @@ public struct SessionTable<Answer: Sendable>: Sendable {
   }
 
   /// A request of which `standing` has said that it is new was carried out.
-  public mutating func finish(_ number: UInt64, in session: UInt64, with answer: Answer) {
+  package mutating func finish(_ number: UInt64, in session: UInt64, with answer: Answer) {
     precondition(sessions[session] != nil, "a request of a session that is not there")
     uses += 1
     sessions[session] = Session(number: number, answer: answer, used: uses)
@@ -88,7 +88,7 @@ extension SessionTable {
   /// - Parameters:
   ///   - encode: an answer as bytes.
   ///   - take: is given a part.
-  public func encode<E: Error>(
+  package func encode<E: Error>(
     answers encode: (Answer) -> Bytes, _ take: (Bytes) throws(E) -> Void
   ) throws(E) {
     guard last > 0 else { return }
@@ -123,7 +123,7 @@ extension SessionTable {
   /// - Parameters:
   ///   - part: as `encode` gave it away.
   ///   - decode: makes an answer of its bytes.
-  public mutating func add(
+  package mutating func add(
     _ part: RawSpan, answers decode: (RawSpan) throws(FormatError) -> Answer
   ) throws(FormatError) {
     var reader = ByteReader(part)

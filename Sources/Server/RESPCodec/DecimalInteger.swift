@@ -4,7 +4,7 @@ import LogBuffers
 
 extension Int64 {
   /// The number that `text` spells; nil for blanks, a plus, a leading zero, and what does not fit.
-  public init?(decimal text: RawSpan) {
+  package init?(decimal text: RawSpan) {
     guard !text.isEmpty, text.byteCount <= 20 else { return nil }
     let isNegative = text.byte(at: 0) == UInt8(ascii: "-")
     let start = isNegative ? 1 : 0
@@ -29,7 +29,7 @@ extension Int64 {
   }
 
   /// The number that `text` spells.
-  public init?(decimal text: [UInt8]) {
+  package init?(decimal text: [UInt8]) {
     let bytes = text.rawSpan
     self.init(decimal: bytes)
   }

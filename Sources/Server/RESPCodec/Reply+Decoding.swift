@@ -13,7 +13,7 @@ extension Reply {
   /// - Parameters:
   ///   - input: what has arrived.
   ///   - taken: how much of it was read already; grows by the reply.
-  public init?(decoding input: RawSpan, taken: inout Int) throws(ProtocolError) {
+  package init?(decoding input: RawSpan, taken: inout Int) throws(ProtocolError) {
     var offset = taken
     guard let reply = try Self.next(in: input, &offset, depth: 0) else { return nil }
     taken = offset

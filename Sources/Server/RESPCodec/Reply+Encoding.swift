@@ -1,16 +1,16 @@
 // The bytes of replies.
 
-public import LogBuffers
+package import LogBuffers
 
 /// What a client has asked for with HELLO.
-public enum ProtocolVersion: Int, Sendable {
+package enum ProtocolVersion: Int, Sendable {
   case resp2 = 2
   case resp3 = 3
 }
 
 extension Reply {
   /// Appends the reply as clients of `version` read it.
-  public func encode(to writer: inout ByteWriter, _ version: ProtocolVersion) {
+  package func encode(to writer: inout ByteWriter, _ version: ProtocolVersion) {
     let isNew = version == .resp3
     switch self {
     case .simple(let text): writer.line("+", text)

@@ -1,7 +1,7 @@
 // Reply: what a command answers, whichever version of the protocol its client speaks.
 
 /// One answer. Clients tell a missing value from an empty one, and an error by the word that it begins with.
-public enum Reply: Hashable, Sendable {
+package enum Reply: Hashable, Sendable {
   /// A short text without line ends, such as `OK`.
   case simple(String)
   /// The kind of error as a word in capitals, then what it is.
@@ -21,20 +21,20 @@ public enum Reply: Hashable, Sendable {
   /// A text for people.
   case text(String)
 
-  public struct Pair: Hashable, Sendable {
-    public var key: Reply
-    public var value: Reply
+  package struct Pair: Hashable, Sendable {
+    package var key: Reply
+    package var value: Reply
 
-    public init(_ key: Reply, _ value: Reply) {
+    package init(_ key: Reply, _ value: Reply) {
       self.key = key
       self.value = value
     }
   }
 
-  public static let ok = Reply.simple("OK")
+  package static let ok = Reply.simple("OK")
 
   /// Roughly what it takes as bytes.
-  public var size: Int {
+  package var size: Int {
     switch self {
     case .simple(let text), .error(let text), .text(let text): text.utf8.count + 16
     case .bulk(let bytes): bytes.count + 16
@@ -44,5 +44,5 @@ public enum Reply: Hashable, Sendable {
     }
   }
 
-  public static func bulk(_ text: String) -> Reply { .bulk(Array(text.utf8)) }
+  package static func bulk(_ text: String) -> Reply { .bulk(Array(text.utf8)) }
 }

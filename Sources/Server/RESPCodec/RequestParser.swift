@@ -11,16 +11,16 @@ import LogBuffers
 ///
 ///     var parser = RequestParser()
 ///     while let arguments = try parser.next(in: received, taken: &taken) { run(arguments) }
-public struct RequestParser: Sendable {
-  public struct Limits: Hashable, Sendable {
+package struct RequestParser: Sendable {
+  package struct Limits: Hashable, Sendable {
     /// Bytes of one argument.
-    public var argumentBytesMax = 512 << 20
+    package var argumentBytesMax = 512 << 20
     /// Bytes of all arguments of a request.
-    public var requestBytesMax = 1 << 30
+    package var requestBytesMax = 1 << 30
     /// Arguments of a request.
-    public var argumentsMax = Int(Int32.max)
+    package var argumentsMax = Int(Int32.max)
 
-    public init() {}
+    package init() {}
   }
 
   private enum State {
@@ -37,17 +37,17 @@ public struct RequestParser: Sendable {
   /// Room is made at once for so many arguments: most requests have no more.
   private static let argumentsExpected = 8
 
-  public var limits: Limits
+  package var limits: Limits
   private var state = State.between
   private var arguments: [[UInt8]] = []
   /// What the arguments of the request have, and those of them that are there.
   private var bytes = 0
   private var arrived = 0
 
-  public init(limits: Limits = Limits()) { self.limits = limits }
+  package init(limits: Limits = Limits()) { self.limits = limits }
 
   /// Roughly what the arguments take that have arrived of a request.
-  public var heldBytes: Int { arrived + 32 * arguments.count }
+  package var heldBytes: Int { arrived + 32 * arguments.count }
 
   /// The next request; nil as long as it is not all there.
   ///
@@ -55,7 +55,7 @@ public struct RequestParser: Sendable {
   ///   - input: what has arrived.
   ///   - taken: how much of it was read already; grows by what is not needed again, whatever is returned.
   /// - Returns: the command and what follows it, one argument at least.
-  public mutating func next(
+  package mutating func next(
     in input: RawSpan, taken: inout Int
   ) throws(ProtocolError) -> [[UInt8]]? {
     while taken < input.byteCount {

@@ -7,17 +7,17 @@ internal import HashTreeCollections
 import RESPCodec
 internal import RaftSessions
 
-public struct Keyspace: Sendable {
+package struct Keyspace: Sendable {
   private var values: TreeDictionary<[UInt8], Value> = [:]
   /// What clients have had done that send a request again where they do not know.
   var sessions = SessionTable<Reply>()
 
   /// Bytes of a string.
-  public static let stringBytesMax = 512 << 20
+  package static let stringBytesMax = 512 << 20
 
-  public init() {}
+  package init() {}
 
-  public var count: Int { values.count }
+  package var count: Int { values.count }
 
   /// Nobody forgets what was done.
   mutating func removeAll() { values = [:] }

@@ -1,17 +1,17 @@
 // Base64: bytes as text, for JSON (RFC 4648 section 4, with padding).
 
-public enum Base64 {
+package enum Base64 {
   private static let digits = Array(
     "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/".utf8)
 
-  public static func string(_ bytes: Bytes) -> String {
+  package static func string(_ bytes: Bytes) -> String {
     var text: [UInt8] = []
     append(bytes.span, to: &text)
     return String(decoding: text, as: UTF8.self)
   }
 
   /// Appends the digits of `bytes`, in ASCII.
-  public static func append(_ bytes: RawSpan, to text: inout [UInt8]) {
+  package static func append(_ bytes: RawSpan, to text: inout [UInt8]) {
     let source = unsafe bytes.withUnsafeBytes { unsafe Array($0) }
     text.reserveCapacity(text.count + (source.count + 2) / 3 * 4)
     for start in stride(from: 0, to: source.count, by: 3) {

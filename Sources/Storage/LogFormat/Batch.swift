@@ -23,37 +23,37 @@
 // for another's; table and payload have checksums of their own, so index, term and checksum of each
 // entry survive the rot of its payload. Terms never fall within a batch.
 
-public import LogBuffers
+package import LogBuffers
 
 /// How payloads are stored in a batch.
-public enum Codec: UInt8, Sendable, CaseIterable {
+package enum Codec: UInt8, Sendable, CaseIterable {
   case none = 0
   case lz4 = 1
 }
 
 /// The fields in front of a batch, checked against their checksum and bounds.
-public struct BatchHeader: Hashable, Sendable {
-  public var codec: Codec
-  public var group: UID
-  public var firstIndex: LogIndex
-  public var firstTerm: Term
-  public var count: Int
+package struct BatchHeader: Hashable, Sendable {
+  package var codec: Codec
+  package var group: UID
+  package var firstIndex: LogIndex
+  package var firstTerm: Term
+  package var count: Int
   /// Bytes of all payloads, raw.
-  public var rawBytes: Int
+  package var rawBytes: Int
   /// Bytes of all payloads, as stored.
-  public var storedBytes: Int
-  public var payloadChecksum: UInt32
-  public var tableChecksum: UInt32
+  package var storedBytes: Int
+  package var payloadChecksum: UInt32
+  package var tableChecksum: UInt32
   /// The checksum of this header: with the two above it vouches for the whole body.
-  public var checksum: UInt32
+  package var checksum: UInt32
 
-  public var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
-  public var indices: ClosedRange<LogIndex> { firstIndex...lastIndex }
+  package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
+  package var indices: ClosedRange<LogIndex> { firstIndex...lastIndex }
   /// Bytes of the whole body.
-  public var bodyBytes: Int { Layout.bodyHeader + storedBytes + count * Layout.tableRow }
+  package var bodyBytes: Int { Layout.bodyHeader + storedBytes + count * Layout.tableRow }
 
   /// Decodes and checks the header at the front of `bytes`.
-  public init(decoding bytes: RawSpan) throws(FormatError) {
+  package init(decoding bytes: RawSpan) throws(FormatError) {
     var reader = ByteReader(bytes)
     checksum = try reader.u32()
     let codecByte = try reader.u8()
@@ -105,17 +105,17 @@ package struct BatchIdentity: Hashable, Sendable {
 }
 
 /// One row of a batch's table.
-public struct BatchRow: Hashable, Sendable {
-  public var term: Term
-  public var kind: EntryKind
+package struct BatchRow: Hashable, Sendable {
+  package var term: Term
+  package var kind: EntryKind
   /// Bytes of the raw payload.
-  public var length: Int
+  package var length: Int
   /// CRC32C of the raw payload.
-  public var checksum: UInt32
+  package var checksum: UInt32
 }
 
 /// The table of a batch. Rows are read when they are asked for.
-public struct BatchRows: RandomAccessCollection, Hashable, Sendable {
+package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
   private let bytes: Bytes
   private let firstTerm: Term
 
@@ -123,10 +123,10 @@ public struct BatchRows: RandomAccessCollection, Hashable, Sendable {
     (self.bytes, self.firstTerm) = (bytes, firstTerm)
   }
 
-  public var startIndex: Int { 0 }
-  public var endIndex: Int { bytes.count / Layout.tableRow }
+  package var startIndex: Int { 0 }
+  package var endIndex: Int { bytes.count / Layout.tableRow }
 
-  public subscript(i: Int) -> BatchRow {
+  package subscript(i: Int) -> BatchRow {
     let row = bytes.span.extracting(i * Layout.tableRow..<(i + 1) * Layout.tableRow)
     func word(_ offset: Int) -> UInt32 {
       UInt32(littleEndian: unsafe row.unsafeLoadUnaligned(fromByteOffset: offset, as: UInt32.self))
@@ -139,13 +139,13 @@ public struct BatchRows: RandomAccessCollection, Hashable, Sendable {
 }
 
 /// A batch: its bytes, with the header already decoded and checked.
-public struct Batch: Sendable {
-  public let header: BatchHeader
+package struct Batch: Sendable {
+  package let header: BatchHeader
   /// The body, whole.
-  public let bytes: Bytes
+  package let bytes: Bytes
 
   /// Takes the body at the front of `bytes`; only the header is checked.
-  public init(_ bytes: Bytes) throws(FormatError) {
+  package init(_ bytes: Bytes) throws(FormatError) {
     header = try BatchHeader(decoding: bytes.span)
     guard bytes.count >= header.bodyBytes else {
       throw FormatError(.truncated, "a batch of \(header.bodyBytes) bytes, \(bytes.count) present")
@@ -154,7 +154,7 @@ public struct Batch: Sendable {
   }
 
   /// The payloads as they are stored.
-  public var storedPayload: Bytes {
+  package var storedPayload: Bytes {
     bytes[Layout.bodyHeader..<Layout.bodyHeader + header.storedBytes]
   }
 
@@ -163,7 +163,7 @@ public struct Batch: Sendable {
   }
 
   /// Checks payload and table against their checksums without decoding them.
-  public func verifyChecksums() throws(FormatError) {
+  package func verifyChecksums() throws(FormatError) {
     guard CRC32C.checksum(storedPayload.span) == header.payloadChecksum else {
       throw FormatError(.badChecksum, "the payload's checksum is wrong", at: Layout.bodyHeader)
     }
@@ -179,7 +179,7 @@ public struct Batch: Sendable {
 
   /// The table, checked: index, term and checksum of each entry, readable even where a payload
   /// is not.
-  public func rows() throws(FormatError) -> BatchRows {
+  package func rows() throws(FormatError) -> BatchRows {
     try verifyTable()
     let rows = BatchRows(bytes[tableRange], above: header.firstTerm)
     var total = 0
@@ -202,7 +202,7 @@ public struct Batch: Sendable {
   }
 
   /// The terms of its entries from `index` on, which is one of theirs.
-  public func termRuns(from index: LogIndex) throws(FormatError) -> TermRuns {
+  package func termRuns(from index: LogIndex) throws(FormatError) -> TermRuns {
     let rows = try rows()
     var runs = TermRuns()
     for i in Int(index - header.firstIndex)..<rows.count {
@@ -219,7 +219,7 @@ public struct Batch: Sendable {
   ///
   /// Payloads are slices: of this batch's bytes where it is stored raw, of one decompressed run
   /// otherwise.
-  public func entries(
+  package func entries(
     in range: ClosedRange<LogIndex> = 1...LogIndex.max
   ) throws(FormatError) -> [Entry] {
     var reader = try reader(in: range)
@@ -230,7 +230,7 @@ public struct Batch: Sendable {
   }
 
   /// The same for who needs them one after the other, and no array of them.
-  public func reader(
+  package func reader(
     in range: ClosedRange<LogIndex> = 1...LogIndex.max
   ) throws(FormatError) -> EntryReader {
     EntryReader(header, try rows(), raw: try rawPayload(), in: range)
@@ -250,7 +250,7 @@ public struct Batch: Sendable {
   }
 
   /// Checks everything that can be checked: both checksums, the table, every payload.
-  public func verify() throws(FormatError) {
+  package func verify() throws(FormatError) {
     try verifyChecksums()
     var reader = try reader()
     while try reader.next() != nil {}

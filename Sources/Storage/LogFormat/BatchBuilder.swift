@@ -4,7 +4,7 @@
 // What must always hold: entries follow each other without a gap, terms never fall, and nothing that
 // the format cannot hold is taken (`fits` says so before, `append` insists).
 
-public import LogBuffers
+package import LogBuffers
 
 /// Whether batches are compressed.
 public enum Compression: Sendable, Hashable, CaseIterable {
@@ -15,20 +15,20 @@ public enum Compression: Sendable, Hashable, CaseIterable {
   case lz4
 }
 
-public struct BatchBuilder: ~Copyable {
-  public let group: UID
-  public let firstIndex: LogIndex
+package struct BatchBuilder: ~Copyable {
+  package let group: UID
+  package let firstIndex: LogIndex
   private var firstTerm: Term = 0
-  public private(set) var lastTerm: Term = 0
+  package private(set) var lastTerm: Term = 0
   private var termRuns = TermRuns()
-  public private(set) var count = 0
+  package private(set) var count = 0
   private var writer: ByteWriter
   private var table: ByteWriter
 
   private static var front: Int { Layout.frame + Layout.bodyHeader }
 
   /// Begins a batch whose first entry will have index `firstIndex`.
-  public init(group: UID, firstIndex: LogIndex, capacity: Int = 4096) {
+  package init(group: UID, firstIndex: LogIndex, capacity: Int = 4096) {
     self.group = group
     self.firstIndex = firstIndex
     writer = ByteWriter(capacity: capacity)
@@ -36,32 +36,32 @@ public struct BatchBuilder: ~Copyable {
     table = ByteWriter(capacity: 64)
   }
 
-  public var isEmpty: Bool { count == 0 }
-  public var nextIndex: LogIndex { firstIndex + LogIndex(count) }
+  package var isEmpty: Bool { count == 0 }
+  package var nextIndex: LogIndex { firstIndex + LogIndex(count) }
   /// Bytes of all payloads so far, raw.
-  public var rawBytes: Int { writer.count - Self.front }
+  package var rawBytes: Int { writer.count - Self.front }
   /// Bytes that the batch takes in a file, padding included, if it is stored raw.
-  public var framedBytes: Int { Layout.pages(writer.count + table.count) }
+  package var framedBytes: Int { Layout.pages(writer.count + table.count) }
 
   /// The same, and what its terms take in the segment's footer, two of which have room there anyway.
-  public var segmentBytes: Int {
+  package var segmentBytes: Int {
     framedBytes + Layout.pages(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
   }
 
   /// Bytes that a batch takes in a file at most if it holds one entry of `payload` bytes.
-  public static func framedBytes(payload: Int) -> Int {
+  package static func framedBytes(payload: Int) -> Int {
     Layout.pages(front + payload + Layout.tableRow)
   }
 
   /// True when an entry of this size and term can still join.
-  public func fits(payload: Int, term: Term, limit: Int) -> Bool {
+  package func fits(payload: Int, term: Term, limit: Int) -> Bool {
     guard count > 0 else { return true }
     return count < Layout.batchEntriesMax && rawBytes + payload <= min(limit, Layout.entryBytesMax)
       && term - firstTerm < 1 << 24
   }
 
   /// Adds an entry behind the last one.
-  public mutating func append(_ payload: RawSpan, kind: EntryKind, term: Term) {
+  package mutating func append(_ payload: RawSpan, kind: EntryKind, term: Term) {
     precondition(count == 0 || term >= lastTerm, "terms fall within a batch")
     precondition(
       fits(payload: payload.byteCount, term: term, limit: Layout.entryBytesMax),
@@ -80,7 +80,7 @@ public struct BatchBuilder: ~Copyable {
   }
 
   /// Closes the batch. The result's body begins at `Layout.frame`: the frame is still zeros.
-  public consuming func finish(_ compression: Compression) -> FramedBatch {
+  package consuming func finish(_ compression: Compression) -> FramedBatch {
     precondition(count > 0, "a batch without entries")
     let raw = rawBytes
     var codec = Codec.none
@@ -148,23 +148,23 @@ extension BatchBuilder {
 }
 
 /// A finished body behind room for its frame, still owned, so that the frame can be filled in.
-public struct FramedBatch: ~Copyable {
+package struct FramedBatch: ~Copyable {
   var writer: ByteWriter
   /// The body header's checksum: with those that the header has it vouches for the whole body.
-  public let bodyChecksum: UInt32
-  public let firstIndex: LogIndex
-  public let count: Int
+  package let bodyChecksum: UInt32
+  package let firstIndex: LogIndex
+  package let count: Int
   /// The terms of its entries, or of those that are taken where these are not all.
-  public let termRuns: TermRuns
+  package let termRuns: TermRuns
 
-  public var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
-  public var bodyBytes: Int { writer.count - Layout.frame }
+  package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
+  package var bodyBytes: Int { writer.count - Layout.frame }
 
   /// A copy of the body: what travels.
-  public var body: Bytes { Bytes(copying: writer.span.extracting(Layout.frame..<writer.count)) }
+  package var body: Bytes { Bytes(copying: writer.span.extracting(Layout.frame..<writer.count)) }
 
   /// A batch that came from elsewhere, to be framed here: a body read from another file.
-  public init(adopting batch: Batch) throws(FormatError) {
+  package init(adopting batch: Batch) throws(FormatError) {
     self.init(adopting: batch, try batch.termRuns(from: batch.header.firstIndex))
   }
 

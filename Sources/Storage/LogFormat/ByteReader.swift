@@ -4,25 +4,25 @@
 // the reader where it was. Nothing is allocated on the word of a length that was read.
 
 /// A cursor over borrowed bytes.
-public struct ByteReader: ~Escapable {
+package struct ByteReader: ~Escapable {
   @usableFromInline let bytes: RawSpan
   /// Bytes consumed so far.
-  public internal(set) var offset: Int
+  package internal(set) var offset: Int
 
   @_lifetime(copy bytes)
-  public init(_ bytes: RawSpan) {
+  package init(_ bytes: RawSpan) {
     self.bytes = bytes
     self.offset = 0
   }
 
-  public var remaining: Int { bytes.byteCount - offset }
+  package var remaining: Int { bytes.byteCount - offset }
 
   private func truncated() -> FormatError {
     FormatError(.truncated, "the structure ends early", at: offset)
   }
 
   @_lifetime(self: copy self)
-  public mutating func integer<T: FixedWidthInteger & BitwiseCopyable>(
+  package mutating func integer<T: FixedWidthInteger & BitwiseCopyable>(
     _: T.Type = T.self
   ) throws(FormatError) -> T {
     guard remaining >= MemoryLayout<T>.size else { throw truncated() }
@@ -32,17 +32,17 @@ public struct ByteReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
-  public mutating func u8() throws(FormatError) -> UInt8 { try integer() }
+  package mutating func u8() throws(FormatError) -> UInt8 { try integer() }
   @_lifetime(self: copy self)
-  public mutating func u16() throws(FormatError) -> UInt16 { try integer() }
+  package mutating func u16() throws(FormatError) -> UInt16 { try integer() }
   @_lifetime(self: copy self)
-  public mutating func u32() throws(FormatError) -> UInt32 { try integer() }
+  package mutating func u32() throws(FormatError) -> UInt32 { try integer() }
   @_lifetime(self: copy self)
-  public mutating func u64() throws(FormatError) -> UInt64 { try integer() }
+  package mutating func u64() throws(FormatError) -> UInt64 { try integer() }
 
   /// An index, a term, or another number that is counted up: bounded, so that sums never overflow.
   @_lifetime(self: copy self)
-  public mutating func counter() throws(FormatError) -> UInt64 {
+  package mutating func counter() throws(FormatError) -> UInt64 {
     let at = offset
     let value = try u64()
     guard value <= Layout.indexMax else {
@@ -54,7 +54,7 @@ public struct ByteReader: ~Escapable {
   /// The next `count` bytes, in place.
   @_lifetime(copy self)
   @_lifetime(self: copy self)
-  public mutating func span(_ count: Int) throws(FormatError) -> RawSpan {
+  package mutating func span(_ count: Int) throws(FormatError) -> RawSpan {
     guard count >= 0, remaining >= count else { throw truncated() }
     let result = bytes.extracting(offset..<offset + count)
     offset += count
@@ -62,5 +62,5 @@ public struct ByteReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
-  public mutating func skip(_ count: Int) throws(FormatError) { _ = try span(count) }
+  package mutating func skip(_ count: Int) throws(FormatError) { _ = try span(count) }
 }

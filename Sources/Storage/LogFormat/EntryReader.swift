@@ -6,7 +6,7 @@
 import LogBuffers
 
 /// Reads entries of a batch in their order: `Batch.reader(in:)`.
-public struct EntryReader: ~Copyable {
+package struct EntryReader: ~Copyable {
   private let header: BatchHeader
   private let rows: BatchRows
   /// The payloads, raw, one behind the other.
@@ -22,7 +22,7 @@ public struct EntryReader: ~Copyable {
   }
 
   /// The next entry of the range; nil behind the last one.
-  public mutating func next() throws(FormatError) -> Entry? {
+  package mutating func next() throws(FormatError) -> Entry? {
     while row < rows.count {
       let (index, found) = (header.firstIndex + LogIndex(row), rows[row])
       guard index <= range.upperBound else { return nil }

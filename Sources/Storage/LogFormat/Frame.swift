@@ -22,30 +22,30 @@
 // another life of this one, is ever taken for one of ours; the chain makes order, places and sizes of
 // all earlier frames part of each one; a frame is evidence even where its body is torn.
 
-public import LogBuffers
+package import LogBuffers
 
 /// What a frame carries.
-public struct FrameKind: RawRepresentable, Hashable, Sendable {
-  public var rawValue: UInt8
-  public init(rawValue: UInt8) { self.rawValue = rawValue }
+package struct FrameKind: RawRepresentable, Hashable, Sendable {
+  package var rawValue: UInt8
+  package init(rawValue: UInt8) { self.rawValue = rawValue }
 
   /// A batch of entries.
-  public static let batch = FrameKind(rawValue: 1)
+  package static let batch = FrameKind(rawValue: 1)
   /// Nothing but a durable ordinal.
-  public static let marker = FrameKind(rawValue: 2)
+  package static let marker = FrameKind(rawValue: 2)
   /// A truncation that no batch follows yet.
-  public static let truncation = FrameKind(rawValue: 3)
+  package static let truncation = FrameKind(rawValue: 3)
 
   /// True for a kind that a reader who does not know it may pass over.
-  public var isIgnorable: Bool { rawValue & 0x80 != 0 }
-  public var isKnown: Bool { self == .batch || self == .marker || self == .truncation }
+  package var isIgnorable: Bool { rawValue & 0x80 != 0 }
+  package var isKnown: Bool { self == .batch || self == .marker || self == .truncation }
 }
 
 /// The salt of a segment, folded once into the seed of all its frames' checksums.
-public struct FrameSeed: Hashable, Sendable {
+package struct FrameSeed: Hashable, Sendable {
   let crc: UInt32
 
-  public init(salt: UInt64) {
+  package init(salt: UInt64) {
     var writer = ByteWriter(capacity: 8)
     writer.u64(salt)
     crc = CRC32C.checksum(writer.span)
@@ -53,27 +53,27 @@ public struct FrameSeed: Hashable, Sendable {
 }
 
 /// The decoded frame of one batch, marker or truncation.
-public struct Frame: Hashable, Sendable {
+package struct Frame: Hashable, Sendable {
   static let magic: UInt32 = 0x3146_4C52  // "RLF1"
 
-  public var kind: FrameKind
+  package var kind: FrameKind
   /// Bytes of the body behind the frame.
-  public var bodyBytes: Int
-  public var ordinal: UInt32
-  public var durableOrdinal: UInt32
-  public var manifestEdit: UInt64
-  public var previousChecksum: UInt32
-  public var bodyChecksum: UInt32
+  package var bodyBytes: Int
+  package var ordinal: UInt32
+  package var durableOrdinal: UInt32
+  package var manifestEdit: UInt64
+  package var previousChecksum: UInt32
+  package var bodyChecksum: UInt32
   /// Sectors, padding included, that were written with at most one bit set.
-  public var blankSectors: Int
+  package var blankSectors: Int
   /// Entries at the front of the body that this log does not take.
-  public var skip: Int
+  package var skip: Int
   /// Where the log ends before the body is added, if it is truncated.
-  public var truncateAfter: LogIndex?
+  package var truncateAfter: LogIndex?
   /// This frame's own checksum; set by encoding or decoding.
-  public internal(set) var checksum: UInt32 = 0
+  package internal(set) var checksum: UInt32 = 0
 
-  public init(
+  package init(
     kind: FrameKind, bodyBytes: Int = 0, ordinal: UInt32, durableOrdinal: UInt32,
     manifestEdit: UInt64, previousChecksum: UInt32, bodyChecksum: UInt32 = 0, blankSectors: Int = 0,
     skip: Int = 0, truncateAfter: LogIndex? = nil
@@ -91,10 +91,10 @@ public struct Frame: Hashable, Sendable {
   }
 
   /// Bytes from this frame to where the next one begins.
-  public var extent: Int { Layout.pages(Layout.frame + bodyBytes) }
+  package var extent: Int { Layout.pages(Layout.frame + bodyBytes) }
 
   /// Decodes and checks the frame at the front of `bytes`.
-  public init(decoding bytes: RawSpan, seed: FrameSeed) throws(FormatError) {
+  package init(decoding bytes: RawSpan, seed: FrameSeed) throws(FormatError) {
     var reader = ByteReader(bytes)
     let magic = try reader.u32()
     checksum = try reader.u32()
@@ -148,7 +148,7 @@ public struct Frame: Hashable, Sendable {
   }
 
   /// The bytes of a frame without a body, padded to the page, and its checksum.
-  public consuming func encoded(seed: FrameSeed) -> (bytes: Bytes, frame: Frame) {
+  package consuming func encoded(seed: FrameSeed) -> (bytes: Bytes, frame: Frame) {
     precondition(bodyBytes == 0, "a frame with a body is encoded with it")
     var writer = ByteWriter(capacity: Layout.page)
     writer.fill(0, count: Layout.frame)
@@ -162,7 +162,7 @@ public struct Frame: Hashable, Sendable {
 extension FramedBatch {
   /// Puts `frame` in front of the body and pads to the page. Body size, body checksum and the count
   /// of blank sectors are filled in here.
-  public consuming func framed(_ frame: Frame, seed: FrameSeed) -> (bytes: Bytes, frame: Frame) {
+  package consuming func framed(_ frame: Frame, seed: FrameSeed) -> (bytes: Bytes, frame: Frame) {
     var frame = frame
     frame.bodyBytes = bodyBytes
     frame.bodyChecksum = bodyChecksum

@@ -21,7 +21,7 @@
 // What must always hold: term and vote are written together, in one sector, to both files, one after
 // the other, each synced; the higher generation wins. One bad copy loses nothing.
 
-public import LogBuffers
+package import LogBuffers
 
 /// The name of a node within its group.
 public typealias NodeID = UInt64
@@ -52,26 +52,26 @@ public struct Mark: Hashable, Sendable {
 }
 
 /// One of the two copies of the hard state.
-public struct VoteFile: Hashable, Sendable {
+package struct VoteFile: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_4554_4F56_4C52  // "RLVOTE\0\u{1}"
 
   /// The names of the two copies.
-  public static let names = ["vote-0", "vote-1"]
+  package static let names = ["vote-0", "vote-1"]
   /// What a copy is called while it is made anew.
-  public static let temporaryName = "vote.tmp"
+  package static let temporaryName = "vote.tmp"
 
   /// Grows by one with each write; 0 is a directory that has never voted.
-  public var generation: UInt64
-  public var state: HardState
-  public var incarnation: UID
-  public var group: UID
+  package var generation: UInt64
+  package var state: HardState
+  package var incarnation: UID
+  package var group: UID
   /// Set while the directory may have lost something that it acknowledged.
-  public var mark: Mark?
+  package var mark: Mark?
   /// True for a node of a group: others count on what it holds, so that whoever opens or repairs the
   /// directory has to note what it may have forgotten.
-  public var isOfMember: Bool
+  package var isOfMember: Bool
 
-  public init(
+  package init(
     generation: UInt64, state: HardState, incarnation: UID, group: UID, mark: Mark? = nil,
     isOfMember: Bool = false
   ) {
@@ -83,7 +83,7 @@ public struct VoteFile: Hashable, Sendable {
     self.group = group
   }
 
-  public func encoded() -> Bytes {
+  package func encoded() -> Bytes {
     var writer = ByteWriter(capacity: Layout.voteFile)
     writer.u64(Self.magic)
     writer.u32(0)
@@ -108,7 +108,7 @@ public struct VoteFile: Hashable, Sendable {
     return writer.finish()
   }
 
-  public init(decoding bytes: RawSpan) throws(FormatError) {
+  package init(decoding bytes: RawSpan) throws(FormatError) {
     guard bytes.byteCount == Layout.voteFile else {
       throw FormatError(
         .truncated, "a vote file has \(Layout.voteFile) bytes, this one \(bytes.byteCount)")

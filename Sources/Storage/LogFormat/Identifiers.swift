@@ -68,8 +68,8 @@ extension ByteReader {
 }
 
 /// Fixed-width lower-case hexadecimal, as names and checksums are shown.
-public enum Hex {
-  public static func string(_ value: some FixedWidthInteger & UnsignedInteger) -> String {
+package enum Hex {
+  package static func string(_ value: some FixedWidthInteger & UnsignedInteger) -> String {
     let digits = String(value, radix: 16)
     return String(repeating: "0", count: value.bitWidth / 4 - digits.count) + digits
   }

@@ -23,10 +23,10 @@
 // making one edit of the whole state); edits are numbered on over all rewritings, and within a file
 // without a gap, so that of two copies the one with the higher last number is the newer.
 
-public import LogBuffers
+package import LogBuffers
 
 /// One thing that happened to the set of files. An edit is a list of these, applied as one.
-public enum ManifestChange: Hashable, Sendable {
+package enum ManifestChange: Hashable, Sendable {
   case identity(group: UID, incarnation: UID)
   /// The directory was opened for writing.
   case opened(Boot)
@@ -50,23 +50,23 @@ public enum ManifestChange: Hashable, Sendable {
 }
 
 /// The header of a manifest copy.
-public struct ManifestHeader: Hashable, Sendable {
+package struct ManifestHeader: Hashable, Sendable {
   static let magic: UInt64 = 0x0146_494E_414D_4C52  // "RLMANIF\u{1}"
 
   /// The names of the two copies.
-  public static let names = ["MANIFEST-0", "MANIFEST-1"]
+  package static let names = ["MANIFEST-0", "MANIFEST-1"]
   /// A manifest being rewritten; never read.
-  public static let temporaryName = "MANIFEST.tmp"
+  package static let temporaryName = "MANIFEST.tmp"
 
-  public var major: UInt16 = FormatVersion.major
-  public var minor: UInt16 = FormatVersion.minor
-  public var features = FeatureBits()
-  public var group: UID
-  public var incarnation: UID
-  public var firstNumber: UInt64
-  public private(set) var checksum: UInt32 = 0
+  package var major: UInt16 = FormatVersion.major
+  package var minor: UInt16 = FormatVersion.minor
+  package var features = FeatureBits()
+  package var group: UID
+  package var incarnation: UID
+  package var firstNumber: UInt64
+  package private(set) var checksum: UInt32 = 0
 
-  public init(group: UID, incarnation: UID, firstNumber: UInt64) {
+  package init(group: UID, incarnation: UID, firstNumber: UInt64) {
     self.group = group
     self.incarnation = incarnation
     self.firstNumber = firstNumber
@@ -92,7 +92,7 @@ public struct ManifestHeader: Hashable, Sendable {
     return (writer.finish(), checksum)
   }
 
-  public init(decoding bytes: RawSpan) throws(FormatError) {
+  package init(decoding bytes: RawSpan) throws(FormatError) {
     guard bytes.byteCount >= Layout.manifestHeader else {
       throw FormatError(.truncated, "a manifest header needs \(Layout.manifestHeader) bytes")
     }
@@ -119,14 +119,14 @@ public struct ManifestHeader: Hashable, Sendable {
 }
 
 /// A numbered list of changes that happened at once.
-public struct ManifestEdit: Hashable, Sendable {
+package struct ManifestEdit: Hashable, Sendable {
   static let magic: UInt32 = 0x3145_4C52  // "RLE1"
   static let fixedBytes = 24
 
-  public var number: UInt64
-  public var changes: [ManifestChange]
+  package var number: UInt64
+  package var changes: [ManifestChange]
 
-  public init(number: UInt64, changes: [ManifestChange]) {
+  package init(number: UInt64, changes: [ManifestChange]) {
     self.number = number
     self.changes = changes
   }
@@ -135,7 +135,7 @@ public struct ManifestEdit: Hashable, Sendable {
   ///
   /// A segment takes some 120 bytes, and 16 for each change of the leader. So this is reached with two
   /// million segments: 130 TB at 64 MiB, 35 GB at the 16 KiB that is the least a segment may have.
-  public static func requireEncodable(_ changes: [ManifestChange]) throws(FormatError) {
+  package static func requireEncodable(_ changes: [ManifestChange]) throws(FormatError) {
     let count = bytes(of: changes)
     guard count <= Layout.editBytesMax else {
       throw FormatError(
@@ -154,7 +154,7 @@ public struct ManifestEdit: Hashable, Sendable {
   /// The edit as whole sectors, and its checksum.
   ///
   /// - Precondition: the changes are not too many (`requireEncodable`).
-  public func encoded(previousChecksum: UInt32) -> (bytes: Bytes, checksum: UInt32) {
+  package func encoded(previousChecksum: UInt32) -> (bytes: Bytes, checksum: UInt32) {
     var writer = ByteWriter(capacity: Layout.sector)
     writer.u32(Self.magic)
     writer.u32(0)
@@ -175,7 +175,7 @@ public struct ManifestEdit: Hashable, Sendable {
   }
 
   /// Decodes the edit at the front of `bytes`; `extent` is how many bytes it takes, padding included.
-  public static func decode(
+  package static func decode(
     _ bytes: RawSpan
   ) throws(FormatError) -> (
     edit: ManifestEdit, previousChecksum: UInt32, checksum: UInt32, extent: Int
@@ -223,18 +223,18 @@ public struct ManifestEdit: Hashable, Sendable {
 }
 
 /// A whole manifest copy with one edit that says everything, and room for more behind it.
-public struct ManifestImage: Sendable {
-  public let bytes: Bytes
+package struct ManifestImage: Sendable {
+  package let bytes: Bytes
   /// The checksum that the next edit is chained to.
-  public let checksum: UInt32
+  package let checksum: UInt32
   /// Where the next edit goes.
-  public let end: Int
+  package let end: Int
 
   /// - Parameters:
   ///   - state: what the manifest says from now on.
   ///   - number: that of the file's first edit.
   ///   - room: bytes of zeros behind the edit, at the least.
-  public init(state: ManifestState, number: UInt64, room: Int) {
+  package init(state: ManifestState, number: UInt64, room: Int) {
     let header = ManifestHeader(
       group: state.group, incarnation: state.incarnation, firstNumber: number)
     let edit = ManifestEdit(number: number, changes: state.changes)

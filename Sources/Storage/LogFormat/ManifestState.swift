@@ -5,21 +5,21 @@
 // that decodes also makes sense.
 
 /// Where a segment's part of the log ends.
-public struct SegmentEnd: Hashable, Sendable {
+package struct SegmentEnd: Hashable, Sendable {
   /// The last frame that counts, 0 for none.
-  public var ordinal: UInt32
+  package var ordinal: UInt32
   /// The byte behind that frame.
-  public var offset: Int
+  package var offset: Int
   /// The last index of the log in this segment (its first index - 1 for none).
-  public var index: LogIndex
+  package var index: LogIndex
   /// The term of that index.
-  public var term: Term
+  package var term: Term
   /// That frame's checksum (the header's for none).
-  public var checksum: UInt32
+  package var checksum: UInt32
   /// The terms of the log's entries in this segment, so that a term is found without the file.
-  public var termRuns: [TermRun]
+  package var termRuns: [TermRun]
 
-  public init(
+  package init(
     ordinal: UInt32, offset: Int, index: LogIndex, term: Term, checksum: UInt32,
     termRuns: [TermRun]
   ) {
@@ -33,13 +33,13 @@ public struct SegmentEnd: Hashable, Sendable {
 }
 
 /// Size and digest of a file that never changes again.
-public struct SegmentSeal: Hashable, Sendable {
+package struct SegmentSeal: Hashable, Sendable {
   /// Bytes of the whole file.
-  public var size: Int
+  package var size: Int
   /// CRC32C of the file up to its footer.
-  public var digest: UInt32
+  package var digest: UInt32
 
-  public init(size: Int, digest: UInt32) {
+  package init(size: Int, digest: UInt32) {
     self.size = size
     self.digest = digest
   }
@@ -47,44 +47,44 @@ public struct SegmentSeal: Hashable, Sendable {
 
 /// What the header says of a segment that another member has made: the file lies here as it lay there, and only its name is
 /// another one.
-public struct SegmentAuthorship: Hashable, Sendable {
+package struct SegmentAuthorship: Hashable, Sendable {
   /// The number that it had there.
-  public var sequence: UInt64
-  public var purpose: SegmentPurpose
+  package var sequence: UInt64
+  package var purpose: SegmentPurpose
 }
 
 /// A segment as the manifest knows it.
-public struct SegmentRecord: Hashable, Sendable {
-  public var uid: UID
+package struct SegmentRecord: Hashable, Sendable {
+  package var uid: UID
   /// Orders the files of this directory, and names them.
-  public var sequence: UInt64
-  public var salt: UInt64
-  public var firstIndex: LogIndex
-  public var previousTerm: Term
+  package var sequence: UInt64
+  package var salt: UInt64
+  package var firstIndex: LogIndex
+  package var previousTerm: Term
   /// The header's checksum: with the fields above it the header can be rebuilt.
-  public var headerChecksum: UInt32
-  public var purpose: SegmentPurpose
+  package var headerChecksum: UInt32
+  package var purpose: SegmentPurpose
   /// Of a file that another member has made, whose purpose is `shipped` here; nil of one's own.
-  public var author: SegmentAuthorship?
+  package var author: SegmentAuthorship?
   /// Bytes that the file had, zeros included, when it became part of the log: until it is sealed no
   /// crash makes it shorter.
-  public var capacity: Int
+  package var capacity: Int
   /// Every frame up to this ordinal was durable when the manifest said so; 0 for none.
-  public var durableThrough: UInt32
+  package var durableThrough: UInt32
   /// Where the log leaves this segment; nil for the active one.
-  public var end: SegmentEnd?
+  package var end: SegmentEnd?
   /// Set once the file is sealed.
-  public var seal: SegmentSeal?
+  package var seal: SegmentSeal?
   /// True when the file was cut behind `end` after an unclean stop: what lies there is evidence, and
   /// the file is never sealed or shipped.
-  public var isCut: Bool
+  package var isCut: Bool
 
   /// - Parameters:
   ///   - header: what the file begins with.
   ///   - number: the one that its name has here; nil for the header's. Where they differ another member has made it.
   ///   - capacity: bytes of the file.
   ///   - durableThrough: every frame up to this one is on the disk.
-  public init(
+  package init(
     header: SegmentHeader, as number: UInt64? = nil, capacity: Int, durableThrough: UInt32 = 0
   ) {
     uid = header.uid
@@ -125,7 +125,7 @@ public struct SegmentRecord: Hashable, Sendable {
   }
 
   /// The header that the file must have.
-  public func header(group: UID) -> SegmentHeader {
+  package func header(group: UID) -> SegmentHeader {
     var header = SegmentHeader(
       purpose: author?.purpose ?? purpose, group: group, uid: uid, salt: salt,
       sequence: author?.sequence ?? sequence, firstIndex: firstIndex, previousTerm: previousTerm)
@@ -134,9 +134,9 @@ public struct SegmentRecord: Hashable, Sendable {
     return header
   }
 
-  public var name: SegmentName { SegmentName(sequence: sequence, firstIndex: firstIndex) }
-  public var fileName: String { name.description }
-  public var previousIndex: LogIndex { firstIndex - 1 }
+  package var name: SegmentName { SegmentName(sequence: sequence, firstIndex: firstIndex) }
+  package var fileName: String { name.description }
+  package var previousIndex: LogIndex { firstIndex - 1 }
 }
 
 extension SegmentRecord {
@@ -206,31 +206,31 @@ public struct Boot: Hashable, Sendable {
 }
 
 /// The sum of a manifest's edits.
-public struct ManifestState: Hashable, Sendable {
-  public var group: UID
-  public var incarnation: UID
+package struct ManifestState: Hashable, Sendable {
+  package var group: UID
+  package var incarnation: UID
   /// The first index of the log; lower ones were compacted away.
-  public var firstIndex: LogIndex = 1
+  package var firstIndex: LogIndex = 1
   /// The term of the entry before the first.
-  public var previousTerm: Term = 0
-  public var segments: [SegmentRecord] = []
+  package var previousTerm: Term = 0
+  package var segments: [SegmentRecord] = []
   /// Files that are no longer part of the log and may be deleted at any time.
-  public var dropped: [SegmentName] = []
+  package var dropped: [SegmentName] = []
   /// The last boots, oldest first.
-  public var boots: [Boot] = []
+  package var boots: [Boot] = []
   /// True when the last thing that was recorded is a clean close.
-  public var isClosed = false
+  package var isClosed = false
 
-  public init(group: UID, incarnation: UID) {
+  package init(group: UID, incarnation: UID) {
     self.group = group
     self.incarnation = incarnation
   }
 
-  public var previousIndex: LogIndex { firstIndex - 1 }
-  public var active: SegmentRecord? { segments.last }
+  package var previousIndex: LogIndex { firstIndex - 1 }
+  package var active: SegmentRecord? { segments.last }
 
   /// True for a segment that holds entries of the log, or will.
-  public func needs(_ record: SegmentRecord) -> Bool {
+  package func needs(_ record: SegmentRecord) -> Bool {
     record.end.map { $0.index >= max(record.firstIndex, firstIndex) } ?? true
   }
 
@@ -240,7 +240,7 @@ public struct ManifestState: Hashable, Sendable {
   }
 
   /// Applies one change, or says why it cannot be part of this manifest.
-  public mutating func apply(_ change: ManifestChange) throws(FormatError) {
+  package mutating func apply(_ change: ManifestChange) throws(FormatError) {
     switch change {
     case .identity(let group, let incarnation):
       guard segments.isEmpty, boots.isEmpty else {
@@ -300,7 +300,7 @@ public struct ManifestState: Hashable, Sendable {
   }
 
   /// Refuses a state that no log can have; checked whenever an edit was applied whole.
-  public func validate() throws(FormatError) {
+  package func validate() throws(FormatError) {
     guard !segments.isEmpty else { throw FormatError(.inconsistent, "a log without a segment") }
     var term: Term = 0
     for (i, segment) in segments.enumerated() {
@@ -337,7 +337,7 @@ public struct ManifestState: Hashable, Sendable {
   }
 
   /// Refuses an end that `segment` cannot have.
-  public static func validate(
+  package static func validate(
     _ end: SegmentEnd, of segment: SegmentRecord
   ) throws(FormatError) {
     var next = segment.firstIndex
@@ -365,7 +365,7 @@ public struct ManifestState: Hashable, Sendable {
   }
 
   /// The changes that add up to this state, for a manifest that is rewritten whole.
-  public var changes: [ManifestChange] {
+  package var changes: [ManifestChange] {
     var changes: [ManifestChange] = [.identity(group: group, incarnation: incarnation)]
     changes += boots.map { .opened($0) }
     if firstIndex > 1 { changes.append(.first(firstIndex, previousTerm: previousTerm)) }

@@ -23,19 +23,19 @@
 // that the one can be read without the other: opening reads the first alone, whoever reads entries
 // both. All of it can be rebuilt from the frames.
 
-public import LogBuffers
+package import LogBuffers
 
 /// Where a batch lies in its segment, and which entries of it the log holds.
-public struct BatchLocation: Hashable, Sendable {
+package struct BatchLocation: Hashable, Sendable {
   /// Byte offset of the frame.
-  public var offset: Int
-  public var ordinal: UInt32
+  package var offset: Int
+  package var ordinal: UInt32
   /// The first and last entry of the batch that belong to the log; a batch is stored whole, and
   /// readers clamp.
-  public var firstIndex: LogIndex
-  public var lastIndex: LogIndex
+  package var firstIndex: LogIndex
+  package var lastIndex: LogIndex
 
-  public init(offset: Int, ordinal: UInt32, firstIndex: LogIndex, lastIndex: LogIndex) {
+  package init(offset: Int, ordinal: UInt32, firstIndex: LogIndex, lastIndex: LogIndex) {
     self.offset = offset
     self.ordinal = ordinal
     self.firstIndex = firstIndex
@@ -55,7 +55,7 @@ public struct TermRun: Hashable, Sendable {
 }
 
 /// The decoded footer of a sealed segment.
-public struct SegmentFooter: Hashable, Sendable {
+package struct SegmentFooter: Hashable, Sendable {
   static let magic: UInt64 = 0x0152_544F_4F46_4C52  // "RLFOOTR\u{1}"
   static let trailerMagic: UInt32 = 0x3154_4C52  // "RLT1"
   static let fixedBytes = 168
@@ -64,17 +64,17 @@ public struct SegmentFooter: Hashable, Sendable {
   package static let termRunBytes = 16
 
   /// Where the footer lies: the end of the last frame.
-  public var offset: Int
-  public var lastOrdinal: UInt32
-  public var lastChecksum: UInt32
-  public var lastIndex: LogIndex
-  public var lastTerm: Term
+  package var offset: Int
+  package var lastOrdinal: UInt32
+  package var lastChecksum: UInt32
+  package var lastIndex: LogIndex
+  package var lastTerm: Term
   /// CRC32C of the file up to the footer.
-  public var digest: UInt32
-  public var termRuns: [TermRun]
-  public var batches: [BatchLocation]
+  package var digest: UInt32
+  package var termRuns: [TermRun]
+  package var batches: [BatchLocation]
 
-  public init(
+  package init(
     offset: Int, lastOrdinal: UInt32, lastChecksum: UInt32, lastIndex: LogIndex, lastTerm: Term,
     digest: UInt32, termRuns: [TermRun], batches: [BatchLocation]
   ) {
@@ -89,11 +89,11 @@ public struct SegmentFooter: Hashable, Sendable {
   }
 
   /// Bytes that a footer for so many runs and batches takes, trailer and padding included.
-  public static func size(termRuns: Int, batches: Int) -> Int {
+  package static func size(termRuns: Int, batches: Int) -> Int {
     Layout.pages(fixedBytes + termRunBytes * termRuns + 16 * batches + trailerBytes)
   }
 
-  public func encoded(header: SegmentHeader) -> Bytes {
+  package func encoded(header: SegmentHeader) -> Bytes {
     let size = Self.size(termRuns: termRuns.count, batches: batches.count)
     var index = ByteWriter(capacity: 16 * batches.count)
     for batch in batches {
@@ -140,7 +140,7 @@ public struct SegmentFooter: Hashable, Sendable {
   ///   - bytes: the footer, and whatever follows it.
   ///   - header: the segment's header, for what is stored relative to it.
   ///   - batchIndex: false leaves `batches` empty and its checksum unread.
-  public init(
+  package init(
     decoding bytes: RawSpan, header: SegmentHeader, batchIndex: Bool = true
   ) throws(FormatError) {
     var reader = ByteReader(bytes)
@@ -204,7 +204,7 @@ public struct SegmentFooter: Hashable, Sendable {
   /// - Throws: `FormatError` if this is no footer, or one of more batches and terms than fit in the
   ///   bytes in front of it. A frame takes a page, an entry at least its row in a table, and a manifest
   ///   has the terms as well.
-  public static func size(front bytes: RawSpan, at offset: Int) throws(FormatError) -> Int {
+  package static func size(front bytes: RawSpan, at offset: Int) throws(FormatError) -> Int {
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "no footer here") }
     try reader.skip(4)
@@ -221,7 +221,7 @@ public struct SegmentFooter: Hashable, Sendable {
   }
 
   /// Where the footer begins, from the last bytes of the file.
-  public static func offset(trailer bytes: RawSpan) throws(FormatError) -> Int {
+  package static func offset(trailer bytes: RawSpan) throws(FormatError) -> Int {
     guard bytes.byteCount >= trailerBytes else {
       throw FormatError(.truncated, "the structure ends early")
     }

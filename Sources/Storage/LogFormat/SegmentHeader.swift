@@ -18,10 +18,10 @@
 // What must always hold: the checksum covers the whole page, zeros included. The previous index is
 // first index - 1 by definition and is not stored.
 
-public import LogBuffers
+package import LogBuffers
 
 /// Why a segment was made. Only `roll` segments continue a log that no manifest vouches for.
-public enum SegmentPurpose: UInt8, Sendable, CaseIterable {
+package enum SegmentPurpose: UInt8, Sendable, CaseIterable {
   case roll = 0
   case copyForward = 1
   /// Another member has made it. The manifest says so, and never the file, which is what it was there.
@@ -32,24 +32,24 @@ public enum SegmentPurpose: UInt8, Sendable, CaseIterable {
 }
 
 /// The decoded header of a segment file.
-public struct SegmentHeader: Hashable, Sendable {
+package struct SegmentHeader: Hashable, Sendable {
   static let magic: UInt64 = 0x0154_4D47_4553_4C52  // "RLSEGMT\u{1}"
 
-  public var major: UInt16 = FormatVersion.major
-  public var minor: UInt16 = FormatVersion.minor
-  public var features = FeatureBits()
-  public var purpose: SegmentPurpose
-  public var group: UID
-  public var uid: UID
-  public var salt: UInt64
-  public var sequence: UInt64
-  public var firstIndex: LogIndex
+  package var major: UInt16 = FormatVersion.major
+  package var minor: UInt16 = FormatVersion.minor
+  package var features = FeatureBits()
+  package var purpose: SegmentPurpose
+  package var group: UID
+  package var uid: UID
+  package var salt: UInt64
+  package var sequence: UInt64
+  package var firstIndex: LogIndex
   /// The term of the entry before the first.
-  public var previousTerm: Term
+  package var previousTerm: Term
   /// This header's checksum: the chain of frames begins with it.
-  public internal(set) var checksum: UInt32 = 0
+  package internal(set) var checksum: UInt32 = 0
 
-  public init(
+  package init(
     purpose: SegmentPurpose, group: UID, uid: UID, salt: UInt64, sequence: UInt64,
     firstIndex: LogIndex, previousTerm: Term
   ) {
@@ -64,16 +64,16 @@ public struct SegmentHeader: Hashable, Sendable {
   }
 
   /// True when a newer program wrote this, and this one may read the file but not write it.
-  public var isReadOnly: Bool { features.access(major: major) == .readOnly }
+  package var isReadOnly: Bool { features.access(major: major) == .readOnly }
 
-  public var previousIndex: LogIndex { firstIndex - 1 }
-  public var seed: FrameSeed { FrameSeed(salt: salt) }
-  public var fileName: String {
+  package var previousIndex: LogIndex { firstIndex - 1 }
+  package var seed: FrameSeed { FrameSeed(salt: salt) }
+  package var fileName: String {
     SegmentName(sequence: sequence, firstIndex: firstIndex).description
   }
 
   /// The header as the page that begins the file.
-  public func encoded() -> Bytes {
+  package func encoded() -> Bytes {
     var writer = ByteWriter(capacity: Layout.segmentHeader)
     encode(into: &writer)
     writer.replace(at: 8, with: writer.crc32c(12..<Layout.segmentHeader))
@@ -108,7 +108,7 @@ public struct SegmentHeader: Hashable, Sendable {
   /// Decodes and checks the header at the front of `bytes`.
   ///
   /// An unknown version is told from damage: magic and checksum stay where they are in all versions.
-  public init(decoding bytes: RawSpan) throws(FormatError) {
+  package init(decoding bytes: RawSpan) throws(FormatError) {
     guard bytes.byteCount >= Layout.segmentHeader else {
       throw FormatError(.truncated, "a segment header needs \(Layout.segmentHeader) bytes")
     }
@@ -151,16 +151,16 @@ public struct SegmentHeader: Hashable, Sendable {
 
 /// The name of a segment file: `<sequence>-<firstIndex>.wal`, both decimal and zero-filled, so that
 /// a directory listing is in order.
-public struct SegmentName: Hashable, Sendable, CustomStringConvertible {
-  public var sequence: UInt64
-  public var firstIndex: LogIndex
+package struct SegmentName: Hashable, Sendable, CustomStringConvertible {
+  package var sequence: UInt64
+  package var firstIndex: LogIndex
 
-  public init(sequence: UInt64, firstIndex: LogIndex) {
+  package init(sequence: UInt64, firstIndex: LogIndex) {
     self.sequence = sequence
     self.firstIndex = firstIndex
   }
 
-  public var description: String {
+  package var description: String {
     let widths = (max(10, Self.digits(of: sequence)), max(20, Self.digits(of: firstIndex)))
     let suffix = ".wal".utf8
     let count = widths.0 + 1 + widths.1 + suffix.count
@@ -175,7 +175,7 @@ public struct SegmentName: Hashable, Sendable, CustomStringConvertible {
   }
 
   /// The name that `text` spells, or nil.
-  public init?(_ text: String) {
+  package init?(_ text: String) {
     guard text.hasSuffix(".wal") else { return nil }
     let parts = text.dropLast(4).split(separator: "-", omittingEmptySubsequences: false)
     guard parts.count == 2, let sequence = UInt64(parts[0]), let firstIndex = UInt64(parts[1]),

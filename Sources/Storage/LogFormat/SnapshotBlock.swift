@@ -20,21 +20,21 @@
 // What must always hold: neither writer nor reader has more than a block in memory, however large the state is; a file
 // that lacks a block, or has one that was never its own, is found to be so by whoever reads it to its end.
 
-public import LogBuffers
+package import LogBuffers
 
 /// What a snapshot's file says behind its last block.
-public struct SnapshotEnd: Hashable, Sendable {
+package struct SnapshotEnd: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_444E_4553_4C52  // "RLSEND\0\u{1}"
   /// Bytes that it takes.
-  public static let bytes = 40
+  package static let bytes = 40
 
-  public fileprivate(set) var blocks: UInt32 = 0
+  package fileprivate(set) var blocks: UInt32 = 0
   /// Bytes of the state, as its machine wrote it.
-  public fileprivate(set) var stateBytes = 0
+  package fileprivate(set) var stateBytes = 0
   /// Where it stands in the file.
-  public fileprivate(set) var offset = 0
+  package fileprivate(set) var offset = 0
   /// CRC32C of everything in front of it.
-  public fileprivate(set) var digest: UInt32 = 0
+  package fileprivate(set) var digest: UInt32 = 0
 
   fileprivate init() {}
 
@@ -62,7 +62,7 @@ public struct SnapshotEnd: Hashable, Sendable {
   /// - Parameters:
   ///   - bytes: 40 of them.
   ///   - offset: where in the file they stand.
-  public init(decoding bytes: RawSpan, at offset: Int) throws(FormatError) {
+  package init(decoding bytes: RawSpan, at offset: Int) throws(FormatError) {
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic, bytes.byteCount == Self.bytes else {
       throw FormatError(.truncated, "the file ends before the snapshot does", at: offset)
@@ -81,22 +81,22 @@ public struct SnapshotEnd: Hashable, Sendable {
 }
 
 /// Makes the bytes of a snapshot's file, front to back.
-public struct SnapshotEncoder: Sendable {
+package struct SnapshotEncoder: Sendable {
   /// Bytes of the state in one block at most.
-  public static let blockBytes = 256 << 10
+  package static let blockBytes = 256 << 10
   fileprivate static let blockHeader = 16
 
   private var end = SnapshotEnd()
 
-  public init() {}
+  package init() {}
 
-  public mutating func begin(_ header: SnapshotHeader) -> Bytes {
+  package mutating func begin(_ header: SnapshotHeader) -> Bytes {
     precondition(end.offset == 0, "a snapshot begins once")
     return add(header.encoded)
   }
 
   /// - Parameter state: what follows of it: a byte at least, and `blockBytes` at most.
-  public mutating func block(_ state: Bytes) -> Bytes {
+  package mutating func block(_ state: Bytes) -> Bytes {
     precondition((1...Self.blockBytes).contains(state.count), "a block of \(state.count) bytes")
     var writer = ByteWriter(capacity: Self.blockHeader + state.count)
     writer.u32(0)
@@ -113,7 +113,7 @@ public struct SnapshotEncoder: Sendable {
     return add(writer.finish())
   }
 
-  public func finish() -> Bytes { end.encoded }
+  package func finish() -> Bytes { end.encoded }
 
   private mutating func add(_ bytes: Bytes) -> Bytes {
     end.cover(bytes.span)
@@ -121,13 +121,13 @@ public struct SnapshotEncoder: Sendable {
   }
 
   /// Bytes so far, without an end.
-  public var count: Int { end.offset }
+  package var count: Int { end.offset }
 }
 
 /// Takes the blocks of a snapshot's file apart, front to back.
-public struct SnapshotDecoder: Sendable {
+package struct SnapshotDecoder: Sendable {
   /// The most bytes that a block takes in the file.
-  public static let blockBytesMax = SnapshotEncoder.blockHeader + SnapshotEncoder.blockBytes
+  package static let blockBytesMax = SnapshotEncoder.blockHeader + SnapshotEncoder.blockBytes
 
   private let end: SnapshotEnd
   private var found = SnapshotEnd()
@@ -135,21 +135,21 @@ public struct SnapshotDecoder: Sendable {
   /// - Parameters:
   ///   - header: the file's, as its bytes lie there.
   ///   - end: what the file says of itself.
-  public init(header: RawSpan, end: SnapshotEnd) {
+  package init(header: RawSpan, end: SnapshotEnd) {
     self.end = end
     found.cover(header)
   }
 
   /// Where the next block stands in the file.
-  public var offset: Int { found.offset }
+  package var offset: Int { found.offset }
   /// Bytes of the state that are still to come.
-  public var remaining: Int { end.stateBytes - found.stateBytes }
+  package var remaining: Int { end.stateBytes - found.stateBytes }
 
   /// The next part of the state; nil behind the last one.
   ///
   /// - Parameter bytes: those of the file from `offset` on: a whole block at least, or all up to the end.
   /// - Throws: `FormatError` for a block that is not what was written, and in the end for a file that is not.
-  public mutating func block(_ bytes: RawSpan) throws(FormatError) -> Bytes? {
+  package mutating func block(_ bytes: RawSpan) throws(FormatError) -> Bytes? {
     guard offset < end.offset else {
       guard found == end else {
         throw FormatError(.badChecksum, "the snapshot's blocks do not match its digest", at: offset)

@@ -20,17 +20,17 @@
 public import LogBuffers
 
 /// The name of a snapshot's file: `snapshot-<index>-<term>`.
-public struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvertible {
-  public var index: LogIndex
-  public var term: Term
+package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvertible {
+  package var index: LogIndex
+  package var term: Term
 
-  public init(index: LogIndex, term: Term) {
+  package init(index: LogIndex, term: Term) {
     self.index = index
     self.term = term
   }
 
   /// The name that `text` spells, exactly as it is given.
-  public init?(_ text: String) {
+  package init?(_ text: String) {
     // Every file of a directory is asked.
     guard text.hasPrefix("snapshot-") else { return nil }
     let parts = text.split(separator: "-", omittingEmptySubsequences: false)
@@ -41,9 +41,9 @@ public struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConverti
     guard description == text else { return nil }
   }
 
-  public var description: String { "snapshot-\(index)-\(term)" }
+  package var description: String { "snapshot-\(index)-\(term)" }
 
-  public static func < (a: SnapshotName, b: SnapshotName) -> Bool {
+  package static func < (a: SnapshotName, b: SnapshotName) -> Bool {
     (a.index, a.term) < (b.index, b.term)
   }
 }
@@ -57,11 +57,11 @@ public struct SnapshotHeader: Hashable, Sendable {
 
   public var group: UID
   public var uid: UID
-  public var name: SnapshotName
+  package var name: SnapshotName
   public var configurationIndex: LogIndex
   public var configuration: Bytes
 
-  public init(
+  package init(
     group: UID, uid: UID, name: SnapshotName, configurationIndex: LogIndex, configuration: Bytes
   ) {
     self.group = group

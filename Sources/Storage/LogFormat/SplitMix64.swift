@@ -2,12 +2,12 @@
 // deadlines, draws the same ones from the same seed.
 
 /// Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014.
-public struct SplitMix64: RandomNumberGenerator, Sendable {
+package struct SplitMix64: RandomNumberGenerator, Sendable {
   private var state: UInt64
 
-  public init(seed: UInt64) { state = seed }
+  package init(seed: UInt64) { state = seed }
 
-  public mutating func next() -> UInt64 {
+  package mutating func next() -> UInt64 {
     state &+= 0x9E37_79B9_7F4A_7C15
     var z = state
     z = (z ^ (z >> 30)) &* 0xBF58_476D_1CE4_E5B9
@@ -16,5 +16,5 @@ public struct SplitMix64: RandomNumberGenerator, Sendable {
   }
 
   /// A generator of its own, so that drawing from one does not disturb the other.
-  public mutating func split() -> SplitMix64 { SplitMix64(seed: next()) }
+  package mutating func split() -> SplitMix64 { SplitMix64(seed: next()) }
 }

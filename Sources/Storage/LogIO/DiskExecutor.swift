@@ -3,18 +3,18 @@
 // What must always hold: it belongs to one thread at a time; after a rename or removal it never
 // writes through a handle that was opened under the old name.
 
-public import LogBuffers
+package import LogBuffers
 
 /// Carries out jobs, step by step.
-public struct DiskExecutor: ~Copyable {
-  public let directory: any StorageDirectory
+package struct DiskExecutor: ~Copyable {
+  package let directory: any StorageDirectory
   private var open: [(name: String, file: any StorageFile)] = []
 
-  public init(directory: any StorageDirectory) { self.directory = directory }
+  package init(directory: any StorageDirectory) { self.directory = directory }
 
   /// Carries out all steps; the first failure ends it, and lets go of the file that it concerns: it may
   /// be removed elsewhere, and would keep its space for as long as it is open here.
-  public mutating func run(_ steps: [DiskStep]) throws(StorageError) {
+  package mutating func run(_ steps: [DiskStep]) throws(StorageError) {
     for step in steps {
       do {
         try run(step)
@@ -25,7 +25,7 @@ public struct DiskExecutor: ~Copyable {
     }
   }
 
-  public mutating func run(_ step: DiskStep) throws(StorageError) {
+  package mutating func run(_ step: DiskStep) throws(StorageError) {
     switch step {
     case .create(let name, let zeros):
       try create(name).extendWithZeros(to: zeros)
@@ -97,15 +97,15 @@ public struct DiskExecutor: ~Copyable {
 }
 
 /// What could be read of a range, and which sectors of it could not.
-public struct TolerantRead: Sendable {
-  public var bytes: Bytes
+package struct TolerantRead: Sendable {
+  package var bytes: Bytes
   /// Byte ranges of the file that the device failed to deliver, in order: whole sectors, except at
   /// the end of the file.
-  public var unreadable: [Range<Int>]
+  package var unreadable: [Range<Int>]
   /// The first of the calls that failed for good; nil if everything was delivered.
-  public var error: StorageError?
+  package var error: StorageError?
 
-  public init(bytes: Bytes, unreadable: [Range<Int>] = [], error: StorageError? = nil) {
+  package init(bytes: Bytes, unreadable: [Range<Int>] = [], error: StorageError? = nil) {
     self.bytes = bytes
     self.unreadable = unreadable
     self.error = error
@@ -115,7 +115,7 @@ public struct TolerantRead: Sendable {
 extension StorageFile {
   /// Reads a range, and where the device fails narrows the failure down to single sectors. These are
   /// filled with 0xEE: never zeros, which would look like space that was not written yet.
-  public func readTolerantly(_ count: Int, at offset: Int) throws(StorageError) -> TolerantRead {
+  package func readTolerantly(_ count: Int, at offset: Int) throws(StorageError) -> TolerantRead {
     do {
       return TolerantRead(bytes: try read(count, at: offset))
     } catch  where error.isReadFailure {

@@ -3,10 +3,10 @@
 // The engine decides, and emits jobs; somebody else carries them out. A crash may come between any
 // two steps, and the simulator tries them all: that is why steps are values and not calls.
 
-public import LogBuffers
+package import LogBuffers
 
 /// One operation on a file or on the directory.
-public enum DiskStep: Sendable, Hashable {
+package enum DiskStep: Sendable, Hashable {
   /// A new file with room for so many bytes, which reads as zeros; an old file of that name is removed first.
   case create(String, zeros: Int)
   /// Writes bytes, and up to so many zeros behind them, where there is nothing yet: it is the same to whoever reads, and
@@ -26,18 +26,18 @@ public enum DiskStep: Sendable, Hashable {
 }
 
 /// Names a job, so that its completion can be told to whoever emitted it.
-public struct JobID: Hashable, Sendable, Comparable {
-  public let rawValue: UInt64
-  public init(_ rawValue: UInt64) { self.rawValue = rawValue }
-  public static func < (a: JobID, b: JobID) -> Bool { a.rawValue < b.rawValue }
+package struct JobID: Hashable, Sendable, Comparable {
+  package let rawValue: UInt64
+  package init(_ rawValue: UInt64) { self.rawValue = rawValue }
+  package static func < (a: JobID, b: JobID) -> Bool { a.rawValue < b.rawValue }
 }
 
 /// Steps to be carried out in order; the first that fails ends the job.
-public struct DiskJob: Sendable {
-  public let id: JobID
-  public var steps: [DiskStep]
+package struct DiskJob: Sendable {
+  package let id: JobID
+  package var steps: [DiskStep]
 
-  public init(id: JobID, steps: [DiskStep]) {
+  package init(id: JobID, steps: [DiskStep]) {
     self.id = id
     self.steps = steps
   }

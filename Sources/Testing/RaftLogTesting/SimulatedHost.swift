@@ -6,7 +6,7 @@
 
 package import LogFormat
 import Raft
-package import RaftLog
+import RaftLog
 package import RaftNode
 import Synchronization
 

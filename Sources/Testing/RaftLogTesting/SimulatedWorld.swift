@@ -3,7 +3,7 @@
 // What must always hold: things happen one at a time, in the order of their times; the seed says all of them.
 
 package import LogFormat
-package import RaftLog
+import RaftLog
 import SimulatedIO
 import Synchronization
 

@@ -8,7 +8,7 @@
 package import LogFormat
 
 /// What a crash made of something that was not synced: each has to be met by an exploration.
-public enum CrashFate: String, Sendable, CaseIterable {
+package enum CrashFate: String, Sendable, CaseIterable {
   /// A sector arrived.
   case kept
   /// A sector did not: it is what it was.

@@ -3,52 +3,52 @@
 // What must always hold: calls of all threads come one at a time, that of giving the lock up too.
 
 import LogBuffers
-public import LogIO
+package import LogIO
 
-public final class SharedDisk: StorageDirectory {
-  public let path = "simulated"
+package final class SharedDisk: StorageDirectory {
+  package let path = "simulated"
   /// A mutex of the system's threads library: a tool that looks for races sees how it is passed on.
   private let disk = BargingMutex(SimulatedDisk())
 
-  public init() {}
+  package init() {}
 
   /// Looks at the disk, or changes its faults, between two calls.
-  public func withDisk<T: Sendable>(_ body: (SimulatedDisk) -> T) -> T {
+  package func withDisk<T: Sendable>(_ body: (SimulatedDisk) -> T) -> T {
     disk.withLock { body($0) }
   }
 
-  public func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
+  package func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     try disk.withLock { (disk) throws(StorageError) in
       SharedFile(self, try disk.open(name, access))
     }
   }
 
-  public func list() throws(StorageError) -> [FileInfo] {
+  package func list() throws(StorageError) -> [FileInfo] {
     try disk.withLock { (disk) throws(StorageError) in try disk.list() }
   }
 
-  public func rename(_ from: String, to: String) throws(StorageError) {
+  package func rename(_ from: String, to: String) throws(StorageError) {
     try disk.withLock { (disk) throws(StorageError) in try disk.rename(from, to: to) }
   }
 
-  public func remove(_ name: String) throws(StorageError) {
+  package func remove(_ name: String) throws(StorageError) {
     try disk.withLock { (disk) throws(StorageError) in try disk.remove(name) }
   }
 
-  public func makeDirectory(_ name: String) throws(StorageError) {
+  package func makeDirectory(_ name: String) throws(StorageError) {
     try disk.withLock { (disk) throws(StorageError) in try disk.makeDirectory(name) }
   }
 
-  public func sync(_ subdirectory: String?) throws(StorageError) {
+  package func sync(_ subdirectory: String?) throws(StorageError) {
     try disk.withLock { (disk) throws(StorageError) in try disk.sync(subdirectory) }
   }
 
-  public func lock() throws(StorageError) -> any DirectoryLock {
+  package func lock() throws(StorageError) -> any DirectoryLock {
     let lock = try disk.withLock { (disk) throws(StorageError) in try disk.lock() }
     return SharedLock(self, lock)
   }
 
-  public func isLocked() throws(StorageError) -> Bool {
+  package func isLocked() throws(StorageError) -> Bool {
     try disk.withLock { (disk) throws(StorageError) in try disk.isLocked() }
   }
 

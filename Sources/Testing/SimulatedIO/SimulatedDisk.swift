@@ -5,11 +5,11 @@
 // between any two of them.
 
 import LogBuffers
-public import LogIO
+package import LogIO
 import SystemPackage
 
 /// What goes wrong, and when.
-public enum SimulatedFault: Sendable, Hashable {
+package enum SimulatedFault: Sendable, Hashable {
   /// The n-th changing call from now fails, and has done nothing.
   case fail(call: Int, errno: Int32)
   /// Every changing call from the n-th on fails, and does nothing.
@@ -28,19 +28,19 @@ public enum SimulatedFault: Sendable, Hashable {
   case unopenable(file: String, errno: Int32)
 }
 
-public final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
-  public let path = "simulated"
+package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
+  package let path = "simulated"
   package var state: DiskState
   /// Called before each call that changes the disk, with what it holds until then.
   package var onChange: ((DiskState) -> Void)?
-  public var faults: [SimulatedFault] = []
+  package var faults: [SimulatedFault] = []
   /// Bytes that all files may take; nil for no limit.
-  public var capacity: Int?
+  package var capacity: Int?
   /// Calls so far, for placing faults.
   package private(set) var changes = 0
   package private(set) var writes = 0
   package private(set) var syncs = 0
-  public private(set) var reads = 0
+  package private(set) var reads = 0
   /// Calls that a fault has made fail.
   package private(set) var failures = 0
   /// Calls that failed because the disk was full.
@@ -52,18 +52,18 @@ public final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
 
   package init(_ state: DiskState) { self.state = state }
 
-  public convenience init() { self.init(DiskState()) }
+  package convenience init() { self.init(DiskState()) }
 
   /// The next sync fails, and the ones behind it lie.
-  public func failNextSync() { faults.append(.syncLies(call: syncs + 1)) }
+  package func failNextSync() { faults.append(.syncLies(call: syncs + 1)) }
 
   /// So many more changes are made, and then none.
-  public func failForGood(after count: Int) {
+  package func failForGood(after count: Int) {
     faults.append(.failForGood(from: changes + count, errno: 5))
   }
 
   /// Nothing goes wrong any more.
-  public func heal() {
+  package func heal() {
     faults = []
     failures = 0
     capacity = nil
@@ -74,10 +74,10 @@ public final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   }
 
   /// A disk with what was written: whoever wrote has died, and the machine has not.
-  public func afterCrash() -> SimulatedDisk { SimulatedDisk(state) }
+  package func afterCrash() -> SimulatedDisk { SimulatedDisk(state) }
 
   /// A disk with what was synced and nothing else: the least that a power cut may leave.
-  public func afterPowerCut() -> SimulatedDisk { SimulatedDisk(state.synced) }
+  package func afterPowerCut() -> SimulatedDisk { SimulatedDisk(state.synced) }
 
   /// Bytes of all files.
   package var usedBytes: Int { state.entries.values.reduce(0) { $0 + state.inodes[$1].content.count } }
@@ -108,7 +108,7 @@ public final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
 
   // MARK: StorageDirectory
 
-  public func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
+  package func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     for fault in faults {
       if case .unopenable(let file, let errno) = fault, file == name, access != .create {
         throw failure(.open, name, errno)
@@ -131,13 +131,13 @@ public final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     }
   }
 
-  public func list() throws(StorageError) -> [FileInfo] {
+  package func list() throws(StorageError) -> [FileInfo] {
     state.entries.filter { !$0.key.isInSubdirectory }
       .map { FileInfo(name: $0.key, size: state.inodes[$0.value].content.count) }
       .sorted { $0.name < $1.name }
   }
 
-  public func rename(_ from: String, to: String) throws(StorageError) {
+  package func rename(_ from: String, to: String) throws(StorageError) {
     try changing(.rename, from)
     guard let inode = state.entries[from] else {
       throw StorageError(.rename, path: "\(path)/\(from)", errno: .noSuchFileOrDirectory)
@@ -150,7 +150,7 @@ public final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     state.pendingEntries.append(.move(from, to, inode))
   }
 
-  public func remove(_ name: String) throws(StorageError) {
+  package func remove(_ name: String) throws(StorageError) {
     guard state.entries[name] != nil else {
       throw StorageError(.remove, path: "\(path)/\(name)", errno: .noSuchFileOrDirectory)
     }
@@ -159,20 +159,20 @@ public final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     dropFaults(of: name)
   }
 
-  public func makeDirectory(_ name: String) throws(StorageError) {}
+  package func makeDirectory(_ name: String) throws(StorageError) {}
 
-  public func sync(_ subdirectory: String?) throws(StorageError) {
+  package func sync(_ subdirectory: String?) throws(StorageError) {
     try changing(.syncDirectory, subdirectory ?? ".")
     state.syncEntries(prefix: subdirectory.map { "\($0)/" } ?? "")
   }
 
-  public func lock() throws(StorageError) -> any DirectoryLock {
+  package func lock() throws(StorageError) -> any DirectoryLock {
     guard !isHeld else { throw StorageError(.lock, path: path, errno: .wouldBlock) }
     isHeld = true
     return SimulatedLock(self)
   }
 
-  public func isLocked() throws(StorageError) -> Bool { isHeld }
+  package func isLocked() throws(StorageError) -> Bool { isHeld }
 
   fileprivate func unlock() { isHeld = false }
 

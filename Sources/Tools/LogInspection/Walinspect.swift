@@ -4,27 +4,27 @@
 // --apply` takes the lock.
 
 import ArgumentParser
-public import LogIO
+package import LogIO
 import RaftLogToolSupport
 import SystemPackage
 
 /// The program `walinspect`.
-public enum InspectionProgram {
+package enum InspectionProgram {
   /// Runs the command that this process's arguments name, and ends the process.
-  public static func main() {
+  package static func main() {
     StandardStreams.prepare()
     Arguments.requireText(for: "walinspect")
     Walinspect.main(nil)
   }
 
   /// How a run of the program within another one ended.
-  public struct Outcome: Sendable {
+  package struct Outcome: Sendable {
     /// The exit status.
-    public let status: Int32
+    package let status: Int32
     /// What it printed to standard output.
-    public let output: [UInt8]
+    package let output: [UInt8]
     /// What it printed to standard error.
-    public let errors: [UInt8]
+    package let errors: [UInt8]
   }
 
   /// Runs one command on the calling thread, as the program does, and returns when it is done
@@ -35,7 +35,7 @@ public enum InspectionProgram {
   ///   - directories: what paths lead to: the path of one of these, or of a file in it; everything
   ///     else is not there. Subdirectories are not listed. Nil for the file system. The file that
   ///     `salvage --to` names is written to the file system in any case, unless it is `-`.
-  public static func run(
+  package static func run(
     _ arguments: [String], in directories: [String: any StorageDirectory]? = nil
   ) -> Outcome {
     let surroundings = Surroundings(directories: directories)

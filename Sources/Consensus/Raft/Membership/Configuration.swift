@@ -103,7 +103,7 @@ public struct Configuration: Hashable, Sendable {
   public var isJoint: Bool { joint != nil }
 
   /// Whose agreement decides.
-  public var quorum: Quorum {
+  package var quorum: Quorum {
     let incoming = members.filter(\.suffrage.isIncoming).map(\.id)
     let outgoing = isJoint ? members.filter(\.suffrage.isOutgoing).map(\.id) : []
     return Quorum(incoming: Majority(incoming), outgoing: Majority(outgoing))

@@ -4,10 +4,10 @@
 // their union), so that two decisions always have a member in common, whichever configuration each of
 // them was made under (dissertation 4.3).
 
-public import LogFormat
+package import LogFormat
 
 /// The outcome of a vote, as far as it was counted.
-public enum VoteResult: Hashable, Sendable {
+package enum VoteResult: Hashable, Sendable {
   /// Votes that are still out decide.
   case pending
   case won
@@ -16,25 +16,25 @@ public enum VoteResult: Hashable, Sendable {
 }
 
 /// A set of voters of which a majority decides.
-public struct Majority: Hashable, Sendable {
+package struct Majority: Hashable, Sendable {
   /// In ascending order, each once.
-  public let voters: [NodeID]
+  package let voters: [NodeID]
 
-  public init(_ voters: some Sequence<NodeID>) {
+  package init(_ voters: some Sequence<NodeID>) {
     var sorted: [NodeID] = []
     for voter in voters.sorted() where sorted.last != voter { sorted.append(voter) }
     self.voters = sorted
   }
 
-  public var isEmpty: Bool { voters.isEmpty }
+  package var isEmpty: Bool { voters.isEmpty }
 
   /// How many of them are a majority; 0 of an empty set.
-  public var count: Int { voters.isEmpty ? 0 : voters.count / 2 + 1 }
+  package var count: Int { voters.isEmpty ? 0 : voters.count / 2 + 1 }
 
   /// The highest index that a majority has reached; nil for an empty set, which asks for nothing.
   ///
   /// - Parameter index: how far a voter has come, 0 if nothing is known.
-  public func agreedIndex(_ index: (NodeID) -> LogIndex) -> LogIndex? {
+  package func agreedIndex(_ index: (NodeID) -> LogIndex) -> LogIndex? {
     guard !voters.isEmpty else { return nil }
     var indices = voters.map(index)
     indices.sort(by: >)
@@ -43,7 +43,7 @@ public struct Majority: Hashable, Sendable {
   }
 
   /// - Parameter vote: what a voter said; nil if it has not answered.
-  public func result(_ vote: (NodeID) -> Bool?) -> VoteResult {
+  package func result(_ vote: (NodeID) -> Bool?) -> VoteResult {
     var granted = 0
     var open = 0
     for voter in voters {
@@ -59,13 +59,13 @@ public struct Majority: Hashable, Sendable {
 }
 
 /// One majority, or two that both have to agree.
-public struct Quorum: Hashable, Sendable {
+package struct Quorum: Hashable, Sendable {
   /// The voters of the configuration, or of the new one while it is joint.
-  public let incoming: Majority
+  package let incoming: Majority
   /// The voters of the old configuration; empty unless it is joint.
-  public let outgoing: Majority
+  package let outgoing: Majority
 
-  public init(incoming: Majority, outgoing: Majority = Majority([])) {
+  package init(incoming: Majority, outgoing: Majority = Majority([])) {
     self.incoming = incoming
     self.outgoing = outgoing
   }
@@ -73,7 +73,7 @@ public struct Quorum: Hashable, Sendable {
   /// The highest index that is decided; nil if there is no voter at all.
   ///
   /// - Parameter index: how far a voter has come, 0 if nothing is known.
-  public func agreedIndex(_ index: (NodeID) -> LogIndex) -> LogIndex? {
+  package func agreedIndex(_ index: (NodeID) -> LogIndex) -> LogIndex? {
     switch (incoming.agreedIndex(index), outgoing.agreedIndex(index)) {
     case (let a?, let b?): min(a, b)
     case (let a, let b): a ?? b
@@ -81,7 +81,7 @@ public struct Quorum: Hashable, Sendable {
   }
 
   /// - Parameter vote: what a voter said; nil if it has not answered.
-  public func result(_ vote: (NodeID) -> Bool?) -> VoteResult {
+  package func result(_ vote: (NodeID) -> Bool?) -> VoteResult {
     switch (incoming.result(vote), outgoing.result(vote)) {
     case (.lost, _), (_, .lost): .lost
     case (.won, .won): .won
@@ -89,7 +89,7 @@ public struct Quorum: Hashable, Sendable {
     }
   }
 
-  public func contains(_ id: NodeID) -> Bool {
+  package func contains(_ id: NodeID) -> Bool {
     incoming.voters.contains(id) || outgoing.voters.contains(id)
   }
 }

@@ -12,20 +12,20 @@
 // for ever. It goes when the directory has its first snapshot.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 import LogRecovery
-public import Raft
+package import Raft
 
-public struct FormingFile: Hashable, Sendable {
+package struct FormingFile: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_4D52_4F46_4C52  // "RLFORM\0\u{1}"
   private static let fixedBytes = 36
 
-  public var incarnation: UID
+  package var incarnation: UID
   /// The group that this node has agreed to found; nil while it does not know all of them.
-  public var founders: Configuration?
+  package var founders: Configuration?
 
-  public init(incarnation: UID, founders: Configuration? = nil) {
+  package init(incarnation: UID, founders: Configuration? = nil) {
     self.incarnation = incarnation
     self.founders = founders
   }
@@ -76,7 +76,7 @@ extension FormingFile {
   ///
   /// - Throws: `StorageError`, or `FormatError` for one that does not decode: it is durable before its
   ///   node says a word, so that no crash leaves half of one.
-  public static func read(in directory: any StorageDirectory) throws -> FormingFile? {
+  package static func read(in directory: any StorageDirectory) throws -> FormingFile? {
     do {
       let file = try directory.open(DirectoryEvidence.Names.forming, .read)
       let bytes = try file.read(SnapshotHeader.configurationBytesMax, at: 0)
@@ -87,7 +87,7 @@ extension FormingFile {
   }
 
   /// Replaces what is there; durable when this returns.
-  public func write(in directory: any StorageDirectory) throws(StorageError) {
+  package func write(in directory: any StorageDirectory) throws(StorageError) {
     let temporary = DirectoryEvidence.Names.formingTemporary
     var executor = DiskExecutor(directory: directory)
     try executor.run([

@@ -6,20 +6,20 @@
 // there is one group of them at most, and a disk that was wiped is no founder of it.
 
 import LogBuffers
-public import LogFormat
-public import Raft
+package import LogFormat
+package import Raft
 
 /// How a node stands, as it tells its peers.
-public struct Announcement: Hashable, Sendable {
-  public var id: NodeID
+package struct Announcement: Hashable, Sendable {
+  package var id: NodeID
   /// Its directory.
-  public var incarnation: UID
+  package var incarnation: UID
   /// The group that it has agreed to, or belongs to; nil while it does not know all founders.
-  public var group: UID?
+  package var group: UID?
   /// True once it belongs to that group.
-  public var isFormed: Bool
+  package var isFormed: Bool
 
-  public init(id: NodeID, incarnation: UID, group: UID? = nil, isFormed: Bool = false) {
+  package init(id: NodeID, incarnation: UID, group: UID? = nil, isFormed: Bool = false) {
     self.id = id
     self.incarnation = incarnation
     self.group = group
@@ -28,28 +28,28 @@ public struct Announcement: Hashable, Sendable {
 }
 
 /// Why there will be no group of these directories.
-public struct FormingError: Error, Hashable, Sendable {
-  public struct Code: Hashable, Sendable {
+package struct FormingError: Error, Hashable, Sendable {
+  package struct Code: Hashable, Sendable {
     let name: String
     /// The list of peers names nobody, or somebody twice, or not this node.
-    public static let badPeers = Code(name: "badPeers")
+    package static let badPeers = Code(name: "badPeers")
     /// Nodes have agreed to different groups, and nobody has formed one.
-    public static let disagreement = Code(name: "disagreement")
+    package static let disagreement = Code(name: "disagreement")
     /// A peer belongs to a group in which this directory has no part.
-    public static let otherGroup = Code(name: "otherGroup")
+    package static let otherGroup = Code(name: "otherGroup")
   }
 
-  public let code: Code
+  package let code: Code
   /// What happened, and what to do.
-  public let message: String
+  package let message: String
 }
 
 extension FormingError: CustomStringConvertible {
-  public var description: String { message }
+  package var description: String { message }
 }
 
-public struct GroupForming: Sendable {
-  public enum Effect: Hashable, Sendable {
+package struct GroupForming: Sendable {
+  package enum Effect: Hashable, Sendable {
     /// Put the founders on the disk, and tell with `saved`.
     case save(Configuration)
     /// How this node stands has changed: tell everybody.
@@ -73,7 +73,7 @@ public struct GroupForming: Sendable {
   ///   - id: this node.
   ///   - peers: ids and addresses of all founders, this node among them, the same on each of them.
   ///   - file: what the node's directory says of it.
-  public init(
+  package init(
     _ id: NodeID, peers: [(id: NodeID, address: String)], file: FormingFile
   ) throws(FormingError) {
     self.id = id
@@ -108,27 +108,27 @@ public struct GroupForming: Sendable {
   }
 
   /// How this node stands.
-  public var announcement: Announcement {
+  package var announcement: Announcement {
     Announcement(
       id: id, incarnation: incarnation, group: isSaved ? founders.map(UID.init(ofGroupOf:)) : nil)
   }
 
   /// Those that have not been heard of.
-  public var missing: [NodeID] {
+  package var missing: [NodeID] {
     peers.map(\.id).filter { id in id != self.id && !heard.contains { $0.id == id } }
   }
 
   /// Begins: a group of one is formed at once, and what was agreed to before a crash still counts.
-  public mutating func start() -> [Effect] { advance() }
+  package mutating func start() -> [Effect] { advance() }
 
   /// The founders are on the disk.
-  public mutating func saved() -> [Effect] {
+  package mutating func saved() -> [Effect] {
     isSaved = true
     return [.announce] + advance()
   }
 
   /// A peer says how it stands.
-  public mutating func hear(_ other: Announcement) -> [Effect] {
+  package mutating func hear(_ other: Announcement) -> [Effect] {
     guard !isOver, other.id != id, peers.contains(where: { $0.id == other.id }) else { return [] }
     heard.removeAll { $0.id == other.id }
     heard.append(other)
@@ -209,7 +209,7 @@ public struct GroupForming: Sendable {
 extension UID {
   /// The name of the group that these founders make: the same on each of them, and no other group's, for
   /// their directories have random names. Nobody is kept from making up a group that has it.
-  public init(ofGroupOf founders: Configuration) {
+  package init(ofGroupOf founders: Configuration) {
     var (high, low): (UInt64, UInt64) = (0x9E37_79B9_7F4A_7C15, 0xD1B5_4A32_D192_ED03)
     for byte in founders.encoded.array {
       var (a, b) = (SplitMix64(seed: high ^ UInt64(byte)), SplitMix64(seed: low &+ UInt64(byte)))

@@ -4,14 +4,14 @@
 // durable; so a crash in between leaves a directory that goes on from there, and never a log that
 // belongs to nobody.
 
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 import LogRecovery
-public import LogStorage
-public import Raft
+package import LogStorage
+package import Raft
 
 /// Whose directory it is.
-public enum Belonging: Hashable, Sendable {
+package enum Belonging: Hashable, Sendable {
   /// A member's of this group.
   case member(of: UID)
   /// A node's that is forming a group.
@@ -23,7 +23,7 @@ extension NodeOpener {
   ///
   /// - Throws: `LogError`: `foreign` for a log that belongs to no group, and what `LogOpener.open` throws
   ///   for one that does not open.
-  public static func belonging(
+  package static func belonging(
     of directory: any StorageDirectory, using random: inout some RandomNumberGenerator
   ) throws(LogError) -> Belonging {
     do {
@@ -84,7 +84,7 @@ extension NodeOpener {
   }
 
   /// Makes the directory that of a founder: its log, and the first snapshot, which says of what group.
-  public static func form(
+  package static func form(
     _ founders: Configuration, _ file: FormingFile, in directory: any StorageDirectory,
     options: NodeOptions, seed: UInt64
   ) throws(LogError) {
@@ -97,7 +97,7 @@ extension NodeOpener {
 
   /// Makes the directory that of a node which is to join this group. It knows none of the members, and votes for
   /// nobody, until one of them tells it who they are.
-  public static func join(
+  package static func join(
     _ group: UID, _ file: FormingFile, in directory: any StorageDirectory, options: NodeOptions,
     seed: UInt64
   ) throws(LogError) {

@@ -5,22 +5,22 @@
 // committed or not, for nobody can ask the others.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 import LogRecovery
-public import LogStorage
-public import Raft
+package import LogStorage
+package import Raft
 
-public struct Succession: Sendable {
-  public let group: UID
+package struct Succession: Sendable {
+  package let group: UID
   /// The directory's name.
-  public let incarnation: UID
+  package let incarnation: UID
   /// The last entry that there is: what the others had behind it is lost.
-  public let last: LogPosition
+  package let last: LogPosition
   /// The members as this log knows them.
-  public let members: Configuration
+  package let members: Configuration
   /// The state that the log goes on from.
-  public let snapshot: LogPosition
+  package let snapshot: LogPosition
   /// The latest term that the directory knows of. It says nothing about the entries: any candidate brings one along.
   private let term: Term
 
@@ -33,7 +33,7 @@ public struct Succession: Sendable {
   /// Looks at the directory of a member that does not run.
   ///
   /// - Throws: `LogError`: `foreign` for one that is no member's, `damaged` where nothing can go on from it.
-  public init(from directory: any StorageDirectory) throws(LogError) {
+  package init(from directory: any StorageDirectory) throws(LogError) {
     do {
       let diagnosis = Diagnosis(try DirectoryEvidence.gather(directory))
       guard diagnosis.evidence.isOfMember, let log = LogView(diagnosis, in: directory) else {
@@ -128,7 +128,7 @@ public struct Succession: Sendable {
   ///   - seed: what names are drawn from.
   ///   - progress: is told how far it has come.
   /// - Returns: the new group.
-  public func found(
+  package func found(
     _ id: NodeID, at address: String, in target: any StorageDirectory, options: NodeOptions,
     seed: UInt64, progress: (LogIndex) -> Void = { _ in }
   ) throws(LogError) -> UID {

@@ -1,9 +1,9 @@
 // EntrySource: entries that somebody wants, from memory or from where they lie on the disk.
 
-public import LogIO
-public import LogStorage
+package import LogIO
+package import LogStorage
 
-public enum EntrySource: Sendable {
+package enum EntrySource: Sendable {
   case memory([StoredBatch])
   case disk(BatchPlace)
 
@@ -15,7 +15,7 @@ public enum EntrySource: Sendable {
   ///   - directory: where the log is.
   ///   - index: of whoever reads one piece after the other.
   /// - Throws: `LogError`: `compacted` if they are gone by now.
-  public func read(
+  package func read(
     bytesMax: Int, in directory: any StorageDirectory, _ index: BatchIndex = BatchIndex()
   ) throws(LogError) -> [StoredBatch] {
     switch self {
@@ -24,5 +24,5 @@ public enum EntrySource: Sendable {
     }
   }
 
-  public var isInMemory: Bool { if case .memory = self { true } else { false } }
+  package var isInMemory: Bool { if case .memory = self { true } else { false } }
 }

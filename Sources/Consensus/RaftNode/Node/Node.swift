@@ -5,15 +5,15 @@
 // waits for a write leaves when the engine says that it is durable, and never if it failed; the state
 // machine is told of nothing that is not committed and durable here.
 
-public import LogBuffers
-public import LogFormat
+package import LogBuffers
+package import LogFormat
 import LogIO
 import LogStorage
-public import Raft
+package import Raft
 
 /// One member of one group. The same value runs in production, under threads and sockets, and in the
 /// simulator.
-public struct Node: ~Copyable {
+package struct Node: ~Copyable {
   var core: RaftCore
   var engine: LogEngine
   var tail: BatchTail
@@ -21,7 +21,7 @@ public struct Node: ~Copyable {
   var snapshots: SnapshotShelf
   var schedule: SnapshotSchedule
   /// Up to where the state machine has the log.
-  public internal(set) var applied: LogIndex
+  package internal(set) var applied: LogIndex
   /// The last entry that this life of the node has found in its log.
   let foundIndex: LogIndex
   /// The answer to parts of a file that are not written yet, which says how far it has come: as long as it
@@ -94,16 +94,16 @@ public struct Node: ~Copyable {
 
   // MARK: How it stands
 
-  public var id: NodeID { core.id }
-  public var group: UID { engine.group }
+  package var id: NodeID { core.id }
+  package var group: UID { engine.group }
   /// The name of its directory.
-  public var incarnation: UID { engine.manifest.incarnation }
-  public var status: Status { core.status }
-  public var boot: Boot { engine.boot }
+  package var incarnation: UID { engine.manifest.incarnation }
+  package var status: Status { core.status }
+  package var boot: Boot { engine.boot }
   /// The last lives of its directory, this one last.
-  public var boots: [Boot] { engine.manifest.boots }
+  package var boots: [Boot] { engine.manifest.boots }
   /// When the next `NodeEvent.deadline` is due; nil for never.
-  public var deadline: Duration? {
+  package var deadline: Duration? {
     var time = Duration.earlier(core.deadline, engine.deadline)
     time = .earlier(time, shortage?.retry)
     // A node that has halted heals nothing.
@@ -113,7 +113,7 @@ public struct Node: ~Copyable {
 
   /// Entries from `index` through `last`: from memory, or where they lie on the disk. Nil for what the log does not
   /// hold any more.
-  public func entries(
+  package func entries(
     from index: LogIndex, through last: LogIndex, bytesMax: Int
   ) -> EntrySource? {
     if let batches = tail.batches(from: index, through: last, bytesMax: bytesMax) {
@@ -130,7 +130,7 @@ public struct Node: ~Copyable {
   ///   - event: what has happened.
   ///   - now: a monotonic time, on any scale that begins at 0 or above.
   ///   - effects: what is to be done is added here.
-  public mutating func step(
+  package mutating func step(
     _ event: consuming NodeEvent, at now: Duration, into effects: inout [NodeEffect]
   ) {
     self.now = max(self.now, now)
@@ -256,7 +256,7 @@ public struct Node: ~Copyable {
   }
 
   /// Why no log takes these entries together; nil if one may.
-  public static func refusal(of payloads: [Bytes], entryBytesMax: Int) -> Refusal? {
+  package static func refusal(of payloads: [Bytes], entryBytesMax: Int) -> Refusal? {
     if payloads.isEmpty { return .malformed }
     if let large = payloads.first(where: { $0.count > entryBytesMax }) {
       return .tooLarge(bytes: large.count, limit: entryBytesMax)
@@ -302,42 +302,42 @@ public struct Node: ~Copyable {
 }
 
 extension Node {
-  public var term: Term { core.term }
-  public var roleKind: RoleKind { core.roleKind }
+  package var term: Term { core.term }
+  package var roleKind: RoleKind { core.roleKind }
   /// Set while the node may have forgotten something that it acknowledged.
-  public var mark: Mark? { core.mark }
-  public var commitIndex: LogIndex { core.commitIndex }
-  public var lastPosition: LogPosition { core.lastPosition }
-  public var firstIndex: LogIndex { engine.firstIndex }
+  package var mark: Mark? { core.mark }
+  package var commitIndex: LogIndex { core.commitIndex }
+  package var lastPosition: LogPosition { core.lastPosition }
+  package var firstIndex: LogIndex { engine.firstIndex }
   /// The last entry of the newest snapshot that is kept; nil if there is none.
-  public var snapshotIndex: LogIndex? { snapshots.newest?.position.index }
+  package var snapshotIndex: LogIndex? { snapshots.newest?.position.index }
   /// What the disk refused, and left in doubt; nil if it is well.
-  public var diskFault: String? {
+  package var diskFault: String? {
     engine.poison?.message ?? (isInDoubt ? "a sync of a snapshot failed" : nil)
   }
   /// True once the log has taken much of the room that it may, or all that there is.
-  public var isShortOfRoom: Bool {
+  package var isShortOfRoom: Bool {
     shortage != nil || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
   }
   /// True while the state machine's own state is on its way to the disk.
-  public var isTakingSnapshot: Bool { snapshots.isTaking }
+  package var isTakingSnapshot: Bool { snapshots.isTaking }
   /// True if this node belongs to the group, and is not only about to.
-  public var takesPart: Bool { core.takesPart }
+  package var takesPart: Bool { core.takesPart }
   /// The directory that the configuration in force has under this id; nil if it has none.
-  public func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
+  package func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
   /// Where the configuration in force stands.
-  public var configurationIndex: LogIndex { core.configurationIndex }
+  package var configurationIndex: LogIndex { core.configurationIndex }
   /// The last entry that is on the disk, and that no truncation on its way there takes back, nor a
   /// snapshot in whose place the log is beginning anew.
-  public var durableIndex: LogIndex { min(core.durableIndex, engine.lastIndex) }
+  package var durableIndex: LogIndex { min(core.durableIndex, engine.lastIndex) }
   /// Term and vote as they are on the disk.
-  public var durableState: HardState { engine.hardState }
+  package var durableState: HardState { engine.hardState }
   /// The mark as it is on the disk.
-  public var durableMark: Mark? { engine.mark }
+  package var durableMark: Mark? { engine.mark }
   /// The terms of all entries of the protocol's log.
-  public var logTerms: TermTable { core.terms }
+  package var logTerms: TermTable { core.terms }
   /// The terms of all entries that the disk has, or is about to.
-  public var terms: TermTable { engine.terms }
+  package var terms: TermTable { engine.terms }
 }
 
 extension Message {

@@ -1,13 +1,13 @@
 // NodeEffect: what whoever runs a node has to do about an event, in order; what takes its time is begun,
 // and its end is an event of its own.
 
-public import LogFormat
-public import LogIO
-public import LogStorage
-public import Raft
+package import LogFormat
+package import LogIO
+package import LogStorage
+package import Raft
 
 /// Who carries a job of the disk out. Each lane has one job out at most; lanes run beside each other.
-public enum NodeLane: Int, Sendable, CaseIterable {
+package enum NodeLane: Int, Sendable, CaseIterable {
   /// Batches, manifest edits, votes.
   case writer
   /// Spares, seals, removals.
@@ -18,7 +18,7 @@ public enum NodeLane: Int, Sendable, CaseIterable {
   case capture
 }
 
-public enum NodeEffect: Sendable {
+package enum NodeEffect: Sendable {
   /// Send a message, now.
   case send(Packet)
   /// Send a message with a part of this file, read as the message says; if that is not there any more, tell with

@@ -1,12 +1,12 @@
 // NodeEvent: what happens to a node. One at a time goes into `Node.step`.
 
-public import LogBuffers
-public import LogFormat
-public import LogIO
-public import LogStorage
-public import Raft
+package import LogBuffers
+package import LogFormat
+package import LogIO
+package import LogStorage
+package import Raft
 
-public enum NodeEvent: Sendable {
+package enum NodeEvent: Sendable {
   /// A message arrived, decoded and checked, from the directory of this incarnation.
   case received(Packet, from: UID)
   /// The time of `Node.deadline` has come, or more.

@@ -5,8 +5,8 @@
 // counts as recovered.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 import LogRecovery
 public import LogStorage
 public import Raft
@@ -32,21 +32,21 @@ public struct NodeOptions: Sendable {
 }
 
 /// A node that was opened, before its state machine has anything.
-public struct OpenedNode: ~Copyable {
-  public let id: NodeID
-  public let incarnation: UID
-  public let options: NodeOptions
+package struct OpenedNode: ~Copyable {
+  package let id: NodeID
+  package let incarnation: UID
+  package let options: NodeOptions
   /// The snapshot that the state machine begins with; nil for an empty one.
-  public let snapshot: SnapshotFile?
+  package let snapshot: SnapshotFile?
   var engine: LogEngine
   let base: ConfigurationEntry
   let configurations: [ConfigurationEntry]
   let older: [SnapshotName]
   /// Those that were passed over.
-  public let damagedSnapshots: [DamagedSnapshot]
+  package let damagedSnapshots: [DamagedSnapshot]
 
   /// The last entry that the snapshot holds.
-  public var snapshotIndex: LogIndex { snapshot?.info.position.index ?? 0 }
+  package var snapshotIndex: LogIndex { snapshot?.info.position.index ?? 0 }
 
   /// The node, once its state machine stands at `applied`: at the snapshot's index, or behind it if it
   /// keeps its state.
@@ -55,7 +55,7 @@ public struct OpenedNode: ~Copyable {
   ///   - applied: the last entry that the state machine's state has in it.
   ///   - seed: what names and election timeouts are drawn from.
   ///   - now: a monotonic time, on the scale of `Node.step`.
-  public consuming func start(applied: LogIndex, seed: UInt64, at now: Duration) -> Node {
+  package consuming func start(applied: LogIndex, seed: UInt64, at now: Duration) -> Node {
     let info = snapshotIndex > 0 ? snapshot?.info : nil
     let recovered = Recovered(
       id: id, incarnation: incarnation, boot: engine.boot, hardState: engine.hardState,
@@ -74,7 +74,7 @@ public struct OpenedNode: ~Copyable {
   }
 }
 
-public enum NodeOpener {
+package enum NodeOpener {
   /// Opens the node in `directory`; a directory without a log becomes that of a node that knows nobody.
   ///
   /// - Parameters:
@@ -85,7 +85,7 @@ public enum NodeOpener {
   ///   - seed: what names are drawn from.
   /// - Throws: `LogError`: what `LogOpener.open` throws, `damaged` or `storage` for a snapshot, and
   ///   `badConfiguration` for a sync mode that acknowledges what a power cut may take back.
-  public static func open(
+  package static func open(
     _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64
   ) throws(LogError) -> OpenedNode {
     guard options.engine.syncMode == .always else {
@@ -112,7 +112,7 @@ public enum NodeOpener {
   ///
   /// - Throws: `LogError`: `foreign` for a directory of another group, `unexpectedIndex` for one that
   ///   belongs to a group already, `storage` if it cannot be written.
-  public static func found(
+  package static func found(
     _ configuration: Configuration, group: UID, uid: UID, in directory: any StorageDirectory
   ) throws(LogError) {
     try requireUnfounded(directory, group)

@@ -22,7 +22,7 @@ public struct NodeStorage: Hashable, Sendable {
 }
 
 extension Node {
-  public var storage: NodeStorage {
+  package var storage: NodeStorage {
     let segments = engine.manifest.segments
     return NodeStorage(
       segments: segments.enumerated().map { i, segment in

@@ -5,7 +5,7 @@
 // others have in snapshots alone goes only if this node has a whole one, too.
 
 import LogBuffers
-public import LogFormat
+package import LogFormat
 import LogRecovery
 import LogStorage
 import Raft
@@ -20,7 +20,7 @@ extension Node {
   }
 
   /// True for an entry that was looked for, and that a damaged file does not have any more.
-  public func isKnownToLack(_ index: LogIndex) -> Bool {
+  package func isKnownToLack(_ index: LogIndex) -> Bool {
     healer.doubts.contains { $0.lacks(index) }
   }
 
@@ -41,10 +41,10 @@ extension Node {
   }
 
   /// True while something is looked at, or mended. What nobody can help with now is tried again later, and does not count.
-  public var isHealing: Bool { watch.isBusy || healer.doubts.contains { !$0.wasTried } }
+  package var isHealing: Bool { watch.isBusy || healer.doubts.contains { !$0.wasTried } }
 
   /// True for the only member of a group.
-  public var isAlone: Bool { others.isEmpty }
+  package var isAlone: Bool { others.isEmpty }
 
   /// Those that may have what this one lacks, and may lack what this one has. A leader that leaves the group leads on until its
   /// going is committed, and may need an entry back for just that.

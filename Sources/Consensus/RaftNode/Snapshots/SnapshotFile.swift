@@ -3,18 +3,18 @@
 // What must always hold: it is this group's, and its configuration is one.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
-public import LogRecovery
-public import Raft
+package import LogFormat
+package import LogIO
+package import LogRecovery
+package import Raft
 
 extension SnapshotInfo {
-  public var name: SnapshotName { SnapshotName(index: position.index, term: position.term) }
+  package var name: SnapshotName { SnapshotName(index: position.index, term: position.term) }
 
   /// What the header of a file of so many bytes says.
   ///
   /// - Throws: `FormatError` if its configuration is none.
-  public init(_ header: SnapshotHeader, bytes: Int) throws(FormatError) {
+  package init(_ header: SnapshotHeader, bytes: Int) throws(FormatError) {
     self.init(
       position: LogPosition(term: header.name.term, index: header.name.index),
       configuration: ConfigurationEntry(
@@ -25,30 +25,30 @@ extension SnapshotInfo {
 }
 
 /// A snapshot of a group.
-public struct SnapshotFile: Sendable {
-  public let info: SnapshotInfo
+package struct SnapshotFile: Sendable {
+  package let info: SnapshotInfo
   private let content: SnapshotContent
 
   /// - Throws: `FormatError` if the file does not begin and end as a snapshot of this group; `StorageError` if it
   ///   cannot be read.
-  public init(_ name: String, group: UID, in directory: any StorageDirectory) throws {
+  package init(_ name: String, group: UID, in directory: any StorageDirectory) throws {
     content = try SnapshotContent(name, group: group, in: directory)
     info = try SnapshotInfo(content.header, bytes: content.bytes)
   }
 
   /// The state, from its beginning.
-  public var state: SnapshotState { content.state }
+  package var state: SnapshotState { content.state }
 
   /// Reads all of it.
   ///
   /// - Throws: what `SnapshotState.next` throws.
-  public func check() throws {
+  package func check() throws {
     var state = state
     while try state.next() != nil {}
   }
 
   /// True if the file of this name is whole, and the snapshot that is named.
-  public static func holds(
+  package static func holds(
     _ info: SnapshotInfo, _ name: String, group: UID, in directory: any StorageDirectory
   ) -> Bool {
     guard let file = try? SnapshotFile(name, group: group, in: directory), file.info == info else {

@@ -3,13 +3,13 @@
 // What must always hold: the machine goes on meanwhile, and no more than a piece of its state is in memory for this; the
 // file is synced before anybody hears of it.
 
-public import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogBuffers
+package import LogFormat
+package import LogIO
 
 /// Whoever runs a node has these steps carried out, in their order, on the lane `capture`.
-public struct SnapshotScribe: Sendable {
-  public static let file = "snapshot.taken.tmp"
+package struct SnapshotScribe: Sendable {
+  package static let file = "snapshot.taken.tmp"
 
   /// Whole pages of so much go to the disk at a time, and around the page cache: what gathers there has a sync of the log
   /// wait for all of it.
@@ -21,16 +21,16 @@ public struct SnapshotScribe: Sendable {
   private var gatheredBytes = 0
   private var offset = 0
 
-  public init() {}
+  package init() {}
 
-  public mutating func begin(_ header: SnapshotHeader) -> [DiskStep] {
+  package mutating func begin(_ header: SnapshotHeader) -> [DiskStep] {
     [.create(Self.file, zeros: 0)] + write(encoder.begin(header))
   }
 
   /// - Parameter state: what follows of it: a byte at least, and `SnapshotEncoder.blockBytes` at most.
-  public mutating func add(_ state: Bytes) -> [DiskStep] { write(encoder.block(state)) }
+  package mutating func add(_ state: Bytes) -> [DiskStep] { write(encoder.block(state)) }
 
-  public mutating func finish() -> [DiskStep] {
+  package mutating func finish() -> [DiskStep] {
     gathered.append(encoder.finish())
     // What fills no page goes another way.
     let rest = joined()
@@ -41,10 +41,10 @@ public struct SnapshotScribe: Sendable {
   }
 
   /// Lets go of a file that nothing comes of; the node removes it.
-  public var abandon: DiskStep { .close(Self.file) }
+  package var abandon: DiskStep { .close(Self.file) }
 
   /// Bytes of the file, as soon as it is finished.
-  public var bytes: Int { encoder.count + SnapshotEnd.bytes }
+  package var bytes: Int { encoder.count + SnapshotEnd.bytes }
 
   private mutating func write(_ bytes: Bytes) -> [DiskStep] {
     gathered.append(bytes)

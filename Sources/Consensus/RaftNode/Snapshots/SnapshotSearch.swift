@@ -4,7 +4,7 @@
 // program or of another group is refused, and so is a directory of which no snapshot is sound, for nothing
 // else says who the members are: then nothing was touched.
 
-public import LogFormat
+package import LogFormat
 import LogIO
 import LogRecovery
 import LogStorage
@@ -84,7 +84,7 @@ struct SnapshotSearch {
 }
 
 /// A snapshot that is not what it should be. It is kept in quarantine/.
-public struct DamagedSnapshot: Hashable, Sendable {
-  public var name: SnapshotName
-  public var reason: String
+package struct DamagedSnapshot: Hashable, Sendable {
+  package var name: SnapshotName
+  package var reason: String
 }

@@ -16,14 +16,14 @@
 // What must always hold: what decodes is a configuration that changes lead to, or the empty one of a
 // node that knows nobody; encoding it again gives the same bytes.
 
-public import LogBuffers
-public import LogFormat
-public import Raft
+package import LogBuffers
+package import LogFormat
+package import Raft
 
 extension Configuration {
   static let version: UInt8 = 1
 
-  public var encoded: Bytes {
+  package var encoded: Bytes {
     var writer = ByteWriter(capacity: 4 + 64 * members.count)
     encode(to: &writer)
     return writer.finish()
@@ -47,7 +47,7 @@ extension Configuration {
   }
 
   /// Decodes all of `bytes`.
-  public init(decoding bytes: RawSpan) throws(FormatError) {
+  package init(decoding bytes: RawSpan) throws(FormatError) {
     var reader = ByteReader(bytes)
     self = try Configuration(from: &reader)
     guard reader.remaining == 0 else {

@@ -19,32 +19,32 @@
 // What must always hold: it fits into a small frame, for nothing of a stranger is believed before it was
 // read.
 
-public import LogBuffers
-public import LogFormat
+package import LogBuffers
+package import LogFormat
 
-public struct Hello: Hashable, Sendable {
+package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
   /// Lives that are told.
-  public static let bootsMax = 16
+  package static let bootsMax = 16
   /// Bytes of the longest one.
-  public static let bytesMax = fixedBytes + 16 * bootsMax + 2 + addressBytesMax
+  package static let bytesMax = fixedBytes + 16 * bootsMax + 2 + addressBytesMax
   /// A longer address is not told: those who have to know it have it from the configuration.
   private static let addressBytesMax = 512
   /// The versions of the protocol that this program speaks.
-  public static let versionsSpoken: ClosedRange<UInt16> = 1...1
+  package static let versionsSpoken: ClosedRange<UInt16> = 1...1
 
-  public var versions: ClosedRange<UInt16>
-  public var announcement: Announcement
+  package var versions: ClosedRange<UInt16>
+  package var announcement: Announcement
   /// The last lives of the directory, this one last; empty while it belongs to no group.
-  public var boots: [Boot]
+  package var boots: [Boot]
   /// The latest term in which whoever is greeted has spoken to this node; 0 if it does not know. A
   /// directory that knows only earlier ones has forgotten its vote.
-  public var heard: Term
+  package var heard: Term
   /// Where it is reached; empty if it does not say.
-  public var address: String
+  package var address: String
 
-  public init(
+  package init(
     _ announcement: Announcement, boots: [Boot] = [], heard: Term = 0, address: String = "",
     versions: ClosedRange<UInt16> = Hello.versionsSpoken
   ) {
@@ -55,7 +55,7 @@ public struct Hello: Hashable, Sendable {
     self.versions = versions
   }
 
-  public var encoded: Bytes {
+  package var encoded: Bytes {
     var writer = ByteWriter(capacity: Self.bytesMax)
     writer.u32(0)
     writer.u32(Self.magic)
@@ -79,7 +79,7 @@ public struct Hello: Hashable, Sendable {
     return writer.finish()
   }
 
-  public init(decoding bytes: RawSpan) throws(FormatError) {
+  package init(decoding bytes: RawSpan) throws(FormatError) {
     var reader = ByteReader(bytes)
     let checksum = try reader.u32()
     guard try reader.u32() == Self.magic else {

@@ -1,7 +1,7 @@
 // Bytes to packets. Nothing that a peer sends is believed before it was checked.
 
-public import LogBuffers
-public import LogFormat
+package import LogBuffers
+package import LogFormat
 import Raft
 
 extension Packet {
@@ -10,7 +10,7 @@ extension Packet {
   /// - Parameters:
   ///   - bytes: a frame, without its length and checksum.
   ///   - group: batches of another group are refused.
-  public init(decoding bytes: Bytes, group: UID) throws(FormatError) {
+  package init(decoding bytes: Bytes, group: UID) throws(FormatError) {
     guard bytes.count >= Self.headerBytes else {
       throw FormatError(.truncated, "a message of \(bytes.count) bytes")
     }

@@ -1,12 +1,12 @@
 // Packets to bytes.
 
-public import LogBuffers
+package import LogBuffers
 import LogFormat
 import Raft
 
 extension Packet {
   /// The packet as one run of bytes.
-  public var encoded: Bytes {
+  package var encoded: Bytes {
     let attached = batches.reduce(chunk.count) { $0 + $1.bytes.count }
     var writer = ByteWriter(capacity: Self.headerBytes + 256 + attached)
     writer.fill(0, count: Self.headerBytes)

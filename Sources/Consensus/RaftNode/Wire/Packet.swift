@@ -43,11 +43,11 @@
 // What must always hold: a batch travels as it lies on the sender's disk, and what is said of its entries
 // is read from it; each byte is covered by a checksum; a length is bounded before memory is taken.
 
-public import LogBuffers
-public import LogFormat
-public import Raft
+package import LogBuffers
+package import LogFormat
+package import Raft
 
-public struct Packet: Sendable {
+package struct Packet: Sendable {
   static let version: UInt8 = 1
   static let headerBytes = 40
   /// Bytes of the fields at most: a configuration is the largest of them.
@@ -66,15 +66,15 @@ public struct Packet: Sendable {
 
   private let contents: Contents
 
-  public var envelope: Envelope { contents.envelope }
+  package var envelope: Envelope { contents.envelope }
   /// What holds the entries of an AppendEntries, in order and without a gap. The first may begin before
   /// them, and the last may end behind; the same of entries that were looked up. Of a proposal that is passed on: its
   /// entries, which have no place in the log yet and are counted from 1.
-  public var batches: [Batch] { contents.batches }
+  package var batches: [Batch] { contents.batches }
   /// What a message with a part of a file brings.
-  public var chunk: Bytes { contents.chunk }
+  package var chunk: Bytes { contents.chunk }
 
-  public init(_ envelope: Envelope, batches: [Batch] = [], chunk: Bytes = Bytes()) {
+  package init(_ envelope: Envelope, batches: [Batch] = [], chunk: Bytes = Bytes()) {
     contents = Contents(envelope, batches, chunk)
   }
 }

@@ -4,9 +4,9 @@
 // or restored from a backup has another past than the one that was met: it may have acknowledged what it
 // does not have any more, and is not listened to.
 
-public import LogFormat
+package import LogFormat
 
-public struct PeerBook: Sendable {
+package struct PeerBook: Sendable {
   private struct Acquaintance {
     var id: NodeID
     var incarnation: UID
@@ -20,7 +20,7 @@ public struct PeerBook: Sendable {
   /// Whoever can connect can make up directories: the oldest are forgotten.
   private static let metMax = 1024
 
-  public init() {}
+  package init() {}
 
   /// Looks at a greeting.
   ///
@@ -28,7 +28,7 @@ public struct PeerBook: Sendable {
   ///   - hello: what the peer says of itself.
   ///   - own: how this node stands.
   /// - Returns: why whoever speaks is not listened to; nil if it is.
-  public mutating func meet(_ hello: Hello, own: Announcement) -> String? {
+  package mutating func meet(_ hello: Hello, own: Announcement) -> String? {
     let other = hello.announcement
     guard hello.versions.overlaps(Hello.versionsSpoken) else {
       return "it speaks versions \(hello.versions) of the protocol, and this node "
@@ -66,13 +66,13 @@ public struct PeerBook: Sendable {
   }
 
   /// A directory speaks in this term: it is on its disk.
-  public mutating func hear(_ term: Term, from incarnation: UID) {
+  package mutating func hear(_ term: Term, from incarnation: UID) {
     guard let i = met.lastIndex(where: { $0.incarnation == incarnation }) else { return }
     met[i].term = max(met[i].term, term)
   }
 
   /// The latest term in which a directory has spoken; 0 if it never did.
-  public func heard(from incarnation: UID) -> Term {
+  package func heard(from incarnation: UID) -> Term {
     met.last { $0.incarnation == incarnation }?.term ?? 0
   }
 }

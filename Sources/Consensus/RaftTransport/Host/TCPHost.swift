@@ -3,18 +3,18 @@
 // What must always hold: sockets are read on the loop on which the node lives, so that a message is decoded, stepped
 // and answered without passing to another thread.
 
-public import LogFormat
+package import LogFormat
 import LogIO
-public import Logging
+package import Logging
 package import NIOCore
 import NIOPosix
 import Raft
-public import RaftNode
-public import RaftRuntime
+package import RaftNode
+package import RaftRuntime
 import Synchronization
 import SystemPackage
 
-public final class TCPHost: NodeHost, @unchecked Sendable {
+package final class TCPHost: NodeHost, @unchecked Sendable {
   private let group: MultiThreadedEventLoopGroup
   /// Where the node lives, and whoever wants to be near it.
   package let loop: any EventLoop
@@ -43,7 +43,7 @@ public final class TCPHost: NodeHost, @unchecked Sendable {
   ///   - logger: is told of peers that come, go, and are refused.
   ///   - certificates: peers and clients are spoken to with TLS; nil for in the clear.
   /// - Throws: `NodeError` where the system has none for the lanes, or the certificates cannot be used.
-  public init(logger: Logger, certificates: Certificates? = nil) throws {
+  package init(logger: Logger, certificates: Certificates? = nil) throws {
     encryption = try certificates.map { try $0.encryption() }
     var workers: [HostLane: Worker] = [:]
     do throws(Errno) {
@@ -59,13 +59,13 @@ public final class TCPHost: NodeHost, @unchecked Sendable {
     loop = group.next()
   }
 
-  public var now: Duration { BootClock.now }
-  public var timeOfDay: UInt64 { WallClock.milliseconds }
-  public var isOnLoop: Bool { loop.inEventLoop }
-  public func draw() -> UInt64 { UInt64.random(in: 0 ... .max) }
+  package var now: Duration { BootClock.now }
+  package var timeOfDay: UInt64 { WallClock.milliseconds }
+  package var isOnLoop: Bool { loop.inEventLoop }
+  package func draw() -> UInt64 { UInt64.random(in: 0 ... .max) }
 
   @discardableResult
-  public func execute(_ work: @escaping @Sendable () -> Void) -> Bool {
+  package func execute(_ work: @escaping @Sendable () -> Void) -> Bool {
     isOver.withLock { isOver in
       guard !isOver else { return false }
       let isFirst = calls.withLock { calls in
@@ -85,20 +85,20 @@ public final class TCPHost: NodeHost, @unchecked Sendable {
     for call in waiting { call.work() }
   }
 
-  public func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {
+  package func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {
     let (seconds, attoseconds) = max(time - now, .zero).components
     loop.scheduleTask(
       in: .nanoseconds(seconds * 1_000_000_000 + attoseconds / 1_000_000_000), work)
   }
 
   @discardableResult
-  public func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
+  package func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
     workers[lane]!.enqueue(work)
   }
 
-  public func rest(_ time: Duration) { BlockingThread.sleep(for: time) }
+  package func rest(_ time: Duration) { BlockingThread.sleep(for: time) }
 
-  public func end() async {
+  package func end() async {
     isOver.withLock { $0 = true }
     // What the loop had taken may give lanes something to do.
     try? await loop.submit {}.get()
@@ -108,7 +108,7 @@ public final class TCPHost: NodeHost, @unchecked Sendable {
 
   // MARK: Peers
 
-  public func meet(as own: PeerAddress, _ delegate: any PeerDelegate) {
+  package func meet(as own: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
     PeerListener(logger: logger, delegate: delegate, encryption: encryption).listen(
       on: own, loop: loop
@@ -124,7 +124,7 @@ public final class TCPHost: NodeHost, @unchecked Sendable {
     }
   }
 
-  public func reach(_ places: [PeerAddress]) {
+  package func reach(_ places: [PeerAddress]) {
     guard !hasParted, let delegate, let peer = places.first?.id else { return }
     if let link = links.first(where: { $0.peer == peer }) { return link.move(to: places) }
     let link = PeerLink(places, loop: loop, logger: logger, delegate: delegate) {
@@ -135,19 +135,19 @@ public final class TCPHost: NodeHost, @unchecked Sendable {
     if listener != nil { link.connect() }
   }
 
-  public func leave(_ peer: NodeID) {
+  package func leave(_ peer: NodeID) {
     guard let i = links.firstIndex(where: { $0.peer == peer }) else { return }
     links.remove(at: i).close()
   }
 
-  public func send(_ packet: Packet) -> Bool {
+  package func send(_ packet: Packet) -> Bool {
     links.first { $0.peer == packet.envelope.to }?.send(packet) ?? false
   }
 
-  public func flush() { for link in links { link.flush() } }
-  public func announce() { for link in links { link.announce() } }
+  package func flush() { for link in links { link.flush() } }
+  package func announce() { for link in links { link.announce() } }
 
-  public func part() {
+  package func part() {
     hasParted = true
     for link in links { link.close() }
     listener?.close(promise: nil)

@@ -3,9 +3,9 @@
 // What must always hold: what it does depends on the keyspace, the command and the time in its entry, and on
 // nothing else.
 
-public import RESPCodec
+package import RESPCodec
 
-public enum Change: Hashable, Sendable {
+package enum Change: Hashable, Sendable {
   case set([UInt8], [UInt8], SetOptions)
   /// Tells whether it did, in place of the value.
   case setIfAbsent([UInt8], [UInt8])
@@ -20,18 +20,18 @@ public enum Change: Hashable, Sendable {
 }
 
 /// What `SET` depends on, and answers.
-public struct SetOptions: Hashable, Sendable {
-  public enum Condition: Sendable {
+package struct SetOptions: Hashable, Sendable {
+  package enum Condition: Sendable {
     case always
     case absent
     case present
   }
 
-  public var condition = Condition.always
+  package var condition = Condition.always
   /// Answers with the value that was there.
-  public var returnsOld = false
+  package var returnsOld = false
 
-  public init() {}
+  package init() {}
 }
 
 extension Change {
@@ -100,7 +100,7 @@ extension Keyspace {
   /// - Parameters:
   ///   - change: what to do.
   ///   - time: milliseconds since 1970, as the entry has them.
-  public mutating func apply(_ change: consuming Change, at time: UInt64) -> Reply {
+  package mutating func apply(_ change: consuming Change, at time: UInt64) -> Reply {
     do throws(CommandError) {
       switch consume change {
       case .set(let key, let value, let options): return try set(key, to: value, options)

@@ -4,13 +4,13 @@
 // is told that something was done that was not.
 
 /// Those that read are answered where they are asked; those that write go through the log first.
-public enum Command: Hashable, Sendable {
+package enum Command: Hashable, Sendable {
   case query(Query)
   case change(Change)
 
   /// - Parameter words: the name first; one at least.
   /// - Throws: `CommandError`, as Redis says it.
-  public init(_ words: [[UInt8]]) throws(CommandError) {
+  package init(_ words: [[UInt8]]) throws(CommandError) {
     var arguments = Arguments(words, from: 0)
     try self.init(&arguments)
   }
@@ -30,7 +30,7 @@ public enum Command: Hashable, Sendable {
   /// - Parameters:
   ///   - command: what the first word says.
   ///   - words: as many as it allows (`KeyCommand.allows`), or this is the end of the program.
-  public init(_ command: KeyCommand, _ words: [[UInt8]]) throws(CommandError) {
+  package init(_ command: KeyCommand, _ words: [[UInt8]]) throws(CommandError) {
     var arguments = Arguments(words)
     try self.init(command, &arguments)
   }
@@ -45,7 +45,7 @@ public enum Command: Hashable, Sendable {
 
 extension CommandError {
   /// Says what was asked for, as far as that is not too long.
-  public static func unknown(_ arguments: [[UInt8]]) -> CommandError {
+  package static func unknown(_ arguments: [[UInt8]]) -> CommandError {
     var text = ""
     for argument in arguments.dropFirst() {
       guard text.utf8.count < 128 else { break }

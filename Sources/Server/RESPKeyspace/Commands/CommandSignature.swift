@@ -2,32 +2,32 @@
 // it writes, and which of them are keys.
 
 /// As `COMMAND INFO` describes it.
-public struct CommandSignature: Hashable, Sendable {
-  public var name: String
+package struct CommandSignature: Hashable, Sendable {
+  package var name: String
   /// Arguments, the name among them; below 0 for so many or more.
-  public var arity: Int
-  public var flags: [String]
+  package var arity: Int
+  package var flags: [String]
   /// Positions of the first key and of the last one, counted from the end below 0, and the distance between two;
   /// 0 where there are none.
-  public var firstKey = 0
-  public var lastKey = 0
-  public var keyStep = 0
+  package var firstKey = 0
+  package var lastKey = 0
+  package var keyStep = 0
 
-  public init(_ name: String, _ arity: Int, _ flags: String, keys: (Int, Int, Int) = (0, 0, 0)) {
+  package init(_ name: String, _ arity: Int, _ flags: String, keys: (Int, Int, Int) = (0, 0, 0)) {
     self.name = name
     self.arity = arity
     self.flags = flags.split(separator: " ").map(String.init)
     (firstKey, lastKey, keyStep) = keys
   }
 
-  public func allows(_ count: Int) -> Bool { Self.allows(count, arity: arity) }
+  package func allows(_ count: Int) -> Bool { Self.allows(count, arity: arity) }
 
   static func allows(_ count: Int, arity: Int) -> Bool {
     arity < 0 ? count >= -arity : count == arity
   }
 
   /// Every command on keys.
-  public static let all: [CommandSignature] = [
+  package static let all: [CommandSignature] = [
     .init("get", 2, "readonly fast", keys: (1, 1, 1)),
     .init("strlen", 2, "readonly fast", keys: (1, 1, 1)),
     .init("exists", -2, "readonly fast", keys: (1, -1, 1)),
@@ -58,5 +58,5 @@ public struct CommandSignature: Hashable, Sendable {
   private static let byName = Dictionary(uniqueKeysWithValues: all.map { ($0.name, $0) })
 
   /// - Parameter name: in small letters.
-  public static func named(_ name: String) -> CommandSignature? { byName[name] }
+  package static func named(_ name: String) -> CommandSignature? { byName[name] }
 }

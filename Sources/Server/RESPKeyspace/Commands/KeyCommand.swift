@@ -3,7 +3,7 @@
 import LogBuffers
 
 /// A command on keys; `CommandSignature` has what clients ask about it.
-public struct KeyCommand: Sendable {
+package struct KeyCommand: Sendable {
   enum Kind {
     case query(Query.Name)
     case change(Change.Name)
@@ -38,18 +38,18 @@ public struct KeyCommand: Sendable {
   static func named(_ name: RawSpan) -> KeyCommand? { letters(of: name).flatMap { byLetters[$0] } }
 
   /// - Returns: nil for a name that is no such command's.
-  public static func named(_ name: [UInt8]) -> KeyCommand? { named(name.rawSpan) }
+  package static func named(_ name: [UInt8]) -> KeyCommand? { named(name.rawSpan) }
 
   /// In small letters.
-  public var name: String {
+  package var name: String {
     switch kind {
     case .query(let name): name.rawValue
     case .change(let name): name.rawValue
     }
   }
 
-  public var isWrite: Bool { if case .change = kind { true } else { false } }
+  package var isWrite: Bool { if case .change = kind { true } else { false } }
 
   /// - Parameter count: of arguments, the name among them.
-  public func allows(_ count: Int) -> Bool { CommandSignature.allows(count, arity: arity) }
+  package func allows(_ count: Int) -> Bool { CommandSignature.allows(count, arity: arity) }
 }

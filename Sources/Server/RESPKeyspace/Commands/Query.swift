@@ -1,8 +1,8 @@
 // Query: a command that reads. It is answered from the keyspace of one node, and changes nothing.
 
-public import RESPCodec
+package import RESPCodec
 
-public enum Query: Hashable, Sendable {
+package enum Query: Hashable, Sendable {
   case get([UInt8])
   case length([UInt8])
   case exists([[UInt8]])
@@ -37,7 +37,7 @@ extension Query {
 }
 
 extension Keyspace {
-  public func answer(_ query: Query) -> Reply {
+  package func answer(_ query: Query) -> Reply {
     var room = PendingReply.bytesMax
     return answer(query, &room)
   }

@@ -6,12 +6,12 @@
 import RESPCodec
 import RaftSessions
 
-public indirect enum SessionRequest: Hashable, Sendable {
+package indirect enum SessionRequest: Hashable, Sendable {
   case open
   case perform(Change, number: UInt64, session: UInt64)
 
   /// True for a request that is one of these, whether or not it is well.
-  public static func isMeant(by words: [[UInt8]]) -> Bool {
+  package static func isMeant(by words: [[UInt8]]) -> Bool {
     words.count > 1 && words[0].isWord("RAFT") && words[1].isWord("SESSION")
   }
 

@@ -5,9 +5,9 @@
 
 internal import DequeModule
 import LogBuffers
-public import LogFormat
+package import LogFormat
 
-public struct CommittedTransaction: Sendable {
+package struct CommittedTransaction: Sendable {
   fileprivate enum Step: Sendable {
     case command(Command)
     /// So many commands follow that have one answer, a list.
@@ -15,12 +15,12 @@ public struct CommittedTransaction: Sendable {
   }
 
   /// Milliseconds since 1970.
-  public let time: UInt64
+  package let time: UInt64
   fileprivate var steps: Deque<Step> = []
 
   /// - Returns: nil for an entry that is somebody else's.
   /// - Throws: for a transaction that this program does not understand: nobody may guess what other nodes have done.
-  public init?(decoding bytes: RawSpan) throws(FormatError) {
+  package init?(decoding bytes: RawSpan) throws(FormatError) {
     // A debug build rejects a span of a static property here, so borrow a local copy.
     let magic = Transaction.magic
     guard bytes.byteCount > magic.count, bytes.extracting(..<magic.count).isSame(as: magic.span)
@@ -38,12 +38,12 @@ public struct CommittedTransaction: Sendable {
   }
 
   /// In the order in which they are carried out.
-  public var commands: [Command] {
+  package var commands: [Command] {
     steps.compactMap { if case .command(let command) = $0 { command } else { nil } }
   }
 
   /// The streams that it may have added to; some perhaps more than once.
-  public var appendedStreams: [[UInt8]] { commands.compactMap(\.appendedStream) }
+  package var appendedStreams: [[UInt8]] { commands.compactMap(\.appendedStream) }
 }
 
 extension Command {
@@ -91,7 +91,7 @@ extension Keyspace {
   ///   - transaction: as it was decoded from an entry.
   ///   - isAwaited: false where nobody hears the answers: queries are left out then.
   /// - Returns: what there is to say to each request; nothing where nobody hears it.
-  public mutating func apply(
+  package mutating func apply(
     _ transaction: consuming CommittedTransaction, isAwaited: Bool = true
   ) -> [PendingReply] {
     let time = transaction.time

@@ -10,8 +10,8 @@
 // What must always hold: nothing is allocated on the word of a count; a value larger than a part is the only one that
 // makes one larger.
 
-public import LogBuffers
-public import LogFormat
+package import LogBuffers
+package import LogFormat
 import RESPCodec
 import RaftSessions
 
@@ -21,7 +21,7 @@ extension Keyspace {
   private static let partBytes = 64 << 10
 
   /// Gives all of it away in parts, each of which `add` takes.
-  public func encode<E: Error>(_ take: (Bytes) throws(E) -> Void) throws(E) {
+  package func encode<E: Error>(_ take: (Bytes) throws(E) -> Void) throws(E) {
     var part = Self.emptyPart()
     func giveAway(ifMoreThan bytes: Int) throws(E) {
       guard part.count > bytes else { return }
@@ -74,7 +74,7 @@ extension Keyspace {
   }
 
   /// Adds what a part has.
-  public mutating func add(_ part: RawSpan) throws(FormatError) {
+  package mutating func add(_ part: RawSpan) throws(FormatError) {
     var reader = ByteReader(part)
     let version = try reader.u8()
     if version == Self.versionOfSessions { return try addSessions(part.extracting(1...)) }

@@ -4,9 +4,9 @@
 // was asked no more than `bytesMax` besides; whoever is told something hears of the keys as they were at that place in the
 // order, whenever that is.
 
-public import RESPCodec
+package import RESPCodec
 
-public enum PendingReply: Sendable {
+package enum PendingReply: Sendable {
   /// It was a change.
   case done(Reply)
   /// What is asked behind the last change, and the keys as they were then: a copy that shares what is the same.
@@ -20,7 +20,7 @@ extension PendingReply {
   static let bytesMax = 64 << 20
 
   /// Roughly what the answers take that are there already.
-  public var size: Int {
+  package var size: Int {
     switch self {
     case .done(let reply): reply.size
     case .query: 0
@@ -29,7 +29,7 @@ extension PendingReply {
   }
 
   /// Looks the answer up. What a change has answered is in it however long it is, for it may be nowhere else any more.
-  public var reply: Reply {
+  package var reply: Reply {
     var room = Self.bytesMax
     return reply(within: &room)
   }
@@ -50,7 +50,7 @@ extension PendingReply {
   ///   - pending: one at least.
   ///   - bytesMax: what it takes before the rest has to wait.
   ///   - tell: is given each answer.
-  public static func lookUp(
+  package static func lookUp(
     _ pending: [PendingReply], bytesMax: Int = .max, _ tell: (Reply) -> Void
   ) {
     lookUp(pending, bytesMax, tell)
@@ -76,7 +76,7 @@ extension Keyspace {
   ///   - requests: one at least, and none of them changes anything.
   ///   - bytesMax: what it takes before the rest has to wait.
   ///   - tell: is given each answer.
-  public func answer(
+  package func answer(
     _ requests: [Request], bytesMax: Int = .max, _ tell: (Reply) -> Void
   ) {
     let answers = requests.lazy.map { request -> PendingReply in

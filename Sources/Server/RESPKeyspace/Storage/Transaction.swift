@@ -12,11 +12,11 @@
 // (`CommittedTransaction`). So whoever adds a command, or an option of one, adds a version, and writes it for what needs it:
 // older programs go on until somebody uses the new one.
 
-public import LogBuffers
+package import LogBuffers
 import LogFormat
 
 /// What a client gets one answer for.
-public enum Request: Hashable, Sendable {
+package enum Request: Hashable, Sendable {
   /// The name of the command, and what follows it.
   case command([[UInt8]])
   /// Commands that are answered as a list.
@@ -34,10 +34,10 @@ extension Request {
   }
 }
 
-public struct Transaction: Hashable, Sendable {
+package struct Transaction: Hashable, Sendable {
   /// Milliseconds since 1970.
-  public var time: UInt64
-  public var requests: [Request]
+  package var time: UInt64
+  package var requests: [Request]
 
   static let magic = Bytes("\nKV:")
   private static let frontBytes = 17
@@ -45,7 +45,7 @@ public struct Transaction: Hashable, Sendable {
   /// With `RAFT SESSION`.
   static let versionOfSessions: UInt8 = 2
 
-  public init(time: UInt64, requests: [Request]) {
+  package init(time: UInt64, requests: [Request]) {
     self.time = time
     self.requests = requests
   }
@@ -56,7 +56,7 @@ public struct Transaction: Hashable, Sendable {
     }
   }
 
-  public var encoded: Bytes {
+  package var encoded: Bytes {
     var writer = ByteWriter(capacity: Self.frontBytes + requests.reduce(0) { $0 + $1.size })
     writer.bytes(Self.magic.span)
     writer.u8(hasSessions ? Self.versionOfSessions : Self.version)

@@ -2,8 +2,8 @@
 
 import RESPCodec
 
-public struct StreamAppend: Hashable, Sendable {
-  public enum Name: Hashable, Sendable {
+package struct StreamAppend: Hashable, Sendable {
+  package enum Name: Hashable, Sendable {
     /// The time of the log's entry, or behind the last id.
     case automatic
     /// The next one of this millisecond.
@@ -11,13 +11,13 @@ public struct StreamAppend: Hashable, Sendable {
     case id(StreamID)
   }
 
-  public var key: [UInt8]
-  public var name: Name
+  package var key: [UInt8]
+  package var name: Name
   /// Names and values, one behind the other.
-  public var fields: [[UInt8]]
-  public var trim: StreamTrim?
+  package var fields: [[UInt8]]
+  package var trim: StreamTrim?
   /// False to add nothing where there is no stream.
-  public var makesStream = true
+  package var makesStream = true
 }
 
 extension StreamAppend {

@@ -1,11 +1,11 @@
 // StreamID: the name of an entry in a stream: milliseconds and a number, `1700000000000-0`.
 
 /// Ids of a stream only grow.
-public struct StreamID: Hashable, Sendable, Comparable {
-  public var milliseconds: UInt64
-  public var sequence: UInt64
+package struct StreamID: Hashable, Sendable, Comparable {
+  package var milliseconds: UInt64
+  package var sequence: UInt64
 
-  public init(_ milliseconds: UInt64, _ sequence: UInt64) {
+  package init(_ milliseconds: UInt64, _ sequence: UInt64) {
     self.milliseconds = milliseconds
     self.sequence = sequence
   }
@@ -13,7 +13,7 @@ public struct StreamID: Hashable, Sendable, Comparable {
   package static let min = StreamID(0, 0)
   package static let max = StreamID(.max, .max)
 
-  public static func < (a: StreamID, b: StreamID) -> Bool {
+  package static func < (a: StreamID, b: StreamID) -> Bool {
     (a.milliseconds, a.sequence) < (b.milliseconds, b.sequence)
   }
 
@@ -31,7 +31,7 @@ public struct StreamID: Hashable, Sendable, Comparable {
 }
 
 extension StreamID: CustomStringConvertible {
-  public var description: String { "\(milliseconds)-\(sequence)" }
+  package var description: String { "\(milliseconds)-\(sequence)" }
 }
 
 extension StreamID {

@@ -2,14 +2,14 @@
 
 import RESPCodec
 
-public struct StreamRange: Hashable, Sendable {
-  public var key: [UInt8]
-  public var first: StreamID
-  public var last: StreamID
+package struct StreamRange: Hashable, Sendable {
+  package var key: [UInt8]
+  package var first: StreamID
+  package var last: StreamID
   /// Entries at most; nil for all.
-  public var count: Int64?
+  package var count: Int64?
   /// The newest first.
-  public var isReversed: Bool
+  package var isReversed: Bool
 }
 
 extension StreamRange {

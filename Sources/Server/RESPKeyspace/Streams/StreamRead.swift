@@ -2,8 +2,8 @@
 
 import RESPCodec
 
-public struct StreamRead: Hashable, Sendable {
-  public enum Position: Hashable, Sendable {
+package struct StreamRead: Hashable, Sendable {
+  package enum Position: Hashable, Sendable {
     case after(StreamID)
     /// Behind what is there when the question is asked.
     case end
@@ -11,16 +11,16 @@ public struct StreamRead: Hashable, Sendable {
     case last
   }
 
-  public struct Source: Hashable, Sendable {
-    public var key: [UInt8]
-    public var position: Position
+  package struct Source: Hashable, Sendable {
+    package var key: [UInt8]
+    package var position: Position
   }
 
-  public var sources: [Source] = []
+  package var sources: [Source] = []
   /// Entries of each stream at most; nil for all.
-  public var count: Int?
+  package var count: Int?
   /// Milliseconds to wait for an entry, 0 without an end; nil not to wait.
-  public var patience: Int64?
+  package var patience: Int64?
 }
 
 extension StreamRead {
@@ -74,7 +74,7 @@ extension CommandError {
 
 extension Keyspace {
   /// The same question with ids in place of "what is there now", to be asked again later.
-  public func pinned(_ read: StreamRead) -> StreamRead {
+  package func pinned(_ read: StreamRead) -> StreamRead {
     var read = read
     for i in read.sources.indices {
       guard let stream = try? stream(read.sources[i].key) else {

@@ -1,17 +1,17 @@
 // StreamTrim: how much of a stream is kept: the options that `XADD` and `XTRIM` share.
 
 /// What goes, the oldest entries first.
-public struct StreamTrim: Hashable, Sendable {
-  public enum Bound: Hashable, Sendable {
+package struct StreamTrim: Hashable, Sendable {
+  package enum Bound: Hashable, Sendable {
     /// So many entries stay.
     case length(Int)
     /// Entries before this one go.
     case id(StreamID)
   }
 
-  public var bound: Bound
+  package var bound: Bound
   /// Entries that go at most; nil for as many as there are.
-  public var limit: Int?
+  package var limit: Int?
 }
 
 extension StreamTrim {

@@ -4,28 +4,28 @@
 // them, never in the middle of it.
 
 import LogBuffers
-public import LogFormat
-public import RESPKeyspace
-public import RaftLog
+package import LogFormat
+package import RESPKeyspace
+package import RaftLog
 
-public struct KeyspaceMachine: StateMachine {
+package struct KeyspaceMachine: StateMachine {
   /// What became of a transaction.
-  public struct Output: Sendable {
+  package struct Output: Sendable {
     /// Its entry.
-    public var index: LogIndex
+    package var index: LogIndex
     /// What there is to say to each of its requests.
-    public var replies: [PendingReply]
+    package var replies: [PendingReply]
   }
 
-  public private(set) var keyspace = Keyspace()
+  package private(set) var keyspace = Keyspace()
   /// Lines that somebody appended are nowhere but in the log.
-  public private(set) var holdsAll = true
+  package private(set) var holdsAll = true
   let followers = StreamFollowers()
 
-  public init() {}
+  package init() {}
 
   /// - Throws: `FormatError` for a transaction of a newer program: nobody may guess what that does.
-  public mutating func apply(_ entry: CommittedEntry) throws(FormatError) -> Output {
+  package mutating func apply(_ entry: CommittedEntry) throws(FormatError) -> Output {
     let payload = entry.payload
     // Lines that somebody appended to the same log change no keys.
     guard let transaction = try CommittedTransaction(decoding: payload.span) else {
@@ -39,12 +39,12 @@ public struct KeyspaceMachine: StateMachine {
     return Output(index: entry.index, replies: replies)
   }
 
-  public func capture() -> StateCapture {
+  package func capture() -> StateCapture {
     let keyspace = keyspace
     return { state in try keyspace.encode { part throws in try state.write(record: part) } }
   }
 
-  public mutating func restore(_ state: inout StateReader) throws {
+  package mutating func restore(_ state: inout StateReader) throws {
     var restored = Keyspace()
     while let part = try state.record() { try restored.add(part.span) }
     keyspace = restored

@@ -2,14 +2,14 @@
 //
 // What must always hold: when it has stopped, everybody who came is gone.
 
-public import Logging
+package import Logging
 import NIOCore
 import NIOPosix
 import RESPKeyspace
 import Raft
-public import RaftLog
-public import RaftTransport
-public import ServiceLifecycle
+package import RaftLog
+package import RaftTransport
+import ServiceLifecycle
 import Synchronization
 
 /// Serves a node's keyspace. Run it in a service group behind its node, so that it stops first:
@@ -20,7 +20,7 @@ import Synchronization
 ///     let server = RESPServer(node, on: host, ServerSettings(host: "127.0.0.1", port: 6379), logger: logger)
 ///
 /// Any node takes any command: the leader is asked where it has to be.
-public final class RESPServer: Service, @unchecked Sendable {
+package final class RESPServer: Service, @unchecked Sendable {
   private let service: ClientService
   private let host: TCPHost
   private let isBound = Atomic(false)
@@ -37,7 +37,7 @@ public final class RESPServer: Service, @unchecked Sendable {
   ///   - host: where the node lives.
   ///   - settings: where it listens, to whom, and its limits.
   ///   - logger: is told of clients that are turned away.
-  public init(
+  package init(
     _ log: ReplicatedLog<KeyspaceMachine>, on host: TCPHost, _ settings: ServerSettings,
     logger: Logger
   ) {
@@ -49,7 +49,7 @@ public final class RESPServer: Service, @unchecked Sendable {
   ///
   /// - Returns: the port.
   /// - Throws: `NodeError` if binding fails, or if the node's `leaderTimeout` is not zero.
-  public func bind() async throws -> Int {
+  package func bind() async throws -> Int {
     guard service.log.leaderTimeout <= .zero else {
       throw NodeError(
         code: .badSettings,
@@ -80,7 +80,7 @@ public final class RESPServer: Service, @unchecked Sendable {
   /// Serves until it is stopped.
   ///
   /// - Throws: `NodeError` if binding fails, or if the node's `leaderTimeout` is not zero.
-  public func run() async throws {
+  package func run() async throws {
     if !isBound.load(ordering: .relaxed) { _ = try await bind() }
     await withTaskCancellationOrGracefulShutdownHandler {
       await service.clients.allGone()
@@ -90,7 +90,7 @@ public final class RESPServer: Service, @unchecked Sendable {
   }
 
   /// Takes no more clients, answers what was asked, and ends the connections.
-  public func stop() {
+  package func stop() {
     let isAsked = host.execute { [self] in
       guard !isStopping else { return }
       isStopping = true

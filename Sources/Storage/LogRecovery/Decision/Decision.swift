@@ -4,7 +4,7 @@
 // the switches are exhaustive, and a test walks through all of them.
 
 /// The facts about one thing in a directory, reduced to what the decision depends on.
-public enum Evidence: Hashable, Sendable {
+package enum Evidence: Hashable, Sendable {
   /// A place where a valid frame was expected.
   case segmentBreak(BreakFacts)
   /// The header of a segment that the manifest names.
@@ -27,20 +27,20 @@ public enum Evidence: Hashable, Sendable {
   case unusedSpace
 }
 
-public struct BreakFacts: Hashable, Sendable {
-  public enum Mark: Hashable, Sendable, CaseIterable {
+package struct BreakFacts: Hashable, Sendable {
+  package enum Mark: Hashable, Sendable, CaseIterable {
     /// Nothing outside later frames says that the batch was ever durable.
     case above
     /// The manifest, a digest or an earlier sync vouches for it.
     case atOrBelow
   }
-  public enum Place: Hashable, Sendable, CaseIterable {
+  package enum Place: Hashable, Sendable, CaseIterable {
     /// In the segment that was being written.
     case active
     /// In a segment that an edit ended, before that end.
     case ended
   }
-  public enum Stop: Hashable, Sendable, CaseIterable {
+  package enum Stop: Hashable, Sendable, CaseIterable {
     /// The last edit is "closed".
     case clean
     case unclean
@@ -48,15 +48,15 @@ public struct BreakFacts: Hashable, Sendable {
     case live
   }
 
-  public var shape: BreakShape
-  public var later: LaterFrames
-  public var mark: Mark
-  public var place: Place
-  public var stop: Stop
+  package var shape: BreakShape
+  package var later: LaterFrames
+  package var mark: Mark
+  package var place: Place
+  package var stop: Stop
   /// True when a frame behind this may not have been delivered: it might vouch for this one.
-  public var hidesLater: Bool
+  package var hidesLater: Bool
 
-  public init(
+  package init(
     shape: BreakShape, later: LaterFrames, mark: Mark, place: Place, stop: Stop,
     hidesLater: Bool = false
   ) {
@@ -69,7 +69,7 @@ public struct BreakFacts: Hashable, Sendable {
   }
 }
 
-public enum HeaderFacts: Hashable, Sendable, CaseIterable {
+package enum HeaderFacts: Hashable, Sendable, CaseIterable {
   case valid
   /// Not readable; the manifest knows what it said.
   case damaged
@@ -81,7 +81,7 @@ public enum HeaderFacts: Hashable, Sendable, CaseIterable {
   case newer
 }
 
-public enum FooterFacts: Hashable, Sendable, CaseIterable {
+package enum FooterFacts: Hashable, Sendable, CaseIterable {
   case valid
   /// The footer or the file's size is wrong; the batches are all there.
   case damaged
@@ -90,7 +90,7 @@ public enum FooterFacts: Hashable, Sendable, CaseIterable {
 }
 
 /// Why nothing can be read of a file that is there.
-public enum UnopenableFile: Hashable, Sendable, CaseIterable {
+package enum UnopenableFile: Hashable, Sendable, CaseIterable {
   /// This user may not.
   case denied
   /// A symbolic link: what it leads to is not this directory's.
@@ -101,8 +101,8 @@ public enum UnopenableFile: Hashable, Sendable, CaseIterable {
   case failed
 }
 
-public struct ManifestFacts: Hashable, Sendable {
-  public enum Copy: Hashable, Sendable, CaseIterable {
+package struct ManifestFacts: Hashable, Sendable {
+  package enum Copy: Hashable, Sendable, CaseIterable {
     case missing, unusable, newerFormat
     /// Not delivered, in whole or in the part that everything else depends on.
     case undelivered
@@ -113,7 +113,7 @@ public struct ManifestFacts: Hashable, Sendable {
     /// Valid up to an edit; behind it something was not delivered.
     case undeliveredTail
   }
-  public enum Order: Hashable, Sendable, CaseIterable {
+  package enum Order: Hashable, Sendable, CaseIterable {
     /// Both end with the same edit.
     case same
     case firstIsLonger, secondIsLonger
@@ -121,15 +121,15 @@ public struct ManifestFacts: Hashable, Sendable {
     case conflict
   }
 
-  public var first: Copy
-  public var second: Copy
-  public var order: Order
+  package var first: Copy
+  package var second: Copy
+  package var order: Order
   /// True when a frame names an edit behind the last one that either copy has.
-  public var isCarriedBeyond: Bool
+  package var isCarriedBeyond: Bool
   /// True when there is a batch, or a vote was ever written.
-  public var isBorn: Bool
+  package var isBorn: Bool
 
-  public init(first: Copy, second: Copy, order: Order, isCarriedBeyond: Bool, isBorn: Bool) {
+  package init(first: Copy, second: Copy, order: Order, isCarriedBeyond: Bool, isBorn: Bool) {
     self.first = first
     self.second = second
     self.order = order
@@ -138,23 +138,23 @@ public struct ManifestFacts: Hashable, Sendable {
   }
 }
 
-public struct VoteFacts: Hashable, Sendable {
-  public enum Copy: Hashable, Sendable, CaseIterable {
+package struct VoteFacts: Hashable, Sendable {
+  package enum Copy: Hashable, Sendable, CaseIterable {
     case missing, unusable, newerFormat, usable
     /// Not delivered.
     case undelivered
   }
-  public enum Order: Hashable, Sendable, CaseIterable {
+  package enum Order: Hashable, Sendable, CaseIterable {
     case same, different
     /// The same generation says two things.
     case conflict
   }
 
-  public var first: Copy
-  public var second: Copy
-  public var order: Order
+  package var first: Copy
+  package var second: Copy
+  package var order: Order
 
-  public init(first: Copy, second: Copy, order: Order) {
+  package init(first: Copy, second: Copy, order: Order) {
     self.first = first
     self.second = second
     self.order = order
@@ -162,7 +162,7 @@ public struct VoteFacts: Hashable, Sendable {
 }
 
 /// What a file is that the manifest does not name.
-public enum UnknownFile: Hashable, Sendable, CaseIterable {
+package enum UnknownFile: Hashable, Sendable, CaseIterable {
   /// Looks like a segment, and its header is not readable.
   case unreadable
   case newer
@@ -183,7 +183,7 @@ public enum UnknownFile: Hashable, Sendable, CaseIterable {
 
 extension Verdict {
   /// The table.
-  public static func decide(_ evidence: Evidence) -> Verdict {
+  package static func decide(_ evidence: Evidence) -> Verdict {
     switch evidence {
     case .segmentBreak(let facts): decide(facts)
     case .header(let facts): decide(facts)

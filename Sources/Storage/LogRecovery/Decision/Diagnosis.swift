@@ -5,22 +5,22 @@ import LogFormat
 import LogIO
 
 /// What a directory's evidence adds up to.
-public struct Diagnosis: Sendable {
-  public let evidence: DirectoryEvidence
+package struct Diagnosis: Sendable {
+  package let evidence: DirectoryEvidence
   /// The rows that fired, in the order of the log; `clean` rows are left out.
-  public let findings: [Finding]
+  package let findings: [Finding]
   /// True when edits of the manifest were not delivered: what there is of it is no log to go by.
-  public let hidesManifest: Bool
+  package let hidesManifest: Bool
 
-  public var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
+  package var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
   /// The findings for which a log on one machine does not open.
-  public var refusals: [Finding] { findings.filter(\.verdict.refusesOpening) }
+  package var refusals: [Finding] { findings.filter(\.verdict.refusesOpening) }
 
   /// True when there is no log here, and one may be started.
-  public var isUnborn: Bool { findings.contains { $0.verdict == .unborn } }
+  package var isUnborn: Bool { findings.contains { $0.verdict == .unborn } }
 
-  public init(_ evidence: DirectoryEvidence) {
+  package init(_ evidence: DirectoryEvidence) {
     self.evidence = evidence
     let manifests = Self.manifestFindings(evidence)
     hidesManifest = manifests.contains { $0.verdict == .inputOutput }

@@ -5,7 +5,7 @@ public import LogFormat
 /// What was found in a place, and what is done about it.
 public struct Finding: Hashable, Sendable {
   public var verdict: Verdict
-  public var evidence: Evidence
+  package var evidence: Evidence
   /// The file it was found in.
   public var file: String
   /// Byte offset in that file.
@@ -26,7 +26,7 @@ public struct Finding: Hashable, Sendable {
   /// How bad it is. What was not delivered is worse than what it looks like.
   public var severity: Verdict.Severity { failure == nil ? verdict.severity : .inputOutput }
 
-  public init(
+  package init(
     _ verdict: Verdict, evidence: Evidence, file: String, offset: Int? = nil,
     firstIndex: LogIndex? = nil, lastIndex: LogIndex? = nil, detail: String,
     failure: ReadFailure? = nil

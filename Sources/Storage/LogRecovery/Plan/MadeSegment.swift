@@ -4,12 +4,12 @@
 // which without a manifest would have to be taken for damage.
 
 import LogBuffers
-public import LogFormat
+package import LogFormat
 package import LogIO
 
 /// What the log will say of a segment, and what makes its file.
-public struct MadeSegment: Sendable {
-  public let record: SegmentRecord
+package struct MadeSegment: Sendable {
+  package let record: SegmentRecord
   private let header: SegmentHeader
   private let pieces: [(offset: Int, bytes: Bytes)]
 

@@ -1,19 +1,19 @@
 // OpenedLog: what an engine starts from, and the sizes that opening depends on. Values.
 
-public import LogFormat
+package import LogFormat
 
 /// The segment that is being written.
-public struct ActiveSegment: Sendable {
-  public var record: SegmentRecord
+package struct ActiveSegment: Sendable {
+  package var record: SegmentRecord
   /// The end of the last frame; `index` and `term` are the log's last.
-  public var end: SegmentEnd
+  package var end: SegmentEnd
   /// Every frame up to here is durable.
-  public var durableOrdinal: UInt32
-  public var batches: [BatchLocation]
+  package var durableOrdinal: UInt32
+  package var batches: [BatchLocation]
   /// CRC32C of the file up to `end`.
-  public var digest: UInt32
+  package var digest: UInt32
 
-  public init(
+  package init(
     record: SegmentRecord, end: SegmentEnd, durableOrdinal: UInt32, batches: [BatchLocation],
     digest: UInt32
   ) {
@@ -26,17 +26,17 @@ public struct ActiveSegment: Sendable {
 }
 
 /// Where the manifest's next edit goes.
-public struct ManifestPosition: Hashable, Sendable {
+package struct ManifestPosition: Hashable, Sendable {
   /// The number of the last edit.
-  public var number: UInt64
+  package var number: UInt64
   /// Its checksum.
-  public var checksum: UInt32
+  package var checksum: UInt32
   /// The byte behind it.
-  public var end: Int
+  package var end: Int
   /// Bytes of the file, zeros included.
-  public var fileBytes: Int
+  package var fileBytes: Int
 
-  public init(number: UInt64, checksum: UInt32, end: Int, fileBytes: Int) {
+  package init(number: UInt64, checksum: UInt32, end: Int, fileBytes: Int) {
     self.number = number
     self.checksum = checksum
     self.end = end
@@ -45,43 +45,43 @@ public struct ManifestPosition: Hashable, Sendable {
 }
 
 /// A log that is ready to be appended to, once the plan's steps are done.
-public struct OpenedLog: Sendable {
-  public var manifest: ManifestState
-  public var manifestPosition: ManifestPosition
-  public var hardState: HardState
+package struct OpenedLog: Sendable {
+  package var manifest: ManifestState
+  package var manifestPosition: ManifestPosition
+  package var hardState: HardState
   /// Set if the directory may have lost something that it acknowledged.
-  public var mark: Mark?
-  public var voteGeneration: UInt64
-  public var active: ActiveSegment
+  package var mark: Mark?
+  package var voteGeneration: UInt64
+  package var active: ActiveSegment
   /// No file of the log was ever numbered higher.
-  public var lastSequence: UInt64
-  public var boot: Boot
+  package var lastSequence: UInt64
+  package var boot: Boot
   /// Bytes that the file has that keeps space in reserve; nil if it is not there.
-  public var reserveBytes: Int?
+  package var reserveBytes: Int?
   /// Dropped files that the plan removes.
-  public var removed: [SegmentName] = []
+  package var removed: [SegmentName] = []
   /// True for the directory of a node of a group.
-  public var isOfMember = false
+  package var isOfMember = false
 }
 
 /// Sizes that opening depends on, in bytes.
-public struct OpeningOptions: Sendable {
+package struct OpeningOptions: Sendable {
   /// The group that the log must belong to; nil takes whichever it is, or a random new one.
-  public var group: UID?
+  package var group: UID?
   /// The name that a directory gets which becomes a log; nil for a random one.
-  public var incarnation: UID?
+  package var incarnation: UID?
   /// True for the log of a member of a group: what it may have forgotten is noted with its vote before
   /// anything is cut, and one that has lost its vote is not opened.
-  public var isMember = false
+  package var isMember = false
   /// Zeros of the segment that opening starts, and at least the room behind what it copies.
-  public var segmentBytes: Int
+  package var segmentBytes: Int
   /// A segment that has at most this much to keep is copied whole, so that a crash loop leaves one
   /// small segment and not one a crash.
-  public var copyWholeBytesMax: Int
+  package var copyWholeBytesMax: Int
   /// Room for edits behind a rewritten manifest.
-  public var manifestRoom: Int
+  package var manifestRoom: Int
 
-  public init(
+  package init(
     group: UID? = nil, segmentBytes: Int = 1 << 20, copyWholeBytesMax: Int = 256 << 10,
     manifestRoom: Int = 32 << 10
   ) {

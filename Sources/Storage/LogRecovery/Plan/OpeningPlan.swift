@@ -5,15 +5,15 @@
 // or saved aside; nothing that only the page cache may hold is trusted.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 
 /// Steps to carry out in order, and the log that stands when they are done.
-public struct OpeningPlan: Sendable {
-  public let steps: [DiskStep]
-  public let opened: OpenedLog
+package struct OpeningPlan: Sendable {
+  package let steps: [DiskStep]
+  package let opened: OpenedLog
   /// Why the steps are what they are.
-  public let findings: [Finding]
+  package let findings: [Finding]
 }
 
 extension OpeningPlan {
@@ -21,7 +21,7 @@ extension OpeningPlan {
   ///
   /// - Throws: `RecoveryError` if the table refuses, if there is no log to open and the directory
   ///   is somebody else's, or if a batch that must be copied cannot be read.
-  public static func make(
+  package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory, options: OpeningOptions,
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> OpeningPlan {
@@ -200,7 +200,7 @@ extension OpeningPlan {
   }
 
   /// A manifest of the whole state, and where the next edit goes.
-  public static func manifestImage(
+  package static func manifestImage(
     _ state: ManifestState, number: UInt64, _ options: OpeningOptions
   ) -> (image: ManifestImage, position: ManifestPosition) {
     let image = ManifestImage(state: state, number: number, room: options.manifestRoom)
@@ -225,7 +225,7 @@ extension OpeningPlan {
   }
 
   /// Replaces one copy after the other; at any moment one of them is whole and durable.
-  public static func replaceManifests(_ image: ManifestImage) -> [DiskStep] {
+  package static func replaceManifests(_ image: ManifestImage) -> [DiskStep] {
     let temporary = ManifestHeader.temporaryName
     return ManifestHeader.names.flatMap { name in
       newFile(temporary, image.bytes) + [.rename(temporary, to: name), .syncDirectory(nil)]

@@ -37,7 +37,7 @@ public struct LogView: Sendable {
     }
   }
 
-  public let state: ManifestState
+  package let state: ManifestState
   public let firstIndex: LogIndex
   /// The last index that opening this directory would keep.
   public private(set) var lastIndex: LogIndex
@@ -52,7 +52,7 @@ public struct LogView: Sendable {
 
   /// The log that `diagnosis` leaves; nil if there is no manifest to go by, or one of which edits
   /// were not delivered: they may have taken back what the others say.
-  public init?(_ diagnosis: Diagnosis, in directory: any StorageDirectory) {
+  package init?(_ diagnosis: Diagnosis, in directory: any StorageDirectory) {
     self.init(diagnosis, refusals: diagnosis.refusals, in: directory)
   }
 

@@ -3,31 +3,31 @@
 // What must always hold: a loss whose end nobody knows is open. It is covered by an open one alone:
 // who accepts a range up to an index does not accept what may have lain behind it.
 
-public import LogFormat
+package import LogFormat
 
 /// A range of entries; both ends belong to it.
-public struct Loss: Hashable, Sendable {
-  public var first: LogIndex
+package struct Loss: Hashable, Sendable {
+  package var first: LogIndex
   /// Nil where nobody can know how far it went.
-  public var last: LogIndex?
+  package var last: LogIndex?
 
-  public init(first: LogIndex, last: LogIndex? = nil) {
+  package init(first: LogIndex, last: LogIndex? = nil) {
     self.first = first
     self.last = last
   }
 
-  public init(_ range: ClosedRange<LogIndex>) {
+  package init(_ range: ClosedRange<LogIndex>) {
     self.init(first: range.lowerBound, last: range.upperBound)
   }
 
-  public var isOpenEnded: Bool { last == nil }
+  package var isOpenEnded: Bool { last == nil }
 
-  public func contains(_ index: LogIndex) -> Bool {
+  package func contains(_ index: LogIndex) -> Bool {
     index >= first && index <= last ?? .max
   }
 
   /// True when every entry of `other`, known or not, is one of these.
-  public func covers(_ other: Loss) -> Bool {
+  package func covers(_ other: Loss) -> Bool {
     guard first <= other.first else { return false }
     guard let last else { return true }
     return other.last.map { $0 <= last } ?? false
@@ -55,7 +55,7 @@ public struct Loss: Hashable, Sendable {
 
 extension [Loss] {
   /// True when every entry of `losses`, known or not, is one of these.
-  public func cover(_ losses: [Loss]) -> Bool {
+  package func cover(_ losses: [Loss]) -> Bool {
     let merged = Loss.merged(self)
     return losses.allSatisfy { loss in merged.contains { $0.covers(loss) } }
   }
@@ -63,10 +63,10 @@ extension [Loss] {
 
 extension Loss: CustomStringConvertible {
   /// In words: entry 3, entries 3-7, entries from 3 on.
-  public var description: String { Words.entries(first, last) }
+  package var description: String { Words.entries(first, last) }
 
   /// As `walinspect repair` prints and takes it: 3, 3-7, or 3- without an end.
-  public var range: String {
+  package var range: String {
     guard let last else { return "\(first)-" }
     return first == last ? "\(first)" : "\(first)-\(last)"
   }

@@ -7,11 +7,11 @@
 
 import LogBuffers
 import LogFormat
-public import LogIO
+package import LogIO
 
-public struct RepairPlan: Sendable {
+package struct RepairPlan: Sendable {
   /// What of a log with a damaged middle goes on as the log.
-  public enum Keep: String, Sendable, CaseIterable {
+  package enum Keep: String, Sendable, CaseIterable {
     /// The entries before the damage.
     case before
     /// The entries behind it.
@@ -19,26 +19,26 @@ public struct RepairPlan: Sendable {
   }
 
   /// To be carried out in order; empty while a loss is not accepted.
-  public let steps: [DiskStep]
+  package let steps: [DiskStep]
   /// Why, a line each.
-  public let reasons: [String]
+  package let reasons: [String]
   /// What else there is to know before it is carried out, a line each.
-  public let notes: [String]
+  package let notes: [String]
   /// Entries that will be gone.
-  public let losses: [Loss]
+  package let losses: [Loss]
   /// What each side of the damage would cost; empty where there is no side to choose.
-  public let choices: [Choice]
+  package let choices: [Choice]
   /// True when `losses` were named by the caller, or there are none.
-  public let isAccepted: Bool
+  package let isAccepted: Bool
 
   /// A side of the damage to keep, and what that gives up.
-  public struct Choice: Hashable, Sendable {
-    public let keep: Keep
-    public let losses: [Loss]
+  package struct Choice: Hashable, Sendable {
+    package let keep: Keep
+    package let losses: [Loss]
   }
 
   /// True when there is nothing to repair.
-  public var isNothing: Bool { steps.isEmpty && isAccepted }
+  package var isNothing: Bool { steps.isEmpty && isAccepted }
 }
 
 extension RepairPlan {
@@ -54,7 +54,7 @@ extension RepairPlan {
   ///   - generator: what names and salts are drawn from.
   /// - Throws: `RecoveryError` for what no repair here can mend; with the code `storage` where the
   ///   device did not deliver what the repair would give up.
-  public static func make(
+  package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory,
     accepting: [Loss], keep: Keep, options: OpeningOptions = OpeningOptions(),
     using generator: inout some RandomNumberGenerator

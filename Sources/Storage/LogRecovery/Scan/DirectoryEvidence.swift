@@ -4,50 +4,50 @@
 // unsealed segments, and two pages of each sealed one, however many batches that holds.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 
 /// A segment that the manifest names, and what its file shows.
-public struct SegmentEvidence: Sendable {
-  public var record: SegmentRecord
+package struct SegmentEvidence: Sendable {
+  package var record: SegmentRecord
   /// Bytes of the file; nil when there is none.
-  public var fileBytes: Int?
-  public var header: HeaderFacts = .valid
-  public var headerDetail = ""
+  package var fileBytes: Int?
+  package var header: HeaderFacts = .valid
+  package var headerDetail = ""
   /// The footer of a sealed segment, if it is what the manifest says; at the depth of an opening
   /// without its batches.
-  public var footer: SegmentFooter?
-  public var footerDetail = ""
+  package var footer: SegmentFooter?
+  package var footerDetail = ""
   /// The frames, where they were looked at.
-  public var scan: SegmentScan?
+  package var scan: SegmentScan?
   /// The frames that count: those before the first place that opening cuts. What lies behind a cut takes
   /// nothing back, either.
-  public internal(set) var counted: SegmentScan?
+  package internal(set) var counted: SegmentScan?
   /// True for the last segment, the one being written.
-  public var isActive: Bool
+  package var isActive: Bool
   /// True when a newer program wrote the header, and this one may read the file but not write it.
-  public var isReadOnly = false
+  package var isReadOnly = false
   /// What was not delivered of header and footer, or of the whole file; `scan` has its own.
-  public var failure: ReadFailure?
+  package var failure: ReadFailure?
 
   /// What was not delivered of header and footer, as byte ranges of the file.
-  public var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
+  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
   /// True for a file that is there, and of which nothing can be read.
-  public var isUnopenable: Bool { failure?.isWhole == true }
+  package var isUnopenable: Bool { failure?.isWhole == true }
 }
 
 /// A file that the manifest does not name.
-public struct UnknownEvidence: Sendable {
-  public var file: FileInfo
-  public var content: UnknownFile
+package struct UnknownEvidence: Sendable {
+  package var file: FileInfo
+  package var content: UnknownFile
   /// Its header and frames, where it has any.
-  public var scan: SegmentScan?
-  public var detail: String
+  package var scan: SegmentScan?
+  package var detail: String
   /// What was not delivered of it.
-  public var failure: ReadFailure?
+  package var failure: ReadFailure?
 
   /// That, as byte ranges of the file.
-  public var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
+  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
   /// False for a segment that is not a log's first, by its name or by its header.
   fileprivate var mayBeFirst: Bool {
@@ -58,33 +58,33 @@ public struct UnknownEvidence: Sendable {
   }
 }
 
-/// Everything that was gathered.
-public struct DirectoryEvidence: Sendable {
-  /// How much is read.
-  public enum Depth: Sendable {
-    /// What opening needs: of a footer the fixed part and the terms.
-    case opening
-    /// The batch index of every sealed segment as well.
-    case batchIndexes
-    /// Every byte.
-    case everything
-  }
+/// How much is read.
+public enum ScanDepth: Sendable {
+  /// What opening needs: of a footer the fixed part and the terms.
+  case opening
+  /// The batch index of every sealed segment as well.
+  case batchIndexes
+  /// Every byte.
+  case everything
+}
 
-  public var path: String
-  public var files: [FileInfo]
+/// Everything that was gathered.
+package struct DirectoryEvidence: Sendable {
+  package var path: String
+  package var files: [FileInfo]
   /// The two copies of the manifest.
-  public var manifests: [ManifestCopy]
+  package var manifests: [ManifestCopy]
   /// The two copies of the hard state.
-  public var votes: [VoteCopy]
-  public var segments: [SegmentEvidence] = []
-  public var unknown: [UnknownEvidence] = []
+  package var votes: [VoteCopy]
+  package var segments: [SegmentEvidence] = []
+  package var unknown: [UnknownEvidence] = []
   /// Files that are none of the log's.
-  public var strangers: [FileInfo] = []
+  package var strangers: [FileInfo] = []
   /// True when a writer holds the directory.
-  public var isLive: Bool
+  package var isLive: Bool
 
   /// The copy that counts: the one with the higher number, a clean one if they are equal.
-  public var manifest: ManifestScan? {
+  package var manifest: ManifestScan? {
     let usable = manifests.compactMap(\.scan)
     return usable.max { ($0.number, $0.isClean ? 1 : 0) < ($1.number, $1.isClean ? 1 : 0) }
   }
@@ -130,14 +130,14 @@ public typealias ProgressHandler = (_ done: Int, _ total: Int) -> Void
 
 extension DirectoryEvidence {
   /// Names that a log gives to its files, apart from segments.
-  public enum Names {
-    public static let lock = "LOCK"
-    public static let quarantine = "quarantine"
-    public static let reserve = "reserve"
+  package enum Names {
+    package static let lock = "LOCK"
+    package static let quarantine = "quarantine"
+    package static let reserve = "reserve"
     /// What a node has agreed to while its group is being formed.
-    public static let forming = "forming"
-    public static let formingTemporary = "forming.tmp"
-    public static func spare(_ number: UInt64) -> String { "spare-\(number)" }
+    package static let forming = "forming"
+    package static let formingTemporary = "forming.tmp"
+    package static func spare(_ number: UInt64) -> String { "spare-\(number)" }
 
     /// What a log leaves behind where it is stopped, by exactly the names that it gives: what only
     /// looks like them may be somebody's work.
@@ -166,7 +166,7 @@ extension DirectoryEvidence {
         && SegmentName(String(name.dropLast(temporarySuffix.count))) != nil
     }
 
-    public static func isSpare(_ name: String) -> Bool {
+    package static func isSpare(_ name: String) -> Bool {
       let prefix = "spare-"
       guard name.hasPrefix(prefix), let number = UInt64(name.dropFirst(prefix.count)) else {
         return false
@@ -182,8 +182,8 @@ extension DirectoryEvidence {
   ///   - depth: how much is read.
   ///   - isLive: true when a writer holds the directory, so that a half-written end is no damage.
   ///   - progress: told how far it has come.
-  public static func gather(
-    _ directory: any StorageDirectory, depth: Depth = .opening, isLive: Bool = false,
+  package static func gather(
+    _ directory: any StorageDirectory, depth: ScanDepth = .opening, isLive: Bool = false,
     progress: ProgressHandler? = nil
   ) throws(StorageError) -> DirectoryEvidence {
     var evidence = DirectoryEvidence(
@@ -236,7 +236,7 @@ extension DirectoryEvidence {
 
   private static func examine(
     _ record: SegmentRecord, group: UID, in directory: any StorageDirectory, isActive: Bool,
-    depth: Depth, listedBytes: Int?
+    depth: ScanDepth, listedBytes: Int?
   ) throws(StorageError) -> SegmentEvidence {
     var evidence = SegmentEvidence(record: record, isActive: isActive)
     do {
@@ -422,7 +422,7 @@ extension SegmentEvidence {
 
   /// Looks at header, footer and frames, as far as `depth` goes.
   fileprivate mutating func examine(
-    _ file: any StorageFile, header expected: SegmentHeader, depth: DirectoryEvidence.Depth
+    _ file: any StorageFile, header expected: SegmentHeader, depth: ScanDepth
   ) throws(StorageError) {
     fileBytes = try file.size()
     let front = try file.readTolerantly(Layout.segmentHeader, at: 0)

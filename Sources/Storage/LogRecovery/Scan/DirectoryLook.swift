@@ -10,7 +10,7 @@ public import LogIO
 /// A directory, gathered and judged beside whoever writes it.
 public struct DirectoryLook: Sendable {
   /// The last look, with everything that it found.
-  public let diagnosis: Diagnosis
+  package let diagnosis: Diagnosis
   /// What of that holds.
   public let findings: [Finding]
   /// True when a writer held the directory at the end.
@@ -29,7 +29,7 @@ public struct DirectoryLook: Sendable {
   ///   - progress: told how far it has come.
   ///   - pause: called before looking again, to let a writer get on.
   public init(
-    _ directory: any StorageDirectory, depth: DirectoryEvidence.Depth = .opening,
+    _ directory: any StorageDirectory, depth: ScanDepth = .opening,
     progress: ProgressHandler? = nil, pause: () -> Void = {}
   ) throws(StorageError) {
     // Beside a writer, what every look so far has found; nil before the first such look.

@@ -1,13 +1,13 @@
 // ManifestScan: the evidence in one copy of the manifest. It decides nothing.
 
-public import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogBuffers
+package import LogFormat
+package import LogIO
 
 /// What one copy of the manifest holds.
-public struct ManifestScan: Sendable {
+package struct ManifestScan: Sendable {
   /// What lies behind the last valid edit.
-  public enum Tail: Hashable, Sendable {
+  package enum Tail: Hashable, Sendable {
     /// Zeros, or the end of the file.
     case clean
     /// Bytes that are no valid edit.
@@ -15,30 +15,30 @@ public struct ManifestScan: Sendable {
   }
 
   /// The number of the last valid edit.
-  public var number: UInt64
+  package var number: UInt64
   /// What the valid edits add up to.
-  public var state: ManifestState
-  public var tail: Tail
+  package var state: ManifestState
+  package var tail: Tail
   /// The byte behind the last valid edit.
-  public var end: Int
+  package var end: Int
   /// The valid edits, for people.
-  public var edits: [ManifestEdit]
+  package var edits: [ManifestEdit]
   /// Bytes of the file.
-  public var fileBytes: Int
+  package var fileBytes: Int
   /// False when this program may read, but not write, what this copy describes.
-  public var isWritable: Bool
+  package var isWritable: Bool
   /// What the device would not deliver of the file.
-  public var failure: ReadFailure?
+  package var failure: ReadFailure?
   /// That, as byte ranges of the file.
-  public var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
+  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
-  public var isClean: Bool { tail == .clean }
+  package var isClean: Bool { tail == .clean }
   /// True when the tail is not clean, and nobody can know what it holds: it was not delivered.
-  public var hidesTail: Bool { !isClean && unreadable.contains { $0.upperBound > end } }
+  package var hidesTail: Bool { !isClean && unreadable.contains { $0.upperBound > end } }
 }
 
 /// What became of one copy.
-public enum ManifestCopy: Sendable {
+package enum ManifestCopy: Sendable {
   case missing
   /// Header or first edit are not valid: this copy says nothing.
   case unusable(FormatError)
@@ -49,16 +49,16 @@ public enum ManifestCopy: Sendable {
   case usable(ManifestScan)
 
   /// What was not delivered of this copy.
-  public var failure: ReadFailure? {
+  package var failure: ReadFailure? {
     switch self {
     case .unreadable(let failure): failure
     case .usable(let scan): scan.failure
     case .missing, .unusable, .unsupported: nil
     }
   }
-  public var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
+  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
-  public var scan: ManifestScan? {
+  package var scan: ManifestScan? {
     if case .usable(let scan) = self { return scan }
     return nil
   }
@@ -70,7 +70,7 @@ extension ManifestCopy {
   private static let bytesMax = 2 * Layout.editBytesMax
 
   /// Reads a copy.
-  public static func read(
+  package static func read(
     _ name: String, in directory: any StorageDirectory
   ) throws(StorageError) -> ManifestCopy {
     var other: Reading?
@@ -115,7 +115,7 @@ extension ManifestCopy {
   }
 
   /// Adds up the edits in `bytes`, as far as they are valid.
-  public static func scan(_ bytes: Bytes) throws(FormatError) -> ManifestScan {
+  package static func scan(_ bytes: Bytes) throws(FormatError) -> ManifestScan {
     let header = try ManifestHeader(decoding: bytes.span)
     var fold = ManifestFold(group: header.group, incarnation: header.incarnation)
     var edits: [ManifestEdit] = []
@@ -162,7 +162,7 @@ extension ManifestCopy {
 }
 
 /// What became of one copy of the hard state.
-public enum VoteCopy: Hashable, Sendable {
+package enum VoteCopy: Hashable, Sendable {
   case missing
   case unusable(FormatError)
   /// It was not delivered: nobody knows what this copy says.
@@ -171,19 +171,19 @@ public enum VoteCopy: Hashable, Sendable {
   case usable(VoteFile)
 
   /// What was not delivered of this copy.
-  public var failure: ReadFailure? {
+  package var failure: ReadFailure? {
     if case .unreadable(let failure) = self { return failure }
     return nil
   }
-  public var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
+  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
-  public var file: VoteFile? {
+  package var file: VoteFile? {
     if case .usable(let file) = self { return file }
     return nil
   }
 
   /// Reads a copy.
-  public static func read(
+  package static func read(
     _ name: String, in directory: any StorageDirectory
   ) throws(StorageError) -> VoteCopy {
     let found: TolerantRead

@@ -4,11 +4,11 @@
 // found behind a break is reported apart, in `breaks`, and never mixed in.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 
 /// What a place looks like where a valid frame was expected.
-public enum BreakShape: String, Hashable, Sendable, CaseIterable {
+package enum BreakShape: String, Hashable, Sendable, CaseIterable {
   /// Nothing but zeros from here to the end of the file, or the end itself.
   case zeros
   /// The frame is valid, its body is not, and more of it is zero than the frame counts as blank.
@@ -28,7 +28,7 @@ public enum BreakShape: String, Hashable, Sendable, CaseIterable {
 }
 
 /// What valid frames behind a break say about it.
-public enum LaterFrames: String, Hashable, Sendable, CaseIterable {
+package enum LaterFrames: String, Hashable, Sendable, CaseIterable {
   case none
   /// There are some, and none says that the broken one was durable.
   case notVouching
@@ -37,28 +37,28 @@ public enum LaterFrames: String, Hashable, Sendable, CaseIterable {
 }
 
 /// A place in a segment where a valid frame was expected and none was found.
-public struct SegmentBreak: Hashable, Sendable {
-  public var shape: BreakShape
-  public var offset: Int
+package struct SegmentBreak: Hashable, Sendable {
+  package var shape: BreakShape
+  package var offset: Int
   /// The ordinal that the frame here has, or had.
-  public var ordinal: UInt32
-  public var later: LaterFrames
+  package var ordinal: UInt32
+  package var later: LaterFrames
   /// The first index that is not readable because of this.
-  public var firstIndex: LogIndex
+  package var firstIndex: LogIndex
   /// The last such index, if the batch's own header or a later batch tells; nil when nobody can know.
-  public var lastIndex: LogIndex?
+  package var lastIndex: LogIndex?
   /// The lowest index that a frame which is lost here may have taken back: a frame that cannot be
   /// read may have been a truncation. Nil where the frame can be read, where its body tells which
   /// entries it brought, and where a later frame says at which index the log stood behind it.
-  public var uncertainFrom: LogIndex?
+  package var uncertainFrom: LogIndex?
   /// The last entry that the log had before the broken frame, where that took some of them back.
-  public var takenBackThrough: LogIndex?
+  package var takenBackThrough: LogIndex?
   /// Where the next valid frame begins, if there is one.
-  public var resumesAt: Int?
+  package var resumesAt: Int?
   /// What the broken frame says of the log before it, where it can be read though its body cannot.
   var word: FrameWord?
   /// What exactly disagreed, for people.
-  public var detail: String
+  package var detail: String
 
   /// The last index that is not readable because of this, in a segment that was durable up to the
   /// frame with the ordinal `mark`; nil when nobody can know, because frames that followed are gone
@@ -120,41 +120,41 @@ struct FrameMark: Hashable, Sendable {
 }
 
 /// What a scan of one segment file found.
-public struct SegmentScan: Sendable {
-  public let header: SegmentHeader
+package struct SegmentScan: Sendable {
+  package let header: SegmentHeader
   /// Bytes of the file.
-  public internal(set) var fileBytes: Int
+  package internal(set) var fileBytes: Int
   /// The end of the unbroken chain.
-  public internal(set) var end: SegmentEnd
+  package internal(set) var end: SegmentEnd
   /// The log's batches in the unbroken chain, in order.
-  public internal(set) var batches: [BatchLocation] = []
-  public internal(set) var termRuns: [TermRun] = []
+  package internal(set) var batches: [BatchLocation] = []
+  package internal(set) var termRuns: [TermRun] = []
   /// The log's entries in the unbroken chain that say who the members are.
-  public internal(set) var configurations: [LogIndex] = []
+  package internal(set) var configurations: [LogIndex] = []
   /// The highest ordinal that a frame of the unbroken chain vouches for.
-  public internal(set) var durableOrdinal: UInt32 = 0
+  package internal(set) var durableOrdinal: UInt32 = 0
   /// The highest ordinal that any valid frame vouches for, those behind a break included.
-  public internal(set) var durableOrdinalAnywhere: UInt32 = 0
+  package internal(set) var durableOrdinalAnywhere: UInt32 = 0
   /// The highest manifest edit that any valid frame names.
-  public internal(set) var manifestEdit: UInt64 = 0
+  package internal(set) var manifestEdit: UInt64 = 0
   /// Breaks in order; the first one ends the unbroken chain. Empty when the scan reached its limit.
-  public internal(set) var breaks: [SegmentBreak] = []
+  package internal(set) var breaks: [SegmentBreak] = []
   /// Batches found behind the first break, for reports and salvage.
-  public internal(set) var batchesBehindBreak: [BatchLocation] = []
+  package internal(set) var batchesBehindBreak: [BatchLocation] = []
   /// The lowest index behind which a frame behind the first break cut the log off.
-  public internal(set) var truncatedBehindBreak: LogIndex?
+  package internal(set) var truncatedBehindBreak: LogIndex?
   /// Every batch that can be read, in the chain or behind a break, as far as the log holds it.
-  public var readableBatches: [BatchLocation] {
+  package var readableBatches: [BatchLocation] {
     batches.clamped(to: truncatedBehindBreak ?? .max) + batchesBehindBreak
   }
   /// Set when a frame needs a newer program.
-  public internal(set) var unsupported: FormatError?
+  package internal(set) var unsupported: FormatError?
   /// Offsets of frames whose padding is not what it should be: harmless, but worth a word.
-  public internal(set) var paddingDamage: [Int] = []
+  package internal(set) var paddingDamage: [Int] = []
   /// What the device would not deliver of the part that was looked at.
-  public internal(set) var failure: ReadFailure?
+  package internal(set) var failure: ReadFailure?
   /// That, as byte ranges of the file.
-  public var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
+  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
   /// True when something was not delivered from `offset` on that may hold a frame: its sector is the
   /// first one of a page.
   private func mayHideFrame(from offset: Int) -> Bool {
@@ -180,7 +180,7 @@ public struct SegmentScan: Sendable {
     return unreadable.first { $0.overlaps(found.offset..<max(end, found.offset + 1)) }
   }
   /// CRC32C of the file up to `end`, if the chain is unbroken up to there.
-  public internal(set) var digest: UInt32
+  package internal(set) var digest: UInt32
   var marks: [FrameMark] = []
   /// Frames behind the first break.
   var marksBehindBreak: [FrameMark] = []
@@ -198,7 +198,7 @@ public struct SegmentScan: Sendable {
 
   /// The end that the chain had at the frame with `ordinal`, for the log as it stands now: entries
   /// that a later frame truncated are gone there too.
-  public func end(at ordinal: UInt32) -> SegmentEnd {
+  package func end(at ordinal: UInt32) -> SegmentEnd {
     precondition(ordinal <= end.ordinal, "an end behind the end")
     var end = end
     end.termRuns = termRuns
@@ -288,10 +288,10 @@ public struct SegmentScan: Sendable {
     return nil
   }
 
-  public var indices: Range<LogIndex> { header.firstIndex..<end.index + 1 }
+  package var indices: Range<LogIndex> { header.firstIndex..<end.index + 1 }
 
   /// The footer that seals this segment at `end`.
-  public var footer: SegmentFooter {
+  package var footer: SegmentFooter {
     SegmentFooter(
       offset: end.offset, lastOrdinal: end.ordinal, lastChecksum: end.checksum,
       lastIndex: end.index, lastTerm: end.term, digest: digest, termRuns: termRuns,
@@ -319,7 +319,7 @@ extension SegmentScan {
   ///   - header: its header, which was read before.
   ///   - limit: where the log is known to leave this file; nothing behind is looked at.
   ///   - capacity: bytes that the file must have, if that is known.
-  public static func scan(
+  package static func scan(
     _ file: any StorageFile, header: SegmentHeader, limit: Int? = nil, capacity: Int? = nil
   ) throws(StorageError) -> SegmentScan {
     var scanner = try SegmentScanner(
@@ -370,7 +370,7 @@ extension SegmentScan {
   /// this throws, the frames that were read before stay taken in.
   ///
   /// - Returns: true if there was anything new.
-  public mutating func extend(_ file: any StorageFile) throws(StorageError) -> Bool {
+  package mutating func extend(_ file: any StorageFile) throws(StorageError) -> Bool {
     let before = end.ordinal
     let window = try FileWindow(file, windowBytes: 64 << 10)
     // Moved there and back: with a second owner each of the arrays would be copied to be added to.

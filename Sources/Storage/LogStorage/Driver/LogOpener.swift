@@ -1,18 +1,18 @@
 // LogOpener: from a directory to a log that may be appended to: gather, decide, act.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
-public import LogRecovery
+package import LogFormat
+package import LogIO
+package import LogRecovery
 
 /// Opens directories. Whoever calls `open` holds the directory's lock.
-public enum LogOpener {
+package enum LogOpener {
   /// Takes the lock of `directory`, for `open` with the same arguments.
   ///
   /// Taking it makes a file. Where there is none yet, what `open` would refuse is refused here, so
   /// that nothing is left behind in a directory that is somebody else's. What is decided here counts
   /// for nothing under the lock: `open` looks again.
-  public static func lock(
+  package static func lock(
     _ directory: any StorageDirectory, options: EngineOptions, group: UID? = nil,
     isMember: Bool = false, seed: UInt64
   ) throws(LogError) -> any DirectoryLock {
@@ -54,7 +54,7 @@ public enum LogOpener {
   ///     and a directory that has lost its vote is refused.
   ///   - seed: what names and salts are drawn from.
   /// - Returns: the plan that was carried out; `opened` is what the engine begins with.
-  public static func open(
+  package static func open(
     _ directory: any StorageDirectory, options: EngineOptions, group: UID? = nil,
     incarnation: UID? = nil, isMember: Bool = false, seed: UInt64
   ) throws(LogError) -> OpeningPlan {

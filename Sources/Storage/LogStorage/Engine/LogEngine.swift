@@ -8,13 +8,13 @@
 //
 // compacted < first index <= durable + 1, durable <= written <= last: checked at every step.
 
-public import LogBuffers
+package import LogBuffers
 public import LogFormat
-public import LogIO
-public import LogRecovery
+package import LogIO
+package import LogRecovery
 
 /// Who carries a job out.
-public enum Lane: Sendable, CaseIterable {
+package enum Lane: Sendable, CaseIterable {
   /// Batches, manifest edits, votes: what somebody waits for.
   case writer
   /// Spares, seals, removals: what can take its time.
@@ -22,41 +22,41 @@ public enum Lane: Sendable, CaseIterable {
 }
 
 /// What became of requests, where it is not success.
-public struct FailedRequests: Sendable {
-  public let tickets: [ClosedRange<Ticket>]
-  public let error: LogError
+package struct FailedRequests: Sendable {
+  package let tickets: [ClosedRange<Ticket>]
+  package let error: LogError
 }
 
 /// Where appended entries landed, and what to wait for.
 public struct AppendReceipt: Hashable, Sendable {
   /// The indices that the entries have, in order.
   public let indices: ClosedRange<LogIndex>
-  public let ticket: Ticket
+  package let ticket: Ticket
 }
 
-public struct LogEngine: ~Copyable {
+package struct LogEngine: ~Copyable {
   /// Holds nothing, and has the engine passed by its address: an `any` is handled only in memory. Without it
   /// calls copy some hundred fields, and the compiler follows each of them.
   private let place: any Sendable = ()
-  public let options: EngineOptions
+  package let options: EngineOptions
 
   // What the disk is known to hold.
-  public internal(set) var manifest: ManifestState
+  package internal(set) var manifest: ManifestState
   var position: ManifestPosition
-  public internal(set) var hardState: HardState
+  package internal(set) var hardState: HardState
   /// Set while the directory may have lost something that it acknowledged.
-  public internal(set) var mark: Mark?
+  package internal(set) var mark: Mark?
   var voteGeneration: UInt64
   /// True for the directory of a node of a group.
   let isOfMember: Bool
   var appender: SegmentAppender
   var lastSequence: UInt64
-  public let boot: Boot
+  package let boot: Boot
 
   // What was asked for.
   var queue = WriteQueue()
   /// The terms of all entries up to the last one that was taken, written or not.
-  public internal(set) var terms: TermTable
+  package internal(set) var terms: TermTable
   var lastTicket: Ticket = 0
 
   // What is on its way.
@@ -81,16 +81,16 @@ public struct LogEngine: ~Copyable {
 
   // What has been done.
   /// The last index that is written, synced or not.
-  public internal(set) var writtenIndex: LogIndex
+  package internal(set) var writtenIndex: LogIndex
   /// The last index that is on the disk.
-  public internal(set) var durableIndex: LogIndex
+  package internal(set) var durableIndex: LogIndex
   /// Every request up to here that did not fail is written.
-  public internal(set) var writtenTicket: Ticket = 0
+  package internal(set) var writtenTicket: Ticket = 0
   /// Every request up to here that did not fail is on the disk.
-  public internal(set) var durableTicket: Ticket = 0
+  package internal(set) var durableTicket: Ticket = 0
   var failures: [FailedRequests] = []
   /// Why the log answers nothing more.
-  public internal(set) var poison: LogError?
+  package internal(set) var poison: LogError?
   /// When the last write that is not synced yet has to be.
   var syncDeadline: Duration?
   /// When the last batch is to be vouched for.
@@ -100,13 +100,13 @@ public struct LogEngine: ~Copyable {
   /// Truncations that were done, for readers.
   let truncationHistory = TruncationHistory()
   /// Syncs that were carried out, for people.
-  public internal(set) var syncCount = 0
+  package internal(set) var syncCount = 0
 
   /// - Parameters:
   ///   - opened: what recovery made of the directory.
   ///   - options: sizes and modes.
   ///   - seed: what names and salts are drawn from.
-  public init(_ opened: OpenedLog, options: EngineOptions, seed: UInt64) {
+  package init(_ opened: OpenedLog, options: EngineOptions, seed: UInt64) {
     self.options = options
     manifest = opened.manifest
     position = opened.manifestPosition
@@ -136,27 +136,27 @@ public struct LogEngine: ~Copyable {
 
   // MARK: The log as it stands
 
-  public var group: UID { manifest.group }
-  public var firstIndex: LogIndex { terms.firstIndex }
+  package var group: UID { manifest.group }
+  package var firstIndex: LogIndex { terms.firstIndex }
   /// The last index that was taken, written or not.
-  public var lastIndex: LogIndex { terms.lastIndex }
-  public var lastTerm: Term { terms.lastTerm }
+  package var lastIndex: LogIndex { terms.lastIndex }
+  package var lastTerm: Term { terms.lastTerm }
   /// False when so much waits for the disk that a caller should wait too.
-  public var hasRoom: Bool { queue.pendingBytes < options.pendingBytesMax }
+  package var hasRoom: Bool { queue.pendingBytes < options.pendingBytesMax }
   /// True while a job of the writer is out.
-  public var isWriting: Bool { if case .busy = writer { true } else { false } }
+  package var isWriting: Bool { if case .busy = writer { true } else { false } }
   var isClosing: Bool { closing != nil }
-  public var isClosed: Bool { if case .closed = writer { true } else { false } }
+  package var isClosed: Bool { if case .closed = writer { true } else { false } }
 
   /// Bytes that the log's files take, prepared space included.
-  public var diskBytes: Int {
+  package var diskBytes: Int {
     manifest.segments.reduce(0) { $0 + ($1.seal?.size ?? $1.capacity) }
       + background.spareBytes + 2 * position.fileBytes + 2 * Layout.voteFile
       + (background.takesReserve ? options.reserveBytes : 0)
   }
 
   /// Bytes of the segments that hold entries behind `index`.
-  public func bytes(behind index: LogIndex) -> Int {
+  package func bytes(behind index: LogIndex) -> Int {
     var bytes = 0
     for segment in manifest.segments.reversed() {
       bytes += self.bytes(of: segment)
@@ -166,7 +166,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// The first entry of the segments that are within the last `bytes` of the log; at least the newest one is.
-  public func start(ofLast bytes: Int) -> LogIndex {
+  package func start(ofLast bytes: Int) -> LogIndex {
     var left = bytes
     var start = lastIndex + 1
     for segment in manifest.segments.reversed() {
@@ -183,15 +183,15 @@ public struct LogEngine: ~Copyable {
   }
 
   /// Truncations that were done; it rises in the step in which their entries stop being readable.
-  public var truncations: Int { truncationHistory.count }
+  package var truncations: Int { truncationHistory.count }
 
   /// The segment that is being written, and the batches in it.
-  public var active: (record: SegmentRecord, batches: [BatchLocation]) {
+  package var active: (record: SegmentRecord, batches: [BatchLocation]) {
     (appender.record, appender.batches)
   }
 
   /// The batches of a segment that is not sealed yet; nil when its file's footer says it.
-  public func batches(of uid: UID) -> [BatchLocation]? {
+  package func batches(of uid: UID) -> [BatchLocation]? {
     if uid == appender.record.uid { return appender.batches }
     return background.unsealed.first { $0.record.uid == uid }?.footer.batches
   }
@@ -218,7 +218,7 @@ public struct LogEngine: ~Copyable {
 
   /// Takes an entry; it is done when `durableTicket` (or `writtenTicket`, in the other sync modes)
   /// reaches the ticket.
-  public mutating func append(
+  package mutating func append(
     _ payload: RawSpan, kind: EntryKind = .data, term: Term
   ) throws(LogError) -> (index: LogIndex, ticket: Ticket) {
     try admitChange()
@@ -237,7 +237,7 @@ public struct LogEngine: ~Copyable {
   ///   - payloads: an entry each, in their order.
   ///   - kind: what all of them are.
   ///   - term: the term of all of them; nil for the last entry's.
-  public mutating func append(
+  package mutating func append(
     _ payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) throws(LogError) -> AppendReceipt {
     try admitChange()
@@ -248,7 +248,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// Cuts off every entry behind `index`. What is appended next takes their place in the same write.
-  public mutating func truncate(after index: LogIndex) throws(LogError) -> Ticket {
+  package mutating func truncate(after index: LogIndex) throws(LogError) -> Ticket {
     try admitChange()
     try requireCut(after: index)
     return take(truncationAfter: index)
@@ -261,7 +261,7 @@ public struct LogEngine: ~Copyable {
   ///   - payloads: an entry each, in their order.
   ///   - kind: what all of them are.
   ///   - term: the term of all of them; nil for that of the entry at `index`.
-  public mutating func replace(
+  package mutating func replace(
     after index: LogIndex, with payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) throws(LogError) -> AppendReceipt {
     try admitChange()
@@ -279,7 +279,7 @@ public struct LogEngine: ~Copyable {
   ///
   /// - Throws: `LogError` with `damaged` if the batch is of another group, or is not what its checksums
   ///   say; nothing was taken then.
-  public mutating func append(_ batch: Batch, from first: LogIndex) throws(LogError) -> Ticket {
+  package mutating func append(_ batch: Batch, from first: LogIndex) throws(LogError) -> Ticket {
     try admitChange()
     let header = batch.header
     guard first == terms.lastIndex + 1, header.indices.contains(first) else {
@@ -310,7 +310,7 @@ public struct LogEngine: ~Copyable {
 
   /// Lets the log begin behind an entry that a snapshot holds. If the log has that very entry, those
   /// behind it stay; otherwise they are gone. Until that is done no entries are taken.
-  public mutating func restart(after index: LogIndex, of term: Term) throws(LogError) -> Ticket {
+  package mutating func restart(after index: LogIndex, of term: Term) throws(LogError) -> Ticket {
     try admitChange()
     guard index >= max(firstIndex, compactingThrough) else {
       throw LogError(.compacted, "beginning behind \(index), and the log begins at \(firstIndex)")
@@ -397,7 +397,7 @@ public struct LogEngine: ~Copyable {
   // MARK: Other requests
 
   /// Forgets every entry up to `index`; files that hold nothing else are deleted.
-  public mutating func compact(through index: LogIndex) throws(LogError) -> Ticket {
+  package mutating func compact(through index: LogIndex) throws(LogError) -> Ticket {
     try admit()
     guard index <= durableIndex, index <= lastIndex else {
       throw LogError(
@@ -410,7 +410,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// Stores term and vote, together.
-  public mutating func save(_ state: HardState) throws(LogError) -> Ticket {
+  package mutating func save(_ state: HardState) throws(LogError) -> Ticket {
     try admit()
     guard state.term >= requestedState.term else {
       throw LogError(
@@ -424,7 +424,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// Stores that the directory may have lost something that it acknowledged, or that it has it back.
-  public mutating func save(mark: Mark?) throws(LogError) -> Ticket {
+  package mutating func save(mark: Mark?) throws(LogError) -> Ticket {
     try admit()
     requestedMark = mark
     return saveRequested()
@@ -437,7 +437,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// Done when everything that was asked before is on the disk, whatever the sync mode.
-  public mutating func sync() throws(LogError) -> Ticket {
+  package mutating func sync() throws(LogError) -> Ticket {
     try admit()
     let ticket = ticket()
     queue.append(.sync(ticket))
@@ -447,7 +447,7 @@ public struct LogEngine: ~Copyable {
   /// Finishes what was asked, syncs, and notes in the manifest that this was a clean stop.
   ///
   /// Closing a log that is being closed is the same request once more.
-  public mutating func close() throws(LogError) -> Ticket {
+  package mutating func close() throws(LogError) -> Ticket {
     if let closing { return closing }
     try admit()
     let ticket = ticket()
@@ -457,7 +457,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// Requests that failed since the last call.
-  public mutating func takeFailures() -> [FailedRequests] {
+  package mutating func takeFailures() -> [FailedRequests] {
     defer { failures = [] }
     return failures
   }
@@ -469,7 +469,7 @@ public struct LogEngine: ~Copyable {
   /// - Parameters:
   ///   - lane: whose turn it is.
   ///   - now: a monotonic time, on any scale.
-  public mutating func nextJob(_ lane: Lane, now: Duration) -> DiskJob? {
+  package mutating func nextJob(_ lane: Lane, now: Duration) -> DiskJob? {
     defer { checkInvariants() }
     guard poison == nil else { return nil }
     switch lane {
@@ -479,7 +479,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// True when a lane has something to do, or waits for the other one to have done something.
-  public func hasWork(_ lane: Lane) -> Bool {
+  package func hasWork(_ lane: Lane) -> Bool {
     guard poison == nil else { return false }
     switch lane {
     case .writer:
@@ -491,7 +491,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// When the writer has something to do even if nobody asks; nil for never.
-  public var deadline: Duration? {
+  package var deadline: Duration? {
     guard poison == nil, case .idle = writer else { return nil }
     // A marker is for an idle writer: behind what waits for the background it has no time.
     switch (syncDeadline, queue.isEmpty ? markerDeadline : nil) {
@@ -501,7 +501,7 @@ public struct LogEngine: ~Copyable {
   }
 
   /// A job was carried out, or failed.
-  public mutating func completed(_ id: JobID, _ error: StorageError?, now: Duration) {
+  package mutating func completed(_ id: JobID, _ error: StorageError?, now: Duration) {
     defer { checkInvariants() }
     if case .busy(let job, let work) = writer, job == id {
       writer = .idle

@@ -8,7 +8,7 @@ import LogBuffers
 import LogFormat
 
 /// Names a request; tickets grow by one with each.
-public typealias Ticket = UInt64
+package typealias Ticket = UInt64
 
 /// A batch that is being filled. A class, because an array cannot hold what cannot be copied.
 final class PendingBatch {

@@ -7,10 +7,10 @@ import LogFormat
 import LogRecovery
 import Synchronization
 
-public final class BatchIndex: Sendable {
+package final class BatchIndex: Sendable {
   private let known = Mutex<(record: SegmentRecord, batches: [BatchLocation])?>(nil)
 
-  public init() {}
+  package init() {}
 
   /// - Parameter find: looks for them, in the file.
   func batches(
@@ -23,5 +23,5 @@ public final class BatchIndex: Sendable {
   }
 
   /// Takes no memory any more: nobody reads on.
-  public func forget() { known.withLock { $0 = nil } }
+  package func forget() { known.withLock { $0 = nil } }
 }

@@ -5,23 +5,23 @@
 // gone by then is reported as compacted, never as damage.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 import LogRecovery
 
 /// A batch as it lies on the disk, and the part of it that the log holds.
-public struct StoredBatch: Sendable {
-  public var batch: Batch
-  public var indices: ClosedRange<LogIndex>
+package struct StoredBatch: Sendable {
+  package var batch: Batch
+  package var indices: ClosedRange<LogIndex>
 
-  public init(_ batch: Batch, _ indices: ClosedRange<LogIndex>) {
+  package init(_ batch: Batch, _ indices: ClosedRange<LogIndex>) {
     self.batch = batch
     self.indices = indices
   }
 }
 
 /// The batches of one segment, from the one with an entry on.
-public struct BatchPlace: Sendable {
+package struct BatchPlace: Sendable {
   private let record: SegmentRecord
   private let header: SegmentHeader
   /// Nil where the footer says it.
@@ -45,7 +45,7 @@ public struct BatchPlace: Sendable {
   }
 
   /// The same, up to an entry: what lies behind that is not meant.
-  public func ending(at index: LogIndex) -> BatchPlace {
+  package func ending(at index: LogIndex) -> BatchPlace {
     var place = self
     place.last = min(last, index)
     return place
@@ -58,7 +58,7 @@ public struct BatchPlace: Sendable {
   ///   - directory: where the log is.
   ///   - index: of whoever reads one piece after the other.
   /// - Throws: `LogError`: `compacted` if the file is gone.
-  public func read(
+  package func read(
     bytesMax: Int, in directory: any StorageDirectory, _ index: BatchIndex = BatchIndex()
   ) throws(LogError) -> [StoredBatch] {
     do {
@@ -121,7 +121,7 @@ public struct BatchPlace: Sendable {
 
 extension LogEngine {
   /// Where an entry lies, and those behind it in the same file; nil if it is not written, or compacted.
-  public func place(of index: LogIndex) -> BatchPlace? {
+  package func place(of index: LogIndex) -> BatchPlace? {
     guard index >= manifest.firstIndex, index <= writtenIndex else { return nil }
     let segments = manifest.segments
     let record = segments[segments.partitioningIndex { ($0.end?.index ?? .max) >= index }]

@@ -3,9 +3,9 @@
 // What must always hold: the new file was read back before the log lets go of the old one; one edit does that, on the
 // lane on which the log's end changes, so that the two hold the same.
 
-public import LogFormat
+package import LogFormat
 import LogIO
-public import LogRecovery
+package import LogRecovery
 
 /// A segment that was made anew, on its way into the log.
 struct Replacement {
@@ -25,7 +25,7 @@ struct Replacement {
 
 extension LogEngine {
   /// The segment that holds an entry; nil for one that the log does not have.
-  public func segment(with index: LogIndex) -> SegmentRecord? {
+  package func segment(with index: LogIndex) -> SegmentRecord? {
     guard index >= manifest.firstIndex, index <= writtenIndex else { return nil }
     let segments = manifest.segments
     return segments[segments.partitioningIndex { ($0.end?.index ?? .max) >= index }]
@@ -37,13 +37,13 @@ extension LogEngine {
   ///
   /// - Returns: nil while it has a writer whose work is not synced, or waits for its footer, and for one that is not the
   ///   log's any more.
-  public func examination(of uid: UID) -> SegmentExamination? {
+  package func examination(of uid: UID) -> SegmentExamination? {
     guard let (record, end, first) = place(of: uid) else { return nil }
     return SegmentExamination(record, group: group, end: end, first: first)
   }
 
   /// The same, to put it together anew with the help of what others have kept; nil for the one that is being written, too.
-  public mutating func remaking(_ uid: UID, with spares: [StoredBatch]) -> SegmentExamination? {
+  package mutating func remaking(_ uid: UID, with spares: [StoredBatch]) -> SegmentExamination? {
     guard let (record, end, first) = place(of: uid), uid != appender.record.uid else { return nil }
     lastSequence += 1
     let header = SegmentHeader(
@@ -72,12 +72,12 @@ extension LogEngine {
   // MARK: Replacing
 
   /// Goes on in another segment as soon as there is one: the active one is damaged.
-  public mutating func leaveActive() { background.isLeft = true }
+  package mutating func leaveActive() { background.isLeft = true }
 
   /// Has the file of a new segment written, for a damaged one; one at a time.
   ///
   /// - Returns: false if the log's cap has no room for both.
-  public mutating func write(_ segment: MadeSegment, for damaged: UID) -> Bool {
+  package mutating func write(_ segment: MadeSegment, for damaged: UID) -> Bool {
     precondition(background.replacement == nil, "two segments are made anew at once")
     guard segment.record.capacity <= allowance else { return false }
     background.replacement = Replacement(damaged: damaged, segment: segment)
@@ -85,10 +85,10 @@ extension LogEngine {
   }
 
   /// True from `write` until the manifest names it, or nothing comes of it.
-  public var isReplacing: Bool { background.replacement != nil }
+  package var isReplacing: Bool { background.replacement != nil }
 
   /// A look at the new file, once it is written.
-  public var secondLook: SegmentExamination? {
+  package var secondLook: SegmentExamination? {
     guard let replacement = background.replacement, case .written = replacement.stage else {
       return nil
     }
@@ -99,7 +99,7 @@ extension LogEngine {
   }
 
   /// The new file is what it should be: it takes the place of the damaged one.
-  public mutating func approve() { background.replacement?.stage = .approved }
+  package mutating func approve() { background.replacement?.stage = .approved }
 
   /// The new file could not be written; another one may be wanted by now.
   mutating func discard(_ uid: UID) {
@@ -107,7 +107,7 @@ extension LogEngine {
   }
 
   /// It is not, or is not needed.
-  public mutating func discard() {
+  package mutating func discard() {
     guard let replacement = background.replacement.take() else { return }
     background.debris.append(replacement.segment.temporaryName)
   }

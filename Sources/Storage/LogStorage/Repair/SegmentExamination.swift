@@ -6,12 +6,12 @@
 // anew holds all of the log's entries in the old one.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
-public import LogRecovery
+package import LogFormat
+package import LogIO
+package import LogRecovery
 
 /// What a look at a segment has shown.
-public enum SegmentHealth: Sendable {
+package enum SegmentHealth: Sendable {
   /// Each byte is what it should be.
   case sound
   /// What is wrong, and the entries that cannot be read because of it, if any.
@@ -20,7 +20,7 @@ public enum SegmentHealth: Sendable {
   case remade(MadeSegment)
 }
 
-public struct SegmentExamination: Sendable {
+package struct SegmentExamination: Sendable {
   private let record: SegmentRecord
   private let header: SegmentHeader
   private let fileName: String
@@ -51,12 +51,12 @@ public struct SegmentExamination: Sendable {
   }
 
   /// How much there is to read.
-  public var bytes: Int { end.offset }
+  package var bytes: Int { end.offset }
 
   /// Reads all of it.
   ///
   /// - Throws: `LogError` if the file cannot be opened, and may be in a moment. One that is not there is damaged.
-  public func run(in directory: any StorageDirectory) throws(LogError) -> SegmentHealth {
+  package func run(in directory: any StorageDirectory) throws(LogError) -> SegmentHealth {
     do throws(StorageError) {
       let file = try open(directory)
       let scan = try file.map(scanned)

@@ -3,13 +3,13 @@
 // What must always hold: one edit takes a segment in, behind the entry that it follows; until then nothing in it is
 // acknowledged, and a crash leaves a file that nobody needs.
 
-public import LogFormat
+package import LogFormat
 import LogIO
 import LogRecovery
 
 extension LogEngine {
   /// The sealed segment that begins right behind an entry; nil if none does.
-  public func sealedSegment(behind index: LogIndex) -> SegmentInfo? {
+  package func sealedSegment(behind index: LogIndex) -> SegmentInfo? {
     guard let record = segment(with: index + 1), record.firstIndex == index + 1,
       let end = record.end, let seal = record.seal, end.index > index
     else { return nil }
@@ -19,12 +19,12 @@ extension LogEngine {
   }
 
   /// The file of a segment; nil for one that is not the log's any more.
-  public func fileName(of uid: UID) -> String? {
+  package func fileName(of uid: UID) -> String? {
     manifest.segments.first { $0.uid == uid }?.fileName
   }
 
   /// Takes a segment that another member has sent, where it begins with the next index.
-  public mutating func adopt(_ segment: ArrivedSegment) throws(LogError) -> Ticket {
+  package mutating func adopt(_ segment: ArrivedSegment) throws(LogError) -> Ticket {
     try admitChange()
     let (previous, last) = (segment.info.previous, segment.info.last)
     guard previous == LogPosition(term: terms.lastTerm, index: terms.lastIndex) else {

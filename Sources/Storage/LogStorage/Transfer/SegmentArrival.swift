@@ -5,19 +5,19 @@
 // those before it, before any of it counts.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 import LogRecovery
 
 /// A whole segment, as its file lies here, and what it holds.
-public struct ArrivedSegment: Sendable {
-  public let info: SegmentInfo
+package struct ArrivedSegment: Sendable {
+  package let info: SegmentInfo
   /// The name of the file until it is part of the log.
-  public let fileName: String
+  package let fileName: String
   /// The terms of its entries.
-  public let termRuns: TermRuns
+  package let termRuns: TermRuns
   /// Its entries that say who the members are.
-  public let configurations: [Entry]
+  package let configurations: [Entry]
   let header: SegmentHeader
   let end: SegmentEnd
 
@@ -31,17 +31,17 @@ public struct ArrivedSegment: Sendable {
   }
 }
 
-public struct SegmentArrival: Sendable {
-  public let info: SegmentInfo
+package struct SegmentArrival: Sendable {
+  package let info: SegmentInfo
   private let group: UID
 
-  public init(_ info: SegmentInfo, group: UID) {
+  package init(_ info: SegmentInfo, group: UID) {
     self.info = info
     self.group = group
   }
 
   /// Where the file is to be, synced, when `run` reads it. A crash leaves it behind, and the next opening removes it.
-  public var fileName: String {
+  package var fileName: String {
     // No segment has that number.
     DirectoryEvidence.Names.unfinished(
       SegmentName(sequence: 0, firstIndex: info.previous.index + 1).description)
@@ -51,7 +51,7 @@ public struct SegmentArrival: Sendable {
   ///
   /// - Returns: nil if it is not what it was said to be.
   /// - Throws: `LogError` if it cannot be read.
-  public func run(in directory: any StorageDirectory) throws(LogError) -> ArrivedSegment? {
+  package func run(in directory: any StorageDirectory) throws(LogError) -> ArrivedSegment? {
     do throws(StorageError) {
       let file = try directory.open(fileName, .read)
       let front = try file.read(Layout.segmentHeader, at: 0)

@@ -5,8 +5,8 @@
 
 import LogFormat
 
-public struct ClusterAction: Hashable, Sendable {
-  public enum Kind: String, Hashable, Sendable, CaseIterable {
+package struct ClusterAction: Hashable, Sendable {
+  package enum Kind: String, Hashable, Sendable, CaseIterable {
     case propose, read, change, transfer, snapshot
     case partition, isolate, clog, heal, pause, crash, powerCut, wipe, jump, slowDisk, failWrite
     case failSync, rot, close, fillDisk, failRead, cutWrite, blackout
@@ -50,11 +50,11 @@ public struct ClusterAction: Hashable, Sendable {
     }
   }
 
-  public var kind: Kind
-  public var a: UInt64
-  public var b: UInt64
+  package var kind: Kind
+  package var a: UInt64
+  package var b: UInt64
   /// When, in nanoseconds.
-  public var at: UInt64
+  package var at: UInt64
 
   init(_ plan: ClusterPlan, after time: UInt64, _ random: inout SplitMix64) {
     at = time + 1 + random.next() % (2 * plan.actionEvery * 1000)

@@ -10,28 +10,28 @@ import Raft
 import RaftNode
 
 /// What became of a history.
-public struct ClusterHistory: Sendable {
+package struct ClusterHistory: Sendable {
   /// What was wrong, and when; nil if nothing was.
-  public var finding: String?
-  public var report: ClusterReport
+  package var finding: String?
+  package var report: ClusterReport
   /// A number of everything that happened: the same for the same seed, on every machine.
-  public var traceHash: UInt64
+  package var traceHash: UInt64
   /// What was done to the group.
-  public var actions: [ClusterAction]
+  package var actions: [ClusterAction]
   /// The same in words, where a history is told: a line each.
-  public var story: [String] = []
+  package var story: [String] = []
 }
 
-public struct ClusterExplorer {
-  public let seed: UInt64
-  public let plan: ClusterPlan
+package struct ClusterExplorer {
+  package let seed: UInt64
+  package let plan: ClusterPlan
   /// Protocol steps before peace comes.
-  public let steps: Int
+  package let steps: Int
   /// The seeds of what is done, and of what the world does.
   private let actionSeed: UInt64
   private let worldSeed: UInt64
 
-  public init(seed: UInt64, steps: Int) {
+  package init(seed: UInt64, steps: Int) {
     var random = SplitMix64(seed: seed)
     self.seed = seed
     self.steps = steps
@@ -41,7 +41,7 @@ public struct ClusterExplorer {
   }
 
   /// - Parameter observer: is told of all that happens to nodes.
-  public func run(observer: ClusterObserver? = nil) -> ClusterHistory {
+  package func run(observer: ClusterObserver? = nil) -> ClusterHistory {
     var random = SplitMix64(seed: actionSeed)
     let cluster = Cluster(plan, seed: worldSeed, observer: observer)
     var actions: [ClusterAction] = []
@@ -55,7 +55,7 @@ public struct ClusterExplorer {
   }
 
   /// The same world, and only these actions, which are told.
-  public func run(_ actions: [ClusterAction]) -> ClusterHistory {
+  package func run(_ actions: [ClusterAction]) -> ClusterHistory {
     let cluster = Cluster(plan, seed: worldSeed)
     var story: [String] = []
     for action in actions where cluster.oracle.finding == nil && cluster.steps < steps {
@@ -84,7 +84,7 @@ public struct ClusterExplorer {
   }
 
   /// The fewest actions that this way of removing them finds to fail still.
-  public func shrunk(_ actions: [ClusterAction]) -> [ClusterAction] {
+  package func shrunk(_ actions: [ClusterAction]) -> [ClusterAction] {
     var kept = actions
     guard run(kept).finding != nil else { return kept }
     var size = max(1, kept.count / 2)

@@ -9,7 +9,7 @@ import Raft
 import RaftNode
 
 /// A kind of fault. What is counted of each is what it did, not how often it was tried.
-public enum ClusterFault: String, Sendable, CaseIterable {
+package enum ClusterFault: String, Sendable, CaseIterable {
   case loss = "messages lost"
   case duplication = "messages delivered twice"
   case reordering = "messages overtaken"
@@ -35,9 +35,9 @@ public enum ClusterFault: String, Sendable, CaseIterable {
   case rot = "sectors that went bad, and were missed"
 }
 
-public struct ClusterPlan: Sendable {
-  public let nodes: Int
-  public let spares: Int
+package struct ClusterPlan: Sendable {
+  package let nodes: Int
+  package let spares: Int
   private let options: NodeOptions
   /// Two bits a node where some ask before they campaign, or step down without a majority, and others do not; nil where all
   /// are alike.
@@ -150,7 +150,7 @@ public struct ClusterPlan: Sendable {
   }
 
   /// The kinds that a shrunk history names.
-  public var words: String {
+  package var words: String {
     let actions = zip(ClusterAction.Kind.allCases, weights).filter { $0.1 > 0 }.map {
       "\($0.0) \($0.1)"
     }

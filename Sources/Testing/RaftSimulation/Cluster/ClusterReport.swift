@@ -1,7 +1,7 @@
 // ClusterReport: what happened in histories of clusters: what faults did, and which rare things were met.
 
 /// Something that does not happen in every history, and has to happen in some.
-public enum ClusterMark: String, Sendable, CaseIterable {
+package enum ClusterMark: String, Sendable, CaseIterable {
   case readOnLeader = "a read on the leader"
   case readUnderLease = "a read on a leader that asked nobody"
   case readOnFollower = "a read on a follower"
@@ -43,31 +43,31 @@ public enum ClusterMark: String, Sendable, CaseIterable {
   case stranger = "an answer of a wiped member, which did not count"
 
   /// In so many histories it is met.
-  public var seeds: Int { self == .snapshotForLost ? 50_000 : 1 }
+  package var seeds: Int { self == .snapshotForLost ? 50_000 : 1 }
 }
 
-public struct ClusterReport: Sendable {
-  public var seeds = 0
+package struct ClusterReport: Sendable {
+  package var seeds = 0
   /// Protocol steps.
-  public var steps = 0
+  package var steps = 0
   /// Virtual nanoseconds.
-  public var time: UInt64 = 0
-  public var starts = 0
-  public var elections = 0
-  public var acknowledgements = 0
+  package var time: UInt64 = 0
+  package var starts = 0
+  package var elections = 0
+  package var acknowledgements = 0
   /// Changes of members and transfers that were done.
-  public var changes = 0
+  package var changes = 0
   /// Histories in which a quorum needs a member that has lost its disk: then an operator has to decide.
-  public var undecidable = 0
-  public private(set) var effects: [ClusterFault: Int] = [:]
-  public private(set) var marks: [ClusterMark: Int] = [:]
+  package var undecidable = 0
+  package private(set) var effects: [ClusterFault: Int] = [:]
+  package private(set) var marks: [ClusterMark: Int] = [:]
 
-  public init() {}
+  package init() {}
 
   mutating func count(_ fault: ClusterFault, _ more: Int = 1) { effects[fault, default: 0] += more }
   mutating func reach(_ mark: ClusterMark) { marks[mark, default: 0] += 1 }
 
-  public mutating func add(_ other: ClusterReport) {
+  package mutating func add(_ other: ClusterReport) {
     seeds += other.seeds
     steps += other.steps
     time += other.time

@@ -3,28 +3,28 @@
 // What must always hold: each step of a node is one event, with all that it says when it leaves; crashes
 // and starts are events as well, so that nothing of a node's state changes between two of its events.
 
-public import LogFormat
-public import Raft
+package import LogFormat
+package import Raft
 import RaftNode
 
 /// Something that happened to a node, and how it stands since.
-public struct ClusterTraceEvent: Sendable {
+package struct ClusterTraceEvent: Sendable {
   /// Virtual nanoseconds.
-  public var time: UInt64
-  public var node: NodeID
+  package var time: UInt64
+  package var node: NodeID
   /// What happened: `receive`, `timeout`, `propose`, `crash`, ...
-  public var name: String
+  package var name: String
   /// The message that came, and the directory that it came from.
-  public var received: (envelope: Envelope, incarnation: UID)?
+  package var received: (envelope: Envelope, incarnation: UID)?
   /// Messages that left, in order: those of this step, and those that waited for what it made durable.
-  public var sent: [Envelope] = []
+  package var sent: [Envelope] = []
   /// Term and vote, as the disk has them where the node is down.
-  public var hardState: HardState
+  package var hardState: HardState
   /// nil for a node that is down.
-  public var status: Status?
+  package var status: Status?
 }
 
-public typealias ClusterObserver = (ClusterTraceEvent) -> Void
+package typealias ClusterObserver = (ClusterTraceEvent) -> Void
 
 extension NodeEvent {
   var traceName: String {

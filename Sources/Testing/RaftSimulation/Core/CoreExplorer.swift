@@ -4,10 +4,10 @@
 // without some of them is a history as well, and a finding can be shrunk.
 
 import LogFormat
-public import Raft
+package import Raft
 
 /// One thing that happens. Numbers are taken modulo what there is to choose from.
-public enum CoreAction: Hashable, Sendable {
+package enum CoreAction: Hashable, Sendable {
   case deliver(UInt32)
   case drop(UInt32)
   case duplicate(UInt32)
@@ -31,26 +31,26 @@ public enum CoreAction: Hashable, Sendable {
 }
 
 /// A group, and what becomes of it.
-public struct CoreExplorer {
+package struct CoreExplorer {
   /// How a seed's group is made, and what happens to it how often.
-  public struct Plan {
-    public var voters: Int
-    public var learners: Int
-    public var spares: Int
-    public var options: RaftOptions
-    public var entriesKept: UInt64
+  package struct Plan {
+    package var voters: Int
+    package var learners: Int
+    package var spares: Int
+    package var options: RaftOptions
+    package var entriesKept: UInt64
     /// Relative frequencies, in the order of `CoreAction`.
-    public var weights: [Int]
+    package var weights: [Int]
   }
 
   /// How many kinds of actions there are.
-  public static let kinds = 20
+  package static let kinds = 20
 
-  public let seed: UInt64
-  public let plan: Plan
-  public let actions: [CoreAction]
+  package let seed: UInt64
+  package let plan: Plan
+  package let actions: [CoreAction]
 
-  public init(seed: UInt64, steps: Int) {
+  package init(seed: UInt64, steps: Int) {
     var random = SplitMix64(seed: seed)
     self.seed = seed
     var plan = Self.plan(&random)
@@ -62,7 +62,7 @@ public struct CoreExplorer {
   }
 
   /// A history from elsewhere; the seed says how its group is made.
-  public init(seed: UInt64, actions: [CoreAction]) {
+  package init(seed: UInt64, actions: [CoreAction]) {
     var random = SplitMix64(seed: seed)
     self.seed = seed
     plan = Self.plan(&random)
@@ -114,7 +114,7 @@ public struct CoreExplorer {
   }
 
   /// An action by the number of its kind, which is below `kinds`.
-  public static func action(_ kind: Int, _ a: UInt32, _ b: UInt32) -> CoreAction {
+  package static func action(_ kind: Int, _ a: UInt32, _ b: UInt32) -> CoreAction {
     switch kind {
     case 0: .deliver(a)
     case 1: .drop(a)
@@ -144,12 +144,12 @@ public struct CoreExplorer {
   /// Carries the actions out, heals everything, and waits for the group to serve again.
   ///
   /// - Returns: what went wrong; nil if nothing did.
-  public func run() -> String? { run(actions) }
+  package func run() -> String? { run(actions) }
 
-  public func run(_ actions: [CoreAction]) -> String? { runTraced(actions).finding }
+  package func run(_ actions: [CoreAction]) -> String? { runTraced(actions).finding }
 
   /// The same, with the number of all that happened.
-  public func runTraced(_ actions: [CoreAction]) -> (finding: String?, traceHash: UInt64) {
+  package func runTraced(_ actions: [CoreAction]) -> (finding: String?, traceHash: UInt64) {
     let group = CoreGroup(
       voters: plan.voters, spares: plan.spares, learners: plan.learners, options: plan.options,
       seed: seed)
@@ -372,7 +372,7 @@ extension CoreGroup {
 
 extension CoreExplorer {
   /// The fewest actions of this history that this way of removing them finds to fail still.
-  public func shrunk() -> [CoreAction] {
+  package func shrunk() -> [CoreAction] {
     var kept = actions
     var size = max(1, kept.count / 2)
     while size >= 1 {

@@ -4,30 +4,30 @@
 // What must always hold: nothing happens by itself, and after each step the promises of Raft figure 3
 // hold for the group as a whole (`CoreOracle`).
 
-public import LogFormat
-public import Raft
+package import LogFormat
+package import Raft
 
-public final class CoreGroup {
-  public private(set) var nodes: [CoreNode] = []
-  public var now = Duration.zero
+package final class CoreGroup {
+  package private(set) var nodes: [CoreNode] = []
+  package var now = Duration.zero
   /// Messages on their way, oldest first.
-  public var inFlight: [CoreParcel] = []
+  package var inFlight: [CoreParcel] = []
   /// Writes, fetches, installs and applies are done at once.
-  public var isPrompt = true
-  public let options: RaftOptions
+  package var isPrompt = true
+  package let options: RaftOptions
   /// Nodes with options of their own.
   private let exceptions: [NodeID: RaftOptions]
   /// Entries that stay in a log behind a snapshot.
-  public var entriesKept: UInt64 = 10_000
+  package var entriesKept: UInt64 = 10_000
   private let seed: UInt64
   /// Makes sizes and UIDs of snapshots; one for all of them, so that no two share a UID.
   private var snapshots: SplitMix64
   private(set) var oracle = CoreOracle()
   /// A number of everything that happened: the same for the same seed, on every machine.
-  public private(set) var traceHash: UInt64 = 0
+  package private(set) var traceHash: UInt64 = 0
 
   /// A group of members 1 to `voters`, and of `spares` more that belong to nobody yet.
-  public init(
+  package init(
     voters: Int, spares: Int = 0, learners: Int = 0, options: RaftOptions = RaftOptions(),
     exceptions: [NodeID: RaftOptions] = [:], seed: UInt64 = 1
   ) {
@@ -62,21 +62,21 @@ public final class CoreGroup {
   }
 
   /// How a node is named in configurations.
-  public static func member(_ id: NodeID) -> Member {
+  package static func member(_ id: NodeID) -> Member {
     Member(id: id, incarnation: UID(high: 7, low: id), address: "node-\(id)")
   }
 
-  public func node(_ id: NodeID) -> CoreNode { nodes[Int(id) - 1] }
-  public subscript(id: NodeID) -> Status { node(id).status }
+  package func node(_ id: NodeID) -> CoreNode { nodes[Int(id) - 1] }
+  package subscript(id: NodeID) -> Status { node(id).status }
 
   /// The node that leads the latest term that anybody leads.
-  public var leader: NodeID? {
+  package var leader: NodeID? {
     nodes.filter { $0.isUp && $0.status.role == .leader }
       .max { $0.status.hardState.term < $1.status.hardState.term }?.id
   }
 
   /// What is wrong with the group; nil while nothing is.
-  public var finding: String? {
+  package var finding: String? {
     for node in nodes {
       if let finding = node.findings.first { return "node \(node.id): \(finding)" }
     }
@@ -86,7 +86,7 @@ public final class CoreGroup {
   // MARK: Steps
 
   /// Something happens to a node.
-  public func step(_ id: NodeID, _ event: Event) {
+  package func step(_ id: NodeID, _ event: Event) {
     send(node(id).step(event, at: now))
     settle(id)
   }
@@ -95,13 +95,13 @@ public final class CoreGroup {
   ///
   /// - Returns: false if there is none.
   @discardableResult
-  public func deliverOne(where isMeant: (Envelope) -> Bool = { _ in true }) -> Bool {
+  package func deliverOne(where isMeant: (Envelope) -> Bool = { _ in true }) -> Bool {
     guard let i = inFlight.firstIndex(where: { isMeant($0.envelope) }) else { return false }
     deliver(inFlight.remove(at: i))
     return true
   }
 
-  public func deliver(_ parcel: CoreParcel) {
+  package func deliver(_ parcel: CoreParcel) {
     let id = parcel.envelope.to
     guard id >= 1, id <= NodeID(nodes.count) else { return }
     send(node(id).step(.received(parcel.envelope), with: parcel, at: now))
@@ -109,23 +109,23 @@ public final class CoreGroup {
   }
 
   /// Delivers until nothing is left of what `isMeant`; the rest stays on its way.
-  public func deliver(where isMeant: (Envelope) -> Bool = { _ in true }) {
+  package func deliver(where isMeant: (Envelope) -> Bool = { _ in true }) {
     while deliverOne(where: isMeant) {}
   }
 
-  public func drop(where isMeant: (Envelope) -> Bool = { _ in true }) {
+  package func drop(where isMeant: (Envelope) -> Bool = { _ in true }) {
     inFlight.removeAll { isMeant($0.envelope) }
   }
 
   /// The time comes for which a node waits, for it alone.
-  public func expire(_ id: NodeID) {
+  package func expire(_ id: NodeID) {
     guard let deadline = node(id).deadline else { return }
     now = max(now, deadline)
     step(id, .deadline)
   }
 
   /// Time passes, and each deadline on the way with it, in order; messages that `isMeant` arrive at once.
-  public func pass(_ time: Duration, where isMeant: (Envelope) -> Bool = { _ in true }) {
+  package func pass(_ time: Duration, where isMeant: (Envelope) -> Bool = { _ in true }) {
     let end = now + time
     deliver(where: isMeant)
     while let next = nextDeadline, next.time <= end {
@@ -137,7 +137,7 @@ public final class CoreGroup {
   }
 
   /// Whose deadline comes first.
-  public var nextDeadline: (time: Duration, id: NodeID)? {
+  package var nextDeadline: (time: Duration, id: NodeID)? {
     var first: (time: Duration, id: NodeID)?
     for node in nodes {
       guard let deadline = node.deadline else { continue }
@@ -176,29 +176,29 @@ public final class CoreGroup {
     }
   }
 
-  public func completeWrites(_ id: NodeID, _ count: Int = .max) {
+  package func completeWrites(_ id: NodeID, _ count: Int = .max) {
     send(node(id).completeWrites(count, at: now))
     oracle.look(at: node(id), in: self)
   }
 
-  public func completeFetch(_ id: NodeID, _ count: Int = 16) {
+  package func completeFetch(_ id: NodeID, _ count: Int = 16) {
     send(node(id).completeFetch(count, at: now))
   }
 
-  public func completeInstall(_ id: NodeID) {
+  package func completeInstall(_ id: NodeID) {
     send(node(id).completeInstall(at: now))
     oracle.look(at: node(id), in: self)
   }
 
-  public func failInstall(_ id: NodeID) { send(node(id).failInstall(at: now)) }
+  package func failInstall(_ id: NodeID) { send(node(id).failInstall(at: now)) }
 
-  public func apply(_ id: NodeID, _ count: Int = .max) {
+  package func apply(_ id: NodeID, _ count: Int = .max) {
     send(node(id).apply(count, at: now) { oracle.passed($0, by: id) })
   }
 
-  public func crash(_ id: NodeID) { node(id).crash() }
+  package func crash(_ id: NodeID) { node(id).crash() }
 
-  public func start(_ id: NodeID) {
+  package func start(_ id: NodeID) {
     node(id).start(at: now)
     settle(id)
   }
@@ -206,7 +206,7 @@ public final class CoreGroup {
   /// - Parameters:
   ///   - id: the node that takes it.
   ///   - bytes: what it takes in messages; nil for some number.
-  public func takeSnapshot(_ id: NodeID, bytes: Int? = nil) {
+  package func takeSnapshot(_ id: NodeID, bytes: Int? = nil) {
     let bytes = bytes ?? 1 + Int(snapshots.next() % 2000)
     send(
       node(id).takeSnapshot(bytes: bytes, kept: entriesKept, at: now, using: &snapshots))
@@ -215,7 +215,7 @@ public final class CoreGroup {
 
   // MARK: Requests
 
-  public func propose(
+  package func propose(
     _ id: NodeID, count: Int = 1, bytes: Int = 100, fence: Term? = nil
   ) -> RequestID {
     let request = node(id).newRequest()
@@ -223,30 +223,30 @@ public final class CoreGroup {
     return request
   }
 
-  public func read(_ id: NodeID) -> RequestID {
+  package func read(_ id: NodeID) -> RequestID {
     let request = node(id).newRequest()
     oracle.began(request, at: id)
     step(id, .read(request))
     return request
   }
 
-  public func change(_ id: NodeID, _ change: MembershipChange) -> RequestID {
+  package func change(_ id: NodeID, _ change: MembershipChange) -> RequestID {
     let request = node(id).newRequest()
     step(id, .changeMembers(request, change))
     return request
   }
 
-  public func transfer(_ id: NodeID, to target: NodeID) -> RequestID {
+  package func transfer(_ id: NodeID, to target: NodeID) -> RequestID {
     let request = node(id).newRequest()
     step(id, .transfer(request, to: target))
     return request
   }
 
-  public func outcome(_ id: NodeID, _ request: RequestID) -> Outcome? {
+  package func outcome(_ id: NodeID, _ request: RequestID) -> Outcome? {
     node(id).outcomes[request]
   }
 
-  public func readOutcome(_ id: NodeID, _ request: RequestID) -> CoreNode.ReadOutcome? {
+  package func readOutcome(_ id: NodeID, _ request: RequestID) -> CoreNode.ReadOutcome? {
     node(id).reads[request]
   }
 }

@@ -4,33 +4,33 @@
 // What must always hold: effects are carried out in order, in the step that they come from; a message
 // that names a write leaves after it; a crash leaves what is on the disk, and nothing else.
 
-public import LogFormat
-public import Raft
+package import LogFormat
+package import Raft
 
 /// What an entry is, where payloads do not matter.
-public enum CoreEntry: Hashable, Sendable {
+package enum CoreEntry: Hashable, Sendable {
   /// One of the entries of a proposal: whose, which, and which of them.
   case proposal(NodeID, RequestID, Int)
   case noop
   case configuration(Configuration)
 }
 
-public struct CoreRecord: Hashable, Sendable {
-  public var term: Term
-  public var entry: CoreEntry
+package struct CoreRecord: Hashable, Sendable {
+  package var term: Term
+  package var entry: CoreEntry
 
   /// An entry that a script makes: the same one wherever term and index are the same.
-  public static func scripted(_ term: Term, at index: LogIndex) -> CoreRecord {
+  package static func scripted(_ term: Term, at index: LogIndex) -> CoreRecord {
     CoreRecord(term: term, entry: .proposal(0, RequestID(rawValue: index), 0))
   }
 }
 
 /// The state machine: everything that it applied, as one number.
-public struct CoreState: Hashable, Sendable {
-  public var applied: LogIndex
-  public var chain: UInt64
+package struct CoreState: Hashable, Sendable {
+  package var applied: LogIndex
+  package var chain: UInt64
 
-  public init(applied: LogIndex = 0, chain: UInt64 = 0) {
+  package init(applied: LogIndex = 0, chain: UInt64 = 0) {
     self.applied = applied
     self.chain = chain
   }
@@ -44,17 +44,17 @@ public struct CoreState: Hashable, Sendable {
 }
 
 /// A message with what its carrier attaches to it.
-public struct CoreParcel: Sendable {
-  public var envelope: Envelope
+package struct CoreParcel: Sendable {
+  package var envelope: Envelope
   /// The entries of an AppendEntries, or of the segment of which this is a chunk.
-  public var records: [CoreRecord] = []
+  package var records: [CoreRecord] = []
   /// What the snapshot holds of which this is a chunk.
-  public var state: CoreState?
+  package var state: CoreState?
 
-  public init(envelope: Envelope) { self.envelope = envelope }
+  package init(envelope: Envelope) { self.envelope = envelope }
 
   /// A message from a script, with scripted entries.
-  public init(scripted envelope: Envelope) {
+  package init(scripted envelope: Envelope) {
     self.envelope = envelope
     if case .chunk(let chunk) = envelope.message, case .segment(let info) = chunk.shipment {
       records = Self.scripted(info)
@@ -123,8 +123,8 @@ struct CoreLog {
   }
 }
 
-public final class CoreNode {
-  public let id: NodeID
+package final class CoreNode {
+  package let id: NodeID
   let incarnation: UID
   let options: RaftOptions
   private let seed: UInt64
@@ -133,11 +133,11 @@ public final class CoreNode {
 
   private var core: RaftCore
   /// The first entry that is in memory.
-  public var tailFirstIndex: LogIndex { core.tailFirstIndex }
+  package var tailFirstIndex: LogIndex { core.tailFirstIndex }
   /// False between a crash and the next start.
-  public private(set) var isUp = true
+  package private(set) var isUp = true
   /// This life of the node.
-  public var boot: Boot { disk.boot }
+  package var boot: Boot { disk.boot }
 
   /// What its disk had before it lost something, and the term of that time.
   private var forgotten: (log: CoreLog, term: Term)?
@@ -182,25 +182,25 @@ public final class CoreNode {
   /// Requests of this life that have no answer yet.
   private(set) var openRequests: Set<RequestID> = []
   /// What became of what was asked of this node.
-  public private(set) var outcomes: [RequestID: Outcome] = [:]
-  public private(set) var reads: [RequestID: ReadOutcome] = [:]
+  package private(set) var outcomes: [RequestID: Outcome] = [:]
+  package private(set) var reads: [RequestID: ReadOutcome] = [:]
   /// What no correct group does, in the order in which it was seen.
-  public private(set) var findings: [Finding] = []
+  package private(set) var findings: [Finding] = []
   /// The terms that this node came to lead.
-  public private(set) var termsLed: [Term] = []
+  package private(set) var termsLed: [Term] = []
   /// Is told of every step.
   var observer: ((Event, [Effect]) -> Void)?
   /// Effects of the last step.
-  public private(set) var effects: [Effect] = []
+  package private(set) var effects: [Effect] = []
 
-  public enum Finding: Hashable, Sendable, CustomStringConvertible {
+  package enum Finding: Hashable, Sendable, CustomStringConvertible {
     /// A peer said what no correct node says.
     case misbehaved(NodeID, String)
     case halted(HaltReason)
     /// An effect that cannot be right, whatever anybody said.
     case broken(String)
 
-    public var description: String {
+    package var description: String {
       switch self {
       case .misbehaved(let peer, let what): "node \(peer) misbehaved: \(what)"
       case .halted(let reason): "halted: \(reason)"
@@ -209,12 +209,12 @@ public final class CoreNode {
     }
   }
 
-  public enum ReadOutcome: Hashable, Sendable {
+  package enum ReadOutcome: Hashable, Sendable {
     case ready(LogIndex)
     case failed(Refusal)
   }
 
-  public init(
+  package init(
     _ member: Member, base: ConfigurationEntry, options: RaftOptions, seed: UInt64,
     at now: Duration
   ) {
@@ -230,17 +230,17 @@ public final class CoreNode {
       options: options, seed: seed, at: now)
   }
 
-  public var status: Status { core.status }
-  public var deadline: Duration? { isUp ? core.deadline : nil }
-  public var hasWrites: Bool { isUp && !writes.isEmpty }
-  public var hasInstall: Bool { isUp && (install != nil || inspection != nil) }
-  public var hasFetch: Bool { isUp && !(fetches.isEmpty && gone.isEmpty) }
-  public var hasUnapplied: Bool { isUp && commit > state.applied }
+  package var status: Status { core.status }
+  package var deadline: Duration? { isUp ? core.deadline : nil }
+  package var hasWrites: Bool { isUp && !writes.isEmpty }
+  package var hasInstall: Bool { isUp && (install != nil || inspection != nil) }
+  package var hasFetch: Bool { isUp && !(fetches.isEmpty && gone.isEmpty) }
+  package var hasUnapplied: Bool { isUp && commit > state.applied }
 
   func record(at index: LogIndex) -> CoreRecord? { log[index] }
 
   /// A name for a request, which nothing else has.
-  public func newRequest() -> RequestID {
+  package func newRequest() -> RequestID {
     lastRequest += 1
     let id = RequestID(rawValue: lastRequest)
     // Nobody answers for a node that is down.
@@ -253,7 +253,7 @@ public final class CoreNode {
   /// Takes an event, and carries out what follows.
   ///
   /// - Returns: messages that leave now.
-  public func step(
+  package func step(
     _ event: Event, with parcel: CoreParcel? = nil, at now: Duration
   ) -> [CoreParcel] {
     guard isUp else { return [] }
@@ -396,7 +396,7 @@ public final class CoreNode {
   // MARK: Disk
 
   /// The oldest `count` writes are done.
-  public func completeWrites(_ count: Int = .max, at now: Duration) -> [CoreParcel] {
+  package func completeWrites(_ count: Int = .max, at now: Duration) -> [CoreParcel] {
     guard isUp, !writes.isEmpty else { return [] }
     var leaving: [CoreParcel] = []
     var done = WriteID(rawValue: 0)
@@ -428,7 +428,7 @@ public final class CoreNode {
   }
 
   /// What is being received is on the disk and in the state machine.
-  public func completeInstall(at now: Duration) -> [CoreParcel] {
+  package func completeInstall(at now: Duration) -> [CoreParcel] {
     if isUp, let (info, records) = inspection.take() { return inspected(info, records, at: now) }
     guard isUp, let (info, state) = install else { return [] }
     // The log that it takes the place of is written first: one queue leads to the disk.
@@ -444,7 +444,7 @@ public final class CoreNode {
   }
 
   /// What is being received turns out not to be what it should.
-  public func failInstall(at now: Duration) -> [CoreParcel] {
+  package func failInstall(at now: Duration) -> [CoreParcel] {
     guard let uid = inspection.take()?.info.uid ?? install.take()?.info.uid else { return [] }
     return step(.shipmentFailed(uid), at: now)
   }
@@ -471,7 +471,7 @@ public final class CoreNode {
   }
 
   /// Entries that were asked for are there, up to `count` of them; or it is seen that a snapshot is not.
-  public func completeFetch(_ count: Int, at now: Duration) -> [CoreParcel] {
+  package func completeFetch(_ count: Int, at now: Duration) -> [CoreParcel] {
     guard isUp else { return [] }
     if let uid = gone.popLast() { return step(.fileGone(uid), at: now) }
     guard !fetches.isEmpty else { return [] }
@@ -499,7 +499,7 @@ public final class CoreNode {
   /// Applies up to `count` committed entries.
   ///
   /// - Returns: messages that leave, and the states that were passed.
-  public func apply(
+  package func apply(
     _ count: Int = .max, at now: Duration, _ passed: (CoreState) -> Void = { _ in }
   ) -> [CoreParcel] {
     guard hasUnapplied else { return [] }
@@ -517,7 +517,7 @@ public final class CoreNode {
   }
 
   /// Takes a snapshot of what is applied; `kept` entries stay behind it.
-  public func takeSnapshot(
+  package func takeSnapshot(
     bytes: Int, kept: UInt64, at now: Duration, using random: inout SplitMix64
   ) -> [CoreParcel] {
     guard isUp, install == nil, state.applied > disk.snapshot?.info.position.index ?? 0,
@@ -547,7 +547,7 @@ public final class CoreNode {
   // MARK: Crashes
 
   /// What is not on the disk is gone.
-  public func crash() {
+  package func crash() {
     isUp = false
     openRequests = []
     writes = []
@@ -584,7 +584,7 @@ public final class CoreNode {
   }
 
   /// Gives a node that is down another past: scripted entries of these terms.
-  public func rewrite(terms: [Term], hardState: HardState, mark: Mark? = nil) {
+  package func rewrite(terms: [Term], hardState: HardState, mark: Mark? = nil) {
     precondition(!isUp, "a node that is up has the past that it has")
     disk.log = CoreLog()
     disk.log.records = terms.enumerated().map { .scripted($1, at: LogIndex($0) + 1) }
@@ -593,9 +593,9 @@ public final class CoreNode {
   }
 
   /// The terms of the entries in the log, from the first one that it has.
-  public var terms: [Term] { log.records.map(\.term) }
+  package var terms: [Term] { log.records.map(\.term) }
 
-  public func start(at now: Duration) {
+  package func start(at now: Duration) {
     precondition(!isUp)
     isUp = true
     disk.boot.counter += 1

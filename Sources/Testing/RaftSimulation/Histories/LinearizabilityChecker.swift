@@ -8,18 +8,18 @@
 // What must always hold: an operation is placed before its answer comes, and one without an answer at any
 // time, be it after everything else.
 
-public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
-  public typealias Operation = RaftSimulation.Operation<Model.Input, Model.Output>
+package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
+  package typealias Operation = RaftSimulation.Operation<Model.Input, Model.Output>
 
   /// A key whose operations have no order, and how far they have one.
-  public struct Violation: Sendable, CustomStringConvertible {
-    public let key: String
+  package struct Violation: Sendable, CustomStringConvertible {
+    package let key: String
     /// The most operations that could be done one after the other, as places in the history.
-    public let order: [Int]
+    package let order: [Int]
     /// The answer that no order gives at that point, as a place in the history.
-    public let stuckAt: Int
+    package let stuckAt: Int
 
-    public var description: String {
+    package var description: String {
       "key “\(key)”: \(order.count) operations have an order, and then the answer of operation \(stuckAt) "
         + "cannot be"
     }
@@ -27,11 +27,11 @@ public struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
 
   private let model: Model
 
-  public init(_ model: Model) { self.model = model }
+  package init(_ model: Model) { self.model = model }
 
   /// - Returns: the first key, in the order of their first operations, that was not linearizable; nil if
   ///   all were.
-  public func violation(in history: [Operation]) -> Violation? {
+  package func violation(in history: [Operation]) -> Violation? {
     var keys: [String] = []
     var places: [String: [Int]] = [:]
     for (i, operation) in history.enumerated() {

@@ -4,19 +4,19 @@
 // after that, or never. It never counts as failed.
 
 /// An operation on one object of a model, in the times of one clock.
-public struct Operation<Input: Sendable, Output: Sendable>: Sendable {
+package struct Operation<Input: Sendable, Output: Sendable>: Sendable {
   /// The object; operations on different ones have nothing to do with each other.
-  public var key: String
-  public var input: Input
+  package var key: String
+  package var input: Input
   /// When it was asked for.
-  public var begin: UInt64
+  package var begin: UInt64
   /// What it was told; nil where the outcome is unknown.
-  public var output: Output?
+  package var output: Output?
   /// When it was told that. Without an output it means nothing.
-  public var end: UInt64
+  package var end: UInt64
 
   /// One that was answered.
-  public init(
+  package init(
     key: String = "", _ input: Input, from begin: UInt64, to end: UInt64, _ output: Output
   ) {
     precondition(begin <= end, "an answer before the question")
@@ -28,7 +28,7 @@ public struct Operation<Input: Sendable, Output: Sendable>: Sendable {
   }
 
   /// One whose outcome is unknown.
-  public init(key: String = "", _ input: Input, from begin: UInt64) {
+  package init(key: String = "", _ input: Input, from begin: UInt64) {
     self.key = key
     self.input = input
     self.begin = begin
@@ -38,7 +38,7 @@ public struct Operation<Input: Sendable, Output: Sendable>: Sendable {
 }
 
 /// What one object does, one operation after the other.
-public protocol SequentialModel: Sendable {
+package protocol SequentialModel: Sendable {
   associatedtype State: Hashable
   associatedtype Input: Sendable
   associatedtype Output: Sendable
@@ -55,8 +55,8 @@ public protocol SequentialModel: Sendable {
 }
 
 /// A register: it holds what was written last.
-public struct RegisterModel: SequentialModel {
-  public enum Input: Hashable, Sendable {
+package struct RegisterModel: SequentialModel {
+  package enum Input: Hashable, Sendable {
     case read
     case write(UInt64)
     /// Writes the second value if the register holds the first.
@@ -67,18 +67,18 @@ public struct RegisterModel: SequentialModel {
     case increment
   }
 
-  public enum Output: Hashable, Sendable {
+  package enum Output: Hashable, Sendable {
     case value(UInt64?)
     case written
     /// Whether it was done.
     case wasSet(Bool)
   }
 
-  public init() {}
+  package init() {}
 
-  public var initial: UInt64? { nil }
+  package var initial: UInt64? { nil }
 
-  public func state(after input: Input, on state: UInt64?, _ output: Output?) -> UInt64?? {
+  package func state(after input: Input, on state: UInt64?, _ output: Output?) -> UInt64?? {
     switch input {
     case .read: return output == nil || output == .value(state) ? .some(state) : nil
     case .write(let value): return output == nil || output == .written ? .some(value) : nil

@@ -5,13 +5,13 @@
 // from their code.
 
 import LogBuffers
-public import LogFormat
-public import LogIO
+package import LogFormat
+package import LogIO
 import LogRecovery
-public import SimulatedIO
+package import SimulatedIO
 
 /// What stopped a log.
-public enum CrashOrigin: String, Sendable, CaseIterable {
+package enum CrashOrigin: String, Sendable, CaseIterable {
   case crash
   /// A crash while the log was recovered from another one.
   case recovery
@@ -20,31 +20,31 @@ public enum CrashOrigin: String, Sendable, CaseIterable {
 }
 
 /// Is shown what is left of logs, once the simulator has recovered it and found it right.
-public protocol CrashVisitor: AnyObject {
+package protocol CrashVisitor: AnyObject {
   /// True if one more of this origin is wanted.
   func wants(_ origin: CrashOrigin) -> Bool
   func visit(_ crashed: CrashedDirectory)
 }
 
 /// A directory after a crash, and what the simulator says of it.
-public struct CrashedDirectory: Sendable {
-  public let origin: CrashOrigin
+package struct CrashedDirectory: Sendable {
+  package let origin: CrashOrigin
   /// How it came about, for people: a seed and its operations.
-  public let history: String
+  package let history: String
   /// The entries that the log has once it is open.
-  public let entries: [Entry]
+  package let entries: [Entry]
   /// What the next entry gets.
-  public let nextIndex: LogIndex
+  package let nextIndex: LogIndex
   /// The term of the last entry, or of the last that was compacted away.
-  public let lastTerm: Term
+  package let lastTerm: Term
   /// Exit status that `walinspect verify` owes it.
-  public let verifyStatus: Int
+  package let verifyStatus: Int
   /// Exit status that `raftlog read` owes it.
-  public let readStatus: Int
+  package let readStatus: Int
   private let image: DiskImage
 
   /// What both programs answer where there is no log.
-  public static let noLog = 66
+  package static let noLog = 66
 
   /// - Parameter disk: the disk on which `image` was recovered.
   init(
@@ -89,13 +89,13 @@ public struct CrashedDirectory: Sendable {
   }
 
   /// Names of its files, `quarantine/<name>` included.
-  public var fileNames: [String] { image.files.map(\.name) }
+  package var fileNames: [String] { image.files.map(\.name) }
 
   /// A simulated disk that holds it.
-  public var disk: SimulatedDisk { SimulatedDisk(image.state) }
+  package var disk: SimulatedDisk { SimulatedDisk(image.state) }
 
   /// Puts its files into an empty directory, byte for byte.
-  public func write(to directory: any StorageDirectory) throws(StorageError) {
+  package func write(to directory: any StorageDirectory) throws(StorageError) {
     for file in image.files {
       if let slash = file.name.firstIndex(of: "/") {
         try directory.makeDirectory(String(file.name[..<slash]))
@@ -107,7 +107,7 @@ public struct CrashedDirectory: Sendable {
   /// What the programs have to make of it, as lines: `verify STATUS`, `read STATUS`, `next INDEX
   /// TERM` (what the next entry gets), `from HISTORY`; then what `raftlog read --json` has to print
   /// of the log once it is open.
-  public var expectation: String {
+  package var expectation: String {
     var lines = [
       "verify \(verifyStatus)", "read \(readStatus)", "next \(nextIndex) \(lastTerm)",
       "from \(history): \(origin.rawValue)",

@@ -22,7 +22,7 @@ extension StorageExplorer {
   /// - Parameters:
   ///   - operations: what is done, in this order.
   ///   - finishesEach: false lets a call fail while other requests wait for the disk.
-  public func exploreFaults(_ operations: [StorageOperation], finishesEach: Bool = true) {
+  package func exploreFaults(_ operations: [StorageOperation], finishesEach: Bool = true) {
     let seed = drawSeed()
     let calm = SimulatedDisk()
     do {
@@ -140,7 +140,7 @@ extension StorageExplorer {
 
   /// Runs a sequence of operations under a cap on the log's bytes, on a disk that is too small, and
   /// with both. Appends fail; what was acknowledged stays, and compaction makes room.
-  public func exploreSpace(_ operations: [StorageOperation]) {
+  package func exploreSpace(_ operations: [StorageOperation]) {
     for limit in Limit.allCases {
       guard report.failures.count < 5 else { return }
       var options = options
@@ -181,7 +181,7 @@ extension StorageExplorer {
   }
 
   /// A sequence that fills the log, makes room and goes on, three times over, drawn.
-  public func spaceSequence() -> [StorageOperation] {
+  package func spaceSequence() -> [StorageOperation] {
     let filling: [StorageOperation] = [
       .large, .large, .large, .large, .large, .append, .batch, .burst,
     ]

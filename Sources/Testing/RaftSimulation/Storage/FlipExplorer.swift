@@ -13,34 +13,34 @@ import LogStorage
 import SimulatedIO
 
 /// What flipping came to.
-public struct FlipReport: Sendable {
-  public var bytes = 0
-  public var lengths = 0
+package struct FlipReport: Sendable {
+  package var bytes = 0
+  package var lengths = 0
   /// Pages that were put in the place of another.
-  public var pages = 0
+  package var pages = 0
   /// Per verdict, how often it was the gravest one.
-  public var verdicts: [String: Int] = [:]
-  public var failures: [String] = []
+  package var verdicts: [String: Int] = [:]
+  package var failures: [String] = []
 
-  public init() {}
+  package init() {}
 }
 
-public struct FlipExplorer {
+package struct FlipExplorer {
   private let log: StoppedLog
-  public private(set) var report = FlipReport()
+  package private(set) var report = FlipReport()
 
   /// Makes a small log with several segments, and stops it.
-  public init(stop: StopKind, seed: UInt64) throws {
+  package init(stop: StopKind, seed: UInt64) throws {
     log = try StoppedLog(small: stop, seed: seed)
   }
 
   /// Makes a log whose segments hold several batches each, one of them rewritten, and stops it.
-  public init(misdirecting stop: StopKind, seed: UInt64) throws {
+  package init(misdirecting stop: StopKind, seed: UInt64) throws {
     log = try StoppedLog(manyBatches: stop, seed: seed)
   }
 
   /// Makes a small log whose last write brought so many batches, and has it die behind that.
-  public init(lastWriteOf batches: Int, seed: UInt64) throws {
+  package init(lastWriteOf batches: Int, seed: UInt64) throws {
     log = try StoppedLog(lastWriteOf: batches, seed: seed)
   }
 
@@ -48,10 +48,10 @@ public struct FlipExplorer {
   private var model: LogModel { log.model }
 
   /// Bytes of the directory.
-  public var bytes: Int { image.files.reduce(0) { $0 + $1.content.count } }
+  package var bytes: Int { image.files.reduce(0) { $0 + $1.content.count } }
 
   /// Flips one bit of every `step`-th byte.
-  public mutating func flipAll(every step: Int = 1) {
+  package mutating func flipAll(every step: Int = 1) {
     for (i, file) in image.files.enumerated() {
       for offset in stride(from: 0, to: file.content.count, by: step) {
         guard report.failures.count < 5 else { return }
@@ -65,7 +65,7 @@ public struct FlipExplorer {
   }
 
   /// Shortens the segment that was written last to every `step`-th length.
-  public mutating func shortenAll(every step: Int = 1) {
+  package mutating func shortenAll(every step: Int = 1) {
     guard let i = image.files.lastIndex(where: { SegmentName($0.name) != nil }) else { return }
     let file = image.files[i]
     for length in stride(from: 0, to: file.content.count, by: step) {
@@ -79,7 +79,7 @@ public struct FlipExplorer {
 
   /// Puts every page of each segment in the place of every other one: what a device leaves that
   /// writes a page to the wrong place, or reads it from there.
-  public mutating func misdirectAll() {
+  package mutating func misdirectAll() {
     let active = image.files.lastIndex { SegmentName($0.name) != nil }
     for (i, file) in image.files.enumerated() where SegmentName(file.name) != nil {
       let count = file.content.count / Layout.page

@@ -6,18 +6,18 @@
 // clean close, and three are of crashes during a recovery.
 
 import LogBuffers
-public import LogIO
+package import LogIO
 
-public final class ImageWriter: CrashVisitor {
+package final class ImageWriter: CrashVisitor {
   private let path: String
   private let directory: POSIXDirectory
   private let total: Int
   /// How many images there will be of each origin, and how many there may be by now.
   private let totals: [CrashOrigin: Int]
   private var allowed: [CrashOrigin: Int] = [:]
-  public private(set) var written: [CrashOrigin: Int] = [:]
+  package private(set) var written: [CrashOrigin: Int] = [:]
   /// The call that failed and ended the writing.
-  public private(set) var failure: StorageError?
+  package private(set) var failure: StorageError?
 
   /// A seed that has given nothing for so many sequences has nothing to give.
   private static let sequencesMax = 100
@@ -25,7 +25,7 @@ public final class ImageWriter: CrashVisitor {
   /// - Parameters:
   ///   - path: a directory that holds no images; made if it is not there.
   ///   - count: how many images to write, at least one.
-  public init(path: String, count: Int) throws(StorageError) {
+  package init(path: String, count: Int) throws(StorageError) {
     precondition(count >= 1, "no images to write")
     self.path = path
     total = count
@@ -35,7 +35,7 @@ public final class ImageWriter: CrashVisitor {
   }
 
   /// How many images were written.
-  public var count: Int { written.values.reduce(0, +) }
+  package var count: Int { written.values.reduce(0, +) }
 
   /// Explores seeds, sparsely, until each has given its share of images.
   ///
@@ -43,7 +43,7 @@ public final class ImageWriter: CrashVisitor {
   ///   - seeds: explored in their order.
   ///   - every: a crash is tried at one point in so many.
   /// - Returns: what was seen on the way, failures included.
-  public func run(seeds: ClosedRange<UInt64>, every: UInt64) -> StorageReport {
+  package func run(seeds: ClosedRange<UInt64>, every: UInt64) -> StorageReport {
     var exploration = StorageExploration()
     exploration.pointsEvery = every
     exploration.imagesPerPoint = 1
@@ -72,11 +72,11 @@ public final class ImageWriter: CrashVisitor {
 
   private var wantsAny: Bool { CrashOrigin.allCases.contains(where: wants) }
 
-  public func wants(_ origin: CrashOrigin) -> Bool {
+  package func wants(_ origin: CrashOrigin) -> Bool {
     failure == nil && written[origin, default: 0] < allowed[origin, default: 0]
   }
 
-  public func visit(_ crashed: CrashedDirectory) {
+  package func visit(_ crashed: CrashedDirectory) {
     let number = String(count + 1)
     let name = String(repeating: "0", count: max(0, 5 - number.count)) + number
     do {

@@ -13,28 +13,28 @@ import LogStorage
 import SimulatedIO
 
 /// What exploring repairs came to.
-public struct RepairReport: Sendable {
+package struct RepairReport: Sendable {
   /// Repairs that were carried out.
-  public var repairs = 0
+  package var repairs = 0
   /// Repairs that gave something up.
-  public var repairsWithLoss = 0
+  package var repairsWithLoss = 0
   /// Logs that ended in the middle of a write that was to replace a suffix.
-  public var tornTails = 0
+  package var tornTails = 0
   /// Places before such an end that were zeroed.
-  public var injuriesBeforeTails = 0
+  package var injuriesBeforeTails = 0
   /// Places in a repair at which a crash was tried.
-  public var crashPoints = 0
+  package var crashPoints = 0
   /// Images of a crash that were repaired again.
-  public var states = 0
+  package var states = 0
   /// Of these, images from which the first repair was not there yet, and its work was done again.
-  public var statesRepeated = 0
+  package var statesRepeated = 0
   /// Per row that refused, how many repairs met it.
-  public var verdicts: [String: Int] = [:]
-  public var failures: [String] = []
+  package var verdicts: [String: Int] = [:]
+  package var failures: [String] = []
 
-  public init() {}
+  package init() {}
 
-  public mutating func add(_ other: RepairReport) {
+  package mutating func add(_ other: RepairReport) {
     repairs += other.repairs
     repairsWithLoss += other.repairsWithLoss
     tornTails += other.tornTails
@@ -47,7 +47,7 @@ public struct RepairReport: Sendable {
   }
 }
 
-public struct RepairExplorer {
+package struct RepairExplorer {
   /// What is done to a log.
   private enum Injury: String, CaseIterable {
     /// A bit of a segment is flipped, behind its header.
@@ -78,12 +78,12 @@ public struct RepairExplorer {
   private let options: EngineOptions
   private let imagesPerPoint: Int
   private var digests: Set<UInt64> = []
-  public private(set) var report = RepairReport()
+  package private(set) var report = RepairReport()
 
   /// - Parameters:
   ///   - seed: what damage and crashes are drawn from.
   ///   - imagesPerPoint: images tried at one crash point at most.
-  public init(seed: UInt64, imagesPerPoint: Int = 8) {
+  package init(seed: UInt64, imagesPerPoint: Int = 8) {
     self.seed = seed
     self.imagesPerPoint = imagesPerPoint
     random = SplitMix64(seed: seed)
@@ -95,7 +95,7 @@ public struct RepairExplorer {
   }
 
   /// Makes a log, injures it in `count` ways, and explores the repair of each, either side kept.
-  public mutating func explore(injuries count: Int = 6) {
+  package mutating func explore(injuries count: Int = 6) {
     do {
       let written = try write()
       for _ in 0..<count {

@@ -14,35 +14,35 @@ import SimulatedIO
 import SystemPackage
 
 /// What unreadable sectors came to.
-public struct SectorReport: Sendable {
-  public var sectors = 0
+package struct SectorReport: Sendable {
+  package var sectors = 0
   /// Files that did not open.
-  public var files = 0
+  package var files = 0
   /// Reads that failed once.
-  public var reads = 0
+  package var reads = 0
   /// Directories that were not opened, and directories that were.
-  public var refusals = 0
-  public var openings = 0
+  package var refusals = 0
+  package var openings = 0
   /// Per row, how often it was among the findings.
-  public var verdicts: [String: Int] = [:]
-  public var failures: [String] = []
+  package var verdicts: [String: Int] = [:]
+  package var failures: [String] = []
 
-  public init() {}
+  package init() {}
 }
 
-public struct SectorExplorer {
+package struct SectorExplorer {
   private let log: StoppedLog
   /// Bytes of each file that the log needs, or looks at.
   private let extents: [String: Int]
-  public private(set) var report = SectorReport()
+  package private(set) var report = SectorReport()
 
   /// Makes a small log with several segments, and stops it.
-  public init(stop: StopKind, seed: UInt64) throws {
+  package init(stop: StopKind, seed: UInt64) throws {
     try self.init(StoppedLog(small: stop, seed: seed))
   }
 
   /// Makes a log whose segments hold several batches each, one of them rewritten, and stops it.
-  public init(manyBatches stop: StopKind, seed: UInt64) throws {
+  package init(manyBatches stop: StopKind, seed: UInt64) throws {
     try self.init(StoppedLog(manyBatches: stop, seed: seed))
   }
 
@@ -63,7 +63,7 @@ public struct SectorExplorer {
   }
 
   /// Sectors of the directory.
-  public var sectors: Int { log.image.files.reduce(0) { $0 + Self.sectors(of: $1.content.count) } }
+  package var sectors: Int { log.image.files.reduce(0) { $0 + Self.sectors(of: $1.content.count) } }
 
   private static func sectors(of bytes: Int) -> Int {
     (bytes + DiskState.sector - 1) / DiskState.sector
@@ -74,7 +74,7 @@ public struct SectorExplorer {
   ]
 
   /// All of the below.
-  public mutating func exploreAll() {
+  package mutating func exploreAll() {
     hideAll()
     hideCopies()
     closeAll()
@@ -82,7 +82,7 @@ public struct SectorExplorer {
   }
 
   /// Hides each sector of each file in turn.
-  public mutating func hideAll() {
+  package mutating func hideAll() {
     for file in log.image.files {
       for sector in 0..<Self.sectors(of: file.content.count) {
         report.sectors += 1
@@ -95,7 +95,7 @@ public struct SectorExplorer {
   }
 
   /// Hides each pair of sectors in the two copies of the manifest, and of the hard state.
-  public mutating func hideCopies() {
+  package mutating func hideCopies() {
     for names in [ManifestHeader.names, VoteFile.names] {
       let counts = names.map { Self.sectors(of: extents[$0] ?? 0) }
       for first in 0..<counts[0] {
@@ -112,7 +112,7 @@ public struct SectorExplorer {
   }
 
   /// Lets each file in turn not open, for each of some reasons.
-  public mutating func closeAll() {
+  package mutating func closeAll() {
     for file in log.image.files {
       for errno in Self.openErrors {
         report.files += 1
@@ -124,7 +124,7 @@ public struct SectorExplorer {
   }
 
   /// Lets each read of an opening in turn fail once.
-  public mutating func failEachRead() {
+  package mutating func failEachRead() {
     let calm = SimulatedDisk(log.image.state)
     guard (try? LogOpener.open(calm, options: log.options, seed: 1)) != nil, calm.reads > 0 else {
       report.failures.append("\(log.stop) stop: the log does not open")

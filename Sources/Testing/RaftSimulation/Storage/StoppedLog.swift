@@ -9,7 +9,7 @@ import LogStorage
 import SimulatedIO
 
 /// How a log was left before the damage.
-public enum StopKind: String, Sendable, CaseIterable {
+package enum StopKind: String, Sendable, CaseIterable {
   case clean, crash
 }
 

@@ -12,15 +12,15 @@ import LogStorage
 import SimulatedIO
 
 /// Something that a client, the machine or time does to a log.
-public enum StorageOperation: String, Sendable, CaseIterable {
+package enum StorageOperation: String, Sendable, CaseIterable {
   case append, batch, large, truncate, compact, hardState, idle, sync, kill, close
   /// Several requests at once: the engine has them all before the disk has done anything for one.
   case burst
 }
 
 /// A finding of the simulation: what was expected, and what was there.
-public struct SimulationFailure: Error, Sendable, CustomStringConvertible {
-  public var description: String
+package struct SimulationFailure: Error, Sendable, CustomStringConvertible {
+  package var description: String
   /// True when the log did not open because a call failed.
   var isRefusedOpening = false
 

@@ -8,36 +8,36 @@ import LogFormat
 import LogIO
 import LogRecovery
 import LogStorage
-public import SimulatedIO
+package import SimulatedIO
 
 /// What an exploration saw.
-public struct StorageReport: Sendable {
-  public var sequences = 0
+package struct StorageReport: Sendable {
+  package var sequences = 0
   /// Places in a sequence at which a crash was tried.
-  public var crashPoints = 0
+  package var crashPoints = 0
   /// Distinct disk images that were recovered, by hash.
-  public var digests: Set<UInt64> = []
-  public var states: Int { digests.count }
+  package var digests: Set<UInt64> = []
+  package var states: Int { digests.count }
   /// Of these, as each explorer counts its own, images of a crash during the recovery from another.
-  public var statesInRecovery = 0
+  package var statesInRecovery = 0
   /// Compactions that were asked for while a truncation still waited for the disk.
-  public var compactionsBehindTruncation = 0
+  package var compactionsBehindTruncation = 0
   /// Failures of a call that were tried, and images of a power cut after them.
-  public var faults = 0
-  public var faultStates = 0
+  package var faults = 0
+  package var faultStates = 0
   /// Times that requests failed for want of space.
-  public var failuresForSpace = 0
+  package var failuresForSpace = 0
   /// Appends that were done after such a failure and a compaction behind it.
-  public var appendsResumed = 0
+  package var appendsResumed = 0
   /// Images per row of the decision table.
-  public var verdicts: [String: Int] = [:]
+  package var verdicts: [String: Int] = [:]
   /// Distinct images that show each fate, images of a crash during a recovery included.
-  public var fates: [CrashFate: Int] = [:]
-  public var failures: [String] = []
+  package var fates: [CrashFate: Int] = [:]
+  package var failures: [String] = []
 
-  public init() {}
+  package init() {}
 
-  public mutating func add(_ other: StorageReport) {
+  package mutating func add(_ other: StorageReport) {
     sequences += other.sequences
     crashPoints += other.crashPoints
     digests.formUnion(other.digests)
@@ -54,21 +54,21 @@ public struct StorageReport: Sendable {
 }
 
 /// How much is tried.
-public struct StorageExploration: Sendable {
+package struct StorageExploration: Sendable {
   /// Images tried at one crash point at most.
-  public var imagesPerPoint = 600
+  package var imagesPerPoint = 600
   /// One image in so many is crashed again while it is recovered.
-  public var recoveryCrashEvery: UInt64 = 40
+  package var recoveryCrashEvery: UInt64 = 40
   /// One image in so many is appended to, closed and opened again after its recovery.
-  public var continueEvery: UInt64 = 25
+  package var continueEvery: UInt64 = 25
   /// One operation in so many of a drawn sequence is a burst; 0 for none.
-  public var burstEvery: UInt64 = 4
+  package var burstEvery: UInt64 = 4
   /// A crash is tried at one point in so many, and wherever the log was closed.
-  public var pointsEvery: UInt64 = 1
+  package var pointsEvery: UInt64 = 1
   /// True when the images of a point are drawn, and not gone through in order.
-  public var drawsImages = false
+  package var drawsImages = false
 
-  public init() {}
+  package init() {}
 }
 
 /// The states of a disk that a crash is tried on, each with what may be left of the log.
@@ -87,19 +87,19 @@ private final class CrashRecord {
   }
 }
 
-public final class StorageExplorer {
+package final class StorageExplorer {
   private let exploration: StorageExploration
   let options: EngineOptions
   private var random: SplitMix64
   private let seed: UInt64
   /// Draws bursts, apart from everything else: without them a seed does what it always did.
   private var bursts: SplitMix64
-  public internal(set) var report = StorageReport()
+  package internal(set) var report = StorageReport()
   /// Shown the images that it wants.
-  public var visitor: (any CrashVisitor)?
+  package var visitor: (any CrashVisitor)?
   private var operations: [StorageOperation] = []
 
-  public init(seed: UInt64, exploration: StorageExploration = StorageExploration()) {
+  package init(seed: UInt64, exploration: StorageExploration = StorageExploration()) {
     self.seed = seed
     self.exploration = exploration
     random = SplitMix64(seed: seed)
@@ -129,7 +129,7 @@ public final class StorageExplorer {
   }
 
   /// Runs a sequence of operations, with a crash before every change it makes.
-  public func explore(_ operations: [StorageOperation]) {
+  package func explore(_ operations: [StorageOperation]) {
     report.sequences += 1
     self.operations = operations
     let disk = SimulatedDisk()
@@ -251,20 +251,20 @@ public final class StorageExplorer {
 
 extension StorageExplorer {
   /// Every sequence of three operations whose number is in `range`; there are `sequencesOfThree`.
-  public static var sequencesOfThree: Int {
+  package static var sequencesOfThree: Int {
     let count = StorageOperation.allCases.count
     return count * count * count
   }
 
   /// The sequence of three operations with this number.
-  public static func sequence(_ number: Int) -> [StorageOperation] {
+  package static func sequence(_ number: Int) -> [StorageOperation] {
     let all = StorageOperation.allCases
     let count = all.count
     return [all[number / count / count % count], all[number / count % count], all[number % count]]
   }
 
   /// A longer sequence, drawn.
-  public func randomSequence() -> [StorageOperation] {
+  package func randomSequence() -> [StorageOperation] {
     let single = StorageOperation.allCases.filter { $0 != .burst }
     let count = 4 + Int(random.next() % 9)
     let drawn = (0..<count).map { _ in single[Int(random.next() % UInt64(single.count))] }

@@ -43,7 +43,7 @@ struct Inspection {
   ///
   /// - Throws: `Failure` with status 66 if there is no log.
   init(
-    _ path: String, depth: DirectoryEvidence.Depth = .batchIndexes, label: String = "reading"
+    _ path: String, depth: ScanDepth = .batchIndexes, label: String = "reading"
   ) throws {
     let directory: any StorageDirectory
     do throws(StorageError) {
@@ -60,7 +60,7 @@ struct Inspection {
     if diagnosis.isUnborn { throw Self.noLog(path, "no log was ever started in this directory") }
   }
 
-  private init(detached path: String, depth: DirectoryEvidence.Depth, label: String) throws {
+  private init(detached path: String, depth: ScanDepth, label: String) throws {
     let (parent, name) = try Self.place(of: path)
     let segment = try LooseSegment(name, in: parent)
     let directory = try LooseSegment.directory(of: [segment], over: parent, path: parent.path)
@@ -71,7 +71,7 @@ struct Inspection {
 
   init(
     _ path: String, _ directory: any StorageDirectory, isDetached: Bool, isStandIn: Bool = false,
-    realNames: [String: String] = [:], depth: DirectoryEvidence.Depth, label: String
+    realNames: [String: String] = [:], depth: ScanDepth, label: String
   ) throws {
     self.path = path
     self.directory = directory
@@ -142,7 +142,7 @@ extension Inspection {
   /// What the segments' own headers add up to, where the manifest is gone and they can be trusted.
   private static func rebuild(
     _ look: DirectoryLook, _ path: String, _ directory: any StorageDirectory,
-    depth: DirectoryEvidence.Depth, label: String
+    depth: ScanDepth, label: String
   ) throws -> [Inspection] {
     let (diagnosis, evidence) = (look.diagnosis, look.diagnosis.evidence)
     guard evidence.manifest == nil || diagnosis.hidesManifest, !diagnosis.isUnborn,

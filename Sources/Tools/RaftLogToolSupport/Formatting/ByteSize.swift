@@ -1,8 +1,8 @@
 // ByteSize: a count of bytes as people write it.
 
 /// `4096`, `64MiB` (of 1024) or `250 MB` (of 1000).
-public struct ByteSize: Hashable, Sendable {
-  public var bytes: Int
+package struct ByteSize: Hashable, Sendable {
+  package var bytes: Int
 
   private static let units: [(name: String, bytes: Int)] = [
     ("kib", 1 << 10), ("mib", 1 << 20), ("gib", 1 << 30), ("tib", 1 << 40), ("kb", 1000),
@@ -10,7 +10,7 @@ public struct ByteSize: Hashable, Sendable {
   ]
 
   /// - Returns: nil for what is no size, or one that no file has.
-  public init?(_ text: String) {
+  package init?(_ text: String) {
     let digits = text.prefix { $0.isASCII && $0.isNumber }
     let unit = text.dropFirst(digits.count).drop { $0 == " " }.lowercased()
     let factor = unit.isEmpty ? 1 : Self.units.first { $0.name == unit }?.bytes

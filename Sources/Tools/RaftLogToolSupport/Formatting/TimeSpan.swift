@@ -1,15 +1,15 @@
 // TimeSpan: a duration as people write it.
 
 /// `500ms`, `90s`, `30m`, `24h` or `7d`.
-public struct TimeSpan: Hashable, Sendable {
-  public var duration: Duration
+package struct TimeSpan: Hashable, Sendable {
+  package var duration: Duration
 
   private static let units: [(name: String, milliseconds: Int64)] = [
     ("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000),
   ]
 
   /// - Returns: nil for what is no duration, for none at all, and for one of more than a thousand years.
-  public init?(_ text: String) {
+  package init?(_ text: String) {
     let digits = text.prefix { $0.isASCII && $0.isNumber }
     let unit = text.dropFirst(digits.count).drop { $0 == " " }
     guard let number = Int64(digits), let factor = Self.units.first(where: { $0.name == unit }),

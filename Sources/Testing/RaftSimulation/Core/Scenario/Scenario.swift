@@ -24,26 +24,26 @@
 import LogFormat
 import Raft
 
-public struct ScenarioError: Error, CustomStringConvertible {
-  public let line: Int
-  public let statement: String
-  public let reason: String
+package struct ScenarioError: Error, CustomStringConvertible {
+  package let line: Int
+  package let statement: String
+  package let reason: String
 
-  public var description: String { "line \(line), “\(statement)”: \(reason)" }
+  package var description: String { "line \(line), “\(statement)”: \(reason)" }
 }
 
-public final class Scenario {
+package final class Scenario {
   private var group = CoreGroup(voters: 1)
   private var hasGroup = false
   private var requests: [String: (node: NodeID, id: RequestID)] = [:]
   private var line = 0
   private var statement = ""
   /// Statements, and what each led to.
-  public private(set) var transcript = ""
+  package private(set) var transcript = ""
 
-  public init() {}
+  package init() {}
 
-  public func run(_ text: String) throws(ScenarioError) {
+  package func run(_ text: String) throws(ScenarioError) {
     for (number, raw) in text.split(separator: "\n", omittingEmptySubsequences: false).enumerated()
     {
       let code = raw.split(separator: "#", maxSplits: 1, omittingEmptySubsequences: false)[0]
