@@ -25,8 +25,8 @@ import Testing
   private func state(in file: [UInt8]) throws -> String {
     let bytes = Bytes(file)
     let header = try SnapshotHeader(decoding: bytes.span)
-    let start = max(header.bytes, bytes.count - SnapshotEnd.bytes)
-    let end = try SnapshotEnd(decoding: bytes[start..<bytes.count].span, at: start)
+    let start = max(header.bytes, bytes.count - SnapshotFooter.bytes)
+    let end = try SnapshotFooter(decoding: bytes[start..<bytes.count].span, at: start)
     var decoder = SnapshotDecoder(header: bytes[0..<header.bytes].span, end: end)
     var state = ""
     #expect(decoder.remaining == end.stateBytes)

@@ -33,10 +33,10 @@ struct VoteFileTests {
   }
 
   @Test(arguments: [
-    Mark(term: 7, mayHaveHeld: nil), Mark(term: 0, mayHaveHeld: LogPosition()),
-    Mark(term: 7, mayHaveHeld: LogPosition(term: 6, index: Layout.indexMax)),
+    LossRecord(term: 7, mayHaveHeld: nil), LossRecord(term: 0, mayHaveHeld: LogPosition()),
+    LossRecord(term: 7, mayHaveHeld: LogPosition(term: 6, index: Layout.indexMax)),
   ])
-  func aMarkComesBackWithIt(_ mark: Mark) throws {
+  func aMarkComesBackWithIt(_ mark: LossRecord) throws {
     var marked = file(HardState(term: 7, vote: 3))
     marked.mark = mark
     #expect(try decode(marked.encoded()) == marked)
@@ -45,7 +45,7 @@ struct VoteFileTests {
 
   @Test func whoseItIsComesBackWithIt() throws {
     var vote = file(HardState(term: 7, vote: 3))
-    vote.isOfMember = true
+    vote.isClusterMember = true
     #expect(try decode(vote.encoded()) == vote)
     #expect(refusal { try decode(falsified(at: 81, with: UInt8(2))) } == .inconsistent)
   }

@@ -50,7 +50,7 @@ import Testing
     let file = try POSIXDirectory(path: place.path).open("file", .create)
     let (old, new, ahead) = (UInt8(9), UInt8(7), 32768)
     try file.write(Bytes([UInt8](repeating: old, count: 1 << 20)), at: 0)
-    try file.write(Bytes([UInt8](repeating: new, count: count)), at: 65536, zerosBehind: ahead)
+    try file.write(Bytes([UInt8](repeating: new, count: count)), at: 65536, trailingZeros: ahead)
     try file.sync()
     let read = try file.read(1 << 20, at: 0).array
     #expect(read.count == 1 << 20 && read[..<65536].allSatisfy { $0 == old })

@@ -35,10 +35,10 @@ import Testing
   @Test func aShortWriteWithZerosBehindItIsContinued() async {
     await #expect(processExitsWith: .success) {
       try Self.withFile(ofAtMost: 12288) { (file: any StorageFile) throws in
-        try file.write(Self.bytes, at: 0, zerosBehind: 65536)
+        try file.write(Self.bytes, at: 0, trailingZeros: 65536)
         #expect(try file.read(8192, at: 0) == Self.bytes)
         let error = #expect(throws: StorageError.self) {
-          try file.write(Self.bytes, at: 8192, zerosBehind: 65536)
+          try file.write(Self.bytes, at: 8192, trailingZeros: 65536)
         }
         #expect(error?.errno == .fileTooLarge && error?.offset == 12288)
       }

@@ -11,7 +11,7 @@ import Testing
 enum EveryEvidence {
   static let breaks: [BreakFacts] = BreakShape.allCases.flatMap { shape in
     LaterFrames.allCases.flatMap { later in
-      BreakFacts.Mark.allCases.flatMap { mark in
+      BreakFacts.WatermarkPosition.allCases.flatMap { mark in
         BreakFacts.Place.allCases.flatMap { place in
           BreakFacts.Stop.allCases.flatMap { stop in
             [false, true].map { hidesLater in
@@ -82,7 +82,7 @@ extension VoteFacts {
 struct DecisionTableTests {
   /// A break above the mark in the last segment, after an unclean stop.
   private func tail(
-    _ shape: BreakShape, _ later: LaterFrames = .none, mark: BreakFacts.Mark = .above,
+    _ shape: BreakShape, _ later: LaterFrames = .none, mark: BreakFacts.WatermarkPosition = .above,
     place: BreakFacts.Place = .active, stop: BreakFacts.Stop = .unclean, hidesLater: Bool = false
   ) -> Verdict {
     BreakFacts(
@@ -167,42 +167,43 @@ struct DecisionTableTests {
   /// @H "a bad trailing marker beyond 'closed'": healed.
   @Test func whatLiesBehindACloseIsNobodysData() {
     for shape in BreakShape.allCases where shape != .zeros {
-      #expect(tail(shape, stop: .clean) == .behindClose)
+      #expect(tail(shape, stop: .clean) == .dataAfterClose)
       #expect(tail(shape, mark: .atOrBelow, stop: .clean).refusesOpening)
     }
   }
 
   /// @I "footer bad, body and chain good": healed, rebuilt.
   @Test func aBadFooterIsRebuilt() {
-    #expect(Verdict.decide(.footer(.damaged)) == .healedFooter)
-    #expect(Verdict.decide(.footer(.undelivered)) == .healedFooter)
+    #expect(Verdict.decide(.footer(.damaged)) == .badFooter)
+    #expect(Verdict.decide(.footer(.undelivered)) == .badFooter)
     #expect(Verdict.decide(.footer(.valid)) == .clean)
   }
 
   /// @J "header bad, batches with its salt found": healed, rebuilt.
   @Test func aBadHeaderIsRestored() {
-    #expect(Verdict.decide(.header(.damaged)) == .healedHeader)
-    #expect(Verdict.decide(.header(.undelivered)) == .healedHeader)
+    #expect(Verdict.decide(.header(.damaged)) == .badHeader)
+    #expect(Verdict.decide(.header(.undelivered)) == .badHeader)
     #expect(Verdict.decide(.header(.valid)) == .clean)
   }
 
   /// @K "one vote file bad or older": healed, rebuilt from the other.
   @Test func oneVoteFileIsEnough() {
     for bad in [VoteFacts.Copy.missing, .unusable, .undelivered] {
-      #expect(votes(.usable, bad) == .healedVote && votes(bad, .usable) == .healedVote)
+      #expect(votes(.usable, bad) == .badVoteCopy && votes(bad, .usable) == .badVoteCopy)
     }
-    #expect(votes(.usable, .usable, .different) == .healedVote)
+    #expect(votes(.usable, .usable, .different) == .badVoteCopy)
     #expect(votes(.usable, .usable) == .clean)
   }
 
   /// @L "one manifest copy bad, shorter or torn": healed, rebuilt from the other.
   @Test func oneManifestIsEnough() {
     for bad in [ManifestFacts.Copy.missing, .unusable, .undelivered, .undeliveredTail] {
-      #expect(manifest(.clean, bad) == .healedManifest && manifest(bad, .clean) == .healedManifest)
+      #expect(
+        manifest(.clean, bad) == .badManifestCopy && manifest(bad, .clean) == .badManifestCopy)
     }
-    #expect(manifest(.clean, .clean, .firstIsLonger) == .healedManifest)
-    #expect(manifest(.clean, .damagedTail, .firstIsLonger) == .healedManifest)
-    #expect(manifest(.damagedTail, .clean, .secondIsLonger) == .healedManifest)
+    #expect(manifest(.clean, .clean, .firstIsLonger) == .badManifestCopy)
+    #expect(manifest(.clean, .damagedTail, .firstIsLonger) == .badManifestCopy)
+    #expect(manifest(.damagedTail, .clean, .secondIsLonger) == .badManifestCopy)
     #expect(manifest(.clean, .clean) == .clean)
   }
 
@@ -295,8 +296,8 @@ struct DecisionTableTests {
 
   /// @V The order "first start": "no manifest, no batch and no vote generation above 0: start over".
   @Test func aDirectoryWithoutALogMayBecomeOne() {
-    #expect(manifest(.missing, .missing, isBorn: false) == .unborn)
-    #expect(!Verdict.unborn.refusesOpening && Verdict.unborn.severity == .clean)
+    #expect(manifest(.missing, .missing, isBorn: false) == .uninitialized)
+    #expect(!Verdict.uninitialized.refusesOpening && Verdict.uninitialized.severity == .clean)
   }
 
   /// @W "unknown incompatible bit or newer major": unsupported, refuse, touch nothing.
@@ -355,7 +356,7 @@ struct DecisionTableTests {
 struct DecisionPropertyTests {
   /// Verdicts after which what follows the break is gone, or passed over.
   private static let cuts: Set<Verdict> = [
-    .clean, .tornBody, .tornFrame, .tornSeveral, .ambiguousTail, .behindClose,
+    .clean, .tornBody, .tornFrame, .tornSeveral, .ambiguousTail, .dataAfterClose,
   ]
 
   /// The combinations are all there; the tests below would say little about fewer.
@@ -530,19 +531,19 @@ struct DecisionPropertyTests {
     #expect(hidden.count == (49 - 25) * 16)
     for facts in hidden where facts.order != .conflict {
       #expect(
-        [.healedManifest, .inputOutput, .unsupported].contains(facts.verdict), "\(facts)")
+        [.badManifestCopy, .inputOutput, .unsupported].contains(facts.verdict), "\(facts)")
     }
-    for facts in hidden where facts.verdict == .healedManifest {
+    for facts in hidden where facts.verdict == .badManifestCopy {
       #expect(facts.copies.contains(.clean) && !facts.isCarriedBeyond, "\(facts)")
     }
     for facts in EveryEvidence.votes where facts.copies.contains(.undelivered) {
-      #expect([.healedVote, .inputOutput, .unsupported].contains(facts.verdict), "\(facts)")
+      #expect([.badVoteCopy, .inputOutput, .unsupported].contains(facts.verdict), "\(facts)")
     }
   }
 
   /// A log whose manifest cannot be read never starts anew over what is there.
   @Test func aLogIsStartedOnlyWhereThereWasNone() {
-    for facts in EveryEvidence.manifests where facts.verdict == .unborn {
+    for facts in EveryEvidence.manifests where facts.verdict == .uninitialized {
       #expect(facts.copies == [.missing, .missing] && !facts.isBorn)
     }
   }
@@ -553,7 +554,8 @@ struct DecisionPropertyTests {
       && !facts.copies.contains(.undeliveredTail)
     {
       #expect(
-        [.manifestLost, .unborn, .unsupported, .inputOutput].contains(facts.verdict), "\(facts)")
+        [.manifestLost, .uninitialized, .unsupported, .inputOutput].contains(facts.verdict),
+        "\(facts)")
     }
     for facts in EveryEvidence.votes where !facts.copies.contains(.usable) {
       #expect([.voteLost, .unsupported, .inputOutput].contains(facts.verdict), "\(facts)")

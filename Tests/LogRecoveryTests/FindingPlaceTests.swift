@@ -27,7 +27,7 @@ import Testing
     let log = try log()
     try log.disk.remove(name)
     let finding = try finding(log)
-    #expect(finding.verdict == .healedManifest && finding.file == name && finding.offset == 0)
+    #expect(finding.verdict == .badManifestCopy && finding.file == name && finding.offset == 0)
   }
 
   @Test(arguments: ManifestHeader.names)
@@ -35,7 +35,7 @@ import Testing
     let log = try log()
     try log.disk.flip(name, at: 100)
     let finding = try finding(log)
-    #expect(finding.verdict == .healedManifest && finding.file == name && finding.offset == 8)
+    #expect(finding.verdict == .badManifestCopy && finding.file == name && finding.offset == 8)
   }
 
   @Test(arguments: ManifestHeader.names)
@@ -76,13 +76,13 @@ import Testing
     let log = try log()
     try log.disk.flip(name, at: 100)
     let finding = try finding(log)
-    #expect(finding.verdict == .healedVote && finding.file == name && finding.offset == 8)
+    #expect(finding.verdict == .badVoteCopy && finding.file == name && finding.offset == 8)
   }
 
   @Test func rangesAreOneEntryOrMany() {
-    #expect(Words.entries(4, 3) == "no entry")
-    #expect(Words.entries(4, 4) == "entry 4")
-    #expect(Words.entries(4...9) == "entries 4-9")
-    #expect(Words.entries(4, nil) == "entries from 4 on")
+    #expect(RangeFormat.entries(4, 3) == "no entry")
+    #expect(RangeFormat.entries(4, 4) == "entry 4")
+    #expect(RangeFormat.entries(4...9) == "entries 4-9")
+    #expect(RangeFormat.entries(4, nil) == "entries from 4 on")
   }
 }

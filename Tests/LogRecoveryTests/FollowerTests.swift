@@ -1,4 +1,4 @@
-// LogFollower: every entry once and in order, and no truncation passed over in silence.
+// LogTailer: every entry once and in order, and no truncation passed over in silence.
 
 import LogBuffers
 import LogFormat
@@ -15,7 +15,7 @@ private struct Taken: Equatable {
   var truncations: [LogIndex] = []
 }
 
-extension LogFollower {
+extension LogTailer {
   fileprivate mutating func take() throws -> Taken {
     var taken = Taken()
     _ = try poll(
@@ -45,12 +45,12 @@ private func small() -> LogOptions {
   private let new = [6, 7, 8, 9, 10].map { Bytes.filler(60, $0 == 6 ? 66 : $0) }
 
   /// A log of entries 1 to 8, in batches of `size`, and a follower that has passed them on.
-  private func followed(_ size: Int) throws -> (log: LogFixture, follower: LogFollower) {
+  private func followed(_ size: Int) throws -> (log: LogFixture, follower: LogTailer) {
     var log = try LogFixture()
     for start in stride(from: 0, to: old.count, by: size) {
       try log.segment.batch(Array(old[start..<start + size]))
     }
-    var follower = LogFollower(log.disk, from: 1)
+    var follower = LogTailer(log.disk, from: 1)
     #expect(try follower.take().payloads == old)
     return (log, follower)
   }
@@ -73,7 +73,7 @@ private func small() -> LogOptions {
   @Test func aTruncationBelowTheFirstThatWasPassedOnIsToldOnce() throws {
     var log = try LogFixture()
     for payload in old { try log.segment.batch([payload]) }
-    var follower = LogFollower(log.disk, from: 7)
+    var follower = LogTailer(log.disk, from: 7)
     #expect(try follower.take().indices == [7, 8])
     try log.segment.bare(.truncation, truncateAfter: 4)
     #expect(try follower.take() == Taken(truncations: [4]))
@@ -135,7 +135,7 @@ private func small() -> LogOptions {
     let log = try SegmentedLog.open(disk, options: small(), seed: 1)
     for i in 1...40 { try await log.append(Bytes("entry \(i)")) }
     #expect(log.status.segments > 2)
-    var follower = LogFollower(disk, from: 1)
+    var follower = LogTailer(disk, from: 1)
     #expect(try follower.take().indices == Array(1...40))
     try await log.truncate(after: 4)
     for i in 5...60 { try await log.append(Bytes("new \(i)")) }
@@ -152,11 +152,11 @@ private func small() -> LogOptions {
     let first = try log.roll(isSealed: true)
     try log.segment.entry()
     try log.disk.remove(first.name)
-    var follower = LogFollower(log.disk, from: 1)
+    var follower = LogTailer(log.disk, from: 1)
     let error = #expect(throws: RecoveryError.self) { try follower.take() }
     #expect(error?.code == .lost)
     // Whoever needs nothing of it goes on.
-    var later = LogFollower(log.disk, from: 2)
+    var later = LogTailer(log.disk, from: 2)
     #expect(try later.take().indices == [2])
   }
 }

@@ -9,7 +9,6 @@ import SimulatedIO
 import TestSupport
 import Testing
 
-
 @Suite struct ForgedNumbersTests {
   /// A frame that is gone, with a body that may be believed, behind the highest ordinal there is.
   @Test(arguments: [.max - 1, .max - 2, 1 << 31, 1000] as [UInt32])

@@ -1,5 +1,5 @@
 // Numbers near their end: a directory that claims them is refused, and left as it is, before anything
-// is written that could not be read back (`OpeningPlan.requireSound`).
+// is written that could not be read back (`RecoveryPlan.requireSound`).
 
 import LogBuffers
 import LogFormat

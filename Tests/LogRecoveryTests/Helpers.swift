@@ -202,7 +202,7 @@ struct SegmentFixture {
 extension SegmentBreak {
   /// The row that this break gets in the last segment, above its mark.
   func row(
-    _ stop: BreakFacts.Stop = .unclean, mark: BreakFacts.Mark = .above,
+    _ stop: BreakFacts.Stop = .unclean, mark: BreakFacts.WatermarkPosition = .above,
     place: BreakFacts.Place = .active
   ) -> Verdict {
     Verdict.decide(
@@ -214,7 +214,7 @@ extension SegmentBreak {
 
 /// A whole log: manifest, votes, and a segment that frames are put into.
 struct LogFixture {
-  static let options = OpeningOptions(
+  static let options = RecoveryOptions(
     group: SegmentFixture.group, segmentBytes: 64 << 10, copyWholeBytesMax: 32 << 10,
     manifestRoom: 8 << 10)
 
@@ -238,9 +238,9 @@ struct LogFixture {
 
   /// Recovers whatever is on `disk`, as production does.
   @discardableResult
-  static func open(_ disk: SimulatedDisk, seed: UInt64 = 7) throws -> OpeningPlan {
+  static func open(_ disk: SimulatedDisk, seed: UInt64 = 7) throws -> RecoveryPlan {
     var generator = SeededGenerator(seed: seed)
-    let plan = try OpeningPlan.make(
+    let plan = try RecoveryPlan.make(
       for: try diagnose(disk), in: disk, options: options, using: &generator)
     var executor = DiskExecutor(directory: disk)
     try executor.run(plan.steps)

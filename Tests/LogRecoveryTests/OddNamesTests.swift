@@ -54,8 +54,8 @@ private final class OddDirectory: ForwardingDirectory {
   {
     var generator = SeededGenerator(seed: 3)
     return #expect(throws: RecoveryError.self) {
-      try OpeningPlan.make(
-        for: diagnosis, in: directory, options: OpeningOptions(), using: &generator)
+      try RecoveryPlan.make(
+        for: diagnosis, in: directory, options: RecoveryOptions(), using: &generator)
     }
   }
 
@@ -117,8 +117,8 @@ private final class OddDirectory: ForwardingDirectory {
     let (directory, diagnosis) = try diagnose(log.disk, [odd])
     #expect(diagnosis.refusals.isEmpty && diagnosis.evidence.strangers == [odd])
     var generator = SeededGenerator(seed: 3)
-    let plan = try OpeningPlan.make(
-      for: diagnosis, in: directory, options: OpeningOptions(), using: &generator)
+    let plan = try RecoveryPlan.make(
+      for: diagnosis, in: directory, options: RecoveryOptions(), using: &generator)
     #expect(!plan.steps.contains(.remove(name)) && plan.opened.reserveBytes == nil)
   }
 
@@ -134,7 +134,7 @@ private final class OddDirectory: ForwardingDirectory {
     state.dropped = [name]
     let image = ManifestImage(state: state, number: opened.manifestPosition.number + 1, room: 0)
     var executor = DiskExecutor(directory: disk)
-    try executor.run(OpeningPlan.replaceManifests(image))
+    try executor.run(RecoveryPlan.replaceManifests(image))
     try disk.makeDirectory(name.description)
     for _ in 1...2 {
       let plan = try LogOpener.open(disk, options: options, seed: 2)
@@ -207,11 +207,11 @@ private final class OddDirectory: ForwardingDirectory {
     let names = ["lost+found", "quarantine"]
     let odd = names.map { FileInfo(name: $0, size: 0, kind: .directory) }
     let (directory, diagnosis) = try diagnose(SimulatedDisk(), odd)
-    #expect(diagnosis.evidence.strangers.isEmpty && diagnosis.isUnborn)
+    #expect(diagnosis.evidence.strangers.isEmpty && diagnosis.isUninitialized)
     var generator = SeededGenerator(seed: 3)
     #expect(throws: Never.self) {
-      try OpeningPlan.make(
-        for: diagnosis, in: directory, options: OpeningOptions(), using: &generator)
+      try RecoveryPlan.make(
+        for: diagnosis, in: directory, options: RecoveryOptions(), using: &generator)
     }
   }
 }

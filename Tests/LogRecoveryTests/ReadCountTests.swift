@@ -87,8 +87,8 @@ import Testing
     // Behind the fixed part and one run of terms.
     try sealed.flip(at: sealed.end + 168 + 16 + 5)
     #expect(try log.diagnose().findings.isEmpty)
-    #expect(try log.diagnose(.batchIndexes).findings.map(\.verdict) == [.healedFooter])
-    #expect(try log.diagnose(.everything).findings.map(\.verdict) == [.healedFooter])
+    #expect(try log.diagnose(.batchIndexes).findings.map(\.verdict) == [.badFooter])
+    #expect(try log.diagnose(.everything).findings.map(\.verdict) == [.badFooter])
     let readable = try log.readable()
     #expect(readable.entries.map(\.index) == [1, 2, 3, 4, 5, 6] && readable.damage == 0)
   }

@@ -78,7 +78,7 @@ import Testing
       let diagnosis = try diagnose(log, faults)
       let found = try #require(diagnosis.findings.first)
       #expect(diagnosis.findings.count == 1)
-      #expect(found.verdict == .healedManifest && found.severity == .inputOutput)
+      #expect(found.verdict == .badManifestCopy && found.severity == .inputOutput)
       #expect(found.file == name && found.offset == sector * Layout.sector)
       #expect(found.unreadable == [sector * Layout.sector..<(sector + 1) * Layout.sector])
       #expect("\(found)".contains("bytes \(sector * 512)-\(sector * 512 + 511)"))
@@ -130,7 +130,7 @@ import Testing
   @Test func votesThatDoNotComeAreNotForgotten() throws {
     let log = try twoSegments().log
     let one = try diagnose(log, [bad(VoteFile.names[0], at: 0)])
-    #expect(one.findings.map(\.verdict) == [.healedVote])
+    #expect(one.findings.map(\.verdict) == [.badVoteCopy])
     #expect(one.severity == .inputOutput && one.findings[0].unreadable == [0..<512])
     let faults = VoteFile.names.map { bad($0, at: 0) }
     let both = try diagnose(log, faults)
@@ -145,18 +145,18 @@ import Testing
   @Test func headersAndFootersAreRestoredAndTold() throws {
     let (log, sealed) = try twoSegments()
     let header = try diagnose(log, [bad(sealed.name, at: 1024)])
-    #expect(header.findings.map(\.verdict) == [.healedHeader])
+    #expect(header.findings.map(\.verdict) == [.badHeader])
     #expect(header.findings[0].evidence == .header(.undelivered))
     #expect(header.findings[0].unreadable == [1024..<1536])
     #expect(header.severity == .inputOutput)
     let footer = try diagnose(log, [bad(sealed.name, at: sealed.end)])
-    #expect(footer.findings.map(\.verdict) == [.healedFooter])
+    #expect(footer.findings.map(\.verdict) == [.badFooter])
     #expect(footer.findings[0].evidence == .footer(.undelivered))
     #expect(footer.findings[0].unreadable.first?.lowerBound == sealed.end)
     #expect(footer.severity == .inputOutput)
     // Rot of the same bytes is no I/O error.
     try sealed.flip(at: 1024)
-    #expect(try log.diagnose(.everything).severity == .mended)
+    #expect(try log.diagnose(.everything).severity == .recoverable)
   }
 
   @Test func aSealedBodyThatDoesNotComeIsAnInputOutputError() throws {
@@ -269,8 +269,8 @@ import Testing
       }
       var generator = SeededGenerator(seed: 2)
       let error = #expect(throws: RecoveryError.self, "\(change)") {
-        try OpeningPlan.make(
-          for: diagnosis, in: log.disk, options: OpeningOptions(), using: &generator)
+        try RecoveryPlan.make(
+          for: diagnosis, in: log.disk, options: RecoveryOptions(), using: &generator)
       }
       #expect(error?.code == .storage && error?.message.contains("byte \(second.offset)") == true)
     }

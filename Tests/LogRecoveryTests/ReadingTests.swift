@@ -91,9 +91,9 @@ import Testing
   @Test func aSectorThatFailedForAWhileIsReadLater() throws {
     var log = try LogFixture()
     try log.segment.entry()
-    var follower = LogFollower(log.disk, from: 1)
+    var follower = LogTailer(log.disk, from: 1)
     var seen: [LogIndex] = []
-    func poll(_ follower: inout LogFollower) throws {
+    func poll(_ follower: inout LogTailer) throws {
       _ = try follower.poll(
         onTruncation: { _ in Issue.record("nothing was taken back") },
         into: { entries in

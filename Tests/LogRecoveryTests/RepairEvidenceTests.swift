@@ -63,13 +63,13 @@ import Testing
   @Test func aStartThatDidNotGetFinishedIsNoLog() throws {
     let disk = SimulatedDisk()
     var generator = SeededGenerator(seed: 5)
-    let plan = try OpeningPlan.make(
+    let plan = try RecoveryPlan.make(
       for: try LogFixture.diagnose(disk), in: disk, options: LogFixture.options,
       using: &generator)
     var executor = DiskExecutor(directory: disk)
     var steps = 0
     for step in plan.steps {
-      #expect(try LogFixture.diagnose(disk).isUnborn, "before \(step)")
+      #expect(try LogFixture.diagnose(disk).isUninitialized, "before \(step)")
       if case .rename = step { break }
       try executor.run(step)
       steps += 1
@@ -257,7 +257,7 @@ import Testing
     try sealed.flip(at: sealed.frames[0].end - 1)
     try LogFixture.open(log.disk)
     let found = try #require(
-      try log.diagnose(.everything).findings.first { $0.verdict == .healedFooter })
+      try log.diagnose(.everything).findings.first { $0.verdict == .badFooter })
     #expect(found.verdict.action.contains("`walinspect repair` does"))
     #expect(try repair(log.disk).losses.isEmpty)
     #expect(try log.diagnose(.everything).findings.isEmpty)

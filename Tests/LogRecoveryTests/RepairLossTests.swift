@@ -69,7 +69,7 @@ private struct DrawnLog {
 }
 
 /// What is done to a log. Nothing here leaves what a crash leaves: all but a torn write is vouched for.
-private enum Injury: CaseIterable {
+private enum InjectedFault: CaseIterable {
   case frame, frameAndBody, body, zeros, header, footer, missing
 
   /// True for damage that nobody can see once no manifest says what was there.
@@ -143,7 +143,7 @@ private enum Injury: CaseIterable {
     let hasManifest = generator.below(3) > 0
     var what: [String] = []
     for _ in 0..<1 + generator.below(3) {
-      let injury = Injury.allCases[generator.below(Injury.allCases.count)]
+      let injury = InjectedFault.allCases[generator.below(InjectedFault.allCases.count)]
       let segment = drawn.segments[generator.below(drawn.segments.count)]
       guard hasManifest || !injury.needsManifest else { continue }
       if try injury.inflict(on: segment, drawn.log.disk, &generator) {
@@ -171,8 +171,8 @@ private enum Injury: CaseIterable {
         plan = try repair(disk, keep, accepting: [Loss(first: 1)])
       } catch let error as RecoveryError {
         // No header is left that says whose log this was, or none of it was ever written.
-        let isUnborn = error.code == .noLog && drawn.entries.isEmpty
-        #expect(error.code == .lost || isUnborn, "\(place): \(error)")
+        let isUninitialized = error.code == .noLog && drawn.entries.isEmpty
+        #expect(error.code == .lost || isUninitialized, "\(place): \(error)")
         continue
       }
       var executor = DiskExecutor(directory: disk)

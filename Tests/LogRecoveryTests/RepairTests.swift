@@ -263,19 +263,19 @@ struct RepairTests {
   // MARK: Losses without an end
 
   /// Ten entries, each synced before the next, and one batch of a hundred, closed behind it.
-  private func batchOfAHundred(isMarked: Bool = true) throws -> LogFixture {
+  private func batchOfAHundred(hasLossRecord: Bool = true) throws -> LogFixture {
     var log = try LogFixture()
     for i in 0..<10 { try log.segment.entry(durable: UInt32(i)) }
     try log.segment.batch((0..<100).map { .filler(90, $0) }, durable: 10)
-    if isMarked { try log.segment.marker() }
+    if hasLossRecord { try log.segment.marker() }
     try log.close()
     return log
   }
 
   /// The frame of a batch is broken, and nothing but a marker follows: the body says what it held.
   @Test(arguments: [true, false])
-  func aBodyWithoutItsFrameSaysWhatIsGone(_ isMarked: Bool) throws {
-    let log = try batchOfAHundred(isMarked: isMarked)
+  func aBodyWithoutItsFrameSaysWhatIsGone(_ hasLossRecord: Bool) throws {
+    let log = try batchOfAHundred(hasLossRecord: hasLossRecord)
     try log.segment.flip(at: log.segment.frames[10].offset + 40)
     let found = try #require(try log.diagnose().refusals.first)
     #expect(found.verdict == .corruptBatch && found.indices == "entries 11-110")
@@ -288,8 +288,8 @@ struct RepairTests {
 
   /// Frame and body are broken: nobody can know how many entries there were.
   @Test(arguments: [true, false])
-  func aLossWithoutAnEndIsAcceptedAsSuch(_ isMarked: Bool) throws {
-    let log = try batchOfAHundred(isMarked: isMarked)
+  func aLossWithoutAnEndIsAcceptedAsSuch(_ hasLossRecord: Bool) throws {
+    let log = try batchOfAHundred(hasLossRecord: hasLossRecord)
     try log.segment.flip(at: log.segment.frames[10].offset + 40)
     try log.segment.flip(at: log.segment.frames[10].offset + Layout.frame + 24)
     let found = try #require(try log.diagnose().refusals.first)
@@ -359,7 +359,7 @@ struct RepairTests {
 
   /// Zeros where the manifest knows that there was a frame.
   @Test func zerosBelowTheMarkAreALossWithoutAnEnd() throws {
-    let log = try batchOfAHundred(isMarked: false)
+    let log = try batchOfAHundred(hasLossRecord: false)
     try log.segment.zero(log.segment.frames[10].range)
     let found = try #require(try log.diagnose().refusals.first)
     #expect(found.verdict == .corruptBatch && found.indices == "entries from 11 on")
@@ -632,7 +632,7 @@ struct RepairTests {
     try log.segment.entry()
     try log.segment.entry(durable: 1)
     var generator = SeededGenerator(seed: 4)
-    let plan = try OpeningPlan.make(
+    let plan = try RecoveryPlan.make(
       for: try log.diagnose(), in: log.disk, options: LogFixture.options, using: &generator)
     let copy = plan.opened.active.record.fileName
     #expect(copy != log.segment.name)
@@ -759,7 +759,7 @@ struct RepairTests {
     try log.segment.marker()
     try sealed.flip(at: sealed.frames[1].end - 1)
     #expect(try log.diagnose().findings.isEmpty)
-    #expect(try log.diagnose(.everything).findings.map(\.verdict) == [.healedFooter])
+    #expect(try log.diagnose(.everything).findings.map(\.verdict) == [.badFooter])
     _ = try repair(log.disk)
     #expect(try log.diagnose(.everything).findings.isEmpty)
     #expect(try log.indices == [1, 2, 3, 4])

@@ -416,7 +416,7 @@ struct ScanTests {
     #expect(found.shape == .outOfOrder, "\(found.detail)", sourceLocation: sourceLocation)
     #expect(found.offset == segment.frames.last?.offset, sourceLocation: sourceLocation)
     #expect(found.row() == .corruptOrder, sourceLocation: sourceLocation)
-    #expect(found.row(.clean) == .behindClose, sourceLocation: sourceLocation)
+    #expect(found.row(.clean) == .dataAfterClose, sourceLocation: sourceLocation)
     #expect(found.row(mark: .atOrBelow) == .corruptOrder, sourceLocation: sourceLocation)
   }
 

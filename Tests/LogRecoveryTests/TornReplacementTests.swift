@@ -210,7 +210,7 @@ import Testing
     try log.close()
     try log.segment.zero(log.segment.frames[2].range)
     #expect(try log.diagnose().refusals.first?.verdict == .corruptBatch)
-    var follower = LogFollower(log.disk, from: 100)
+    var follower = LogTailer(log.disk, from: 100)
     #expect(throws: RecoveryError.self) {
       _ = try follower.poll(onTruncation: { _ in }, into: { _ in true })
     }
@@ -228,7 +228,7 @@ import Testing
     #expect(findings[0].firstIndex == 6 && findings[0].lastIndex == 6)
     let read = try log.readable()
     #expect(read.entries.map(\.index) == Array(1...5) && read.damage == 1)
-    var follower = LogFollower(log.disk, from: 1)
+    var follower = LogTailer(log.disk, from: 1)
     #expect(throws: RecoveryError.self) {
       while try follower.poll(onTruncation: { _ in }, into: { _ in true }) {}
     }
@@ -246,7 +246,7 @@ import Testing
     let noise = Bytes([UInt8](repeating: 0xEE, count: last.bytes.count))
     try log.disk.write(noise, to: log.segment.name, at: last.offset)
     let watched = WatchedDisk(log.disk, locked: [true])
-    let look = try DirectoryLook(
+    let look = try StableScan(
       watched,
       pause: {
         do { try log.segment.entry() } catch { Issue.record(error) }

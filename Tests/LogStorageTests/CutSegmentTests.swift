@@ -18,8 +18,8 @@ import Testing
   }
 
   /// A log of 41 entries whose writer died; opened again, and then entry 5 rots.
-  private func rotten(_ disk: SimulatedDisk) throws -> Bench {
-    let first = try Bench(on: disk, Self.grow)
+  private func rotten(_ disk: SimulatedDisk) throws -> EngineFixture {
+    let first = try EngineFixture(on: disk, Self.grow)
     for i in 1...40 {
       _ = try first.append("entry \(i)")
       try first.settle()
@@ -27,8 +27,8 @@ import Testing
     let batches = first.engine.active.batches
     // The last one is written, and nothing vouches for it.
     _ = try first.append("entry 41")
-    try first.carryOut(try first.take(), .writer)
-    let bench = try Bench(on: disk, seed: 3, Self.grow)
+    try first.execute(try first.take(), .writer)
+    let bench = try EngineFixture(on: disk, seed: 3, Self.grow)
     let segments = bench.engine.manifest.segments
     let cut = try #require(segments.first)
     #expect(segments.count == 2 && cut.isCut && cut.end.map { $0.index > 8 } == true)

@@ -31,7 +31,7 @@ final class GoldenScript {
     return unsafe String(cString: value)
   }
 
-  private(set) var bench: Bench
+  private(set) var bench: EngineFixture
   private(set) var entries: [Entry] = []
   private(set) var firstIndex: LogIndex = 1
   private(set) var hardState = HardState()
@@ -47,8 +47,8 @@ final class GoldenScript {
 
   private static func open(
     _ disk: SimulatedDisk, session: UInt64, _ compression: Compression
-  ) throws -> Bench {
-    try Bench(on: disk, seed: 0x601D_0000 + 16 * session) {
+  ) throws -> EngineFixture {
+    try EngineFixture(on: disk, seed: 0x601D_0000 + 16 * session) {
       // Five small batches a segment.
       $0.segmentBytes = 32 << 10
       $0.segmentBytesFirst = 32 << 10
@@ -176,14 +176,14 @@ final class GoldenScript {
   private func settleHoldingSeals(_ isHeld: inout Bool) throws {
     while true {
       if let job = bench.engine.nextJob(.writer, now: .zero) {
-        try bench.carryOut(job, .writer)
+        try bench.execute(job, .writer)
       } else if !isHeld, let job = bench.engine.nextJob(.background, now: .zero) {
-        if case .write(let name, _, at: _, zerosBehind: _)? = job.steps.first,
+        if case .write(let name, _, at: _, trailingZeros: _)? = job.steps.first,
           name.hasSuffix(".wal")
         {
           isHeld = true
         } else {
-          try bench.carryOut(job, .background)
+          try bench.execute(job, .background)
         }
       } else {
         return

@@ -11,7 +11,7 @@ import Testing
 
 @Suite struct LogEngineTests {
   @Test func whatArrivesDuringASyncSharesTheNextOne() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.append("first")
     let first = try bench.take()
     for i in 1...50 { _ = try bench.append("entry \(i)") }
@@ -26,7 +26,7 @@ import Testing
   }
 
   @Test func aSuffixIsReplacedInOneWriteAndOneSync() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     for i in 1...5 { _ = try bench.append("entry \(i)") }
     try bench.settle()
     _ = try bench.engine.truncate(after: 3)
@@ -42,7 +42,7 @@ import Testing
   }
 
   @Test func nothingCountsBeforeItsSyncIsReported() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     let ticket = try bench.engine.save(HardState(term: 3, vote: 1))
     let job = try bench.take()
     #expect(bench.engine.hardState == HardState())
@@ -61,7 +61,7 @@ import Testing
   }
 
   @Test func aFailedSyncIsNeverTriedAgain() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.append("doubtful")
     let job = try bench.take()
     bench.engine.completed(
@@ -75,7 +75,7 @@ import Testing
 
   /// ENOSPC from a sync says as little about the data as EIO does.
   @Test func aFullDiskAtASyncStopsTheLogToo() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.append("doubtful")
     let job = try bench.take()
     bench.engine.completed(
@@ -84,7 +84,7 @@ import Testing
   }
 
   @Test func anIdleLogVouchesForItsLastBatch() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.append("last")
     try bench.settle()
     let due = bench.engine.deadline
@@ -98,7 +98,7 @@ import Testing
 
   /// Rot in what `sync()` made durable must not look like a write that did not finish.
   @Test func whatWasSyncedLateIsVouchedForAsWell() throws {
-    let bench = try Bench { $0.syncMode = .never }
+    let bench = try EngineFixture { $0.syncMode = .never }
     _ = try bench.append("last")
     _ = try bench.engine.sync()
     try bench.settle()
@@ -113,7 +113,7 @@ import Testing
   /// Under a load that never lets the writer idle, the interval is kept all the same.
   @Test func anIntervalIsKeptUnderLoad() throws {
     let interval = Duration.milliseconds(10)
-    let bench = try Bench {
+    let bench = try EngineFixture {
       $0.syncMode = .interval(interval)
       $0.segmentBytes = 4 << 20
       $0.segmentBytesFirst = 4 << 20
@@ -140,7 +140,7 @@ import Testing
   }
 
   @Test func anUnvouchedBatchIsCopiedForward() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.append("last")
     try bench.settle()
     let plan = try LogOpener.open(bench.disk, options: bench.engine.options, seed: 3)
@@ -150,7 +150,7 @@ import Testing
   }
 
   @Test func segmentsRollAndAreSealed() throws {
-    let bench = try Bench {
+    let bench = try EngineFixture {
       $0.segmentBytes = 16 << 10; $0.segmentBytesFirst = 16 << 10
     }
     for i in 1...20 {
@@ -168,7 +168,7 @@ import Testing
 
   // MARK: Found by review
 
-  private func fail(_ bench: Bench, _ job: DiskJob, _ name: String = "wal") {
+  private func fail(_ bench: EngineFixture, _ job: DiskJob, _ name: String = "wal") {
     bench.engine.completed(
       job.id, StorageError(.write, path: name, errno: .noSpace), now: .zero)
   }
@@ -176,7 +176,7 @@ import Testing
   /// A compaction that failed set aside what another one, still waiting, was going to remove; a
   /// truncation below that was taken, and the log began behind its end.
   @Test func aFailedCompactionLeavesTheOthersInForce() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     for i in 1...10 { _ = try bench.append("entry \(i)") }
     try bench.settle()
     _ = try bench.engine.truncate(after: 5)
@@ -202,7 +202,7 @@ import Testing
   /// Found by simulation (--faults, seed 2): a second truncation to where the first one made
   /// the log end counted as done when the first one failed.
   @Test func aTruncationStandsForItself() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     for i in 1...5 { _ = try bench.append("entry \(i)") }
     try bench.settle()
     _ = try bench.append("on its way")
@@ -221,7 +221,7 @@ import Testing
 
   /// Nobody waits for the next segment: it is made once a sixteenth of this one is used.
   @Test func theNextSegmentIsMadeInTime() throws {
-    let bench = try Bench {
+    let bench = try EngineFixture {
       $0.segmentBytes = 256 << 10
       $0.segmentBytesFirst = 256 << 10
     }
@@ -242,7 +242,7 @@ import Testing
 
   /// What is written next finds space that was written to before, without twice as many bytes for large writes.
   @Test func smallWritesBringZeros() throws {
-    let bench = try Bench {
+    let bench = try EngineFixture {
       $0.segmentBytes = 1 << 20
       $0.segmentBytesFirst = 1 << 20
       $0.zerosAheadBytes = 16 << 10
@@ -268,12 +268,12 @@ import Testing
 
   /// Zeros over zeros of an earlier life could be torn where a reader sees it.
   @Test func aLogThatWasOpenedAgainSendsNoZerosTwice() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.append("before")
     try bench.settle()
     let marker = bench.engine.deadline
     try bench.settle(at: try #require(marker))
-    let next = try Bench(on: bench.disk.afterCrash(), seed: 3)
+    let next = try EngineFixture(on: bench.disk.afterCrash(), seed: 3)
     let segments = [bench.engine.active.record.uid, next.engine.active.record.uid]
     #expect(segments[0] == segments[1], "the log goes on elsewhere")
     _ = try next.append("behind")
@@ -287,7 +287,7 @@ import Testing
   /// A spare was made past the log's own cap after that had been refused, and when it failed, the batch
   /// that was on its way was forgotten: its index was given out twice.
   @Test func noSpareIsMadePastTheCap() throws {
-    let bench = try Bench {
+    let bench = try EngineFixture {
       $0.reserveBytes = 128 << 10
       $0.bytesMax = 470_000
       $0.compression = .none
@@ -297,21 +297,21 @@ import Testing
     // The second one wants a spare, for which there is room.
     for _ in 1...2 {
       _ = try bench.append("small")
-      try bench.carryOut(bench.take(), .writer)
+      try bench.execute(bench.take(), .writer)
     }
     let large = Bytes([UInt8](repeating: 7, count: 250_000))
     _ = try bench.engine.append(large.span, term: 0)
     #expect(bench.next() == nil)
     bench.engine.completed(made.id, nil, now: .zero)
     #expect(bench.next() == nil)
-    #expect(bench.engine.takeFailures().map(\.error.code) == [.capReached])
+    #expect(bench.engine.takeFailures().map(\.error.code) == [.quotaExceeded])
     let spare = bench.engine.nextJob(.background, now: .zero)
     #expect(spare == nil)
     #expect(try bench.append("a") == 3)
     let frame = try bench.take()
     if let spare { fail(bench, spare, "spare-1") }
     #expect(try bench.append("b") == 4)
-    try bench.carryOut(frame, .writer)
+    try bench.execute(frame, .writer)
     try bench.settle()
     #expect(bench.engine.durableIndex == 4)
   }
@@ -319,7 +319,7 @@ import Testing
   /// The last batch of a full segment was never vouched for: rot in it looked like a torn write.
   @Test(arguments: [5000, 2000, 100, 8000])
   func aFullSegmentHasRoomForTheMarker(_ bytes: Int) throws {
-    let bench = try Bench {
+    let bench = try EngineFixture {
       $0.segmentBytes = 16 << 10; $0.segmentBytesFirst = 16 << 10; $0.compression = .none
     }
     let payload = Bytes([UInt8](repeating: 7, count: bytes))
@@ -337,7 +337,7 @@ import Testing
 
   /// Each entry of a term of its own: their terms take room in the footer, too.
   @Test func manyTermsInABatchLeaveRoomForMarkerAndFooter() throws {
-    let bench = try Bench {
+    let bench = try EngineFixture {
       $0.segmentBytes = 64 << 10; $0.segmentBytesFirst = 64 << 10; $0.compression = .none
     }
     var term: Term = 1
@@ -363,18 +363,18 @@ import Testing
   /// A marker is due, and the request at the head of the queue waits for the background: there is
   /// nothing to wake for.
   @Test func nobodyWakesForAMarkerBehindARequest() throws {
-    let bench = try Bench { $0.reserveBytes = 64 << 10 }
+    let bench = try EngineFixture { $0.reserveBytes = 64 << 10 }
     let reserve = bench.engine.nextJob(.background, now: .zero)
     let made = try #require(reserve)
     _ = try bench.append("last")
-    try bench.carryOut(try bench.take(), .writer)
+    try bench.execute(try bench.take(), .writer)
     let due = bench.engine.deadline
     #expect(due != nil)
     _ = try bench.engine.close()
     #expect(bench.next(at: .seconds(1)) == nil)
     let later = bench.engine.deadline
     #expect(later == nil)
-    try bench.carryOut(made, .background)
+    try bench.execute(made, .background)
     try bench.settle()
     let isClosed = bench.engine.isClosed
     #expect(isClosed)
@@ -382,7 +382,7 @@ import Testing
 
   /// The replacement does not fit behind the cut: it goes to the next segment, and one is enough.
   @Test func aReplacementThatDoesNotFitTakesOneSegment() throws {
-    let bench = try Bench { $0.compression = .none }
+    let bench = try EngineFixture { $0.compression = .none }
     let large = Bytes([UInt8](repeating: 7, count: 30_000))
     for _ in 1...5 { _ = try bench.append("small") }
     _ = try bench.engine.append(large.span, term: 0)
@@ -401,7 +401,7 @@ import Testing
   }
 
   @Test func aReplacementIsTakenWholeOrNotAtAll() throws {
-    let bench = try Bench { $0.entryBytesMax = 100 }
+    let bench = try EngineFixture { $0.entryBytesMax = 100 }
     for i in 1...5 { _ = try bench.append("entry \(i)") }
     _ = try bench.engine.append([Bytes("of term 3")], term: 3)
     try bench.settle()
@@ -427,18 +427,18 @@ import Testing
       $0.compression = .none
       $0.bytesMax = 4 * (64 << 10) + 2 * ($0.manifestRoom + (8 << 10))
     }
-    let first = try Bench(change)
+    let first = try EngineFixture(change)
     let payload = Bytes([UInt8](repeating: 7, count: 5000))
     _ = try first.engine.append(payload.span, term: 0)
     try first.settle()
-    let bench = try Bench(on: first.disk, seed: 3, change)
+    let bench = try EngineFixture(on: first.disk, seed: 3, change)
     #expect(bench.engine.manifest.segments.count == 2)
     var appended = 1
     while appended < 100 {
       _ = try bench.engine.append(payload.span, term: 0)
       try bench.settle()
       if let failure = bench.engine.takeFailures().first {
-        #expect(failure.error.code == .capReached)
+        #expect(failure.error.code == .quotaExceeded)
         break
       }
       appended += 1
@@ -458,14 +458,14 @@ import Testing
   }
 
   @Test func noEntriesAreNoAppend() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     #expect(throws: LogError.self) { try bench.engine.append([] as [Bytes]) }
     #expect(bench.engine.lastIndex == 0)
   }
 
   /// Rows of the tables count as well: empty entries are not free.
   @Test func emptyEntriesFillTheQueueToo() throws {
-    let bench = try Bench { $0.pendingBytesMax = 10_000 }
+    let bench = try EngineFixture { $0.pendingBytesMax = 10_000 }
     var taken = 0
     while bench.engine.hasRoom, taken < 10_000 {
       _ = try bench.append("")

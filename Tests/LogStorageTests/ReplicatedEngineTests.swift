@@ -9,7 +9,7 @@ import Testing
 
 @Suite struct ReplicatedEngineTests {
   private func batch(
-    _ bench: Bench, _ indices: ClosedRange<LogIndex>, term: Term = 1
+    _ bench: EngineFixture, _ indices: ClosedRange<LogIndex>, term: Term = 1
   ) throws -> Batch {
     var builder = BatchBuilder(group: bench.engine.group, firstIndex: indices.lowerBound)
     for index in indices {
@@ -21,7 +21,7 @@ import Testing
   }
 
   @Test func aBatchIsWrittenAsItCame() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     let batch = try batch(bench, 1...3)
     _ = try bench.engine.append(batch, from: 1)
     let job = try bench.take()
@@ -36,17 +36,17 @@ import Testing
 
   /// Of one message, or of many that came while the disk was busy: a sync each would make every follower slow.
   @Test func batchesThatWaitShareASync() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.engine.append(try batch(bench, 1...2), from: 1)
     let first = try bench.take()
     for i in stride(from: 3, to: 37, by: 3) as StrideTo<LogIndex> {
       // Each begins with an entry that the log has.
       _ = try bench.engine.append(try batch(bench, i - 1...i + 2, term: i), from: i)
     }
-    try bench.carryOut(first, .writer)
+    try bench.execute(first, .writer)
     let job = try bench.take()
     #expect(job.steps.count == 2)
-    try bench.carryOut(job, .writer)
+    try bench.execute(job, .writer)
     #expect(bench.engine.durableIndex == 38 && bench.engine.lastIndex == 38)
     for index in 1...38 as ClosedRange<LogIndex> {
       let found = bench.engine.place(of: index)
@@ -58,7 +58,7 @@ import Testing
   }
 
   @Test func whatTheLogHasIsSkipped() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.engine.append(try batch(bench, 1...3), from: 1)
     _ = try bench.engine.append(try batch(bench, 2...6), from: 4)
     try bench.settle()
@@ -71,14 +71,14 @@ import Testing
   }
 
   @Test func aBatchThatDoesNotFollowIsRefused() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     let far = try batch(bench, 5...6)
     #expect(throws: LogError.self) { _ = try bench.engine.append(far, from: 5) }
     #expect(bench.engine.lastIndex == 0)
   }
 
   @Test func aBatchOfAnotherGroupIsRefused() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     var builder = BatchBuilder(group: UID(high: 9, low: 9), firstIndex: 1)
     let payload = Bytes("foreign")
     builder.append(payload.span, kind: .data, term: 1)
@@ -88,10 +88,10 @@ import Testing
   }
 
   @Test func aLogBeginsBehindASnapshotThatContradictsIt() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     for i in 1...5 { _ = try bench.append("entry \(i)") }
     try bench.settle()
-    _ = try bench.engine.restart(after: 4, of: 7)
+    _ = try bench.engine.reset(after: 4, of: 7)
     #expect(throws: LogError.self) { _ = try bench.append("too early") }
     try bench.settle()
     #expect(bench.engine.firstIndex == 5)
@@ -101,19 +101,19 @@ import Testing
   }
 
   @Test func whatFollowsTheSnapshotsEntryStays() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     for i in 1...5 { _ = try bench.append("entry \(i)") }
     try bench.settle()
-    _ = try bench.engine.restart(after: 4, of: bench.engine.terms.term(at: 4)!)
+    _ = try bench.engine.reset(after: 4, of: bench.engine.terms.term(at: 4)!)
     try bench.settle()
     #expect(bench.engine.firstIndex == 5)
     #expect(bench.engine.lastIndex == 5)
   }
 
   @Test func aMarkIsKeptWithTermAndVote() throws {
-    let bench = try Bench()
+    let bench = try EngineFixture()
     _ = try bench.engine.save(HardState(term: 3, vote: 1))
-    let mark = Mark(term: 3, mayHaveHeld: LogPosition(term: 3, index: 9))
+    let mark = LossRecord(term: 3, mayHaveHeld: LogPosition(term: 3, index: 9))
     _ = try bench.engine.save(mark: mark)
     _ = try bench.engine.save(HardState(term: 4))
     try bench.settle()

@@ -195,7 +195,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     let log = try SegmentedLog.open(directory.path, options: small())
     try await log.save(HardState(term: 7, vote: 3))
     let error = await #expect(throws: LogError.self) { try await log.save(HardState(term: 6)) }
-    #expect(error?.code == .termWentBack)
+    #expect(error?.code == .termRegressed)
     try await log.close()
     let again = try SegmentedLog.open(directory.path, options: small())
     #expect(again.hardState == HardState(term: 7, vote: 3))
@@ -330,7 +330,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     let log = try SegmentedLog.open(directory.path, options: small())
     try await log.append(Bytes("a"), term: 5)
     let error = await #expect(throws: LogError.self) { try await log.append(Bytes("b"), term: 4) }
-    #expect(error?.code == .termWentBack)
+    #expect(error?.code == .termRegressed)
     try await log.close()
   }
 }
@@ -372,7 +372,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     while failure == nil {
       do { try await log.append(Bytes("entry")) } catch { failure = error }
     }
-    #expect(failure?.code == .capReached)
+    #expect(failure?.code == .quotaExceeded)
     #expect(log.status.diskBytes <= 200 << 10)
     try await log.compact(through: log.durableIndex)
     try await log.append(Bytes("resumed"))

@@ -1,4 +1,4 @@
-// What the shell's threads hand to each other: BargingMutex, Parker, Gate, Gathering, and all of them
+// What the shell's threads hand to each other: BargingMutex, Parker, Gate, GroupCommitDelay, and all of them
 // together. Real threads, and so many hand-overs that a lost wake-up shows: the test would not end.
 //
 // What must always hold: what one thread leaves to another is a plain variable, so that the thread
@@ -149,9 +149,9 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
 }
 
 @Suite struct GateTests {
-  @Test(arguments: [Gate.Opening.done, .lookAgain])
-  func anOpenGateStaysOpen(_ opening: Gate.Opening) async {
-    let (gate, passed) = (Gate(), Tally())
+  @Test(arguments: [Latch.Opening.done, .lookAgain])
+  func anOpenGateStaysOpen(_ opening: Latch.Opening) async {
+    let (gate, passed) = (Latch(), Tally())
     let body: @Sendable () -> Void = { if gate.pass() == opening { passed.add() } }
     await onThreads(Array(repeating: body, count: 4) + [{ gate.open(opening) }])
     #expect(passed.value == 4)
@@ -164,8 +164,8 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
   /// what was done before a gate was opened.
   @Test func nobodyIsLeftInFrontOfAnOpenGate() async {
     let rounds = 50_000
-    let ping = (0..<rounds).map { _ in Gate() }
-    let pong = (0..<rounds).map { _ in Gate() }
+    let ping = (0..<rounds).map { _ in Latch() }
+    let pong = (0..<rounds).map { _ in Latch() }
     let (turn, wrong) = (Plain(), Tally())
     let watcher: @Sendable () -> Void = {
       for (ping, pong) in zip(ping, pong) {
@@ -197,9 +197,9 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
   }
 }
 
-@Suite struct GatehouseTests {
+@Suite struct LatchQueueTests {
   @Test func whoComesBehindAJobWaitsForALaterOne() {
-    var house = Gatehouse()
+    var house = LatchQueue()
     #expect(house.isEmpty)
     let first = house.join(1)
     #expect(house.join(2) === first)
@@ -223,7 +223,7 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
   }
 
   @Test func aFailureOpensAllOfThem() {
-    var house = Gatehouse()
+    var house = LatchQueue()
     var gates: [ObjectIdentifier] = []
     for ticket in Ticket(1)...5 {
       gates.append(ObjectIdentifier(house.join(ticket)))
@@ -235,10 +235,10 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
   }
 }
 
-@Suite struct GatheringTests {
+@Suite struct GroupCommitDelayTests {
   /// Nobody else is going to come: there is nothing to wait for, whatever the limit.
   @Test func aLoneAppenderIsNotWaitedFor() {
-    var gathering = Gathering()
+    var gathering = GroupCommitDelay()
     let arrivals = Atomic(0)
     for count in [0, 1, 0, 1] { gathering.wait(for: count, atMost: .zero, since: 0, arrivals) }
     #expect(gathering.pause == 0)
@@ -247,7 +247,7 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
   /// Where waiting does not pay it is given up: for one batch, for two, four, and never for more than
   /// 64. Once all have come it begins anew.
   @Test func whatDoesNotPayIsGivenUpForAWhile() {
-    var gathering = Gathering()
+    var gathering = GroupCommitDelay()
     let arrivals = Atomic(7)
     func wait(since start: Int) { gathering.wait(for: 2, atMost: .zero, since: start, arrivals) }
     for pause in [1, 2, 4, 8, 16, 32, 64, 64] {
@@ -269,7 +269,7 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
 /// A log without a disk: appenders that take a ticket and wait in front of its gate, and a writer that
 /// takes what there is, now and then fails, and opens the gates.
 private struct Hall {
-  var house = Gatehouse()
+  var house = LatchQueue()
   /// Tickets that were given out, and those that are done or have failed.
   var last: Ticket = 0
   var written: Ticket = 0

@@ -5,9 +5,9 @@ import LogStorage
 import TestSupport
 import Testing
 
-@Suite struct WaitingLineTests {
+@Suite struct WaitQueueTests {
   @Test func theLowestGoalComesFirstAndThenWhoCameFirst() {
-    var line = WaitingLine<Int, String>()
+    var line = WaitQueue<Int, String>()
     for (i, (goal, name)) in [(5, "a"), (3, "b"), (5, "c"), (1, "d"), (3, "e")].enumerated() {
       line.add(name, for: goal, number: UInt64(i))
     }
@@ -29,7 +29,7 @@ import Testing
 
   /// Taken out from the front, from the middle and in between, a line is what a sorted array is.
   @Test func aLineIsWhatASortedArrayIs() {
-    var line = WaitingLine<Int, UInt64>()
+    var line = WaitQueue<Int, UInt64>()
     var model: [(goal: Int, number: UInt64)] = []
     var random = SeededGenerator(seed: 7)
     for number in UInt64(0)..<20_000 {
@@ -55,7 +55,7 @@ import Testing
   /// One who waits at the front must not make a line keep all who came and went behind.
   @Test func thoseWhoWaitNoMoreAreNotKept() {
     final class Visitor {}
-    var line = WaitingLine<Int, Visitor>()
+    var line = WaitQueue<Int, Visitor>()
     line.add(Visitor(), for: 1, number: 0)
     for number in UInt64(1)...20_000 {
       line.add(Visitor(), for: 2, number: number)

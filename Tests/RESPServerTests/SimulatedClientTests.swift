@@ -11,14 +11,14 @@ import RaftLogTesting
 import Testing
 
 @Suite struct SimulatedClientTests {
-  private let group: TestGroup<KeyspaceMachine>
+  private let group: TestCluster<KeyspaceMachine>
 
-  init() throws { group = try TestGroup(leaderTimeout: .zero) { _ in KeyspaceMachine() } }
+  init() throws { group = try TestCluster(leaderTimeout: .zero) { _ in KeyspaceMachine() } }
 
   /// A client of a node, who says everything at once.
   private func client(of node: NodeID) throws -> EmbeddedChannel {
     let service = ClientService(
-      group[node], on: group.host(of: node), ServerSettings(host: "", port: 0),
+      group[node], on: group.host(of: node), ServerOptions(host: "", port: 0),
       logger: Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() })
     let channel = EmbeddedChannel()
     try channel.pipeline.syncOperations.addHandlers([Line(), service.handler()])

@@ -12,7 +12,7 @@ import Testing
 
 /// A node by itself, with a server, for as long as `body` runs.
 func withServer(
-  _ change: (inout ServerSettings) -> Void = { _ in },
+  _ change: (inout ServerOptions) -> Void = { _ in },
   _ body: @Sendable (Int) async throws -> Void
 ) async throws {
   try await withNode(change) { port, _ in try await body(port) }
@@ -21,19 +21,19 @@ func withServer(
 /// The same, and the node itself.
 func withNode(
   leaderTimeout: Duration = .zero,
-  _ change: (inout ServerSettings) -> Void = { _ in },
+  _ change: (inout ServerOptions) -> Void = { _ in },
   _ body: @Sendable (Int, ReplicatedLog<KeyspaceMachine>) async throws -> Void
 ) async throws {
   let directory = TemporaryDirectory()
   defer { withExtendedLifetime(directory) {} }
   let logger = Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() }
   let host = try TCPHost(logger: logger)
-  var nodeSettings = NodeSettings(
+  var nodeSettings = ReplicatedLogOptions(
     id: 1, path: directory.path, peers: [PeerAddress(id: 1, host: "127.0.0.1", port: 0)],
     logger: logger)
   nodeSettings.leaderTimeout = leaderTimeout
   let node = try ReplicatedLog(nodeSettings, machine: KeyspaceMachine()) { host }
-  var settings = ServerSettings(host: "127.0.0.1", port: 0)
+  var settings = ServerOptions(host: "127.0.0.1", port: 0)
   change(&settings)
   let server = RESPServer(node, on: host, settings, logger: logger)
   async let end: Void = node.run()

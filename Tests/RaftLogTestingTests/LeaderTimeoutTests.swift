@@ -41,8 +41,8 @@ import Testing
   private static let unlimited = Duration.seconds(Int64.max)
 
   /// A cluster in which node 1 is partitioned from the others and knows no leader.
-  private func partitioned(timeout: Duration) throws -> TestGroup<Recorder> {
-    let group = try TestGroup(leaderTimeout: timeout) { _ in Recorder() }
+  private func partitioned(timeout: Duration) throws -> TestCluster<Recorder> {
+    let group = try TestCluster(leaderTimeout: timeout) { _ in Recorder() }
     try group.read(on: 1) { _ in }
     group.isolate(1)
     group.advance(by: .seconds(5))
@@ -69,14 +69,14 @@ import Testing
 
   @Test(arguments: [Request.append, .perform, .read], [1, 3])
   func firstRequestWaitsForTheFirstElection(_ request: Request, _ nodes: Int) async throws {
-    let group = try TestGroup(nodes: nodes, leaderTimeout: Self.unlimited) { _ in Recorder() }
+    let group = try TestCluster(nodes: nodes, leaderTimeout: Self.unlimited) { _ in Recorder() }
     let log = group[1]
     let task = Task.immediate { await request.send(to: log) }
     #expect(try await group.run { await task.value } == nil)
   }
 
   @Test func followerRedirectsAdministrativeRequestsWithoutWaiting() async throws {
-    let group = try TestGroup(leaderTimeout: Self.unlimited) { _ in Recorder() }
+    let group = try TestCluster(leaderTimeout: Self.unlimited) { _ in Recorder() }
     let leader = try group.leader()
     let follower = group[leader % 3 + 1]
     let error = await #expect(throws: ReplicatedLogError.self) {
@@ -91,7 +91,7 @@ import Testing
     let outcomes = Outcomes()
     outcomes.submit(0, to: group[1])
     group.advance(by: timeout + .milliseconds(30))
-    #expect(outcomes.all == [0: .refused(.notLeader(hint: nil))])
+    #expect(outcomes.all == [0: .rejected(.notLeader(hint: nil))])
     group.heal()
     group.advance(by: .seconds(5))
     #expect(try group.read { $0.numbers } == [])
@@ -104,7 +104,7 @@ import Testing
   }
 
   @Test func membershipChangeWaitsForAFailingTransfer() async throws {
-    let group = try TestGroup(leaderTimeout: Self.unlimited) { _ in Recorder() }
+    let group = try TestCluster(leaderTimeout: Self.unlimited) { _ in Recorder() }
     let leader = try group.leader()
     let (log, target) = (group[leader], leader % 3 + 1)
     group.isolate(target)
@@ -116,7 +116,7 @@ import Testing
 
   @Test(arguments: 1...10 as ClosedRange<UInt64>)
   func proposalsKeepTheirOrderAcrossElections(_ seed: UInt64) throws {
-    let group = try TestGroup(seed: seed) { _ in Recorder() }
+    let group = try TestCluster(seed: seed) { _ in Recorder() }
     let outcomes = Outcomes()
     for number in 0..<600 {
       if number % 100 == 99 {
@@ -137,9 +137,9 @@ import Testing
   }
 
   private final class Outcomes: Sendable {
-    private let byNumber = Mutex<[Int: Outcome]>([:])
+    private let byNumber = Mutex<[Int: RequestOutcome]>([:])
 
-    var all: [Int: Outcome] { byNumber.withLock { $0 } }
+    var all: [Int: RequestOutcome] { byNumber.withLock { $0 } }
 
     func submit(_ number: Int, to log: Log) {
       log.submit([Bytes("\(number)")]) { outcome in

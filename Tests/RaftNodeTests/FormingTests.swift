@@ -8,12 +8,12 @@ import Testing
 /// Nodes that are forming a group, with directories that keep what was saved.
 private struct Nursery {
   struct Node {
-    var file: FormingFile
-    var forming: GroupForming
+    var file: BootstrapFile
+    var forming: ClusterBootstrap
     /// What was told to save, and is not on the disk yet.
     var unsaved: Configuration?
     var formed: Configuration?
-    var failure: FormingError?
+    var failure: BootstrapError?
   }
 
   let peers: [(id: NodeID, address: String)]
@@ -27,14 +27,14 @@ private struct Nursery {
     for i in nodes.indices { start(i) }
   }
 
-  private func named(_ random: inout SplitMix64) -> FormingFile {
-    FormingFile(incarnation: UID(using: &random))
+  private func named(_ random: inout SplitMix64) -> BootstrapFile {
+    BootstrapFile(incarnation: UID(using: &random))
   }
 
   private static func node(
-    _ id: NodeID, _ peers: [(id: NodeID, address: String)], _ file: FormingFile
+    _ id: NodeID, _ peers: [(id: NodeID, address: String)], _ file: BootstrapFile
   ) throws -> Node {
-    Node(file: file, forming: try GroupForming(id, peers: peers, file: file))
+    Node(file: file, forming: try ClusterBootstrap(id, peers: peers, file: file))
   }
 
   private mutating func start(_ i: Int) {
@@ -42,7 +42,7 @@ private struct Nursery {
     take(effects, i)
   }
 
-  mutating func take(_ effects: [GroupForming.Effect], _ i: Int) {
+  mutating func take(_ effects: [ClusterBootstrap.Effect], _ i: Int) {
     for effect in effects {
       switch effect {
       case .save(let founders): nodes[i].unsaved = founders
@@ -54,7 +54,7 @@ private struct Nursery {
   }
 
   /// What a node tells others, also once it is formed.
-  func announcement(_ i: Int) -> Announcement {
+  func announcement(_ i: Int) -> PeerIdentity {
     var announcement = nodes[i].forming.announcement
     announcement.isFormed = nodes[i].formed != nil
     return announcement
@@ -161,9 +161,10 @@ private struct Nursery {
   }
 
   @Test func peersThatAreNoGroupAreRefused() {
-    func code(_ peers: [(id: NodeID, address: String)]) -> FormingError.Code? {
-      do throws(FormingError) {
-        _ = try GroupForming(1, peers: peers, file: FormingFile(incarnation: UID(high: 1, low: 1)))
+    func code(_ peers: [(id: NodeID, address: String)]) -> BootstrapError.Code? {
+      do throws(BootstrapError) {
+        _ = try ClusterBootstrap(
+          1, peers: peers, file: BootstrapFile(incarnation: UID(high: 1, low: 1)))
         return nil
       } catch {
         return error.code

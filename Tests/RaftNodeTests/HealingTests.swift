@@ -12,7 +12,7 @@ import Testing
 
 @Suite struct HealingTests {
   private let peer = Member(id: 2, incarnation: UID(high: 1, low: 2))
-  private let lone: LoneNode
+  private let lone: SingleNodeFixture
 
   private static var options: NodeOptions {
     var options = NodeOptions()
@@ -30,13 +30,13 @@ import Testing
 
   /// A follower with 20 entries, a batch each, in several segments.
   init() throws {
-    lone = try LoneNode(Self.options, peers: [peer])
+    lone = try SingleNodeFixture(Self.options, peers: [peer])
     for index: LogIndex in 1...20 { try receive(index) }
     let count = try segments.count
     try #require(lone.node.applied == 20 && count > 3)
   }
 
-  private var session: Session { Session(boot: lone.node.boot) }
+  private var session: ReplicationEpoch { ReplicationEpoch(boot: lone.node.boot) }
 
   /// The leader sends an entry that is committed.
   private func receive(_ index: LogIndex) throws {
@@ -62,7 +62,7 @@ import Testing
   private func flip(_ name: String, at offset: Int) throws { try lone.flip(name, at: offset) }
 
   /// What was asked for last.
-  private var lookedUp: LookUpRequest? {
+  private var lookedUp: RepairRequest? {
     guard case .lookUp(let request)? = lone.sent.last else { return nil }
     return request
   }
@@ -70,7 +70,7 @@ import Testing
   private func answer(_ batches: [Batch], compacted: LogIndex = 0) throws {
     let first = try #require(lookedUp).first
     lone.hear(
-      .lookUpReply(LookUpReply(first: first, compacted: compacted)), from: peer, term: 1,
+      .lookUpReply(RepairReply(first: first, compacted: compacted)), from: peer, term: 1,
       batches: batches)
   }
 
@@ -104,7 +104,7 @@ import Testing
     let first = try #require(SegmentName(damaged)?.firstIndex)
     try flip(damaged, at: offset)
     lone.step(.scrub)
-    #expect(lone.damages.count == 1 && lookedUp == LookUpRequest(first: first, last: first))
+    #expect(lone.damages.count == 1 && lookedUp == RepairRequest(first: first, last: first))
     try answer([try batch(first)])
     let names = try segments
     #expect(lone.healed.count == 1 && !names.contains(damaged))
@@ -139,7 +139,7 @@ import Testing
     let last = try #require(SegmentName(names[2])?.firstIndex) - 1
     try lone.disk.remove(names[1])
     lone.step(.unreadable(first, isVital: true))
-    #expect(lookedUp == LookUpRequest(first: first, last: last))
+    #expect(lookedUp == RepairRequest(first: first, last: last))
     // Not all of it at once.
     try answer([try batch(first)])
     try answer(try (first + 1...last).map { try batch($0) })
@@ -153,7 +153,7 @@ import Testing
     let first = try #require(SegmentName(active)?.firstIndex)
     try flip(active, at: 4096 + 130)
     lone.step(.scrub)
-    #expect(lookedUp == LookUpRequest(first: first, last: first))
+    #expect(lookedUp == RepairRequest(first: first, last: first))
     try answer([try batch(first)])
     let names = try segments
     #expect(lone.healed.count == 1 && !names.contains(active))
@@ -194,7 +194,7 @@ import Testing
     try receive(41)
     #expect(answered == .lacks(first) && lone.node.lastPosition.index == 40)
     let (info, file) = try lone.snapshot(at: SnapshotName(index: 35, term: 1), Bytes([1]))
-    let chunk = ShipmentChunk(
+    let chunk = FileChunk(
       shipment: .snapshot(info), offset: 0, bytes: file.count, session: session, contact: 20)
     lone.hear(.chunk(chunk), from: peer, term: 1, chunk: file)
     #expect(lone.node.applied == 35 && lone.node.firstIndex == 36 && lone.node.commitIndex == 40)
@@ -207,7 +207,7 @@ import Testing
   /// It was on its way for long.
   @Test func aSnapshotOfWhatIsCommittedHereIsNotTaken() throws {
     let (info, file) = try lone.snapshot(at: SnapshotName(index: 10, term: 1), Bytes([1]))
-    let chunk = ShipmentChunk(
+    let chunk = FileChunk(
       shipment: .snapshot(info), offset: 0, bytes: file.count, session: session, contact: 20)
     lone.hear(.chunk(chunk), from: peer, term: 1, chunk: file)
     #expect(answered == .matched(20) && lone.node.firstIndex == 1)
@@ -221,7 +221,7 @@ import Testing
 
   /// Nobody else can have it: the node goes on while nobody needs it, and ends when the state machine does.
   @Test func aLoneNodeEndsWhenItHasTo() throws {
-    let alone = try LoneNode(Self.options)
+    let alone = try SingleNodeFixture(Self.options)
     for i in 0..<20 as Range<UInt8> { _ = alone.propose([Bytes([i])]) }
     let names = try alone.disk.list().map(\.name).filter { $0.hasSuffix(".wal") }
     let first = try #require(SegmentName(names[1])?.firstIndex)
@@ -350,7 +350,7 @@ import Testing
     try lead()
     try #require(chunks == 1)
     let decline = Message.chunkReply(
-      ShipmentReply(uid: file.info.uid, received: nil, session: other))
+      FileChunkReply(uid: file.info.uid, received: nil, session: other))
     hear(decline)
     #expect(lone.damages.isEmpty)
     try flip("snapshot-20-1", at: -40)
@@ -370,7 +370,7 @@ import Testing
   }
 
   /// The other member's life.
-  private var other: Session { Session(boot: Boot(counter: 1, random: 7)) }
+  private var other: ReplicationEpoch { ReplicationEpoch(boot: Boot(counter: 1, random: 7)) }
 
   private func hear(_ message: Message) { lone.hear(message, from: peer, term: lone.node.term) }
 
@@ -388,7 +388,7 @@ import Testing
       default: lone.wait()
       }
     }
-    hear(.appendReply(AppendReply(.otherLife, session: other)))
+    hear(.appendReply(AppendReply(.bootMismatch, session: other)))
     for previous: LogIndex in [20, 10] {
       let result = AppendReply.Result.rejected(previous: previous, hint: LogPosition())
       hear(.appendReply(AppendReply(result, session: other)))
@@ -397,14 +397,14 @@ import Testing
 
   /// Whoever has the entries answers, and says what it has let go of.
   @Test func othersAreAnswered() throws {
-    lone.hear(.lookUp(LookUpRequest(first: 3, last: 5)), from: peer, term: 1)
+    lone.hear(.lookUp(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
     guard case .lookUpReply(let reply)? = lone.sent.last else {
       Issue.record("no answer")
       return
     }
-    #expect(reply == LookUpReply(first: 3, compacted: 0))
-    lone.hear(.lookUp(LookUpRequest(first: 21, last: 25)), from: peer, term: 1)
-    #expect(lone.sent.last == .lookUpReply(LookUpReply(first: 21, compacted: 0)))
+    #expect(reply == RepairReply(first: 3, compacted: 0))
+    lone.hear(.lookUp(RepairRequest(first: 21, last: 25)), from: peer, term: 1)
+    #expect(lone.sent.last == .lookUpReply(RepairReply(first: 21, compacted: 0)))
   }
 
   /// A leader that is to be no member any more leads on until that is committed (Raft dissertation, section 4.2.2), and
@@ -426,7 +426,7 @@ import Testing
     // And it is asked: until then this node is not alone.
     let isAlone = lone.node.isAlone
     #expect(!isAlone)
-    lone.hear(.lookUp(LookUpRequest(first: 3, last: 5)), from: peer, term: 1)
-    #expect(lone.sent.last == .lookUpReply(LookUpReply(first: 3, compacted: 0)))
+    lone.hear(.lookUp(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
+    #expect(lone.sent.last == .lookUpReply(RepairReply(first: 3, compacted: 0)))
   }
 }

@@ -13,19 +13,19 @@ import Testing
     copy: UInt64 = 0
   ) -> Hello {
     Hello(
-      Announcement(
+      PeerIdentity(
         id: id, incarnation: UID(high: 9, low: id), group: group ?? self.group, isFormed: isFormed),
       boots: boots.map { Boot(counter: $0, random: $0 * 7 + ($0 == boots.upperBound ? copy : 0)) })
   }
 
-  private var own: Announcement {
-    Announcement(id: 1, incarnation: UID(high: 9, low: 1), group: group, isFormed: true)
+  private var own: PeerIdentity {
+    PeerIdentity(id: 1, incarnation: UID(high: 9, low: 1), group: group, isFormed: true)
   }
 
   @Test func whatIsSaidIsWhatIsHeard() throws {
     var placed = hello()
     placed.address = "node-1.example:7001"
-    let stranger = Hello(Announcement(id: 4, incarnation: UID(high: 1, low: 2)))
+    let stranger = Hello(PeerIdentity(id: 4, incarnation: UID(high: 1, low: 2)))
     var knowing = hello()
     knowing.heard = 12
     for hello in [hello(), hello(isFormed: false, boots: 1...16), stranger, knowing, placed] {
@@ -44,7 +44,7 @@ import Testing
   }
 
   @Test func whoBelongsElsewhereIsRefused() {
-    var book = PeerBook()
+    var book = PeerRegistry()
     #expect(book.meet(hello(), own: own) == nil)
     #expect(book.meet(hello(1), own: own)?.contains("so is this one") == true)
     let foreign = hello(3, group: UID(high: 0, low: 1))
@@ -57,7 +57,7 @@ import Testing
 
   /// A directory that was copied, or restored from a backup, has another past than the one that was met.
   @Test func aCopyIsRefused() {
-    var book = PeerBook()
+    var book = PeerRegistry()
     #expect(book.meet(hello(boots: 1...5), own: own) == nil)
     #expect(book.meet(hello(boots: 1...5), own: own) == nil, "the same life, once more")
     #expect(book.meet(hello(boots: 1...6), own: own) == nil, "the next one")
@@ -68,7 +68,7 @@ import Testing
 
   /// A directory whose vote is not what it was is told so by whoever heard it in a later term.
   @Test func theLatestTermIsRemembered() {
-    var book = PeerBook()
+    var book = PeerRegistry()
     let incarnation = hello().announcement.incarnation
     #expect(book.heard(from: incarnation) == 0)
     _ = book.meet(hello(), own: own)

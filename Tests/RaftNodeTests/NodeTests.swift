@@ -15,7 +15,7 @@ import Testing
   @Test func aProposalIsOneBatch() throws {
     var options = NodeOptions()
     options.engine.batchBytesMax = 4096
-    let lone = try LoneNode(options)
+    let lone = try SingleNodeFixture(options)
     let payloads = (0..<4).map { Bytes([UInt8](repeating: $0, count: 3000)) }
     #expect(lone.propose(payloads) == .done(LogPosition(term: 1, index: 5)))
     let batches = try lone.batches(from: 2, through: 5)
@@ -24,30 +24,30 @@ import Testing
   }
 
   @Test func whatOneBatchCannotHoldIsRefused() throws {
-    let lone = try LoneNode()
+    let lone = try SingleNodeFixture()
     let many = [Bytes](repeating: Bytes(), count: Layout.batchEntriesMax + 1)
     #expect(
       lone.propose(many)
-        == .refused(.tooMany(entries: many.count, limit: Layout.batchEntriesMax)))
+        == .rejected(.tooMany(entries: many.count, limit: Layout.batchEntriesMax)))
     let large = Bytes([UInt8](repeating: 0, count: (4 << 20) + 1))
     #expect(
-      lone.propose([large]) == .refused(.tooLarge(bytes: large.count, limit: large.count - 1)))
+      lone.propose([large]) == .rejected(.tooLarge(bytes: large.count, limit: large.count - 1)))
     let half = Bytes([UInt8](repeating: 0, count: 4 << 20))
     guard
-      case .refused(.tooLarge(_, Layout.entryBytesMax))? = lone.propose(
+      case .rejected(.tooLarge(_, Layout.entryBytesMax))? = lone.propose(
         [Bytes](repeating: half, count: 17))
     else {
       Issue.record("more was taken than one batch holds")
       return
     }
-    #expect(lone.propose([]) == .refused(.malformed))
+    #expect(lone.propose([]) == .rejected(.malformed))
     #expect(lone.node.lastPosition.index == 1)
   }
 
   /// A sync has failed: the kernel may have dropped what it was for, and the next sync would say nothing of
   /// it. The log is not closed as if all were well.
   @Test func nothingIsWrittenAfterASyncOfASnapshotFailed() throws {
-    let lone = try LoneNode()
+    let lone = try SingleNodeFixture()
     _ = lone.propose([Bytes("an entry")])
     lone.disk.failNextSync()
     lone.capture(Bytes("a state"), at: 2)
@@ -63,10 +63,10 @@ import Testing
   }
 
   @Test func aStateMachineThatFailsStopsItsNode() throws {
-    let lone = try LoneNode()
+    let lone = try SingleNodeFixture()
     lone.step(.stateMachineFailed("no such key"))
     #expect(lone.halt == .stateMachine("no such key"))
-    #expect(lone.propose([Bytes("late")]) == .refused(.halted(.stateMachine("no such key"))))
+    #expect(lone.propose([Bytes("late")]) == .rejected(.halted(.stateMachine("no such key"))))
     // Nothing is wrong with the log.
     lone.step(.close)
     #expect(lone.isClosed)
@@ -75,7 +75,7 @@ import Testing
 
   /// It may have voted in that term, and would again.
   @Test func aNodeThatForgotItsTermStops() throws {
-    let lone = try LoneNode()
+    let lone = try SingleNodeFixture()
     lone.step(.wasHeard(1))
     #expect(lone.halt == nil)
     lone.step(.wasHeard(2))
@@ -84,19 +84,19 @@ import Testing
 
   /// Whom it voted for nobody can say, nor whether its log is all that it had: that is noted with the vote.
   @Test func whoLostItsVoteIsNotOpened() throws {
-    let lone = try LoneNode()
+    let lone = try SingleNodeFixture()
     _ = lone.propose([Bytes("an entry")])
     lone.step(.close)
     for name in VoteFile.names { try lone.flip(name, at: 20) }
     let error = #expect(throws: LogError.self) { try lone.reopen() }
     #expect(error?.message.contains("recover-quorum") ?? false)
     // Another group has all of it.
-    #expect(try Succession(from: lone.disk).last == LogPosition(term: 1, index: 2))
+    #expect(try QuorumRecovery(from: lone.disk).last == LogPosition(term: 1, index: 2))
   }
 
   @Test func aProposalForAnotherTermIsRefused() throws {
-    let lone = try LoneNode()
-    #expect(lone.propose([Bytes("late")], fence: 7) == .refused(.fenced(current: 1)))
+    let lone = try SingleNodeFixture()
+    #expect(lone.propose([Bytes("late")], fence: 7) == .rejected(.fenced(current: 1)))
     #expect(lone.propose([Bytes("in time")], fence: 1) == .done(LogPosition(term: 1, index: 2)))
   }
 
@@ -104,15 +104,15 @@ import Testing
   @Test func aMemberSyncs() {
     var options = NodeOptions()
     options.engine.syncMode = .interval(.seconds(1))
-    let error = #expect(throws: LogError.self) { _ = try LoneNode(options) }
-    #expect(error?.code == .badConfiguration)
+    let error = #expect(throws: LogError.self) { _ = try SingleNodeFixture(options) }
+    #expect(error?.code == .invalidOptions)
   }
 
   /// Wherever they stand in the log: who counted other majorities would lose entries.
   @Test func theMembersAreFoundAmongManyEntries() throws {
     var options = NodeOptions()
     options.engine.compression = .none
-    let lone = try LoneNode(options)
+    let lone = try SingleNodeFixture(options)
     let megabyte = Bytes([UInt8](repeating: 7, count: 1 << 20))
     for _ in 0..<5 { _ = lone.propose([megabyte]) }
     let learner = Member(id: 2, incarnation: UID(high: 1, low: 2))
@@ -126,12 +126,12 @@ import Testing
   }
 
   /// A log of segments that hold five entries like this one.
-  private static func smallSegments() throws -> (LoneNode, payload: Bytes) {
+  private static func smallSegments() throws -> (SingleNodeFixture, payload: Bytes) {
     var options = NodeOptions()
     options.engine.compression = .none
     options.engine.segmentBytes = 1 << 20
     options.engine.segmentBytesFirst = 1 << 20
-    return (try LoneNode(options), Bytes([UInt8](repeating: 7, count: 200 << 10)))
+    return (try SingleNodeFixture(options), Bytes([UInt8](repeating: 7, count: 200 << 10)))
   }
 
   /// Entries are kept for followers that are a little behind; not where nothing new can be written for them.
@@ -165,8 +165,8 @@ import Testing
   /// all the same. But one that leads, and that this node has not heard of as a member yet, may say that it is.
   @Test func aWipedMemberCannotRefuseWhatItTook() throws {
     let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
-    let lone = try LoneNode(peers: [leader])
-    let session = Session(boot: lone.node.boot)
+    let lone = try SingleNodeFixture(peers: [leader])
+    let session = ReplicationEpoch(boot: lone.node.boot)
     let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, session: session)
     lone.hear(.append(heartbeat), from: leader, term: 1)
     #expect(lone.propose([Bytes("an entry")]) == nil)
@@ -174,14 +174,14 @@ import Testing
       Issue.record("it was not passed on")
       return
     }
-    func answer(_ outcome: Outcome, from member: Member) -> Outcome? {
+    func answer(_ outcome: RequestOutcome, from member: Member) -> RequestOutcome? {
       let id = request.proposal.id
       let reply = ProposeReply(id: id, boot: request.boot, outcome: outcome)
       lone.hear(.proposeReply(reply), from: member, term: 1)
       return lone.outcomes[id]
     }
     let wiped = Member(id: 2, incarnation: UID(high: 1, low: 3))
-    #expect(answer(.refused(.notLeader(hint: nil)), from: wiped) == nil)
+    #expect(answer(.rejected(.notLeader(hint: nil)), from: wiped) == nil)
     let position = LogPosition(term: 1, index: 7)
     #expect(answer(.done(position), from: wiped) == .done(position))
   }
@@ -192,7 +192,7 @@ import Testing
     var options = NodeOptions()
     options.snapshots = SnapshotPolicy()
     options.snapshots?.entriesKept = 0
-    let lone = try LoneNode(options)
+    let lone = try SingleNodeFixture(options)
     for index in 2...4 as ClosedRange<LogIndex> {
       _ = lone.propose([Bytes("entry \(index)")])
       lone.capture(Bytes("a state"), at: index)
@@ -218,7 +218,7 @@ import Testing
     options.engine.compression = .none
     options.snapshots = SnapshotPolicy()
     options.snapshots?.logBytes = 1 << 20
-    let lone = try LoneNode(options)
+    let lone = try SingleNodeFixture(options)
     let payload = Bytes([UInt8](repeating: 7, count: 100 << 10))
     func grow(_ count: Int) { for _ in 0..<count { _ = lone.propose([payload]) } }
     grow(9)
@@ -253,7 +253,7 @@ import Testing
 
   /// Each takes a page of the log, however small it is.
   @Test func smallWritesDoNotFillALogWithACap() throws {
-    let lone = try LoneNode(capped())
+    let lone = try SingleNodeFixture(capped())
     for i in 0..<2000 {
       let captures = lone.captures
       let outcome = lone.propose([Bytes("small")])
@@ -268,7 +268,7 @@ import Testing
 
   /// No snapshot could be taken in time: nothing more comes in, and one is asked for all the same.
   @Test func aLogThatReachedItsCapAsksForASnapshot() throws {
-    let lone = try LoneNode(capped())
+    let lone = try SingleNodeFixture(capped())
     for _ in 0..<2000 where !lone.isFull { _ = lone.propose([Bytes("small")]) }
     try #require(lone.isFull, "the log never reached its cap")
     let captures = lone.captures
@@ -285,7 +285,7 @@ import Testing
   /// What lies behind the last entry that was asked for may not be committed, and a state machine must not see it:
   /// in memory as on the disk.
   @Test func noMoreIsReadThanWasAskedFor() throws {
-    let lone = try LoneNode()
+    let lone = try SingleNodeFixture()
     for count in [1, 7, 3] { _ = lone.propose((0..<count).map { Bytes("entry \($0)") }) }
     let last = lone.node.lastPosition.index
     for _ in 0..<2 {

@@ -34,7 +34,7 @@ import Testing
     return batch
   }
 
-  private let session = Session(addedAt: 7, boot: Boot(counter: 3, random: .max))
+  private let session = ReplicationEpoch(addedAt: 7, boot: Boot(counter: 3, random: .max))
   private let position = LogPosition(term: 4, index: 9)
 
   /// A message of each kind, with what belongs to it.
@@ -58,13 +58,13 @@ import Testing
     let request = AppendRequest(
       previous: position, entries: entries, commit: 8, session: session, contact: 6,
       acknowledged: LogPosition(term: 2, index: 3), round: 11)
-    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, session: Session())
-    let chunk = ShipmentChunk(
+    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, session: ReplicationEpoch())
+    let chunk = FileChunk(
       shipment: .snapshot(snapshot), offset: 99, bytes: 5, session: session, contact: 1)
     let segment = SegmentInfo(
       uid: UID(high: 6, low: 6), previous: position, last: LogPosition(term: 5, index: 20),
       bytes: 64 << 20, digest: 0xD16E_5701)
-    let part = ShipmentChunk(
+    let part = FileChunk(
       shipment: .segment(segment), offset: 99, bytes: 5, session: session, contact: 1)
     let id = RequestID(rawValue: .max)
     let plain: [Message] = [
@@ -72,21 +72,21 @@ import Testing
       .voteReply(VoteReply(term: 5, isGranted: true)), .append(heartbeat),
       .appendReply(AppendReply(.matched(12), session: session, round: 4)),
       .appendReply(AppendReply(.rejected(previous: 12, hint: position), session: session)),
-      .appendReply(AppendReply(.otherLife, session: Session(boot: boot))),
+      .appendReply(AppendReply(.bootMismatch, session: ReplicationEpoch(boot: boot))),
       .appendReply(AppendReply(.earlierTerm, session: session)),
       .appendReply(AppendReply(.busy, session: session)),
       .appendReply(AppendReply(.lacks(7), session: session)),
-      .chunkReply(ShipmentReply(uid: snapshot.uid, received: 77, session: session)),
+      .chunkReply(FileChunkReply(uid: snapshot.uid, received: 77, session: session)),
       .timeoutNow, .read(ReadRequest(id: id, boot: boot)),
-      .lookUp(LookUpRequest(first: 3, last: 1 << 40)),
-      .lookUpReply(LookUpReply(first: 3, compacted: 70)),
+      .lookUp(RepairRequest(first: 3, last: 1 << 40)),
+      .lookUpReply(RepairReply(first: 3, compacted: 70)),
       .readReply(ReadReply(id: id, boot: boot, index: 5)),
       .readReply(ReadReply(id: id, boot: boot, index: nil)),
     ]
-    let outcomes: [Outcome] = [
-      .done(position), .unknown, .refused(.notLeader(hint: nil)), .refused(.malformed),
-      .refused(.overloaded(waiting: 5, limit: 6)), .refused(.fenced(current: 9)),
-      .refused(.transferring(to: 3)), .refused(.noSpace),
+    let outcomes: [RequestOutcome] = [
+      .done(position), .unknown, .rejected(.notLeader(hint: nil)), .rejected(.malformed),
+      .rejected(.overloaded(waiting: 5, limit: 6)), .rejected(.fenced(current: 9)),
+      .rejected(.transferring(to: 3)), .rejected(.noSpace),
     ]
     let proposal = Proposal(id: id, count: 3, bytes: proposedBytes, fence: 5)
     func envelope(_ message: Message) -> Envelope { Envelope(from: 1, to: 2, term: 5, message) }
@@ -94,7 +94,7 @@ import Testing
       Packet(envelope(.append(request)), batches: batches),
       Packet(envelope(.chunk(chunk)), chunk: Bytes("chunk")),
       Packet(envelope(.chunk(part)), chunk: Bytes("parts")),
-      Packet(envelope(.lookUpReply(LookUpReply(first: 10, compacted: 2))), batches: batches),
+      Packet(envelope(.lookUpReply(RepairReply(first: 10, compacted: 2))), batches: batches),
       Packet(
         envelope(.propose(ProposeRequest(proposal: proposal, boot: boot, number: 8))),
         batches: [batch(1, [0, 0, 0])]),

@@ -11,15 +11,15 @@ import Testing
 
 @Suite struct SnapshotArrivalTests {
   private let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
-  private let lone: LoneNode
-  private let session: Session
+  private let lone: SingleNodeFixture
+  private let session: ReplicationEpoch
   /// A snapshot's file, as the leader has it.
   private let info: SnapshotInfo
   private let file: Bytes
 
   init() throws {
-    lone = try LoneNode(peers: [leader])
-    session = Session(boot: lone.node.boot)
+    lone = try SingleNodeFixture(peers: [leader])
+    session = ReplicationEpoch(boot: lone.node.boot)
     var random = SplitMix64(seed: 5)
     let state = Bytes((0..<1000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
     (info, file) = try lone.snapshot(at: SnapshotName(index: 10, term: 1), state)
@@ -28,7 +28,7 @@ import Testing
   private func send(_ range: Range<Int>, of uid: UID? = nil) {
     var info = info
     info.uid = uid ?? info.uid
-    let chunk = ShipmentChunk(
+    let chunk = FileChunk(
       shipment: .snapshot(info), offset: range.lowerBound, bytes: range.count, session: session,
       contact: 10)
     lone.hear(.chunk(chunk), from: leader, term: 1, chunk: file[range])
@@ -136,8 +136,8 @@ import Testing
     options.engine.reserveBytes = 16 << 10
     options.engine.bytesMax = 1 << 20
     options.snapshots = .onRequest
-    let capped = try LoneNode(options, peers: [leader])
-    let session = Session(boot: capped.node.boot)
+    let capped = try SingleNodeFixture(options, peers: [leader])
+    let session = ReplicationEpoch(boot: capped.node.boot)
     for _ in 0..<1000 where !capped.isFull {
       let previous = capped.node.lastPosition
       var builder = BatchBuilder(group: capped.node.group, firstIndex: previous.index + 1)
@@ -153,7 +153,7 @@ import Testing
     try #require(capped.isFull)
     let index = capped.node.lastPosition.index + 10
     let (info, file) = try capped.snapshot(at: SnapshotName(index: index, term: 1), Bytes([1]))
-    let chunk = ShipmentChunk(
+    let chunk = FileChunk(
       shipment: .snapshot(info), offset: 0, bytes: file.count, session: session, contact: 10)
     capped.hear(.chunk(chunk), from: leader, term: 1, chunk: file)
     #expect(capped.node.applied == index && capped.halt == nil)

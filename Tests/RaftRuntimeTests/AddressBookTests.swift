@@ -23,7 +23,7 @@ import Testing
 
   private mutating func call(from id: NodeID, at address: String, as other: UID? = nil) {
     book.call(
-      from: Announcement(id: id, incarnation: other ?? incarnation(id), isFormed: true), at: address
+      from: PeerIdentity(id: id, incarnation: other ?? incarnation(id), isFormed: true), at: address
     )
   }
 
@@ -104,7 +104,7 @@ import Testing
     book.learn(try entry(6, members, named: [3: other]), commit: 6)
     #expect(changes() == "-3 3=d:1|hint3:7")
     func answer(_ incarnation: UID) -> String? {
-      book.refusal(of: Announcement(id: 3, incarnation: incarnation, isFormed: true))
+      book.refusal(of: PeerIdentity(id: 3, incarnation: incarnation, isFormed: true))
     }
     #expect(answer(incarnation(3)) != nil && answer(other) == nil)
   }

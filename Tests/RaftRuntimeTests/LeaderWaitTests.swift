@@ -8,33 +8,33 @@ import Testing
 
 @Suite final class LeaderWaitTests {
   private final class Outcomes: Sendable {
-    let byPayload = Mutex<[String: Outcome]>([:])
+    let byPayload = Mutex<[String: RequestOutcome]>([:])
   }
 
-  private let queue = Intake(ProposalCounts(1, NOOPMetricsHandler.instance))
+  private let queue = ProposalQueue(ProposalCounts(1, NOOPMetricsHandler.instance))
   private lazy var wait = LeaderWait(queue, timeout: .seconds(10))
   private let outcomes = Outcomes()
-  private let noLeader = Outcome.refused(.notLeader(hint: nil))
+  private let noLeader = RequestOutcome.rejected(.notLeader(hint: nil))
 
-  private var completed: [String: Outcome] { outcomes.byPayload.withLock { $0 } }
+  private var completed: [String: RequestOutcome] { outcomes.byPayload.withLock { $0 } }
 
   private func submit(_ text: String) {
     _ = queue.add(
-      Intake.Item(payloads: [Bytes(text)]) { [outcomes] outcome in
+      ProposalQueue.Item(payloads: [Bytes(text)]) { [outcomes] outcome in
         outcomes.byPayload.withLock { $0[text] = outcome }
       })
   }
 
-  private func nextBatch() -> Intake.Group? {
+  private func nextBatch() -> ProposalQueue.ProposalBatch? {
     if case .group(let batch) = queue.next() { batch } else { nil }
   }
 
-  private func propose(_ text: String) throws -> Intake.Group {
+  private func propose(_ text: String) throws -> ProposalQueue.ProposalBatch {
     submit(text)
     return try #require(nextBatch())
   }
 
-  private func retries(_ batch: Intake.Group, _ outcome: Outcome) -> Bool {
+  private func retries(_ batch: ProposalQueue.ProposalBatch, _ outcome: RequestOutcome) -> Bool {
     wait.retries(batch, after: outcome)
   }
 
@@ -49,8 +49,8 @@ import Testing
     #expect(drain() == ["a", "b", "c", "d"])
   }
 
-  @Test(arguments: [Outcome.unknown, .done(LogPosition(term: 1, index: 5))])
-  func overtakenBatchIsNotRetried(_ laterOutcome: Outcome) throws {
+  @Test(arguments: [RequestOutcome.unknown, .done(LogPosition(term: 1, index: 5))])
+  func overtakenBatchIsNotRetried(_ laterOutcome: RequestOutcome) throws {
     let (a, b) = try (propose("a"), propose("b"))
     submit("c")
     #expect(retries(a, noLeader))
@@ -75,9 +75,9 @@ import Testing
     #expect(completed["c"] == noLeader && queue.count == 0)
   }
 
-  @Test(arguments: [Refusal.fenced(current: 2), .noSpace, .halted(.closed)])
-  func otherRejectionsAreNotRetried(_ reason: Refusal) throws {
+  @Test(arguments: [RejectionReason.fenced(current: 2), .noSpace, .halted(.closed)])
+  func otherRejectionsAreNotRetried(_ reason: RejectionReason) throws {
     let batch = try propose("a")
-    #expect(!retries(batch, .refused(reason)) && !wait.isPaused)
+    #expect(!retries(batch, .rejected(reason)) && !wait.isPaused)
   }
 }

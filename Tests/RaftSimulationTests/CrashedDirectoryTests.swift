@@ -28,7 +28,7 @@ import Testing
     var files: [FileInfo]
     var strangers: [FileInfo]
     var findings: [Finding]
-    var isUnborn: Bool
+    var isUninitialized: Bool
     var manifest: ManifestState?
     var votes: [VoteFile?]
     var entries: [Entry] = []
@@ -39,7 +39,7 @@ import Testing
       files = evidence.files
       strangers = evidence.strangers
       findings = diagnosis.findings
-      isUnborn = diagnosis.isUnborn
+      isUninitialized = diagnosis.isUninitialized
       manifest = evidence.manifest?.state
       votes = evidence.votes.map(\.file)
       guard let view = LogView(diagnosis, in: directory) else { return }
@@ -103,7 +103,7 @@ import Testing
       let lines = try file.read(file.size(), at: 0).text.split(separator: "\n")
       let image = try POSIXDirectory(path: "\(path)/\(name.prefix(5))")
       let reading = try Reading(image, .everything)
-      let status = reading.isUnborn ? CrashedDirectory.noLog : severity(reading)
+      let status = reading.isUninitialized ? CrashedDirectory.noLog : severity(reading)
       #expect(lines[0] == "verify \(status)")
       #expect(lines.count == 4 + reading.entries.count)
     }

@@ -54,7 +54,7 @@ import Testing
     }
     let report = explorer.report
     #expect(report.failures.isEmpty, "\(report.failures)")
-    for fate in CrashFate.allCases {
+    for fate in CrashOutcome.allCases {
       #expect(report.fates[fate, default: 0] > 0, "no image shows the fate \(fate)")
     }
   }

@@ -5,7 +5,7 @@ import Raft
 import RaftSimulation
 import Testing
 
-extension CoreGroup {
+extension CoreCluster {
   /// A group whose nodes have scripted logs, one list of terms each.
   convenience init(
     logs: [[Term]], terms: [Term]? = nil, learners: Int = 0, options: RaftOptions = RaftOptions(),
@@ -37,7 +37,7 @@ extension CoreGroup {
   func say(
     _ message: Message, from: NodeID, to: NodeID, term: Term
   ) {
-    deliver(CoreParcel(scripted: Envelope(from: from, to: to, term: term, message)))
+    deliver(CorePacket(scripted: Envelope(from: from, to: to, term: term, message)))
   }
 
   /// What a node is about to say to another one.
@@ -62,7 +62,7 @@ extension CoreGroup {
     return .append(
       AppendRequest(
         previous: previous, entries: entries, commit: commit,
-        session: Session(boot: node(id).boot)))
+        session: ReplicationEpoch(boot: node(id).boot)))
   }
 
   /// A vote request that names the node as the group knows it.
@@ -81,7 +81,9 @@ extension Envelope {
   var preVoteReply: VoteReply? { if case .preVoteReply(let reply) = message { reply } else { nil } }
   var append: AppendRequest? { if case .append(let request) = message { request } else { nil } }
   var appendReply: AppendReply? { if case .appendReply(let reply) = message { reply } else { nil } }
-  var chunkReply: ShipmentReply? { if case .chunkReply(let reply) = message { reply } else { nil } }
+  var chunkReply: FileChunkReply? {
+    if case .chunkReply(let reply) = message { reply } else { nil }
+  }
   var isTimeoutNow: Bool { message == .timeoutNow }
 
   var matched: LogIndex? {

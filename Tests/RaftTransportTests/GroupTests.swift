@@ -26,7 +26,8 @@ import Testing
     defer { withExtendedLifetime(directories) {} }
     let nodes = try zip(peers, directories).map { peer, directory in
       try Node(
-        NodeSettings.forTests(id: peer.id, path: directory.path, peers: peers, logger: silent),
+        ReplicatedLogOptions.forTests(
+          id: peer.id, path: directory.path, peers: peers, logger: silent),
         machine: Counter())
     }
     try await withThrowingTaskGroup { group in
@@ -122,8 +123,9 @@ import Testing
 
   // MARK: One node
 
-  private static func settings(_ directory: TemporaryDirectory) async throws -> NodeSettings {
-    NodeSettings.forTests(
+  private static func settings(_ directory: TemporaryDirectory) async throws -> ReplicatedLogOptions
+  {
+    ReplicatedLogOptions.forTests(
       id: 1, path: directory.path, peers: try await ReplicatedLogTests.addresses(1), logger: silent)
   }
 
@@ -173,7 +175,7 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     var settings = try await Self.settings(directory)
-    settings.options.engine.entryBytesMax = 100
+    settings.node.engine.entryBytesMax = 100
     let node = try Node(settings, machine: Counter())
     async let end: Void = node.run()
     _ = try await node.perform(Bytes("first"))
@@ -247,7 +249,7 @@ import Testing
     defer { withExtendedLifetime(directory) {} }
     // The other node never comes: nothing is committed.
     let node = try Node(
-      NodeSettings.forTests(id: 1, path: directory.path, peers: peers, logger: silent),
+      ReplicatedLogOptions.forTests(id: 1, path: directory.path, peers: peers, logger: silent),
       machine: Counter())
     let service = Task { try await node.run() }
     let follower = Task {

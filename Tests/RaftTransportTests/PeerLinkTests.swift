@@ -64,14 +64,14 @@ import Testing
       return prepare(channel).flatMap { channel.connect(to: address!) }.map { channel }
     }
 
-    override func greeted(_ hello: Hello, at place: PeerAddress) -> String? { refusal }
+    override func validateHandshake(_ hello: Hello, at place: PeerAddress) -> String? { refusal }
     override func lost(_ peer: NodeID) { losses += 1 }
   }
 
   private let heartbeat = Packet(
     Envelope(
       from: 1, to: 2, term: 1,
-      .append(AppendRequest(previous: LogPosition(), commit: 0, session: Session()))))
+      .append(AppendRequest(previous: LogPosition(), commit: 0, session: ReplicationEpoch()))))
 
   @Test func aGreetingThatIsAnsweredOpensIt() throws {
     let node = Node()
@@ -92,7 +92,7 @@ import Testing
     let node = Node()
     _ = try node.channels[0].hellos()
     node.hello = Hello(
-      Announcement(id: 1, incarnation: UID(high: 1, low: 1), group: UID(high: 3, low: 3)))
+      PeerIdentity(id: 1, incarnation: UID(high: 1, low: 1), group: UID(high: 3, low: 3)))
     node.speaking.announce()
     #expect(try node.channels[0].hellos() == [node.hello])
   }
@@ -208,8 +208,9 @@ import Testing
       position: LogPosition(term: 1, index: 1),
       configuration: ConfigurationEntry(index: 0, configuration: Configuration()),
       uid: UID(high: 1, low: 1), bytes: 16 << 20)
-    let chunk = ShipmentChunk(
-      shipment: .snapshot(info), offset: 0, bytes: 16 << 20, session: Session(), contact: 0)
+    let chunk = FileChunk(
+      shipment: .snapshot(info), offset: 0, bytes: 16 << 20, session: ReplicationEpoch(), contact: 0
+    )
     let packet = Packet(
       Envelope(from: 1, to: 2, term: 1, .chunk(chunk)),
       chunk: Bytes([UInt8](repeating: 1, count: 16 << 20)))

@@ -35,17 +35,19 @@ import Testing
     }
 
     private(set) var greetings = 0
-    override func greeted(by hello: Hello) -> String? {
+    override func validateHandshake(by hello: Hello) -> String? {
       greetings += 1
       return refusal
     }
-    override func isMember(_ peer: Announcement) -> Bool { members.contains(peer.id) }
+    override func isMember(_ peer: PeerIdentity) -> Bool { members.contains(peer.id) }
     override func received(_ packet: Packet, from incarnation: UID) -> String? {
       packets.append(packet)
       return fault
     }
-    override func hears(_ peer: NodeID, from incarnation: UID) { arriving.append(peer) }
-    override func fellSilent(_ peer: Announcement) { losses.append(peer.id) }
+    override func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {
+      arriving.append(peer)
+    }
+    override func inboundClosed(_ peer: PeerIdentity) { losses.append(peer.id) }
   }
 
   private func packet(from id: NodeID) -> PeerFrame {

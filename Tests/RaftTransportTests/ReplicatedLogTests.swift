@@ -20,7 +20,7 @@ import Testing
 
   /// Addresses for a group, on ports that the kernel chose.
   static func addresses(_ count: Int) async throws -> [PeerAddress] {
-    try await LocalGroup.freePorts(count).enumerated().map {
+    try await LocalCluster.freePorts(count).enumerated().map {
       PeerAddress(id: NodeID($0.offset + 1), host: "127.0.0.1", port: $0.element)
     }
   }
@@ -55,7 +55,7 @@ import Testing
     try await node.append([Bytes(text)])
   }
 
-  private static func node(_ settings: NodeSettings) throws -> Node {
+  private static func node(_ settings: ReplicatedLogOptions) throws -> Node {
     try ReplicatedLog(settings, machine: Counter())
   }
 
@@ -73,8 +73,8 @@ import Testing
 
   private static func settings(
     _ id: NodeID, _ directory: TemporaryDirectory, _ peers: [PeerAddress]
-  ) -> NodeSettings {
-    NodeSettings.forTests(id: id, path: directory.path, peers: peers, logger: silent)
+  ) -> ReplicatedLogOptions {
+    ReplicatedLogOptions.forTests(id: id, path: directory.path, peers: peers, logger: silent)
   }
 
   /// Before anything is made of it.
@@ -82,9 +82,9 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     var settings = Self.settings(1, directory, try await Self.addresses(1))
-    settings.options.raft.electionTimeout = .milliseconds(50)
+    settings.node.raft.electionTimeout = .milliseconds(50)
     let error = #expect(throws: NodeError.self) { _ = try Self.node(settings) }
-    #expect(error?.code == .badSettings)
+    #expect(error?.code == .invalidOptions)
   }
 
   @Test func aNodeAloneServesUntilItIsStopped() async throws {
@@ -169,7 +169,7 @@ import Testing
     async let end: Void = node.run()
     _ = try await Self.append("first", to: node)
     let stranger = Hello(
-      Announcement(
+      PeerIdentity(
         id: 9, incarnation: UID(high: 1, low: 9), group: UID(high: 1, low: 1), isFormed: true))
     let answer = try await greet(peers[0], with: stranger)
     guard case .refusal(let reason)? = answer else {

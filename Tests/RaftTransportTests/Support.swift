@@ -13,7 +13,7 @@ import RaftTransport
 let silent = Logger(label: "test") { _ in SwiftLogNoOpLogHandler() }
 
 func hello(_ id: NodeID, boots: [Boot] = []) -> Hello {
-  Hello(Announcement(id: id, incarnation: UID(high: 1, low: id)), boots: boots)
+  Hello(PeerIdentity(id: id, incarnation: UID(high: 1, low: id)), boots: boots)
 }
 
 extension EmbeddedChannel {
@@ -47,24 +47,24 @@ extension EmbeddedChannel {
 /// A node that says who it is, and takes whatever it is told.
 class SilentPeer: PeerDelegate, @unchecked Sendable {
   var hello = RaftTransportTests.hello(1)
-  let groupHeard: UID? = UID(high: 5, low: 5)
+  let acceptedGroup: UID? = UID(high: 5, low: 5)
 
   func answer(to hello: Hello) -> Hello { self.hello }
-  func isMember(_ peer: Announcement) -> Bool { true }
-  func greeted(by hello: Hello) -> String? { nil }
-  func greeted(_ hello: Hello, at place: PeerAddress) -> String? { nil }
+  func isMember(_ peer: PeerIdentity) -> Bool { true }
+  func validateHandshake(by hello: Hello) -> String? { nil }
+  func validateHandshake(_ hello: Hello, at place: PeerAddress) -> String? { nil }
   func received(_ packet: Packet, from incarnation: UID) -> String? { nil }
-  func hears(_ peer: NodeID, from incarnation: UID) {}
+  func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {}
   func lost(_ peer: NodeID) {}
-  func fellSilent(_ peer: Announcement) {}
+  func inboundClosed(_ peer: PeerIdentity) {}
   func cannotListen(_ reason: String) {}
 }
 
-extension NodeSettings {
+extension ReplicatedLogOptions {
   /// Concurrent CPU-bound tests can delay the task that runs a node for minutes, so requests need
   /// more than the default leader timeout.
   static func forTests(id: NodeID, path: String, peers: [PeerAddress], logger: Logger) -> Self {
-    var settings = NodeSettings(id: id, path: path, peers: peers, logger: logger)
+    var settings = ReplicatedLogOptions(id: id, path: path, peers: peers, logger: logger)
     settings.leaderTimeout = .seconds(1800)
     return settings
   }

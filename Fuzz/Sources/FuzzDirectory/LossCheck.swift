@@ -76,8 +76,8 @@ extension Verdict {
       .inputOutput:
       true
     // An edit that nothing relies on is torn in one copy, and the other one is whole.
-    case .tornEdit, .clean, .behindClose, .healedFooter, .healedHeader, .healedVote,
-      .healedManifest, .unsealed, .voteLost, .orphan, .leftover, .unborn, .unusedSpace:
+    case .tornEdit, .clean, .dataAfterClose, .badFooter, .badHeader, .badVoteCopy,
+      .badManifestCopy, .unsealed, .voteLost, .orphan, .leftover, .uninitialized, .unusedSpace:
       false
     }
   }

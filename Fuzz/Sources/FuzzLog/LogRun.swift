@@ -139,7 +139,7 @@ final class LogRun {
         _ = try engine.append(payload.span, term: log.lastTerm)
       }
     case 1 where log.lastTerm > 0:
-      refuse(.termWentBack) { (engine) throws(LogError) in
+      refuse(.termRegressed) { (engine) throws(LogError) in
         _ = try engine.append(Bytes().span, term: log.lastTerm - 1)
       }
     case 2:
@@ -156,7 +156,7 @@ final class LogRun {
       }
     case 5 where last.hardState.term > 0:
       let term = last.hardState.term - 1
-      refuse(.termWentBack) { (engine) throws(LogError) in
+      refuse(.termRegressed) { (engine) throws(LogError) in
         _ = try engine.save(HardState(term: term))
       }
     default: break
@@ -222,7 +222,7 @@ final class LogRun {
   private func kill(after steps: Int) {
     pump(.steps(steps))
     reopen(expecting: states, "after a kill")
-    for finding in running.plan.findings where finding.verdict.severity > .mended {
+    for finding in running.plan.findings where finding.verdict.severity > .recoverable {
       found("a kill was taken for more: \(finding)")
     }
   }

@@ -84,8 +84,8 @@ private func checkHello(_ bytes: Bytes) {
   guard let hello = try? Hello(decoding: bytes.span) else { return }
   expect(
     (try? Hello(decoding: hello.encoded.span)) == hello, "a greeting says something else: \(hello)")
-  var book = PeerBook()
-  let own = Announcement(
+  var book = PeerRegistry()
+  let own = PeerIdentity(
     id: 1, incarnation: UID(high: 1, low: 1), group: MessageSamples.group, isFormed: true)
   let first = book.meet(hello, own: own)
   expect(book.meet(hello, own: own) == first, "the same greeting is judged anew")
@@ -113,7 +113,7 @@ private enum MessageSamples {
 
   private static var hello: Hello {
     Hello(
-      Announcement(id: 2, incarnation: UID(high: 3, low: 2), group: group, isFormed: true),
+      PeerIdentity(id: 2, incarnation: UID(high: 3, low: 2), group: group, isFormed: true),
       boots: [Boot(counter: 1, random: 5), Boot(counter: 2, random: 6)])
   }
 
@@ -143,7 +143,7 @@ private enum MessageSamples {
 
   private static func messages(_ configuration: Configuration) -> [Packet] {
     let position = LogPosition(term: 4, index: 9)
-    let session = Session(addedAt: 7, boot: Boot(counter: 3, random: .max))
+    let session = ReplicationEpoch(addedAt: 7, boot: Boot(counter: 3, random: .max))
     let batch = batch(10, configuration)
     let slice = LogSlice(
       10...11, runs: [TermRun(firstIndex: 10, term: 4), TermRun(firstIndex: 11, term: 5)],
@@ -155,7 +155,7 @@ private enum MessageSamples {
       position: position,
       configuration: ConfigurationEntry(index: 3, configuration: configuration),
       uid: UID(high: 4, low: 4), bytes: 100)
-    let chunk = ShipmentChunk(
+    let chunk = FileChunk(
       shipment: .snapshot(info), offset: 0, bytes: 5, session: session, contact: 6)
     let segment = SegmentInfo(
       uid: UID(high: 5, low: 5), previous: position, last: LogPosition(term: 5, index: 20),
@@ -170,10 +170,10 @@ private enum MessageSamples {
     let snapshot = packet(.chunk(chunk), chunk: Bytes("chunk"))
     let shipped = packet(
       .chunk(
-        ShipmentChunk(
+        FileChunk(
           shipment: .segment(segment), offset: 5, bytes: 5, session: session, contact: 6)),
       chunk: Bytes("chunk"))
-    let lookedUp = packet(.lookUpReply(LookUpReply(first: 10, compacted: 3)), [batch])
+    let lookedUp = packet(.lookUpReply(RepairReply(first: 10, compacted: 3)), [batch])
     var entries = BatchBuilder(group: group, firstIndex: 1)
     entries.append(Bytes("an entry").span, kind: .data, term: 0)
     let framed = entries.finish(.none)
@@ -189,12 +189,12 @@ private enum MessageSamples {
     return [
       append, snapshot, shipped, lookedUp, propose, packet(.proposeReply(reply)),
       packet(.vote(vote)),
-      packet(.lookUp(LookUpRequest(first: 10, last: 11))),
+      packet(.lookUp(RepairRequest(first: 10, last: 11))),
       packet(.preVote(vote)),
       packet(.voteReply(VoteReply(term: 5, isGranted: true))),
       packet(.appendReply(AppendReply(.rejected(previous: 9, hint: position), session: session))),
       packet(.appendReply(AppendReply(.matched(9), session: session, round: 2))),
-      packet(.chunkReply(ShipmentReply(uid: info.uid, received: 5, session: session))),
+      packet(.chunkReply(FileChunkReply(uid: info.uid, received: 5, session: session))),
       packet(.read(ReadRequest(id: RequestID(rawValue: 1), boot: Boot(counter: 1, random: 2)))),
       packet(.timeoutNow),
     ]

@@ -9,7 +9,7 @@ import Raft
 import RaftSimulation
 
 final class HostilePeers {
-  private let group: CoreGroup
+  private let group: CoreCluster
   private let id: NodeID = 1
 
   init(seed: UInt64) {
@@ -17,7 +17,7 @@ final class HostilePeers {
     options.preVote = seed & 1 == 0
     options.checkQuorum = seed & 2 == 0
     options.tailBytesMax = seed & 8 == 0 ? 1 : 1 << 20
-    group = CoreGroup(voters: seed & 16 == 0 ? 3 : 1, spares: 4, options: options, seed: seed)
+    group = CoreCluster(voters: seed & 16 == 0 ? 3 : 1, spares: 4, options: options, seed: seed)
     group.entriesKept = seed & 4 == 0 ? 0 : 10_000
     group.isPrompt = false
   }
@@ -70,7 +70,7 @@ final class HostilePeers {
     let from: NodeID = b[1] == 255 ? 0 : 1 + NodeID(b[1] % 6)
     let term: Term = b[2] == 255 ? .max : Term(b[2] % 8)
     let envelope = Envelope(from: from, to: id, term: term, message(b, term))
-    var parcel = CoreParcel(scripted: envelope)
+    var parcel = CorePacket(scripted: envelope)
     if case .chunk(let chunk) = envelope.message {
       // Two snapshots of one position hold the same.
       let position = chunk.shipment.last
@@ -95,12 +95,12 @@ final class HostilePeers {
     case 9, 10: .appendReply(AppendReply(result(b), session: session(b), round: UInt64(b[8] % 6)))
     case 11, 12:
       .chunk(
-        ShipmentChunk(
+        FileChunk(
           shipment: b[0] & 32 == 0 ? .snapshot(snapshot(b)) : .segment(segment(b)),
           offset: number(b[8]), bytes: number(b[9]), session: session(b),
           contact: LogIndex(b[7] % 16)))
     case 13:
-      .chunkReply(ShipmentReply(uid: uid(b[3]), received: number(b[8]), session: session(b)))
+      .chunkReply(FileChunkReply(uid: uid(b[3]), received: number(b[8]), session: session(b)))
     case 14: .timeoutNow
     case 15: .read(ReadRequest(id: RequestID(rawValue: UInt64(b[3])), boot: boot(b[10])))
     case 16 where b[4] & 1 == 0:
@@ -139,15 +139,15 @@ final class HostilePeers {
     byte < 200 ? group.node(id).boot : Boot(counter: UInt64(byte % 4), random: UInt64(byte % 3))
   }
 
-  private func session(_ b: [UInt8]) -> Session {
-    Session(
+  private func session(_ b: [UInt8]) -> ReplicationEpoch {
+    ReplicationEpoch(
       addedAt: b[11] < 200 ? 0 : LogIndex(b[11] % 8), boot: b[10] == 255 ? nil : boot(b[10]))
   }
 
   private func vote(_ b: [UInt8], _ term: Term) -> VoteRequest {
     VoteRequest(
       term: term, last: position(b[3], b[4]),
-      voter: CoreGroup.member(b[5] < 250 ? id : 2).incarnation, isTransfer: b[6] & 1 == 0)
+      voter: CoreCluster.member(b[5] < 250 ? id : 2).incarnation, isTransfer: b[6] & 1 == 0)
   }
 
   private func append(_ b: [UInt8]) -> AppendRequest {
@@ -179,7 +179,7 @@ final class HostilePeers {
     switch b[3] % 4 {
     case 0, 1: .matched(b[4] == 255 ? .max : LogIndex(b[4] % 20))
     case 2: .rejected(previous: LogIndex(b[4] % 20), hint: position(b[5], b[6]))
-    default: [.otherLife, .earlierTerm, .busy][Int(b[4] % 3)]
+    default: [.bootMismatch, .earlierTerm, .busy][Int(b[4] % 3)]
     }
   }
 
@@ -190,13 +190,13 @@ final class HostilePeers {
   /// Some of members 1 to 4.
   private func configuration(_ byte: UInt8) -> Configuration? {
     let ids = (1...4 as ClosedRange<NodeID>).filter { byte >> ($0 - 1) & 1 == 1 }
-    return try? Configuration(ids.map { CoreGroup.member($0) })
+    return try? Configuration(ids.map { CoreCluster.member($0) })
   }
 
   private func snapshot(_ b: [UInt8]) -> SnapshotInfo {
     let position = position(b[4], b[5])
     let configuration =
-      (try? Configuration([CoreGroup.member(1), CoreGroup.member(2)])) ?? Configuration()
+      (try? Configuration([CoreCluster.member(1), CoreCluster.member(2)])) ?? Configuration()
     return SnapshotInfo(
       position: position,
       configuration: ConfigurationEntry(
@@ -210,8 +210,8 @@ final class HostilePeers {
     func one(_ what: UInt8, _ who: UInt8) -> MemberChange {
       switch what % 4 {
       case 0: .remove(peer(who))
-      case 1: .learner(CoreGroup.member(peer(who)))
-      default: .voter(CoreGroup.member(peer(who)))
+      case 1: .learner(CoreCluster.member(peer(who)))
+      default: .voter(CoreCluster.member(peer(who)))
       }
     }
     return switch b[3] % 5 {

@@ -30,7 +30,7 @@ package struct DirectoryCheck {
   /// as far as an opening looks, and every byte.
   package struct Outcome {
     package let before: DirectoryReading
-    package let opened: (plan: OpeningPlan, after: DirectoryReading, fully: DirectoryReading)?
+    package let opened: (plan: RecoveryPlan, after: DirectoryReading, fully: DirectoryReading)?
   }
 
   package func run() -> Outcome {
@@ -60,7 +60,7 @@ package struct DirectoryCheck {
         hasBadSectors || error.code != .storage,
         "opening began what it could not finish: \(error)")
       expect(
-        error.code != .diskFull && error.code != .badConfiguration, "opening failed: \(error)")
+        error.code != .diskFull && error.code != .invalidOptions, "opening failed: \(error)")
       return nil
     }
   }

@@ -11,7 +11,7 @@ package import SimulatedIO
 
 package final class RunningLog {
   /// What opening found and did.
-  package let plan: OpeningPlan
+  package let plan: RecoveryPlan
   package var engine: LogEngine
   /// The time that the engine is told.
   package var now: Duration = .zero

@@ -158,11 +158,11 @@ private struct VoteCheck {
     } catch {
       let isNewer = copies.contains { if case .unsupported = $0 { true } else { false } }
       // What only a node of a group says in its vote keeps everybody else away.
-      let isOfMember = copies.contains { $0.file?.isOfMember == true }
+      let isClusterMember = copies.contains { $0.file?.isClusterMember == true }
       // After votes that contradict each other comes a later term, and there may be none.
       let isSpent = Self.contradict(own) && own.contains { $0.state.term == Layout.indexMax }
       expect(
-        isNewer && error.code == .unsupported || isOfMember && error.code == .foreign
+        isNewer && error.code == .unsupported || isClusterMember && error.code == .foreign
           || isSpent && error.code == .damaged,
         "votes kept a log from opening: \(error)")
       return nil

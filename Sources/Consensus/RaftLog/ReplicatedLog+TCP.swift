@@ -11,7 +11,7 @@ extension ReplicatedLog {
   /// - Throws: `LogError` if the directory cannot be created or locked. `NodeError` if the settings
   ///   or certificates are invalid, or a thread cannot be started.
   public convenience init(
-    _ settings: NodeSettings, machine: sending Machine, certificates: Certificates? = nil
+    _ settings: ReplicatedLogOptions, machine: sending Machine, certificates: Certificates? = nil
   ) throws {
     let logger = settings.logger
     try self.init(settings, machine: machine) {

@@ -5,7 +5,7 @@
 import LogFormat
 
 public struct CommittedEntries: AsyncSequence, Sendable {
-  typealias Source = @Sendable (LogIndex) async throws(ReplicatedLogError) -> FollowedEntries
+  typealias Source = @Sendable (LogIndex) async throws(ReplicatedLogError) -> CommittedPage
 
   private let first: LogIndex
   private let source: Source

@@ -26,7 +26,7 @@ package protocol NodeHost: AnyObject, Sendable {
   var timeOfDay: UInt64 { get }
   var isOnLoop: Bool { get }
   /// A random number: chance belongs to the place, too.
-  func draw() -> UInt64
+  func nextRandom() -> UInt64
   /// Has work done on the loop.
   ///
   /// - Returns: false if the host has ended, and it will not be done.
@@ -40,19 +40,19 @@ package protocol NodeHost: AnyObject, Sendable {
   @discardableResult
   func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool
   /// Lets time pass, on a lane: somebody else is to have the disk.
-  func rest(_ time: Duration)
+  func sleep(_ time: Duration)
   /// The node is over: what was taken is done when this returns, and no more is taken.
-  func end() async
+  func shutdown() async
 
   // MARK: Peers, on the loop
 
   /// Begins to listen.
-  func meet(as own: PeerAddress, _ delegate: any PeerDelegate)
+  func listen(as own: PeerAddress, _ delegate: any PeerDelegate)
   /// A peer is reached at one of these places from now on, which all have its id; the likeliest comes first. A connection
   /// that there is to one of them stays.
-  func reach(_ places: [PeerAddress])
+  func connect(_ places: [PeerAddress])
   /// Nothing more is said to a peer.
-  func leave(_ peer: NodeID)
+  func disconnect(_ peer: NodeID)
   /// Sends a packet with the next `flush`.
   ///
   /// - Returns: false if it is lost.
@@ -61,7 +61,7 @@ package protocol NodeHost: AnyObject, Sendable {
   /// Tells all peers how this node stands now.
   func announce()
   /// Ends all connections.
-  func part()
+  func closeAll()
 }
 
 /// What the way to the peers asks and tells a node; on its loop.
@@ -73,23 +73,23 @@ package protocol PeerDelegate: AnyObject, Sendable {
   /// Somebody greets.
   ///
   /// - Returns: why it is not listened to; nil to go on.
-  func greeted(by hello: Hello) -> String?
+  func validateHandshake(by hello: Hello) -> String?
   /// Somebody has answered with how it stands, at the place of a peer; its id is 0 for whoever is there.
   ///
   /// - Returns: why nothing is to be said to it; nil to go on.
-  func greeted(_ hello: Hello, at place: PeerAddress) -> String?
+  func validateHandshake(_ hello: Hello, at place: PeerAddress) -> String?
   /// True for the directory of a member, as far as this node knows the group.
-  func isMember(_ peer: Announcement) -> Bool
+  func isMember(_ peer: PeerIdentity) -> Bool
   /// The group whose packets are taken; nil while there is none.
-  var groupHeard: UID? { get }
+  var acceptedGroup: UID? { get }
   /// - Returns: what rule of the protocol the packet broke; nil if it broke none.
   func received(_ packet: Packet, from incarnation: UID) -> String?
   /// Something long that a peer says is arriving; told now and then until it is there.
-  func hears(_ peer: NodeID, from incarnation: UID)
+  func receivedPartialFrame(_ peer: NodeID, from incarnation: UID)
   /// The connection to a peer broke.
   func lost(_ peer: NodeID)
   /// Nobody speaks for this directory any more.
-  func fellSilent(_ peer: Announcement)
+  func inboundClosed(_ peer: PeerIdentity)
   /// Nobody can reach this node.
   func cannotListen(_ reason: String)
 }

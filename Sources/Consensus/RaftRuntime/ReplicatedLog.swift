@@ -20,14 +20,14 @@ import Synchronization
 ///     let same = try await log.read { $0.value }
 ///
 /// Any node accepts appends and reads, and forwards them to the leader. While there is no leader,
-/// requests wait for up to `NodeSettings.leaderTimeout` and then fail with `notLeader`.
+/// requests wait for up to `ReplicatedLogOptions.leaderTimeout` and then fail with `notLeader`.
 public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   private let host: any NodeHost
   private let node: NodeLoop
-  private let machine: MachineRunner<Machine>
+  private let machine: Applier<Machine>
   private let lock: any DirectoryLock
   private let end = Promise<Void, any Error>()
-  private let door: MachineDoor
+  private let door: StateMachineDispatcher
   private let hasBegun = Atomic(false)
   private let hasRun = Atomic(false)
 
@@ -39,7 +39,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   ///   - host: makes the place where the node lives, once the directory is locked.
   /// - Throws: `LogError`, `locked` among them, and what `host` throws.
   package convenience init(
-    _ settings: NodeSettings, machine: sending Machine, host: () throws -> any NodeHost
+    _ settings: ReplicatedLogOptions, machine: sending Machine, host: () throws -> any NodeHost
   ) throws {
     let directory: POSIXDirectory
     do throws(StorageError) {
@@ -51,24 +51,24 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   }
 
   package init(
-    _ settings: NodeSettings, machine: sending Machine, in directory: any StorageDirectory,
+    _ settings: ReplicatedLogOptions, machine: sending Machine, in directory: any StorageDirectory,
     host: () throws -> any NodeHost
   ) throws {
-    if let problem = settings.options.raft.problem {
-      throw NodeError(code: .badSettings, message: problem)
+    if let problem = settings.node.raft.problem {
+      throw NodeError(code: .invalidOptions, message: problem)
     }
     lock = try LogOpener.lock(
-      directory, options: settings.options.engine, isMember: true,
+      directory, options: settings.node.engine, isMember: true,
       seed: UInt64.random(in: 0 ... .max))
     self.host = try host()
-    self.machine = MachineRunner(machine)
+    self.machine = Applier(machine)
     let end = end
     var settings = settings
-    settings.options.snapshots = settings.options.snapshots ?? Machine.snapshots
+    settings.node.snapshots = settings.node.snapshots ?? Machine.snapshots
     node = NodeLoop(settings, host: self.host, directory: directory, machine: self.machine) {
-      end.give($0.map { .failure($0) } ?? .success(()))
+      end.complete($0.map { .failure($0) } ?? .success(()))
     }
-    door = MachineDoor(node)
+    door = StateMachineDispatcher(node)
   }
 
   /// Takes part until it is stopped: by `stop`, by its service group, or because its task is cancelled. Once.
@@ -77,15 +77,15 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func run() async throws {
     guard !hasRun.exchange(true, ordering: .relaxed) else {
       throw NodeError(
-        code: .badSettings, message: "a node runs once: by itself, or in a service group")
+        code: .invalidOptions, message: "a node runs once: by itself, or in a service group")
     }
     begin()
     let result = await withTaskCancellationOrGracefulShutdownHandler {
-      await end.take()
+      await end.result()
     } onCancelOrGracefulShutdown: { [self] in
       stop()
     }
-    await host.end()
+    await host.shutdown()
     lock.release()
     try result.get()
   }
@@ -135,7 +135,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   ///   - fence: they are refused unless this is the term.
   public func enqueue(_ payloads: [Bytes], fence: Term? = nil) -> PendingAppend {
     let reply = Reply<LogPosition>()
-    submit(payloads, fence: fence) { reply.give($0.result) }
+    submit(payloads, fence: fence) { reply.complete($0.result) }
     return PendingAppend(reply: reply)
   }
 
@@ -146,7 +146,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func perform(
     _ command: Bytes, fence: Term? = nil
   ) async throws(ReplicatedLogError) -> Machine.Output {
-    try await Promise.to { reply in perform(command, fence: fence) { reply.give($0) } }
+    try await Promise.to { reply in perform(command, fence: fence) { reply.complete($0) } }
   }
 
   /// The same without a task. `reply` is called once, on whichever thread.
@@ -160,9 +160,9 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Appends entries without a task, all of them or none. `reply` is called once, on whichever thread.
   package func submit(
     _ payloads: consuming [Bytes], fence: Term? = nil,
-    _ reply: consuming @escaping @Sendable (Outcome) -> Void
+    _ reply: consuming @escaping @Sendable (RequestOutcome) -> Void
   ) {
-    node.submit(Intake.Item(payloads: payloads, fence: fence, reply: reply))
+    node.submit(ProposalQueue.Item(payloads: payloads, fence: fence, reply: reply))
   }
 
   // MARK: Reading
@@ -172,7 +172,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func read<Value: Sendable>(
     _ body: @escaping @Sendable (Machine) -> Value
   ) async throws(ReplicatedLogError) -> Value {
-    try await waitingForLeader(isForwarded: true) { reply in read { reply.give($0.map(body)) } }
+    try await waitingForLeader(isForwarded: true) { reply in read { reply.complete($0.map(body)) } }
   }
 
   /// Makes one attempt at a linearizable read, without waiting for a leader.
@@ -190,7 +190,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func readLocally<Value: Sendable>(
     _ body: @escaping @Sendable (Machine) -> Value
   ) async throws(ReplicatedLogError) -> Value {
-    try await Promise.to { reply in readLocally { reply.give($0.map(body)) } }
+    try await Promise.to { reply in readLocally { reply.complete($0.map(body)) } }
   }
 
   /// The same without a task.
@@ -229,7 +229,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   }
 
   /// What the log takes on this node's disk; nil while it belongs to no group.
-  public func storage() async throws(ReplicatedLogError) -> NodeStorage? {
+  public func storage() async throws(ReplicatedLogError) -> StorageStatus? {
     try await ask { node, reply in
       switch node.stage {
       case .member(let member): reply.succeed(member.node.storage)
@@ -240,7 +240,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   }
 
   /// Adds a node to the group; on the leader: `ReplicatedLogError.leader` says who that is. It has to run there already, and to
-  /// ask for this group (`NodeSettings.join`). It receives the log, and becomes a voter by itself once it has it. One that is a
+  /// ask for this group (`ReplicatedLogOptions.join`). It receives the log, and becomes a voter by itself once it has it. One that is a
   /// member already stays what it is, and all others learn its address.
   ///
   /// - Parameters:
@@ -275,7 +275,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Changes several members at once; on the leader.
   @discardableResult
   public func change(_ change: MembershipChange) async throws(ReplicatedLogError) -> LogPosition {
-    try await administer { node, reply in node.change(change) { reply.give($0.result) } }
+    try await administer { node, reply in node.change(change) { reply.complete($0.result) } }
   }
 
   /// Has another voter lead; on the leader: `ReplicatedLogError.leader` says who that is. Returns when this node leads no
@@ -285,8 +285,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
     let _: LogPosition = try await administer { node, reply in
       node.transfer(to: target) { outcome in
-        reply.give(
-          outcome == .refused(.timedOut) ? .failure(.notTaken(by: target)) : outcome.result)
+        reply.complete(
+          outcome == .rejected(.timedOut) ? .failure(.notTaken(by: target)) : outcome.result)
       }
     }
   }
@@ -346,11 +346,11 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   }
 }
 
-extension Outcome {
+extension RequestOutcome {
   var result: Result<LogPosition, ReplicatedLogError> {
     switch self {
     case .done(let position): .success(position)
-    case .refused(let refusal): .failure(ReplicatedLogError(refusal))
+    case .rejected(let refusal): .failure(ReplicatedLogError(refusal))
     case .unknown: .failure(.unknownOutcome)
     }
   }

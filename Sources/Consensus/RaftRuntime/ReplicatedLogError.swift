@@ -8,7 +8,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   public struct Code: Hashable, Sendable, CustomStringConvertible {
     public let description: String
 
-    /// No leader accepted the request within `NodeSettings.leaderTimeout`, or the request must be
+    /// No leader accepted the request within `ReplicatedLogOptions.leaderTimeout`, or the request must be
     /// made on the leader and this node is a follower. It had no effect and can be retried.
     public static let notLeader = Code(description: "notLeader")
     /// Too much waits already: nothing was done. Ask again when some of it has its answer.
@@ -84,7 +84,7 @@ extension ReplicatedLogError {
       "it is committed as entry \(index), and what the state machine made of it is not known here")
   }
 
-  init(_ refusal: Refusal) {
+  init(_ refusal: RejectionReason) {
     switch refusal {
     case .notLeader(let hint):
       self.init(

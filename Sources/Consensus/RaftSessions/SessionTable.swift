@@ -26,7 +26,7 @@ package struct SessionTable<Answer: Sendable>: Sendable {
   }
 
   /// What there is to say to a request.
-  package enum Standing {
+  package enum RequestStatus {
     /// It is to be carried out.
     case new
     /// It was, and this was its answer.
@@ -67,7 +67,7 @@ package struct SessionTable<Answer: Sendable>: Sendable {
   }
 
   /// What there is to say to a request. Numbers rise, and a client waits for the answer to one before it sends the next.
-  package func standing(of number: UInt64, in session: UInt64) -> Standing {
+  package func standing(of number: UInt64, in session: UInt64) -> RequestStatus {
     guard let session = sessions[session] else { return .expired }
     if number > session.number { return .new }
     if number == session.number, let answer = session.answer { return .done(answer) }

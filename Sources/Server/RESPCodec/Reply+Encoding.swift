@@ -39,7 +39,7 @@ extension Reply {
 
 extension ByteWriter {
   /// What begins a reply, or the line that says how long it is.
-  fileprivate typealias Mark = Unicode.Scalar
+  fileprivate typealias TypePrefix = Unicode.Scalar
 
   fileprivate mutating func text(_ text: String) {
     for byte in text.utf8 { u8(byte) }
@@ -51,21 +51,21 @@ extension ByteWriter {
   }
 
   /// A line cannot hold the end of one.
-  fileprivate mutating func line(_ mark: Mark, _ text: String) {
+  fileprivate mutating func line(_ mark: TypePrefix, _ text: String) {
     u8(UInt8(ascii: mark))
     for byte in text.utf8 { u8(byte == 0x0A || byte == 0x0D ? UInt8(ascii: " ") : byte) }
     endLine()
   }
 
-  fileprivate mutating func line(_ mark: Mark, _ value: Int64) { line(mark, String(value)) }
+  fileprivate mutating func line(_ mark: TypePrefix, _ value: Int64) { line(mark, String(value)) }
 
-  fileprivate mutating func bulk(_ mark: Mark, _ content: [UInt8]) {
+  fileprivate mutating func bulk(_ mark: TypePrefix, _ content: [UInt8]) {
     line(mark, Int64(content.count))
     bytes(content.rawSpan)
     endLine()
   }
 
-  fileprivate mutating func list(_ mark: Mark, _ items: [Reply], _ version: ProtocolVersion) {
+  fileprivate mutating func list(_ mark: TypePrefix, _ items: [Reply], _ version: ProtocolVersion) {
     line(mark, Int64(items.count))
     for item in items { item.encode(to: &self, version) }
   }

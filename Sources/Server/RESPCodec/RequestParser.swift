@@ -150,7 +150,7 @@ package struct RequestParser: Sendable {
     var text = input.extracting(taken..<end).array
     if text.last == UInt8(ascii: "\r") { text.removeLast() }
     taken = end + 1
-    guard let words = TypedWords.split(text) else {
+    guard let words = InlineCommandParser.split(text) else {
       throw ProtocolError("unbalanced quotes in request")
     }
     return words

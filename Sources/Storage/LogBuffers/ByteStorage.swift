@@ -14,9 +14,9 @@ package final class ByteStorage: @unchecked Sendable {
   private static let alignment = 4096
 
   init(capacity wanted: Int) {
-    if let size = SparePages.size(for: wanted) {
+    if let size = BufferPool.size(for: wanted) {
       capacity = size
-      if let kept = unsafe SparePages.shared.take(size) {
+      if let kept = unsafe BufferPool.shared.take(size) {
         unsafe base = kept
         return
       }
@@ -28,7 +28,7 @@ package final class ByteStorage: @unchecked Sendable {
   }
 
   deinit {
-    if SparePages.size(for: capacity) == capacity, unsafe SparePages.shared.keep(base, capacity) {
+    if BufferPool.size(for: capacity) == capacity, unsafe BufferPool.shared.keep(base, capacity) {
       return
     }
     unsafe base.deallocate()
@@ -37,8 +37,8 @@ package final class ByteStorage: @unchecked Sendable {
 
 /// A few pieces of memory of each size from a page to 2 MiB, for the next one who needs such a piece.
 @safe
-private struct SparePages: ~Copyable, @unchecked Sendable {
-  static let shared = SparePages()
+private struct BufferPool: ~Copyable, @unchecked Sendable {
+  static let shared = BufferPool()
 
   private static let smallest = 4 << 10
   private static let sizes = 10

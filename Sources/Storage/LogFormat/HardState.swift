@@ -39,7 +39,7 @@ public struct HardState: Hashable, Sendable {
 }
 
 /// What a member that may have forgotten something holds itself to, until its log is whole again.
-public struct Mark: Hashable, Sendable {
+public struct LossRecord: Hashable, Sendable {
   /// No term that it held entries of was above this one.
   public var term: Term
   /// The last entry that it may have held; nil if nobody can say.
@@ -66,17 +66,17 @@ package struct VoteFile: Hashable, Sendable {
   package var incarnation: UID
   package var group: UID
   /// Set while the directory may have lost something that it acknowledged.
-  package var mark: Mark?
+  package var mark: LossRecord?
   /// True for a node of a group: others count on what it holds, so that whoever opens or repairs the
   /// directory has to note what it may have forgotten.
-  package var isOfMember: Bool
+  package var isClusterMember: Bool
 
   package init(
-    generation: UInt64, state: HardState, incarnation: UID, group: UID, mark: Mark? = nil,
-    isOfMember: Bool = false
+    generation: UInt64, state: HardState, incarnation: UID, group: UID, mark: LossRecord? = nil,
+    isClusterMember: Bool = false
   ) {
     self.mark = mark
-    self.isOfMember = isOfMember
+    self.isClusterMember = isClusterMember
     self.generation = generation
     self.state = state
     self.incarnation = incarnation
@@ -97,7 +97,7 @@ package struct VoteFile: Hashable, Sendable {
     writer.uid(incarnation)
     writer.uid(group)
     writer.u8(mark == nil ? 0 : mark!.mayHaveHeld == nil ? 1 : 2)
-    writer.u8(isOfMember ? 1 : 0)
+    writer.u8(isClusterMember ? 1 : 0)
     writer.fill(0, count: 6)
     writer.u64(mark?.term ?? 0)
     writer.u64(mark?.mayHaveHeld?.term ?? 0)
@@ -144,8 +144,8 @@ package struct VoteFile: Hashable, Sendable {
     guard membership <= 1 else {
       throw FormatError(.inconsistent, "the flag of a member is \(membership)", at: 81)
     }
-    isOfMember = membership == 1
+    isClusterMember = membership == 1
     if voted == 1 { state.vote = vote }
-    if marked > 0 { mark = Mark(term: markTerm, mayHaveHeld: marked == 2 ? held : nil) }
+    if marked > 0 { mark = LossRecord(term: markTerm, mayHaveHeld: marked == 2 ? held : nil) }
   }
 }

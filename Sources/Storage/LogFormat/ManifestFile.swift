@@ -373,12 +373,12 @@ extension ByteReader {
   }
 
   @_lifetime(self: copy self)
-  private mutating func authorship() throws(FormatError) -> SegmentAuthorship {
+  private mutating func authorship() throws(FormatError) -> SegmentOrigin {
     let sequence = try counter()
     guard let purpose = SegmentPurpose(rawValue: try u8()), purpose != .shipped else {
       throw FormatError(.inconsistent, "a segment that was made for no purpose")
     }
-    return SegmentAuthorship(sequence: sequence, purpose: purpose)
+    return SegmentOrigin(sequence: sequence, purpose: purpose)
   }
 
   @_lifetime(self: copy self)

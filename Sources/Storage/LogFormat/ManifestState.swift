@@ -47,7 +47,7 @@ package struct SegmentSeal: Hashable, Sendable {
 
 /// What the header says of a segment that another member has made: the file lies here as it lay there, and only its name is
 /// another one.
-package struct SegmentAuthorship: Hashable, Sendable {
+package struct SegmentOrigin: Hashable, Sendable {
   /// The number that it had there.
   package var sequence: UInt64
   package var purpose: SegmentPurpose
@@ -65,7 +65,7 @@ package struct SegmentRecord: Hashable, Sendable {
   package var headerChecksum: UInt32
   package var purpose: SegmentPurpose
   /// Of a file that another member has made, whose purpose is `shipped` here; nil of one's own.
-  package var author: SegmentAuthorship?
+  package var author: SegmentOrigin?
   /// Bytes that the file had, zeros included, when it became part of the log: until it is sealed no
   /// crash makes it shorter.
   package var capacity: Int
@@ -96,7 +96,7 @@ package struct SegmentRecord: Hashable, Sendable {
     let isOwn = sequence == header.sequence
     purpose = isOwn ? header.purpose : .shipped
     author =
-      isOwn ? nil : SegmentAuthorship(sequence: header.sequence, purpose: header.purpose)
+      isOwn ? nil : SegmentOrigin(sequence: header.sequence, purpose: header.purpose)
     self.capacity = capacity
     self.durableThrough = durableThrough
     end = nil
@@ -106,7 +106,7 @@ package struct SegmentRecord: Hashable, Sendable {
 
   init(
     uid: UID, sequence: UInt64, salt: UInt64, firstIndex: LogIndex, previousTerm: Term,
-    headerChecksum: UInt32, purpose: SegmentPurpose, author: SegmentAuthorship?, capacity: Int,
+    headerChecksum: UInt32, purpose: SegmentPurpose, author: SegmentOrigin?, capacity: Int,
     durableThrough: UInt32, end: SegmentEnd?, seal: SegmentSeal?, isCut: Bool
   ) {
     self.uid = uid

@@ -23,7 +23,7 @@
 package import LogBuffers
 
 /// What a snapshot's file says behind its last block.
-package struct SnapshotEnd: Hashable, Sendable {
+package struct SnapshotFooter: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_444E_4553_4C52  // "RLSEND\0\u{1}"
   /// Bytes that it takes.
   package static let bytes = 40
@@ -86,7 +86,7 @@ package struct SnapshotEncoder: Sendable {
   package static let blockBytes = 256 << 10
   fileprivate static let blockHeader = 16
 
-  private var end = SnapshotEnd()
+  private var end = SnapshotFooter()
 
   package init() {}
 
@@ -129,13 +129,13 @@ package struct SnapshotDecoder: Sendable {
   /// The most bytes that a block takes in the file.
   package static let blockBytesMax = SnapshotEncoder.blockHeader + SnapshotEncoder.blockBytes
 
-  private let end: SnapshotEnd
-  private var found = SnapshotEnd()
+  private let end: SnapshotFooter
+  private var found = SnapshotFooter()
 
   /// - Parameters:
   ///   - header: the file's, as its bytes lie there.
   ///   - end: what the file says of itself.
-  package init(header: RawSpan, end: SnapshotEnd) {
+  package init(header: RawSpan, end: SnapshotFooter) {
     self.end = end
     found.cover(header)
   }

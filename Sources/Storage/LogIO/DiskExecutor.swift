@@ -30,7 +30,7 @@ package struct DiskExecutor: ~Copyable {
     case .create(let name, let zeros):
       try create(name).extendWithZeros(to: zeros)
     case .write(let name, let bytes, let offset, let zeros):
-      try file(name).write(bytes, at: offset, zerosBehind: zeros)
+      try file(name).write(bytes, at: offset, trailingZeros: zeros)
     case .sync(let name):
       try file(name).sync()
     case .truncate(let name, let size):

@@ -11,7 +11,7 @@ package enum DiskStep: Sendable, Hashable {
   case create(String, zeros: Int)
   /// Writes bytes, and up to so many zeros behind them, where there is nothing yet: it is the same to whoever reads, and
   /// spares the next syncs some work.
-  case write(String, Bytes, at: Int, zerosBehind: Int = 0)
+  case write(String, Bytes, at: Int, trailingZeros: Int = 0)
   case sync(String)
   case truncate(String, to: Int)
   case rename(String, to: String)

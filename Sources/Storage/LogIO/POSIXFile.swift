@@ -70,8 +70,8 @@ final class POSIXFile: StorageFile {
     }
   }
 
-  func write(_ bytes: Bytes, at offset: Int, zerosBehind count: Int) throws(StorageError) {
-    let done = try writeDirectly(bytes, at: offset, zerosBehind: count)
+  func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError) {
+    let done = try writeDirectly(bytes, at: offset, trailingZeros: count)
     // Of the zeros none need be there: the space reads as such.
     if done < bytes.count { try write(bytes[done..<bytes.count], at: offset + done) }
   }
@@ -80,7 +80,7 @@ final class POSIXFile: StorageFile {
   ///
   /// - Returns: how much of `bytes` was written; 0 where they have to go without zeros.
   private func writeDirectly(
-    _ bytes: Bytes, at offset: Int, zerosBehind count: Int
+    _ bytes: Bytes, at offset: Int, trailingZeros count: Int
   ) throws(StorageError) -> Int {
     guard count > 0, isAligned(bytes) else { return 0 }
     let second = directDescriptor()

@@ -73,7 +73,7 @@ public protocol StorageFile: AnyObject, Sendable {
   func write(_ bytes: Bytes, at offset: Int) throws(StorageError)
   /// The same, and up to so many zeros behind it, where the file reads as zeros anyway: what is written there later is written
   /// in place, and its sync has no metadata to store.
-  func write(_ bytes: Bytes, at offset: Int, zerosBehind count: Int) throws(StorageError)
+  func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError)
   /// Has what is read next come from the device, as far as the system can be made to (posix_fadvise).
   func forgetCached()
   /// fdatasync(2), or F_FULLFSYNC: what was written, and the size, is durable.
@@ -96,7 +96,7 @@ extension StorageFile {
   public func forgetCached() {}
   /// Where nothing is gained by them.
   public func write(
-    _ bytes: Bytes, at offset: Int, zerosBehind count: Int
+    _ bytes: Bytes, at offset: Int, trailingZeros count: Int
   ) throws(StorageError) {
     try write(bytes, at: offset)
   }

@@ -42,7 +42,7 @@ public struct StorageError: Error, Hashable, Sendable {
   /// The file system has no room: nothing is wrong with what is there.
   public var isOutOfSpace: Bool { errno == .noSpace || errno == .diskQuotaExceeded }
   /// A sync failed: the next one may succeed, and mean nothing.
-  public var isOfSync: Bool { operation == .sync || operation == .syncDirectory }
+  public var isSyncFailure: Bool { operation == .sync || operation == .syncDirectory }
   public var isNotFound: Bool { errno == .noSuchFileOrDirectory }
   /// The directory is open in another process, or twice in this one.
   public var isLocked: Bool { operation == .lock && errno == .wouldBlock }
@@ -66,7 +66,7 @@ public struct StorageError: Error, Hashable, Sendable {
   }
   /// A name could not be had, and nothing was done: something else has it, what should have it is
   /// gone, this user may not, or the process has too many files open. Of the device it says nothing.
-  public var leftAllAsItWas: Bool {
+  public var hadNoEffect: Bool {
     guard operation == .open || operation == .rename || operation == .remove else { return false }
     switch errno {
     case .isDirectory, .notDirectory, .fileExists, .directoryNotEmpty, .noSuchFileOrDirectory,

@@ -15,7 +15,7 @@ public struct LogError: Error, Sendable {
     /// The file system has no room. Nothing is lost; appends work again when there is.
     public static let diskFull = Code(description: "diskFull")
     /// The log's own limit in bytes is reached. Compaction makes room.
-    public static let capReached = Code(description: "capReached")
+    public static let quotaExceeded = Code(description: "quotaExceeded")
     /// A write or sync failed: what is on the disk is no longer known, and the log answers nothing
     /// more. Close it, and open it again once the device is in order.
     public static let poisoned = Code(description: "poisoned")
@@ -28,13 +28,13 @@ public struct LogError: Error, Sendable {
     /// The entry would not get the index that the caller expects.
     public static let unexpectedIndex = Code(description: "unexpectedIndex")
     /// The term is lower than the last entry's, or than the term that is stored.
-    public static let termWentBack = Code(description: "termWentBack")
+    public static let termRegressed = Code(description: "termRegressed")
     /// The log was closed.
     public static let closed = Code(description: "closed")
     /// The task that waited was cancelled.
     public static let cancelled = Code(description: "cancelled")
     /// A configuration that no log can have.
-    public static let badConfiguration = Code(description: "badConfiguration")
+    public static let invalidOptions = Code(description: "invalidOptions")
     /// Recovery refused the directory, or a read met damage; `recovery` says more.
     public static let damaged = Code(description: "damaged")
     public static let lost = Code(description: "lost")
@@ -79,7 +79,7 @@ public struct LogError: Error, Sendable {
 
   /// A failure on the durable path: out of space, or the end of trust in the device.
   init(writing error: StorageError) {
-    if error.isOutOfSpace && !error.isOfSync {
+    if error.isOutOfSpace && !error.isSyncFailure {
       self.init(
         .diskFull,
         "\(error): the append was not done, everything before it is kept; free space and append "
@@ -104,7 +104,7 @@ public struct LogError: Error, Sendable {
 
   /// The end of trust in the device, or of what can be done about a name that is taken.
   init(poisoning error: StorageError) {
-    if error.leftAllAsItWas {
+    if error.hadNoEffect {
       self.init(
         .poisoned,
         "\(error): the log cannot go on without this file and stops here; see what has that name, "
@@ -150,7 +150,7 @@ public struct LogError: Error, Sendable {
 
 extension LogError {
   /// True where the process or the machine has run out of something, such as descriptors: the same may work in a moment.
-  public var isPassing: Bool { storageError.map { !$0.concernsFile } ?? false }
+  public var isTransient: Bool { storageError.map { !$0.concernsFile } ?? false }
 }
 
 extension LogError: CustomStringConvertible {

@@ -32,12 +32,12 @@ public struct LogStatus: Sendable {
 ///     for try await entry in log.entries(from: 1) { print(entry.index, entry.payload.text) }
 ///     try await log.close()
 public final class SegmentedLog: Sendable {
-  let core: LogCore
+  let core: LogDriver
   private let reader: SegmentedLogReader
   /// What opening found and mended.
   public let findings: [Finding]
 
-  private init(core: LogCore, findings: [Finding]) {
+  private init(core: LogDriver, findings: [Finding]) {
     self.core = core
     self.findings = findings
     reader = SegmentedLogReader(core)
@@ -78,7 +78,7 @@ public final class SegmentedLog: Sendable {
     if !options.createsIfMissing { try requireLog(directory) }
     let lock = try LogOpener.lock(
       directory, options: options.engine, group: options.group, seed: seed)
-    let plan: OpeningPlan
+    let plan: RecoveryPlan
     do {
       plan = try LogOpener.open(
         directory, options: options.engine, group: options.group, seed: seed)
@@ -93,14 +93,14 @@ public final class SegmentedLog: Sendable {
     // Not what the opening drew from: that began with a number that the manifest shows to everybody.
     var random = SplitMix64(seed: ~seed)
     let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
-    let core = LogCore(engine: engine, directory: directory, lock: lock, logger: options.logger)
+    let core = LogDriver(engine: engine, directory: directory, lock: lock, logger: options.logger)
     try core.start()
     return SegmentedLog(core: core, findings: plan.findings)
   }
 
   private static func requireLog(_ directory: any StorageDirectory) throws(LogError) {
     do {
-      if Diagnosis(try DirectoryEvidence.gather(directory)).isUnborn {
+      if Diagnosis(try DirectoryEvidence.gather(directory)).isUninitialized {
         throw LogError(.noLog, "\(directory.path): there is no log in this directory")
       }
     } catch let error as LogError {
@@ -306,8 +306,8 @@ public final class SegmentedLog: Sendable {
 
   // MARK: Waiting
 
-  func wait(for milestone: Milestone) async throws(LogError) {
-    let place = Mutex<WaitingRoom.Place?>(nil)
+  func wait(for milestone: WaitCondition) async throws(LogError) {
+    let place = Mutex<WaiterTable.Place?>(nil)
     let result = await withTaskCancellationHandler {
       await withCheckedContinuation {
         (continuation: CheckedContinuation<Result<Void, LogError>, Never>) in

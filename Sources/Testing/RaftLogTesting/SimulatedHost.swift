@@ -68,7 +68,7 @@ package final class SimulatedHost: NodeHost {
   /// The world began long after 1970.
   package var timeOfDay: UInt64 { 1_700_000_000_000 + world.now / 1_000_000 }
   package var isOnLoop: Bool { world.isWorking(self) }
-  package func draw() -> UInt64 { world.draw() }
+  package func nextRandom() -> UInt64 { world.draw() }
 
   package func execute(_ work: @escaping @Sendable () -> Void) -> Bool {
     guard isUp else { return false }
@@ -99,18 +99,18 @@ package final class SimulatedHost: NodeHost {
   }
 
   /// Work takes its time before it is done, here; nobody is kept from the disk by it.
-  package func rest(_ time: Duration) {}
+  package func sleep(_ time: Duration) {}
 
-  package func end() async { kill() }
+  package func shutdown() async { kill() }
 
   // MARK: Peers
 
-  package func meet(as own: PeerAddress, _ delegate: any PeerDelegate) {
+  package func listen(as own: PeerAddress, _ delegate: any PeerDelegate) {
     state.withLock { $0.delegate = delegate }
   }
 
   /// Peers are where they are, here: an address says no more than who that is.
-  package func reach(_ places: [PeerAddress]) {
+  package func connect(_ places: [PeerAddress]) {
     let (peer, targets) = (places[0].id, places.map(SimulatedWorld.id(at:)))
     let isKnown = state.withLock { state in
       Set(state.links[peer]?.targets ?? []) == Set(targets)
@@ -120,7 +120,7 @@ package final class SimulatedHost: NodeHost {
     look(for: peer)
   }
 
-  package func leave(_ peer: NodeID) { state.withLock { $0.links[peer] = nil } }
+  package func disconnect(_ peer: NodeID) { state.withLock { $0.links[peer] = nil } }
 
   /// Makes a connection, now or later; unless it is not wanted any more, or there is one.
   private func look(for peer: NodeID) {
@@ -146,11 +146,11 @@ package final class SimulatedHost: NodeHost {
     state.withLock { $0.incarnation = hello.announcement.incarnation }
     // The greeting and its answer are events of their nodes.
     world.add(other, at: world.now + Self.messageTime) { [self] in
-      let answer = delegate.greeted(by: hello) == nil ? delegate.answer(to: hello) : nil
+      let answer = delegate.validateHandshake(by: hello) == nil ? delegate.answer(to: hello) : nil
       world.add(self, at: world.now + Self.messageTime) { [self] in
         var place = SimulatedWorld.address(of: other.id)
         place.id = peer
-        if let answer, own.greeted(answer, at: place) == nil { return }
+        if let answer, own.validateHandshake(answer, at: place) == nil { return }
         if state.withLock({ $0.links[peer]?.host === other }) { lookElsewhere(for: peer) }
       }
     }
@@ -169,7 +169,7 @@ package final class SimulatedHost: NodeHost {
       // The link may have been cut while it was on its way.
       guard world.reach(other.id, from: id) === other else { return }
       let delegate = other.state.withLock { $0.delegate }
-      if delegate?.groupHeard != nil { _ = delegate?.received(packet, from: incarnation) }
+      if delegate?.acceptedGroup != nil { _ = delegate?.received(packet, from: incarnation) }
     }
     return true
   }
@@ -191,7 +191,7 @@ package final class SimulatedHost: NodeHost {
     }
   }
 
-  package func part() {
+  package func closeAll() {
     state.withLock { state in
       state.hasParted = true
       state.delegate = nil

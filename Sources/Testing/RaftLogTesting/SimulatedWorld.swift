@@ -14,7 +14,7 @@ package final class SimulatedWorld: Sendable {
   }
 
   /// What costs a real host a system call or two.
-  package enum Errand: Int, Sendable, CaseIterable {
+  package enum CostKind: Int, Sendable, CaseIterable {
     /// A message to a peer.
     case message
     /// Work for another thread: a loop, or a lane.
@@ -26,7 +26,7 @@ package final class SimulatedWorld: Sendable {
   private struct State {
     var events = EventQueue<Event>()
     /// How many there were of each.
-    var errands = [Int](repeating: 0, count: Errand.allCases.count)
+    var errands = [Int](repeating: 0, count: CostKind.allCases.count)
     var now: UInt64 = 0
     var random: SplitMix64
     /// Whose loop it is that works now.
@@ -43,7 +43,7 @@ package final class SimulatedWorld: Sendable {
   /// In nanoseconds.
   package var now: UInt64 { state.withLock { $0.now } }
   /// How many there were.
-  package func count(of errand: Errand) -> Int { state.withLock { $0.errands[errand.rawValue] } }
+  package func count(of errand: CostKind) -> Int { state.withLock { $0.errands[errand.rawValue] } }
   func draw() -> UInt64 { state.withLock { $0.random.next() } }
   func isWorking(_ host: SimulatedHost) -> Bool {
     state.withLock { $0.loop == ObjectIdentifier(host) }
@@ -80,7 +80,7 @@ package final class SimulatedWorld: Sendable {
 
   /// Has something done on a host's loop.
   func add(
-    _ host: SimulatedHost, at time: UInt64, as errand: Errand? = nil,
+    _ host: SimulatedHost, at time: UInt64, as errand: CostKind? = nil,
     _ work: @escaping @Sendable () -> Void
   ) {
     state.withLock { state in

@@ -8,7 +8,7 @@
 package import LogFormat
 
 /// What a crash made of something that was not synced: each has to be met by an exploration.
-package enum CrashFate: String, Sendable, CaseIterable {
+package enum CrashOutcome: String, Sendable, CaseIterable {
   /// A sector arrived.
   case kept
   /// A sector did not: it is what it was.
@@ -55,7 +55,7 @@ package struct CrashImages {
   private enum Fate {
     case old, new, zero, garbage
 
-    var mark: CrashFate {
+    var mark: CrashOutcome {
       switch self {
       case .old: .dropped
       case .new: .kept
@@ -187,9 +187,9 @@ package struct CrashImages {
       }
       contents[inode] = content
     }
-    var met: Set<CrashFate> = oldSizes.isDisjoint(with: contents.keys) ? [] : [.oldSize]
+    var met: Set<CrashOutcome> = oldSizes.isDisjoint(with: contents.keys) ? [] : [.oldSize]
     if entries != state.entries { met.insert(.oldEntries) }
-    var byFile: [Int: Set<CrashFate>] = [:]
+    var byFile: [Int: Set<CrashOutcome>] = [:]
     for (item, fate) in zip(items, fates) where contents[item.inode] != nil {
       let size = contents[item.inode]!.count
       let range = DiskState.range(item.sector, size)

@@ -157,10 +157,11 @@ package struct DiskImage: Sendable {
   /// True when a sector holds what nobody wrote.
   package var hasGarbage = false
   /// What the crash made of what was not synced.
-  package var fates: Set<CrashFate> = []
+  package var fates: Set<CrashOutcome> = []
 
   package init(
-    files: [(name: String, content: [UInt8])], hasGarbage: Bool = false, fates: Set<CrashFate> = []
+    files: [(name: String, content: [UInt8])], hasGarbage: Bool = false,
+    fates: Set<CrashOutcome> = []
   ) {
     self.files = files
     self.hasGarbage = hasGarbage

@@ -88,9 +88,9 @@ private final class SharedFile: StorageFile {
   func write(_ bytes: Bytes, at offset: Int) throws(StorageError) {
     try disk.alone { () throws(StorageError) in try file.write(bytes, at: offset) }
   }
-  func write(_ bytes: Bytes, at offset: Int, zerosBehind count: Int) throws(StorageError) {
+  func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError) {
     try disk.alone { () throws(StorageError) in
-      try file.write(bytes, at: offset, zerosBehind: count)
+      try file.write(bytes, at: offset, trailingZeros: count)
     }
   }
   func sync() throws(StorageError) {

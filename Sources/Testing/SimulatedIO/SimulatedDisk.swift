@@ -80,7 +80,9 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package func afterPowerCut() -> SimulatedDisk { SimulatedDisk(state.synced) }
 
   /// Bytes of all files.
-  package var usedBytes: Int { state.entries.values.reduce(0) { $0 + state.inodes[$1].content.count } }
+  package var usedBytes: Int {
+    state.entries.values.reduce(0) { $0 + state.inodes[$1].content.count }
+  }
 
   private func changing(
     _ operation: StorageError.Operation, _ name: String
@@ -303,7 +305,7 @@ private final class SimulatedFile: StorageFile, @unchecked Sendable {
   func write(_ bytes: Bytes, at offset: Int) throws(StorageError) {
     try disk.write(inode, name, bytes, offset)
   }
-  func write(_ bytes: Bytes, at offset: Int, zerosBehind count: Int) throws(StorageError) {
+  func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError) {
     try disk.write(inode, name, bytes, offset)
     disk.checkZeros(inode, name, offset + bytes.count, count)
   }

@@ -11,7 +11,7 @@ extension ExitStatus {
   init(_ severity: Verdict.Severity) {
     switch severity {
     case .clean: self = .clean
-    case .mended: self = .mended
+    case .recoverable: self = .mended
     case .damaged: self = .damaged
     case .lost: self = .lost
     case .refused: self = .refused

@@ -38,8 +38,8 @@ package enum InspectionProgram {
   package static func run(
     _ arguments: [String], in directories: [String: any StorageDirectory]? = nil
   ) -> Outcome {
-    let surroundings = Surroundings(directories: directories)
-    let status = Surroundings.$current.withValue(surroundings) { perform(arguments) }
+    let surroundings = CommandEnvironment(directories: directories)
+    let status = CommandEnvironment.$current.withValue(surroundings) { perform(arguments) }
     return Outcome(status: status, output: surroundings.output, errors: surroundings.errors)
   }
 

@@ -35,7 +35,7 @@ package final class RESPClient: Sendable {
   ///   - patience: how long a reply may take; nil without an end.
   ///   - trust: nil to speak in the clear.
   package static func connect(
-    host: String, port: Int, patience: TimeAmount? = nil, trust: Trust? = nil,
+    host: String, port: Int, patience: TimeAmount? = nil, trust: ClientTLS? = nil,
     on group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
   ) async throws(ClientError) -> RESPClient {
     let handler = ReplyHandler(patience)
@@ -95,7 +95,7 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   /// What TLS has against the other side.
   private var refusal: String?
   /// Ends the connection unless something arrives.
-  private var impatience: Scheduled<Void>?
+  private var writeStallTimer: Scheduled<Void>?
 
   init(_ patience: TimeAmount?) { self.patience = patience }
 
@@ -116,15 +116,15 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
       }
     }
     waiting.append(Waiting(missing: commands.count, promise: promise))
-    if impatience == nil { wait(channel) }
+    if writeStallTimer == nil { wait(channel) }
     channel.writeAndFlush(output, promise: nil)
   }
 
   private func wait(_ channel: any Channel) {
-    impatience?.cancel()
-    impatience = nil
+    writeStallTimer?.cancel()
+    writeStallTimer = nil
     guard let patience, !waiting.isEmpty else { return }
-    impatience = channel.eventLoop.scheduleTask(in: patience) { channel.close(promise: nil) }
+    writeStallTimer = channel.eventLoop.scheduleTask(in: patience) { channel.close(promise: nil) }
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
@@ -150,7 +150,7 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
 
   func channelInactive(context: ChannelHandlerContext) {
     isOver = true
-    impatience?.cancel()
+    writeStallTimer?.cancel()
     // Where TLS came to nothing the node has heard nothing.
     let error =
       refusal.map { ClientError($0) }
@@ -160,7 +160,7 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
-    refusal = refusal ?? Encryption.refusal(error)
+    refusal = refusal ?? ServerTLS.refusal(error)
     context.close(promise: nil)
   }
 }

@@ -83,7 +83,7 @@ struct AppendSession {
     case let error as LineTooLong:
       Failure(
         .badInput,
-        "line \(error.line) is longer than \(Wording.plain(error.limit, "byte", "bytes")); the lines "
+        "line \(error.line) is longer than \(TextFormat.plain(error.limit, "byte", "bytes")); the lines "
           + "before it are in the log. Raise --max-entry-bytes, or shorten the line.")
     case let error as OutputError:
       // Not quietly, even if it is only that nobody reads them: there may be more input.
@@ -99,9 +99,10 @@ struct AppendSession {
     let elapsed = (ContinuousClock.now - start).components
     let seconds = Double(elapsed.seconds) + Double(elapsed.attoseconds) / 1e18
     StandardError.line(
-      Wording.plain(sum.entries, "entry", "entries") + ", "
-        + Wording.plain(sum.bytes, "byte", "bytes") + ", \(Wording.decimal(seconds, 2)) seconds, "
-        + Wording.plain(syncs, "sync", "syncs"))
+      TextFormat.plain(sum.entries, "entry", "entries") + ", "
+        + TextFormat.plain(sum.bytes, "byte", "bytes")
+        + ", \(TextFormat.decimal(seconds, 2)) seconds, "
+        + TextFormat.plain(syncs, "sync", "syncs"))
   }
 }
 

@@ -34,7 +34,7 @@ struct Read: ParsableCommand {
     let directory = try open()
     let look = try look(directory)
     let diagnosis = look.diagnosis
-    if diagnosis.isUnborn {
+    if diagnosis.isUninitialized {
       throw RecoveryError(.noLog, "\(data.path): there is no log in this directory")
     }
     if let refusal = look.findings.first(where: { $0.verdict.severity == .refused }) {
@@ -94,8 +94,8 @@ struct Read: ParsableCommand {
     }
   }
 
-  private func look(_ directory: POSIXDirectory) throws -> DirectoryLook {
-    try DirectoryLook(directory, pause: { Pause.milliseconds(20) })
+  private func look(_ directory: POSIXDirectory) throws -> StableScan {
+    try StableScan(directory, pause: { Pause.milliseconds(20) })
   }
 
   /// What a reader has to know. What opening will tidy up is no part of the log, and beside a writer
@@ -141,7 +141,7 @@ struct Read: ParsableCommand {
     else { return nil }
     return RecoveryError(
       .compacted,
-      "\(data.path): compacted away while the log was read: \(Words.entries(next, first - 1)); "
+      "\(data.path): compacted away while the log was read: \(RangeFormat.entries(next, first - 1)); "
         + "it begins at \(first)")
   }
 

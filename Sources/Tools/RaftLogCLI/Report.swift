@@ -63,7 +63,7 @@ private func advice(for error: LogError) -> String {
 
 private func status(of code: NodeError.Code) -> ExitStatus {
   switch code {
-  case .badSettings: .usage
+  case .invalidOptions: .usage
   case .forming: .refused
   case .unsound: .damaged
   default: .inputOutput
@@ -76,10 +76,10 @@ private func status(of code: LogError.Code) -> ExitStatus {
   case .lost: .lost
   case .unsupported, .foreign: .refused
   case .locked: .locked
-  case .diskFull, .capReached: .diskFull
+  case .diskFull, .quotaExceeded: .diskFull
   case .entryTooLarge: .badInput
   case .compacted, .outOfRange, .noLog: .noLog
-  case .badConfiguration, .notALogDirectory: .usage
+  case .invalidOptions, .notALogDirectory: .usage
   default: .inputOutput
   }
 }
@@ -87,7 +87,7 @@ private func status(of code: LogError.Code) -> ExitStatus {
 extension SegmentedLog {
   /// Says what opening found; that there was no log yet is no news.
   func reportRecovery() {
-    for finding in findings where finding.verdict != .unborn {
+    for finding in findings where finding.verdict != .uninitialized {
       StandardError.line("recovered: \(finding)")
     }
   }

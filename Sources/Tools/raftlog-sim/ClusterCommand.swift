@@ -139,7 +139,7 @@ struct ClusterCommand: ParsableCommand {
     print("faults:")
     for fault in ClusterFault.allCases { line("  \(fault.rawValue)", report.effects[fault] ?? 0) }
     print("met:")
-    for mark in ClusterMark.allCases { line("  \(mark.rawValue)", report.marks[mark] ?? 0) }
+    for mark in CoveragePoint.allCases { line("  \(mark.rawValue)", report.marks[mark] ?? 0) }
     line("trace hash", String(sum.hash, radix: 16))
     line("findings", sum.findings.count)
     guard sum.findings.isEmpty else {
@@ -149,7 +149,7 @@ struct ClusterCommand: ParsableCommand {
     }
     let missing =
       ClusterFault.allCases.filter { report.effects[$0] ?? 0 == 0 }.map(\.rawValue)
-      + ClusterMark.allCases.filter { report.seeds >= $0.seeds && report.marks[$0] ?? 0 == 0 }
+      + CoveragePoint.allCases.filter { report.seeds >= $0.seeds && report.marks[$0] ?? 0 == 0 }
       .map(\.rawValue)
     guard !everyMark || missing.isEmpty else {
       print("never met: \(missing.joined(separator: "; "))")

@@ -160,7 +160,7 @@ struct Storage: ParsableCommand {
     print("crash points        \(report.crashPoints)")
     print("distinct states     \(report.states)")
     print("  during recovery   \(report.statesInRecovery)")
-    for fate in CrashFate.allCases {
+    for fate in CrashOutcome.allCases {
       let name = "  \(fate)" + String(repeating: " ", count: max(0, 18 - fate.rawValue.count))
       print("\(name)\(report.fates[fate] ?? 0)")
     }

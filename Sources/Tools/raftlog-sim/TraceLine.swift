@@ -41,7 +41,7 @@ extension JSONWriter {
     field("compacted", status.compacted)
     field("lastIndex", status.last.index)
     field("lastTerm", status.last.term)
-    field("isMarked", status.mark != nil)
+    field("hasLossRecord", status.mark != nil)
     field("configurationIndex", status.configuration.index)
     configuration(status.configuration.configuration)
   }
@@ -159,7 +159,7 @@ extension JSONWriter {
       field("result", "rejected")
       field("previousIndex", previous)
       position("hint", hint)
-    case .otherLife: field("result", "otherLife")
+    case .bootMismatch: field("result", "bootMismatch")
     case .earlierTerm: field("result", "earlierTerm")
     case .busy: field("result", "busy")
     case .lacks(let index):
@@ -171,7 +171,7 @@ extension JSONWriter {
     field("promise", "\(reply.promise)")
   }
 
-  private mutating func chunk(_ chunk: ShipmentChunk) {
+  private mutating func chunk(_ chunk: FileChunk) {
     switch chunk.shipment {
     case .snapshot(let info):
       field("type", "snapshot")
@@ -191,12 +191,12 @@ extension JSONWriter {
     field("contact", chunk.contact)
   }
 
-  private mutating func outcome(_ outcome: Outcome) {
+  private mutating func outcome(_ outcome: RequestOutcome) {
     switch outcome {
     case .done(let position):
       field("outcome", "done")
       self.position("position", position)
-    case .refused(let refusal): field("outcome", "refused: \(refusal)")
+    case .rejected(let refusal): field("outcome", "refused: \(refusal)")
     case .unknown: field("outcome", "unknown")
     }
   }
@@ -209,7 +209,7 @@ extension JSONWriter {
     }
   }
 
-  private mutating func session(_ session: Session) {
+  private mutating func session(_ session: ReplicationEpoch) {
     object("session") {
       $0.field("addedAt", session.addedAt)
       if let boot = session.boot { $0.boot(boot) } else { $0.field("boot", String?.none) }

@@ -9,7 +9,7 @@ from harness.output import quiet
 from harness.process import run
 
 EVENT_FIELDS = {"time", "node", "event", "sent", "term", "vote", "role"}
-LOG_FIELDS = {"commit", "applied", "durable", "compacted", "lastIndex", "lastTerm", "isMarked"}
+LOG_FIELDS = {"commit", "applied", "durable", "compacted", "lastIndex", "lastTerm", "hasLossRecord"}
 CLUSTER_FIELDS = {"leader", "configurationIndex", "members", "joint"}
 
 

@@ -50,7 +50,7 @@ def test_background_scrub_repairs_corruption_without_affecting_clients(cluster, 
     node = cluster.leader() if role == "leader" else cluster.follower()
 
     def wait_for_repairs(count):
-        metrics = ["raftlog_damaged_files_total", "raftlog_healed_files_total"]
+        metrics = ["raftlog_corrupt_files_total", "raftlog_repaired_files_total"]
         cluster.wait_until(
             lambda: all(node.metric(name) == count for name in metrics),
             f"{node} has found and repaired {count} files",

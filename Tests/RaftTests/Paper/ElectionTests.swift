@@ -19,7 +19,7 @@ import Testing
   /// reverts to follower state."
   @Test(arguments: [RoleKind.follower, .preCandidate, .candidate, .leader])
   func aLaterTermIsTakenOver(_ role: RoleKind) throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     switch role {
     case .preCandidate: group.expire(1)
     case .candidate:
@@ -36,7 +36,7 @@ import Testing
 
   /// "If a server receives a request with a stale term number, it rejects the request."
   @Test func anEarlierTermIsRefused() throws {
-    let group = CoreGroup(logs: [[1, 2], [1, 2], [1, 2]])
+    let group = CoreCluster(logs: [[1, 2], [1, 2], [1, 2]])
     group.say(
       group.append(to: 1, after: LogPosition(term: 2, index: 2), terms: [2]), from: 2, to: 1,
       term: 2)
@@ -60,14 +60,14 @@ import Testing
 
   /// "When servers start up, they begin as followers."
   @Test func aNodeBeginsAsAFollower() {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     #expect((1...3).allSatisfy { group[$0].role == .follower && group[$0].leader == nil })
   }
 
   /// "To begin an election, a follower increments its current term and transitions to candidate state.
   /// It then votes for itself and issues RequestVote RPCs in parallel to each of the other servers."
   @Test func aFollowerThatHearsNothingCampaigns() {
-    let group = CoreGroup(voters: 5, options: withoutPreVote)
+    let group = CoreCluster(voters: 5, options: withoutPreVote)
     group.expire(1)
     #expect(group[1].role == .candidate)
     #expect(group[1].hardState == HardState(term: 1, vote: 1))
@@ -79,7 +79,7 @@ import Testing
   /// cluster for the same term."
   @Test(arguments: [(1, 0), (2, 1), (3, 1), (4, 2), (5, 2), (6, 3), (7, 3)])
   func aMajorityElects(_ voters: Int, _ needed: Int) {
-    let group = CoreGroup(voters: voters, options: withoutPreVote)
+    let group = CoreCluster(voters: voters, options: withoutPreVote)
     group.expire(1)
     for i in 0..<needed {
       #expect(group[1].role == .candidate, "elected by \(i) others of \(voters)")
@@ -91,7 +91,7 @@ import Testing
 
   /// A vote counts once, and one for an earlier term not at all.
   @Test func aVoteCountsOnceAndForItsTerm() {
-    let group = CoreGroup(voters: 5, options: withoutPreVote)
+    let group = CoreCluster(voters: 5, options: withoutPreVote)
     group.expire(1)
     group.expire(1)
     try? #require(group[1].hardState.term == 2)
@@ -105,7 +105,7 @@ import Testing
   /// "Each server will vote for at most one candidate in a given term, on a first-come-first-served
   /// basis." The first may ask again.
   @Test func aTermHasOneVote() {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     group.outlivePromises()
     let last = LogPosition()
     for candidate in [2, 3, 2] as [NodeID] {
@@ -118,7 +118,7 @@ import Testing
 
   /// A node that is about to ask for votes itself still has its own to give.
   @Test func aPreCandidateVotes() {
-    let group = CoreGroup(logs: [[1], [1, 1], [1]], terms: [3, 3, 3])
+    let group = CoreCluster(logs: [[1], [1, 1], [1]], terms: [3, 3, 3])
     group.expire(1)
     group.say(
       .vote(group.vote(of: 1, term: 3, last: LogPosition(term: 1, index: 2))), from: 2, to: 1,
@@ -129,7 +129,7 @@ import Testing
   /// "It sends heartbeat messages to all of the other servers to establish its authority and prevent new
   /// elections", and again whenever the interval has passed.
   @Test func aLeaderMakesItselfHeard() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     for _ in 0..<3 {
       let before = group.now
@@ -148,7 +148,7 @@ import Testing
   /// in the RPC is smaller, then the candidate rejects the RPC and continues in candidate state."
   @Test(arguments: [(0, RoleKind.candidate), (1, .follower), (2, .follower)] as [(Term, RoleKind)])
   func aCandidateRecognizesALeader(_ term: Term, _ role: RoleKind) throws {
-    let group = CoreGroup(voters: 3, options: withoutPreVote)
+    let group = CoreCluster(voters: 3, options: withoutPreVote)
     group.expire(1)
     group.say(group.append(to: 1), from: 2, to: 1, term: term)
     #expect(group[1].role == role)
@@ -158,7 +158,7 @@ import Testing
   /// "If many followers become candidates at the same time, votes could be split [...] each candidate
   /// will time out and start a new election by incrementing its term."
   @Test func aSplitVoteIsFollowedByAnotherElection() {
-    let group = CoreGroup(voters: 4, options: withoutPreVote)
+    let group = CoreCluster(voters: 4, options: withoutPreVote)
     group.expire(1)
     group.expire(2)
     group.deliver { $0.vote != nil && ($0.to == 3) == ($0.from == 1) || $0.voteReply != nil }
@@ -173,7 +173,7 @@ import Testing
     var buckets = [Int](repeating: 0, count: 4)
     let timeout = RaftOptions().electionTimeout
     for seed in 1...400 as ClosedRange<UInt64> {
-      let group = CoreGroup(voters: 2, seed: seed)
+      let group = CoreCluster(voters: 2, seed: seed)
       guard let deadline = group.node(1).deadline else { continue }
       #expect(deadline >= timeout && deadline < timeout * 2)
       buckets[Int((deadline - timeout) * 4 / timeout)] += 1
@@ -184,7 +184,7 @@ import Testing
   /// Elections that fail take longer and longer, so that a slow group comes to an end with them, and
   /// a leader that is heard of makes them short again.
   @Test func failedElectionsDoubleTheTimeout() {
-    let group = CoreGroup(voters: 3, options: withoutPreVote)
+    let group = CoreCluster(voters: 3, options: withoutPreVote)
     var last = Duration.zero
     for failed in 0..<12 {
       group.expire(1)
@@ -202,7 +202,7 @@ import Testing
 
   /// A slow disk is no reason for the next election: its time begins when the own vote is durable.
   @Test func anElectionBeginsWhenTheVoteIsDurable() throws {
-    let group = CoreGroup(voters: 3, options: withoutPreVote)
+    let group = CoreCluster(voters: 3, options: withoutPreVote)
     group.isPrompt = false
     group.expire(1)
     #expect(group[1].role == .candidate && group.node(1).deadline == nil)
@@ -216,14 +216,14 @@ import Testing
 
   /// A group of one needs nobody, but its own disk.
   @Test func aGroupOfOneElectsItselfAtOnce() {
-    let group = CoreGroup(voters: 1)
+    let group = CoreCluster(voters: 1)
     group.pass(.zero)
     #expect(group[1].role == .leader && group[1].commit == 1)
   }
 
   /// Whoever refuses brings its term along, and that is no vote (regression 13).
   @Test func aRefusalInALaterTermIsNoVote() {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     group.expire(1)
     group.deliver { $0.preVote != nil || $0.preVoteReply != nil }
     group.drop()

@@ -15,7 +15,7 @@ import Testing
   }
 
   @Test func aFollowerPassesAProposalOn() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.propose(2, count: 3)
     #expect(group.outcome(2, request) == nil)
@@ -27,7 +27,7 @@ import Testing
   /// A follower applies an entry when it hears that it is committed: by then it knows who waits for what it gives, also
   /// where one write of the leader commits several.
   @Test func allAnswersComeBeforeTheCommit() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     group.isPrompt = false
     for _ in 0..<3 {
@@ -45,7 +45,7 @@ import Testing
 
   /// The network repeats itself: the leader does not.
   @Test func whatComesTwiceIsTakenOnce() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     _ = group.propose(2)
     let first = try #require(group.inFlight.first { isProposal($0.envelope) })
@@ -62,7 +62,7 @@ import Testing
 
   /// Nobody can say what became of it: it was done, and the follower is not told.
   @Test func withoutAnAnswerTheOutcomeIsUnknown() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.propose(2)
     group.deliver { !isReply($0) }
@@ -75,7 +75,7 @@ import Testing
 
   /// Also a connection that breaks, and a leader that is lost, leave it open.
   @Test func aLostLeaderLeavesTheOutcomeUnknown() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let broken = group.propose(2)
     group.step(2, .unreachable(3))
@@ -83,7 +83,7 @@ import Testing
     group.step(2, .unreachable(1))
     #expect(group.outcome(2, broken) == .unknown)
     let early = group.propose(2)
-    #expect(group.outcome(2, early) == .refused(.notLeader(hint: nil)), "before it is heard again")
+    #expect(group.outcome(2, early) == .rejected(.notLeader(hint: nil)), "before it is heard again")
     group.pass(.milliseconds(50))
     let lost = group.propose(2)
     group.drop()
@@ -96,7 +96,7 @@ import Testing
   /// A follower that does not hear its leader for a while asks whether it would be elected, and it would not: the answer
   /// counts when it comes.
   @Test func aLeaderThatIsLateAnswersYet() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.propose(2)
     group.deliver { $0.to != 2 }
@@ -109,7 +109,7 @@ import Testing
 
   /// Nobody can be elected, and nobody has to wait until then.
   @Test func aLeaderThatIsNotHeardOfAgainIsNotWaitedFor() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.propose(2)
     group.drop()
@@ -121,19 +121,19 @@ import Testing
 
   /// What never left was not done: it can be proposed again.
   @Test func whatNeverLeftIsRefused() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.propose(2)
     group.drop()
     group.step(2, .notForwarded(request))
-    #expect(group.outcome(2, request) == .refused(.notLeader(hint: nil)))
+    #expect(group.outcome(2, request) == .rejected(.notLeader(hint: nil)))
     group.step(2, .notForwarded(request))
     #expect(group.finding == nil)
   }
 
   /// Whoever leads no longer may have taken it before: it came twice, perhaps.
   @Test func whoLeadsNoLongerDoesNotKnow() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.propose(2)
     let parcel = try #require(group.inFlight.first { isProposal($0.envelope) })
@@ -147,7 +147,7 @@ import Testing
 
   /// Whoever is told where entries are counts back from the last of them.
   @Test func anAnswerThatCannotBeIsNone() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.propose(2, count: 3)
     group.drop()
@@ -164,7 +164,7 @@ import Testing
   /// A leader remembers of each life what it has passed on, and lives can be made up: whoever does that harms
   /// nobody else.
   @Test func livesWithoutEndAreNotRemembered() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     _ = group.propose(2)
     let parcel = try #require(group.inFlight.first { isProposal($0.envelope) })
@@ -192,12 +192,12 @@ import Testing
 
   /// What cannot leave before the term is on the disk is not taken: it would fill the memory while a disk hangs.
   @Test func aFollowerWhoseTermIsNotWrittenPassesNothingOn() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     group.isPrompt = false
     group.say(group.append(to: 2), from: 3, to: 2, term: 5)
     let early = group.propose(2)
-    #expect(group[2].leader == 3 && group.outcome(2, early) == .refused(.notLeader(hint: 3)))
+    #expect(group[2].leader == 3 && group.outcome(2, early) == .rejected(.notLeader(hint: 3)))
     group.completeWrites(2)
     let late = group.propose(2)
     #expect(group.outcome(2, late) == nil)
@@ -206,15 +206,15 @@ import Testing
   @Test func theLeadersRefusalIsTheAnswer() throws {
     var options = RaftOptions()
     options.uncommittedBytesMax = 150
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     let (one, fenced) = (group.propose(1), group.propose(2, fence: 9))
-    #expect(group.outcome(2, fenced) == .refused(.fenced(current: 1)))
+    #expect(group.outcome(2, fenced) == .rejected(.fenced(current: 1)))
     let other = group.propose(2)
     group.deliver { isProposal($0) || isReply($0) }
-    #expect(group.outcome(2, other) == .refused(.overloaded(waiting: 100, limit: 150)))
+    #expect(group.outcome(2, other) == .rejected(.overloaded(waiting: 100, limit: 150)))
     let (first, second) = (group.propose(3), group.propose(3))
-    #expect(group.outcome(3, second) == .refused(.overloaded(waiting: 100, limit: 150)))
+    #expect(group.outcome(3, second) == .rejected(.overloaded(waiting: 100, limit: 150)))
     group.deliver()
     #expect(group.outcome(1, one) == .done(LogPosition(term: 1, index: 2)))
     #expect(group.outcome(3, first) != nil)

@@ -6,10 +6,10 @@ import RaftSimulation
 import Testing
 
 @Suite struct LeaseTests {
-  private func group(drift: Int? = 0) throws -> CoreGroup {
+  private func group(drift: Int? = 0) throws -> CoreCluster {
     var options = RaftOptions()
     options.clockDriftMax = drift
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     group.pass(.milliseconds(100))
     return group
@@ -57,11 +57,11 @@ import Testing
     group.crash(3)
     group.start(3)
     let request = VoteRequest(
-      term: 2, last: LogPosition(term: 1, index: 9), voter: CoreGroup.member(3).incarnation)
-    group.deliver(CoreParcel(scripted: Envelope(from: 2, to: 3, term: 2, .vote(request))))
+      term: 2, last: LogPosition(term: 1, index: 9), voter: CoreCluster.member(3).incarnation)
+    group.deliver(CorePacket(scripted: Envelope(from: 2, to: 3, term: 2, .vote(request))))
     #expect(group[3].hardState == HardState(term: 1, vote: 1))
     group.outlivePromises()
-    group.deliver(CoreParcel(scripted: Envelope(from: 2, to: 3, term: 2, .vote(request))))
+    group.deliver(CorePacket(scripted: Envelope(from: 2, to: 3, term: 2, .vote(request))))
     #expect(group[3].hardState.vote == 2)
   }
 
@@ -69,7 +69,7 @@ import Testing
   @Test func whoIsLeftAloneKeepsItsPromise() throws {
     var options = RaftOptions()
     options.clockDriftMax = 0
-    let group = CoreGroup(voters: 2, options: options)
+    let group = CoreCluster(voters: 2, options: options)
     try group.elect(1)
     group.pass(.milliseconds(100))
     _ = group.change(1, .change([.remove(1)]))
@@ -90,13 +90,13 @@ import Testing
     let group = try group()
     group.drop()
     group.deliver(
-      CoreParcel(
+      CorePacket(
         scripted: Envelope(
           from: 2, to: 3, term: 5, .voteReply(VoteReply(term: 5, isGranted: false)))))
     #expect(group[3].hardState.term == 5)
     let request = VoteRequest(
-      term: 5, last: LogPosition(term: 4, index: 9), voter: CoreGroup.member(3).incarnation)
-    group.deliver(CoreParcel(scripted: Envelope(from: 2, to: 3, term: 5, .vote(request))))
+      term: 5, last: LogPosition(term: 4, index: 9), voter: CoreCluster.member(3).incarnation)
+    group.deliver(CorePacket(scripted: Envelope(from: 2, to: 3, term: 5, .vote(request))))
     #expect(group[3].hardState.vote == nil)
   }
 

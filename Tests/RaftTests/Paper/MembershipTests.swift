@@ -6,15 +6,15 @@ import RaftSimulation
 import Testing
 
 @Suite struct MembershipTests {
-  private func member(_ id: NodeID) -> Member { CoreGroup.member(id) }
+  private func member(_ id: NodeID) -> Member { CoreCluster.member(id) }
 
-  private func group(voters: Int, spares: Int) throws -> CoreGroup {
-    let group = CoreGroup(voters: voters, spares: spares)
+  private func group(voters: Int, spares: Int) throws -> CoreCluster {
+    let group = CoreCluster(voters: voters, spares: spares)
     try group.elect(1)
     return group
   }
 
-  private func suffrages(_ group: CoreGroup, by id: NodeID = 1) -> [NodeID: Suffrage] {
+  private func suffrages(_ group: CoreCluster, by id: NodeID = 1) -> [NodeID: Suffrage] {
     let members = group[id].configuration.configuration.members
     return Dictionary(uniqueKeysWithValues: members.map { ($0.id, $0.suffrage) })
   }
@@ -47,16 +47,16 @@ import Testing
 
   /// One change at a time, and the first one after an entry of the leader's own term (regression 24).
   @Test func changesWaitForEachOther() throws {
-    let group = CoreGroup(voters: 3, spares: 2)
+    let group = CoreCluster(voters: 3, spares: 2)
     group.expire(1)
     group.deliver { $0.append?.entries == nil }
     try #require(group[1].role == .leader)
     let early = group.change(1, .change([.voter(member(4))]))
-    #expect(group.outcome(1, early) == .refused(.notYetEstablished))
+    #expect(group.outcome(1, early) == .rejected(.notYetEstablished))
     group.pass(.milliseconds(100))
     let first = group.change(1, .change([.voter(member(4))]))
     let second = group.change(1, .change([.voter(member(5))]))
-    #expect(group.outcome(1, second) == .refused(.changePending(at: 2)))
+    #expect(group.outcome(1, second) == .rejected(.changePending(at: 2)))
     group.pass(.milliseconds(200))
     #expect(group.outcome(1, first) == .done(LogPosition(term: 1, index: 2)))
   }
@@ -67,7 +67,7 @@ import Testing
     let isUp = { (e: Envelope) in e.from != 3 && e.to != 3 }
     group.pass(.seconds(3), where: isUp)
     let change = group.change(1, .change([.remove(2)]))
-    guard case .refused(.invalidChange(let error))? = group.outcome(1, change) else {
+    guard case .rejected(.invalidChange(let error))? = group.outcome(1, change) else {
       Issue.record("a group that nobody can lead any more")
       return
     }
@@ -122,7 +122,7 @@ import Testing
     group.pass(.seconds(1))
     #expect(suffrages(group) == [1: .voter, 2: .voter, 3: .outgoing, 4: .incoming])
     let simple = group.change(1, .change([.remove(2)]))
-    guard case .refused(.invalidChange(let error))? = group.outcome(1, simple) else {
+    guard case .rejected(.invalidChange(let error))? = group.outcome(1, simple) else {
       Issue.record("a change while the configuration is joint")
       return
     }
@@ -141,7 +141,7 @@ import Testing
     // The joint entry reaches everybody, and node 1 never learns of it.
     group.deliver { $0.from == 1 || $0.to != 1 }
     group.pass(.milliseconds(60)) {
-      $0.from == 1 || ($0.to == 1 && $0.appendReply?.result == .otherLife)
+      $0.from == 1 || ($0.to == 1 && $0.appendReply?.result == .bootMismatch)
     }
     group.crash(1)
     group.drop()
@@ -188,7 +188,7 @@ import Testing
 
   /// Learners get everything, decide nothing and do not campaign.
   @Test func learnersDecideNothing() throws {
-    let group = CoreGroup(voters: 1, learners: 2)
+    let group = CoreCluster(voters: 1, learners: 2)
     group.pass(.zero)
     let proposal = group.propose(1)
     #expect(group.outcome(1, proposal) == .done(LogPosition(term: 1, index: 2)))
@@ -228,7 +228,7 @@ import Testing
 
   /// A node whose own log has not got as far as its promotion votes if it is asked (regression 28).
   @Test func aLearnerVotesWhenItIsNeeded() throws {
-    let group = CoreGroup(voters: 2, learners: 1)
+    let group = CoreCluster(voters: 2, learners: 1)
     try group.elect(1)
     let change = group.change(1, .change([.voter(member(3))]))
     group.deliver { $0.to != 3 && $0.from != 3 }
@@ -243,7 +243,7 @@ import Testing
 
   /// A vote is asked of a directory, not of a number: another one under the same id does not give it.
   @Test func aVoteForAnotherDirectoryIsNotGiven() {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     group.outlivePromises()
     var request = group.vote(of: 1, term: 3, last: LogPosition(term: 2, index: 9))
     request.voter = UID(high: 9, low: 9)
@@ -272,7 +272,7 @@ import Testing
 
   /// "A server grants its vote to a candidate that is not part of its latest configuration" (4.1): it may be behind.
   @Test func aCandidateThatIsNoMemberHereGetsAVote() {
-    let group = CoreGroup(voters: 3, spares: 1)
+    let group = CoreCluster(voters: 3, spares: 1)
     group.outlivePromises()
     let request = group.vote(of: 2, term: 5, last: LogPosition(term: 4, index: 9))
     group.say(.vote(request), from: 4, to: 2, term: 5)

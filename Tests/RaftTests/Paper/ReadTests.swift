@@ -9,7 +9,7 @@ import Testing
   /// "If the leader has not yet marked an entry from its current term committed, it waits until it has
   /// done so" (regression 24).
   @Test func aReadWaitsForAnEntryOfTheLeadersOwnTerm() throws {
-    let group = CoreGroup(logs: [[1, 1], [1, 1], [1, 1]])
+    let group = CoreCluster(logs: [[1, 1], [1, 1], [1, 1]])
     group.expire(1)
     group.deliver { $0.append?.entries == nil }
     try #require(group[1].role == .leader && group[1].commit == 0)
@@ -22,7 +22,7 @@ import Testing
 
   /// "It issues a new round of heartbeats and waits for their acknowledgments from a majority."
   @Test func aReadWaitsForAMajority() throws {
-    let group = CoreGroup(voters: 5)
+    let group = CoreCluster(voters: 5)
     try group.elect(1)
     let read = group.read(1)
     group.deliver { $0.to == 2 || $0.from == 2 }
@@ -33,7 +33,7 @@ import Testing
 
   /// Answers to an earlier question do not count.
   @Test func aRoundBeginsAfterItsReads() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let first = group.read(1)
     let second = group.read(1)
@@ -48,7 +48,7 @@ import Testing
   /// "It suffices to do one round of heartbeats for any number of read-only queries that it has
   /// accumulated."
   @Test func readsShareARound() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let reads = (0..<100).map { _ in group.read(1) }
     #expect(group.said(from: 1, to: 2).count == 1)
@@ -58,7 +58,7 @@ import Testing
 
   /// A leader that was replaced and does not know answers nothing.
   @Test func aLeaderThatWasReplacedAnswersNothing() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     group.pass(.milliseconds(400)) { $0.from != 1 && $0.to != 1 }
     let leader = try #require([2, 3].first { group[$0].role == .leader })
@@ -73,7 +73,7 @@ import Testing
 
   /// Followers ask the leader, and read when they have applied what it says.
   @Test func followersReadToo() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     _ = group.propose(1, count: 4)
     group.deliver()
@@ -84,7 +84,7 @@ import Testing
 
   /// A request that comes twice is answered once (regression 37).
   @Test func aReadThatComesTwiceIsOneRead() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let read = group.read(3)
     group.inFlight += group.inFlight + group.inFlight
@@ -95,7 +95,7 @@ import Testing
   }
 
   @Test func aReadWithoutALeaderFails() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     let early = group.read(1)
     #expect(group.readOutcome(1, early) == .failed(.notLeader(hint: nil)))
     try group.elect(1)
@@ -112,7 +112,7 @@ import Testing
 
   /// A voter that a read waits for is removed: the read goes on without it.
   @Test func aReadDoesNotWaitForAMemberThatLeft() throws {
-    let group = CoreGroup(voters: 2)
+    let group = CoreCluster(voters: 2)
     try group.elect(1)
     let read = group.read(1)
     group.drop()
@@ -125,7 +125,7 @@ import Testing
   /// Followers whose disks stall answer heartbeats, and keep a new leader from its first commitment: its
   /// reads are given up after an election timeout.
   @Test func aReadThatGetsNoIndexIsGivenUp() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     group.expire(1)
     group.deliver { $0.append?.entries == nil }
     let read = group.read(1)
@@ -137,7 +137,7 @@ import Testing
   @Test func aPeerHasItsShareOfReads() throws {
     var options = RaftOptions()
     options.waitingReadsMax = 10
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     for i in 0..<20 as Range<UInt64> {
       let request = ReadRequest(id: RequestID(rawValue: i), boot: group.node(3).boot)
@@ -155,7 +155,7 @@ import Testing
   @Test func waitingReadsAreLimited() throws {
     var options = RaftOptions()
     options.waitingReadsMax = 2
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     let reads = (0..<3).map { _ in group.read(1) }
     #expect(group.readOutcome(1, reads[2]) == .failed(.overloaded(waiting: 2, limit: 2)))
@@ -164,7 +164,7 @@ import Testing
   }
 
   @Test func aGroupOfOneReadsAtOnce() {
-    let group = CoreGroup(voters: 1)
+    let group = CoreCluster(voters: 1)
     group.pass(.zero)
     let read = group.read(1)
     #expect(group.readOutcome(1, read) == .ready(1))

@@ -9,7 +9,7 @@ import Testing
   /// "The leader appends the command to its log as a new entry, then issues AppendEntries RPCs in
   /// parallel to each of the other servers to replicate the entry."
   @Test func entriesGoToEverybodyAtOnce() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     group.isPrompt = false
     _ = group.propose(1, count: 3)
@@ -24,7 +24,7 @@ import Testing
   /// the servers." The leader's own disk counts like any other.
   @Test(arguments: [[1, 2], [2, 3], [1, 3], [1, 2, 3]] as [[NodeID]])
   func aMajorityCommits(_ disks: [NodeID]) throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     group.isPrompt = false
     let proposal = group.propose(1)
@@ -42,7 +42,7 @@ import Testing
   /// "Once a follower learns that a log entry is committed, it applies the entry to its local state
   /// machine (in log order)": without another proposal, and not further than it was told.
   @Test func followersLearnWhatIsCommitted() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     for _ in 0..<10 { _ = group.propose(1, count: 2) }
     group.deliver()
@@ -54,7 +54,7 @@ import Testing
   @Test func followersLearnItWithWhatComesNext() throws {
     var options = RaftOptions()
     options.commitDelay = .milliseconds(5)
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     group.pass(.milliseconds(5))
     for expected: LogIndex in 2...4 {
@@ -74,7 +74,7 @@ import Testing
   /// "This also commits all preceding entries in the leader's log, including entries created by previous
   /// leaders."
   @Test func anEntryCommitsThoseBeforeIt() throws {
-    let group = CoreGroup(logs: [[1, 1, 2], [1, 1], [1]])
+    let group = CoreCluster(logs: [[1, 1, 2], [1, 1], [1]])
     try group.elect(1)
     #expect(group[1].commit == 4 && group[1].hardState.term == 3)
     #expect((1...3).allSatisfy { group.node($0).terms == [1, 1, 2, 3] })
@@ -89,7 +89,7 @@ import Testing
       (LogPosition(), true),
     ])
   func theEntryBeforeHasToMatch(_ previous: LogPosition, _ isTaken: Bool) {
-    let group = CoreGroup(logs: [[1, 2], [1, 2]])
+    let group = CoreCluster(logs: [[1, 2], [1, 2]])
     group.say(group.append(to: 1, after: previous, terms: [3]), from: 2, to: 1, term: 3)
     let answer = group.said(from: 1, to: 2).first
     #expect(answer?.matched == (isTaken ? previous.index + 1 : nil))
@@ -107,7 +107,7 @@ import Testing
   func whatConflictsIsReplaced(
     _ index: LogIndex, _ term: Term, _ terms: [Term], _ result: [Term]
   ) {
-    let group = CoreGroup(logs: [[1, 2, 2], [1]])
+    let group = CoreCluster(logs: [[1, 2, 2], [1]])
     group.say(
       group.append(to: 1, after: LogPosition(term: term, index: index), terms: terms), from: 2,
       to: 1, term: 4)
@@ -124,7 +124,7 @@ import Testing
     ] as [[Term]])
   func followersOfFigure7(_ log: [Term]) throws {
     let leader: [Term] = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6]
-    let group = CoreGroup(logs: [leader, log, leader], terms: [7, 7, 7])
+    let group = CoreCluster(logs: [leader, log, leader], terms: [7, 7, 7])
     group.expire(1)
     group.deliver()
     try #require(group[1].role == .leader && group[1].hardState.term == 8)
@@ -137,7 +137,7 @@ import Testing
   /// conflicting entries, rather than one RPC per entry."
   @Test func logsThatDifferMeetInAMessageATerm() throws {
     let common = [Term](repeating: 1, count: 10)
-    let group = CoreGroup(
+    let group = CoreCluster(
       logs: [
         common + [Term](repeating: 5, count: 300),
         common + [Term](repeating: 3, count: 200)
@@ -162,7 +162,7 @@ import Testing
   /// "If followers crash or run slowly, or if network packets are lost, the leader retries AppendEntries
   /// RPCs indefinitely" (5.3), and "Raft RPCs are idempotent" (5.5).
   @Test func whatIsLostIsSentAgainAndTwiceIsAsGoodAsOnce() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     for _ in 0..<5 { _ = group.propose(1) }
     group.deliver { $0.to != 2 }
@@ -181,7 +181,7 @@ import Testing
 
   /// What a follower has it keeps: an acknowledgement that was overtaken says nothing new.
   @Test func anOlderAcknowledgementTakesNothingBack() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     _ = group.propose(1)
     _ = group.propose(1)
@@ -201,7 +201,7 @@ import Testing
     var options = RaftOptions()
     options.inflightMessagesMax = window
     options.messageBytesMax = 100
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     for _ in 0..<20 { _ = group.propose(1, bytes: 100) }
     let sent = group.said(from: 1, to: 2).filter { $0.append?.entries != nil }
@@ -217,7 +217,7 @@ import Testing
     var options = RaftOptions()
     options.inflightBytesMax = 1000
     options.messageBytesMax = 300
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     for _ in 0..<50 { _ = group.propose(1, bytes: 100) }
     let bytes = group[1].peers.map(\.inflightBytes)
@@ -230,12 +230,12 @@ import Testing
   @Test func whatWaitsIsLimited() throws {
     var options = RaftOptions()
     options.uncommittedBytesMax = 1000
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     let large = group.propose(1, bytes: 5000)
     let refused = group.propose(1, bytes: 1)
     #expect(
-      group.outcome(1, refused) == .refused(.overloaded(waiting: 5000, limit: 1000)))
+      group.outcome(1, refused) == .rejected(.overloaded(waiting: 5000, limit: 1000)))
     group.deliver()
     #expect(group.outcome(1, large) == .done(LogPosition(term: 1, index: 2)))
     let next = group.propose(1, bytes: 1000)
@@ -247,7 +247,7 @@ import Testing
   @Test func whatWaitsForTheLeadersDiskIsLimited() throws {
     var options = RaftOptions()
     options.uncommittedBytesMax = 1000
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     group.isPrompt = false
     let first = group.propose(1, bytes: 1000)
@@ -257,7 +257,7 @@ import Testing
     try #require(group.outcome(1, first) == .done(LogPosition(term: 1, index: 2)))
     let refused = group.propose(1, bytes: 1)
     #expect(
-      group.outcome(1, refused) == .refused(.overloaded(waiting: 1000, limit: 1000)))
+      group.outcome(1, refused) == .rejected(.overloaded(waiting: 1000, limit: 1000)))
     group.completeWrites(1)
     let next = group.propose(1, bytes: 1)
     #expect(group.outcome(1, next) == nil)
@@ -268,7 +268,7 @@ import Testing
     var options = RaftOptions()
     options.tailBytesMax = 1
     options.messageBytesMax = 500
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     group.crash(3)
     try group.elect(1)
     for _ in 0..<40 { _ = group.propose(1) }
@@ -283,7 +283,7 @@ import Testing
   @Test func whatAMemberLacksStaysInMemory() throws {
     var options = RaftOptions()
     options.tailBytesKept = 0
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     group.crash(3)
     try group.elect(1)
     for _ in 0..<40 { _ = group.propose(1) }
@@ -299,14 +299,14 @@ import Testing
 
   /// The term fences a proposal, and a group without a leader takes none.
   @Test func aProposalThatCannotBeTakenSaysWhy() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     let early = group.propose(1)
-    #expect(group.outcome(1, early) == .refused(.notLeader(hint: nil)))
+    #expect(group.outcome(1, early) == .rejected(.notLeader(hint: nil)))
     try group.elect(1)
     let fenced = group.propose(1, fence: 7)
-    #expect(group.outcome(1, fenced) == .refused(.fenced(current: 1)))
+    #expect(group.outcome(1, fenced) == .rejected(.fenced(current: 1)))
     let empty = group.propose(1, count: 0)
-    #expect(group.outcome(1, empty) == .refused(.malformed))
+    #expect(group.outcome(1, empty) == .rejected(.malformed))
     let right = group.propose(1, fence: 1)
     group.deliver()
     #expect(group.outcome(1, right) == .done(LogPosition(term: 1, index: 2)))
@@ -314,7 +314,7 @@ import Testing
 
   /// What comes twice, or is no entry at all, confirms nothing that is not on the disk yet (regression 16).
   @Test func nothingIsAcknowledgedBeforeItIsWritten() {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     group.isPrompt = false
     // Its term is on the disk: no answer waits for that.
     group.say(group.append(to: 2), from: 1, to: 2, term: 1)

@@ -20,7 +20,7 @@ import Testing
   func votesAreForLogsThatAreUpToDate(
     _ log: [Term], _ last: LogPosition, _ isGranted: Bool
   ) throws {
-    let group = CoreGroup(logs: [log, log])
+    let group = CoreCluster(logs: [log, log])
     group.outlivePromises()
     group.say(.vote(group.vote(of: 1, term: 9, last: last)), from: 2, to: 1, term: 9)
     #expect(group.said(from: 1).first?.voteReply?.isGranted == isGranted)
@@ -31,7 +31,7 @@ import Testing
   /// still be replaced; it is once an entry of the leader's own term is (5.4.2).
   @Test(arguments: [false, true])
   func figure8(_ isReplaced: Bool) throws {
-    let group = CoreGroup(
+    let group = CoreCluster(
       logs: [[1, 2], [1, 2], [1], [1], [1, 3]], terms: [3, 3, 3, 3, 3])
     // (c) node 1 leads term 4 and brings its entry of term 2 to a majority, and nothing of term 4.
     group.expire(1)
@@ -76,7 +76,7 @@ import Testing
 
   /// A follower commits what it has in common with the leader, and no more (regression 14).
   @Test func aFollowerCommitsWhatWasVerified() {
-    let group = CoreGroup(logs: [[1, 2, 2, 2], [1, 2]])
+    let group = CoreCluster(logs: [[1, 2, 2, 2], [1, 2]])
     group.say(
       group.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [2], commit: 9), from: 2,
       to: 1, term: 3)
@@ -98,7 +98,7 @@ import Testing
   func aConflictWithWhatIsCommittedHalts(
     _ previous: LogPosition, _ terms: [Term], _ conflict: LogIndex?
   ) {
-    let group = CoreGroup(logs: [[1, 1, 1], [1]])
+    let group = CoreCluster(logs: [[1, 1, 1], [1]])
     group.say(
       group.append(to: 1, after: LogPosition(term: 1, index: 3), commit: 3), from: 2, to: 1, term: 2
     )
@@ -111,7 +111,7 @@ import Testing
   /// A leader that goes on with an earlier term than that of what is committed cannot have that (found by
   /// FuzzStep).
   @Test func entriesOlderThanWhatIsCommittedHalt() {
-    let group = CoreGroup(logs: [[1, 2], [1]])
+    let group = CoreCluster(logs: [[1, 2], [1]])
     group.say(
       group.append(to: 1, after: LogPosition(term: 2, index: 2), commit: 2), from: 2, to: 1, term: 2
     )
@@ -124,7 +124,7 @@ import Testing
   /// Two leaders in one term: a vote was given twice, and nothing can be trusted (regression 38).
   @Test(arguments: [false, true])
   func twoLeadersInOneTermHalt(_ isLeader: Bool) throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     if isLeader {
       try group.elect(1)
       group.say(group.append(to: 1), from: 2, to: 1, term: 1)
@@ -135,7 +135,7 @@ import Testing
       #expect(group[1].halt == .twoLeaders(1, 2, 3))
     }
     let proposal = group.propose(1)
-    guard case .refused(.halted)? = group.outcome(1, proposal) else {
+    guard case .rejected(.halted)? = group.outcome(1, proposal) else {
       Issue.record("a halted node took a proposal")
       return
     }
@@ -145,7 +145,7 @@ import Testing
   /// A proposal that a leader could not commit before it lost its place has an unknown outcome, and is
   /// told so once (regression 32).
   @Test func aLostLeaderDoesNotKnow() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let proposals = (0..<3).map { _ in group.propose(1) }
     group.drop()
@@ -158,7 +158,7 @@ import Testing
   /// A write that ends after its entries were replaced makes nothing durable that is gone
   /// (regression 17).
   @Test func aLateNoticeConfirmsNothingThatIsGone() {
-    let group = CoreGroup(logs: [[1], [1], [1]])
+    let group = CoreCluster(logs: [[1], [1], [1]])
     group.isPrompt = false
     let previous = LogPosition(term: 1, index: 1)
     group.say(group.append(to: 1, after: previous, terms: [2, 2, 2]), from: 2, to: 1, term: 2)
@@ -173,7 +173,7 @@ import Testing
 
   /// After a failed write nothing more is said.
   @Test func aFailedDiskHalts() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let proposal = group.propose(1)
     group.drop()

@@ -7,12 +7,12 @@ import Testing
 
 @Suite struct SegmentTests {
   /// A leader that has its entries on the disk alone, and a follower that was down.
-  private func group() throws -> CoreGroup {
+  private func group() throws -> CoreCluster {
     var options = RaftOptions()
     options.chunkBytes = 100
     options.chunksMax = 4
     options.tailBytesMax = 1
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     group.crash(3)
     try group.elect(1)
     for _ in 0..<20 { _ = group.propose(1) }
@@ -24,7 +24,7 @@ import Testing
 
   /// Time passes; what arrives at the follower of files is counted.
   private func pass(
-    _ group: CoreGroup, _ time: Duration, losing isLost: (ShipmentChunk) -> Bool = { _ in false }
+    _ group: CoreCluster, _ time: Duration, losing isLost: (FileChunk) -> Bool = { _ in false }
   ) -> [Int] {
     var offsets: [Int] = []
     let end = group.now + time
@@ -113,19 +113,19 @@ import Testing
   }
 
   private func chunk(
-    _ group: CoreGroup, behind previous: LogPosition, through last: LogPosition, offset: Int = 0
-  ) -> CoreParcel {
+    _ group: CoreCluster, behind previous: LogPosition, through last: LogPosition, offset: Int = 0
+  ) -> CorePacket {
     let info = SegmentInfo(
       uid: UID(high: 1, low: 1), previous: previous, last: last, bytes: 20, digest: 0)
-    let chunk = ShipmentChunk(
+    let chunk = FileChunk(
       shipment: .segment(info), offset: offset, bytes: 20 - offset,
-      session: Session(boot: group.node(1).boot), contact: 0)
-    return CoreParcel(scripted: Envelope(from: 2, to: 1, term: 9, .chunk(chunk)))
+      session: ReplicationEpoch(boot: group.node(1).boot), contact: 0)
+    return CorePacket(scripted: Envelope(from: 2, to: 1, term: 9, .chunk(chunk)))
   }
 
   /// A follower whose log has other entries there, which nobody has committed, or lacks what comes before.
   @Test func aSegmentTakesThePlaceOfWhatWasNeverCommitted() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     group.crash(1)
     group.node(1).rewrite(terms: [1, 1, 2, 2, 2], hardState: HardState(term: 2))
     group.start(1)

@@ -14,10 +14,10 @@ import Testing
   }
 
   /// A leader with a snapshot of everything, and a follower that was down.
-  private func group(chunkBytes: Int = 100) throws -> CoreGroup {
+  private func group(chunkBytes: Int = 100) throws -> CoreCluster {
     var options = smallChunks
     options.chunkBytes = chunkBytes
-    let group = CoreGroup(voters: 3, options: options)
+    let group = CoreCluster(voters: 3, options: options)
     group.entriesKept = 0
     group.crash(3)
     try group.elect(1)
@@ -79,8 +79,8 @@ import Testing
   }
 
   /// All have entries 2 to 11, and only node 1 has applied them, and keeps them in a snapshot alone.
-  private func groupBeforeApplying() throws -> CoreGroup {
-    let group = CoreGroup(voters: 3, options: smallChunks)
+  private func groupBeforeApplying() throws -> CoreCluster {
+    let group = CoreCluster(voters: 3, options: smallChunks)
     group.entriesKept = 0
     try group.elect(1)
     group.isPrompt = false
@@ -129,7 +129,7 @@ import Testing
   }
 
   /// Node 3 gets all of a snapshot, and cannot install it.
-  private func failToInstall(_ group: CoreGroup) throws {
+  private func failToInstall(_ group: CoreCluster) throws {
     group.isPrompt = false
     for _ in 0..<20 where !group.node(3).hasInstall {
       group.pass(.milliseconds(30))
@@ -202,17 +202,19 @@ import Testing
   }
 
   private func chunk(
-    _ group: CoreGroup, to id: NodeID, at position: LogPosition, members: [NodeID], uid: UInt64 = 5
-  ) throws -> CoreParcel {
-    let configuration = try Configuration(members.map { CoreGroup.member($0) })
+    _ group: CoreCluster, to id: NodeID, at position: LogPosition, members: [NodeID],
+    uid: UInt64 = 5
+  ) throws -> CorePacket {
+    let configuration = try Configuration(members.map { CoreCluster.member($0) })
     let info = SnapshotInfo(
       position: position,
       configuration: ConfigurationEntry(index: 0, configuration: configuration),
       uid: UID(high: 1, low: uid), bytes: 10)
-    let chunk = ShipmentChunk(
-      shipment: .snapshot(info), offset: 0, bytes: 10, session: Session(boot: group.node(id).boot),
+    let chunk = FileChunk(
+      shipment: .snapshot(info), offset: 0, bytes: 10,
+      session: ReplicationEpoch(boot: group.node(id).boot),
       contact: 0)
-    var parcel = CoreParcel(
+    var parcel = CorePacket(
       envelope: Envelope(from: 2, to: id, term: 9, .chunk(chunk)))
     parcel.state = CoreState(applied: position.index, chain: 1)
     return parcel
@@ -228,7 +230,7 @@ import Testing
   func entriesBehindASnapshotStayIfItsEndAgrees(
     _ position: LogPosition, _ rest: [Term]
   ) throws {
-    let group = CoreGroup(logs: [[1, 2, 3, 3], [1]])
+    let group = CoreCluster(logs: [[1, 2, 3, 3], [1]])
     group.deliver(try chunk(group, to: 1, at: position, members: [1, 2, 3]))
     #expect(group.node(1).terms == rest)
     #expect(group[1].compacted == 2 && group[1].commit == 2 && group[1].applied == 2)
@@ -240,7 +242,7 @@ import Testing
 
   /// A snapshot of what is committed already changes nothing, and says what is.
   @Test func aStaleSnapshotChangesNothing() throws {
-    let group = CoreGroup(logs: [[1, 2, 3, 3], [1]])
+    let group = CoreCluster(logs: [[1, 2, 3, 3], [1]])
     group.say(
       group.append(to: 1, after: LogPosition(term: 3, index: 3), commit: 3), from: 2, to: 1, term: 9
     )
@@ -252,7 +254,7 @@ import Testing
 
   /// Nothing is taken, nor is there a campaign, while a snapshot is being installed.
   @Test func nothingIsTakenWhileASnapshotIsInstalled() throws {
-    let group = CoreGroup(logs: [[1], [1]])
+    let group = CoreCluster(logs: [[1], [1]])
     group.isPrompt = false
     group.deliver(try chunk(group, to: 1, at: LogPosition(term: 2, index: 5), members: [1, 2]))
     group.completeWrites(1)

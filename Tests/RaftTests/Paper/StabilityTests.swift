@@ -12,7 +12,7 @@ import Testing
   /// "A candidate only increments its term if it first learns from a majority of the cluster that they
   /// would be willing to grant the candidate their votes": until then nothing changes, for anybody.
   @Test func aPreVoteChangesNothing() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     group.expire(1)
     #expect(group[1].role == .preCandidate && group[1].hardState == HardState())
     group.deliver { $0.preVote != nil }
@@ -25,7 +25,7 @@ import Testing
 
   /// A node that was cut off comes back without having raised its term, and disturbs nobody.
   @Test func aNodeThatWasCutOffDisturbsNobody() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     group.pass(.seconds(5)) { $0.from != 3 && $0.to != 3 }
     group.drop()
@@ -37,7 +37,7 @@ import Testing
 
   /// A granted pre-vote comes from the term of whoever grants it, which may be an earlier one.
   @Test func aPreVoteOfAnEarlierTermCounts() {
-    let group = CoreGroup(logs: [[1], [1]], terms: [5, 2])
+    let group = CoreCluster(logs: [[1], [1]], terms: [5, 2])
     group.expire(1)
     group.deliver()
     #expect(group[1].role == .leader && group[1].hardState.term == 6)
@@ -45,7 +45,7 @@ import Testing
 
   /// A pre-vote that is refused in a later term brings that term along: the next one can succeed.
   @Test func aRefusedPreVoteBringsTheTerm() {
-    let group = CoreGroup(logs: [[1], [1]], terms: [2, 7])
+    let group = CoreCluster(logs: [[1], [1]], terms: [2, 7])
     group.expire(1)
     group.deliver()
     #expect(group[1].hardState.term == 7)
@@ -59,7 +59,7 @@ import Testing
   @Test func nodesWithOtherSettingsElectALeader() throws {
     var hasty = RaftOptions()
     hasty.preVote = false
-    let group = CoreGroup(
+    let group = CoreCluster(
       logs: [[1], [1, 1], [1, 1]], terms: [9, 1, 1], exceptions: [1: hasty])
     group.pass(.seconds(5))
     let leader = try #require(group.leader)
@@ -68,7 +68,7 @@ import Testing
 
   /// Whoever is in a later term is heard of, and the group gets there.
   @Test func aNodeInALaterTermComesBack() throws {
-    let group = CoreGroup(logs: [[1], [1], [1]], terms: [1, 1, 9])
+    let group = CoreCluster(logs: [[1], [1], [1]], terms: [1, 1, 9])
     group.crash(3)
     group.expire(1)
     group.deliver()
@@ -85,7 +85,7 @@ import Testing
   /// "If a server receives a RequestVote request within the minimum election timeout of hearing from a
   /// current leader, it does not update its term or grant its vote."
   @Test func whoHearsOfALeaderVotesForNoOther() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.vote(of: 2, term: 8, last: LogPosition(term: 7, index: 99))
     group.say(.vote(request), from: 3, to: 2, term: 8)
@@ -97,7 +97,7 @@ import Testing
 
   /// The leader itself does not give way to it either.
   @Test func aLeaderWithAMajorityDoesNotGiveWay() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     let request = group.vote(of: 1, term: 8, last: LogPosition(term: 7, index: 99))
     group.say(.vote(request), from: 3, to: 1, term: 8)
@@ -107,7 +107,7 @@ import Testing
   /// "A leader in Raft steps down if an election timeout elapses without a successful round of heartbeats
   /// to a majority of its cluster." Its vote of that term stays (regression 12).
   @Test func aLeaderWithoutAMajorityStepsDown() throws {
-    let group = CoreGroup(voters: 5)
+    let group = CoreCluster(voters: 5)
     try group.elect(1)
     group.pass(.seconds(1)) { [1, 2, 3].contains($0.from) && [1, 2, 3].contains($0.to) }
     #expect(group[1].role == .leader, "with a majority it goes on")
@@ -121,7 +121,7 @@ import Testing
   /// one that has always been slow.
   @Test(arguments: [false, true])
   func aLeaderWhoseDiskStallsStepsDown(_ isSlow: Bool) throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     group.isPrompt = false
     let timeout = group.options.electionTimeout
@@ -144,7 +144,7 @@ import Testing
 
   /// A disk that hung for an hour is not waited for so long the next time.
   @Test func aLeaderIsNotPatientForEver() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     let timeout = group.options.electionTimeout
     try group.elect(1)
     group.isPrompt = false
@@ -168,7 +168,7 @@ import Testing
 
   /// A disk that has much to do, and does it, keeps its leader in place.
   @Test func aLeaderWhoseDiskIsBusyStays() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     group.isPrompt = false
     for _ in 0..<500 { _ = group.propose(1) }
@@ -182,7 +182,7 @@ import Testing
 
   /// Nobody takes over from the only voter.
   @Test func theOnlyVoterWaitsForItsDisk() throws {
-    let group = CoreGroup(voters: 1, learners: 1)
+    let group = CoreCluster(voters: 1, learners: 1)
     try group.elect(1)
     group.isPrompt = false
     let request = group.propose(1)
@@ -194,7 +194,7 @@ import Testing
 
   /// A vote that is denied changes nothing about when a follower campaigns (regression 11).
   @Test func aDeniedVoteDoesNotRestartTheTimer() {
-    let group = CoreGroup(logs: [[1, 2], [1, 2]])
+    let group = CoreCluster(logs: [[1, 2], [1, 2]])
     let deadline = group.node(1).deadline
     group.outlivePromises()
     group.say(
@@ -204,7 +204,7 @@ import Testing
   }
 
   @Test func aVoteThatIsGivenRestartsTheTimer() throws {
-    let group = CoreGroup(logs: [[1], [1]])
+    let group = CoreCluster(logs: [[1], [1]])
     let deadline = try #require(group.node(1).deadline)
     group.now = deadline - .milliseconds(1)
     group.say(
@@ -215,7 +215,7 @@ import Testing
 
   /// An append that is rejected comes from a leader all the same.
   @Test func aRejectedAppendRestartsTheTimer() throws {
-    let group = CoreGroup(logs: [[1], [1]])
+    let group = CoreCluster(logs: [[1], [1]])
     let deadline = try #require(group.node(1).deadline)
     group.now = deadline - .milliseconds(1)
     group.say(group.append(to: 1, after: LogPosition(term: 2, index: 9)), from: 2, to: 1, term: 6)
@@ -225,7 +225,7 @@ import Testing
 
   /// A message that takes a second to arrive holds up all that comes behind it.
   @Test func whoIsStillSpeakingIsThere() throws {
-    let group = CoreGroup(voters: 3)
+    let group = CoreCluster(voters: 3)
     try group.elect(1)
     for _ in 0..<50 {
       group.step(2, .hears(1))

@@ -6,8 +6,8 @@ import RaftSimulation
 import Testing
 
 @Suite struct TransferTests {
-  private func group(_ voters: Int = 3) throws -> CoreGroup {
-    let group = CoreGroup(voters: voters)
+  private func group(_ voters: Int = 3) throws -> CoreCluster {
+    let group = CoreCluster(voters: voters)
     try group.elect(1)
     return group
   }
@@ -29,7 +29,7 @@ import Testing
     _ = group.transfer(1, to: 3)
     #expect(!group.inFlight.contains { $0.envelope.isTimeoutNow })
     let refused = group.propose(1)
-    #expect(group.outcome(1, refused) == .refused(.transferring(to: 3)))
+    #expect(group.outcome(1, refused) == .rejected(.transferring(to: 3)))
     group.pass(.milliseconds(140))
     #expect(group[3].role == .leader && group.node(3).terms.prefix(6) == [1, 1, 1, 1, 1, 1])
   }
@@ -40,7 +40,7 @@ import Testing
     let group = try group()
     let transfer = group.transfer(1, to: 3)
     group.pass(.milliseconds(300)) { $0.to != 3 && $0.from != 3 }
-    #expect(group[1].role == .leader && group.outcome(1, transfer) == .refused(.timedOut))
+    #expect(group[1].role == .leader && group.outcome(1, transfer) == .rejected(.timedOut))
     let proposal = group.propose(1)
     group.deliver { $0.to != 3 && $0.from != 3 }
     #expect(group.outcome(1, proposal) == .done(LogPosition(term: 1, index: 2)))
@@ -50,16 +50,16 @@ import Testing
   func onlyAnotherVoterCanTakeOver(_ target: NodeID) throws {
     let group = try group()
     let transfer = group.transfer(1, to: target)
-    #expect(group.outcome(1, transfer) == .refused(.noSuchVoter(target)))
+    #expect(group.outcome(1, transfer) == .rejected(.noSuchVoter(target)))
     let follower = group.transfer(2, to: 3)
-    #expect(group.outcome(2, follower) == .refused(.notLeader(hint: 1)))
+    #expect(group.outcome(2, follower) == .rejected(.notLeader(hint: 1)))
   }
 
   @Test func oneTransferAtATime() throws {
     let group = try group()
     _ = group.transfer(1, to: 2)
     let second = group.transfer(1, to: 3)
-    #expect(group.outcome(1, second) == .refused(.transferring(to: 2)))
+    #expect(group.outcome(1, second) == .rejected(.transferring(to: 2)))
   }
 
   /// A request to campaign counts from the leader that is followed, in its term (regression 30).

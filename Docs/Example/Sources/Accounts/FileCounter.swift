@@ -32,7 +32,7 @@ public struct FileCounter: StateMachine {
   }
 
   /// Once for many entries, and after `restore`. A crash before this is no loss: the log has them.
-  public mutating func endGroup(at index: LogIndex) throws {
+  public mutating func didApplyBatch(at index: LogIndex) throws {
     state.appliedIndex = index
     try save()
   }

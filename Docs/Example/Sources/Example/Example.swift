@@ -14,7 +14,7 @@ struct Example {
   static func main() async throws {
     let directory = CommandLine.arguments.dropFirst().first ?? "accounts"
     // A group of one. For three give each program its own id and directory, and all of them the same three peers.
-    let settings = NodeSettings(
+    let settings = ReplicatedLogOptions(
       id: 1, path: directory, peers: [PeerAddress(id: 1, host: "127.0.0.1", port: 7411)],
       logger: Logger(label: "example"))
     let log = try ReplicatedLog(settings, machine: Accounts())

@@ -7,7 +7,7 @@ import Testing
   /// Money neither comes nor goes, whoever dies; in milliseconds, and the same each time.
   @Test(arguments: 1...10 as ClosedRange<UInt64>)
   func moneyStays(_ seed: UInt64) throws {
-    let group = try TestGroup(seed: seed) { _ in Accounts() }
+    let group = try TestCluster(seed: seed) { _ in Accounts() }
     #expect(try group.perform(Command.deposit(to: "anna", 100).encoded) == .done)
     for i in 1...10 {
       #expect(try group.perform(Command.transfer(from: "anna", to: "ben", i).encoded) == .done)
@@ -21,7 +21,7 @@ import Testing
 
   /// A node that starts again begins with its snapshot, and takes what came behind it from the log.
   @Test func aSnapshotHasEverything() async throws {
-    let group = try TestGroup(nodes: 1) { _ in Accounts() }
+    let group = try TestCluster(nodes: 1) { _ in Accounts() }
     _ = try group.perform(Command.deposit(to: "anna", 100).encoded)
     let node = group[1]
     _ = try await group.run { try await node.takeSnapshot() }
@@ -37,7 +37,7 @@ import Testing
     "deposit  1", "steal anna ben 5", "",
   ])
   func whatIsWrongIsRefused(_ command: String) throws {
-    let group = try TestGroup(nodes: 1) { _ in Accounts() }
+    let group = try TestCluster(nodes: 1) { _ in Accounts() }
     for name in ["anna", "ben"] { _ = try group.perform(Command.deposit(to: name, 10).encoded) }
     let answer = try group.perform(Bytes(command))
     #expect(answer != .done)

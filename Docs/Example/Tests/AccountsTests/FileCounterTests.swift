@@ -10,7 +10,7 @@ import Testing
     let directory = FileManager.default.temporaryDirectory.appending(path: UUID().uuidString)
     try FileManager.default.createDirectory(at: directory, withIntermediateDirectories: true)
     defer { try? FileManager.default.removeItem(at: directory) }
-    let group = try TestGroup { node in try FileCounter(directory.appending(path: "count-\(node)"))
+    let group = try TestCluster { node in try FileCounter(directory.appending(path: "count-\(node)"))
     }
     for i in 1...5 {
       #expect(try group.perform(Bytes("")) == i)

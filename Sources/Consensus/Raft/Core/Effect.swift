@@ -20,13 +20,13 @@ public enum Effect: Sendable {
   /// Everything up to here is committed, and on this node's disk: the state machine may have it.
   case apply(through: LogIndex)
   /// What became of a proposal, a change of members or a transfer. Each gets exactly one.
-  case resolve(RequestID, Outcome)
+  case resolve(RequestID, RequestOutcome)
   /// A read is linearizable as soon as the state machine has applied this index.
   case readReady(RequestID, at: LogIndex)
   /// A read got no index; it can be tried again.
-  case readFailed(RequestID, Refusal)
+  case readFailed(RequestID, RejectionReason)
   /// Keep a chunk of a file that arrived with the message of this step.
-  indirect case store(ShipmentChunk)
+  indirect case store(FileChunk)
   /// Read the segment that was received, all of it, and tell with `Event.arrived` what it holds.
   indirect case inspect(SegmentInfo)
   /// Verify the snapshot that was received, let the log begin behind it, and restore the state machine
@@ -37,9 +37,9 @@ public enum Effect: Sendable {
   /// This node plays another part from now on.
   case role(RoleKind, Term, leader: NodeID?)
   /// Why this node has just given up leading; for people.
-  case resigned(Resignation)
+  case resigned(StepDownReason)
   /// The mark of a member that may have forgotten is lifted, or set.
-  case mark(Mark?)
+  case mark(LossRecord?)
   /// A peer broke the protocol; the connection to it should end.
   case misbehaved(NodeID, String)
   /// This node takes no further part.
@@ -76,17 +76,17 @@ public struct Append: Hashable, Sendable {
 }
 
 /// What became of a request.
-public enum Outcome: Hashable, Sendable {
+public enum RequestOutcome: Hashable, Sendable {
   /// The entries are committed, the last of them here; of a transfer: this node leads no longer.
   case done(LogPosition)
   /// Nothing was done, and nothing will be.
-  case refused(Refusal)
+  case rejected(RejectionReason)
   /// Leadership ended first: it may yet be done, or not.
   case unknown
 }
 
 /// Why a request was not taken.
-public enum Refusal: Hashable, Sendable {
+public enum RejectionReason: Hashable, Sendable {
   case notLeader(hint: NodeID?)
   /// So many bytes wait to be committed, or so many reads for their index.
   case overloaded(waiting: Int, limit: Int)

@@ -36,7 +36,7 @@ public enum Event: Sendable {
   /// This entry, which is committed and not applied yet, cannot be read any more, and the others have it in snapshots alone.
   case lacks(LogIndex)
   /// A snapshot of this node is not what was written: the log must not need it.
-  case snapshotRotted(UID)
+  case snapshotCorrupt(UID)
   /// The snapshot that an `install` names is on the disk, the log begins behind it, and the state
   /// machine has it.
   case installed(UID)
@@ -76,7 +76,7 @@ public enum MembershipChange: Hashable, Sendable {
   /// In one step where that is safe, through a joint configuration that ends by itself where not.
   case change([MemberChange])
   /// Through a joint configuration, which ends as it is said here.
-  case joint([MemberChange], Configuration.Leaving)
+  case joint([MemberChange], Configuration.JointTransition)
   /// Ends the joint configuration.
   case leaveJoint
 }

@@ -29,7 +29,7 @@ public enum HaltReason: Hashable, Sendable {
 extension HaltReason {
   /// True if a node that starts again begins where it was. Otherwise somebody has to look first: it might forget what it
   /// has acknowledged, or keep the others from finding out who did.
-  public var isMendedByRestart: Bool {
+  public var isRestartable: Bool {
     switch self {
     case .storage, .stateMachine, .closed: true
     case .damaged, .logEndsBeforeApplied, .contradiction, .voteLost, .twoLeaders,

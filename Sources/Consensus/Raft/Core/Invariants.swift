@@ -15,7 +15,7 @@ func require(
 }
 
 /// What a step may only move forward.
-struct Standing {
+struct MonotonicState {
   let hardState: HardState
   let commit: LogIndex
   let applied: LogIndex
@@ -33,7 +33,7 @@ struct Standing {
 
 extension RaftCore {
   /// The rule that the last step broke; nil if it broke none.
-  func violation(since before: Standing) -> String? {
+  func violation(since before: MonotonicState) -> String? {
     brokenOrder ?? brokenDirection(since: before) ?? brokenLeadership
   }
 
@@ -58,7 +58,7 @@ extension RaftCore {
 
   /// Something that this step should not do: a vote or an acknowledgement that may leave before what it says is durable, or
   /// a leader that cuts its own log.
-  func brokenPromise(since before: Standing, from first: Int) -> String? {
+  func brokenPromise(since before: MonotonicState, from first: Int) -> String? {
     let leads = before.isLeader && role.kind == .leader && before.hardState.term == server.term
     for effect in server.effects[first...] {
       if case .append(_, let append) = effect, append.truncates, leads {
@@ -80,7 +80,7 @@ extension RaftCore {
     return nil
   }
 
-  private func brokenDirection(since before: Standing) -> String? {
+  private func brokenDirection(since before: MonotonicState) -> String? {
     let now = server.hardState
     if now.term < before.hardState.term {
       return "the term went back from \(before.hardState.term)"

@@ -12,7 +12,7 @@ extension RaftCore {
   mutating func campaignIfPossible() {
     // A leader that was only late may answer yet; not one that was not heard of since the last time.
     if role.leader == nil { server.giveUpForwards() }
-    guard server.mayCampaign, !server.isInstalling, server.hasSpace || server.decidesAlone else {
+    guard server.mayCampaign, !server.isInstalling, server.hasSpace || server.isSoleVoter else {
       becomeFollower(server.term)
       restartTimer()
       return
@@ -95,13 +95,13 @@ extension RaftCore {
 
   /// True while a leader is there, whom no election shall disturb (dissertation 4.2.3).
   var holdsToLeader: Bool {
-    role.kind == .leader ? server.options.checkQuorum : server.now < server.promisedUntil
+    role.kind == .leader ? server.options.checkQuorum : server.now < server.voteLeaseDeadline
   }
 
   /// True if a candidate has all that this node has, or may have had, and means this directory.
   ///
   /// A node that is no voter by its own log votes too: the log may not have got that far (section 6).
-  private func isWorthy(_ request: VoteRequest) -> Bool {
+  private func canVoteFor(_ request: VoteRequest) -> Bool {
     guard request.voter == server.incarnation, request.last >= server.log.last else { return false }
     guard let mark = server.mark else { return true }
     return mark.mayHaveHeld.map { request.last >= $0 } ?? false
@@ -109,7 +109,7 @@ extension RaftCore {
 
   mutating func answer(preVote request: VoteRequest, from candidate: NodeID) {
     let isGranted =
-      request.term > server.term && !holdsToLeader && isWorthy(request)
+      request.term > server.term && !holdsToLeader && canVoteFor(request)
     server.send(
       .preVoteReply(VoteReply(term: request.term, isGranted: isGranted)), to: candidate)
   }
@@ -140,7 +140,7 @@ extension RaftCore {
     guard role.leader == nil || role.leader == candidate, request.isTransfer || !holdsToLeader
     else { return false }
     guard server.hardState.vote == nil || server.hardState.vote == candidate else { return false }
-    return isWorthy(request)
+    return canVoteFor(request)
   }
 
   mutating func count(_ reply: VoteReply, from voter: NodeID, isReal: Bool) {

@@ -54,8 +54,8 @@ extension RaftCore {
     }
   }
 
-  private mutating func tellTerm(to peer: NodeID, _ session: Session) {
-    let session = Session(addedAt: session.addedAt, boot: server.boot)
+  private mutating func tellTerm(to peer: NodeID, _ session: ReplicationEpoch) {
+    let session = ReplicationEpoch(addedAt: session.addedAt, boot: server.boot)
     server.send(.appendReply(AppendReply(.earlierTerm, session: session)), to: peer)
   }
 
@@ -146,7 +146,7 @@ extension AppendRequest {
   }
 }
 
-extension ShipmentChunk {
+extension FileChunk {
   fileprivate func fault(in term: Term) -> String? {
     guard shipment.last.term <= term, shipment.last.index < Layout.indexMax, shipment.isOrdered
     else { return "a file with entries up to \(shipment.last) in term \(term)" }
@@ -156,7 +156,7 @@ extension ShipmentChunk {
   }
 }
 
-extension Shipment {
+extension TransferFile {
   /// False for what no log can hold.
   fileprivate var isOrdered: Bool {
     switch self {

@@ -9,7 +9,7 @@ extension RaftCore {
   }
 
   /// Why a node that does not lead takes no request.
-  private var refusal: Refusal {
+  private var refusal: RejectionReason {
     role.haltReason.map { .halted($0) } ?? .notLeader(hint: leaderHint)
   }
 
@@ -25,7 +25,7 @@ extension RaftCore {
         follower.forward(proposal, &server)
         return nil
       }
-    case .preCandidate, .candidate, .halted: server.resolve(proposal.id, .refused(refusal))
+    case .preCandidate, .candidate, .halted: server.resolve(proposal.id, .rejected(refusal))
     }
   }
 
@@ -44,13 +44,13 @@ extension RaftCore {
     let mayHaveLed = term < server.term || server.hardState.vote == server.id
     let reply = ProposeReply(
       id: request.proposal.id, boot: request.boot,
-      outcome: mayHaveLed ? .unknown : .refused(.notLeader(hint: leaderHint)))
+      outcome: mayHaveLed ? .unknown : .rejected(.notLeader(hint: leaderHint)))
     server.send(.proposeReply(reply), to: peer)
   }
 
   mutating func change(_ id: RequestID, _ change: MembershipChange) {
     let isTaken = lead { leader, server in leader.change(id, change, &server) }
-    if !isTaken { server.resolve(id, .refused(refusal)) }
+    if !isTaken { server.resolve(id, .rejected(refusal)) }
   }
 
   mutating func transfer(_ id: RequestID, to target: NodeID) {
@@ -58,7 +58,7 @@ extension RaftCore {
       leader.transfer(id, to: target, &server)
       return nil
     }
-    if !isTaken { server.resolve(id, .refused(refusal)) }
+    if !isTaken { server.resolve(id, .rejected(refusal)) }
   }
 
   mutating func read(_ id: RequestID) {

@@ -9,9 +9,9 @@ import LogFormat
 
 extension RaftCore {
   /// A chunk from the leader of this term, which was heard.
-  mutating func receive(_ chunk: ShipmentChunk, from leader: NodeID) {
+  mutating func receive(_ chunk: FileChunk, from leader: NodeID) {
     var reply = AppendReply(
-      .otherLife, session: Session(addedAt: chunk.session.addedAt, boot: server.boot))
+      .bootMismatch, session: ReplicationEpoch(addedAt: chunk.session.addedAt, boot: server.boot))
     guard chunk.session.boot == server.boot else {
       server.send(.appendReply(reply), to: leader)
       return
@@ -34,14 +34,14 @@ extension RaftCore {
     }
     take(chunk)
     if let reception = server.reception {
-      let reply = ShipmentReply(
+      let reply = FileChunkReply(
         uid: reception.shipment.uid, received: reception.received, session: chunk.session)
       server.send(.chunkReply(reply), to: leader)
     }
   }
 
   /// What there is to say of a file that is not taken; nil for one that is.
-  private func objection(to shipment: Shipment) -> AppendReply.Result? {
+  private func objection(to shipment: TransferFile) -> AppendReply.Result? {
     let log = server.log
     if server.isInstalling { return .busy }
     if let index = server.lacks(from: role.leader), !shipment.isSnapshot { return .lacks(index) }
@@ -62,9 +62,9 @@ extension RaftCore {
       previous: segment.previous.index, hint: log.hint(against: segment.previous))
   }
 
-  private mutating func take(_ chunk: ShipmentChunk) {
+  private mutating func take(_ chunk: FileChunk) {
     if server.reception?.shipment != chunk.shipment {
-      server.reception = Reception(chunk.shipment)
+      server.reception = IncomingTransfer(chunk.shipment)
     }
     guard server.reception?.take(chunk) ?? false else { return }
     server.effects.append(.store(chunk))

@@ -11,7 +11,7 @@ import LogFormat
 ///
 ///     var core = RaftCore(recovered, options: options, seed: seed, at: now)
 ///     core.step(.received(envelope), at: now, into: &effects)
-///     for effect in effects { carryOut(effect) }
+///     for effect in effects { execute(effect) }
 ///     wake(at: core.deadline)
 ///
 /// Payloads never enter it: it decides about terms, indices and sizes. Effects of a step are carried out
@@ -29,11 +29,12 @@ public struct RaftCore: ~Copyable {
   ///   - seed: what election timeouts are drawn from. Members should have different ones.
   ///   - now: a monotonic time, on any scale that begins at 0 or above.
   public init(
-    _ recovered: Recovered, options: RaftOptions = RaftOptions(), seed: UInt64, at now: Duration
+    _ recovered: RecoveredState, options: RaftOptions = RaftOptions(), seed: UInt64,
+    at now: Duration
   ) {
     if let problem = options.problem { fatalError(problem) }
     if let reason = recovered.haltReason {
-      server = ServerState(Recovered(nothingBut: recovered), options, seed: seed)
+      server = ServerState(RecoveredState(nothingBut: recovered), options, seed: seed)
       role = .halted(Halted(reason: reason))
       return
     }
@@ -42,7 +43,7 @@ public struct RaftCore: ~Copyable {
     server.promise()
     var follower = Follower(campaignAt: nil, &server)
     // Nobody else could be leading.
-    if server.decidesAlone { follower.expire(at: now) }
+    if server.isSoleVoter { follower.expire(at: now) }
     role = .follower(follower)
   }
 
@@ -61,7 +62,7 @@ public struct RaftCore: ~Copyable {
   public mutating func step(
     _ event: consuming Event, at now: Duration, into effects: inout [Effect]
   ) {
-    let before = Standing(self)
+    let before = MonotonicState(self)
     let first = effects.count
     server.advance(to: now)
     swap(&server.effects, &effects)
@@ -118,7 +119,7 @@ public struct RaftCore: ~Copyable {
     case .tookSnapshot(let info, let index): if !isHalted { server.took(info, compact: index) }
     case .compact(let index): if !isHalted, !server.isInstalling { server.compact(through: index) }
     case .lacks(let index): lacks(index)
-    case .snapshotRotted(let uid): server.rotten = uid
+    case .snapshotCorrupt(let uid): server.rotten = uid
     case .installed(let uid): installed(uid)
     case .arrived(let uid, let entries): arrived(uid, entries)
     case .shipmentFailed(let uid): shipmentFailed(uid)
@@ -160,9 +161,9 @@ public struct RaftCore: ~Copyable {
   /// - Returns: false if it is none.
   @discardableResult
   mutating func lead(
-    _ body: (inout Leader, inout ServerState) -> Resignation?
+    _ body: (inout Leader, inout ServerState) -> StepDownReason?
   ) -> Bool {
-    var resignation: Resignation?
+    var resignation: StepDownReason?
     let isLeader = role.lead { resignation = body(&$0, &server) }
     if let resignation { resign(resignation) }
     return isLeader
@@ -188,7 +189,7 @@ public struct RaftCore: ~Copyable {
     server.effects.append(.role(.follower, server.term, leader: nil))
   }
 
-  private mutating func resign(_ resignation: Resignation) {
+  private mutating func resign(_ resignation: StepDownReason) {
     becomeFollower(server.term)
     server.effects.append(.resigned(resignation))
     if let successor = resignation.successor { server.send(.timeoutNow, to: successor) }
@@ -236,7 +237,7 @@ public struct RaftCore: ~Copyable {
     }
     countOwnVote(write)
     follow { follower, server in
-      follower.liftMark(&server)
+      follower.clearLossRecord(&server)
       return nil
     }
     lead { leader, server in

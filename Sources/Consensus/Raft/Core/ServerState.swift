@@ -19,11 +19,11 @@ struct ServerState: ~Copyable {
   private var isUnsaved = false
   private(set) var writes: PendingWrites
   private(set) var log: ReplicaLog
-  var mark: Mark?
+  var mark: LossRecord?
   /// True while a snapshot takes the place of the log: nothing else happens to it.
   var isInstalling: Bool { reception?.isInstalling ?? false }
   /// What has arrived of a file.
-  var reception: Reception?
+  var reception: IncomingTransfer?
   /// An entry that was to be applied, and that is nowhere but in a snapshot of this leader. Another one may have it in its log.
   private var lost: (index: LogIndex, leader: NodeID)?
   /// A snapshot that was not what was written: nothing goes because that holds it.
@@ -35,13 +35,13 @@ struct ServerState: ~Copyable {
 
   /// Until then this node votes for nobody but at its leader's wish: that one counts on it, whatever term it may be by now. The
   /// last life of this node may have promised that, too.
-  private(set) var promisedUntil = Duration.zero
+  private(set) var voteLeaseDeadline = Duration.zero
 
   /// Fetches have names of their own as long as the node lives: one that a former leadership asked for
   /// must not pass for one of this.
   private var lastFetch: UInt64 = 0
   /// Proposals of this node's users that the leader of this term was given, and has not answered.
-  var forwards = Forwards()
+  var forwards = ForwardedProposals()
   /// Up to where the state machine was told to apply.
   private var announced: LogIndex
 
@@ -49,7 +49,7 @@ struct ServerState: ~Copyable {
   private(set) var now = Duration.zero
   var effects: [Effect] = []
 
-  init(_ recovered: Recovered, _ options: RaftOptions, seed: UInt64) {
+  init(_ recovered: RecoveredState, _ options: RaftOptions, seed: UInt64) {
     id = recovered.id
     incarnation = recovered.incarnation
     boot = recovered.boot
@@ -72,7 +72,7 @@ struct ServerState: ~Copyable {
 
   /// A leader is there, and no other one for an election timeout.
   mutating func promise() {
-    if options.checkQuorum { promisedUntil = now + options.electionTimeout }
+    if options.checkQuorum { voteLeaseDeadline = now + options.electionTimeout }
   }
 
   /// True if this node may ask for votes: it knows that it has forgotten nothing, and it is a voter, by
@@ -81,7 +81,7 @@ struct ServerState: ~Copyable {
   var mayCampaign: Bool { mark == nil && belongs(\.votes) }
 
   /// True if this node belongs to the group, and is not only about to.
-  var takesPart: Bool { belongs { $0 != .joining } }
+  var isActiveMember: Bool { belongs { $0 != .joining } }
 
   private func belongs(_ isMeant: (Suffrage) -> Bool) -> Bool {
     log.configurations.contains(from: log.commit) {
@@ -91,7 +91,7 @@ struct ServerState: ~Copyable {
 
   /// True if nobody else's vote is needed for anything, by every configuration that may still count: who leads by an earlier
   /// one may count on what this node has promised.
-  var decidesAlone: Bool {
+  var isSoleVoter: Bool {
     mayCampaign
       && !log.configurations.contains(from: log.commit) {
         $0.quorum.result { $0 == id ? true : nil } != .won
@@ -231,7 +231,7 @@ struct ServerState: ~Copyable {
     effects.append(.send(envelope, after: term.map { max($0, write ?? $0) } ?? write))
   }
 
-  mutating func resolve(_ id: RequestID, _ outcome: Outcome) {
+  mutating func resolve(_ id: RequestID, _ outcome: RequestOutcome) {
     effects.append(.resolve(id, outcome))
   }
 

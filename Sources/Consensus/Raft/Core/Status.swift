@@ -9,7 +9,7 @@ public struct Status: Hashable, Sendable {
     }
 
     /// How much of a file has arrived.
-    public struct Delivery: Hashable, Sendable {
+    public struct OutgoingTransfer: Hashable, Sendable {
       public var arrived: Int
       public var bytes: Int
     }
@@ -21,7 +21,7 @@ public struct Status: Hashable, Sendable {
     public var inflightMessages: Int
     public var inflightBytes: Int
     /// Of the snapshot or the segment that it is sent; nil while there is none.
-    public var delivery: Delivery?
+    public var delivery: OutgoingTransfer?
   }
 
   public var id: NodeID
@@ -40,7 +40,7 @@ public struct Status: Hashable, Sendable {
   /// The one in force.
   public var configuration: ConfigurationEntry
   /// Set while the node may have forgotten something.
-  public var mark: Mark?
+  public var mark: LossRecord?
   /// Of a leader.
   public var peers: [Peer]
 }
@@ -49,7 +49,7 @@ extension RaftCore {
   public var id: NodeID { server.id }
   public var term: Term { server.term }
   public var roleKind: RoleKind { role.kind }
-  public var mark: Mark? { server.mark }
+  public var mark: LossRecord? { server.mark }
   /// The terms of all entries.
   public var terms: TermTable { server.log.terms }
   public var commitIndex: LogIndex { server.log.commit }
@@ -92,7 +92,7 @@ extension Status.Peer {
       case .shipping(let delivery): delivery.shipment.isSnapshot ? .snapshot : .segment
       }
     if case .shipping(let file) = progress.state {
-      delivery = Delivery(arrived: file.received, bytes: file.shipment.bytes)
+      delivery = OutgoingTransfer(arrived: file.received, bytes: file.shipment.bytes)
     }
     inflightMessages = progress.inflights.count
     inflightBytes = progress.inflights.bytes
@@ -105,7 +105,7 @@ extension RaftCore {
 
   /// True if this node belongs to the group, and is not only about to: by the configuration in force, or by the one before
   /// while that may still be the one that decides.
-  public var takesPart: Bool { server.takesPart }
+  public var isActiveMember: Bool { server.isActiveMember }
 
   /// The directory that the configuration in force has under this id; nil if it has none.
   public func incarnation(of id: NodeID) -> UID? { server.configuration[id]?.incarnation }

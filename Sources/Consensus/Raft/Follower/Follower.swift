@@ -20,7 +20,7 @@ struct Follower: ~Copyable {
   /// What this log has in common with the leader's.
   private(set) var verified: LogIndex = 0
   /// The request of the leader that names this life and this membership.
-  private(set) var session = Session()
+  private(set) var session = ReplicationEpoch()
   /// The leader's last index when it met this life.
   private(set) var contact: LogIndex = 0
   /// What the leader has said is committed, which may be more than this log has; nil until it did.
@@ -53,7 +53,7 @@ struct Follower: ~Copyable {
       self.leader = leader
       verified = 0
       leaderCommit = nil
-      session = Session()
+      session = ReplicationEpoch()
       server.effects.append(.role(.follower, server.term, leader: leader))
     }
     server.promise()
@@ -80,8 +80,8 @@ struct Follower: ~Copyable {
   ) -> HaltReason? {
     leaderCommit = max(leaderCommit ?? 0, request.commit)
     var reply = AppendReply(
-      .otherLife, session: Session(addedAt: request.session.addedAt, boot: server.boot),
-      round: request.round, promise: server.promisedUntil - server.now)
+      .bootMismatch, session: ReplicationEpoch(addedAt: request.session.addedAt, boot: server.boot),
+      round: request.round, promise: server.voteLeaseDeadline - server.now)
     guard request.session.boot == server.boot else {
       server.send(.appendReply(reply), to: leader)
       return nil
@@ -127,7 +127,7 @@ struct Follower: ~Copyable {
     verified = max(verified, request.entries?.last ?? request.previous.index)
     server.commit(through: min(request.commit, verified))
     acknowledge(request, reply, to: leader, &server)
-    liftMark(&server)
+    clearLossRecord(&server)
     return nil
   }
 
@@ -162,7 +162,7 @@ struct Follower: ~Copyable {
     guard let acknowledged = request.acknowledged,
       acknowledged.index > server.log.commit, !server.log.contains(acknowledged)
     else { return }
-    let mark = Mark(term: server.term, mayHaveHeld: nil)
+    let mark = LossRecord(term: server.term, mayHaveHeld: nil)
     guard server.mark != mark else { return }
     server.mark = mark
     server.effects.append(.mark(mark))
@@ -170,7 +170,7 @@ struct Follower: ~Copyable {
 
   /// A member that may have forgotten is whole again when it has, durably, all that a leader of no
   /// older term had when it met this life, and an entry of that leader's own term.
-  mutating func liftMark(_ server: inout ServerState) {
+  mutating func clearLossRecord(_ server: inout ServerState) {
     // What the leader had at first contact is known only once it speaks to this life.
     guard let mark = server.mark, leader != nil, session.boot == server.boot,
       server.term >= mark.term
@@ -189,7 +189,7 @@ struct Follower: ~Copyable {
     let matched = min(server.log.commit, server.log.durable)
     let reply = AppendReply(.matched(matched), session: answering(server))
     server.send(.appendReply(reply), to: leader)
-    liftMark(&server)
+    clearLossRecord(&server)
   }
 
   /// Takes all that a segment holds, which was read and lies on the disk; or says that it is of no use here.
@@ -213,17 +213,17 @@ struct Follower: ~Copyable {
   /// A file is of no use.
   func declines(_ uid: UID, _ server: inout ServerState) {
     guard let leader else { return }
-    let reply = ShipmentReply(uid: uid, received: nil, session: answering(server))
+    let reply = FileChunkReply(uid: uid, received: nil, session: answering(server))
     server.send(.chunkReply(reply), to: leader)
   }
 
   /// The leader's session, with this life's boot.
-  func answering(_ server: borrowing ServerState) -> Session {
-    Session(addedAt: session.addedAt, boot: server.boot)
+  func answering(_ server: borrowing ServerState) -> ReplicationEpoch {
+    ReplicationEpoch(addedAt: session.addedAt, boot: server.boot)
   }
 
   /// The leader's chunk of a file names the session too.
-  mutating func meets(_ chunk: ShipmentChunk) {
+  mutating func meets(_ chunk: FileChunk) {
     leaderCommit = max(leaderCommit ?? 0, chunk.shipment.last.index)
     session = chunk.session
     contact = chunk.contact
@@ -260,7 +260,9 @@ struct Follower: ~Copyable {
   }
 
   /// Gives up on reads whose time has come, or on all of them.
-  mutating func failReads(_ refusal: Refusal, dueBy time: Duration?, _ server: inout ServerState) {
+  mutating func failReads(
+    _ refusal: RejectionReason, dueBy time: Duration?, _ server: inout ServerState
+  ) {
     let failed = time.map { time in reads.prefix { $0.deadline <= time } } ?? reads[...]
     for read in failed { server.effects.append(.readFailed(read.id, refusal)) }
     reads.removeFirst(failed.count)

@@ -8,9 +8,9 @@ import LogFormat
 extension Leader {
   mutating func change(
     _ id: RequestID, _ change: MembershipChange, _ server: inout ServerState
-  ) -> Resignation? {
+  ) -> StepDownReason? {
     if let refusal = refusalOfChanges(server) {
-      server.resolve(id, .refused(refusal))
+      server.resolve(id, .rejected(refusal))
       return nil
     }
     do {
@@ -19,7 +19,7 @@ extension Leader {
       waiting.append(Waiting(proposer: .local(id), last: server.log.last.index + 1, bytes: 0))
       return propose(next, &server)
     } catch {
-      server.resolve(id, .refused(.invalidChange(error)))
+      server.resolve(id, .rejected(.invalidChange(error)))
       return nil
     }
   }
@@ -42,7 +42,7 @@ extension Leader {
     )
   }
 
-  private func refusalOfChanges(_ server: borrowing ServerState) -> Refusal? {
+  private func refusalOfChanges(_ server: borrowing ServerState) -> RejectionReason? {
     if let transfer { return .transferring(to: transfer.target) }
     guard isEstablished(server) else { return .notYetEstablished }
     guard configuration.index <= server.log.commit else {
@@ -54,7 +54,7 @@ extension Leader {
   /// Appends a configuration, which is in force from now on.
   private mutating func propose(
     _ next: Configuration, _ server: inout ServerState
-  ) -> Resignation? {
+  ) -> StepDownReason? {
     append(1, bytes: Self.noopBytes, from: .configuration(next), &server)
     enter(ConfigurationEntry(index: server.log.last.index, configuration: next), &server)
     replicateAll(&server)
@@ -79,7 +79,7 @@ extension Leader {
   }
 
   /// Goes on from a configuration that is committed: out of a joint one, or out of office.
-  mutating func configurationCommitted(_ server: inout ServerState) -> Resignation? {
+  mutating func configurationCommitted(_ server: inout ServerState) -> StepDownReason? {
     guard isEstablished(server), configuration.index <= server.log.commit else { return nil }
     let current = configuration.configuration
     if current.joint == .automatic {
@@ -95,7 +95,7 @@ extension Leader {
   }
 
   /// Makes a voter of one that was joining and has the log now; whoever leads does this.
-  mutating func promoteWhoIsReady(_ server: inout ServerState) -> Resignation? {
+  mutating func promoteCaughtUpLearner(_ server: inout ServerState) -> StepDownReason? {
     let current = configuration.configuration
     var ready: Member?
     for member in current.members where member.suffrage == .joining {

@@ -35,7 +35,7 @@ extension Leader {
   func hasLease(_ server: borrowing ServerState) -> Bool {
     guard server.options.clockDriftMax != nil, !mayBeSucceeded else { return false }
     let until = quorum.agreedIndex { id in
-      id == server.id ? .max : UInt64((progress(of: id)?.promisedUntil ?? .zero).nanoseconds)
+      id == server.id ? .max : UInt64((progress(of: id)?.voteLeaseDeadline ?? .zero).nanoseconds)
     }
     return UInt64(server.now.nanoseconds) < until ?? 0
   }
@@ -46,8 +46,8 @@ extension Leader {
       return
     }
     let promise = min(reply.promise, server.options.electionTimeoutMax)
-    peers[i].promisedUntil = max(
-      peers[i].promisedUntil, start + promise * 1000 / (1000 + drift))
+    peers[i].voteLeaseDeadline = max(
+      peers[i].voteLeaseDeadline, start + promise * 1000 / (1000 + drift))
   }
 
   mutating func confirm(_ i: Int, round: UInt64, _ server: inout ServerState) {
@@ -86,13 +86,13 @@ extension Leader {
     case .local(let id): server.effects.append(.readReady(id, at: index))
     case .follower(let node, let request):
       // It reads once it has applied that much.
-      tellCommit(to: node, &server)
+      broadcastCommit(to: node, &server)
       let reply = ReadReply(id: request.id, boot: request.boot, index: index)
       server.send(.readReply(reply), to: node)
     }
   }
 
-  func refuse(_ reader: Reader, _ refusal: Refusal, _ server: inout ServerState) {
+  func refuse(_ reader: Reader, _ refusal: RejectionReason, _ server: inout ServerState) {
     switch reader {
     case .local(let id): server.effects.append(.readFailed(id, refusal))
     case .follower(let node, let request):

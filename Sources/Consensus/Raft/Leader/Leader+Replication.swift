@@ -79,7 +79,7 @@ extension Leader {
       previous: previous, entries: slice, commit: server.log.commit, session: peers[i].session,
       contact: peers[i].contact, acknowledged: peers[i].acknowledged, round: reads.round)
     if let slice { peers[i].sent(slice) }
-    peers[i].toldCommit = server.log.commit
+    peers[i].sentCommit = server.log.commit
     server.send(.append(request), to: peers[i].id)
   }
 
@@ -116,20 +116,20 @@ extension Leader {
     let request = AppendRequest(
       previous: previous, commit: server.log.commit, session: peers[i].session,
       contact: peers[i].contact, acknowledged: peers[i].acknowledged, round: reads.round)
-    if case .replicating = peers[i].state { peers[i].toldCommit = server.log.commit }
+    if case .replicating = peers[i].state { peers[i].sentCommit = server.log.commit }
     server.send(.append(request), to: peers[i].id)
   }
 
   // MARK: What is committed
 
   /// Tells followers of a commit index that no message with entries has told them.
-  mutating func tellCommit(_ server: inout ServerState) {
+  mutating func broadcastCommit(_ server: inout ServerState) {
     commitDeadline = nil
     for i in peers.indices where lacksCommit(i, server) { sendHeartbeat(i, &server) }
   }
 
   /// The same, of one whose users wait for what is committed now.
-  mutating func tellCommit(to id: NodeID, _ server: inout ServerState) {
+  mutating func broadcastCommit(to id: NodeID, _ server: inout ServerState) {
     if let i = position(of: id), lacksCommit(i, server) { sendHeartbeat(i, &server) }
   }
 
@@ -137,7 +137,7 @@ extension Leader {
   /// this leader for each answer.
   mutating func tellCommitSoon(_ server: inout ServerState) {
     let delay = min(server.options.commitDelay, server.options.heartbeatInterval)
-    guard delay > .zero else { return tellCommit(&server) }
+    guard delay > .zero else { return broadcastCommit(&server) }
     guard commitDeadline == nil, peers.indices.contains(where: { lacksCommit($0, server) }) else {
       return
     }
@@ -145,7 +145,7 @@ extension Leader {
   }
 
   private func lacksCommit(_ i: Int, _ server: borrowing ServerState) -> Bool {
-    peers[i].toldCommit < server.log.commit && peers[i].state == .replicating
+    peers[i].sentCommit < server.log.commit && peers[i].state == .replicating
   }
 
   // MARK: Answers
@@ -153,7 +153,7 @@ extension Leader {
   /// - Returns: why this node leads no longer, if it does not.
   mutating func receive(
     _ reply: AppendReply, from id: NodeID, _ server: inout ServerState
-  ) -> Resignation? {
+  ) -> StepDownReason? {
     guard let i = position(of: id), reply.session.addedAt == peers[i].session.addedAt,
       let boot = reply.session.boot
     else { return nil }
@@ -181,14 +181,14 @@ extension Leader {
       delivery.beingInstalled()
       peers[i].advance(delivery)
     case .lacks(let index): lacks(i, index, &server)
-    case .otherLife, .earlierTerm: break
+    case .bootMismatch, .earlierTerm: break
     }
     return nil
   }
 
   private mutating func matched(
     _ i: Int, _ index: LogIndex, _ server: inout ServerState
-  ) -> Resignation? {
+  ) -> StepDownReason? {
     guard index <= server.log.last.index else {
       server.effects.append(
         .misbehaved(

@@ -34,7 +34,7 @@ extension Leader {
       range.count, of: server.options.chunkBytes * Self.chunksInBurst, isIdle: delivery.rests,
       at: server.now, traffic)
     guard isAdmitted || !traffic.isGoingOn(at: server.now) else { return false }
-    let chunk = ShipmentChunk(
+    let chunk = FileChunk(
       shipment: delivery.shipment, offset: range.lowerBound, bytes: range.count,
       session: peers[i].session, contact: peers[i].contact)
     delivery.sent(through: range.upperBound)
@@ -44,7 +44,7 @@ extension Leader {
   }
 
   mutating func receive(
-    _ reply: ShipmentReply, from id: NodeID, _ server: inout ServerState
+    _ reply: FileChunkReply, from id: NodeID, _ server: inout ServerState
   ) {
     guard let i = position(of: id), reply.session == peers[i].session else { return }
     peers[i].heard = server.now

@@ -5,7 +5,7 @@
 
 import LogFormat
 
-struct Transfer {
+struct LeadershipTransfer {
   let id: RequestID
   let target: NodeID
   let deadline: Duration
@@ -15,15 +15,15 @@ struct Transfer {
 extension Leader {
   mutating func transfer(_ id: RequestID, to target: NodeID, _ server: inout ServerState) {
     if let transfer {
-      server.resolve(id, .refused(.transferring(to: transfer.target)))
+      server.resolve(id, .rejected(.transferring(to: transfer.target)))
       return
     }
     guard target != server.id, configuration.configuration[target]?.suffrage.isIncoming ?? false
     else {
-      server.resolve(id, .refused(.noSuchVoter(target)))
+      server.resolve(id, .rejected(.noSuchVoter(target)))
       return
     }
-    transfer = Transfer(
+    transfer = LeadershipTransfer(
       id: id, target: target, deadline: server.now + server.options.electionTimeout)
     continueTransfer(&server)
   }
@@ -39,8 +39,9 @@ extension Leader {
   }
 
   /// The target did not take over in time: this node goes on.
-  mutating func abandonTransfer(_ server: inout ServerState, _ refusal: Refusal = .timedOut) {
+  mutating func abandonTransfer(_ server: inout ServerState, _ refusal: RejectionReason = .timedOut)
+  {
     guard let transfer = transfer.take() else { return }
-    server.resolve(transfer.id, .refused(refusal))
+    server.resolve(transfer.id, .rejected(refusal))
   }
 }

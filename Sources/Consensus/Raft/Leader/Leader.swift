@@ -27,9 +27,9 @@ struct Leader: ~Copyable {
   /// How many at the front are committed.
   var resolved = 0
   var uncommittedBytes = 0
-  var traffic = Traffic()
-  var reads = ReadRounds()
-  var transfer: Transfer?
+  var traffic = ProposalLoad()
+  var reads = ReadIndexQueue()
+  var transfer: LeadershipTransfer?
   /// True once somebody was asked to take over: it may do so at any time, whatever others have promised.
   var mayBeSucceeded = false
   /// The last proposal that each life of a node has passed on, so that none is taken twice.
@@ -89,7 +89,7 @@ struct Leader: ~Copyable {
 
   // MARK: Proposals
 
-  func refusal(of proposal: Proposal, _ server: borrowing ServerState) -> Refusal? {
+  func refusal(of proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason? {
     if let fence = proposal.fence, fence != term { return .fenced(current: term) }
     if let transfer { return .transferring(to: transfer.target) }
     guard server.hasSpace else { return .noSpace }
@@ -109,7 +109,7 @@ struct Leader: ~Copyable {
     _ proposal: Proposal, by proposer: Proposer, _ server: inout ServerState
   ) {
     if let refusal = refusal(of: proposal, server) {
-      proposer.resolve(.refused(refusal), &server)
+      proposer.resolve(.rejected(refusal), &server)
       return
     }
     let last = server.log.last.index + LogIndex(proposal.count)
@@ -142,7 +142,7 @@ struct Leader: ~Copyable {
   /// Commits what a majority has on its disks (section 5.3 and 5.4.2), this node among them if it votes.
   ///
   /// - Returns: why this node leads no longer, if it does not.
-  mutating func commit(_ server: inout ServerState) -> Resignation? {
+  mutating func commit(_ server: inout ServerState) -> StepDownReason? {
     guard
       let index = quorum.agreedIndex({ id in
         id == server.id ? server.log.durable : progress(of: id)?.match ?? 0
@@ -153,7 +153,7 @@ struct Leader: ~Copyable {
     server.commit(through: index)
     resolveCommitted(server.log.commit, &server)
     startReads(&server)
-    if isChange { tellCommit(&server) } else { tellCommitSoon(&server) }
+    if isChange { broadcastCommit(&server) } else { tellCommitSoon(&server) }
     return configurationCommitted(&server)
   }
 
@@ -168,7 +168,7 @@ struct Leader: ~Copyable {
     }
     // Behind all answers: a follower that applies an entry has to know by then that somebody waits for what it gives.
     for proposal in waiting[first..<resolved] {
-      if case .follower(let id, _, _) = proposal.proposer { tellCommit(to: id, &server) }
+      if case .follower(let id, _, _) = proposal.proposer { broadcastCommit(to: id, &server) }
     }
     if resolved == waiting.count {
       waiting.removeAll(keepingCapacity: true)
@@ -182,7 +182,7 @@ struct Leader: ~Copyable {
   // MARK: Time
 
   /// - Returns: why this node leads no longer, if it does not.
-  mutating func passTime(_ server: inout ServerState) -> Resignation? {
+  mutating func passTime(_ server: inout ServerState) -> StepDownReason? {
     let now = server.now
     if let transfer, now >= transfer.deadline { abandonTransfer(&server) }
     if now >= quorumDeadline {
@@ -194,12 +194,12 @@ struct Leader: ~Copyable {
     if let stallDeadline, now >= stallDeadline { return .diskStalled }
     expireReads(&server)
     sendDueChunks(&server)
-    if let commitDeadline, now >= commitDeadline { tellCommit(&server) }
+    if let commitDeadline, now >= commitDeadline { broadcastCommit(&server) }
     if now >= heartbeatDeadline {
       heartbeatDeadline = now + server.options.heartbeatInterval
       if server.options.clockDriftMax != nil { reads.ask(at: now) }
       for i in peers.indices { heartbeat(i, &server) }
-      return promoteWhoIsReady(&server)
+      return promoteCaughtUpLearner(&server)
     }
     return nil
   }

@@ -13,11 +13,11 @@ struct Progress {
     /// Messages follow each other without waiting for their answers.
     case replicating
     /// What the follower lacks goes as a file: the log no longer has it, or has it in a sealed segment.
-    case shipping(Delivery)
+    case shipping(OutgoingTransfer)
   }
 
   let id: NodeID
-  private(set) var session: Session
+  private(set) var session: ReplicationEpoch
   private(set) var match: LogIndex = 0
   private(set) var next: LogIndex
   private(set) var state = State.probing(isWaiting: false)
@@ -31,9 +31,9 @@ struct Progress {
   /// The last question about leadership that it answered.
   var confirmedRound: UInt64 = 0
   /// Until then it gives nobody else its vote.
-  var promisedUntil = Duration.zero
+  var voteLeaseDeadline = Duration.zero
   /// The commit index that it was told last.
-  var toldCommit: LogIndex = 0
+  var sentCommit: LogIndex = 0
   /// How it comes to have the log, while it is joining.
   var catchUp: CatchUp?
   /// How much of its time it is sent files.
@@ -47,11 +47,11 @@ struct Progress {
   init(_ id: NodeID, next: LogIndex, addedAt: LogIndex, at now: Duration) {
     self.id = id
     self.next = next
-    session = Session(addedAt: addedAt)
+    session = ReplicationEpoch(addedAt: addedAt)
     heard = now
   }
 
-  enum Acquaintance {
+  enum BootComparison {
     /// The life that is known.
     case known
     /// One that follows it.
@@ -63,7 +63,7 @@ struct Progress {
   }
 
   /// A life that was not known begins from nothing: what the last one acknowledged may be gone.
-  mutating func meet(_ boot: Boot, last: LogIndex) -> Acquaintance {
+  mutating func meet(_ boot: Boot, last: LogIndex) -> BootComparison {
     if let known = session.boot {
       if boot == known { return .known }
       guard boot.counter > known.counter else {
@@ -108,10 +108,10 @@ struct Progress {
     state = .probing(isWaiting: false)
   }
 
-  mutating func ship(_ shipment: Shipment) {
+  mutating func ship(_ shipment: TransferFile) {
     inflights.removeAll()
     fetch = nil
-    state = .shipping(Delivery(shipment))
+    state = .shipping(OutgoingTransfer(shipment))
   }
 
   /// True if what comes next may go as a segment.
@@ -154,7 +154,7 @@ struct Progress {
     return throttle.end
   }
 
-  mutating func advance(_ delivery: Delivery) {
+  mutating func advance(_ delivery: OutgoingTransfer) {
     require(match < next, "match \(match) >= next \(next)")
     state = .shipping(delivery)
   }

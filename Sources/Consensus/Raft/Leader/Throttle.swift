@@ -29,7 +29,7 @@ struct Throttle {
   ///   - burst: bytes that go at a time.
   /// - Returns: false if it has to wait.
   mutating func admits(
-    _ bytes: Int, of burst: Int, isIdle: Bool, at now: Duration, _ traffic: Traffic
+    _ bytes: Int, of burst: Int, isIdle: Bool, at now: Duration, _ traffic: ProposalLoad
   ) -> Bool {
     if isIdle {
       guard now >= end || (traffic.bytes - self.traffic) * 2 >= sent else {

@@ -38,7 +38,7 @@ struct ReplicaLog {
   private(set) var commit: LogIndex
   private(set) var applied: LogIndex
 
-  init(_ recovered: Recovered) {
+  init(_ recovered: RecoveredState) {
     terms = recovered.terms
     tail = Tail(after: recovered.terms.lastIndex)
     configurations = ConfigurationHistory(recovered.base)

@@ -67,7 +67,7 @@ public struct Member: Hashable, Sendable {
 /// (joint consensus, Raft section 6, dissertation 4.3).
 public struct Configuration: Hashable, Sendable {
   /// How a joint configuration ends.
-  public enum Leaving: UInt8, Hashable, Sendable {
+  public enum JointTransition: UInt8, Hashable, Sendable {
     /// The leader proposes the new half as soon as the joint configuration is committed.
     case automatic = 1
     /// Somebody has to ask for it.
@@ -81,7 +81,7 @@ public struct Configuration: Hashable, Sendable {
 
   public internal(set) var members: [Member]
   /// How the transition ends; nil while there is none.
-  public internal(set) var joint: Leaving?
+  public internal(set) var joint: JointTransition?
 
   /// Nobody: what a node knows before it has heard of its group.
   public init() {
@@ -92,7 +92,7 @@ public struct Configuration: Hashable, Sendable {
   /// A configuration as it was written.
   ///
   /// Fails for one that no change leads to.
-  public init(_ members: [Member], joint: Leaving? = nil) throws(ConfigurationError) {
+  public init(_ members: [Member], joint: JointTransition? = nil) throws(ConfigurationError) {
     self.members = members
     self.joint = joint
     try validate()

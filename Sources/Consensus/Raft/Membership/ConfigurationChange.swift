@@ -40,7 +40,7 @@ extension Configuration {
 
   /// The joint configuration on the way to what `changes` ask for, however many voters they move.
   public func entering(
-    _ changes: [MemberChange], leaving: Leaving
+    _ changes: [MemberChange], leaving: JointTransition
   ) throws(ConfigurationError) -> Configuration {
     guard !isJoint else {
       throw ConfigurationError(.alreadyJoint, "the configuration is joint already")

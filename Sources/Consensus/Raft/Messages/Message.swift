@@ -33,8 +33,8 @@ public indirect enum Message: Hashable, Sendable {
   case append(AppendRequest)
   case appendReply(AppendReply)
   /// InstallSnapshot (section 7), a chunk of it; and the same for a sealed segment.
-  case chunk(ShipmentChunk)
-  case chunkReply(ShipmentReply)
+  case chunk(FileChunk)
+  case chunkReply(FileChunkReply)
   /// "Campaign now" (dissertation 3.10)
   case timeoutNow
   /// A follower asks for an index that it can read at (dissertation 6.4).
@@ -45,8 +45,8 @@ public indirect enum Message: Hashable, Sendable {
   case proposeReply(ProposeReply)
   /// A member whose disk has lost entries asks for them, whatever part the other one plays. The core of the protocol has
   /// nothing to do with it.
-  case lookUp(LookUpRequest)
-  case lookUpReply(LookUpReply)
+  case lookUp(RepairRequest)
+  case lookUpReply(RepairReply)
 }
 
 public struct VoteRequest: Hashable, Sendable {
@@ -81,7 +81,7 @@ public struct VoteReply: Hashable, Sendable {
 
 /// A follower's place in the group, as its leader knows it, and its life: what an acknowledgement has to
 /// echo, so that one from an earlier membership or an earlier life counts for nothing (raft-rs#571).
-public struct Session: Hashable, Sendable {
+public struct ReplicationEpoch: Hashable, Sendable {
   /// The entry of the configuration that added the member; 0 if it was there when the leader was
   /// elected.
   public var addedAt: LogIndex
@@ -101,7 +101,7 @@ public struct AppendRequest: Hashable, Sendable {
   public var entries: LogSlice?
   /// The leader's commit index.
   public var commit: LogIndex
-  public var session: Session
+  public var session: ReplicationEpoch
   /// The leader's last index when it met this life of the follower: with that, and an entry of the
   /// leader's term, a member that may have forgotten has everything back.
   public var contact: LogIndex
@@ -112,7 +112,7 @@ public struct AppendRequest: Hashable, Sendable {
   public var round: UInt64
 
   public init(
-    previous: LogPosition, entries: LogSlice? = nil, commit: LogIndex, session: Session,
+    previous: LogPosition, entries: LogSlice? = nil, commit: LogIndex, session: ReplicationEpoch,
     contact: LogIndex = 0, acknowledged: LogPosition? = nil, round: UInt64 = 0
   ) {
     self.previous = previous
@@ -133,7 +133,7 @@ public struct AppendReply: Hashable, Sendable {
     /// - Parameter hint: the last entry that may be common to both.
     case rejected(previous: LogIndex, hint: LogPosition)
     /// The request was for an earlier life, or for none in particular: nothing was looked at.
-    case otherLife
+    case bootMismatch
     /// The request was of an earlier term than this answer: nothing was looked at.
     case earlierTerm
     /// Nothing is taken now: a snapshot is being installed, or something long is still arriving.
@@ -144,14 +144,14 @@ public struct AppendReply: Hashable, Sendable {
 
   public var result: Result
   /// The request's session, with the boot of the life that answers.
-  public var session: Session
+  public var session: ReplicationEpoch
   /// The request's round.
   public var round: UInt64
   /// For so long the follower gives nobody else its vote, but at the leader's wish (dissertation 6.4.1).
   public var promise: Duration
 
   public init(
-    _ result: Result, session: Session, round: UInt64 = 0, promise: Duration = .zero
+    _ result: Result, session: ReplicationEpoch, round: UInt64 = 0, promise: Duration = .zero
   ) {
     self.result = result
     self.session = session
@@ -161,7 +161,7 @@ public struct AppendReply: Hashable, Sendable {
 }
 
 /// A file that a leader sends as it lies on its disk.
-public enum Shipment: Hashable, Sendable {
+public enum TransferFile: Hashable, Sendable {
   case snapshot(SnapshotInfo)
   /// A sealed segment of its log, all of it committed.
   case segment(SegmentInfo)
@@ -192,16 +192,16 @@ public enum Shipment: Hashable, Sendable {
   var isSnapshot: Bool { if case .snapshot = self { true } else { false } }
 }
 
-public struct ShipmentChunk: Hashable, Sendable {
-  public var shipment: Shipment
+public struct FileChunk: Hashable, Sendable {
+  public var shipment: TransferFile
   /// Where the chunk lies in the file.
   public var offset: Int
   public var bytes: Int
-  public var session: Session
+  public var session: ReplicationEpoch
   public var contact: LogIndex
 
   public init(
-    shipment: Shipment, offset: Int, bytes: Int, session: Session, contact: LogIndex
+    shipment: TransferFile, offset: Int, bytes: Int, session: ReplicationEpoch, contact: LogIndex
   ) {
     self.shipment = shipment
     self.offset = offset
@@ -211,15 +211,15 @@ public struct ShipmentChunk: Hashable, Sendable {
   }
 }
 
-public struct ShipmentReply: Hashable, Sendable {
+public struct FileChunkReply: Hashable, Sendable {
   /// The file that is being received.
   public var uid: UID
   /// Everything before this offset has arrived. Nil for a file that is of no use: the leader sends entries in place of a segment,
   /// and looks whether a snapshot is whole.
   public var received: Int?
-  public var session: Session
+  public var session: ReplicationEpoch
 
-  public init(uid: UID, received: Int?, session: Session) {
+  public init(uid: UID, received: Int?, session: ReplicationEpoch) {
     self.uid = uid
     self.received = received
     self.session = session
@@ -252,16 +252,16 @@ public struct ProposeRequest: Hashable, Sendable {
 public struct ProposeReply: Hashable, Sendable {
   public var id: RequestID
   public var boot: Boot
-  public var outcome: Outcome
+  public var outcome: RequestOutcome
 
-  public init(id: RequestID, boot: Boot, outcome: Outcome) {
+  public init(id: RequestID, boot: Boot, outcome: RequestOutcome) {
     self.id = id
     self.boot = boot
     self.outcome = outcome
   }
 }
 
-public struct LookUpRequest: Hashable, Sendable {
+public struct RepairRequest: Hashable, Sendable {
   public var first: LogIndex
   public var last: LogIndex
 
@@ -272,7 +272,7 @@ public struct LookUpRequest: Hashable, Sendable {
 }
 
 /// The entries are attached, from the first one that was asked for on: as many as fit, or none.
-public struct LookUpReply: Hashable, Sendable {
+public struct RepairReply: Hashable, Sendable {
   /// The first entry that was asked for.
   public var first: LogIndex
   /// The last entry that the log of this member has let go of: snapshots alone have it.

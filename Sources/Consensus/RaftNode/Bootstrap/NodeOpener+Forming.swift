@@ -11,11 +11,11 @@ package import LogStorage
 package import Raft
 
 /// Whose directory it is.
-package enum Belonging: Hashable, Sendable {
+package enum BootstrapState: Hashable, Sendable {
   /// A member's of this group.
   case member(of: UID)
   /// A node's that is forming a group.
-  case forming(FormingFile)
+  case forming(BootstrapFile)
 }
 
 extension NodeOpener {
@@ -25,10 +25,10 @@ extension NodeOpener {
   ///   for one that does not open.
   package static func belonging(
     of directory: any StorageDirectory, using random: inout some RandomNumberGenerator
-  ) throws(LogError) -> Belonging {
+  ) throws(LogError) -> BootstrapState {
     do {
       let evidence = try DirectoryEvidence.gather(directory)
-      if let file = try FormingFile.read(in: directory) {
+      if let file = try BootstrapFile.read(in: directory) {
         guard evidence.hasSnapshot, let state = evidence.manifest?.state else {
           // Whoever wrote it may have been killed before it was durable, and others are about to count on it.
           try file.write(in: directory)
@@ -36,15 +36,15 @@ extension NodeOpener {
         }
         // The same holds for the snapshot's name.
         try directory.sync(nil)
-        try FormingFile.remove(in: directory)
+        try BootstrapFile.remove(in: directory)
         return .member(of: state.group)
       }
       if let group = evidence.manifest?.state.group {
-        guard evidence.isOfMember else { throw notOfMember(directory) }
+        guard evidence.isClusterMember else { throw notOfMember(directory) }
         return .member(of: group)
       }
       let diagnosis = Diagnosis(evidence)
-      guard diagnosis.isUnborn else {
+      guard diagnosis.isUninitialized else {
         throw RecoveryError(refusing: diagnosis.refusals, path: directory.path)
       }
       if let stranger = evidence.strangers.first {
@@ -53,7 +53,7 @@ extension NodeOpener {
           "\(directory.path) holds no log, but other files (\(stranger.name)): choose another "
             + "directory, or move them away")
       }
-      let file = FormingFile(incarnation: UID(using: &random))
+      let file = BootstrapFile(incarnation: UID(using: &random))
       try file.write(in: directory)
       return .forming(file)
     } catch let error as LogError {
@@ -85,7 +85,7 @@ extension NodeOpener {
 
   /// Makes the directory that of a founder: its log, and the first snapshot, which says of what group.
   package static func form(
-    _ founders: Configuration, _ file: FormingFile, in directory: any StorageDirectory,
+    _ founders: Configuration, _ file: BootstrapFile, in directory: any StorageDirectory,
     options: NodeOptions, seed: UInt64
   ) throws(LogError) {
     let group = UID(ofGroupOf: founders)
@@ -98,7 +98,7 @@ extension NodeOpener {
   /// Makes the directory that of a node which is to join this group. It knows none of the members, and votes for
   /// nobody, until one of them tells it who they are.
   package static func join(
-    _ group: UID, _ file: FormingFile, in directory: any StorageDirectory, options: NodeOptions,
+    _ group: UID, _ file: BootstrapFile, in directory: any StorageDirectory, options: NodeOptions,
     seed: UInt64
   ) throws(LogError) {
     try begin(file, of: group, in: directory, options, seed)
@@ -106,7 +106,8 @@ extension NodeOpener {
   }
 
   private static func begin(
-    _ file: FormingFile, of group: UID, in directory: any StorageDirectory, _ options: NodeOptions,
+    _ file: BootstrapFile, of group: UID, in directory: any StorageDirectory,
+    _ options: NodeOptions,
     _ seed: UInt64
   ) throws(LogError) {
     _ = try LogOpener.open(
@@ -116,7 +117,7 @@ extension NodeOpener {
 
   private static func end(_ directory: any StorageDirectory) throws(LogError) {
     do throws(StorageError) {
-      try FormingFile.remove(in: directory)
+      try BootstrapFile.remove(in: directory)
     } catch {
       throw LogError(error)
     }

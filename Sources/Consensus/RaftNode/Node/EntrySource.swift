@@ -5,7 +5,7 @@ package import LogStorage
 
 package enum EntrySource: Sendable {
   case memory([StoredBatch])
-  case disk(BatchPlace)
+  case disk(SegmentReadRequest)
 
   /// The batches, from the first entry that was asked for on. Their `indices` say what is meant: a batch may hold
   /// more.

@@ -7,7 +7,7 @@ import Raft
 
 extension Node {
   mutating func finished(_ job: JobID, _ error: StorageError?) {
-    guard SnapshotShelf.owns(job) else {
+    guard SnapshotStore.owns(job) else {
       engine.completed(job, error, now: now)
       return
     }
@@ -26,11 +26,11 @@ extension Node {
   private mutating func hadTrouble(_ error: any Error) {
     // One descriptor stands for the directory, and the kernel tells it of a failure once: nothing that
     // another lane syncs there is believed after it.
-    if let error = error as? StorageError, error.isOfSync {
+    if let error = error as? StorageError, error.isSyncFailure {
       refused = refused ?? LogError(error)
       isInDoubt = true
     }
-    effects.append(.snapshotTrouble("\(error)"))
+    effects.append(.snapshotFailed("\(error)"))
   }
 
   mutating func saved(_ uid: UID, _ result: Result<Int, any Error>) {
@@ -47,7 +47,7 @@ extension Node {
     if watch.isLooking(at: uid) { return lookedAtSnapshot(isSound: isSound) }
     if !isSound {
       schedule.failed(at: now)
-      effects.append(.snapshotTrouble("its file does not hold what was written to it"))
+      effects.append(.snapshotFailed("its file does not hold what was written to it"))
     }
     if case .lost(let uid) = snapshots.verified(uid, isSound: isSound) { lost(uid) }
   }
@@ -63,7 +63,7 @@ extension Node {
   private mutating func beginBehind(_ info: SnapshotInfo) {
     let position = info.position
     let ticket = request { (engine) throws(LogError) in
-      try engine.restart(after: position.index, of: position.term)
+      try engine.reset(after: position.index, of: position.term)
     }
     installation = ticket.map { .beginning(info, $0) }
   }
@@ -79,10 +79,10 @@ extension Node {
   /// Tells the core what has become durable, or has failed.
   ///
   /// - Returns: true if there was anything.
-  mutating func lookAtDisk() -> Bool {
+  mutating func pollStorage() -> Bool {
     var isNew = false
     for failure in engine.takeFailures() {
-      if engine.poison == nil, failure.error.isOfSpace {
+      if engine.poison == nil, failure.error.isAllocationFailure {
         ranOutOfSpace(failure)
         isNew = true
       } else {
@@ -120,5 +120,7 @@ extension Node {
 
 extension LogError {
   /// There is no room, or no name, for a new file: nothing is lost, and it may be different later.
-  fileprivate var isOfSpace: Bool { code == .diskFull || code == .capReached || code == .storage }
+  fileprivate var isAllocationFailure: Bool {
+    code == .diskFull || code == .quotaExceeded || code == .storage
+  }
 }

@@ -7,7 +7,7 @@ import LogStorage
 import Raft
 
 extension Node {
-  mutating func carryOut(_ effect: Effect) {
+  mutating func execute(_ effect: Effect) {
     switch effect {
     case .append(let write, let append): self.append(write, append)
     case .save(let write, let state):
@@ -221,7 +221,7 @@ extension Node {
 
   // MARK: Snapshots
 
-  private mutating func store(_ chunk: ShipmentChunk) {
+  private mutating func store(_ chunk: FileChunk) {
     guard case .packet(let packet) = attachment else {
       preconditionFailure("a part of a file that no message has brought")
     }

@@ -11,7 +11,7 @@ import LogStorage
 import Raft
 
 /// How it stands with the room on the disk.
-enum Shortage {
+enum DiskFullState {
   /// Nothing more is asked until then.
   case waiting(until: Duration)
   /// Everything was asked anew: when this is done there is room again.
@@ -32,8 +32,8 @@ extension Node {
       effects.append(.fullDisk(failure.error))
       step(.hasSpace(false))
     }
-    shortage = .waiting(until: now + Shortage.pause)
-    schedule.isFull = failure.error.code == .capReached
+    shortage = .waiting(until: now + DiskFullState.pause)
+    schedule.isFull = failure.error.code == .quotaExceeded
     takeSnapshotIfDue()
     if case .beginning(let info, let ticket)? = installation,
       failure.tickets.contains(where: { $0.contains(ticket) })
@@ -49,7 +49,7 @@ extension Node {
     takeSnapshotIfDue()
     // The log is beginning behind a snapshot: what follows that is asked for when it has.
     guard installation == nil else {
-      shortage = .waiting(until: now + Shortage.pause)
+      shortage = .waiting(until: now + DiskFullState.pause)
       return
     }
     let common = commonIndex

@@ -16,9 +16,9 @@ package import Raft
 package struct Node: ~Copyable {
   var core: RaftCore
   var engine: LogEngine
-  var tail: BatchTail
-  var writes = WriteLedger()
-  var snapshots: SnapshotShelf
+  var tail: EntryCache
+  var writes = DurabilityTracker()
+  var snapshots: SnapshotStore
   var schedule: SnapshotSchedule
   /// Up to where the state machine has the log.
   package internal(set) var applied: LogIndex
@@ -32,17 +32,17 @@ package struct Node: ~Copyable {
   /// True once a sync has failed: the next one may succeed and mean nothing, so the log is not closed.
   var isInDoubt = false
   /// Set while the disk is full.
-  var shortage: Shortage?
+  var shortage: DiskFullState?
   /// A segment that was received, until it was read.
-  var arrival: SegmentArrival?
+  var arrival: IncomingSegment?
   /// A segment that was received, until the log has it on the disk: its entries are in no memory.
-  var adoption: ArrivedSegment?
+  var adoption: VerifiedSegment?
   /// What the core is told as soon as it is done with its step.
   var reactions: [Event] = []
   /// Segments that are smaller go entry by entry.
   let shippedBytesMin: Int
-  var healer: Healer
-  var watch: SnapshotWatch
+  var healer: SegmentScrubber
+  var watch: SnapshotScrubber
   /// What is being read of the log.
   var reads: [FetchID: Reading] = [:]
   var lastLookUp: UInt64 = 0
@@ -69,25 +69,25 @@ package struct Node: ~Copyable {
     case entries(PayloadBatch)
     case packet(Packet)
     case fetched([StoredBatch])
-    indirect case segment(ArrivedSegment)
+    indirect case segment(VerifiedSegment)
   }
 
   init(
-    core: consuming RaftCore, engine: consuming LogEngine, snapshots: SnapshotShelf,
+    core: consuming RaftCore, engine: consuming LogEngine, snapshots: SnapshotStore,
     options: NodeOptions, applied: LogIndex, seed: UInt64
   ) {
     let policy = options.snapshots ?? SnapshotPolicy()
     let behind = snapshots.newest?.position.index ?? 0
     schedule = SnapshotSchedule(
       policy.fitting(engine.options.bytesMax), grown: engine.bytes(behind: behind))
-    tail = BatchTail(after: engine.lastIndex)
+    tail = EntryCache(after: engine.lastIndex)
     foundIndex = engine.lastIndex
     self.core = core
     self.engine = engine
     self.snapshots = snapshots
     shippedBytesMin = options.shippedBytesMin
-    healer = Healer(cycle: options.scrubCycle, start: seed)
-    watch = SnapshotWatch(cycle: options.scrubCycle)
+    healer = SegmentScrubber(cycle: options.scrubCycle, start: seed)
+    watch = SnapshotScrubber(cycle: options.scrubCycle)
     self.applied = applied
     random = SplitMix64(seed: seed)
   }
@@ -188,7 +188,7 @@ package struct Node: ~Copyable {
     var effects: [Effect] = []
     swap(&effects, &coreEffects)
     core.step(event, at: now, into: &effects)
-    for effect in effects { carryOut(effect) }
+    for effect in effects { execute(effect) }
     effects.removeAll(keepingCapacity: true)
     swap(&effects, &coreEffects)
     self.attachment = .none
@@ -199,12 +199,12 @@ package struct Node: ~Copyable {
     heal()
     var job = engine.nextJob(.writer, now: now)
     // Looking for a job may have failed a request, or done one.
-    while react() || lookAtDisk() { job = job ?? engine.nextJob(.writer, now: now) }
-    if let job { effects.append(.carryOut(.writer, job)) }
+    while react() || pollStorage() { job = job ?? engine.nextJob(.writer, now: now) }
+    if let job { effects.append(.execute(.writer, job)) }
     if let job = engine.nextJob(.background, now: now) {
-      effects.append(.carryOut(.background, job))
+      effects.append(.execute(.background, job))
     }
-    if let job = snapshots.nextJob() { effects.append(.carryOut(.snapshots, job)) }
+    if let job = snapshots.nextJob() { effects.append(.execute(.snapshots, job)) }
     // One that stops while it is being closed is as closed as it gets.
     if isClosing, engine.isClosed || engine.poison != nil || isInDoubt {
       isClosing = false
@@ -256,7 +256,7 @@ package struct Node: ~Copyable {
   }
 
   /// Why no log takes these entries together; nil if one may.
-  package static func refusal(of payloads: [Bytes], entryBytesMax: Int) -> Refusal? {
+  package static func refusal(of payloads: [Bytes], entryBytesMax: Int) -> RejectionReason? {
     if payloads.isEmpty { return .malformed }
     if let large = payloads.first(where: { $0.count > entryBytesMax }) {
       return .tooLarge(bytes: large.count, limit: entryBytesMax)
@@ -274,7 +274,7 @@ package struct Node: ~Copyable {
   ) {
     let entries = PayloadBatch(payloads, kind: .data)
     if let refusal = Self.refusal(of: payloads, entryBytesMax: engine.options.entryBytesMax) {
-      effects.append(.resolve(id, .refused(refusal)))
+      effects.append(.resolve(id, .rejected(refusal)))
       return
     }
     step(
@@ -284,7 +284,7 @@ package struct Node: ~Copyable {
 
   private mutating func fetched(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>) {
     guard let reading = reads.removeValue(forKey: fetch) else { return }
-    if case .failure(let error) = result, !error.isPassing {
+    if case .failure(let error) = result, !error.isTransient {
       unreadable(reading.first, isVital: false)
     }
     let batches = (try? result.get()) ?? []
@@ -305,7 +305,7 @@ extension Node {
   package var term: Term { core.term }
   package var roleKind: RoleKind { core.roleKind }
   /// Set while the node may have forgotten something that it acknowledged.
-  package var mark: Mark? { core.mark }
+  package var mark: LossRecord? { core.mark }
   package var commitIndex: LogIndex { core.commitIndex }
   package var lastPosition: LogPosition { core.lastPosition }
   package var firstIndex: LogIndex { engine.firstIndex }
@@ -316,13 +316,13 @@ extension Node {
     engine.poison?.message ?? (isInDoubt ? "a sync of a snapshot failed" : nil)
   }
   /// True once the log has taken much of the room that it may, or all that there is.
-  package var isShortOfRoom: Bool {
+  package var isLowOnSpace: Bool {
     shortage != nil || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
   }
   /// True while the state machine's own state is on its way to the disk.
   package var isTakingSnapshot: Bool { snapshots.isTaking }
   /// True if this node belongs to the group, and is not only about to.
-  package var takesPart: Bool { core.takesPart }
+  package var isActiveMember: Bool { core.isActiveMember }
   /// The directory that the configuration in force has under this id; nil if it has none.
   package func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
   /// Where the configuration in force stands.
@@ -333,7 +333,7 @@ extension Node {
   /// Term and vote as they are on the disk.
   package var durableState: HardState { engine.hardState }
   /// The mark as it is on the disk.
-  package var durableMark: Mark? { engine.mark }
+  package var durableMark: LossRecord? { engine.mark }
   /// The terms of all entries of the protocol's log.
   package var logTerms: TermTable { core.terms }
   /// The terms of all entries that the disk has, or is about to.

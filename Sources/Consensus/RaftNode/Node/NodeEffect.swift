@@ -14,7 +14,7 @@ package enum NodeLane: Int, Sendable, CaseIterable {
   case background
   /// Snapshots.
   case snapshots
-  /// The state of this node's own machine, while that is written (`SnapshotScribe`).
+  /// The state of this node's own machine, while that is written (`SnapshotWriter`).
   case capture
 }
 
@@ -25,28 +25,28 @@ package enum NodeEffect: Sendable {
   /// `fileGone`.
   indirect case sendChunk(Envelope, of: String)
   /// Carry a job out, and tell with `finished`.
-  case carryOut(NodeLane, DiskJob)
+  case execute(NodeLane, DiskJob)
   /// Read batches, mostly from the disk, and tell with `fetched`.
   indirect case fetch(FetchID, EntrySource, bytesMax: Int)
   /// Read a segment that another node has sent, and tell with `inspected`.
-  indirect case inspect(SegmentArrival)
+  indirect case inspect(IncomingSegment)
   /// Look at a segment, for as long as that takes, and tell with `examined`.
-  indirect case examine(UID, SegmentExamination)
+  indirect case examine(UID, SegmentScrub)
   /// What is wrong with a file, and the entries that cannot be read because of it. They are asked for elsewhere, if there
   /// is anybody.
   indirect case damaged(file: String, String, lacking: [ClosedRange<LogIndex>])
   /// A file that was damaged is so no more: another one has its place, or nobody needs it.
   case healed(file: String)
   /// What became of a proposal, a change of members or a transfer.
-  case resolve(RequestID, Outcome)
+  case resolve(RequestID, RequestOutcome)
   /// A read is linearizable as soon as the state machine has applied this index.
   case readReady(RequestID, at: LogIndex)
-  case readFailed(RequestID, Refusal)
+  case readFailed(RequestID, RejectionReason)
   /// Entries up to here may be applied: `Node.entries(from:)` has them, or says where they lie.
   case apply(through: LogIndex)
   /// A snapshot is due: capture the state machine's state, and tell with `captured`.
   case capture
-  /// Write the state that was captured just now behind this header, as `SnapshotScribe` says, and tell with `saved`.
+  /// Write the state that was captured just now behind this header, as `SnapshotWriter` says, and tell with `saved`.
   indirect case save(SnapshotHeader)
   /// Read a snapshot's file, all of it, and tell with `verified` whether it is the one that is named.
   indirect case verify(file: String, SnapshotInfo)
@@ -55,7 +55,7 @@ package enum NodeEffect: Sendable {
   /// This node plays another part from now on.
   case role(RoleKind, Term, leader: NodeID?)
   /// Why this node has just given up leading; for people.
-  case resigned(Resignation)
+  case resigned(StepDownReason)
   /// A directory speaks under the id of another one that the group knows: a wiped disk, or a copy. What
   /// it answers counts for nothing; whoever wants it in the group replaces the member.
   case stranger(NodeID, UID)
@@ -65,7 +65,7 @@ package enum NodeEffect: Sendable {
   case fullDisk(LogError)
   /// The file of a snapshot could not be written, read back or removed, for this reason; one that is needed is
   /// made or asked for anew.
-  case snapshotTrouble(String)
+  case snapshotFailed(String)
   /// This node takes no further part.
   case halt(HaltReason)
   /// The log is closed: nothing more will come of this node.

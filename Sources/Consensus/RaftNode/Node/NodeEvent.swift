@@ -38,7 +38,7 @@ package enum NodeEvent: Sendable {
   /// A snapshot's file was read back: is it what it should be?
   case verified(UID, isSound: Bool)
   /// An `inspect` has ended: with nothing for what is not the segment that it was said to be.
-  indirect case inspected(UID, Result<ArrivedSegment?, LogError>)
+  indirect case inspected(UID, Result<VerifiedSegment?, LogError>)
   /// The state machine has the state of the snapshot of this name.
   case restored(UID)
   /// The file of a snapshot or of a segment cannot be read any more.

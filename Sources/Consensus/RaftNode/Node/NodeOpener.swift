@@ -57,7 +57,7 @@ package struct OpenedNode: ~Copyable {
   ///   - now: a monotonic time, on the scale of `Node.step`.
   package consuming func start(applied: LogIndex, seed: UInt64, at now: Duration) -> Node {
     let info = snapshotIndex > 0 ? snapshot?.info : nil
-    let recovered = Recovered(
+    let recovered = RecoveredState(
       id: id, incarnation: incarnation, boot: engine.boot, hardState: engine.hardState,
       terms: engine.terms, snapshot: info, base: base, configurations: configurations,
       applied: applied, mark: engine.mark)
@@ -67,7 +67,7 @@ package struct OpenedNode: ~Copyable {
       raft.segmentBytesMax = min(raft.segmentBytesMax, cap / 4)
     }
     let core = RaftCore(recovered, options: raft, seed: seed, at: now)
-    let shelf = SnapshotShelf(newest: snapshot?.info, older: older)
+    let shelf = SnapshotStore(newest: snapshot?.info, older: older)
     return Node(
       core: core, engine: engine, snapshots: shelf, options: options, applied: applied,
       seed: seed ^ 0x9E37_79B9_7F4A_7C15)
@@ -84,17 +84,17 @@ package enum NodeOpener {
   ///   - options: sizes, modes and timeouts.
   ///   - seed: what names are drawn from.
   /// - Throws: `LogError`: what `LogOpener.open` throws, `damaged` or `storage` for a snapshot, and
-  ///   `badConfiguration` for a sync mode that acknowledges what a power cut may take back.
+  ///   `invalidOptions` for a sync mode that acknowledges what a power cut may take back.
   package static func open(
     _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64
   ) throws(LogError) -> OpenedNode {
     guard options.engine.syncMode == .always else {
       throw LogError(
-        .badConfiguration,
+        .invalidOptions,
         "a member of a group syncs before it answers: others count on what it says. Leave the sync "
           + "mode at `always`")
     }
-    let snapshots = try SnapshotSearch(group: group, in: directory)
+    let snapshots = try SnapshotSelector(group: group, in: directory)
     let plan = try LogOpener.open(
       directory, options: options.engine, group: group, isMember: true, seed: seed)
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
@@ -120,12 +120,12 @@ package enum NodeOpener {
     let header = SnapshotHeader(
       group: group, uid: uid, name: name, configurationIndex: 0,
       configuration: configuration.encoded)
-    var scribe = SnapshotScribe()
+    var scribe = SnapshotWriter()
     var executor = DiskExecutor(directory: directory)
     do throws(StorageError) {
       try executor.run(
         scribe.begin(header) + scribe.finish() + [
-          .rename(SnapshotScribe.file, to: name.description), .syncDirectory(nil),
+          .rename(SnapshotWriter.file, to: name.description), .syncDirectory(nil),
         ])
     } catch {
       throw LogError(error)
@@ -162,7 +162,7 @@ package enum NodeOpener {
     guard position.index >= engine.firstIndex,
       engine.terms.term(at: position.index) != position.term
     else { return }
-    let ticket = try engine.restart(after: position.index, of: position.term)
+    let ticket = try engine.reset(after: position.index, of: position.term)
     var executor = DiskExecutor(directory: directory)
     while engine.durableTicket < ticket {
       guard

@@ -139,7 +139,7 @@ extension Node {
       rest()
     case (.making, .success(.damaged)): rest()
     case (_, .failure(let error)):
-      if !error.isPassing { tell("\(error)", []) }
+      if !error.isTransient { tell("\(error)", []) }
       rest()
     default: break
     }
@@ -157,7 +157,7 @@ extension Node {
 
   /// Looks for what is lacking. Where nobody else can have it, this node goes on as long as it does not need it.
   private mutating func seek(_ lacking: [ClosedRange<LogIndex>]) {
-    guard isAlone, !lacking.isEmpty else { return ask(Search(lacking: lacking)) }
+    guard isAlone, !lacking.isEmpty else { return ask(RepairFetch(lacking: lacking)) }
     if let doubt = healer.current, let wanted = doubt.wanted, doubt.lacks(wanted) {
       return endWithout(wanted)
     }
@@ -170,7 +170,7 @@ extension Node {
   }
 
   /// Asks the next one who may have what is lacking, and has the segment made anew once nothing is.
-  private mutating func ask(_ search: Search) {
+  private mutating func ask(_ search: RepairFetch) {
     var search = search
     while let range = search.lacking.first, let known = tail.batches(holding: range) {
       for batch in known { search.add(batch.cut(to: range)) }
@@ -183,7 +183,7 @@ extension Node {
     }
     search.ask(peer, until: now + doubt.patience)
     healer.current?.work = .searching(search)
-    send(.lookUp(LookUpRequest(first: range.lowerBound, last: range.upperBound)), to: peer)
+    send(.lookUp(RepairRequest(first: range.lowerBound, last: range.upperBound)), to: peer)
   }
 
   private mutating func make(with spares: [StoredBatch]) {
@@ -194,7 +194,7 @@ extension Node {
     effects.append(.examine(doubt.segment, examination))
   }
 
-  private mutating func nobodyHas(_ range: ClosedRange<LogIndex>, _ search: Search) {
+  private mutating func nobodyHas(_ range: ClosedRange<LogIndex>, _ search: RepairFetch) {
     if let compacted = search.compactions.values.min() {
       let last = min(compacted, range.upperBound)
       if applied >= last { letGo(through: last) } else { needSnapshot(for: range, search) }
@@ -227,7 +227,7 @@ extension Node {
 
   /// Entries that this node has not applied yet, and that are in snapshots alone: it takes the leader's, as if it had never
   /// had them. If it leads itself, somebody else has to.
-  private mutating func needSnapshot(for range: ClosedRange<LogIndex>, _ search: Search) {
+  private mutating func needSnapshot(for range: ClosedRange<LogIndex>, _ search: RepairFetch) {
     let index = max(range.lowerBound, applied + 1)
     guard index <= commitIndex else { return }
     let leads = core.roleKind == .leader
@@ -242,7 +242,7 @@ extension Node {
         )))
   }
 
-  mutating func receive(_ reply: LookUpReply, _ batches: [Batch], from peer: NodeID) {
+  mutating func receive(_ reply: RepairReply, _ batches: [Batch], from peer: NodeID) {
     guard case .searching(var search)? = healer.current?.work, search.asked.contains(peer),
       let range = search.lacking.first, range.lowerBound == reply.first
     else { return }
@@ -263,7 +263,7 @@ extension Node {
   // MARK: Answering
 
   /// Another member's disk has lost entries.
-  mutating func answer(_ request: LookUpRequest, to peer: NodeID) {
+  mutating func answer(_ request: RepairRequest, to peer: NodeID) {
     guard others.contains(peer) else { return }
     let last = min(request.last, engine.writtenIndex)
     guard request.first >= engine.firstIndex, last >= request.first,
@@ -288,7 +288,7 @@ extension Node {
       return whole
     }
     guard let whole else { return }
-    let reply = LookUpReply(first: first, compacted: engine.firstIndex - 1)
+    let reply = RepairReply(first: first, compacted: engine.firstIndex - 1)
     send(.lookUpReply(reply), whole, to: peer)
   }
 

@@ -19,7 +19,7 @@ extension Node {
   }
 
   /// The file that a chunk comes from; nil if it is gone, or has rotted.
-  func fileName(of shipment: Shipment) -> String? {
+  func fileName(of shipment: TransferFile) -> String? {
     switch shipment {
     case .snapshot(let info): watch.damaged?.uid == info.uid ? nil : info.name.description
     case .segment(let info): engine.fileName(of: info.uid)
@@ -27,7 +27,7 @@ extension Node {
   }
 
   /// A member could not make use of what it was sent. Where that is a snapshot this node looks whether it is whole.
-  mutating func wasDeclined(_ reply: ShipmentReply) {
+  mutating func wasDeclined(_ reply: FileChunkReply) {
     if reply.received == nil, reply.uid == snapshots.newest?.uid { lookAtSnapshot() }
   }
 
@@ -35,7 +35,7 @@ extension Node {
 
   /// All chunks of a segment are here.
   mutating func inspect(_ info: SegmentInfo) {
-    let arrival = SegmentArrival(info, group: group)
+    let arrival = IncomingSegment(info, group: group)
     self.arrival = arrival
     snapshots.finish(info, as: arrival.fileName)
   }
@@ -46,7 +46,7 @@ extension Node {
     effects.append(.inspect(arrival))
   }
 
-  mutating func inspected(_ uid: UID, _ result: Result<ArrivedSegment?, LogError>) {
+  mutating func inspected(_ uid: UID, _ result: Result<VerifiedSegment?, LogError>) {
     guard let arrival, arrival.info.uid == uid else { return }
     self.arrival = nil
     // One that the log has under other entries was cut back, or is not what it says.
@@ -97,7 +97,7 @@ extension Node {
   }
 }
 
-extension ArrivedSegment {
+extension VerifiedSegment {
   /// Its entries, as the core sees them; nil if no log holds them.
   fileprivate var slice: LogSlice? {
     var found: [ConfigurationEntry] = []

@@ -61,7 +61,7 @@ extension Configuration {
       throw FormatError(.unsupported, "a configuration of version \(version)", at: reader.offset)
     }
     let leaving = try reader.u8()
-    let joint = Leaving(rawValue: leaving)
+    let joint = JointTransition(rawValue: leaving)
     let count = Int(try reader.u16())
     guard joint != nil || leaving == 0, count <= Self.membersMax else {
       throw FormatError(.outOfRange, "a configuration of \(count) members", at: reader.offset)

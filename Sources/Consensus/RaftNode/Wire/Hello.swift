@@ -35,7 +35,7 @@ package struct Hello: Hashable, Sendable {
   package static let versionsSpoken: ClosedRange<UInt16> = 1...1
 
   package var versions: ClosedRange<UInt16>
-  package var announcement: Announcement
+  package var announcement: PeerIdentity
   /// The last lives of the directory, this one last; empty while it belongs to no group.
   package var boots: [Boot]
   /// The latest term in which whoever is greeted has spoken to this node; 0 if it does not know. A
@@ -45,7 +45,7 @@ package struct Hello: Hashable, Sendable {
   package var address: String
 
   package init(
-    _ announcement: Announcement, boots: [Boot] = [], heard: Term = 0, address: String = "",
+    _ announcement: PeerIdentity, boots: [Boot] = [], heard: Term = 0, address: String = "",
     versions: ClosedRange<UInt16> = Hello.versionsSpoken
   ) {
     self.announcement = announcement
@@ -99,7 +99,7 @@ package struct Hello: Hashable, Sendable {
     guard oldest <= newest, standing <= 2, count <= Self.bootsMax
     else { throw FormatError(.inconsistent, "a greeting that contradicts itself", at: 8) }
     versions = oldest...newest
-    announcement = Announcement(
+    announcement = PeerIdentity(
       id: id, incarnation: incarnation, group: standing == 0 ? nil : group, isFormed: standing == 2)
     boots = []
     for _ in 0..<count {

@@ -97,19 +97,19 @@ extension ByteWriter {
     }
   }
 
-  private mutating func outcome(_ outcome: Outcome) {
+  private mutating func outcome(_ outcome: RequestOutcome) {
     let (kind, a, b): (OutcomeKind, UInt64, UInt64) =
       switch outcome {
       case .done(let position): (.done, position.term, position.index)
       case .unknown: (.unknown, 0, 0)
-      case .refused(.overloaded(let waiting, let limit)):
+      case .rejected(.overloaded(let waiting, let limit)):
         (.overloaded, UInt64(waiting), UInt64(limit))
-      case .refused(.fenced(let current)): (.fenced, current, 0)
-      case .refused(.transferring(let target)): (.transferring, target, 0)
-      case .refused(.malformed): (.malformed, 0, 0)
-      case .refused(.noSpace): (.noSpace, 0, 0)
+      case .rejected(.fenced(let current)): (.fenced, current, 0)
+      case .rejected(.transferring(let target)): (.transferring, target, 0)
+      case .rejected(.malformed): (.malformed, 0, 0)
+      case .rejected(.noSpace): (.noSpace, 0, 0)
       // Whatever else a node refuses for: this one does not take it, and another may.
-      case .refused: (.notLeader, 0, 0)
+      case .rejected: (.notLeader, 0, 0)
       }
     u8(kind.rawValue)
     u64(a)
@@ -126,7 +126,7 @@ extension ByteWriter {
     u64(boot.random)
   }
 
-  private mutating func session(_ session: Session) {
+  private mutating func session(_ session: ReplicationEpoch) {
     u64(session.addedAt)
     u8(session.boot == nil ? 0 : 1)
     boot(session.boot ?? Boot(counter: 0, random: 0))
@@ -164,7 +164,7 @@ extension ByteWriter {
       u8(AppendResultKind.rejected.rawValue)
       u64(previous)
       position(hint)
-    case .otherLife: u8(AppendResultKind.otherLife.rawValue)
+    case .bootMismatch: u8(AppendResultKind.bootMismatch.rawValue)
     case .earlierTerm: u8(AppendResultKind.earlierTerm.rawValue)
     case .busy: u8(AppendResultKind.busy.rawValue)
     case .lacks(let index):
@@ -177,7 +177,7 @@ extension ByteWriter {
     u64(UInt64(clamping: seconds * 1_000_000_000 + attoseconds / 1_000_000_000))
   }
 
-  private mutating func shipment(_ shipment: Shipment) -> PacketKind {
+  private mutating func shipment(_ shipment: TransferFile) -> PacketKind {
     switch shipment {
     case .snapshot(let info):
       snapshot(info)

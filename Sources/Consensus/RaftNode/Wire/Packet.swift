@@ -115,7 +115,7 @@ enum OutcomeKind: UInt8 {
 enum AppendResultKind: UInt8 {
   case matched = 1
   case rejected = 2
-  case otherLife = 3
+  case bootMismatch = 3
   case earlierTerm = 4
   case busy = 5
   case lacks = 6

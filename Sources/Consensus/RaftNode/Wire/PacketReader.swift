@@ -36,11 +36,11 @@ struct PacketReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
-  private mutating func session() throws(FormatError) -> Session {
+  private mutating func session() throws(FormatError) -> ReplicationEpoch {
     let addedAt = try reader.counter()
     let isKnown = try flag()
     let boot = try boot()
-    return Session(addedAt: addedAt, boot: isKnown ? boot : nil)
+    return ReplicationEpoch(addedAt: addedAt, boot: isKnown ? boot : nil)
   }
 
   @_lifetime(self: copy self)
@@ -78,7 +78,7 @@ struct PacketReader: ~Escapable {
     switch kind {
     case .matched: result = .matched(try reader.counter())
     case .rejected: result = .rejected(previous: try reader.counter(), hint: try position())
-    case .otherLife: result = .otherLife
+    case .bootMismatch: result = .bootMismatch
     case .earlierTerm: result = .earlierTerm
     case .busy: result = .busy
     case .lacks: result = .lacks(try reader.counter())
@@ -91,8 +91,8 @@ struct PacketReader: ~Escapable {
   @_lifetime(self: copy self)
   mutating func chunk(
     _ bytes: Bytes, isOfSegment: Bool
-  ) throws(FormatError) -> ShipmentChunk {
-    let chunk = ShipmentChunk(
+  ) throws(FormatError) -> FileChunk {
+    let chunk = FileChunk(
       shipment: try isOfSegment ? .segment(segment()) : .snapshot(snapshot()), offset: try size(),
       bytes: bytes.count, session: try session(),
       contact: try reader.counter())
@@ -122,11 +122,11 @@ struct PacketReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
-  mutating func chunkReply() throws(FormatError) -> ShipmentReply {
+  mutating func chunkReply() throws(FormatError) -> FileChunkReply {
     let uid = try reader.uid()
     let isOfUse = try flag()
     let received = try size()
-    return ShipmentReply(uid: uid, received: isOfUse ? received : nil, session: try session())
+    return FileChunkReply(uid: uid, received: isOfUse ? received : nil, session: try session())
   }
 
   @_lifetime(self: copy self)
@@ -171,17 +171,17 @@ struct PacketReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
-  mutating func lookUp() throws(FormatError) -> LookUpRequest {
-    LookUpRequest(first: try reader.counter(), last: try reader.counter())
+  mutating func lookUp() throws(FormatError) -> RepairRequest {
+    RepairRequest(first: try reader.counter(), last: try reader.counter())
   }
 
   @_lifetime(self: copy self)
-  mutating func lookUpReply() throws(FormatError) -> LookUpReply {
-    LookUpReply(first: try reader.counter(), compacted: try reader.counter())
+  mutating func lookUpReply() throws(FormatError) -> RepairReply {
+    RepairReply(first: try reader.counter(), compacted: try reader.counter())
   }
 
   @_lifetime(self: copy self)
-  private mutating func outcome() throws(FormatError) -> Outcome {
+  private mutating func outcome() throws(FormatError) -> RequestOutcome {
     let raw = try reader.u8()
     guard let kind = OutcomeKind(rawValue: raw) else {
       throw FormatError(.unsupported, "an outcome of kind \(raw)")
@@ -192,12 +192,12 @@ struct PacketReader: ~Escapable {
     return switch kind {
     case .done: .done(LogPosition(term: a, index: b))
     case .unknown: .unknown
-    case .notLeader: .refused(.notLeader(hint: nil))
-    case .overloaded: .refused(.overloaded(waiting: Int(a), limit: Int(b)))
-    case .fenced: .refused(.fenced(current: a))
-    case .transferring: .refused(.transferring(to: a))
-    case .malformed: .refused(.malformed)
-    case .noSpace: .refused(.noSpace)
+    case .notLeader: .rejected(.notLeader(hint: nil))
+    case .overloaded: .rejected(.overloaded(waiting: Int(a), limit: Int(b)))
+    case .fenced: .rejected(.fenced(current: a))
+    case .transferring: .rejected(.transferring(to: a))
+    case .malformed: .rejected(.malformed)
+    case .noSpace: .rejected(.noSpace)
     }
   }
 }

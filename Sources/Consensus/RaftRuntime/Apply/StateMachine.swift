@@ -56,27 +56,27 @@ public protocol StateMachine<Output>: SendableMetatype {
 
   /// A group of entries is applied, the last of them this one, or a state was taken that has them. Whoever keeps the
   /// state on a disk makes it durable here, and the index with it: in one step, or a crash has entries applied twice.
-  mutating func endGroup(at index: LogIndex) throws
+  mutating func didApplyBatch(at index: LogIndex) throws
 
   /// The state as it is now, to be written while the machine goes on: this is to be quick.
   func capture() throws -> StateCapture
 
   /// False while there are entries that the state has nothing of, and that somebody may want to read in the log: then
   /// snapshots are taken, and entries let go, only when somebody asks for it.
-  var holdsAll: Bool { get }
+  var allowsAutomaticSnapshots: Bool { get }
 
   /// When nodes take snapshots of it by themselves, unless their settings say otherwise.
   static var snapshots: SnapshotPolicy { get }
 
   /// Takes a state in place of its own: what another node's `capture` wrote, or this one's in an earlier life.
-  /// `endGroup` follows, with the last entry that is in it. Each block was found to be whole before it is given out.
+  /// `didApplyBatch` follows, with the last entry that is in it. Each block was found to be whole before it is given out.
   mutating func restore(_ state: inout StateReader) throws
 }
 
 extension StateMachine {
   public var appliedIndex: LogIndex { 0 }
-  public var holdsAll: Bool { true }
-  public mutating func endGroup(at index: LogIndex) throws {}
+  public var allowsAutomaticSnapshots: Bool { true }
+  public mutating func didApplyBatch(at index: LogIndex) throws {}
   public static var snapshots: SnapshotPolicy { SnapshotPolicy() }
 }
 

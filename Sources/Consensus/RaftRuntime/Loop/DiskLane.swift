@@ -14,7 +14,7 @@ final class DiskLane: @unchecked Sendable {
 
   init(_ directory: any StorageDirectory) { executor = DiskExecutor(directory: directory) }
 
-  func carryOut(_ job: DiskJob) -> StorageError? {
+  func execute(_ job: DiskJob) -> StorageError? {
     do throws(StorageError) {
       try executor.run(job.steps)
       return nil
@@ -30,7 +30,7 @@ final class DiskLane: @unchecked Sendable {
   ///
   /// - Returns: the bytes of the file.
   func write(_ capture: StateCapture, behind header: SnapshotHeader) throws -> Int {
-    var scribe = SnapshotScribe()
+    var scribe = SnapshotWriter()
     do {
       try executor.run(scribe.begin(header))
       var writer = StateWriter { [self] in

@@ -1,28 +1,28 @@
 // A node whose directory belongs to no group yet: it meets the others, and founds one with them.
 //
-// What must always hold: what `GroupForming` has decided is on the disk before anybody is told.
+// What must always hold: what `ClusterBootstrap` has decided is on the disk before anybody is told.
 
 import LogFormat
 import Logging
 import RaftNode
 
 extension NodeLoop {
-  func form(_ file: FormingFile) {
-    do throws(FormingError) {
-      var forming = try GroupForming(
+  func form(_ file: BootstrapFile) {
+    do throws(BootstrapError) {
+      var forming = try ClusterBootstrap(
         settings.id, peers: settings.peers.map { ($0.id, $0.address) }, file: file)
       let effects = forming.start()
       stage = .forming(forming, file)
       announcement = forming.announcement
       meetPeers()
-      carryOut(effects)
+      execute(effects)
       if case .forming(let forming, _) = stage { tellWhoIsMissing(forming) }
     } catch {
-      finish(NodeError(code: .badSettings, message: error.message))
+      finish(NodeError(code: .invalidOptions, message: error.message))
     }
   }
 
-  private func tellWhoIsMissing(_ forming: GroupForming) {
+  private func tellWhoIsMissing(_ forming: ClusterBootstrap) {
     let missing = forming.missing
     guard !missing.isEmpty else { return }
     logger.notice(
@@ -30,23 +30,23 @@ extension NodeLoop {
       metadata: ["nodes": "\(missing.map(String.init).joined(separator: " "))"])
   }
 
-  func change(_ body: (inout GroupForming) -> [GroupForming.Effect]) {
+  func change(_ body: (inout ClusterBootstrap) -> [ClusterBootstrap.Effect]) {
     guard case .forming(var forming, let file) = stage else { return }
     let missing = forming.missing
     let effects = body(&forming)
     stage = .forming(forming, file)
     announcement = forming.announcement
     if forming.missing != missing { tellWhoIsMissing(forming) }
-    carryOut(effects)
+    execute(effects)
   }
 
-  private func carryOut(_ effects: [GroupForming.Effect]) {
+  private func execute(_ effects: [ClusterBootstrap.Effect]) {
     for effect in effects {
       guard case .forming(let forming, let file) = stage else { return }
-      let (directory, settings, seed) = (directory, settings, host.draw())
+      let (directory, settings, seed) = (directory, settings, host.nextRandom())
       switch effect {
       case .save(let founders):
-        let agreed = FormingFile(incarnation: file.incarnation, founders: founders)
+        let agreed = BootstrapFile(incarnation: file.incarnation, founders: founders)
         stage = .forming(forming, agreed)
         onDisk {
           try agreed.write(in: directory)
@@ -58,7 +58,7 @@ extension NodeLoop {
         logger.notice("the group is formed", metadata: ["group": "\(UID(ofGroupOf: founders))"])
         stage = .opening
         onDisk {
-          try NodeOpener.form(founders, file, in: directory, options: settings.options, seed: seed)
+          try NodeOpener.form(founders, file, in: directory, options: settings.node, seed: seed)
         } then: { [self] in
           open(UID(ofGroupOf: founders))
         }

@@ -8,35 +8,35 @@ import Logging
 import RaftNode
 
 extension NodeLoop {
-  func join(_ file: FormingFile) {
+  func join(_ file: BootstrapFile) {
     guard file.founders == nil else {
       return finish(
         NodeError(
-          code: .badSettings,
+          code: .invalidOptions,
           message:
             "the node of \(settings.path) has agreed to found a group, and may not join another: start it as "
             + "before, or choose an empty directory"))
     }
     stage = .joining(file)
-    announcement = Announcement(id: settings.id, incarnation: file.incarnation)
+    announcement = PeerIdentity(id: settings.id, incarnation: file.incarnation)
     meetPeers()
     logger.notice(
       "asking for the group to join",
       metadata: ["at": "\(settings.join.map(\.address).joined(separator: " "))"])
-    host.reach(settings.join.map { PeerAddress(id: 0, host: $0.host, port: $0.port) })
+    host.connect(settings.join.map { PeerAddress(id: 0, host: $0.host, port: $0.port) })
   }
 
   /// Somebody answers where members of the group should be.
   ///
   /// - Returns: why to ask elsewhere, or later again; nil if that was a member.
-  func join(_ other: Announcement) -> String? {
+  func join(_ other: PeerIdentity) -> String? {
     guard case .joining(let file) = stage else { return nil }
     guard other.isFormed, let group = other.group else {
       return "node \(other.id) is there, and belongs to no group itself yet"
     }
-    host.leave(0)
+    host.disconnect(0)
     stage = .opening
-    let (directory, options, seed) = (directory, settings.options, host.draw())
+    let (directory, options, seed) = (directory, settings.node, host.nextRandom())
     onDisk {
       try NodeOpener.join(group, file, in: directory, options: options, seed: seed)
     } then: { [self] in

@@ -11,7 +11,7 @@ import Raft
 import RaftNode
 
 /// What the state machine is doing.
-enum MachineState {
+enum ApplyState {
   case idle
   case applying
   /// Nobody knows what it has: it is given nothing more.
@@ -85,7 +85,7 @@ extension NodeLoop {
       if failure.error.code != .compacted {
         logger.warning("entries cannot be read now", metadata: ["error": "\(failure.error)"])
       }
-      if !failure.error.isPassing, case .member(let member) = stage {
+      if !failure.error.isTransient, case .member(let member) = stage {
         step(.unreadable(member.node.applied + 1, isVital: true))
       }
       host.execute(at: host.now + .seconds(1)) { [self] in
@@ -125,7 +125,7 @@ extension NodeLoop {
     guard case .member(let member) = stage else { return }
     metrics.record(member.node.status, member.node.storage)
     let (machine, now, known) = (machine, host.now, applyTarget)
-    let patience = settings.options.raft.electionTimeoutMax
+    let patience = settings.node.raft.electionTimeoutMax
     // What is there and not applied yet comes, however long that takes.
     host.execute(on: .machine) { machine.giveUp(behind: known, since: now - patience) }
     host.execute(at: now + .seconds(1)) { [self] in everySecond() }
@@ -166,7 +166,7 @@ extension NodeLoop {
       _ = snapshots.takeCapture()
     case .failure(let error):
       let reason = "the state machine was not captured: \(error)"
-      tell(.snapshotTrouble(reason))
+      tell(.snapshotFailed(reason))
       snapshots.fail(ReplicatedLogError(.storage, reason))
       captureIfAsked()
     }

@@ -8,14 +8,14 @@ import Raft
 import RaftNode
 
 /// A node that is to become a member, and has not said yet who it is.
-struct Candidate {
+struct PendingMember {
   let address: PeerAddress
   let suffrage: Suffrage
   let replaced: NodeID?
   let reply: Reply<LogPosition>
 
   /// What becomes of it now that it has answered.
-  func wish(for other: Announcement, in members: Configuration) -> MemberChange {
+  func wish(for other: PeerIdentity, in members: Configuration) -> MemberChange {
     if let known = members[other.id], replaced == nil,
       suffrage == .joining || known.suffrage == .learner
     {
@@ -32,8 +32,8 @@ extension NodeLoop {
   /// How long a node has to answer before it is not added.
   private static let patience = Duration.seconds(5)
 
-  func change(_ change: MembershipChange, _ reply: @escaping Requests.OutcomeReply) {
-    guard case .member = stage else { return reply(.refused(refusal)) }
+  func change(_ change: MembershipChange, _ reply: @escaping PendingRequests.OutcomeReply) {
+    guard case .member = stage else { return reply(.rejected(refusal)) }
     step(.changeMembers(requests.begin(change: reply), change))
   }
 
@@ -59,13 +59,13 @@ extension NodeLoop {
   func remove(_ id: NodeID, _ reply: Reply<LogPosition>) {
     guard let members = members(reply) else { return }
     guard members[id] != nil else { return reply.fail(.noMember(id)) }
-    change(.change([.remove(id)])) { reply.give($0.result) }
+    change(.change([.remove(id)])) { reply.complete($0.result) }
   }
 
   func promote(_ id: NodeID, _ reply: Reply<LogPosition>) {
     guard let members = members(reply) else { return }
     guard let member = members[id] else { return reply.fail(.noMember(id)) }
-    change(.change([.joining(member)])) { reply.give($0.result) }
+    change(.change([.joining(member)])) { reply.complete($0.result) }
   }
 
   // MARK: New ones
@@ -91,15 +91,15 @@ extension NodeLoop {
             .invalidRequest,
             "node \(peer.id) is this one, and not at \(peer.address): start it there first"))
       }
-      return change(.change([.address(peer.id, peer.address)])) { reply.give($0.result) }
+      return change(.change([.address(peer.id, peer.address)])) { reply.complete($0.result) }
     }
     guard candidate == nil else {
       return reply.fail(
         ReplicatedLogError(.invalidRequest, "another node is being added: ask again in a moment"))
     }
-    candidate = Candidate(address: peer, suffrage: suffrage, replaced: old, reply: reply)
+    candidate = PendingMember(address: peer, suffrage: suffrage, replaced: old, reply: reply)
     // Whoever has this id and speaks to this node is not disturbed.
-    host.reach([PeerAddress(id: 0, host: peer.host, port: peer.port)])
+    host.connect([PeerAddress(id: 0, host: peer.host, port: peer.port)])
     ask(reply, until: host.now + Self.patience)
   }
 
@@ -119,12 +119,12 @@ extension NodeLoop {
   /// The one that is to be added is not.
   func turnAway(_ reason: String) {
     guard let candidate = candidate.take() else { return }
-    host.leave(0)
+    host.disconnect(0)
     candidate.reply.fail(ReplicatedLogError(.invalidRequest, "nothing was changed: \(reason)"))
   }
 
   /// Somebody is where a node is to be added.
-  func welcome(_ other: Announcement) {
+  func welcome(_ other: PeerIdentity) {
     guard let candidate else { return }
     let peer = candidate.address
     guard other.id == peer.id else {
@@ -140,8 +140,10 @@ extension NodeLoop {
       )
     }
     self.candidate = nil
-    host.leave(0)
-    change(.change([candidate.wish(for: other, in: members)])) { candidate.reply.give($0.result) }
+    host.disconnect(0)
+    change(.change([candidate.wish(for: other, in: members)])) {
+      candidate.reply.complete($0.result)
+    }
   }
 }
 

@@ -11,7 +11,7 @@ extension NodeLoop: PeerDelegate {
     return hello
   }
 
-  var groupHeard: UID? {
+  var acceptedGroup: UID? {
     if case .member(let member) = stage { member.node.group } else { nil }
   }
 
@@ -21,7 +21,7 @@ extension NodeLoop: PeerDelegate {
     return answer
   }
 
-  func greeted(by hello: Hello) -> String? {
+  func validateHandshake(by hello: Hello) -> String? {
     if let refusal = meet(hello) { return refusal }
     if announcement.isFormed, hello.announcement.isFormed {
       addresses.call(from: hello.announcement, at: hello.address)
@@ -41,7 +41,7 @@ extension NodeLoop: PeerDelegate {
     return nil
   }
 
-  func greeted(_ hello: Hello, at place: PeerAddress) -> String? {
+  func validateHandshake(_ hello: Hello, at place: PeerAddress) -> String? {
     if let refusal = meet(hello) {
       if place.id == 0 { turnAway(refusal) }
       return refusal
@@ -57,7 +57,7 @@ extension NodeLoop: PeerDelegate {
     return nil
   }
 
-  func isMember(_ peer: Announcement) -> Bool {
+  func isMember(_ peer: PeerIdentity) -> Bool {
     guard case .member(let member) = stage else { return false }
     return member.node.incarnation(of: peer.id) == peer.incarnation
   }
@@ -78,11 +78,13 @@ extension NodeLoop: PeerDelegate {
     return fault
   }
 
-  func hears(_ peer: NodeID, from incarnation: UID) { step(.hears(peer, from: incarnation)) }
+  func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {
+    step(.hears(peer, from: incarnation))
+  }
 
   func lost(_ peer: NodeID) { step(.unreachable(peer)) }
 
-  func fellSilent(_ peer: Announcement) {
+  func inboundClosed(_ peer: PeerIdentity) {
     addresses.hangUp(peer.incarnation)
     reachPeers()
     lost(peer.id)

@@ -7,11 +7,11 @@ import RaftNode
 
 extension NodeLoop {
   /// Entries for the log; from any thread.
-  func submit(_ item: consuming Intake.Item) {
+  func submit(_ item: consuming ProposalQueue.Item) {
     // Before it is together with those of others.
-    let limit = settings.options.engine.entryBytesMax
+    let limit = settings.node.engine.entryBytesMax
     if let refusal = Node.refusal(of: item.payloads, entryBytesMax: limit) {
-      return item.reply(.refused(refusal))
+      return item.reply(.rejected(refusal))
     }
     guard intake.add(item) else { return }
     let isAsked = host.execute { [self] in proposeMore() }
@@ -44,26 +44,30 @@ extension NodeLoop {
   }
 
   /// Reports the outcome of a proposal, a membership change or a leadership transfer.
-  func resolve(_ id: RequestID, _ outcome: Outcome) {
+  func resolve(_ id: RequestID, _ outcome: RequestOutcome) {
     if let (group, since) = requests.take(group: id) {
       departures.arrived(group.count, since: since, waiting: intake.count, at: host.now)
       resolve(group, outcome)
     } else if let reply = requests.take(id) {
-      if case .refused = outcome { refuse { reply(outcome) } } else { reply(outcome) }
+      if case .rejected = outcome { refuse { reply(outcome) } } else { reply(outcome) }
     }
   }
 
-  private func resolve(_ group: Intake.Group, _ outcome: Outcome) {
+  private func resolve(_ group: ProposalQueue.ProposalBatch, _ outcome: RequestOutcome) {
     if leaderWait.retries(group, after: outcome) { return scheduleRetry() }
-    if case .refused = outcome { refuse { group.resolve(outcome) } } else { group.resolve(outcome) }
+    if case .rejected = outcome {
+      refuse { group.resolve(outcome) }
+    } else {
+      group.resolve(outcome)
+    }
   }
 
-  private func propose(_ group: Intake.Group) {
-    if takesPart {
+  private func propose(_ group: ProposalQueue.ProposalBatch) {
+    if isActiveMember {
       departures.left(group.count, at: host.now)
       step(.propose(requests.begin(group, at: host.now), group.payloads, fence: group.fence))
     } else {
-      resolve(group, .refused(refusal))
+      resolve(group, .rejected(refusal))
     }
   }
 
@@ -88,22 +92,22 @@ extension NodeLoop {
 
   /// Looks again, unless that is going to happen anyway.
   private func proposeMore(at time: Duration) {
-    if let nextLook, nextLook <= time { return }
-    nextLook = time
+    if let batchDeadline, batchDeadline <= time { return }
+    batchDeadline = time
     host.execute(at: time) { [self] in
-      if nextLook == time { nextLook = nil }
+      if batchDeadline == time { batchDeadline = nil }
       proposeMore()
     }
   }
 
   /// False for a node that does not belong to the group yet, or any more: whoever asked it for anything would wait until it
   /// has the log.
-  private var takesPart: Bool {
-    if case .member(let member) = stage { member.node.takesPart } else { false }
+  private var isActiveMember: Bool {
+    if case .member(let member) = stage { member.node.isActiveMember } else { false }
   }
 
   /// Why a node that is no member, or none any more, does nothing.
-  var refusal: Refusal {
+  var refusal: RejectionReason {
     switch stage {
     case .over: .halted(halt)
     case .member(let member): .notLeader(hint: member.node.status.leader)
@@ -112,23 +116,23 @@ extension NodeLoop {
   }
 
   /// At which index is a read linearizable?
-  func read(_ reply: @escaping Requests.IndexReply) {
-    guard takesPart else {
+  func read(_ reply: @escaping PendingRequests.IndexReply) {
+    guard isActiveMember else {
       let refusal = refusal
       return refuse { reply(.failure(ReplicatedLogError(refusal))) }
     }
     step(.read(requests.begin(read: reply)))
   }
 
-  func transfer(to target: NodeID, _ reply: @escaping Requests.OutcomeReply) {
-    guard case .member = stage else { return reply(.refused(refusal)) }
+  func transfer(to target: NodeID, _ reply: @escaping PendingRequests.OutcomeReply) {
+    guard case .member = stage else { return reply(.rejected(refusal)) }
     step(.transfer(requests.begin(change: reply), to: target))
   }
 
   // MARK: Following the log
 
   /// Entries from `index` on, as soon as one is committed, and where to go on.
-  func follow(from index: LogIndex, _ reply: Reply<FollowedEntries>) {
+  func follow(from index: LogIndex, _ reply: Reply<CommittedPage>) {
     guard case .member(let member) = stage else {
       if case .over = stage { return reply.fail(.stopped) }
       return followers.append((index, reply))
@@ -145,7 +149,7 @@ extension NodeLoop {
     let directory = directory
     host.execute(on: .reader) { [self] in
       do throws(LogError) {
-        reply.succeed(try FollowedEntries(source.read(bytesMax: 1 << 20, in: directory, sentIndex)))
+        reply.succeed(try CommittedPage(source.read(bytesMax: 1 << 20, in: directory, sentIndex)))
       } catch {
         let error = error
         let isTaken = host.execute { [self] in cannotFollow(from: index, error, reply) }
@@ -157,10 +161,10 @@ extension NodeLoop {
   /// Entries were not there, or are damaged: the log has let go of them, or they come back, if there is anybody who has
   /// them.
   private func cannotFollow(
-    from index: LogIndex, _ error: LogError, _ reply: Reply<FollowedEntries>
+    from index: LogIndex, _ error: LogError, _ reply: Reply<CommittedPage>
   ) {
     guard case .member(let member) = stage else { return reply.fail(.stopped) }
-    if !error.isPassing { step(.unreadable(index, isVital: false)) }
+    if !error.isTransient { step(.unreadable(index, isVital: false)) }
     if member.node.isAlone, member.node.isKnownToLack(index) {
       return reply.fail(ReplicatedLogError(.storage, "\(error)"))
     }
@@ -174,7 +178,7 @@ extension NodeLoop {
   }
 
   /// Tells those who wait for something that is there now.
-  func tellWhoWaits(_ member: MemberNode) {
+  func notifyWaiters(_ member: MemberNode) {
     snapshots.look(kept: member.node.snapshotIndex, isTaking: member.node.isTakingSnapshot)
     captureIfAsked()
     if scrubs.areAwaited, !member.node.isHealing {
@@ -206,7 +210,7 @@ extension NodeLoop {
 }
 
 /// Committed entries, without those that are the protocol's own.
-struct FollowedEntries: Sendable {
+struct CommittedPage: Sendable {
   private(set) var entries: [CommittedEntry] = []
   /// Where the next ones begin.
   private(set) var next: LogIndex

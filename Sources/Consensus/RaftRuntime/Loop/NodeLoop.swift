@@ -20,21 +20,21 @@ final class NodeLoop: @unchecked Sendable {
   enum Stage {
     /// The directory is being looked at, or opened.
     case opening
-    case forming(GroupForming, FormingFile)
+    case forming(ClusterBootstrap, BootstrapFile)
     /// It asks for the group that it is to join.
-    case joining(FormingFile)
+    case joining(BootstrapFile)
     case member(MemberNode)
     /// Nothing more comes of it.
     case over
   }
 
-  let settings: NodeSettings
+  let settings: ReplicatedLogOptions
   let host: any NodeHost
   let directory: any StorageDirectory
   /// The same, for what can take its time.
   let pacedDirectory: any StorageDirectory
-  let pace: Pace
-  let machine: any MachineHosting
+  let pace: IOThrottle
+  let machine: any AnyApplier
   /// Of the lanes that read the log piece by piece: for the state machine, and for others.
   let (appliedIndex, sentIndex) = (BatchIndex(), BatchIndex())
   let logger: Logger
@@ -42,32 +42,32 @@ final class NodeLoop: @unchecked Sendable {
   let lanes: [NodeLane: DiskLane]
   var stage = Stage.opening
   /// How this node stands; it meets nobody before it knows.
-  var announcement: Announcement
+  var announcement: PeerIdentity
   private var hasMet = false
   var addresses: AddressBook
-  var book = PeerBook()
-  var candidate: Candidate?
-  let intake: Intake
+  var book = PeerRegistry()
+  var candidate: PendingMember?
+  let intake: ProposalQueue
   var leaderWait: LeaderWait
   /// Reads and administrative requests that wait for their next attempt, one per calling task.
   var retryWaiters: [Reply<Void>] = []
   var isRetryScheduled = false
-  var requests = Requests()
+  var requests = PendingRequests()
   var snapshots = SnapshotRequests()
   var scrubs = ScrubRequests()
   /// Refusals on their way back.
   private var refusals: [() -> Void] = []
   var isProposing = false
-  var departures = Departures()
+  var departures = BatchingPolicy()
   /// When the loop looks again at what gathers; nil if it does not.
-  var nextLook: Duration?
+  var batchDeadline: Duration?
   /// Those who wait for entries that are not committed yet.
-  var followers: [(index: LogIndex, reply: Reply<FollowedEntries>)] = []
+  var followers: [(index: LogIndex, reply: Reply<CommittedPage>)] = []
   /// Those whose entries could not be read, and who try again in a moment.
-  var stalled: [(index: LogIndex, reply: Reply<FollowedEntries>)] = []
+  var stalled: [(index: LogIndex, reply: Reply<CommittedPage>)] = []
   /// Up to where the state machine may have the log.
   var applyTarget: LogIndex = 0
-  var machineState = MachineState.idle
+  var machineState = ApplyState.idle
   /// The last entry that somebody here wants applied.
   var awaited: LogIndex = 0
   /// When the machine is given what nobody waits for.
@@ -90,16 +90,16 @@ final class NodeLoop: @unchecked Sendable {
   private let ended: @Sendable ((any Error)?) -> Void
 
   init(
-    _ settings: NodeSettings, host: any NodeHost, directory: any StorageDirectory,
-    machine: any MachineHosting, ended: @escaping @Sendable ((any Error)?) -> Void
+    _ settings: ReplicatedLogOptions, host: any NodeHost, directory: any StorageDirectory,
+    machine: any AnyApplier, ended: @escaping @Sendable ((any Error)?) -> Void
   ) {
     self.settings = settings
     self.host = host
     self.directory = directory
     self.machine = machine
     self.ended = ended
-    let pace = Pace(now: { host.now }, rest: { host.rest($0) })
-    let paced = PacedDirectory(directory, pace)
+    let pace = IOThrottle(now: { host.now }, rest: { host.sleep($0) })
+    let paced = ThrottledDirectory(directory, pace)
     self.pace = pace
     pacedDirectory = paced
     lanes = Dictionary(
@@ -111,9 +111,9 @@ final class NodeLoop: @unchecked Sendable {
     self.logger = logger
     metrics = NodeMetrics(settings.id, settings.metrics)
     addresses = AddressBook(of: settings.id, hints: settings.peers)
-    intake = Intake(ProposalCounts(settings.id, settings.metrics))
+    intake = ProposalQueue(ProposalCounts(settings.id, settings.metrics))
     leaderWait = LeaderWait(intake, timeout: settings.leaderTimeout)
-    announcement = Announcement(id: settings.id, incarnation: UID(high: 0, low: 0))
+    announcement = PeerIdentity(id: settings.id, incarnation: UID(high: 0, low: 0))
   }
 
   // MARK: Beginning
@@ -140,11 +140,11 @@ final class NodeLoop: @unchecked Sendable {
     guard let own = settings.own else {
       return finish(
         NodeError(
-          code: .badSettings,
+          code: .invalidOptions,
           message: "the peers do not name node \(settings.id), which this one is: name all nodes"))
     }
     hasMet = true
-    host.meet(as: own, self)
+    host.listen(as: own, self)
     reachPeers()
   }
 
@@ -152,8 +152,8 @@ final class NodeLoop: @unchecked Sendable {
   func reachPeers() {
     guard hasMet else { return }
     let changes = addresses.changes()
-    for peer in changes.left { host.leave(peer) }
-    for places in changes.reached { host.reach(places) }
+    for peer in changes.left { host.disconnect(peer) }
+    for places in changes.reached { host.connect(places) }
   }
 
   private func reachMembers(_ member: MemberNode) {
@@ -182,13 +182,13 @@ final class NodeLoop: @unchecked Sendable {
 
   func open(_ group: UID) {
     let (settings, directory, machine, seed, now) = (
-      settings, directory, machine, host.draw(), host.now
+      settings, directory, machine, host.nextRandom(), host.now
     )
     // The machine takes its state on its own lane, before it is given anything else there.
     host.execute(on: .machine) { [self] in
       let result = Result {
         let opened = try NodeOpener.open(
-          settings.id, directory, group: group, options: settings.options, seed: seed)
+          settings.id, directory, group: group, options: settings.node, seed: seed)
         let damaged = opened.damagedSnapshots
         let applied = try Self.begin(machine, with: opened.snapshot)
         return (MemberNode(opened.start(applied: applied, seed: ~seed, at: now)), damaged)
@@ -204,7 +204,7 @@ final class NodeLoop: @unchecked Sendable {
   }
 
   private static func begin(
-    _ machine: any MachineHosting, with snapshot: SnapshotFile?
+    _ machine: any AnyApplier, with snapshot: SnapshotFile?
   ) throws -> LogIndex {
     do {
       return try machine.open(snapshot)
@@ -232,7 +232,7 @@ final class NodeLoop: @unchecked Sendable {
     {
       return finish(
         NodeError(
-          code: .badSettings,
+          code: .invalidOptions,
           message: "\(settings.path) is the directory of node \(own.id), and this is node "
             + "\(settings.id): start each node with its own"))
     }
@@ -254,7 +254,7 @@ final class NodeLoop: @unchecked Sendable {
         "this member may have forgotten something: it does not lead until its log is whole again",
         metadata: ["mark": "\(mark)"])
     }
-    announcement = Announcement(
+    announcement = PeerIdentity(
       id: settings.id, incarnation: member.incarnation, group: member.node.group, isFormed: true)
     meetPeers()
     reachMembers(member)
@@ -274,7 +274,7 @@ final class NodeLoop: @unchecked Sendable {
     member.isStepping = true
     while let next = member.events.popFirst() {
       for effect in member.step(next, at: host.now) {
-        carryOut(effect, member)
+        execute(effect, member)
         // An effect may have ended the node, and its threads.
         guard case .member = stage else { return }
       }
@@ -282,10 +282,10 @@ final class NodeLoop: @unchecked Sendable {
     member.isStepping = false
     reachMembers(member)
     // Without one the log cannot let go of anything.
-    if member.node.isTakingSnapshot { pace.hurry(member.node.isShortOfRoom) }
+    if member.node.isTakingSnapshot { pace.hurry(member.node.isLowOnSpace) }
     // Whoever waits for an entry knows by now where it is: the machine tells them what it gives.
     applyMore(member)
-    tellWhoWaits(member)
+    notifyWaiters(member)
     proposeMore()
     host.flush()
     scheduleWake(member)
@@ -302,12 +302,12 @@ final class NodeLoop: @unchecked Sendable {
     }
   }
 
-  private func carryOut(_ effect: NodeEffect, _ member: MemberNode) {
+  private func execute(_ effect: NodeEffect, _ member: MemberNode) {
     switch effect {
     case .send(let packet):
       if !host.send(packet) { member.events.append(.notSent(packet.envelope)) }
     case .sendChunk(let envelope, let file): sendChunk(envelope, file)
-    case .carryOut(let lane, let job): carryOut(job, lanes[lane]!, on: HostLane(lane))
+    case .execute(let lane, let job): execute(job, lanes[lane]!, on: HostLane(lane))
     case .fetch(let fetch, let source, let bytesMax): self.fetch(fetch, source, bytesMax)
     case .examine(let uid, let examination): examine(uid, examination)
     case .inspect(let arrival): inspect(arrival)
@@ -347,16 +347,16 @@ final class NodeLoop: @unchecked Sendable {
       metrics.heals.increment()
       scrubs.healed(file)
       tell(effect)
-    case .stranger, .fullDisk, .snapshotTrouble, .resigned: tell(effect)
+    case .stranger, .fullDisk, .snapshotFailed, .resigned: tell(effect)
     }
   }
 
-  private func carryOut(_ job: DiskJob, _ disk: DiskLane, on lane: HostLane) {
+  private func execute(_ job: DiskJob, _ disk: DiskLane, on lane: HostLane) {
     let writes = lane == .writer ? metrics.writes : nil
     host.execute(on: lane) { [self] in
       let begin = host.now
       if lane == .writer { pace.wrote() }
-      let error = disk.carryOut(job)
+      let error = disk.execute(job)
       writes?.record(host.now - begin)
       host.execute { [self] in step(.finished(job.id, error)) }
     }
@@ -372,7 +372,7 @@ final class NodeLoop: @unchecked Sendable {
     }
   }
 
-  private func examine(_ uid: UID, _ examination: SegmentExamination) {
+  private func examine(_ uid: UID, _ examination: SegmentScrub) {
     let directory = pacedDirectory
     // That takes as long as the disk takes for a whole segment: nobody waits behind it.
     host.execute(on: .capture) { [self] in
@@ -385,7 +385,7 @@ final class NodeLoop: @unchecked Sendable {
   }
 
   /// Reads a segment that has arrived; who waits for that are its sender and this node.
-  private func inspect(_ arrival: SegmentArrival) {
+  private func inspect(_ arrival: IncomingSegment) {
     let directory = directory
     host.execute(on: .reader) { [self] in
       let result = Result { () throws(LogError) in try arrival.run(in: directory) }
@@ -411,7 +411,7 @@ final class NodeLoop: @unchecked Sendable {
 
   private func verify(_ file: String, _ info: SnapshotInfo, _ group: UID) {
     // Whoever reads for followers is not kept from it by all of this node's own state.
-    let isOwn = file == SnapshotScribe.file || SnapshotName(file) != nil
+    let isOwn = file == SnapshotWriter.file || SnapshotName(file) != nil
     let directory = isOwn ? pacedDirectory : directory
     host.execute(on: isOwn ? .capture : .reader) { [self] in
       let isSound = SnapshotFile.holds(info, file, group: group, in: directory)
@@ -455,7 +455,7 @@ final class NodeLoop: @unchecked Sendable {
     case .healed(let file): logger.notice("a damaged file is mended", metadata: ["file": "\(file)"])
     case .resigned(let reason):
       logger.notice("this node leads no longer", metadata: ["reason": "\(reason)"])
-    case .snapshotTrouble(let reason):
+    case .snapshotFailed(let reason):
       // It is tried again, for as long as that takes.
       guard reason != snapshots.trouble else { return }
       snapshots.trouble = reason
@@ -485,7 +485,7 @@ final class NodeLoop: @unchecked Sendable {
   func finish(_ error: (any Error)?) {
     if case .over = stage { return }
     stage = .over
-    host.part()
+    host.closeAll()
     tellRefusals()
     for tell in requests.takeAll() { tell() }
     snapshots.end()
@@ -508,7 +508,7 @@ final class NodeLoop: @unchecked Sendable {
 private struct HostRandom: RandomNumberGenerator {
   let host: any NodeHost
 
-  func next() -> UInt64 { host.draw() }
+  func next() -> UInt64 { host.nextRandom() }
 }
 
 extension HostLane {

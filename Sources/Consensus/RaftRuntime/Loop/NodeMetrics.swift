@@ -64,7 +64,7 @@ struct NodeMetrics {
 
   func leaderChanged() { terms.increment() }
 
-  mutating func record(_ status: Status, _ storage: NodeStorage) {
+  mutating func record(_ status: Status, _ storage: StorageStatus) {
     term.record(status.hardState.term)
     isLeader.record(status.role == .leader ? 1 : 0)
     hasLeader.record(status.leader == nil ? 0 : 1)
@@ -110,11 +110,11 @@ package struct ProposalCounts: Sendable {
     unknownOutcomes = counter("unknown_outcomes")
   }
 
-  func count(_ outcome: Outcome, of entries: Int) {
+  func count(_ outcome: RequestOutcome, of entries: Int) {
     proposals.increment(by: entries)
     switch outcome {
     case .done: break
-    case .refused: refusals.increment(by: entries)
+    case .rejected: refusals.increment(by: entries)
     case .unknown: unknownOutcomes.increment(by: entries)
     }
   }

@@ -22,10 +22,10 @@ final class Promise<Value: Sendable, Failure: Error>: Sendable {
 
   private let state = Mutex(State())
 
-  func succeed(_ value: Value) { give(.success(value)) }
-  func fail(_ error: Failure) { give(.failure(error)) }
+  func succeed(_ value: Value) { complete(.success(value)) }
+  func fail(_ error: Failure) { complete(.failure(error)) }
 
-  func give(_ answer: Answer) {
+  func complete(_ answer: Answer) {
     let waiting = state.withLock { state -> [Waiter] in
       guard state.answer == nil else { return [] }
       state.answer = answer
@@ -36,7 +36,7 @@ final class Promise<Value: Sendable, Failure: Error>: Sendable {
   }
 
   /// Waits for the answer.
-  func take() async -> Answer {
+  func result() async -> Answer {
     guard let answer = await wait(as: 0) else { preconditionFailure("nobody ends this wait") }
     return answer
   }
@@ -94,7 +94,7 @@ extension Promise where Failure == ReplicatedLogError {
   /// Waits for what becomes of it. A task that is cancelled goes on at once.
   func value() async throws(ReplicatedLogError) -> Value {
     let answer = await withTaskCancellationHandler {
-      await take()
+      await result()
     } onCancel: {
       fail(.cancelled)
     }

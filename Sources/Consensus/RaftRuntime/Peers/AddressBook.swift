@@ -63,7 +63,7 @@ package struct AddressBook {
   }
 
   /// Somebody of the group has greeted, and says where it is reached.
-  package mutating func call(from other: Announcement, at address: String) {
+  package mutating func call(from other: PeerIdentity, at address: String) {
     guard let place = PeerAddress("\(other.id)=\(address)") else { return }
     let caller = Caller(place: place, incarnation: other.incarnation)
     // Who comes again keeps its turn: two that claim one id, and say so in turn, would have a connection made each time.
@@ -141,7 +141,7 @@ package struct AddressBook {
   // MARK: Who answers
 
   /// Why somebody is not the one that is meant; nil if it is.
-  package func refusal(of other: Announcement) -> String? {
+  package func refusal(of other: PeerIdentity) -> String? {
     guard let incarnation = incarnation(of: other.id), incarnation != other.incarnation else {
       return nil
     }

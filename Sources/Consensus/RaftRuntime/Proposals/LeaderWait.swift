@@ -8,14 +8,14 @@ package struct LeaderWait {
   /// The time between two attempts.
   static let retryInterval = Duration.milliseconds(10)
 
-  private let queue: Intake
+  private let queue: ProposalQueue
   private let timeout: Duration
   /// The rejection that paused the queue; nil while batches may be proposed.
-  private var rejection: Refusal?
+  private var rejection: RejectionReason?
   /// The sequence number of the latest batch that is or may be in the log.
   private var lastAccepted: UInt64 = 0
 
-  package init(_ queue: Intake, timeout: Duration) {
+  package init(_ queue: ProposalQueue, timeout: Duration) {
     self.queue = queue
     self.timeout = timeout
   }
@@ -26,8 +26,10 @@ package struct LeaderWait {
   /// Records the outcome of a batch.
   ///
   /// - Returns: True if the batch was requeued. Otherwise the caller reports the outcome.
-  package mutating func retries(_ batch: Intake.Group, after outcome: Outcome) -> Bool {
-    guard case .refused(let reason) = outcome else {
+  package mutating func retries(_ batch: ProposalQueue.ProposalBatch, after outcome: RequestOutcome)
+    -> Bool
+  {
+    guard case .rejected(let reason) = outcome else {
       lastAccepted = max(lastAccepted, batch.sequence)
       return false
     }
@@ -43,7 +45,7 @@ package struct LeaderWait {
     guard let reason = rejection else { return }
     if !hasBatchesInFlight { rejection = nil }
     for batch in queue.removeExpired(at: now, timeout: timeout, orBefore: lastAccepted) {
-      batch.resolve(.refused(reason))
+      batch.resolve(.rejected(reason))
     }
   }
 }

@@ -23,7 +23,7 @@ where Base.Output: StorableOutput {
   /// - Parameters:
   ///   - command: what the machine within is given.
   ///   - patience: How long to keep retrying. The last attempt may wait for a leader for up to
-  ///     `NodeSettings.leaderTimeout` beyond that.
+  ///     `ReplicatedLogOptions.leaderTimeout` beyond that.
   /// - Throws: `sessionExpired`; `unknownOutcome` where time is up, and it may be done all the same: `repeat` says.
   public mutating func perform(
     _ command: Bytes, patience: Duration = .seconds(30)

@@ -67,8 +67,10 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
     }
   }
 
-  public mutating func endGroup(at index: LogIndex) throws { try base.endGroup(at: index) }
-  public var holdsAll: Bool { base.holdsAll }
+  public mutating func didApplyBatch(at index: LogIndex) throws {
+    try base.didApplyBatch(at: index)
+  }
+  public var allowsAutomaticSnapshots: Bool { base.allowsAutomaticSnapshots }
   public static var snapshots: SnapshotPolicy { Base.snapshots }
 
   public func capture() throws -> StateCapture {

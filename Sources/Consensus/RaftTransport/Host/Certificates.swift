@@ -18,11 +18,11 @@ public struct Certificates: Hashable, Sendable {
     self.authority = authority
   }
 
-  func encryption() throws(NodeError) -> Encryption {
-    do throws(Encryption.Failure) {
-      return try Encryption(certificate: certificate, key: key, authority: authority)
+  func encryption() throws(NodeError) -> ServerTLS {
+    do throws(ServerTLS.Failure) {
+      return try ServerTLS(certificate: certificate, key: key, authority: authority)
     } catch {
-      throw NodeError(code: .badSettings, message: "TLS: \(error)")
+      throw NodeError(code: .invalidOptions, message: "TLS: \(error)")
     }
   }
 }

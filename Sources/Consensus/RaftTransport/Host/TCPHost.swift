@@ -21,7 +21,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   private let workers: [HostLane: Worker]
   private let logger: Logger
   /// Nil where everybody may listen.
-  package let encryption: Encryption?
+  package let encryption: ServerTLS?
   /// True once the loop takes nothing more.
   private let isOver = Mutex(false)
   /// What the loop is to do: what comes together is one task of it. Apart from the lock above, which is held while the loop is
@@ -62,7 +62,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package var now: Duration { BootClock.now }
   package var timeOfDay: UInt64 { WallClock.milliseconds }
   package var isOnLoop: Bool { loop.inEventLoop }
-  package func draw() -> UInt64 { UInt64.random(in: 0 ... .max) }
+  package func nextRandom() -> UInt64 { UInt64.random(in: 0 ... .max) }
 
   @discardableResult
   package func execute(_ work: @escaping @Sendable () -> Void) -> Bool {
@@ -96,9 +96,9 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     workers[lane]!.enqueue(work)
   }
 
-  package func rest(_ time: Duration) { BlockingThread.sleep(for: time) }
+  package func sleep(_ time: Duration) { BlockingThread.sleep(for: time) }
 
-  package func end() async {
+  package func shutdown() async {
     isOver.withLock { $0 = true }
     // What the loop had taken may give lanes something to do.
     try? await loop.submit {}.get()
@@ -108,7 +108,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   // MARK: Peers
 
-  package func meet(as own: PeerAddress, _ delegate: any PeerDelegate) {
+  package func listen(as own: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
     PeerListener(logger: logger, delegate: delegate, encryption: encryption).listen(
       on: own, loop: loop
@@ -124,7 +124,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     }
   }
 
-  package func reach(_ places: [PeerAddress]) {
+  package func connect(_ places: [PeerAddress]) {
     guard !hasParted, let delegate, let peer = places.first?.id else { return }
     if let link = links.first(where: { $0.peer == peer }) { return link.move(to: places) }
     let link = PeerLink(places, loop: loop, logger: logger, delegate: delegate) {
@@ -135,7 +135,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     if listener != nil { link.connect() }
   }
 
-  package func leave(_ peer: NodeID) {
+  package func disconnect(_ peer: NodeID) {
     guard let i = links.firstIndex(where: { $0.peer == peer }) else { return }
     links.remove(at: i).close()
   }
@@ -147,7 +147,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package func flush() { for link in links { link.flush() } }
   package func announce() { for link in links { link.announce() } }
 
-  package func part() {
+  package func closeAll() {
     hasParted = true
     for link in links { link.close() }
     listener?.close(promise: nil)

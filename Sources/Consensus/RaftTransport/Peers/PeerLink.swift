@@ -243,7 +243,7 @@ package final class PeerLink: @unchecked Sendable {
       return end(
         because: "node \(hello.announcement.id) listens there: check the addresses of the peers")
     }
-    if let refusal = delegate?.greeted(hello, at: places[0]) {
+    if let refusal = delegate?.validateHandshake(hello, at: places[0]) {
       return end(because: refusal)
     }
     guard case .greeting(let channel) = state else { return }

@@ -2,7 +2,7 @@
 //
 // What must always hold: nothing is heard before a greeting, which has to come soon; what a peer says is
 // said in its own name; who says what no node says is cut off, with the reason; whoever is no member keeps no member
-// out, and takes no more memory than `GuestLine` allows.
+// out, and takes no more memory than `LargeFrameLimiter` allows.
 
 import LogBuffers
 import LogFormat
@@ -20,11 +20,11 @@ package final class PeerListener: @unchecked Sendable {
 
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
-  private let encryption: Encryption?
+  private let encryption: ServerTLS?
   private let guestsMax: Int
   /// Those that are connected, in the order in which they came.
-  private var guests: [Guest] = []
-  private lazy var line = GuestLine { [weak self] in self?.isMember($0) ?? false }
+  private var guests: [InboundConnection] = []
+  private lazy var line = LargeFrameLimiter { [weak self] in self?.isMember($0) ?? false }
   /// Refusals that were logged, and when.
   private var told: [String: NIODeadline] = [:]
   private static let toldMax = 100
@@ -35,7 +35,7 @@ package final class PeerListener: @unchecked Sendable {
   /// - Parameter guestsMax: connections that are held; by default more than a group has members, and no
   ///   more than half of the descriptors that a process mostly may have: the log needs some.
   package init(
-    logger: Logger, delegate: any PeerDelegate, encryption: Encryption? = nil, guestsMax: Int = 512
+    logger: Logger, delegate: any PeerDelegate, encryption: ServerTLS? = nil, guestsMax: Int = 512
   ) {
     self.logger = logger
     self.delegate = delegate
@@ -58,9 +58,9 @@ package final class PeerListener: @unchecked Sendable {
         .recvAllocator,
         value: AdaptiveRecvByteBufferAllocator(minimum: 1024, initial: 2048, maximum: 1 << 20)
       )
-      .childChannelOption(Silence.option, value: Silence.limit)
-      .childChannelOption(Silence.idle, value: Silence.seconds)
-      .childChannelOption(Silence.interval, value: Silence.seconds)
+      .childChannelOption(TCPKeepalive.option, value: TCPKeepalive.limit)
+      .childChannelOption(TCPKeepalive.idle, value: TCPKeepalive.seconds)
+      .childChannelOption(TCPKeepalive.interval, value: TCPKeepalive.seconds)
       .childChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture { try self.receive(channel) }
       }
@@ -72,7 +72,7 @@ package final class PeerListener: @unchecked Sendable {
   /// - Throws: `FrameError` if there are too many.
   package func receive(_ channel: any Channel) throws {
     guard let delegate, makesRoom() else { throw FrameError(reason: "too many connections") }
-    let guest = Guest(channel)
+    let guest = InboundConnection(channel)
     guests.append(guest)
     channel.closeFuture.assumeIsolated().whenComplete { [self] _ in left(guest) }
     try encryption?.take(channel, from: .peers)
@@ -92,20 +92,22 @@ package final class PeerListener: @unchecked Sendable {
     return true
   }
 
-  private func isMember(_ guest: Guest) -> Bool {
+  private func isMember(_ guest: InboundConnection) -> Bool {
     guard let hello = guest.hello else { return false }
     return delegate?.isMember(hello.announcement) ?? false
   }
 
   /// More has come of something long. Members may say that at any time, and others one after the other: a node that lags
   /// behind may not know yet who leads it.
-  private func isArriving(from guest: Guest) {
+  private func isArriving(from guest: InboundConnection) {
     line.wait(guest)
-    if let peer = guest.peerToHear() { delegate?.hears(peer.id, from: peer.incarnation) }
+    if let peer = guest.peerToHear() {
+      delegate?.receivedPartialFrame(peer.id, from: peer.incarnation)
+    }
   }
 
   /// Something has arrived whole.
-  fileprivate func hasArrived(from guest: Guest) { line.leave(guest) }
+  fileprivate func hasArrived(from guest: InboundConnection) { line.leave(guest) }
 
   /// Whoever is refused tries again and again: that is said once a minute.
   fileprivate func isNews(_ refusal: String) -> Bool {
@@ -118,7 +120,7 @@ package final class PeerListener: @unchecked Sendable {
   }
 
   /// A directory speaks on one more connection: of too many the oldest ends.
-  fileprivate func speaks(_ guest: Guest) {
+  fileprivate func speaks(_ guest: InboundConnection) {
     let same = guests.filter { $0.incarnation == guest.incarnation }
     for old in same.dropLast(Self.connectionsMax) { old.channel.close(promise: nil) }
   }
@@ -127,7 +129,7 @@ package final class PeerListener: @unchecked Sendable {
   ///
   /// - Returns: true if its directory speaks on no other one.
   @discardableResult
-  fileprivate func left(_ guest: Guest) -> Bool {
+  fileprivate func left(_ guest: InboundConnection) -> Bool {
     guests.removeAll { $0 === guest }
     line.leave(guest)
     return !guests.contains { $0.incarnation == guest.incarnation }
@@ -138,7 +140,7 @@ private final class PeerHandler: ChannelInboundHandler {
   typealias InboundIn = PeerFrame
   typealias OutboundOut = ByteBuffer
 
-  private let guest: Guest
+  private let guest: InboundConnection
   private let listener: PeerListener
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
@@ -149,7 +151,8 @@ private final class PeerHandler: ChannelInboundHandler {
   private static let patienceTime = TimeAmount.seconds(5)
 
   init(
-    _ guest: Guest, _ listener: PeerListener, _ delegate: any PeerDelegate, _ logger: Logger
+    _ guest: InboundConnection, _ listener: PeerListener, _ delegate: any PeerDelegate,
+    _ logger: Logger
   ) {
     self.guest = guest
     self.listener = listener
@@ -166,7 +169,7 @@ private final class PeerHandler: ChannelInboundHandler {
     isOver = true
     patience?.cancel()
     guard listener.left(guest), let peer = guest.hello?.announcement else { return }
-    delegate?.fellSilent(peer)
+    delegate?.inboundClosed(peer)
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
@@ -186,7 +189,7 @@ private final class PeerHandler: ChannelInboundHandler {
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
     // A connection that breaks is nobody's fault.
-    if let reason = (error as? FrameError)?.reason ?? Encryption.refusal(error) {
+    if let reason = (error as? FrameError)?.reason ?? ServerTLS.refusal(error) {
       refuse(reason, context)
     } else {
       context.close(promise: nil)
@@ -200,7 +203,7 @@ private final class PeerHandler: ChannelInboundHandler {
     {
       return refuse("two nodes on one connection", context)
     }
-    if let refusal = delegate.greeted(by: hello) { return refuse(refusal, context) }
+    if let refusal = delegate.validateHandshake(by: hello) { return refuse(refusal, context) }
     patience?.cancel()
     let isNew = guest.hello == nil
     guest.hello = hello
@@ -213,7 +216,7 @@ private final class PeerHandler: ChannelInboundHandler {
       throw FormatError(.inconsistent, "a packet before the greeting")
     }
     // One that came too early is lost, as on any network.
-    guard let delegate, let group = delegate.groupHeard else { return }
+    guard let delegate, let group = delegate.acceptedGroup else { return }
     let packet = try Packet(decoding: bytes, group: group)
     guard packet.envelope.from == peer.id else {
       throw FormatError(

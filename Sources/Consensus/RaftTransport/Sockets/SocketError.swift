@@ -7,7 +7,7 @@ import SystemPackage
 package enum SocketError {
   /// The system's reason, where there is one: what stands around it says nothing more.
   package static func reason(of error: any Error) -> String {
-    if let refusal = Encryption.refusal(error) { return refusal }
+    if let refusal = ServerTLS.refusal(error) { return refusal }
     return switch error {
     case let error as NIOConnectionError:
       error.connectionErrors.first.map { reason(of: $0.error) }

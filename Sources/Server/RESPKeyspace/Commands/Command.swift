@@ -5,8 +5,8 @@
 
 /// Those that read are answered where they are asked; those that write go through the log first.
 package enum Command: Hashable, Sendable {
-  case query(Query)
-  case change(Change)
+  case query(ReadCommand)
+  case change(WriteCommand)
 
   /// - Parameter words: the name first; one at least.
   /// - Throws: `CommandError`, as Redis says it.
@@ -37,8 +37,8 @@ package enum Command: Hashable, Sendable {
 
   private init(_ command: KeyCommand, _ arguments: inout Arguments) throws(CommandError) {
     switch command.kind {
-    case .query(let name): self = .query(try Query(name, &arguments))
-    case .change(let name): self = .change(try Change(name, &arguments))
+    case .query(let name): self = .query(try ReadCommand(name, &arguments))
+    case .change(let name): self = .change(try WriteCommand(name, &arguments))
     }
   }
 }

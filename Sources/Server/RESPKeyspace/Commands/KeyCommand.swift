@@ -5,8 +5,8 @@ import LogBuffers
 /// A command on keys; `CommandSignature` has what clients ask about it.
 package struct KeyCommand: Sendable {
   enum Kind {
-    case query(Query.Name)
-    case change(Change.Name)
+    case query(ReadCommand.Name)
+    case change(WriteCommand.Name)
   }
 
   let kind: Kind
@@ -14,8 +14,8 @@ package struct KeyCommand: Sendable {
 
   private static let byLetters = Dictionary(
     uniqueKeysWithValues: CommandSignature.all.map { signature in
-      let change = Change.Name(rawValue: signature.name).map(Kind.change)
-      let kind = change ?? .query(Query.Name(rawValue: signature.name)!)
+      let change = WriteCommand.Name(rawValue: signature.name).map(Kind.change)
+      let kind = change ?? .query(ReadCommand.Name(rawValue: signature.name)!)
       return (
         letters(of: Array(signature.name.utf8).rawSpan)!,
         KeyCommand(kind: kind, arity: signature.arity)

@@ -8,7 +8,7 @@ import RaftSessions
 
 package indirect enum SessionRequest: Hashable, Sendable {
   case open
-  case perform(Change, number: UInt64, session: UInt64)
+  case perform(WriteCommand, number: UInt64, session: UInt64)
 
   /// True for a request that is one of these, whether or not it is well.
   package static func isMeant(by words: [[UInt8]]) -> Bool {

@@ -10,7 +10,7 @@ package enum PendingReply: Sendable {
   /// It was a change.
   case done(Reply)
   /// What is asked behind the last change, and the keys as they were then: a copy that shares what is the same.
-  case query(Query, Keyspace)
+  case query(ReadCommand, Keyspace)
   /// The answers to an EXEC, which are one.
   case exec([PendingReply])
 }

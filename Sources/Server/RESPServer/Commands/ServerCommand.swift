@@ -15,7 +15,7 @@ enum ServerCommand: String, CaseIterable {
   var signature: CommandSignature { Self.signatures[self]! }
 
   /// May be asked before the password.
-  var isForStrangers: Bool { [.hello, .auth, .reset, .quit].contains(self) }
+  var isAllowedBeforeAuth: Bool { [.hello, .auth, .reset, .quit].contains(self) }
 
   /// Done at once in a transaction as well.
   var endsOrBeginsTransaction: Bool {

@@ -7,7 +7,7 @@ import RESPKeyspace
 struct ServerParameters {
   private let values: [(name: String, value: String)]
 
-  init(_ server: ServerSettings) {
+  init(_ server: ServerOptions) {
     values = [
       // Every write is on a majority's disks before it is answered.
       ("appendonly", "yes"), ("appendfsync", "always"), ("save", ""),

@@ -5,7 +5,7 @@ import Raft
 
 /// What there is to say when somebody asks.
 struct ServerReport {
-  var settings: ServerSettings
+  var settings: ServerOptions
   var uptime: Duration
   var clients: Int
   var waitingClients: Int
@@ -27,7 +27,7 @@ struct ServerReport {
       (
         "Server",
         [
-          ("redis_version", ServerSettings.redisVersion), ("redis_mode", "standalone"),
+          ("redis_version", ServerOptions.redisVersion), ("redis_mode", "standalone"),
           ("raftlog_version", settings.version),
           ("uptime_in_seconds", "\(uptime.components.seconds)"),
         ]

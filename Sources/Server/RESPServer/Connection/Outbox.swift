@@ -7,7 +7,7 @@ import NIOCore
 
 struct Outbox {
   /// Behind the piece, once that is full.
-  private var answers = Deque<Answer>()
+  private var answers = Deque<OutboundReply>()
   /// Bytes of these, roughly.
   private var waitingBytes = 0
   /// Encoded already, and too little so far to go by itself.
@@ -22,7 +22,7 @@ struct Outbox {
   var isEmpty: Bool { answers.isEmpty }
   var heldBytes: Int { waitingBytes + piece.readableBytes }
 
-  mutating func add(_ answer: consuming Answer, _ encoder: ReplyEncoder) {
+  mutating func add(_ answer: consuming OutboundReply, _ encoder: ReplyEncoder) {
     if isEmpty, piece.readableBytes < Self.pieceBytes { return encode(answer, encoder) }
     waitingBytes += answer.size
     answers.append(answer)
@@ -43,7 +43,7 @@ struct Outbox {
     return piece
   }
 
-  private mutating func encode(_ answer: Answer, _ encoder: ReplyEncoder) {
+  private mutating func encode(_ answer: OutboundReply, _ encoder: ReplyEncoder) {
     switch answer {
     case .short(let reply, let version): encoder.encode(reply, version, to: &piece)
     case .long(var bytes):

@@ -19,8 +19,8 @@ package struct KeyspaceMachine: StateMachine {
 
   package private(set) var keyspace = Keyspace()
   /// Lines that somebody appended are nowhere but in the log.
-  package private(set) var holdsAll = true
-  let followers = StreamFollowers()
+  package private(set) var allowsAutomaticSnapshots = true
+  let followers = BlockedReaders()
 
   package init() {}
 
@@ -29,7 +29,7 @@ package struct KeyspaceMachine: StateMachine {
     let payload = entry.payload
     // Lines that somebody appended to the same log change no keys.
     guard let transaction = try CommittedTransaction(decoding: payload.span) else {
-      holdsAll = false
+      allowsAutomaticSnapshots = false
       return Output(index: entry.index, replies: [])
     }
     let streams = followers.isEmpty ? [] : transaction.appendedStreams

@@ -17,10 +17,11 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   typealias OutboundOut = ByteBuffer
 
   /// What the client waits for without an end, or for as long as it said.
-  private enum Vigil {
+  private enum BlockedState {
     case none
     /// Entries of streams, for so many milliseconds at most, or 0.
-    case entries(Conversation.Ticket, StreamFollower, patience: Int64, Scheduled<Void>? = nil)
+    case entries(
+      ConnectionStateMachine.Ticket, BlockedReader, patience: Int64, Scheduled<Void>? = nil)
     /// Copies of what it has written.
     case copies(Task<Void, Never>)
   }
@@ -28,8 +29,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   let id: UInt64
   private let service: ClientService
   private var context: ChannelHandlerContext?
-  private var conversation: Conversation
-  private var vigil = Vigil.none
+  private var conversation: ConnectionStateMachine
+  private var vigil = BlockedState.none
   private var isProceeding = false
   /// Others have their turn, and it comes back by itself.
   private var isPausing = false
@@ -42,9 +43,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var (unreadBytes, givenBytes) = (0, 0)
   private var heldBytes = 0
   /// Ends the connection of a client that reads nothing.
-  private var impatience: Scheduled<Void>?
+  private var writeStallTimer: Scheduled<Void>?
   /// Ends the connection of a client that does not take answers from which a copy of the keys is held.
-  private var debt: Scheduled<Void>?
+  private var drainTimer: Scheduled<Void>?
   /// The last entry that this client has written.
   private var lastWrite: LogIndex = 0
   private let since: Duration
@@ -64,7 +65,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   init(_ id: UInt64, _ service: ClientService) {
     self.id = id
     self.service = service
-    conversation = Conversation(Session(id: id, service.settings), service.encoder)
+    conversation = ConnectionStateMachine(ClientState(id: id, service.settings), service.encoder)
     since = service.host.now
     lastSeen = since
   }
@@ -87,8 +88,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   func channelInactive(context: ChannelHandlerContext) {
     stopWaiting()
-    impatience?.cancel()
-    debt?.cancel()
+    writeStallTimer?.cancel()
+    drainTimer?.cancel()
     conversation.abandon()
     _ = service.clients.hold(-heldBytes, of: 0)
     heldBytes = 0
@@ -115,8 +116,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   func channelWritabilityChanged(context: ChannelHandlerContext) {
-    impatience?.cancel()
-    impatience = nil
+    writeStallTimer?.cancel()
+    writeStallTimer = nil
     isWritable = context.channel.isWritable
     if isWritable { proceed() } else { waitForReader(left: .max) }
   }
@@ -125,7 +126,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private func waitForReader(left: Int) {
     let unsent = unsent
     guard unsent < left else { return cutOff("it does not read its replies") }
-    impatience = context?.eventLoop.scheduleTask(in: Self.patience) { [self] in
+    writeStallTimer = context?.eventLoop.scheduleTask(in: Self.patience) { [self] in
       waitForReader(left: unsent)
     }
   }
@@ -164,12 +165,12 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     case .run(let batch, let transaction, let ticket):
       let work =
         batch.isWrite
-        ? Errand.Work.write(
+        ? ClientOperation.Work.write(
           batch.entry(at: service.host.timeOfDay), count: batch.requests.count)
         : .read(batch)
-      Errand(work, of: self, ticket, transaction, service).begin()
+      ClientOperation(work, of: self, ticket, transaction, service).begin()
     case .lookUp(let pending, let ticket):
-      Errand(.lookUp(pending), of: self, ticket, nil, service).begin()
+      ClientOperation(.lookUp(pending), of: self, ticket, nil, service).begin()
     case .follow(let read, let ticket): follow(read, ticket)
     case .ask(let question, let ticket): ask(question, ticket)
     case .tell(let question): conversation.add(service.answer(question, of: self))
@@ -196,26 +197,26 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     conversation.reuse(piece)
   }
 
-  func isWaiting(for ticket: Conversation.Ticket) -> Bool {
+  func isWaiting(for ticket: ConnectionStateMachine.Ticket) -> Bool {
     conversation.isUnderWay(ticket.number)
   }
 
   /// An errand is done; only the one that is under way counts.
-  func finish(_ ticket: Conversation.Ticket, _ outcome: Errand.Outcome) {
+  func finish(_ ticket: ConnectionStateMachine.Ticket, _ outcome: ClientOperation.Outcome) {
     guard conversation.finish(ticket.number, outcome.answers, rest: outcome.rest) else { return }
     if outcome.index > 0 { lastWrite = outcome.index }
     // It has taken what came before this.
-    debt?.cancel()
-    debt = nil
+    drainTimer?.cancel()
+    drainTimer = nil
     if case .replies? = outcome.rest {
-      debt = context?.eventLoop.scheduleTask(in: Self.patience) { [self] in
+      drainTimer = context?.eventLoop.scheduleTask(in: Self.patience) { [self] in
         cutOff("it does not read its replies")
       }
     }
     goOn()
   }
 
-  private func finish(_ ticket: Conversation.Ticket, _ reply: Reply) {
+  private func finish(_ ticket: ConnectionStateMachine.Ticket, _ reply: Reply) {
     if conversation.finish(ticket.number, reply) { goOn() }
   }
 
@@ -226,18 +227,18 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   // MARK: What is waited for
 
-  private func follow(_ read: StreamRead, _ ticket: Conversation.Ticket) {
+  private func follow(_ read: StreamRead, _ ticket: ConnectionStateMachine.Ticket) {
     let host = service.host
-    let follower = StreamFollower { reply in
-      let outcome = Errand.Outcome(answers: [Answer(reply, ticket.version)])
+    let follower = BlockedReader { reply in
+      let outcome = ClientOperation.Outcome(answers: [OutboundReply(reply, ticket.version)])
       host.execute { [self] in finish(ticket, outcome) }
     }
     vigil = .entries(ticket, follower, patience: read.patience ?? 0)
-    Errand(.follow(read, follower), of: self, ticket, nil, service).begin()
+    ClientOperation(.follow(read, follower), of: self, ticket, nil, service).begin()
   }
 
   /// Somebody has looked, and will be told of what comes. Nobody hears before that there is nothing.
-  func isFollowed(_ ticket: Conversation.Ticket) {
+  func isFollowed(_ ticket: ConnectionStateMachine.Ticket) {
     guard isWaiting(for: ticket), case .entries(_, let follower, let patience, _) = vigil,
       patience > 0
     else { return }
@@ -247,7 +248,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     vigil = .entries(ticket, follower, patience: patience, timer)
   }
 
-  private func ask(_ question: Question, _ ticket: Conversation.Ticket) {
+  private func ask(_ question: ServerRequest, _ ticket: ConnectionStateMachine.Ticket) {
     let (service, last) = (service, lastWrite)
     let task = Task {
       let reply = await service.answer(question, lastWrite: last)
@@ -326,8 +327,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// Ends the connection behind what was said.
   private func end() {
     guard let context else { return }
-    debt?.cancel()
-    debt = context.eventLoop.scheduleTask(in: Self.patience) { [self] in
+    drainTimer?.cancel()
+    drainTimer = context.eventLoop.scheduleTask(in: Self.patience) { [self] in
       cutOff("it does not read its last replies")
     }
     // Closing both ways while something arrives would have the system throw away what was said.

@@ -15,19 +15,19 @@ package import RaftLog
 package final class ClientService: Sendable {
   let log: ReplicatedLog<KeyspaceMachine>
   let host: any NodeHost
-  let settings: ServerSettings
+  let settings: ServerOptions
   let logger: Logger
-  let clients: Clients
+  let clients: ClientRegistry
   let encoder = ReplyEncoder()
   private let started: Duration
 
   package init(
-    _ log: ReplicatedLog<KeyspaceMachine>, on host: any NodeHost, _ settings: ServerSettings,
+    _ log: ReplicatedLog<KeyspaceMachine>, on host: any NodeHost, _ settings: ServerOptions,
     logger: Logger
   ) {
     (self.log, self.host, self.settings, self.logger) = (log, host, settings, logger)
     started = host.now
-    clients = Clients(heldBytesMax: settings.heldBytesMax)
+    clients = ClientRegistry(heldBytesMax: settings.heldBytesMax)
   }
 
   /// For the channel of a client that comes; on the loop.
@@ -37,7 +37,7 @@ package final class ClientService: Sendable {
 
   // MARK: Questions
 
-  func answer(_ question: Question, lastWrite: LogIndex) async -> Reply {
+  func answer(_ question: ServerRequest, lastWrite: LogIndex) async -> Reply {
     switch question {
     case .raft(let command): await command.answer(by: log)
     case .info(let sections): await .text(report().text(sections))
@@ -79,12 +79,12 @@ package final class ClientService: Sendable {
       if copies >= count || status.role != .leader || isLate || Task.isCancelled {
         return Int64(copies)
       }
-      try? await Task.sleep(for: Errand.pause)
+      try? await Task.sleep(for: ClientOperation.pause)
     }
   }
 
   /// What a client asks about those that are connected; on the loop.
-  func answer(_ question: ClientQuestion, of asker: ClientHandler) -> Reply {
+  func answer(_ question: ClientSubcommand, of asker: ClientHandler) -> Reply {
     switch question {
     case .info: return .text(asker.line + "\n")
     case .list(let ids):

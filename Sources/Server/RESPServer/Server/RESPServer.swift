@@ -14,10 +14,10 @@ import Synchronization
 
 /// Serves a node's keyspace. Run it in a service group behind its node, so that it stops first:
 ///
-///     settings.leaderTimeout = .zero  // the server uses ServerSettings.leaderTimeout instead
+///     settings.leaderTimeout = .zero  // the server uses ServerOptions.leaderTimeout instead
 ///     let host = try TCPHost(logger: logger)
 ///     let node = try ReplicatedLog(settings, machine: KeyspaceMachine()) { host }
-///     let server = RESPServer(node, on: host, ServerSettings(host: "127.0.0.1", port: 6379), logger: logger)
+///     let server = RESPServer(node, on: host, ServerOptions(host: "127.0.0.1", port: 6379), logger: logger)
 ///
 /// Any node takes any command: the leader is asked where it has to be.
 package final class RESPServer: Service, @unchecked Sendable {
@@ -38,7 +38,7 @@ package final class RESPServer: Service, @unchecked Sendable {
   ///   - settings: where it listens, to whom, and its limits.
   ///   - logger: is told of clients that are turned away.
   package init(
-    _ log: ReplicatedLog<KeyspaceMachine>, on host: TCPHost, _ settings: ServerSettings,
+    _ log: ReplicatedLog<KeyspaceMachine>, on host: TCPHost, _ settings: ServerOptions,
     logger: Logger
   ) {
     self.host = host
@@ -52,9 +52,10 @@ package final class RESPServer: Service, @unchecked Sendable {
   package func bind() async throws -> Int {
     guard service.log.leaderTimeout <= .zero else {
       throw NodeError(
-        code: .badSettings,
-        message: "NodeSettings.leaderTimeout is \(service.log.leaderTimeout), but the server "
-          + "retries commands itself; set it to zero and use ServerSettings.leaderTimeout")
+        code: .invalidOptions,
+        message:
+          "ReplicatedLogOptions.leaderTimeout is \(service.log.leaderTimeout), but the server "
+          + "retries commands itself; set it to zero and use ServerOptions.leaderTimeout")
     }
     let settings = service.settings
     let channel: any Channel
@@ -113,7 +114,7 @@ package final class RESPServer: Service, @unchecked Sendable {
       }
       .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)
       .childChannelOption(.socketOption(.so_keepalive), value: 1)
-      .childChannelOption(Silence.idle, value: ClientHandler.silenceSeconds)
+      .childChannelOption(TCPKeepalive.idle, value: ClientHandler.silenceSeconds)
       .childChannelOption(.allowRemoteHalfClosure, value: true)
       .childChannelOption(.maxMessagesPerRead, value: 16)
       .childChannelOption(

@@ -28,7 +28,7 @@ package enum Evidence: Hashable, Sendable {
 }
 
 package struct BreakFacts: Hashable, Sendable {
-  package enum Mark: Hashable, Sendable, CaseIterable {
+  package enum WatermarkPosition: Hashable, Sendable, CaseIterable {
     /// Nothing outside later frames says that the batch was ever durable.
     case above
     /// The manifest, a digest or an earlier sync vouches for it.
@@ -50,14 +50,14 @@ package struct BreakFacts: Hashable, Sendable {
 
   package var shape: BreakShape
   package var later: LaterFrames
-  package var mark: Mark
+  package var mark: WatermarkPosition
   package var place: Place
   package var stop: Stop
   /// True when a frame behind this may not have been delivered: it might vouch for this one.
   package var hidesLater: Bool
 
   package init(
-    shape: BreakShape, later: LaterFrames, mark: Mark, place: Place, stop: Stop,
+    shape: BreakShape, later: LaterFrames, mark: WatermarkPosition, place: Place, stop: Stop,
     hidesLater: Bool = false
   ) {
     self.hidesLater = hidesLater
@@ -188,7 +188,7 @@ extension Verdict {
     case .segmentBreak(let facts): decide(facts)
     case .header(let facts): decide(facts)
     case .footer(.valid): .clean
-    case .footer(.damaged), .footer(.undelivered): .healedFooter
+    case .footer(.damaged), .footer(.undelivered): .badFooter
     case .unsealed: .unsealed
     case .manifest(let facts): decide(facts)
     case .votes(let facts): decide(facts)
@@ -216,7 +216,7 @@ extension Verdict {
       return .inputOutput
     // A writer is at work: this is the batch that it is writing.
     case (_, _, .live): return .clean
-    case (_, _, .clean): return .behindClose
+    case (_, _, .clean): return .dataAfterClose
     // No write leaves this behind, whatever was in flight with it.
     case (.bodyDamaged, _, .unclean), (.frameDamaged, _, .unclean), (.fileEnds, _, .unclean):
       return .ambiguousTail
@@ -229,7 +229,7 @@ extension Verdict {
   private static func decide(_ facts: HeaderFacts) -> Verdict {
     switch facts {
     case .valid: .clean
-    case .damaged, .undelivered: .healedHeader
+    case .damaged, .undelivered: .badHeader
     case .otherSegment: .lostFile
     case .otherGroup: .foreign
     case .newer: .unsupported
@@ -241,20 +241,20 @@ extension Verdict {
     case (.newerFormat, _), (_, .newerFormat):
       return .unsupported
     case (.missing, .missing):
-      return facts.isBorn ? .manifestLost : .unborn
+      return facts.isBorn ? .manifestLost : .uninitialized
     case (.missing, .unusable), (.unusable, .missing), (.unusable, .unusable):
       return .manifestLost
     case (.undelivered, let other), (let other, .undelivered):
       // An edit is in both copies before anything relies on it: one that is whole is enough. What
       // the other one lacks may be in this one, and so is nothing to rebuild from segments.
-      return other == .clean && !facts.isCarriedBeyond ? .healedManifest : .inputOutput
+      return other == .clean && !facts.isCarriedBeyond ? .badManifestCopy : .inputOutput
     case (.undeliveredTail, let other), (let other, .undeliveredTail):
       if facts.order == .conflict { return .corruptManifest }
-      return other == .clean && !facts.isCarriedBeyond ? .healedManifest : .inputOutput
+      return other == .clean && !facts.isCarriedBeyond ? .badManifestCopy : .inputOutput
     case _ where facts.isCarriedBeyond:
       return .corruptManifest
     case (.clean, .missing), (.clean, .unusable), (.missing, .clean), (.unusable, .clean):
-      return .healedManifest
+      return .badManifestCopy
     case (.damagedTail, .missing), (.damagedTail, .unusable), (.missing, .damagedTail),
       (.unusable, .damagedTail):
       return .tornEdit
@@ -267,8 +267,8 @@ extension Verdict {
   private static func decideUsable(_ facts: ManifestFacts) -> Verdict {
     switch facts.order {
     case .conflict: return .corruptManifest
-    case .firstIsLonger: return facts.first == .clean ? .healedManifest : .tornEdit
-    case .secondIsLonger: return facts.second == .clean ? .healedManifest : .tornEdit
+    case .firstIsLonger: return facts.first == .clean ? .badManifestCopy : .tornEdit
+    case .secondIsLonger: return facts.second == .clean ? .badManifestCopy : .tornEdit
     case .same:
       return facts.first == .clean && facts.second == .clean ? .clean : .tornEdit
     }
@@ -280,11 +280,11 @@ extension Verdict {
     case (.usable, .usable):
       switch facts.order {
       case .same: return .clean
-      case .different: return .healedVote
+      case .different: return .badVoteCopy
       case .conflict: return .voteLost
       }
     // A vote is in both copies before it is answered: one is enough.
-    case (.usable, _), (_, .usable): return .healedVote
+    case (.usable, _), (_, .usable): return .badVoteCopy
     case (.undelivered, _), (_, .undelivered): return .inputOutput
     case (.missing, .missing), (.missing, .unusable), (.unusable, .missing), (.unusable, .unusable):
       return .voteLost

@@ -18,7 +18,7 @@ package struct Diagnosis: Sendable {
   package var refusals: [Finding] { findings.filter(\.verdict.refusesOpening) }
 
   /// True when there is no log here, and one may be started.
-  package var isUnborn: Bool { findings.contains { $0.verdict == .unborn } }
+  package var isUninitialized: Bool { findings.contains { $0.verdict == .uninitialized } }
 
   package init(_ evidence: DirectoryEvidence) {
     self.evidence = evidence

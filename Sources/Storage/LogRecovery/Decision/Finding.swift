@@ -55,14 +55,14 @@ public struct Finding: Hashable, Sendable {
   public var indices: String? {
     guard let firstIndex else { return nil }
     if let lastIndex, lastIndex < firstIndex { return nil }
-    return Words.entries(firstIndex, lastIndex)
+    return RangeFormat.entries(firstIndex, lastIndex)
   }
 }
 
 extension Finding {
   /// That in words.
   static func warning(_ uncertain: ClosedRange<LogIndex>) -> String {
-    "\(Words.entries(uncertain)) may have been taken back by a frame that cannot be read"
+    "\(RangeFormat.entries(uncertain)) may have been taken back by a frame that cannot be read"
   }
 }
 

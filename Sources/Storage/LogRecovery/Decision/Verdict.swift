@@ -21,15 +21,15 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// @G A valid frame in the wrong place.
   case corruptOrder = "G"
   /// @H Bytes behind the point at which the log was closed: nobody acknowledged them.
-  case behindClose = "H"
+  case dataAfterClose = "H"
   /// @I A footer that its segment contradicts.
-  case healedFooter = "I"
+  case badFooter = "I"
   /// @J A header that the manifest can restore.
-  case healedHeader = "J"
+  case badHeader = "J"
   /// @K One vote file is bad or older.
-  case healedVote = "K"
+  case badVoteCopy = "K"
   /// @L One manifest is bad or shorter.
-  case healedManifest = "L"
+  case badManifestCopy = "L"
   /// @M A segment that ended and was not sealed yet.
   case unsealed = "M"
   /// @N The last edit is in neither manifest, and nothing relies on it.
@@ -49,7 +49,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// @U Work that did not get finished: a spare, a temporary file, a copy whose source holds it all.
   case leftover = "U"
   /// @V No log was started here, or its start did not get finished.
-  case unborn = "V"
+  case uninitialized = "V"
   /// @W Written by a newer program.
   case unsupported = "W"
   /// @X Of another group.
@@ -65,7 +65,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     case clean = 0
     /// Opening mends it, or for a footer that it does not read in full a repair; nothing acknowledged
     /// is touched.
-    case mended = 1
+    case recoverable = 1
     /// Something acknowledged is, or may be, unreadable.
     case damaged = 2
     /// A file is gone.
@@ -81,10 +81,10 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
 
   public var severity: Severity {
     switch self {
-    case .clean, .unborn, .unusedSpace: .clean
-    case .tornBody, .tornFrame, .tornSeveral, .behindClose, .healedFooter, .healedHeader,
-      .healedVote, .healedManifest, .unsealed, .tornEdit, .orphan, .leftover:
-      .mended
+    case .clean, .uninitialized, .unusedSpace: .clean
+    case .tornBody, .tornFrame, .tornSeveral, .dataAfterClose, .badFooter, .badHeader,
+      .badVoteCopy, .badManifestCopy, .unsealed, .tornEdit, .orphan, .leftover:
+      .recoverable
     // A lost vote too: opening mends it, but a term that was acknowledged may be forgotten.
     case .ambiguousTail, .corruptBatch, .corruptOrder, .corruptManifest, .unknownContinues,
       .voteLost:
@@ -112,7 +112,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     case .tornBody, .tornFrame, .tornSeveral: "torn"
     case .ambiguousTail, .unknownContinues: "ambiguous"
     case .corruptBatch, .corruptOrder, .corruptManifest: "corrupt"
-    case .behindClose, .healedFooter, .healedHeader, .healedVote, .healedManifest: "healed"
+    case .dataAfterClose, .badFooter, .badHeader, .badVoteCopy, .badManifestCopy: "healed"
     case .unsealed: "seal adopted"
     case .tornEdit: "torn edit"
     case .manifestLost: "manifest lost"
@@ -120,7 +120,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     case .lostFile: "lost"
     case .orphan: "orphan"
     case .leftover: "leftover"
-    case .unborn: "no log"
+    case .uninitialized: "no log"
     case .unsupported: "unsupported"
     case .foreign: "foreign"
     case .inputOutput, .unusedSpace: "I/O error"
@@ -137,13 +137,13 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
       "cut before it, after saving its bytes in quarantine/: it may have been acknowledged"
     case .corruptBatch, .corruptOrder:
       "never cut: the log does not open until the range is repaired or its loss is accepted"
-    case .behindClose: "cut before it: the log was closed there"
-    case .healedFooter:
+    case .dataAfterClose: "cut before it: the log was closed there"
+    case .badFooter:
       "the footer is rebuilt from the batches, by opening if it reads what is wrong; where only a "
         + "look at every byte shows it, `walinspect repair` does, and no entry is concerned"
-    case .healedHeader: "the header is restored from the manifest"
-    case .healedVote: "the bad or older copy is rewritten from the other"
-    case .healedManifest: "the bad or shorter copy is rewritten from the other"
+    case .badHeader: "the header is restored from the manifest"
+    case .badVoteCopy: "the bad or older copy is rewritten from the other"
+    case .badManifestCopy: "the bad or shorter copy is rewritten from the other"
     case .unsealed: "the footer is written and the file sealed"
     case .tornEdit: "the edit is dropped: nothing relied on it"
     case .corruptManifest, .manifestLost:
@@ -154,7 +154,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
       "the log does not open: the manifest may have lost the edit that names this file"
     case .orphan: "moved to quarantine/, never replayed"
     case .leftover: "removed: nothing refers to it"
-    case .unborn: "a log is started here"
+    case .uninitialized: "a log is started here"
     case .unsupported: "refused, nothing is touched: use the program that wrote it"
     case .foreign: "refused, nothing is touched: this file belongs to another group"
     case .inputOutput:

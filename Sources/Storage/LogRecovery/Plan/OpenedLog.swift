@@ -50,7 +50,7 @@ package struct OpenedLog: Sendable {
   package var manifestPosition: ManifestPosition
   package var hardState: HardState
   /// Set if the directory may have lost something that it acknowledged.
-  package var mark: Mark?
+  package var mark: LossRecord?
   package var voteGeneration: UInt64
   package var active: ActiveSegment
   /// No file of the log was ever numbered higher.
@@ -61,11 +61,11 @@ package struct OpenedLog: Sendable {
   /// Dropped files that the plan removes.
   package var removed: [SegmentName] = []
   /// True for the directory of a node of a group.
-  package var isOfMember = false
+  package var isClusterMember = false
 }
 
 /// Sizes that opening depends on, in bytes.
-package struct OpeningOptions: Sendable {
+package struct RecoveryOptions: Sendable {
   /// The group that the log must belong to; nil takes whichever it is, or a random new one.
   package var group: UID?
   /// The name that a directory gets which becomes a log; nil for a random one.

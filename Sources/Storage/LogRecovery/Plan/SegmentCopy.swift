@@ -73,14 +73,14 @@ package struct SegmentCopy {
   }
 
   /// The copy as a file of its own, closed and sealed.
-  package consuming func sealed() -> MadeSegment {
+  package consuming func sealed() -> RebuiltSegment {
     finish()
     let footer = footer.encoded(header: header)
     let size = end.offset + footer.count
     var record = SegmentRecord(header: header, capacity: size, durableThrough: end.ordinal)
     record.end = end
     record.seal = SegmentSeal(size: size, digest: digest)
-    return MadeSegment(record, header, pieces + [(offset: end.offset, bytes: footer)])
+    return RebuiltSegment(record, header, pieces + [(offset: end.offset, bytes: footer)])
   }
 
   /// What seals the copy at its end.

@@ -57,7 +57,7 @@ public struct LogView: Sendable {
   }
 
   /// The log that a look beside a writer leaves: what a second look did not confirm is no damage.
-  public init?(_ look: DirectoryLook, in directory: any StorageDirectory) {
+  public init?(_ look: StableScan, in directory: any StorageDirectory) {
     self.init(
       look.diagnosis, refusals: look.findings.filter(\.verdict.refusesOpening), in: directory)
   }
@@ -143,7 +143,7 @@ public struct LogView: Sendable {
       } catch {
         let damage = RecoveryError(
           error.isNotFound ? .lost : .storage,
-          "\(Words.entries(max(next, part.record.firstIndex), part.last)) cannot be read: \(error)",
+          "\(RangeFormat.entries(max(next, part.record.firstIndex), part.last)) cannot be read: \(error)",
           storageError: error)
         guard let onDamage else { throw damage }
         onDamage(damage)
@@ -230,7 +230,7 @@ public struct LogView: Sendable {
     warning: String? = nil
   ) throws(RecoveryError) {
     let name = part.record.fileName
-    let entries = Words.entries(first, last)
+    let entries = RangeFormat.entries(first, last)
     let verb = first == last ? "is" : "are"
     let more = warning.map { "; \($0)" } ?? ""
     let damage =
@@ -304,7 +304,7 @@ package struct BatchReader {
       guard entries.count == Int(range.upperBound - range.lowerBound) + 1 else {
         throw FormatError(
           .inconsistent,
-          "the batch holds \(Words.entries(batch.header.indices))")
+          "the batch holds \(RangeFormat.entries(batch.header.indices))")
       }
       return entries
     }
@@ -332,12 +332,13 @@ package struct BatchReader {
       if let failure = withheld(at: location.offset) {
         throw RecoveryError(
           .storage,
-          "\(path): \(Words.entries(range)) cannot be read: \(failure)",
+          "\(path): \(RangeFormat.entries(range)) cannot be read: \(failure)",
           storageError: failure.error)
       }
       throw RecoveryError(
         .damaged,
-        "\(path) at byte \(location.offset): \(Words.entries(range)) cannot be read: \(error)")
+        "\(path) at byte \(location.offset): \(RangeFormat.entries(range)) cannot be read: \(error)"
+      )
     }
   }
 
@@ -372,8 +373,8 @@ package struct BatchReader {
     guard first <= location.firstIndex, batch.header.lastIndex >= location.lastIndex else {
       throw FormatError(
         .inconsistent,
-        "the batch holds \(Words.entries(first, batch.header.lastIndex)), not "
-          + "\(Words.entries(location.firstIndex, location.lastIndex))")
+        "the batch holds \(RangeFormat.entries(first, batch.header.lastIndex)), not "
+          + "\(RangeFormat.entries(location.firstIndex, location.lastIndex))")
     }
     return batch
   }

@@ -28,9 +28,9 @@ public struct SnapshotContent: Sendable {
     if let group, header.group != group {
       throw FormatError(.foreign, "\(name) is of group \(header.group), and this is \(group)")
     }
-    let endOffset = max(header.bytes, bytes - SnapshotEnd.bytes)
-    let back = try file.read(SnapshotEnd.bytes, at: endOffset)
-    let end = try SnapshotEnd(decoding: back.span, at: endOffset)
+    let endOffset = max(header.bytes, bytes - SnapshotFooter.bytes)
+    let back = try file.read(SnapshotFooter.bytes, at: endOffset)
+    let end = try SnapshotFooter(decoding: back.span, at: endOffset)
     let own = front[0..<header.bytes]
     decoder = SnapshotDecoder(header: own.span, end: end)
   }

@@ -63,7 +63,7 @@ extension [Loss] {
 
 extension Loss: CustomStringConvertible {
   /// In words: entry 3, entries 3-7, entries from 3 on.
-  package var description: String { Words.entries(first, last) }
+  package var description: String { RangeFormat.entries(first, last) }
 
   /// As `walinspect repair` prints and takes it: 3, 3-7, or 3- without an end.
   package var range: String {

@@ -56,11 +56,11 @@ extension RepairPlan {
   ///   device did not deliver what the repair would give up.
   package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory,
-    accepting: [Loss], keep: Keep, options: OpeningOptions = OpeningOptions(),
+    accepting: [Loss], keep: Keep, options: RecoveryOptions = RecoveryOptions(),
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> RepairPlan {
     let path = diagnosis.evidence.path
-    if diagnosis.isUnborn { throw RecoveryError(.noLog, "\(path) holds no log") }
+    if diagnosis.isUninitialized { throw RecoveryError(.noLog, "\(path) holds no log") }
     let refused = diagnosis.findings.filter { $0.verdict.severity == .refused }
     if !refused.isEmpty { throw RecoveryError(refusing: refused, path: path) }
     // What was not delivered may be what the repair would make anew, or give up.
@@ -112,10 +112,10 @@ extension RepairPlan {
   /// acknowledged is cut here only when that was accepted: opening cuts it unasked.
   private static func mending(
     _ diagnosis: Diagnosis, in directory: any StorageDirectory, accepting: [Loss],
-    _ options: OpeningOptions, using generator: inout some RandomNumberGenerator
+    _ options: RecoveryOptions, using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> RepairPlan {
     let evidence = diagnosis.evidence
-    let plan = try OpeningPlan.make(
+    let plan = try RecoveryPlan.make(
       for: diagnosis, in: directory, options: options, using: &generator)
     // Space that was prepared holds nothing, and neither does a file that did not get finished.
     let blank = Set(
@@ -172,7 +172,7 @@ extension DiskStep {
   /// The file whose bytes are other ones, or gone, once this step is done.
   fileprivate var changedFile: String? {
     switch self {
-    case .create(let name, zeros: _), .write(let name, _, at: _, zerosBehind: _),
+    case .create(let name, zeros: _), .write(let name, _, at: _, trailingZeros: _),
       .truncate(let name, to: _),
       .remove(let name), .rename(_, let name):
       name

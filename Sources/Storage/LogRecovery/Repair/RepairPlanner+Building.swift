@@ -158,7 +158,8 @@ extension RepairPlanner {
     let made = copy.sealed()
     making += made.writing + made.naming
     reasons.append(
-      "\(made.record.fileName) is made of \(Words.entries(range)) of \(link.fileName), \(why)")
+      "\(made.record.fileName) is made of \(RangeFormat.entries(range)) of \(link.fileName), \(why)"
+    )
     return made.record
   }
 
@@ -179,7 +180,7 @@ extension RepairPlanner {
       salt: generator.next(),
       sequence: lastSequence, firstIndex: firstIndex, previousTerm: previousTerm)
     let record = SegmentRecord(header: header, capacity: options.segmentBytes)
-    let made = MadeSegment(record, header, [])
+    let made = RebuiltSegment(record, header, [])
     making += made.writing + made.naming
     state.segments.append(record)
     state.isClosed = false

@@ -17,7 +17,7 @@ struct RepairPlanner {
   let diagnosis: Diagnosis
   let evidence: DirectoryEvidence
   let directory: any StorageDirectory
-  let options: OpeningOptions
+  let options: RecoveryOptions
   /// What may be given up.
   let accepted: [Loss]
   /// True when the manifest is not to be believed, or there is none.
@@ -35,7 +35,7 @@ struct RepairPlanner {
   var leaving: [String] = []
 
   init(
-    _ diagnosis: Diagnosis, _ directory: any StorageDirectory, _ options: OpeningOptions,
+    _ diagnosis: Diagnosis, _ directory: any StorageDirectory, _ options: RecoveryOptions,
     accepting accepted: [Loss]
   ) {
     self.accepted = accepted
@@ -84,7 +84,7 @@ struct RepairPlanner {
     if Set(choices.map(\.losses)).count > 1 { self.choices = choices }
     explain(chain, kept)
     try build(chain, kept, using: &generator)
-    try OpeningPlan.requireReadable(state, number: number + 1, path: evidence.path)
+    try RecoveryPlan.requireReadable(state, number: number + 1, path: evidence.path)
     try requireHeadroom(chain, through: kept.last)
     try requireTerms(through: kept.last)
   }
@@ -104,9 +104,9 @@ struct RepairPlanner {
       evidence.manifest != nil && !diagnosis.findings.contains { $0.verdict == .voteLost }
     let term = max(votes.max() ?? 0, last) + (isVoteSure ? 0 : 1)
     // The repair writes one edit, its opening another, and a third where it seals what has ended.
-    try OpeningPlan.requireHeadroom(
+    try RecoveryPlan.requireHeadroom(
       opened, sequence: lastSequence + 1, edit: number + 3, term: term, path: evidence.path)
-    try OpeningPlan.requireHeadroom(last: index, of: last, path: evidence.path)
+    try RecoveryPlan.requireHeadroom(last: index, of: last, path: evidence.path)
   }
 
   /// What follows the last entry may not say that it follows a higher term: it would not open.
@@ -131,8 +131,8 @@ struct RepairPlanner {
     steps += try evidence.clearingCopies(in: directory)
     steps += making
     steps += markingSteps
-    let (image, _) = OpeningPlan.manifestImage(state, number: number + 1, options)
-    steps += OpeningPlan.replaceManifests(image)
+    let (image, _) = RecoveryPlan.manifestImage(state, number: number + 1, options)
+    steps += RecoveryPlan.replaceManifests(image)
     for name in leaving { steps.append(.rename(name, to: try directory.quarantineName(name))) }
     if !leaving.isEmpty { steps += [.syncDirectory(quarantine), .syncDirectory(nil)] }
     return steps
@@ -142,14 +142,14 @@ struct RepairPlanner {
   /// others counted on what it held. Where its vote is lost it is not opened, and stays so.
   private var markingSteps: [DiskStep] {
     let files = evidence.votes.compactMap(\.file)
-    guard evidence.isOfMember, isRebuilt || !losses.isEmpty,
+    guard evidence.isClusterMember, isRebuilt || !losses.isEmpty,
       var vote = files.max(by: { $0.generation < $1.generation }),
       files.allSatisfy({ $0.generation < vote.generation || $0 == vote })
     else { return [] }
     vote.generation += 1
-    vote.isOfMember = true
-    vote.mark = Mark(term: vote.state.term, mayHaveHeld: nil)
-    return OpeningPlan.replaceVotes(evidence.votes, by: vote)
+    vote.isClusterMember = true
+    vote.mark = LossRecord(term: vote.state.term, mayHaveHeld: nil)
+    return RecoveryPlan.replaceVotes(evidence.votes, by: vote)
   }
 
   func isThere(_ name: String) -> Bool { evidence.files.contains { $0.name == name } }
@@ -182,7 +182,7 @@ struct RepairPlanner {
       state = ManifestState(
         group: group, incarnation: vote?.incarnation ?? UID(using: &generator))
       // Peers know its lives by number: one of before must not come again.
-      if evidence.isOfMember {
+      if evidence.isClusterMember {
         state.boots = [
           Boot(counter: 1 << 40 | generator.next() >> 24, random: generator.next())
         ]
@@ -322,7 +322,7 @@ struct RepairPlanner {
         kept.first > kept.last
         ? "holds no entry" : "begins at entry \(kept.first) and ends at entry \(kept.last)"
       let readable = chain.links.count { $0.scan != nil }
-      let segments = Words.count(readable, "segment", "segments")
+      let segments = RangeFormat.count(readable, "segment", "segments")
       reasons.append(
         "the manifest is rebuilt from \(segments): the log \(extent)")
       if manifests.isEmpty {
@@ -335,7 +335,7 @@ struct RepairPlanner {
       for link in chain.links where link.record == nil {
         reasons.append(
           "\(link.fileName) continues the log with "
-            + "\(Words.entries(link.firstIndex, link.known.readable)): it becomes part of it")
+            + "\(RangeFormat.entries(link.firstIndex, link.known.readable)): it becomes part of it")
       }
     }
     for loss in kept.losses {

@@ -91,11 +91,11 @@ package struct DirectoryEvidence: Sendable {
 
   /// True for a node of a group: its vote says so, or a snapshot lies there, which only members have.
   /// Whoever opens or repairs the directory, also without knowing of a group, must not make it forget.
-  package var isOfMember: Bool {
-    hasSnapshot || votes.contains { $0.file?.isOfMember == true }
+  package var isClusterMember: Bool {
+    hasSnapshot || votes.contains { $0.file?.isClusterMember == true }
   }
   /// True also while that node's group is being formed.
-  package var isOfNode: Bool { isOfMember || files.contains { $0.name == Names.forming } }
+  package var isOfNode: Bool { isClusterMember || files.contains { $0.name == Names.forming } }
   package var hasSnapshot: Bool { files.contains { SnapshotName($0.name) != nil } }
 
   /// How the log was stopped, if it was.
@@ -349,7 +349,7 @@ extension DirectoryEvidence {
     let isEmpty = scan.end.ordinal == 0 && scan.breaks.allSatisfy { $0.shape == .zeros }
     let last = segments.last?.scan
     let content: UnknownFile
-    let batches = Words.count(scan.readableBatches.count, "batch", "batches")
+    let batches = RangeFormat.count(scan.readableBatches.count, "batch", "batches")
     var detail = "a segment of \(batches), not in the manifest"
     if let error = scan.unsupported {
       content = .newer

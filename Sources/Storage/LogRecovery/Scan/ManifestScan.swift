@@ -117,7 +117,7 @@ extension ManifestCopy {
   /// Adds up the edits in `bytes`, as far as they are valid.
   package static func scan(_ bytes: Bytes) throws(FormatError) -> ManifestScan {
     let header = try ManifestHeader(decoding: bytes.span)
-    var fold = ManifestFold(group: header.group, incarnation: header.incarnation)
+    var fold = ManifestReplay(group: header.group, incarnation: header.incarnation)
     var edits: [ManifestEdit] = []
     var chain = header.checksum
     var offset = Layout.manifestHeader
@@ -136,7 +136,7 @@ extension ManifestCopy {
           try fold.apply(next.edit)
         } catch {
           // Half of it is in the sum: add up those before it once more, which ends the reading.
-          fold = ManifestFold(group: header.group, incarnation: header.incarnation)
+          fold = ManifestReplay(group: header.group, incarnation: header.incarnation)
           for edit in edits { try fold.apply(edit) }
           throw error
         }

@@ -56,7 +56,7 @@ package struct SegmentBreak: Hashable, Sendable {
   /// Where the next valid frame begins, if there is one.
   package var resumesAt: Int?
   /// What the broken frame says of the log before it, where it can be read though its body cannot.
-  var word: FrameWord?
+  var word: FrameClaim?
   /// What exactly disagreed, for people.
   package var detail: String
 
@@ -84,7 +84,7 @@ package struct SegmentBreak: Hashable, Sendable {
 
 /// What a frame that can be read says of the log before it. That stays true where the frame itself
 /// does not count, because its body is torn.
-struct FrameWord: Hashable, Sendable {
+struct FrameClaim: Hashable, Sendable {
   /// Where it ends in the file.
   var end: Int
   /// True when frames before it are gone without a trace.
@@ -98,7 +98,7 @@ struct FrameWord: Hashable, Sendable {
 extension SegmentBreak {
   /// Takes in what the frame says that the log is cut at: of the entries before this break, and of
   /// where those end that are lost with it.
-  fileprivate mutating func settle(by word: FrameWord) {
+  fileprivate mutating func settle(by word: FrameClaim) {
     if let index = word.truncateAfter {
       // It takes nothing back, and no frame before it had taken back what it was to keep.
       uncertainFrom = uncertainFrom.map { max($0, index + 1) }
@@ -110,7 +110,7 @@ extension SegmentBreak {
 }
 
 /// Where a frame ends, for cutting there.
-struct FrameMark: Hashable, Sendable {
+struct FrameBoundary: Hashable, Sendable {
   var kind: FrameKind
   var offset: Int
   var end: Int
@@ -181,9 +181,9 @@ package struct SegmentScan: Sendable {
   }
   /// CRC32C of the file up to `end`, if the chain is unbroken up to there.
   package internal(set) var digest: UInt32
-  var marks: [FrameMark] = []
+  var marks: [FrameBoundary] = []
   /// Frames behind the first break.
-  var marksBehindBreak: [FrameMark] = []
+  var marksBehindBreak: [FrameBoundary] = []
   /// True when a frame of the chain or behind it takes entries back.
   var holdsTruncation = false
 

@@ -29,7 +29,7 @@ struct SegmentScanner {
   /// Breaks whose frames may have taken back entries, as far as later frames have told.
   private var uncertain: [Int] = []
   /// Every valid frame behind the first break; nil until there is one.
-  private var witnesses: FrameWitnesses?
+  private var witnesses: TrailingFrames?
 
   init(
     _ file: any StorageFile, header: SegmentHeader, limit: Int?, capacity: Int?
@@ -266,8 +266,8 @@ struct SegmentScanner {
     scan.end.checksum = frame.checksum
   }
 
-  private func mark(_ frame: Frame, _ batch: Batch?) -> FrameMark {
-    FrameMark(
+  private func mark(_ frame: Frame, _ batch: Batch?) -> FrameBoundary {
+    FrameBoundary(
       kind: frame.kind, offset: offset, end: offset + frame.extent, checksum: frame.checksum,
       body: batch?.header.identity)
   }
@@ -358,7 +358,7 @@ struct SegmentScanner {
       shape: shape, offset: offset, ordinal: expectedOrdinal, later: .none, firstIndex: nextIndex,
       lastIndex: nil, takenBackThrough: takenBackThrough, resumesAt: nil, detail: detail)
     if let frame, shape != .outOfOrder {
-      found.word = FrameWord(
+      found.word = FrameClaim(
         end: next, skipsFrames: frame.ordinal > expectedOrdinal,
         truncateAfter: frame.truncateAfter)
     }
@@ -427,7 +427,7 @@ struct SegmentScanner {
   /// it counts for reports alone: nothing is read from it, and opening cuts nothing for its sake. What
   /// it can do is to make more entries count as lost, which whoever gives them up has to name.
   private mutating func firstIndex(
-    of body: BatchHeader, before later: FrameWitnesses.Found?
+    of body: BatchHeader, before later: TrailingFrames.Found?
   ) throws(StorageError) -> LogIndex? {
     // The first batch of a copy may begin before the copy does.
     let isFirst = expectedOrdinal == 1
@@ -448,8 +448,8 @@ struct SegmentScanner {
   /// is valid was written, wherever it is found.
   private mutating func gatherWitnesses(
     from start: Int
-  ) throws(StorageError) -> FrameWitnesses {
-    var frames: [FrameWitnesses.Found] = []
+  ) throws(StorageError) -> TrailingFrames {
+    var frames: [TrailingFrames.Found] = []
     var at = start
     while at < limit {
       let page = try window.bytes(at..<at + Layout.frame)
@@ -467,6 +467,6 @@ struct SegmentScanner {
       }
       at += Layout.page
     }
-    return FrameWitnesses(frames)
+    return TrailingFrames(frames)
   }
 }

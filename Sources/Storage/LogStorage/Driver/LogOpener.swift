@@ -57,7 +57,7 @@ package enum LogOpener {
   package static func open(
     _ directory: any StorageDirectory, options: EngineOptions, group: UID? = nil,
     incarnation: UID? = nil, isMember: Bool = false, seed: UInt64
-  ) throws(LogError) -> OpeningPlan {
+  ) throws(LogError) -> RecoveryPlan {
     try options.validate()
     var opening = openingOptions(options, group: group)
     opening.incarnation = incarnation
@@ -66,7 +66,7 @@ package enum LogOpener {
       return try attempt(directory, opening, seed: seed)
     } catch {
       // After a sync that failed, what reads as written may not be: nothing is tried again.
-      guard let reason = error.storageError, reason.isOutOfSpace, !reason.isOfSync,
+      guard let reason = error.storageError, reason.isOutOfSpace, !reason.isSyncFailure,
         releaseReserve(directory)
       else { throw error }
       // Nothing that is made now may have the name or the salt of what the first attempt left.
@@ -74,16 +74,16 @@ package enum LogOpener {
     }
   }
 
-  private static func openingOptions(_ options: EngineOptions, group: UID?) -> OpeningOptions {
+  private static func openingOptions(_ options: EngineOptions, group: UID?) -> RecoveryOptions {
     let segmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
-    return OpeningOptions(
+    return RecoveryOptions(
       group: group, segmentBytes: segmentBytes,
       copyWholeBytesMax: min(256 << 10, segmentBytes / 2), manifestRoom: options.manifestRoom)
   }
 
   private static func attempt(
-    _ directory: any StorageDirectory, _ options: OpeningOptions, seed: UInt64
-  ) throws(LogError) -> OpeningPlan {
+    _ directory: any StorageDirectory, _ options: RecoveryOptions, seed: UInt64
+  ) throws(LogError) -> RecoveryPlan {
     let plan = try plan(directory, options, seed: seed)
     var executor = DiskExecutor(directory: directory)
     do {
@@ -96,8 +96,8 @@ package enum LogOpener {
 
   /// What has to be done to open the directory as it is now. Only reads.
   private static func plan(
-    _ directory: any StorageDirectory, _ options: OpeningOptions, seed: UInt64
-  ) throws(LogError) -> OpeningPlan {
+    _ directory: any StorageDirectory, _ options: RecoveryOptions, seed: UInt64
+  ) throws(LogError) -> RecoveryPlan {
     do {
       var random = SplitMix64(seed: seed)
       let evidence = try DirectoryEvidence.gather(directory)
@@ -108,7 +108,7 @@ package enum LogOpener {
           "\(directory.path) belongs to a node of a group, and was not touched: append through the node "
             + "(`raftlog serve`), or choose another directory")
       }
-      return try OpeningPlan.make(
+      return try RecoveryPlan.make(
         for: Diagnosis(evidence), in: directory, options: options, using: &random)
     } catch let error as RecoveryError {
       throw LogError(error)

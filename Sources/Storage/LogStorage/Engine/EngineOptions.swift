@@ -59,14 +59,14 @@ public struct EngineOptions: Sendable {
   public func validate() throws(LogError) {
     guard segmentBytes >= Self.segmentBytesMin, segmentBytes <= Layout.segmentBytesMax else {
       throw LogError(
-        .badConfiguration,
+        .invalidOptions,
         "a segment of \(segmentBytes) bytes: it must have \(Self.segmentBytesMin) to "
           + "\(Layout.segmentBytesMax)")
     }
     guard segmentBytesFirst >= Self.segmentBytesMin, segmentBytesFirst <= Layout.segmentBytesMax
     else {
       throw LogError(
-        .badConfiguration,
+        .invalidOptions,
         "a first segment of \(segmentBytesFirst) bytes: it must have \(Self.segmentBytesMin) to "
           + "\(Layout.segmentBytesMax)")
     }
@@ -74,27 +74,27 @@ public struct EngineOptions: Sendable {
       recentBytesMax >= 0, markerDelay > .zero
     else {
       throw LogError(
-        .badConfiguration,
+        .invalidOptions,
         "batchBytesMax, pendingBytesMax and markerDelay must be more than "
           + "nothing, manifestRoom, reserveBytes and recentBytesMax not less")
     }
     if case .interval(let interval) = syncMode, interval <= .zero {
       throw LogError(
-        .badConfiguration, "a sync interval of \(interval): it must be longer than that")
+        .invalidOptions, "a sync interval of \(interval): it must be longer than that")
     }
     guard entryBytesMax >= 1, entryBytesMax <= Layout.entryBytesMax else {
       throw LogError(
-        .badConfiguration,
+        .invalidOptions,
         "entries of up to \(entryBytesMax) bytes: the limit must be 1 to \(Layout.entryBytesMax)")
     }
     guard (0...Self.zerosAheadBytesMax).contains(zerosAheadBytes) else {
       throw LogError(
-        .badConfiguration,
+        .invalidOptions,
         "\(zerosAheadBytes) zeros behind a write: there may be 0 to \(Self.zerosAheadBytesMax)")
     }
     guard manifestRoom <= Self.manifestRoomMax, reserveBytes <= Layout.segmentBytesMax else {
       throw LogError(
-        .badConfiguration,
+        .invalidOptions,
         "room for \(manifestRoom) bytes of edits and a reserve of \(reserveBytes): they may have up "
           + "to \(Self.manifestRoomMax) and \(Layout.segmentBytesMax)")
     }
@@ -106,7 +106,7 @@ public struct EngineOptions: Sendable {
     let least = 4 * first + reserveBytes + 2 * (manifestRoom + Layout.page)
     if let bytesMax, bytesMax < least {
       throw LogError(
-        .badConfiguration,
+        .invalidOptions,
         "a cap of \(bytesMax) bytes: with four first segments, the reserve and two manifests a log "
           + "takes \(least)")
     }

@@ -6,7 +6,7 @@ package import LogIO
 import LogRecovery
 
 /// A segment file that is prepared and not part of the log yet.
-struct Spare: Hashable, Sendable {
+struct PreallocatedSegment: Hashable, Sendable {
   let name: String
   let bytes: Int
 }
@@ -19,7 +19,7 @@ struct UnsealedSegment: Sendable {
 
 /// What a job of the background lane is for.
 indirect enum BackgroundWork {
-  case spare(Spare)
+  case spare(PreallocatedSegment)
   case seal(UID, SegmentSeal)
   case remove([SegmentName])
   case reserve
@@ -32,7 +32,7 @@ indirect enum BackgroundWork {
 }
 
 /// What was done in the background and is to be noted in the manifest.
-struct Notes: Sendable {
+struct PendingManifestChanges: Sendable {
   /// Ended segments that are sealed on the disk.
   var sealed: [(uid: UID, seal: SegmentSeal)] = []
   /// Dropped files that are gone.
@@ -48,7 +48,7 @@ struct BackgroundState {
 
   var current: Current?
   /// A spare that is ready.
-  var spare: Spare?
+  var spare: PreallocatedSegment?
   /// Bytes that the next spare must have; 0 when none is wanted.
   var spareWanted = 0
   /// True when the writer cannot go on without the spare.
@@ -69,7 +69,7 @@ struct BackgroundState {
   /// Segments whose files were gone when they were to be sealed.
   var unsealable: Set<UID> = []
   /// What the manifest does not know yet.
-  var notes = Notes()
+  var notes = PendingManifestChanges()
   /// Dropped files that are still there.
   var removing: [SegmentName] = []
   /// Names of files to remove after a failure.
@@ -124,7 +124,7 @@ struct BackgroundState {
   }
 
   /// The manifest knows these now; what was done in the meantime waits for the next edit.
-  mutating func remove(_ noted: Notes) {
+  mutating func remove(_ noted: PendingManifestChanges) {
     let done = Set(noted.sealed.map(\.uid))
     unsealed.removeAll { done.contains($0.record.uid) }
     notes.sealed.removeAll { done.contains($0.uid) }
@@ -175,7 +175,7 @@ extension LogEngine {
   /// The spare, if it can hold a batch of `bytes`; otherwise one that can is asked for.
   ///
   /// - Parameter frees: true for whoever lets go of more than that: the log's own cap does not stand in the way.
-  mutating func takeSpare(needs bytes: Int, frees: Bool = false) -> Spare? {
+  mutating func takeSpare(needs bytes: Int, frees: Bool = false) -> PreallocatedSegment? {
     let least =
       Layout.segmentHeader + bytes + Layout.page + SegmentFooter.size(termRuns: 3, batches: 2)
     if let spare = background.spare {
@@ -194,9 +194,9 @@ extension LogEngine {
       }
       background.spareWanted = 0
       background.isSpareAwaited = false
-      failForWantOfSpace(
+      failQueuedWrites(
         LogError(
-          .capReached,
+          .quotaExceeded,
           "the log takes \(diskBytes) of the \(options.bytesMax ?? 0) bytes it may; compact it to "
             + "append again"), [])
       return nil
@@ -218,7 +218,7 @@ extension LogEngine {
   var allowance: Int { options.bytesMax.map { $0 - diskBytes } ?? Int.max }
 
   private mutating func spareJob() -> DiskJob {
-    let spare = Spare(
+    let spare = PreallocatedSegment(
       name: DirectoryEvidence.Names.spare(background.nextSpareNumber),
       bytes: background.spareWanted)
     background.nextSpareNumber += 1
@@ -325,13 +325,13 @@ extension LogEngine {
 
   mutating func failed(_ work: BackgroundWork, _ error: StorageError) {
     let cause = LogError(writing: error)
-    if case .quarantine(let name) = work, error.leftAllAsItWas || cause.code == .diskFull {
+    if case .quarantine(let name) = work, error.hadNoEffect || cause.code == .diskFull {
       // Evidence is not worth a stop: it goes like whatever else the log has let go of.
       background.displaced.removeFirst()
       background.removing.append(name)
       return
     }
-    if error.leftAllAsItWas, goOnWithout(work, error) { return }
+    if error.hadNoEffect, tolerateFailure(work, error) { return }
     guard cause.code == .diskFull else {
       poison(cause)
       return
@@ -342,7 +342,7 @@ extension LogEngine {
       background.spareWanted = 0
       background.spareFailed = true
       // Made ahead of need, it is no loss yet: the active segment still has room.
-      if background.isSpareAwaited { failForWantOfSpace(cause, []) }
+      if background.isSpareAwaited { failQueuedWrites(cause, []) }
       background.isSpareAwaited = false
     case .reserve:
       background.debris.append(DirectoryEvidence.Names.reserve)
@@ -357,13 +357,13 @@ extension LogEngine {
 
   /// Does without files that are no part of the log, yet or any more, and says what stands in the
   /// way. Nothing was made: of what has the name nothing is removed later either.
-  private mutating func goOnWithout(_ work: BackgroundWork, _ error: StorageError) -> Bool {
+  private mutating func tolerateFailure(_ work: BackgroundWork, _ error: StorageError) -> Bool {
     switch work {
     case .spare(let spare):
       background.spareWanted = 0
       background.spareFailed = true
       if background.isSpareAwaited {
-        failForWantOfSpace(LogError(obstructed: error, name: spare.name), [])
+        failQueuedWrites(LogError(obstructed: error, name: spare.name), [])
       }
       background.isSpareAwaited = false
     case .reserve:
@@ -389,7 +389,7 @@ extension LogEngine {
   }
 
   /// What stood in the way since the last call, though nobody's request failed for it.
-  package mutating func takeObstacles() -> [StorageError] {
+  package mutating func drainWarnings() -> [StorageError] {
     guard !background.obstacles.isEmpty else { return [] }
     defer { background.obstacles = [] }
     return background.obstacles

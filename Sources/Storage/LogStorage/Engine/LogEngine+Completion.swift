@@ -26,7 +26,7 @@ extension LogEngine {
       appender.commit(write)
       becomeDurable(through: appender.end.ordinal)
     case .erase(let tickets, let cause):
-      failForWantOfSpace(cause, [tickets])
+      failQueuedWrites(cause, [tickets])
     case .sync(let ordinal, let ticket):
       if ticket != nil { _ = queue.removeFirst() }
       if restarting == ticket { restarting = nil }
@@ -162,21 +162,21 @@ extension LogEngine {
   // MARK: Failure
 
   mutating func failed(_ work: WriterWork, _ error: StorageError) {
-    if let record = work.newSegment, let spare = background.spare, error.leftAllAsItWas,
+    if let record = work.newSegment, let spare = background.spare, error.hadNoEffect,
       error.path.hasSuffix("/\(spare.name)")
     {
       // Nothing has the segment's name that is the log's, and no edit names it: the next attempt takes
       // the next number.
       background.debris.append(spare.name)
       background.spare = nil
-      failForWantOfSpace(LogError(obstructed: error, name: record.fileName), [])
+      failQueuedWrites(LogError(obstructed: error, name: record.fileName), [])
       return
     }
     let cause = LogError(writing: error)
     if case .note(_, _, _?) = work, error.operation == .rename,
       let replacement = background.replacement,
       error.concerns(replacement.segment.temporaryName),
-      error.leftAllAsItWas || cause.code == .diskFull
+      error.hadNoEffect || cause.code == .diskFull
     {
       // The new segment has not got its name, and no edit names it: the damaged one stays.
       return discard()
@@ -207,14 +207,14 @@ extension LogEngine {
       // The spare did not get its name: it is no part of the log, and is made anew.
       background.debris.append(spare.name)
       background.spare = nil
-      failForWantOfSpace(cause, [])
+      failQueuedWrites(cause, [])
     case .note, .compact, .close, .hardState, .sync, .release, .erase:
       poison(LogError(poisoning: error))
     }
   }
 
   /// Everything that waits for space fails; the log stands as it was before it was asked.
-  mutating func failForWantOfSpace(_ error: LogError, _ tickets: [ClosedRange<Ticket>]) {
+  mutating func failQueuedWrites(_ error: LogError, _ tickets: [ClosedRange<Ticket>]) {
     let waiting = queue.removeAllNeedingSpace()
     restarting = nil
     terms = termsOnTheirWay

@@ -99,9 +99,9 @@ extension LogEngine {
       tickets = tickets.lowerBound...more.last
     }
     let file = appender.fileName
-    write.zerosBehind = appender.zeros(behind: write, options)
+    write.trailingZeros = appender.zeros(behind: write, options)
     let step = DiskStep.write(
-      file, write.bytes, at: write.offset, zerosBehind: write.zerosBehind)
+      file, write.bytes, at: write.offset, trailingZeros: write.trailingZeros)
     return start(
       .frame(write, tickets: tickets, index: last, syncs: syncs),
       syncs ? [step, .sync(file)] : [step])
@@ -265,7 +265,7 @@ extension LogEngine {
   ///
   /// - Parameter others: names that other files get, and that are synced with this one.
   func activation(
-    of spare: Spare, as record: SegmentRecord, besides others: [DiskStep] = []
+    of spare: PreallocatedSegment, as record: SegmentRecord, besides others: [DiskStep] = []
   ) -> [DiskStep] {
     [
       .write(spare.name, record.header(group: group).encoded(), at: 0),
@@ -290,11 +290,11 @@ extension LogEngine {
     let edit = ManifestEdit(number: number, changes: changes)
       .encoded(previousChecksum: position.checksum)
     guard position.end + edit.bytes.count <= position.fileBytes else {
-      var opening = OpeningOptions()
+      var opening = RecoveryOptions()
       opening.manifestRoom = options.manifestRoom
-      let (image, position) = OpeningPlan.manifestImage(state, number: number, opening)
+      let (image, position) = RecoveryPlan.manifestImage(state, number: number, opening)
       return ManifestUpdate(
-        state: state, position: position, steps: OpeningPlan.replaceManifests(image))
+        state: state, position: position, steps: RecoveryPlan.replaceManifests(image))
     }
     var next = position
     next.number = number
@@ -352,12 +352,12 @@ extension LogEngine {
   }
 
   private mutating func hardStateJob(
-    _ state: HardState, _ mark: Mark?, _ ticket: Ticket
+    _ state: HardState, _ mark: LossRecord?, _ ticket: Ticket
   ) -> DiskJob? {
     let generation = voteGeneration + 1
     let vote = VoteFile(
       generation: generation, state: state, incarnation: manifest.incarnation, group: group,
-      mark: mark, isOfMember: isOfMember)
+      mark: mark, isClusterMember: isClusterMember)
     let bytes = vote.encoded()
     let steps: [DiskStep] = VoteFile.names.flatMap { name -> [DiskStep] in
       [.write(name, bytes, at: 0), .sync(name)]

@@ -45,10 +45,10 @@ package struct LogEngine: ~Copyable {
   var position: ManifestPosition
   package internal(set) var hardState: HardState
   /// Set while the directory may have lost something that it acknowledged.
-  package internal(set) var mark: Mark?
+  package internal(set) var mark: LossRecord?
   var voteGeneration: UInt64
   /// True for the directory of a node of a group.
-  let isOfMember: Bool
+  let isClusterMember: Bool
   var appender: SegmentAppender
   var lastSequence: UInt64
   package let boot: Boot
@@ -75,7 +75,7 @@ package struct LogEngine: ~Copyable {
   var closing: Ticket?
   /// What was asked last to be stored.
   var requestedState: HardState
-  var requestedMark: Mark?
+  var requestedMark: LossRecord?
   /// The highest index that a waiting compaction removes.
   var compactingThrough: LogIndex = 0
 
@@ -96,7 +96,7 @@ package struct LogEngine: ~Copyable {
   /// When the last batch is to be vouched for.
   var markerDeadline: Duration?
   /// What was written last.
-  var recent: RecentBatches
+  var recent: TailCache
   /// Truncations that were done, for readers.
   let truncationHistory = TruncationHistory()
   /// Syncs that were carried out, for people.
@@ -112,7 +112,7 @@ package struct LogEngine: ~Copyable {
     position = opened.manifestPosition
     hardState = opened.hardState
     voteGeneration = opened.voteGeneration
-    isOfMember = opened.isOfMember
+    isClusterMember = opened.isClusterMember
     requestedState = opened.hardState
     mark = opened.mark
     requestedMark = opened.mark
@@ -120,7 +120,7 @@ package struct LogEngine: ~Copyable {
     lastSequence = opened.lastSequence
     boot = opened.boot
     random = SplitMix64(seed: seed)
-    recent = RecentBatches(bytesMax: options.recentBytesMax)
+    recent = TailCache(bytesMax: options.recentBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
     writtenIndex = max(opened.active.end.index, terms.firstIndex - 1)
     durableIndex = writtenIndex
@@ -291,10 +291,10 @@ package struct LogEngine: ~Copyable {
     guard header.group == group else {
       throw LogError(.damaged, "a batch of group \(header.group), and this is \(group)")
     }
-    let ready: ReadyBatch
+    let ready: EncodedBatch
     do throws(FormatError) {
       try batch.verifyChecksums()
-      ready = try ReadyBatch(batch, from: first)
+      ready = try EncodedBatch(batch, from: first)
     } catch {
       throw LogError(.damaged, "a batch for index \(first) is not what was sent: \(error.message)")
     }
@@ -310,7 +310,7 @@ package struct LogEngine: ~Copyable {
 
   /// Lets the log begin behind an entry that a snapshot holds. If the log has that very entry, those
   /// behind it stay; otherwise they are gone. Until that is done no entries are taken.
-  package mutating func restart(after index: LogIndex, of term: Term) throws(LogError) -> Ticket {
+  package mutating func reset(after index: LogIndex, of term: Term) throws(LogError) -> Ticket {
     try admitChange()
     guard index >= max(firstIndex, compactingThrough) else {
       throw LogError(.compacted, "beginning behind \(index), and the log begins at \(firstIndex)")
@@ -373,7 +373,7 @@ package struct LogEngine: ~Copyable {
     for count: Int, behind last: LogIndex, _ lastTerm: Term, term: Term
   ) throws(LogError) {
     guard term >= lastTerm else {
-      throw LogError(.termWentBack, "an entry of term \(term) behind one of term \(lastTerm)")
+      throw LogError(.termRegressed, "an entry of term \(term) behind one of term \(lastTerm)")
     }
     guard term <= Layout.indexMax else {
       throw LogError(.outOfRange, "term \(term) is more than a log may reach")
@@ -414,7 +414,7 @@ package struct LogEngine: ~Copyable {
     try admit()
     guard state.term >= requestedState.term else {
       throw LogError(
-        .termWentBack, "storing term \(state.term) over term \(requestedState.term)")
+        .termRegressed, "storing term \(state.term) over term \(requestedState.term)")
     }
     guard state.term <= Layout.indexMax else {
       throw LogError(.outOfRange, "term \(state.term) is more than a log may reach")
@@ -424,7 +424,7 @@ package struct LogEngine: ~Copyable {
   }
 
   /// Stores that the directory may have lost something that it acknowledged, or that it has it back.
-  package mutating func save(mark: Mark?) throws(LogError) -> Ticket {
+  package mutating func save(mark: LossRecord?) throws(LogError) -> Ticket {
     try admit()
     requestedMark = mark
     return saveRequested()

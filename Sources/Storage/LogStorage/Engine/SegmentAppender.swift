@@ -10,7 +10,7 @@ import LogRecovery
 /// A batch of a write: where it will lie, and what readers at the tail are given of it.
 struct WrittenBatch {
   let location: BatchLocation
-  let recent: RecentBatches.Item
+  let recent: TailCache.Item
 }
 
 /// A frame that is ready to be written, or several that follow each other, and the state once they are.
@@ -24,7 +24,7 @@ struct FramedWrite {
   /// Entries that this write cuts off before it adds its own.
   let truncateAfter: LogIndex?
   /// Zeros that go with it.
-  var zerosBehind = 0
+  var trailingZeros = 0
 
   /// Where its frames begin in the file.
   var frames: [Int] { batches.isEmpty ? [offset] : batches.map(\.location.offset) }
@@ -193,7 +193,7 @@ struct SegmentAppender {
     for batch in write.batches { batches.append(batch.location) }
     digest = CRC32C.extend(digest, with: write.bytes.span)
     end = write.end
-    if write.zerosBehind > 0 { zeroedEnd = end.offset + write.zerosBehind }
+    if write.trailingZeros > 0 { zeroedEnd = end.offset + write.trailingZeros }
   }
 
   /// What seals this segment at its present end.

@@ -60,7 +60,7 @@ final class PendingBatch {
 }
 
 /// A batch that somebody else has encoded, of which the log takes the entries from `first` on.
-struct ReadyBatch {
+struct EncodedBatch {
   let batch: Batch
   let first: LogIndex
   /// The terms of the entries that are taken.
@@ -91,14 +91,14 @@ struct ReadyBatch {
 /// A request that waits for the writer.
 enum PendingWrite {
   case batch(PendingBatch)
-  indirect case ready(ReadyBatch, Ticket)
+  indirect case ready(EncodedBatch, Ticket)
   case truncate(after: LogIndex, Ticket)
-  indirect case hardState(HardState, Mark?, Ticket)
+  indirect case hardState(HardState, LossRecord?, Ticket)
   case compact(through: LogIndex, Ticket)
   /// The log begins behind this entry, which a snapshot holds.
   indirect case restart(after: LogIndex, of: Term, Ticket)
   /// Entries in a segment that another member has made.
-  indirect case adopt(ArrivedSegment, Ticket)
+  indirect case adopt(VerifiedSegment, Ticket)
   case sync(Ticket)
   case close(Ticket)
 

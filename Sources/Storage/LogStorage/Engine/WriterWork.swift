@@ -33,9 +33,9 @@ indirect enum WriterWork {
   /// A truncation to below the active segment, which goes on in a new one.
   case cut(SegmentRecord, ManifestUpdate, after: LogIndex, Ticket)
   /// Seals and removals are noted, and which damaged segment another one takes the place of.
-  case note(ManifestUpdate, Notes, UID?)
+  case note(ManifestUpdate, PendingManifestChanges, UID?)
   case compact(ManifestUpdate, through: LogIndex, Ticket)
-  case hardState(HardState, Mark?, generation: UInt64, Ticket)
+  case hardState(HardState, LossRecord?, generation: UInt64, Ticket)
   case close(ManifestUpdate, Ticket)
   /// The reserve is given up for something that must not fail.
   case release

@@ -11,14 +11,14 @@ import LogRecovery
 import Synchronization
 
 final class SegmentedLogReader: Sendable {
-  private let core: LogCore
+  private let core: LogDriver
   /// Batch indexes of sealed segments, the most recently used last.
   private let indexes = Mutex<[(uid: UID, batches: [BatchLocation])]>([])
   private static let indexesMax = 8
 
   private let history: TruncationHistory
 
-  init(_ core: LogCore) {
+  init(_ core: LogDriver) {
     self.core = core
     history = core.state.withLock { $0.engine.truncationHistory }
   }

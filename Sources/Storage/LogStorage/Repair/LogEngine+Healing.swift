@@ -19,7 +19,7 @@ struct Replacement {
   }
 
   let damaged: UID
-  let segment: MadeSegment
+  let segment: RebuiltSegment
   var stage = Stage.writing
 }
 
@@ -37,20 +37,20 @@ extension LogEngine {
   ///
   /// - Returns: nil while it has a writer whose work is not synced, or waits for its footer, and for one that is not the
   ///   log's any more.
-  package func examination(of uid: UID) -> SegmentExamination? {
+  package func examination(of uid: UID) -> SegmentScrub? {
     guard let (record, end, first) = place(of: uid) else { return nil }
-    return SegmentExamination(record, group: group, end: end, first: first)
+    return SegmentScrub(record, group: group, end: end, first: first)
   }
 
   /// The same, to put it together anew with the help of what others have kept; nil for the one that is being written, too.
-  package mutating func remaking(_ uid: UID, with spares: [StoredBatch]) -> SegmentExamination? {
+  package mutating func remaking(_ uid: UID, with spares: [StoredBatch]) -> SegmentScrub? {
     guard let (record, end, first) = place(of: uid), uid != appender.record.uid else { return nil }
     lastSequence += 1
     let header = SegmentHeader(
       purpose: .healed, group: group, uid: manifest.freshUID(using: &random), salt: random.next(),
       sequence: lastSequence, firstIndex: first,
       previousTerm: first == record.firstIndex ? record.previousTerm : manifest.previousTerm)
-    return SegmentExamination(
+    return SegmentScrub(
       record, group: group, end: end, first: first, successor: header, spares: spares)
   }
 
@@ -77,7 +77,7 @@ extension LogEngine {
   /// Has the file of a new segment written, for a damaged one; one at a time.
   ///
   /// - Returns: false if the log's cap has no room for both.
-  package mutating func write(_ segment: MadeSegment, for damaged: UID) -> Bool {
+  package mutating func write(_ segment: RebuiltSegment, for damaged: UID) -> Bool {
     precondition(background.replacement == nil, "two segments are made anew at once")
     guard segment.record.capacity <= allowance else { return false }
     background.replacement = Replacement(damaged: damaged, segment: segment)
@@ -88,12 +88,12 @@ extension LogEngine {
   package var isReplacing: Bool { background.replacement != nil }
 
   /// A look at the new file, once it is written.
-  package var secondLook: SegmentExamination? {
+  package var secondLook: SegmentScrub? {
     guard let replacement = background.replacement, case .written = replacement.stage else {
       return nil
     }
     let record = replacement.segment.record
-    return SegmentExamination(
+    return SegmentScrub(
       record, group: group, fileName: replacement.segment.temporaryName, end: record.end!,
       first: record.firstIndex)
   }

@@ -24,7 +24,7 @@ extension LogEngine {
   }
 
   /// Takes a segment that another member has sent, where it begins with the next index.
-  package mutating func adopt(_ segment: ArrivedSegment) throws(LogError) -> Ticket {
+  package mutating func adopt(_ segment: VerifiedSegment) throws(LogError) -> Ticket {
     try admitChange()
     let (previous, last) = (segment.info.previous, segment.info.last)
     guard previous == LogPosition(term: terms.lastTerm, index: terms.lastIndex) else {
@@ -43,11 +43,11 @@ extension LogEngine {
   }
 
   /// The log goes on behind that segment, in one of its own. What was empty before it goes.
-  mutating func adoptJob(_ segment: ArrivedSegment, _ ticket: Ticket) -> DiskJob? {
+  mutating func adoptJob(_ segment: VerifiedSegment, _ ticket: Ticket) -> DiskJob? {
     guard segment.info.bytes <= allowance else {
-      failForWantOfSpace(
+      failQueuedWrites(
         LogError(
-          .capReached,
+          .quotaExceeded,
           "a segment of \(segment.info.bytes) bytes, and the log takes \(diskBytes) of the "
             + "\(options.bytesMax ?? 0) that it may"), [])
       return nil

@@ -167,7 +167,7 @@ extension Cluster {
     else { return false }
     let configuration = status.configuration.configuration
     return configuration.members.count { configuration.isVoter($0.id) } >= 3
-      && members.allSatisfy { $0.lost == nil && !$0.mayHaveForgotten }
+      && members.allSatisfy { $0.lost == nil && !$0.hasLossRecord }
   }
 
   private func wipeIfPossible(_ member: SimulatedMember) {
@@ -181,7 +181,7 @@ extension Cluster {
     guard mayLoseDisk, member.isUp else { return }
     if number >> 50 & 1 == 0 { cutPower(member, weakDirectory: false, withGarbage: false) }
     if member.rot(number) {
-      member.mayHaveForgotten = true
+      member.hasLossRecord = true
       member.hasRotted = true
     }
     start(member, after: restartDelay())

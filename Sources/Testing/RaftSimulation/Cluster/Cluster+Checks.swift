@@ -12,9 +12,9 @@ import RaftNode
 extension Cluster {
   /// Rare things that a step may have brought about.
   func lookForMarks(_ member: SimulatedMember) {
-    if member.mayHaveForgotten {
+    if member.hasLossRecord {
       if member.glance.mark == nil, !member.glance.isMarkedOnDisk, !member.hasBadSector {
-        member.mayHaveForgotten = false
+        member.hasLossRecord = false
         member.hasRotted = false
         if member.lost != nil { report.reach(.markLifted) }
       }
@@ -109,7 +109,7 @@ extension Cluster {
   }
 
   /// What a node says is durable is there if the power fails now, and nothing arrives that was not synced.
-  func lookAtDisk(of member: SimulatedMember) {
+  func pollStorage(of member: SimulatedMember) {
     guard !member.isHalted else { return }
     do {
       let opened = try NodeOpener.open(

@@ -47,13 +47,13 @@ extension Cluster {
     trace(member, "powerCut")
     let images = CrashImages(
       state: member.disk.state, directory: weakDirectory ? .weak : .ordered,
-      garbage: withGarbage && members.allSatisfy { !$0.mayHaveForgotten }, exhaustiveMax: 3)
+      garbage: withGarbage && members.allSatisfy { !$0.hasLossRecord }, exhaustiveMax: 3)
     let image = images.draw(using: &random)
     healDisk(of: member)
     report.count(.powerCut, sectorsLost(member.disk.state, image))
     if image.hasGarbage {
       report.count(.garbage)
-      member.mayHaveForgotten = true
+      member.hasLossRecord = true
     }
     member.disk = SimulatedDisk(image.state)
   }
@@ -119,7 +119,7 @@ extension Cluster {
   /// Somebody gives a damaged member a new disk.
   func replace(_ member: SimulatedMember) {
     report.reach(.refusedDamage)
-    member.mayHaveForgotten = false
+    member.hasLossRecord = false
     wipe(member)
     start(member, after: 1_000_000)
   }

@@ -30,14 +30,14 @@ enum ClusterRequest {
 }
 
 extension Cluster {
-  func resolve(_ id: RequestID, _ outcome: Outcome, _ member: SimulatedMember) {
+  func resolve(_ id: RequestID, _ outcome: RequestOutcome, _ member: SimulatedMember) {
     guard member.openRequests.remove(id.rawValue) != nil,
       let request = requests.removeValue(forKey: RequestKey(member, id))
     else { return oracle.find("request \(id.rawValue) of node \(member.id) was answered twice") }
     switch outcome {
     case .done(let position): isDone(request, at: position)
     case .unknown: report.reach(.unknownOutcome)
-    case .refused(let refusal):
+    case .rejected(let refusal):
       if case .overloaded = refusal { report.reach(.overloaded) }
       if case .proposal(let entries, _) = request { oracle.refused(entries) }
     }

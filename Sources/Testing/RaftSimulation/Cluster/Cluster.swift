@@ -12,7 +12,7 @@ import RaftNode
 import SimulatedIO
 
 final class Cluster {
-  enum Happening {
+  enum ScheduledEvent {
     case deliver(Packet, from: UID)
     case wake(NodeID, Int)
     case stepDisk(NodeID, Int, NodeLane)
@@ -29,7 +29,7 @@ final class Cluster {
   let group: UID
   private(set) var members: [SimulatedMember] = []
   private(set) var time: UInt64 = 0
-  var queue = EventQueue<Happening>()
+  var queue = EventQueue<ScheduledEvent>()
   var network = SimulatedNetwork()
   var oracle = ClusterOracle()
   var report = ClusterReport()
@@ -202,7 +202,7 @@ final class Cluster {
   }
 
   /// What happens to a node that is paused happens later.
-  func postpone(_ happening: Happening, for member: SimulatedMember) -> Bool {
+  func postpone(_ happening: ScheduledEvent, for member: SimulatedMember) -> Bool {
     guard member.pausedUntil > time else { return false }
     report.count(.pause)
     queue.add(happening, at: member.pausedUntil)
@@ -234,8 +234,8 @@ final class Cluster {
     swap(&done, &effects)
     oracle.look(at: member, in: self)
     lookForMarks(member)
-    if steps % 500 == 0 { lookAtDisk(of: member) }
-    for effect in done { carryOut(effect, of: member) }
+    if steps % 500 == 0 { pollStorage(of: member) }
+    for effect in done { execute(effect, of: member) }
     mix(member, done.count)
     done.removeAll(keepingCapacity: true)
     swap(&done, &effects)
@@ -267,7 +267,7 @@ final class Cluster {
     queue.add(.tell(member.id, member.life, event), at: time + delay)
   }
 
-  private func carryOut(_ effect: NodeEffect, of member: SimulatedMember) {
+  private func execute(_ effect: NodeEffect, of member: SimulatedMember) {
     switch effect {
     case .send(let packet):
       if case .vote(let request) = packet.envelope.message, request.isTransfer {
@@ -282,7 +282,7 @@ final class Cluster {
       oracle.look(leaving: packet.envelope, of: member)
       send(packet)
     case .sendChunk(let envelope, let file): sendChunk(envelope, file, member)
-    case .carryOut(let lane, let job):
+    case .execute(let lane, let job):
       member.beginJob(lane, job)
       schedule(lane, of: member)
     case .fetch(let fetch, let source, let bytesMax):
@@ -334,7 +334,7 @@ final class Cluster {
       oracle.find("node \(member.id) says that node \(peer) misbehaved: \(what)")
     case .halt(let reason): halted(reason, member)
     case .fullDisk: report.reach(.fullDisk)
-    case .snapshotTrouble, .resigned: break
+    case .snapshotFailed, .resigned: break
     case .closed: queue.add(.exit(member.id, member.life), at: time + 1000)
     }
   }

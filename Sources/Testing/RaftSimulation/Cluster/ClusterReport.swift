@@ -1,7 +1,7 @@
 // ClusterReport: what happened in histories of clusters: what faults did, and which rare things were met.
 
 /// Something that does not happen in every history, and has to happen in some.
-package enum ClusterMark: String, Sendable, CaseIterable {
+package enum CoveragePoint: String, Sendable, CaseIterable {
   case readOnLeader = "a read on the leader"
   case readUnderLease = "a read on a leader that asked nobody"
   case readOnFollower = "a read on a follower"
@@ -60,12 +60,12 @@ package struct ClusterReport: Sendable {
   /// Histories in which a quorum needs a member that has lost its disk: then an operator has to decide.
   package var undecidable = 0
   package private(set) var effects: [ClusterFault: Int] = [:]
-  package private(set) var marks: [ClusterMark: Int] = [:]
+  package private(set) var marks: [CoveragePoint: Int] = [:]
 
   package init() {}
 
   mutating func count(_ fault: ClusterFault, _ more: Int = 1) { effects[fault, default: 0] += more }
-  mutating func reach(_ mark: ClusterMark) { marks[mark, default: 0] += 1 }
+  mutating func reach(_ mark: CoveragePoint) { marks[mark, default: 0] += 1 }
 
   package mutating func add(_ other: ClusterReport) {
     seeds += other.seeds

@@ -46,7 +46,7 @@ final class SimulatedMember {
   /// How far it has sent a file to each of the others.
   var sentFiles: [NodeID: (uid: UID, end: Int)] = [:]
   /// True from a crash that left garbage until its node knows that it lacks nothing.
-  var mayHaveForgotten = false
+  var hasLossRecord = false
   /// How it is of no use to the others any more; nil while they count on it.
   var absence: Absence?
   /// True once a read was answered since it was set to false.
@@ -98,7 +98,7 @@ final class SimulatedMember {
     var terms = TermTable(firstIndex: 1, previousTerm: 0)
     var durable: LogIndex = 0
     var hardState = HardState()
-    var mark: Mark?
+    var mark: LossRecord?
 
     init() {}
 
@@ -159,13 +159,13 @@ final class SimulatedMember {
   var status: Status { node.status }
 
   /// How its node stood after its last step. The node itself is large, and looking at it costs.
-  private(set) var glance = NodeGlance()
+  private(set) var glance = NodeObservation()
 
   /// The mark with which its node was opened, for as long as it has that.
-  private(set) var openedMark: Mark?
+  private(set) var openedMark: LossRecord?
 
   func look() {
-    glance = NodeGlance(node)
+    glance = NodeObservation(node)
     if openedMark != glance.mark { openedMark = nil }
   }
 
@@ -341,7 +341,7 @@ final class SimulatedMember {
   /// Begins to write the state that was captured just now.
   func save(_ header: SnapshotHeader) {
     guard let state = captured.take() else { preconditionFailure("no state was captured") }
-    var scribe = SnapshotScribe()
+    var scribe = SnapshotWriter()
     var steps = scribe.begin(header)
     for start in stride(from: 0, to: state.count, by: 1000) {
       steps += scribe.add(state[start..<min(start + 1000, state.count)])
@@ -364,14 +364,14 @@ final class SimulatedMember {
 }
 
 /// What is looked at after each step.
-struct NodeGlance {
+struct NodeObservation {
   var role = RoleKind.follower
   var term: Term = 0
   var last = LogPosition()
   var commit: LogIndex = 0
   var durable: LogIndex = 0
   var configurationIndex: LogIndex = 0
-  var mark: Mark?
+  var mark: LossRecord?
   /// False once the mark is lifted on the disk, too.
   var isMarkedOnDisk = false
   var deadline: Duration?

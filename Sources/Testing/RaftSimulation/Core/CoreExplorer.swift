@@ -150,14 +150,14 @@ package struct CoreExplorer {
 
   /// The same, with the number of all that happened.
   package func runTraced(_ actions: [CoreAction]) -> (finding: String?, traceHash: UInt64) {
-    let group = CoreGroup(
+    let group = CoreCluster(
       voters: plan.voters, spares: plan.spares, learners: plan.learners, options: plan.options,
       seed: seed)
     group.entriesKept = plan.entriesKept
     group.isPrompt = false
     var links = CoreLinks()
     for (i, action) in actions.enumerated() {
-      carryOut(action, group, &links)
+      execute(action, group, &links)
       if let finding = group.finding {
         return ("step \(i), \(action): \(finding)", group.traceHash)
       }
@@ -165,8 +165,8 @@ package struct CoreExplorer {
     return (converge(group), group.traceHash)
   }
 
-  private func carryOut(
-    _ action: CoreAction, _ group: CoreGroup, _ links: inout CoreLinks
+  private func execute(
+    _ action: CoreAction, _ group: CoreCluster, _ links: inout CoreLinks
   ) {
     func node(_ number: UInt32) -> NodeID { NodeID(number) % NodeID(group.nodes.count) + 1 }
     func message(_ number: UInt32) -> Int? {
@@ -204,7 +204,7 @@ package struct CoreExplorer {
   }
 
   /// A voter crashes and loses what it had last; one at a time.
-  private func forget(_ id: NodeID, _ count: Int, _ group: CoreGroup) {
+  private func forget(_ id: NodeID, _ count: Int, _ group: CoreCluster) {
     guard plan.voters >= 3, group.nodes.allSatisfy({ $0.disk.mark == nil }),
       group[id].configuration.configuration.isVoter(id)
     else { return }
@@ -213,12 +213,12 @@ package struct CoreExplorer {
   }
 
   /// The disk of a node cannot read what its state machine is to have next; it may be able to again.
-  private func lose(_ id: NodeID, _ group: CoreGroup) {
+  private func lose(_ id: NodeID, _ group: CoreCluster) {
     if group.node(id).hasUnapplied { group.step(id, .lacks(group[id].applied + 1)) }
   }
 
   /// What is cut: all links of the leader or of somebody else, or one link, in one direction or both.
-  private func links(_ a: UInt32, _ b: UInt32, _ group: CoreGroup) -> [(NodeID, NodeID)] {
+  private func links(_ a: UInt32, _ b: UInt32, _ group: CoreCluster) -> [(NodeID, NodeID)] {
     let ids = group.nodes.map(\.id)
     let one = a % 4 < 2 ? group.leader ?? ids[0] : ids[Int(a >> 8) % ids.count]
     let others = b % 4 == 0 ? [ids[Int(b >> 8) % ids.count]] : ids
@@ -226,7 +226,7 @@ package struct CoreExplorer {
   }
 
   /// Mostly the leader, sometimes one that does not know yet that it was replaced, or anybody.
-  private func target(_ number: UInt32, _ group: CoreGroup) -> NodeID {
+  private func target(_ number: UInt32, _ group: CoreCluster) -> NodeID {
     let anybody = NodeID(number >> 3) % NodeID(group.nodes.count) + 1
     switch number % 8 {
     case 0: return anybody
@@ -237,17 +237,17 @@ package struct CoreExplorer {
     }
   }
 
-  private func change(_ number: UInt32, _ group: CoreGroup) -> MembershipChange {
+  private func change(_ number: UInt32, _ group: CoreCluster) -> MembershipChange {
     func one(_ number: UInt32) -> MemberChange {
       let id = NodeID(number >> 4) % NodeID(group.nodes.count) + 1
       let other = NodeID(number >> 7) % NodeID(group.nodes.count + 1)
-      var joining = CoreGroup.member(id)
+      var joining = CoreCluster.member(id)
       if other > 0, other != id { joining.replaced = other }
       return switch number % 4 {
       case 0: .remove(id)
-      case 1: .learner(CoreGroup.member(id))
+      case 1: .learner(CoreCluster.member(id))
       case 2: .joining(joining)
-      default: .voter(CoreGroup.member(id))
+      default: .voter(CoreCluster.member(id))
       }
     }
     return switch number >> 24 & 7 {
@@ -264,7 +264,7 @@ package struct CoreExplorer {
   ///
   /// Where elections have failed again and again, each takes as long as `electionTimeoutMax` says, and
   /// twice that at most. Without pre-votes somebody who cannot win may be first more than once.
-  private func converge(_ group: CoreGroup) -> String? {
+  private func converge(_ group: CoreCluster) -> String? {
     let patience = plan.options.electionTimeoutMax * 10
     group.heal()
     let end = group.now + patience
@@ -287,7 +287,7 @@ package struct CoreExplorer {
   }
 }
 
-extension CoreGroup {
+extension CoreCluster {
   func stepFirstDeadline() {
     guard let next = nextDeadline else { return }
     now = max(now, next.time)

@@ -14,14 +14,14 @@ struct CoreLinks {
   }
 
   private var cuts: [Cut] = []
-  private var held: [CoreParcel] = []
+  private var held: [CorePacket] = []
 
   mutating func cut(_ links: [(NodeID, NodeID)], holds: Bool) {
     cuts += links.map { Cut(from: $0.0, to: $0.1, holds: holds) }
   }
 
   /// - Returns: the message, unless its link is cut.
-  mutating func pass(_ parcel: CoreParcel) -> CoreParcel? {
+  mutating func pass(_ parcel: CorePacket) -> CorePacket? {
     let envelope = parcel.envelope
     guard let cut = cuts.first(where: { $0.from == envelope.from && $0.to == envelope.to }) else {
       return parcel
@@ -31,7 +31,7 @@ struct CoreLinks {
   }
 
   /// - Returns: what has waited.
-  mutating func heal() -> [CoreParcel] {
+  mutating func heal() -> [CorePacket] {
     defer { self = CoreLinks() }
     return held
   }

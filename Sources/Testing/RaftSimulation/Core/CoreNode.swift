@@ -44,7 +44,7 @@ package struct CoreState: Hashable, Sendable {
 }
 
 /// A message with what its carrier attaches to it.
-package struct CoreParcel: Sendable {
+package struct CorePacket: Sendable {
   package var envelope: Envelope
   /// The entries of an AppendEntries, or of the segment of which this is a chunk.
   package var records: [CoreRecord] = []
@@ -73,7 +73,7 @@ package struct CoreParcel: Sendable {
   }
 }
 
-extension CoreParcel {
+extension CorePacket {
   /// The entries of a segment from a script: all but the last are of the term before them.
   private static func scripted(_ info: SegmentInfo) -> [CoreRecord] {
     guard info.last.index > info.previous.index, info.last.index < 1000 else { return [] }
@@ -146,7 +146,7 @@ package final class CoreNode {
   private(set) var log = CoreLog()
   private(set) var state = CoreState()
   private var writes: [(id: WriteID, change: Change)] = []
-  private var held: [(after: WriteID, parcel: CoreParcel)] = []
+  private var held: [(after: WriteID, parcel: CorePacket)] = []
   private var received: CoreState?
   private var install: (info: SnapshotInfo, state: CoreState)?
   /// Entries of the segment that is being received, and that segment once it is whole.
@@ -168,7 +168,7 @@ package final class CoreNode {
     var log = CoreLog()
     var base: ConfigurationEntry
     var snapshot: (info: SnapshotInfo, state: CoreState)?
-    var mark: Mark?
+    var mark: LossRecord?
     var boot = Boot(counter: 0, random: 0)
   }
 
@@ -182,7 +182,7 @@ package final class CoreNode {
   /// Requests of this life that have no answer yet.
   private(set) var openRequests: Set<RequestID> = []
   /// What became of what was asked of this node.
-  package private(set) var outcomes: [RequestID: Outcome] = [:]
+  package private(set) var outcomes: [RequestID: RequestOutcome] = [:]
   package private(set) var reads: [RequestID: ReadOutcome] = [:]
   /// What no correct group does, in the order in which it was seen.
   package private(set) var findings: [Finding] = []
@@ -211,7 +211,7 @@ package final class CoreNode {
 
   package enum ReadOutcome: Hashable, Sendable {
     case ready(LogIndex)
-    case failed(Refusal)
+    case failed(RejectionReason)
   }
 
   package init(
@@ -225,7 +225,7 @@ package final class CoreNode {
     disk = Disk(base: base)
     disk.boot = Boot(counter: 1, random: seed)
     core = RaftCore(
-      Recovered(
+      RecoveredState(
         id: member.id, incarnation: member.incarnation, boot: disk.boot, base: base),
       options: options, seed: seed, at: now)
   }
@@ -254,19 +254,19 @@ package final class CoreNode {
   ///
   /// - Returns: messages that leave now.
   package func step(
-    _ event: Event, with parcel: CoreParcel? = nil, at now: Duration
-  ) -> [CoreParcel] {
+    _ event: Event, with parcel: CorePacket? = nil, at now: Duration
+  ) -> [CorePacket] {
     guard isUp else { return [] }
     effects.removeAll(keepingCapacity: true)
     core.step(event, at: now, into: &effects)
     observer?(event, effects)
-    var leaving: [CoreParcel] = []
-    for effect in effects { carryOut(effect, parcel, &leaving) }
+    var leaving: [CorePacket] = []
+    for effect in effects { execute(effect, parcel, &leaving) }
     return leaving
   }
 
-  private func carryOut(
-    _ effect: Effect, _ parcel: CoreParcel?, _ leaving: inout [CoreParcel]
+  private func execute(
+    _ effect: Effect, _ parcel: CorePacket?, _ leaving: inout [CorePacket]
   ) {
     switch effect {
     case .append(let write, let append): self.append(write, append, parcel)
@@ -315,7 +315,7 @@ package final class CoreNode {
     if reads.updateValue(outcome, forKey: id) != nil { find("read \(id) was answered twice") }
   }
 
-  private func append(_ write: WriteID, _ append: Append, _ parcel: CoreParcel?) {
+  private func append(_ write: WriteID, _ append: Append, _ parcel: CorePacket?) {
     let slice = append.entries
     var records: [CoreRecord] = []
     for index in slice.indices {
@@ -345,8 +345,8 @@ package final class CoreNode {
   }
 
   /// - Returns: nil if what has to be attached is not there any more.
-  private func attached(to envelope: Envelope) -> CoreParcel? {
-    var parcel = CoreParcel(envelope: envelope)
+  private func attached(to envelope: Envelope) -> CorePacket? {
+    var parcel = CorePacket(envelope: envelope)
     switch envelope.message {
     case .append(let request):
       guard let entries = request.entries else { break }
@@ -396,9 +396,9 @@ package final class CoreNode {
   // MARK: Disk
 
   /// The oldest `count` writes are done.
-  package func completeWrites(_ count: Int = .max, at now: Duration) -> [CoreParcel] {
+  package func completeWrites(_ count: Int = .max, at now: Duration) -> [CorePacket] {
     guard isUp, !writes.isEmpty else { return [] }
-    var leaving: [CoreParcel] = []
+    var leaving: [CorePacket] = []
     var done = WriteID(rawValue: 0)
     for (id, change) in writes.prefix(count) {
       switch change {
@@ -418,7 +418,7 @@ package final class CoreNode {
   }
 
   /// What waited for a write leaves, and is true now.
-  private func release(_ write: WriteID, _ leaving: inout [CoreParcel]) {
+  private func release(_ write: WriteID, _ leaving: inout [CorePacket]) {
     held.removeAll { after, parcel in
       guard after <= write else { return false }
       check(leaving: parcel.envelope)
@@ -428,7 +428,7 @@ package final class CoreNode {
   }
 
   /// What is being received is on the disk and in the state machine.
-  package func completeInstall(at now: Duration) -> [CoreParcel] {
+  package func completeInstall(at now: Duration) -> [CorePacket] {
     if isUp, let (info, records) = inspection.take() { return inspected(info, records, at: now) }
     guard isUp, let (info, state) = install else { return [] }
     // The log that it takes the place of is written first: one queue leads to the disk.
@@ -444,7 +444,7 @@ package final class CoreNode {
   }
 
   /// What is being received turns out not to be what it should.
-  package func failInstall(at now: Duration) -> [CoreParcel] {
+  package func failInstall(at now: Duration) -> [CorePacket] {
     guard let uid = inspection.take()?.info.uid ?? install.take()?.info.uid else { return [] }
     return step(.shipmentFailed(uid), at: now)
   }
@@ -452,7 +452,7 @@ package final class CoreNode {
   /// A segment that was received is whole.
   private func inspected(
     _ info: SegmentInfo, _ records: [CoreRecord], at now: Duration
-  ) -> [CoreParcel] {
+  ) -> [CorePacket] {
     let first = info.previous.index + 1
     var runs = TermRuns()
     var configurations: [ConfigurationEntry] = []
@@ -471,7 +471,7 @@ package final class CoreNode {
   }
 
   /// Entries that were asked for are there, up to `count` of them; or it is seen that a snapshot is not.
-  package func completeFetch(_ count: Int, at now: Duration) -> [CoreParcel] {
+  package func completeFetch(_ count: Int, at now: Duration) -> [CorePacket] {
     guard isUp else { return [] }
     if let uid = gone.popLast() { return step(.fileGone(uid), at: now) }
     guard !fetches.isEmpty else { return [] }
@@ -501,7 +501,7 @@ package final class CoreNode {
   /// - Returns: messages that leave, and the states that were passed.
   package func apply(
     _ count: Int = .max, at now: Duration, _ passed: (CoreState) -> Void = { _ in }
-  ) -> [CoreParcel] {
+  ) -> [CorePacket] {
     guard hasUnapplied else { return [] }
     var left = count
     while left > 0, state.applied < commit {
@@ -519,7 +519,7 @@ package final class CoreNode {
   /// Takes a snapshot of what is applied; `kept` entries stay behind it.
   package func takeSnapshot(
     bytes: Int, kept: UInt64, at now: Duration, using random: inout SplitMix64
-  ) -> [CoreParcel] {
+  ) -> [CorePacket] {
     guard isUp, install == nil, state.applied > disk.snapshot?.info.position.index ?? 0,
       let term = disk.log.term(at: state.applied)
     else { return [] }
@@ -571,7 +571,7 @@ package final class CoreNode {
     let kept = max(disk.log.base.index, disk.snapshot?.info.position.index ?? 0)
     forgotten = (disk.log, disk.hardState.term)
     disk.log.records.removeLast(min(count, Int(disk.log.last - min(kept, disk.log.last))))
-    disk.mark = Mark(term: disk.hardState.term, mayHaveHeld: isKnown ? last : nil)
+    disk.mark = LossRecord(term: disk.hardState.term, mayHaveHeld: isKnown ? last : nil)
   }
 
   /// True if an entry is on its disk, or was there before it was lost: then only leaders of that time can
@@ -584,7 +584,7 @@ package final class CoreNode {
   }
 
   /// Gives a node that is down another past: scripted entries of these terms.
-  package func rewrite(terms: [Term], hardState: HardState, mark: Mark? = nil) {
+  package func rewrite(terms: [Term], hardState: HardState, mark: LossRecord? = nil) {
     precondition(!isUp, "a node that is up has the past that it has")
     disk.log = CoreLog()
     disk.log.records = terms.enumerated().map { .scripted($1, at: LogIndex($0) + 1) }
@@ -605,7 +605,7 @@ package final class CoreNode {
     var terms = TermTable(firstIndex: log.base.index + 1, previousTerm: log.base.term)
     for record in log.records { terms.append(through: terms.lastIndex + 1, term: record.term) }
     core = RaftCore(
-      Recovered(
+      RecoveredState(
         id: id, incarnation: incarnation, boot: disk.boot, hardState: disk.hardState,
         terms: terms, snapshot: disk.snapshot?.info, base: disk.base,
         configurations: configurations(in: log), applied: state.applied, mark: disk.mark),

@@ -30,7 +30,7 @@ struct CoreOracle {
   private mutating func find(_ what: String) { if finding == nil { finding = what } }
 
   /// Looks at a node that has just done something.
-  mutating func look(at node: CoreNode, in group: CoreGroup) {
+  mutating func look(at node: CoreNode, in group: CoreCluster) {
     guard node.isUp else {
       seen[node.id] = 0
       return
@@ -48,7 +48,7 @@ struct CoreOracle {
   }
 
   private mutating func lookAtCommit(
-    of node: CoreNode, _ status: Status, _ group: CoreGroup
+    of node: CoreNode, _ status: Status, _ group: CoreCluster
   ) {
     let from = max(seen[node.id] ?? 0, status.compacted)
     seen[node.id] = status.commit
@@ -74,7 +74,7 @@ struct CoreOracle {
   }
 
   /// A leader commits what a quorum of its configuration has on its disks.
-  private mutating func lookAtQuorum(of status: Status, _ group: CoreGroup) {
+  private mutating func lookAtQuorum(of status: Status, _ group: CoreCluster) {
     let term = committed[Int(status.commit) - 1].term
     let quorum = status.configuration.configuration.quorum
     let result = quorum.result {

@@ -60,11 +60,11 @@ package struct CrashedDirectory: Sendable {
       let crashed = SimulatedDisk(image.state)
       let diagnosis = Diagnosis(try DirectoryEvidence.gather(crashed))
       let whole = Diagnosis(try DirectoryEvidence.gather(crashed, depth: .everything))
-      verifyStatus = whole.isUnborn ? Self.noLog : whole.severity.rawValue
+      verifyStatus = whole.isUninitialized ? Self.noLog : whole.severity.rawValue
       // What opening mends is none of a reader's business.
       readStatus =
-        diagnosis.isUnborn
-        ? Self.noLog : diagnosis.severity > .mended ? diagnosis.severity.rawValue : 0
+        diagnosis.isUninitialized
+        ? Self.noLog : diagnosis.severity > .recoverable ? diagnosis.severity.rawValue : 0
       entries = try Self.entries(Diagnosis(try DirectoryEvidence.gather(disk)), in: disk)
       guard try Self.entries(diagnosis, in: crashed) == entries else {
         throw SimulationFailure(description: "a reader gets other entries than opening keeps")

@@ -151,7 +151,7 @@ package struct FlipExplorer {
   /// Opening refuses, or has everything, or says what it cut.
   private func open(_ rotten: DiskImage) throws(SimulationFailure) {
     let disk = SimulatedDisk(rotten.state)
-    let plan: OpeningPlan
+    let plan: RecoveryPlan
     do {
       plan = try LogOpener.open(disk, options: log.options, seed: 1)
     } catch {

@@ -8,7 +8,7 @@ import LogStorage
 import SimulatedIO
 
 struct RecoveredImage {
-  let plan: OpeningPlan
+  let plan: RecoveryPlan
   let model: LogModel
 
   var hardState: HardState { plan.opened.hardState }
@@ -17,7 +17,7 @@ struct RecoveredImage {
   static func open(
     _ disk: SimulatedDisk, options: EngineOptions, seed: UInt64
   ) throws(SimulationFailure) -> RecoveredImage {
-    let plan: OpeningPlan
+    let plan: RecoveryPlan
     do {
       plan = try LogOpener.open(disk, options: options, seed: seed)
     } catch {
@@ -45,7 +45,7 @@ struct RecoveredImage {
       guard let view = LogView(diagnosis, in: disk) else {
         throw SimulationFailure(description: "there is no manifest after opening")
       }
-      if let wrong = diagnosis.findings.first(where: { $0.verdict.severity > .mended }) {
+      if let wrong = diagnosis.findings.first(where: { $0.verdict.severity > .recoverable }) {
         throw SimulationFailure(description: "after opening: \(wrong)")
       }
       var model = LogModel(
@@ -91,7 +91,7 @@ struct RecoveredImage {
   private func isCrash(_ verdict: Verdict, hasGarbage: Bool) -> Bool {
     switch verdict {
     case .corruptBatch, .corruptOrder, .corruptManifest, .manifestLost, .voteLost, .lostFile,
-      .unknownContinues, .unsupported, .foreign, .healedHeader, .healedFooter, .inputOutput,
+      .unknownContinues, .unsupported, .foreign, .badHeader, .badFooter, .inputOutput,
       .unusedSpace:
       false
     case .ambiguousTail: hasGarbage

@@ -49,7 +49,7 @@ package struct RepairReport: Sendable {
 
 package struct RepairExplorer {
   /// What is done to a log.
-  private enum Injury: String, CaseIterable {
+  private enum InjectedFault: String, CaseIterable {
     /// A bit of a segment is flipped, behind its header.
     case flip
     /// A segment that was written before the last one is gone.
@@ -185,7 +185,7 @@ package struct RepairExplorer {
     for _ in 0..<10 {
       var injured = image
       var what: [String] = []
-      var injuries: [Injury] = []
+      var injuries: [InjectedFault] = []
       // What lies before a torn frame is vouched for by that alone.
       let before = isTorn && random.next() % 2 == 0 ? injureLast(&injured) : nil
       if let before {
@@ -193,7 +193,8 @@ package struct RepairExplorer {
         what.append(before)
       }
       for _ in 0..<(what.isEmpty ? 1 : 0) + random.next() % 2 {
-        let injury = Injury.allCases[Int(random.next() % UInt64(Injury.allCases.count))]
+        let injury = InjectedFault.allCases[
+          Int(random.next() % UInt64(InjectedFault.allCases.count))]
         // With the manifests gone nothing tells that a file was there.
         let combines = injuries.allSatisfy { $0 == .flip } || injury == .flip
         guard combines, let done = inflict(injury, on: &injured) else { continue }
@@ -227,7 +228,7 @@ package struct RepairExplorer {
   }
 
   /// Injures `image`, and says how; nil where there is nothing to injure like that.
-  private mutating func inflict(_ injury: Injury, on image: inout DiskImage) -> String? {
+  private mutating func inflict(_ injury: InjectedFault, on image: inout DiskImage) -> String? {
     let segments = image.files.indices.filter { SegmentName(image.files[$0].name) != nil }
     switch injury {
     case .flip:
@@ -302,7 +303,7 @@ package struct RepairExplorer {
     seed: UInt64
   ) throws(SimulationFailure) -> RepairPlan {
     var generator = SplitMix64(seed: seed)
-    let sizes = OpeningOptions(
+    let sizes = RecoveryOptions(
       segmentBytes: options.segmentBytesFirst, manifestRoom: options.manifestRoom)
     do {
       return try RepairPlan.make(
@@ -313,7 +314,7 @@ package struct RepairExplorer {
     }
   }
 
-  private func carryOut(
+  private func execute(
     _ plan: RepairPlan, on disk: SimulatedDisk
   ) throws(SimulationFailure) {
     var executor = DiskExecutor(directory: disk)
@@ -334,7 +335,7 @@ package struct RepairExplorer {
       diagnosis, on: disk, accepting: [Loss(first: 1)], keep, seed: random.next())
     var states: [DiskState] = []
     disk.onChange = { states.append($0) }
-    try carryOut(plan, on: disk)
+    try execute(plan, on: disk)
     disk.onChange = nil
     states.append(disk.state)
     try expectSaved(injured, on: disk)
@@ -360,7 +361,7 @@ package struct RepairExplorer {
   ) throws(SimulationFailure) {
     let disk = SimulatedDisk(image.state)
     let diagnosis = try diagnose(disk)
-    if diagnosis.isUnborn { throw SimulationFailure(description: "the log is gone") }
+    if diagnosis.isUninitialized { throw SimulationFailure(description: "the log is gone") }
     if !diagnosis.refusals.isEmpty { report.statesRepeated += 1 }
     let second = try plan(
       diagnosis, on: disk, accepting: first.plan.losses, first.keep,
@@ -370,7 +371,7 @@ package struct RepairExplorer {
         description: "\(second.losses) would be given up, the first repair named "
           + "\(first.plan.losses)")
     }
-    try carryOut(second, on: disk)
+    try execute(second, on: disk)
     try expectSaved(first.injured, on: disk)
     for file in image.files where file.name.hasPrefix("quarantine/") {
       guard disk.state.content(of: file.name) == file.content else {

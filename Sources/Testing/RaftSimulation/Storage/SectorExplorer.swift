@@ -163,7 +163,7 @@ package struct SectorExplorer {
 
   /// Rows that say that something is gone which was only not delivered.
   private static let untrue: Set<Verdict> = [
-    .manifestLost, .corruptManifest, .voteLost, .lostFile, .unborn, .unsupported, .foreign,
+    .manifestLost, .corruptManifest, .voteLost, .lostFile, .uninitialized, .unsupported, .foreign,
   ]
 
   /// Reads what can be read, and holds it and the findings against what is known.
@@ -236,7 +236,7 @@ package struct SectorExplorer {
   /// Opening refuses and touches nothing, or has everything.
   private mutating func open(_ faults: [SimulatedFault]) throws {
     let disk = disk(faults)
-    let plan: OpeningPlan
+    let plan: RecoveryPlan
     do {
       plan = try LogOpener.open(disk, options: log.options, seed: 1)
     } catch {

@@ -293,7 +293,7 @@ final class StorageDriver {
       }
     var ticket: Ticket = 0
     try request { (engine) throws(LogError) in
-      ticket = try engine.restart(after: place.index, of: place.term)
+      ticket = try engine.reset(after: place.index, of: place.term)
     }
     expect(.restart(after: place.index, of: place.term), ticket)
     try pump()
@@ -434,7 +434,7 @@ final class StorageDriver {
   private func giveUp(_ failure: FailedRequests) throws(SimulationFailure) {
     switch failure.error.code {
     case .poisoned: return
-    case .diskFull, .capReached:
+    case .diskFull, .quotaExceeded:
       failuresForSpace += 1
       room = .none
     case .outOfRange where isCompactionWithoutGround(failure): break

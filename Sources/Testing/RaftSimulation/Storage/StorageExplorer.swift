@@ -32,7 +32,7 @@ package struct StorageReport: Sendable {
   /// Images per row of the decision table.
   package var verdicts: [String: Int] = [:]
   /// Distinct images that show each fate, images of a crash during a recovery included.
-  package var fates: [CrashFate: Int] = [:]
+  package var fates: [CrashOutcome: Int] = [:]
   package var failures: [String] = []
 
   package init() {}

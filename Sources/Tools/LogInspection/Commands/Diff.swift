@@ -113,7 +113,7 @@ private struct DiffReport {
       try output.line(json)
     } else {
       try output.line(
-        "\(Words.entries(range)): damaged or not there in \(logs.joined(separator: " and "))")
+        "\(RangeFormat.entries(range)): damaged or not there in \(logs.joined(separator: " and "))")
     }
   }
 
@@ -133,22 +133,22 @@ private struct DiffReport {
     }
     if shown > Self.shownMax { try output.line("... and more") }
     let held =
-      "A holds \(Wording.indices(a.firstIndex, a.lastIndex)), "
-      + "B holds \(Wording.indices(b.firstIndex, b.lastIndex))"
+      "A holds \(TextFormat.indices(a.firstIndex, a.lastIndex)), "
+      + "B holds \(TextFormat.indices(b.firstIndex, b.lastIndex))"
     guard first <= last else {
       try output.line("no index is in both: \(held)")
       return
     }
     let result =
       differences == 0
-      ? "equal" : Wording.count(differences, "entry differs", "entries differ")
-    try output.line("compared \(Wording.indices(first, last)) (\(held)): \(result)")
+      ? "equal" : TextFormat.count(differences, "entry differs", "entries differ")
+    try output.line("compared \(TextFormat.indices(first, last)) (\(held)): \(result)")
   }
 }
 
 extension EntryIdentity {
   fileprivate var words: String {
-    "term \(term), \(kind), \(Wording.count(length, "byte", "bytes")), crc \(Hex.string(checksum))"
+    "term \(term), \(kind), \(TextFormat.count(length, "byte", "bytes")), crc \(Hex.string(checksum))"
   }
 }
 

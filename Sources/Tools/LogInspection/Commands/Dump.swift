@@ -124,7 +124,7 @@ private struct SegmentPrinter {
       json.field("detail", detail)
       try output.line(json)
     } else {
-      try output.line("\(Wording.escaped(name)): \(Wording.escaped(detail))")
+      try output.line("\(TextFormat.escaped(name)): \(TextFormat.escaped(detail))")
     }
   }
 
@@ -144,7 +144,7 @@ private struct SegmentPrinter {
     }
     let state = segment.header == .valid ? "" : "; damaged: \(segment.headerDetail)"
     try output.line(
-      Terminal.output.paint(Wording.escaped(name), .heading)
+      Terminal.output.paint(TextFormat.escaped(name), .heading)
         + ": first index \(header.firstIndex), previous term \(header.previousTerm), "
         + "\(header.purpose), uid \(header.uid), group \(header.group), "
         + "crc \(Hex.string(header.checksum))\(state)")
@@ -161,7 +161,7 @@ private struct SegmentPrinter {
       let tone: Tone = type == "damage" ? .bad : .faint
       try output.line(
         "@\(place.lowerBound) " + Terminal.output.paint(type, tone)
-          + ": \(Wording.count(place.count, "byte", "bytes"))")
+          + ": \(TextFormat.count(place.count, "byte", "bytes"))")
     }
   }
 
@@ -227,8 +227,8 @@ private struct SegmentPrinter {
     var line = "@\(offset) frame \(frame.ordinal): \(frame.kind.name)"
     if let header {
       line +=
-        " \(Wording.indices(header.firstIndex, header.lastIndex)), \(header.codec), "
-        + "\(Wording.count(header.storedBytes)) of \(Wording.count(header.rawBytes, "byte", "bytes"))"
+        " \(TextFormat.indices(header.firstIndex, header.lastIndex)), \(header.codec), "
+        + "\(TextFormat.count(header.storedBytes)) of \(TextFormat.count(header.rawBytes, "byte", "bytes"))"
     }
     line += ", durable \(frame.durableOrdinal), edit \(frame.manifestEdit)"
     if let truncation = frame.truncateAfter { line += ", truncates after \(truncation)" }
@@ -280,10 +280,10 @@ private struct SegmentPrinter {
   ) -> String {
     var line =
       "  entry \(index): term \(row.term), \(row.kind), "
-      + "\(Wording.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
+      + "\(TextFormat.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
     if place != .log { line += Terminal.output.paint(", \(place.words)", .warning) }
     if withPayload {
-      line += payload.map { " \"\(Wording.escaped($0))\"" } ?? ", payload not readable"
+      line += payload.map { " \"\(TextFormat.escaped($0))\"" } ?? ", payload not readable"
     }
     return line
   }

@@ -38,7 +38,7 @@ struct Explain: InspectCommand {
     let count = inspection.findings.count + damaged.count
     let sum =
       if count > 0 {
-        Wording.count(count, "finding", "findings") + live + Self.advice(inspection)
+        TextFormat.count(count, "finding", "findings") + live + Self.advice(inspection)
       } else if notes.isEmpty {
         "nothing was found: every byte is what it should be\(live)"
       } else {
@@ -50,7 +50,7 @@ struct Explain: InspectCommand {
 
   /// A line in the width of the terminal: what does not fit goes on, indented.
   private static func wrapped(_ text: String) -> [String] {
-    let lines = Wording.wrapped(text, width: Terminal.output.width - 2)
+    let lines = TextFormat.wrapped(text, width: Terminal.output.width - 2)
     return lines.enumerated().map { ($0 == 0 ? "" : "  ") + $1 }
   }
 
@@ -69,7 +69,7 @@ struct Explain: InspectCommand {
 
   private static let format = "walinspect.explain/1"
 
-  private func summary(_ inspection: Inspection, _ snapshots: [SnapshotLook]) -> JSONWriter {
+  private func summary(_ inspection: Inspection, _ snapshots: [SnapshotCheck]) -> JSONWriter {
     let damaged = snapshots.filter { $0.fault != nil }
     var json = JSONWriter(format: Self.format)
     json.field("type", "summary")

@@ -57,14 +57,15 @@ struct FindingReport {
     func add(_ name: String, _ text: String) {
       lines += Self.wrapped(name, text, width: terminal.width)
     }
-    add("file", Wording.escaped(finding.file) + place)
+    add("file", TextFormat.escaped(finding.file) + place)
     add("concerns", concerns)
-    if !finding.detail.isEmpty { add("found", Wording.escaped(finding.detail)) }
+    if !finding.detail.isEmpty { add("found", TextFormat.escaped(finding.detail)) }
     if let failure = finding.failure {
       for range in failure.unreadable {
-        add("withheld", "byte \(range.lowerBound), \(Wording.count(range.count, "byte", "bytes"))")
+        add(
+          "withheld", "byte \(range.lowerBound), \(TextFormat.count(range.count, "byte", "bytes"))")
       }
-      add("error", Wording.escaped("\(failure.error)"))
+      add("error", TextFormat.escaped("\(failure.error)"))
     }
     for (i, fact) in finding.evidence.facts.enumerated() {
       let name = i == 0 ? "evidence" : ""
@@ -84,7 +85,7 @@ struct FindingReport {
   /// A field under its name; what does not fit goes on below where it began.
   private static func wrapped(_ name: String, _ text: String, width: Int) -> [String] {
     let indent = 12
-    return Wording.wrapped(text, width: width - indent).enumerated().map { i, row in
+    return TextFormat.wrapped(text, width: width - indent).enumerated().map { i, row in
       "  " + (i == 0 ? name : "").padded(indent - 2) + row
     }
   }

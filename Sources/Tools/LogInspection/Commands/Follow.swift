@@ -51,7 +51,7 @@ struct Follow: InspectCommand {
     } else {
       try output.line(
         "\(entry.index) term \(entry.term) \(entry.kind) \(Hex.string(entry.checksum)) "
-          + "\"\(Wording.escaped(entry.payload))\"")
+          + "\"\(TextFormat.escaped(entry.payload))\"")
     }
   }
 }

@@ -40,9 +40,9 @@ struct List: InspectCommand {
     guard unread > 0 else { return }
     let terminal = Terminal.output
     let words =
-      Wording.count(unread, "segment", "segments")
+      TextFormat.count(unread, "segment", "segments")
       + " by header and footer only; --deep reads every byte"
-    for line in Wording.wrapped(words, width: terminal.width) {
+    for line in TextFormat.wrapped(words, width: terminal.width) {
       try output.line(terminal.paint(line, .faint))
     }
   }
@@ -105,8 +105,8 @@ private struct FileTable {
     self.segments = segments
     self.files = files
     let rows = segments.map(Self.row)
-    let names = files.map { Wording.escaped($0.name).columns }.filter { $0 <= Self.nameWidthMax }
-    let sizes = files.map { Wording.bytes($0.bytes).count }
+    let names = files.map { TextFormat.escaped($0.name).columns }.filter { $0 <= Self.nameWidthMax }
+    let sizes = files.map { TextFormat.bytes($0.bytes).count }
     let widths = (0..<Self.heading.count).map { column in
       let others = column == 0 ? names : column == 1 ? sizes : []
       let cells = ([Self.heading] + rows).map { $0[column].columns }
@@ -127,11 +127,11 @@ private struct FileTable {
 
   private static func row(_ segment: SegmentSummary) -> [String] {
     [
-      Wording.escaped(segment.name),
-      segment.fileBytes.map(Wording.bytes) ?? "-",
+      TextFormat.escaped(segment.name),
+      segment.fileBytes.map(TextFormat.bytes) ?? "-",
       segment.state.rawValue,
-      Wording.indices(segment.firstIndex, segment.lastIndex),
-      segment.batches.map { Wording.count($0) } ?? "?",
+      TextFormat.indices(segment.firstIndex, segment.lastIndex),
+      segment.batches.map { TextFormat.count($0) } ?? "?",
     ]
   }
 
@@ -180,9 +180,9 @@ private struct FileTable {
   }
 
   private static func words(_ segment: SegmentSummary) -> String {
-    let batches = segment.batches.map { ", " + Wording.count($0, "batch", "batches") } ?? ""
-    let entries = Words.entries(segment.firstIndex, segment.lastIndex)
-    return "\(segment.fileBytes.map(Wording.bytes) ?? "no file"), \(segment.state.rawValue), "
+    let batches = segment.batches.map { ", " + TextFormat.count($0, "batch", "batches") } ?? ""
+    let entries = RangeFormat.entries(segment.firstIndex, segment.lastIndex)
+    return "\(segment.fileBytes.map(TextFormat.bytes) ?? "no file"), \(segment.state.rawValue), "
       + entries + batches
   }
 
@@ -195,9 +195,9 @@ private struct FileTable {
   // MARK: Other files
 
   private func print(_ file: OtherFile, to output: inout Output) throws {
-    let name = Wording.escaped(file.name)
-    let bytes = Wording.bytes(file.bytes)
-    let note = file.note.isEmpty ? "" : ", " + Wording.escaped(file.note)
+    let name = TextFormat.escaped(file.name)
+    let bytes = TextFormat.bytes(file.bytes)
+    let note = file.note.isEmpty ? "" : ", " + TextFormat.escaped(file.note)
     let words = file.kind.rawValue + note
     let front = name.padded(widths[0]) + "  " + bytes.leading(widths[1]) + "  "
     let room = terminal.width - front.columns
@@ -205,7 +205,7 @@ private struct FileTable {
       try printBelow(name, "\(bytes), \(words)", Self.tone(file.kind), to: &output)
       return
     }
-    for (i, line) in Wording.wrapped(words, width: room).enumerated() {
+    for (i, line) in TextFormat.wrapped(words, width: room).enumerated() {
       let margin = i == 0 ? front : String(repeating: " ", count: front.columns)
       try output.line(margin + terminal.paint(line, Self.tone(file.kind)))
     }
@@ -216,7 +216,7 @@ private struct FileTable {
     _ name: String, _ words: String, _ tone: Tone, to output: inout Output
   ) throws {
     try output.line(name)
-    for line in Wording.wrapped(words, width: terminal.width - 2) {
+    for line in TextFormat.wrapped(words, width: terminal.width - 2) {
       try output.line("  " + terminal.paint(line, tone))
     }
   }

@@ -58,7 +58,7 @@ struct Repair: InspectCommand {
     try output.flush()
     guard plan.isAccepted else { throw Self.refusal(plan, path: subject.path) }
     if plan.isNothing { return .clean }
-    try carryOut(plan, in: look.directory)
+    try execute(plan, in: look.directory)
     let isVoteLost = Diagnosis(evidence).findings.contains { $0.verdict == .voteLost }
     return try check(look.directory, isVoteLost: isVoteLost, to: &output)
   }
@@ -122,11 +122,11 @@ struct Repair: InspectCommand {
       try output.line("nothing to repair")
       return
     }
-    for reason in plan.reasons { try output.line("because " + Wording.escaped(reason)) }
+    for reason in plan.reasons { try output.line("because " + TextFormat.escaped(reason)) }
     for loss in plan.losses {
       try output.line(Terminal.output.paint("gives up \(loss)", .bad))
     }
-    for note in plan.notes { try output.line("note: " + Wording.escaped(note)) }
+    for note in plan.notes { try output.line("note: " + TextFormat.escaped(note)) }
     if !plan.choices.isEmpty {
       let choices = plan.choices.map {
         "--keep \($0.keep.rawValue) gives up \(Self.words($0.losses))"
@@ -134,7 +134,7 @@ struct Repair: InspectCommand {
       try output.line("there is a side to choose: " + choices.joined(separator: "; "))
     }
     for (i, step) in plan.steps.enumerated() {
-      try output.line("\(i + 1)".leading(4) + ". " + Wording.escaped(step.words))
+      try output.line("\(i + 1)".leading(4) + ". " + TextFormat.escaped(step.words))
     }
     if !plan.isAccepted {
       try output.line(
@@ -177,7 +177,7 @@ struct Repair: InspectCommand {
 
   // MARK: Acting
 
-  private func carryOut(_ plan: RepairPlan, in directory: any StorageDirectory) throws {
+  private func execute(_ plan: RepairPlan, in directory: any StorageDirectory) throws {
     let progress = ProgressLine("repairing")
     var executor = DiskExecutor(directory: directory)
     for (i, step) in plan.steps.enumerated() {
@@ -208,13 +208,13 @@ struct Repair: InspectCommand {
       json.field("opens", diagnosis.refusals.isEmpty)
       try output.line(json)
     } else {
-      for finding in diagnosis.findings { try output.line(Wording.escaped("\(finding)")) }
+      for finding in diagnosis.findings { try output.line(TextFormat.escaped("\(finding)")) }
       try output.line("repaired; the log is \(status.word) now")
     }
     if isVoteLost { try tellVote(diagnosis, to: &output) }
     // What opening mends by itself needs no second repair, and a lost vote is not brought back by one.
     let left = diagnosis.findings.filter { $0.verdict != .voteLost }.map(\.severity).max()
-    return left ?? .clean <= .mended ? .clean : status
+    return left ?? .clean <= .recoverable ? .clean : status
   }
 
   /// Opening goes on without the vote, and so does the repaired log.

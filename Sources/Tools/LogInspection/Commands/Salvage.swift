@@ -63,7 +63,7 @@ struct Salvage: InspectCommand {
     sum.report(Loss.left(of: known.losses, without: sum.written.map { Loss($0) } + sum.missing))
     for note in known.notes { Output.complain("note: \(note)") }
     sum.doubtful = whole.findings.filter { $0.verdict == .ambiguousTail }.compactMap(\.uncertain)
-    let written = Wording.count(sum.entries, "entry", "entries")
+    let written = TextFormat.count(sum.entries, "entry", "entries")
     Output.complain("\(written) written, \(sum.verdict(isCertain: known.notes.isEmpty))")
     return sum.missing.isEmpty && sum.doubtful.isEmpty ? .clean : .damaged
   }
@@ -95,9 +95,9 @@ struct Salvage: InspectCommand {
 
     /// - Parameter isCertain: false where nobody knows how far the log went.
     func verdict(isCertain: Bool) -> String {
-      if !missing.isEmpty { return Wording.count(missing.count, "gap", "gaps") }
+      if !missing.isEmpty { return TextFormat.count(missing.count, "gap", "gaps") }
       if let doubt = doubtful.first {
-        return "no gap, but others may have taken the place of \(Words.entries(doubt))"
+        return "no gap, but others may have taken the place of \(RangeFormat.entries(doubt))"
       }
       return isCertain
         ? "nothing is missing" : "no gap in what is there; nobody knows what else there was"

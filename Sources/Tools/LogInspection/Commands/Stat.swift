@@ -20,7 +20,7 @@ struct Stat: InspectCommand {
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
     let inspection = try Inspection(subject.path, depth: deep ? .everything : .batchIndexes)
-    let sum = try LogSum(inspection)
+    let sum = try LogSummary(inspection)
     inspection.sayRebuilt()
     if subject.json {
       try output.line(sum.json)
@@ -28,7 +28,7 @@ struct Stat: InspectCommand {
       let indent = (sum.lines.map(\.name.count).max() ?? 0) + 2
       let terminal = Terminal.output
       for line in sum.lines {
-        let rows = Wording.wrapped(line.value, width: terminal.width - indent)
+        let rows = TextFormat.wrapped(line.value, width: terminal.width - indent)
         for (i, row) in rows.enumerated() {
           let name = (i == 0 ? line.name : "").padded(indent)
           try output.line(terminal.paint(name, .heading) + terminal.paint(row, line.tone))
@@ -41,14 +41,14 @@ struct Stat: InspectCommand {
 }
 
 /// Everything that `stat` shows.
-private struct LogSum {
+private struct LogSummary {
   private let inspection: Inspection
   /// What the entries are read from: the same, unless the manifest is gone.
   private let log: Inspection
   private let segments: [SegmentSummary]
   private let terms: [TermSpan]
   /// All segments in the order of the log, then prepared space.
-  private let strip: Strip
+  private let strip: ExtentMap
   /// Bytes on the disk by what they are for.
   private let bytes: [(String, Int)]
   private let lastIndex: LogIndex
@@ -59,14 +59,16 @@ private struct LogSum {
     segments = try log.summaries()
     let files = try inspection.otherFiles()
     terms = TermSpan.spans(of: segments, from: log.manifest)
-    var strip = Strip()
+    var strip = ExtentMap()
     for segment in segments { strip.append(segment.strip) }
     for file in files where file.kind == .spare { strip.append(.free, file.bytes) }
     self.strip = strip
     lastIndex = segments.last?.lastIndex ?? 0
-    var entries = Strip()
+    var entries = ExtentMap()
     for segment in segments { entries.append(segment.strip) }
-    var bytes = Use.allCases.filter { $0 != .missing }.map { ($0.name, entries.bytes(of: $0)) }
+    var bytes = ExtentKind.allCases.filter { $0 != .missing }.map {
+      ($0.name, entries.bytes(of: $0))
+    }
     for kind in OtherFile.Kind.allCases {
       bytes.append((kind.rawValue, files.reduce(0) { $0 + ($1.kind == kind ? $1.bytes : 0) }))
     }
@@ -160,7 +162,7 @@ private struct LogSum {
     var lines = [
       Line(
         name: "log",
-        value: Wording.escaped(inspection.path) + (inspection.isDetached ? ", one segment" : "")),
+        value: TextFormat.escaped(inspection.path) + (inspection.isDetached ? ", one segment" : "")),
       Line(name: "group", value: group.map { $0 + byHeaders } ?? "unknown: the manifest is gone"),
     ]
     if !inspection.isDetached { lines += directoryLines }
@@ -213,8 +215,8 @@ private struct LogSum {
       return "none; the next has index \(max(lastIndex, firstIndex - 1) + 1)" + byHeaders
     }
     let isCompacted = firstIndex > 1 && !inspection.isDetached && !isRebuilt
-    return Wording.indices(firstIndex, lastIndex)
-      + " (\(Wording.count(entryCount, "entry", "entries"))\(isCompacted ? ", compacted below" : ""))"
+    return TextFormat.indices(firstIndex, lastIndex)
+      + " (\(TextFormat.count(entryCount, "entry", "entries"))\(isCompacted ? ", compacted below" : ""))"
       + byHeaders + damageWords
   }
 
@@ -231,30 +233,30 @@ private struct LogSum {
     guard isKnown else { return "unknown" }
     guard let first = terms.first, let last = terms.last else { return "none" }
     if terms.count == 1 { return "\(first.term)" }
-    return "\(first.term) to \(last.term), in \(Wording.count(terms.count)) runs"
+    return "\(first.term) to \(last.term), in \(TextFormat.count(terms.count)) runs"
   }
 
   private var segmentsLine: String {
-    let parts = states.filter { $0.1 > 0 }.map { "\(Wording.count($0.1)) \($0.0)" }
-    return Wording.count(segments.count)
+    let parts = states.filter { $0.1 > 0 }.map { "\(TextFormat.count($0.1)) \($0.0)" }
+    return TextFormat.count(segments.count)
       + (parts.isEmpty ? "" : ": " + parts.joined(separator: ", "))
   }
 
   private var diskLine: String {
-    let parts = bytes.filter { $0.1 > 0 }.map { "\($0.0) \(Wording.bytes($0.1))" }
-    return Wording.bytes(bytes.reduce(0) { $0 + $1.1 })
+    let parts = bytes.filter { $0.1 > 0 }.map { "\($0.0) \(TextFormat.bytes($0.1))" }
+    return TextFormat.bytes(bytes.reduce(0) { $0 + $1.1 })
       + (parts.isEmpty ? "" : ": " + parts.joined(separator: ", "))
   }
 
   private var verdictLine: Line {
     let severity = inspection.severity
     let clean: Tone = isChecked ? .good : .plain
-    let tone: Tone = severity == .clean ? clean : severity == .mended ? .warning : .bad
+    let tone: Tone = severity == .clean ? clean : severity == .recoverable ? .warning : .bad
     let live = inspection.isLive ? " (live)" : ""
     let count = inspection.findings.count
     let findings =
       count == 0
-      ? "" : ": " + Wording.count(count, "finding", "findings") + ", see `walinspect explain`"
+      ? "" : ": " + TextFormat.count(count, "finding", "findings") + ", see `walinspect explain`"
     let reach = isChecked ? "" : ", as far as it was checked"
     return Line(
       name: "verdict", value: ExitStatus(severity).word + live + findings + reach, tone: tone)
@@ -267,7 +269,7 @@ private struct LogSum {
     let unread = log.unreadSegments
     if unread == 0 { return "everything" }
     let rest = unread == segments.count ? "" : ", the rest in full"
-    return Wording.count(unread, "segment", "segments")
+    return TextFormat.count(unread, "segment", "segments")
       + " by header and footer only\(rest); `walinspect verify` reads every byte"
   }
 

@@ -32,7 +32,7 @@ struct Verify: InspectCommand {
       if subject.json {
         try output.line(FindingReport(finding, in: inspection).json(format: Self.format))
       } else {
-        try output.line(Wording.escaped("\(finding)"))
+        try output.line(TextFormat.escaped("\(finding)"))
       }
     }
     for snapshot in snapshots {
@@ -72,7 +72,7 @@ struct Verify: InspectCommand {
       return
     }
     let tone: Tone = status == .clean ? .good : status == .mended ? .warning : .bad
-    let count = findings == 0 ? "" : ": " + Wording.count(findings, "finding", "findings")
+    let count = findings == 0 ? "" : ": " + TextFormat.count(findings, "finding", "findings")
     try output.line(
       "verdict: " + Terminal.output.paint(status.word, tone) + (isLive ? " (live)" : "") + count)
   }

@@ -1,7 +1,7 @@
 // Inspection: a log as it lies on the disk: evidence and findings, gathered without a lock.
 //
 // What must always hold: nothing is written; what a writer did while we read is not taken for
-// damage (`DirectoryLook`).
+// damage (`StableScan`).
 
 import LogFormat
 import LogIO
@@ -21,7 +21,7 @@ struct Inspection {
   /// What the user named.
   let path: String
   let directory: any StorageDirectory
-  private let look: DirectoryLook
+  private let look: StableScan
   var diagnosis: Diagnosis { look.diagnosis }
   /// The rows that fired and that a second look confirmed, with the files' own names. Without a
   /// manifest those that the segments show by themselves are among them.
@@ -47,7 +47,7 @@ struct Inspection {
   ) throws {
     let directory: any StorageDirectory
     do throws(StorageError) {
-      directory = try Surroundings.directory(path)
+      directory = try CommandEnvironment.directory(path)
     } catch {
       switch error.errno {
       case .notDirectory: try self.init(detached: path, depth: depth, label: label)
@@ -57,13 +57,15 @@ struct Inspection {
       return
     }
     try self.init(path, directory, isDetached: false, depth: depth, label: label)
-    if diagnosis.isUnborn { throw Self.noLog(path, "no log was ever started in this directory") }
+    if diagnosis.isUninitialized {
+      throw Self.noLog(path, "no log was ever started in this directory")
+    }
   }
 
   private init(detached path: String, depth: ScanDepth, label: String) throws {
     let (parent, name) = try Self.place(of: path)
-    let segment = try LooseSegment(name, in: parent)
-    let directory = try LooseSegment.directory(of: [segment], over: parent, path: parent.path)
+    let segment = try DetachedSegment(name, in: parent)
+    let directory = try DetachedSegment.directory(of: [segment], over: parent, path: parent.path)
     try self.init(
       path, directory, isDetached: true, realNames: [segment.logName: name], depth: depth,
       label: label)
@@ -79,7 +81,7 @@ struct Inspection {
     self.isStandIn = isStandIn
     self.realNames = realNames
     let line = ProgressLine(label)
-    let look = try DirectoryLook(
+    let look = try StableScan(
       directory, depth: depth, progress: { done, total in line.show(done, of: total) },
       pause: { Pause.milliseconds(20) })
     self.look = look
@@ -94,7 +96,7 @@ struct Inspection {
     let refuses = look.findings.contains(where: \.verdict.refusesOpening)
     metByOpening =
       hasManifest && refuses && !isDetached && !isStandIn
-      ? try DirectoryLook(directory).findings : nil
+      ? try StableScan(directory).findings : nil
     rebuilt = try Self.rebuild(look, path, directory, depth: depth, label: label)
     findings = found + rebuilt.flatMap(\.findingsOfSegments)
   }
@@ -103,7 +105,7 @@ struct Inspection {
   private static func place(
     of path: String
   ) throws -> (directory: any StorageDirectory, name: String) {
-    if let place = Surroundings.file(path) { return place }
+    if let place = CommandEnvironment.file(path) { return place }
     let file = try RegularFile(path)
     return (try POSIXDirectory(path: file.directory), file.name)
   }
@@ -141,28 +143,28 @@ private struct RegularFile {
 extension Inspection {
   /// What the segments' own headers add up to, where the manifest is gone and they can be trusted.
   private static func rebuild(
-    _ look: DirectoryLook, _ path: String, _ directory: any StorageDirectory,
+    _ look: StableScan, _ path: String, _ directory: any StorageDirectory,
     depth: ScanDepth, label: String
   ) throws -> [Inspection] {
     let (diagnosis, evidence) = (look.diagnosis, look.diagnosis.evidence)
-    guard evidence.manifest == nil || diagnosis.hidesManifest, !diagnosis.isUnborn,
+    guard evidence.manifest == nil || diagnosis.hidesManifest, !diagnosis.isUninitialized,
       !diagnosis.findings.contains(where: { $0.verdict == .unsupported })
     else { return [] }
     let known = evidence.segments.filter {
       $0.header == .valid && $0.fileBytes != nil && !$0.isUnopenable
     }
     let unknown = evidence.unknown.filter { $0.scan != nil }
-    var segments: [LooseSegment] = []
+    var segments: [DetachedSegment] = []
     for name in known.map(\.record.fileName) + unknown.map(\.file.name) {
       do {
-        segments.append(try LooseSegment(name, in: directory))
+        segments.append(try DetachedSegment(name, in: directory))
       } catch let failure as Failure {
         // Out of all bounds, or gone since: it stays a file that nobody knows.
         Output.complain("left out: \(failure.message)")
       }
     }
     guard !segments.isEmpty else { return [] }
-    let standIn = try LooseSegment.directory(of: segments, over: directory, path: path)
+    let standIn = try DetachedSegment.directory(of: segments, over: directory, path: path)
     let names = segments.map { ($0.logName, $0.fileName) }
     return [
       try Inspection(
@@ -214,7 +216,7 @@ extension Inspection {
 
   /// The log's segments in order, without the one that a made-up manifest needed.
   var segments: [SegmentEvidence] {
-    evidence.segments.filter { $0.record.uid != LooseSegment.inventedUID }
+    evidence.segments.filter { $0.record.uid != DetachedSegment.inventedUID }
   }
 
   var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
@@ -260,7 +262,7 @@ extension Inspection {
   /// Says on standard error that something stands in for the manifest.
   func sayRebuilt() {
     guard let log = rebuilt.first else { return }
-    let count = Wording.count(log.segments.count, "segment", "segments")
+    let count = TextFormat.count(log.segments.count, "segment", "segments")
     let order = log.segments.count == 1 ? "by its header" : "in the order of their headers"
     let state = diagnosis.hidesManifest ? "cannot be read" : "is gone"
     Output.complain(

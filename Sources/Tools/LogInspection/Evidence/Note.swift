@@ -20,7 +20,7 @@ struct Note {
     return json
   }
 
-  var line: String { Wording.escaped("note: \(file) at byte \(offset): \(detail)") }
+  var line: String { TextFormat.escaped("note: \(file) at byte \(offset): \(detail)") }
 }
 
 extension Inspection {
@@ -42,7 +42,7 @@ extension Inspection {
       let detail: String
       switch segment.record.purpose {
       case .healed:
-        let entries = Words.entries(segment.record.firstIndex, segment.record.end?.index)
+        let entries = RangeFormat.entries(segment.record.firstIndex, segment.record.end?.index)
         detail =
           "\(entries), made anew of what other members had too, in the place of a damaged segment, which "
           + "quarantine/ keeps until it is deleted there"

@@ -44,7 +44,7 @@ extension Inspection {
       OtherFile(
         kind: .snapshot, name: $0.name.description, bytes: $0.bytes,
         note: $0.fault.map { "damaged: \($0.reason)" }
-          ?? Words.entries(1, $0.name.index))
+          ?? RangeFormat.entries(1, $0.name.index))
     }
     let others = evidence.strangers.filter { !$0.isRegular || SnapshotName($0.name) == nil }
     let strangers = others.map {
@@ -104,7 +104,7 @@ extension Inspection {
     let name = DirectoryEvidence.Names.quarantine
     let files: [FileInfo]
     do throws(StorageError) {
-      files = try Surroundings.directory("\(path)/\(name)").list()
+      files = try CommandEnvironment.directory("\(path)/\(name)").list()
     } catch {
       if error.isNotFound || error.errno == .notDirectory { return [] }
       throw error

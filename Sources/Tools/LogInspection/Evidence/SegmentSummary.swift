@@ -34,7 +34,7 @@ struct SegmentSummary {
   let termRuns: [TermRun]
   /// False where only the footer, or the manifest, was asked.
   let isRead: Bool
-  let strip: Strip
+  let strip: ExtentMap
 
   init(_ segment: SegmentEvidence, in inspection: Inspection) throws {
     let record = segment.record
@@ -96,15 +96,15 @@ extension Inspection {
 
 /// How the bytes of one segment file are used, in the making.
 private struct SegmentStrip {
-  private(set) var strip = Strip()
+  private(set) var strip = ExtentMap()
 
   /// From `offset` on, up to the next mark, bytes are for `use`.
-  private struct Mark {
+  private struct Boundary {
     var offset: Int
-    var use: Use
+    var use: ExtentKind
   }
 
-  private var marks: [Mark] = []
+  private var marks: [Boundary] = []
   /// Behind this byte there is nothing but zeros; looked up when it is asked for.
   private var dataEnd: Int?
 
@@ -133,22 +133,22 @@ private struct SegmentStrip {
   private mutating func markEntries(
     _ segment: SegmentEvidence, _ batches: [BatchLocation]?, first: LogIndex
   ) {
-    func use(_ last: LogIndex) -> Use { last < first ? .compacted : .live }
+    func use(_ last: LogIndex) -> ExtentKind { last < first ? .compacted : .live }
     if let batches, let front = batches.first {
-      marks.append(Mark(offset: 0, use: use(front.firstIndex)))
+      marks.append(Boundary(offset: 0, use: use(front.firstIndex)))
       for (i, batch) in batches.enumerated() {
-        marks.append(Mark(offset: batch.offset, use: use(batch.firstIndex)))
+        marks.append(Boundary(offset: batch.offset, use: use(batch.firstIndex)))
         guard batch.firstIndex < first, batch.lastIndex >= first else { continue }
         let end = i + 1 < batches.count ? batches[i + 1].offset : segment.framesEnd
-        marks.append(Mark(offset: Self.place(of: first, in: batch, endingAt: end), use: .live))
+        marks.append(Boundary(offset: Self.place(of: first, in: batch, endingAt: end), use: .live))
       }
     } else if let end = segment.record.end {
       // One that holds no entry is where its first would be.
       let isEmpty = end.index == segment.record.previousIndex
       let last = isEmpty ? segment.record.firstIndex : end.index
-      marks.append(Mark(offset: 0, use: isEmpty && segment.record.isCut ? .cut : use(last)))
+      marks.append(Boundary(offset: 0, use: isEmpty && segment.record.isCut ? .cut : use(last)))
     } else {
-      marks.append(Mark(offset: 0, use: .live))
+      marks.append(Boundary(offset: 0, use: .live))
     }
   }
 
@@ -169,10 +169,10 @@ private struct SegmentStrip {
     guard record.seal == nil else { return }
     let end = segment.framesEnd ?? fileBytes
     if record.isCut {
-      marks.append(Mark(offset: end, use: .cut))
-      marks.append(Mark(offset: max(try dataEnd(segment, in: inspection), end), use: .free))
+      marks.append(Boundary(offset: end, use: .cut))
+      marks.append(Boundary(offset: max(try dataEnd(segment, in: inspection), end), use: .free))
     } else {
-      marks.append(Mark(offset: end, use: .free))
+      marks.append(Boundary(offset: end, use: .free))
     }
   }
 
@@ -186,16 +186,17 @@ private struct SegmentStrip {
         findings.first { $0.offset == found.offset }?.verdict.severity ?? .clean
       marks.removeAll { $0.offset == found.offset }
       guard found.shape != .zeros || severity > .clean else {
-        marks.append(Mark(offset: found.offset, use: .free))
+        marks.append(Boundary(offset: found.offset, use: .free))
         continue
       }
-      let use: Use = severity >= .damaged ? .damaged : severity == .mended ? .cut : .live
-      marks.append(Mark(offset: found.offset, use: use))
+      let use: ExtentKind =
+        severity >= .damaged ? .damaged : severity == .recoverable ? .cut : .live
+      marks.append(Boundary(offset: found.offset, use: use))
       if let next = found.resumesAt {
-        marks.append(Mark(offset: next, use: use == .damaged ? .live : use))
+        marks.append(Boundary(offset: next, use: use == .damaged ? .live : use))
       } else {
         let end = max(try dataEnd(segment, in: inspection), found.offset + Layout.page)
-        marks.append(Mark(offset: end, use: .free))
+        marks.append(Boundary(offset: end, use: .free))
       }
     }
   }
@@ -204,12 +205,12 @@ private struct SegmentStrip {
   private mutating func markHealed(_ segment: SegmentEvidence, first: LogIndex, _ fileBytes: Int) {
     if segment.header == .damaged {
       let behind = marks.first?.use ?? .live
-      marks.insert(Mark(offset: 0, use: .damaged), at: 0)
+      marks.insert(Boundary(offset: 0, use: .damaged), at: 0)
       marks.removeAll { $0.offset == 0 && $0.use != .damaged }
-      marks.append(Mark(offset: Layout.segmentHeader, use: behind))
+      marks.append(Boundary(offset: Layout.segmentHeader, use: behind))
     }
     if let end = segment.record.end, segment.record.seal != nil, segment.footer == nil {
-      marks.append(Mark(offset: end.offset, use: .damaged))
+      marks.append(Boundary(offset: end.offset, use: .damaged))
     }
   }
 

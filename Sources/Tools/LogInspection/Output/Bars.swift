@@ -6,7 +6,7 @@
 import RaftLogToolSupport
 
 /// What a stretch of a file is used for.
-enum Use: Int, CaseIterable, Sendable {
+enum ExtentKind: Int, CaseIterable, Sendable {
   /// Entries of the log, and what it takes to store them.
   case live
   /// Entries below the log's first index.
@@ -56,48 +56,48 @@ enum Use: Int, CaseIterable, Sendable {
 }
 
 /// Neighbouring bytes of one use.
-struct Stretch: Hashable, Sendable {
-  var use: Use
+struct Extent: Hashable, Sendable {
+  var use: ExtentKind
   var bytes: Int
 }
 
 /// Stretches one behind the other; neighbours of the same use are one.
-struct Strip: Hashable, Sendable {
-  private(set) var stretches: [Stretch] = []
+struct ExtentMap: Hashable, Sendable {
+  private(set) var stretches: [Extent] = []
   private(set) var bytes = 0
 
   init() {}
 
-  mutating func append(_ use: Use, _ bytes: Int) {
+  mutating func append(_ use: ExtentKind, _ bytes: Int) {
     guard bytes > 0 else { return }
     self.bytes += bytes
     if stretches.last?.use == use {
       stretches[stretches.count - 1].bytes += bytes
     } else {
-      stretches.append(Stretch(use: use, bytes: bytes))
+      stretches.append(Extent(use: use, bytes: bytes))
     }
   }
 
-  mutating func append(_ other: Strip) {
+  mutating func append(_ other: ExtentMap) {
     for stretch in other.stretches { append(stretch.use, stretch.bytes) }
   }
 
-  func bytes(of use: Use) -> Int {
+  func bytes(of use: ExtentKind) -> Int {
     stretches.reduce(0) { $0 + ($1.use == use ? $1.bytes : 0) }
   }
 
   /// The strip as `width` cells. A cell shows damage if it holds any, and otherwise what it holds
   /// most of.
-  func cells(_ width: Int) -> [Use] {
+  func cells(_ width: Int) -> [ExtentKind] {
     guard width > 0, bytes > 0 else { return [] }
-    var cells: [Use] = []
+    var cells: [ExtentKind] = []
     cells.reserveCapacity(width)
     // Positions are counted in bytes times cells, so that no cell is off by a rounding.
     var next = 0
     var left = stretches[0].bytes * width
     for _ in 0..<width {
       var room = bytes
-      var held = [Int](repeating: 0, count: Use.allCases.count)
+      var held = [Int](repeating: 0, count: ExtentKind.allCases.count)
       while room > 0, next < stretches.count {
         let taken = min(room, left)
         held[stretches[next].use.rawValue] += taken
@@ -113,17 +113,17 @@ struct Strip: Hashable, Sendable {
     return cells
   }
 
-  private static func dominant(_ held: [Int]) -> Use {
-    if let alarm = Use.allCases.first(where: { $0.isAlarm && held[$0.rawValue] > 0 }) {
+  private static func dominant(_ held: [Int]) -> ExtentKind {
+    if let alarm = ExtentKind.allCases.first(where: { $0.isAlarm && held[$0.rawValue] > 0 }) {
       return alarm
     }
-    return Use.allCases.max { held[$0.rawValue] < held[$1.rawValue] } ?? .free
+    return ExtentKind.allCases.max { held[$0.rawValue] < held[$1.rawValue] } ?? .free
   }
 }
 
 extension Terminal {
   /// The cells as text; runs of one use are coloured at once.
-  func picture(_ cells: [Use]) -> String {
+  func picture(_ cells: [ExtentKind]) -> String {
     var text = ""
     var at = 0
     while at < cells.count {
@@ -137,9 +137,9 @@ extension Terminal {
   }
 
   /// What the characters of the pictures mean, for the uses that occur in them.
-  func legend(_ uses: some Sequence<Use>) -> String {
+  func legend(_ uses: some Sequence<ExtentKind>) -> String {
     let shown = Set(uses)
-    return Use.allCases.filter(shown.contains)
+    return ExtentKind.allCases.filter(shown.contains)
       .map { picture([$0]) + " " + $0.name }
       .joined(separator: "   ")
   }

@@ -25,7 +25,7 @@ struct GroupStatus: ParsableCommand {
 
   func run() throws {
     try exiting {
-      let access = try GroupAccess(group)
+      let access = try AdminClient(group)
       let terminal = Terminal.output
       while true {
         let nodes = blocking { await access.ask() }

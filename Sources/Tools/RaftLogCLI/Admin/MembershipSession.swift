@@ -9,13 +9,13 @@ import RaftClusterTools
 import RaftLogToolSupport
 
 struct MembershipSession {
-  private let access: GroupAccess
+  private let access: AdminClient
   /// For how long nobody may lead.
   private static let patience = Duration.seconds(15)
   /// For how long a new member may take nothing.
   private static let silence = Duration.seconds(60)
 
-  init(_ options: GroupOptions) throws { access = try GroupAccess(options) }
+  init(_ options: GroupOptions) throws { access = try AdminClient(options) }
 
   /// A member as its leader knows it.
   struct Member {

@@ -50,7 +50,7 @@ struct RecoverQuorum: ParsableCommand {
       }
       let lock = into == nil ? nil : try Self.lock(directory)
       defer { lock?.release() }
-      let old = try Succession(from: directory)
+      let old = try QuorumRecovery(from: directory)
       guard let own = old.members.members.first(where: { $0.incarnation == old.incarnation }) else {
         throw Failure(
           .refused,
@@ -83,7 +83,7 @@ struct RecoverQuorum: ParsableCommand {
     }
   }
 
-  private func describe(_ old: Succession, _ own: Member) {
+  private func describe(_ old: QuorumRecovery, _ own: Member) {
     let others = old.members.members.filter { $0.id != own.id }.map { "\($0.id) at \($0.address)" }
     let members = ["\(own.id) with \(data.path)"] + others
     print(
@@ -111,7 +111,7 @@ struct RecoverQuorum: ParsableCommand {
 
   /// Writes the new directory beside its place, and puts it there in the end.
   private func found(
-    _ old: Succession, _ own: Member, at place: String, in target: FilePath
+    _ old: QuorumRecovery, _ own: Member, at place: String, in target: FilePath
   ) throws -> UID {
     let parent = target.removingLastComponent().string
     let around = try POSIXDirectory(path: parent.isEmpty ? "." : parent, create: true)
@@ -134,7 +134,7 @@ struct RecoverQuorum: ParsableCommand {
   }
 
   private func write(
-    _ old: Succession, _ own: Member, at place: String, in draft: POSIXDirectory
+    _ old: QuorumRecovery, _ own: Member, at place: String, in draft: POSIXDirectory
   ) throws -> UID {
     let progress = ProgressLine("writing the new log")
     let (first, last) = (old.snapshot.index, old.last.index)

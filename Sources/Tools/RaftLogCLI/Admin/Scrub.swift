@@ -18,7 +18,7 @@ struct Scrub: ParsableCommand {
 
   func run() throws {
     try exiting {
-      let access = try GroupAccess(group)
+      let access = try AdminClient(group)
       var output = Output.standard
       var isWhole = true
       for node in 0..<access.count {
@@ -36,7 +36,8 @@ struct Scrub: ParsableCommand {
         }
         let found =
           healed == 0 ? "nothing is damaged" : "files that were damaged and are mended: \(healed)"
-        try output.line("\(name)  \(Wording.count(Int(segments), "segment", "segments")): \(found)")
+        try output.line(
+          "\(name)  \(TextFormat.count(Int(segments), "segment", "segments")): \(found)")
         try output.flush()
       }
       return isWhole ? .clean : .damaged

@@ -46,7 +46,7 @@ struct Demo: ParsableCommand {
       signals.block()
       let path = try DirectoryTree.makeTemporary("raftlog-demo")
       defer { if !keep { DirectoryTree.remove(path) } }
-      let group = try LocalGroup(count: nodes, in: path)
+      let group = try LocalCluster(count: nodes, in: path)
       defer { group.end() }
       _ = BlockingThread.start {
         let signal = signals.wait()
@@ -56,7 +56,7 @@ struct Demo: ParsableCommand {
       }
       var output = Output.standard
       if !json {
-        try output.line("\(Wording.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)")
+        try output.line("\(TextFormat.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)")
         try output.flush()
       }
       var report = try blocking { try await DemoRun(group, lines).run() }
@@ -68,7 +68,7 @@ struct Demo: ParsableCommand {
   }
 
   /// Shuts down all nodes and compares their logs. Returns nil if they are equal.
-  private func difference(in group: LocalGroup) throws -> String? {
+  private func difference(in group: LocalCluster) throws -> String? {
     if let complaint = try group.stop() { return complaint }
     for node in 1...group.count where node > 1 {
       let outcome = InspectionProgram.run([

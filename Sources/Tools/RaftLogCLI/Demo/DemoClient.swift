@@ -12,14 +12,14 @@ struct DemoClient {
   private static let timeout = Duration.seconds(60)
   private static let transientErrors = ["CLUSTERDOWN", "UNKNOWNOUTCOME", "OVERLOADED"]
 
-  private let cluster: LocalGroup
+  private let cluster: LocalCluster
   /// The nodes that this client may use, starting with the current one.
   private var nodes: [Int]
   private var connection: RESPClient?
   private var sessions: [Int64] = []
   private var requestNumber = 0
 
-  init(_ cluster: LocalGroup, nodes: [Int]) {
+  init(_ cluster: LocalCluster, nodes: [Int]) {
     self.cluster = cluster
     self.nodes = nodes
   }

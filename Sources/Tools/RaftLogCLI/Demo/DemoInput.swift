@@ -72,8 +72,8 @@ struct DemoInput: Sendable {
     guard lines <= linesMax, bytes <= bytesMax else {
       throw Failure(
         .badInput,
-        "the input exceeds the demo's limit of \(Wording.count(linesMax)) lines or "
-          + "\(Wording.bytes(bytesMax)); use a smaller file or fewer --entries")
+        "the input exceeds the demo's limit of \(TextFormat.count(linesMax)) lines or "
+          + "\(TextFormat.bytes(bytesMax)); use a smaller file or fewer --entries")
     }
   }
 }

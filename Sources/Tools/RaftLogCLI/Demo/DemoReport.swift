@@ -26,13 +26,13 @@ struct DemoReport: Sendable {
 
   var table: String {
     """
-    acknowledged  \(Wording.count(acknowledged, "line", "lines"))
-    retried       \(Wording.count(retried, "line", "lines")), through client sessions
-    lost          \(Wording.count(lost))
-    duplicated    \(Wording.count(duplicated))
-    changed       \(Wording.count(changed))
-    failover      \(Wording.count(failoverMilliseconds)) ms after killing the leader, node \(killedNode)
-    throughput    \(Wording.count(linesPerSecond)) lines/s, including the failover
+    acknowledged  \(TextFormat.count(acknowledged, "line", "lines"))
+    retried       \(TextFormat.count(retried, "line", "lines")), through client sessions
+    lost          \(TextFormat.count(lost))
+    duplicated    \(TextFormat.count(duplicated))
+    changed       \(TextFormat.count(changed))
+    failover      \(TextFormat.count(failoverMilliseconds)) ms after killing the leader, node \(killedNode)
+    throughput    \(TextFormat.count(linesPerSecond)) lines/s, including the failover
     logs          \(logDifference ?? "equal on all nodes")
     """
   }

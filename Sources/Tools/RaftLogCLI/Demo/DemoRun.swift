@@ -8,7 +8,7 @@ final class DemoRun: Sendable {
   private static let clients = 8
   private static let stream = "demo"
 
-  private let cluster: LocalGroup
+  private let cluster: LocalCluster
   private let input: DemoInput
   /// The number of lines that a client pipelines.
   private let batchSize: Int
@@ -16,7 +16,7 @@ final class DemoRun: Sendable {
   private let writeProgress = Mutex(ProgressLine("lines acknowledged"))
   private let report: Mutex<DemoReport>
 
-  init(_ cluster: LocalGroup, _ input: DemoInput) {
+  init(_ cluster: LocalCluster, _ input: DemoInput) {
     self.cluster = cluster
     self.input = input
     // A short input gets small batches, so that writes are still in flight when the leader dies.

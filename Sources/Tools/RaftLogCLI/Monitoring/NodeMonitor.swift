@@ -73,7 +73,7 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
     json.field("applied", status.applied)
     json.field("last", status.last.index)
     json.field("snapshot", status.snapshot?.index)
-    json.field("mayHaveForgotten", status.mark != nil)
+    json.field("hasLossRecord", status.mark != nil)
     json.objects("members", status.configuration.configuration.members) { json, member in
       let peer = status.peers.first { $0.id == member.id }
       json.field("id", member.id)

@@ -133,7 +133,7 @@ enum StatusPage {
       draw("syncs", median ?? 0);
       $("commit").textContent = number(s.commit);
       $("indices").textContent = "committed; entries " + number(s.first) + " to " + number(s.last) + ", applied up to " + number(s.applied)
-        + (s.snapshot ? ", snapshot at " + number(s.snapshot) : "") + (s.mayHaveForgotten ? "; this member may have forgotten something" : "");
+        + (s.snapshot ? ", snapshot at " + number(s.snapshot) : "") + (s.hasLossRecord ? "; this member may have forgotten something" : "");
       $("segments").replaceChildren(...s.segments.slice(-200).map(g => {
         const i = document.createElement("i");
         i.style.flexGrow = g.bytes;

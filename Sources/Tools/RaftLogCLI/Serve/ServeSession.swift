@@ -20,7 +20,7 @@ struct ServeSession {
   private let node: Node
   /// Nil without clients of Redis.
   private let server: RESPServer?
-  private let pages: (server: PageServer, host: String, port: Int)?
+  private let pages: (server: AdminHTTPServer, host: String, port: Int)?
   private let input: StandardInput
   private let takesLines: Bool
   private let logger: Logger
@@ -31,10 +31,10 @@ struct ServeSession {
     let logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
     let metrics = MetricsRegistry()
     var host: TCPHost?
-    var node = NodeSettings(
+    var node = ReplicatedLogOptions(
       id: settings.id, path: settings.path, peers: settings.peers, logger: logger, metrics: metrics)
     node.join = settings.join
-    node.options = settings.node
+    node.node = settings.node
     // The server and `propose` retry requests themselves, for as long as their client is there.
     node.leaderTimeout = .zero
     self.node = try ReplicatedLog(node, machine: KeyspaceMachine()) {
@@ -47,7 +47,7 @@ struct ServeSession {
     }
     let monitor = NodeMonitor(self.node, metrics)
     pages = settings.page.flatMap { page in
-      host.map { (PageServer(on: $0) { await monitor.page(at: $0) }, page.host, page.port) }
+      host.map { (AdminHTTPServer(on: $0) { await monitor.page(at: $0) }, page.host, page.port) }
     }
     self.logger = logger
     self.input = input
@@ -108,7 +108,7 @@ struct ServeSession {
       if let error {
         throw Failure(
           .badInput,
-          "line \(error.line) is longer than \(Wording.plain(error.limit, "byte", "bytes")); the lines "
+          "line \(error.line) is longer than \(TextFormat.plain(error.limit, "byte", "bytes")); the lines "
             + "before it were proposed")
       }
     }

@@ -20,7 +20,7 @@ struct ServeSettings {
   /// Members of the group that this node is to join; empty for a founder.
   var join: [PeerAddress]
   /// Nil without clients of Redis.
-  var server: ServerSettings?
+  var server: ServerOptions?
   /// Nil for in the clear.
   var certificates: Certificates?
   /// Of the log and its snapshots.
@@ -62,7 +62,7 @@ struct ServeSettings {
     }
     let leaderTimeout = try sources.duration("leader-timeout")
     server = try sources.address("client").map { host, port in
-      var server = ServerSettings(host: host, port: port)
+      var server = ServerOptions(host: host, port: port)
       server.password = sources["requirepass"].map { Array($0.utf8) }
       server.leaderTimeout = leaderTimeout ?? server.leaderTimeout
       server.version = Program.version

@@ -102,7 +102,7 @@ package struct JSONWriter {
   }
 
   private mutating func number(_ value: Double?, _ places: Int) {
-    let text = value.map { Wording.decimal($0, places) } ?? "-"
+    let text = value.map { TextFormat.decimal($0, places) } ?? "-"
     raw(text == "-" ? "null" : text)
   }
 

@@ -8,7 +8,7 @@ package import LogIO
 import LogRecovery
 
 package struct EntryStream {
-  private var follower: LogFollower
+  private var follower: LogTailer
   private let from: LogIndex
   private let tell: (String) -> Void
 
@@ -27,7 +27,7 @@ package struct EntryStream {
     self.from = from
     self.tell = tell
     // A follower that begins behind the end would take the end for a truncation.
-    follower = LogFollower(
+    follower = LogTailer(
       directory, from: min(from, last + 1),
       pause: { Pause.milliseconds(Self.intervalMilliseconds) })
   }
@@ -56,7 +56,7 @@ package struct EntryStream {
       into: { entries in
         let first = entries[0].index
         if first > next, first > from {
-          let gone = Words.entries(max(next, from), first - 1)
+          let gone = RangeFormat.entries(max(next, from), first - 1)
           tell("compacted away before it was read: \(gone)")
         }
         next = entries.last!.index + 1

@@ -30,7 +30,8 @@ package enum Arguments {
   package static func complaint(about arguments: [[UInt8]]) -> String? {
     for (i, argument) in arguments.enumerated().dropFirst()
     where String(validating: argument, as: UTF8.self) == nil {
-      return "argument \(i), \(Wording.escaped(Bytes(argument))), is not valid UTF-8; nothing was "
+      return
+        "argument \(i), \(TextFormat.escaped(Bytes(argument))), is not valid UTF-8; nothing was "
         + "done: rename the file, or name it through a symbolic link"
     }
     return nil

@@ -29,12 +29,12 @@ package final class ChildProcess: Sendable {
   }
 
   /// All that run.
-  private struct Family {
+  private struct Registry {
     var ids: Set<Int32> = []
     var isOver = false
   }
 
-  private static let family = Mutex(Family())
+  private static let family = Mutex(Registry())
 
   package let id: Int32
   /// Once it was waited for its number may be another process's.

@@ -12,7 +12,7 @@ package enum Pause {
   /// poll(2) on nothing: gives the processor away for so long.
   package static func milliseconds(_ count: Int32) {
     // What lies in memory has no other process.
-    if Surroundings.current?.isAlone == true { return }
+    if CommandEnvironment.current?.isAlone == true { return }
     _ = poll(nil, 0, count)
   }
 }

@@ -5,7 +5,7 @@
 
 package enum StandardError {
   /// A line, control characters escaped.
-  package static func line(_ text: String) { write(Wording.escaped(text) + "\n") }
+  package static func line(_ text: String) { write(TextFormat.escaped(text) + "\n") }
 
   /// Replaces the line that the terminal shows; nothing where there is no terminal.
   package static func progress(_ text: String) {

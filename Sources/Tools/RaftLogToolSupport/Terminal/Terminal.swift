@@ -26,8 +26,8 @@ package struct Terminal: Sendable {
   /// Whatever the environment says, a line is no longer.
   private static let widthMax = 1000
 
-  package static var output: Terminal { Surroundings.current == nil ? ofOutput : .none }
-  package static var error: Terminal { Surroundings.current == nil ? ofError : .none }
+  package static var output: Terminal { CommandEnvironment.current == nil ? ofOutput : .none }
+  package static var error: Terminal { CommandEnvironment.current == nil ? ofError : .none }
 
   private static let ofOutput = Terminal(descriptor: STDOUT_FILENO)
   private static let ofError = Terminal(descriptor: STDERR_FILENO)

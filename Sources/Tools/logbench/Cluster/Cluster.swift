@@ -46,7 +46,7 @@ struct Cluster: ParsableCommand {
     help:
       "Another program that is measured in the same run: NAME=COMMAND. One that fails has three tries."
   )
-  var peers: [Peer] = []
+  var peers: [ExternalBenchmark] = []
 
   @Flag(help: "Measure the ceiling with as much work for an answer as the group has, too.")
   var burdened = false
@@ -63,8 +63,8 @@ struct Cluster: ParsableCommand {
     let together = (clients.values.max() ?? 1) * pipeline * bytes
     guard together <= 256 << 20 else {
       throw ValidationError(
-        "--clients, --pipeline and --bytes have \(Wording.bytes(together)) under way at once, and "
-          + "\(Wording.bytes(256 << 20)) are the most: lower one of them.")
+        "--clients, --pipeline and --bytes have \(TextFormat.bytes(together)) under way at once, and "
+          + "\(TextFormat.bytes(256 << 20)) are the most: lower one of them.")
     }
     guard seconds > 0, seconds <= 600, (1...1000).contains(rounds) else {
       throw ValidationError("--seconds takes more than 0, up to 600; --rounds 1 to 1000.")
@@ -76,7 +76,7 @@ struct Cluster: ParsableCommand {
       var report = Report(json: work.json, format: "logbench.cluster/1", legend: Self.legend)
       let before = workspace.machineTime
       let bench = ClusterBench(
-        workspace: workspace, ceiling: GroupCeiling(overSockets: kind == .daemons),
+        workspace: workspace, ceiling: ReplicationBaseline(overSockets: kind == .daemons),
         load: Load(bytes: bytes, pipeline: pipeline), seconds: seconds, rounds: rounds,
         peers: peers,
         isBurdened: burdened)

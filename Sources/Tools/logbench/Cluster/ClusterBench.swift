@@ -45,7 +45,7 @@ struct ClusterSlice: Sendable {
   var nanoseconds: UInt64 = 0
   /// What the nodes have used; nil where nobody knows.
   var processorNanoseconds: UInt64?
-  var latencies = Latencies()
+  var latencies = LatencyHistogram()
 
   var answersPerSecond: Double { Double(answers) * 1e9 / Double(max(nanoseconds, 1)) }
   /// Processor time that an answer took, in nanoseconds; nil where nobody knows.
@@ -81,11 +81,11 @@ struct ClusterCell {
 struct ClusterBench {
   let workspace: Workspace
   /// Nil where it says nothing.
-  let ceiling: GroupCeiling?
+  let ceiling: ReplicationBaseline?
   let load: Load
   let seconds: Double
   let rounds: Int
-  let peers: [Peer]
+  let peers: [ExternalBenchmark]
   /// Measures the ceiling with as much work for an answer as the group has, too.
   var isBurdened = false
 
@@ -131,7 +131,8 @@ struct ClusterBench {
     var others = peers.map { ClusterRow(name: $0.name, clients: clients) }
     var probe = AppendProbe(path: probePath, writeBytes: Self.probeBytes)
     for round in 1...rounds {
-      report.progress("\(Wording.plain(clients, "client", "clients")): round \(round) of \(rounds)")
+      report.progress(
+        "\(TextFormat.plain(clients, "client", "clients")): round \(round) of \(rounds)")
       Quiet.wait(for: group.processes)
       let slice = try group.serve(clients, load, for: nanoseconds, withClients: false)
       own.add(slice)
@@ -174,7 +175,7 @@ struct ClusterRow {
   let name: String
   let clients: Int
   var rates: [Double] = []
-  var latencies = Latencies()
+  var latencies = LatencyHistogram()
   /// 99th percentiles by slice, in microseconds; none where another program has counted.
   private(set) var p99s: [Double] = []
   /// Processor time of an answer by slice, in nanoseconds; none where nobody knows.
@@ -193,7 +194,7 @@ struct ClusterRow {
     if let cost = slice.cost { costs.append(cost) }
   }
 
-  mutating func add(_ outcome: Peer.Outcome) {
+  mutating func add(_ outcome: ExternalBenchmark.Outcome) {
     rates.append(outcome.answersPerSecond)
     if let p50 = outcome.p50 { told.p50.append(p50) }
     if let p99 = outcome.p99 { told.p99.append(p99) }
@@ -222,18 +223,18 @@ extension ClusterRow: Reportable {
 
   var cells: [String] {
     [
-      name, "\(clients)", Wording.decimal(Samples.median(rates), 0), Text.range(rates, 0),
-      p50.map { Wording.decimal($0, 0) } ?? "", p99.map { Wording.decimal($0, 0) } ?? "",
-      p999.map { Wording.decimal($0, 0) } ?? "",
-      cost.map { Wording.decimal($0, 1) } ?? "",
-      ratios.isEmpty ? "" : Wording.decimal(Samples.median(ratios), 2), Text.range(ratios, 2),
+      name, "\(clients)", TextFormat.decimal(Samples.median(rates), 0), Text.range(rates, 0),
+      p50.map { TextFormat.decimal($0, 0) } ?? "", p99.map { TextFormat.decimal($0, 0) } ?? "",
+      p999.map { TextFormat.decimal($0, 0) } ?? "",
+      cost.map { TextFormat.decimal($0, 1) } ?? "",
+      ratios.isEmpty ? "" : TextFormat.decimal(Samples.median(ratios), 2), Text.range(ratios, 2),
     ]
   }
 
   func write(to line: inout JSONWriter) {
     line.field("program", name)
     line.field("clients", clients)
-    line.field("answers_per_second", Samples.median(rates), places: 1)
+    line.field("ops_per_second", Samples.median(rates), places: 1)
     line.field("rates", rates, places: 1)
     line.field("p50_us", p50, places: 1)
     line.field("p99_us", p99, places: 1)

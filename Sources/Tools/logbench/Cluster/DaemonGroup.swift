@@ -5,14 +5,14 @@ import RaftClusterTools
 import RaftLogToolSupport
 
 struct DaemonGroup: MeasuredGroup {
-  let group: LocalGroup
+  let group: LocalCluster
 
   /// - Parameters:
   ///   - path: a new directory is made there.
   ///   - options: more of them, for each node.
   init(in path: String, options: [String] = []) throws {
     _ = try POSIXDirectory(path: path, create: true)
-    group = try LocalGroup(
+    group = try LocalCluster(
       count: 3, in: path, program: ChildProcess.sibling("raftlog"), options: options)
   }
 

@@ -16,12 +16,12 @@ struct EmbeddedGroup: MeasuredGroup {
   private let ends: [Task<Void, any Error>]
 
   init(in path: String, members: Int = 3) throws {
-    let ports = try blocking { try await LocalGroup.freePorts(members) }
+    let ports = try blocking { try await LocalCluster.freePorts(members) }
     let peers = ports.enumerated().map {
       PeerAddress(id: NodeID($0 + 1), host: "127.0.0.1", port: $1)
     }
     nodes = try peers.map { peer in
-      let settings = NodeSettings(
+      let settings = ReplicatedLogOptions(
         id: peer.id, path: "\(path)/node\(peer.id)", peers: peers,
         logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
       return try Node(settings, machine: NoStateMachine())

@@ -18,7 +18,7 @@ struct RedisServer: MeasuredGroup {
 
   /// - Throws: where there is no such program.
   init(_ program: String) throws {
-    let port = try blocking { try await LocalGroup.freePorts(1) }[0]
+    let port = try blocking { try await LocalCluster.freePorts(1) }[0]
     self.port = port
     let nowhere = try FileDescriptor.open(FilePath("/dev/null"), .writeOnly)
     defer { try? nowhere.close() }

@@ -86,8 +86,8 @@ extension CoreResult: Reportable {
 
   var cells: [String] {
     [
-      "\(nodes)", "\(batch)", "\(depth)", Wording.decimal(Samples.median(rates) / 1e6, 2),
-      Text.range(rates.map { $0 / 1e6 }, 2), Wording.decimal(nanosecondsPerBatch, 0),
+      "\(nodes)", "\(batch)", "\(depth)", TextFormat.decimal(Samples.median(rates) / 1e6, 2),
+      Text.range(rates.map { $0 / 1e6 }, 2), TextFormat.decimal(nanosecondsPerBatch, 0),
     ]
   }
 

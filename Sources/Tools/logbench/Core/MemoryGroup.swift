@@ -70,7 +70,7 @@ final class MemoryNode {
 
   init(_ member: Member, _ configuration: Configuration) {
     core = RaftCore(
-      Recovered(
+      RecoveredState(
         id: member.id, incarnation: member.incarnation, boot: Boot(counter: 1, random: member.id),
         base: ConfigurationEntry(index: 0, configuration: configuration)),
       seed: member.id, at: .zero)
@@ -81,17 +81,17 @@ final class MemoryNode {
   var deadline: Duration { core.deadline ?? .seconds(1 << 40) }
 
   func step(_ event: consuming Event, at now: Duration, _ leaving: inout [Envelope]) {
-    carryOut(event, at: now, &leaving)
+    execute(event, at: now, &leaving)
     // The disk is asked once for all that a step wrote.
     while let write = written {
       written = nil
       leaving += held
       held.removeAll(keepingCapacity: true)
-      carryOut(.durable(write), at: now, &leaving)
+      execute(.durable(write), at: now, &leaving)
     }
   }
 
-  private func carryOut(_ event: consuming Event, at now: Duration, _ leaving: inout [Envelope]) {
+  private func execute(_ event: consuming Event, at now: Duration, _ leaving: inout [Envelope]) {
     effects.removeAll(keepingCapacity: true)
     core.step(event, at: now, into: &effects)
     var commit: LogIndex?
@@ -105,6 +105,6 @@ final class MemoryNode {
       default: break
       }
     }
-    if let commit { carryOut(.applied(commit), at: now, &leaving) }
+    if let commit { execute(.applied(commit), at: now, &leaving) }
   }
 }

@@ -33,8 +33,8 @@ struct CostBudget {
       }
       // What is hardly ever done may be done once more.
       guard amount > limit * (1 + cost.work.tolerance(of: unit)) + 0.001 else { return nil }
-      return "\(cost.work.name): \(Wording.decimal(amount, 4)) \(unit.rawValue) an entry, and "
-        + "\(Wording.decimal(limit, 4)) are in the budget"
+      return "\(cost.work.name): \(TextFormat.decimal(amount, 4)) \(unit.rawValue) an entry, and "
+        + "\(TextFormat.decimal(limit, 4)) are in the budget"
     }
   }
 
@@ -42,7 +42,7 @@ struct CostBudget {
   static func lines(for cost: EntryCost) -> String {
     EntryCost.Unit.allCases.compactMap { unit in
       cost[unit].map {
-        "\(cost.work) \(unit.rawValue) \(Wording.decimal($0, unit == .instructions ? 0 : 4))\n"
+        "\(cost.work) \(unit.rawValue) \(TextFormat.decimal($0, unit == .instructions ? 0 : 4))\n"
       }
     }.joined()
   }

@@ -77,17 +77,17 @@ enum CostWork: String, CaseIterable, ExpressibleByArgument {
     _ entries: Int, clients: Int, _ payload: Bytes, isAwaited: Bool, _ path: String
   ) throws {
     let group = try SteadyGroup(in: path) { NoStateMachine() }
-    let (leader, crowd) = (try group.leader().node, Crowd(entries))
-    for _ in 0..<clients { Asker(crowd, leader, payload, isAwaited: isAwaited).ask() }
+    let (leader, crowd) = (try group.leader().node, WorkloadCounter(entries))
+    for _ in 0..<clients { ClosedLoopClient(crowd, leader, payload, isAwaited: isAwaited).ask() }
     try group.serve(crowd)
     try group.tell()
   }
 
   private func setKeys(_ entries: Int, clients: Int, _ value: [UInt8], _ path: String) throws {
     let group = try SteadyGroup(in: path) { KeyspaceMachine() }
-    let (leader, crowd) = (try group.leader(), Crowd(entries))
+    let (leader, crowd) = (try group.leader(), WorkloadCounter(entries))
     let service = ClientService(
-      leader.node, on: leader.host, ServerSettings(host: "", port: 0),
+      leader.node, on: leader.host, ServerOptions(host: "", port: 0),
       logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
     let queue = KeyClient.Queue()
     for i in 1...clients {

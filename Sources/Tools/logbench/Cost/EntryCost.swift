@@ -19,9 +19,9 @@ struct EntryCost {
       case .calls: counts.systemCalls
       case .writes: counts.calls(of: ["pwrite", "pwrite64", "pwritev", "pwritev64"])
       case .syncs: counts.calls(of: ["fdatasync", "fsync"])
-      case .messages: counts.told("\(SimulatedWorld.Errand.message)")
-      case .handOffs: counts.told("\(SimulatedWorld.Errand.handOff)")
-      case .timers: counts.told("\(SimulatedWorld.Errand.timer)")
+      case .messages: counts.told("\(SimulatedWorld.CostKind.message)")
+      case .handOffs: counts.told("\(SimulatedWorld.CostKind.handOff)")
+      case .timers: counts.told("\(SimulatedWorld.CostKind.timer)")
       }
     }
   }
@@ -57,7 +57,7 @@ extension EntryCost: Reportable {
   var cells: [String] {
     [work.name]
       + Unit.allCases.map { unit in
-        self[unit].map { Wording.decimal($0, unit == .instructions ? 0 : 2) } ?? ""
+        self[unit].map { TextFormat.decimal($0, unit == .instructions ? 0 : 2) } ?? ""
       }
   }
 

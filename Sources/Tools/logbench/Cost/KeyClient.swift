@@ -23,7 +23,7 @@ final class KeyClient: ChannelOutboundHandler {
     }
   }
 
-  private let crowd: Crowd
+  private let crowd: WorkloadCounter
   private let queue: Queue
   private let request: ByteBuffer
   private let channel = EmbeddedChannel()
@@ -37,7 +37,8 @@ final class KeyClient: ChannelOutboundHandler {
   ///   - service: whom it asks.
   ///   - value: what the key is to hold.
   init(
-    _ number: Int, of crowd: Crowd, in queue: Queue, _ service: ClientService, value: [UInt8]
+    _ number: Int, of crowd: WorkloadCounter, in queue: Queue, _ service: ClientService,
+    value: [UInt8]
   ) throws {
     (self.crowd, self.queue) = (crowd, queue)
     let key = "key:\(number)"

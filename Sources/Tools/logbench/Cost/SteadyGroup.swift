@@ -23,7 +23,7 @@ final class SteadyGroup<Machine: StateMachine> {
     let peers = (1...3).map { SimulatedWorld.address(of: $0) }
     nodes = try peers.map { [world] peer in
       let host = SimulatedHost(peer.id, in: world)
-      let settings = NodeSettings(
+      let settings = ReplicatedLogOptions(
         id: peer.id, path: "\(path)/node\(peer.id)", peers: peers,
         logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
       return (try Node(settings, machine: machine()) { host }, host)
@@ -34,7 +34,7 @@ final class SteadyGroup<Machine: StateMachine> {
   /// Goes on until everybody in a crowd has all answers.
   ///
   /// - Parameter goOn: called after whatever happens.
-  func serve(_ crowd: Crowd, _ goOn: () -> Void = {}) throws {
+  func serve(_ crowd: WorkloadCounter, _ goOn: () -> Void = {}) throws {
     advance(until: Self.patience) {
       goOn()
       return crowd.isDone
@@ -44,7 +44,7 @@ final class SteadyGroup<Machine: StateMachine> {
 
   /// Prints what its hosts were asked for: a real one does more for that than is done here.
   func tell() throws {
-    for errand in SimulatedWorld.Errand.allCases {
+    for errand in SimulatedWorld.CostKind.allCases {
       try StandardOutput.line("\(errand) \(world.count(of: errand))")
     }
   }
@@ -71,7 +71,7 @@ final class SteadyGroup<Machine: StateMachine> {
 }
 
 /// How many entries are still to be asked for, and how many answers to come.
-final class Crowd: Sendable {
+final class WorkloadCounter: Sendable {
   private let left: Mutex<(toAsk: Int, toCome: Int)>
 
   init(_ entries: Int) { left = Mutex((entries, entries)) }
@@ -91,14 +91,15 @@ final class Crowd: Sendable {
 
 /// A program that asks for the next entry when it has an answer. What it asks with was made before: what is counted is the
 /// group's.
-final class Asker: Sendable {
-  private let crowd: Crowd
+final class ClosedLoopClient: Sendable {
+  private let crowd: WorkloadCounter
   private let node: ReplicatedLog<NoStateMachine>
   private let payloads: [Bytes]
   private let isAwaited: Bool
 
   init(
-    _ crowd: Crowd, _ node: ReplicatedLog<NoStateMachine>, _ payload: Bytes, isAwaited: Bool
+    _ crowd: WorkloadCounter, _ node: ReplicatedLog<NoStateMachine>, _ payload: Bytes,
+    isAwaited: Bool
   ) {
     (self.crowd, self.node, payloads, self.isAwaited) = (crowd, node, [payload], isAwaited)
   }

@@ -75,7 +75,7 @@ struct Chart {
     return text
   }
 
-  private static func number(_ value: Double) -> String { Wording.decimal(value, 1) }
+  private static func number(_ value: Double) -> String { TextFormat.decimal(value, 1) }
 
   /// 1500 is 1.5k, and 4096 is 4Ki.
   private static func label(_ value: Double) -> String {
@@ -83,7 +83,7 @@ struct Chart {
     let (step, units) = isBinary ? (1024.0, ["", "Ki", "Mi", "Gi"]) : (1000, ["", "k", "M", "G"])
     var (share, unit) = (value, 0)
     while share >= step, unit < units.count - 1 { (share, unit) = (share / step, unit + 1) }
-    return Wording.decimal(share, share == share.rounded() ? 0 : 1) + units[unit]
+    return TextFormat.decimal(share, share == share.rounded() ? 0 : 1) + units[unit]
   }
 }
 

@@ -130,17 +130,17 @@ extension ConditionRow: Reportable {
 
   var cells: [String] {
     [
-      condition.name, Wording.decimal(Samples.median(row.rates), 0), Text.range(row.rates, 0),
-      row.p99.map { Wording.decimal($0, 0) } ?? "",
-      row.cost.map { Wording.decimal($0, 1) } ?? "",
-      ratios.isEmpty ? "" : Wording.decimal(Samples.median(ratios), 2), Text.range(ratios, 2),
-      expected.isEmpty ? "" : Wording.decimal(Samples.median(expected), 2),
+      condition.name, TextFormat.decimal(Samples.median(row.rates), 0), Text.range(row.rates, 0),
+      row.p99.map { TextFormat.decimal($0, 0) } ?? "",
+      row.cost.map { TextFormat.decimal($0, 1) } ?? "",
+      ratios.isEmpty ? "" : TextFormat.decimal(Samples.median(ratios), 2), Text.range(ratios, 2),
+      expected.isEmpty ? "" : TextFormat.decimal(Samples.median(expected), 2),
     ]
   }
 
   func write(to line: inout JSONWriter) {
     line.field("condition", condition.rawValue)
-    line.field("answers_per_second", Samples.median(row.rates), places: 1)
+    line.field("ops_per_second", Samples.median(row.rates), places: 1)
     line.field("p99_us", row.p99, places: 1)
     line.field("cpu_us", row.cost, places: 2)
     line.field("ratios", ratios, places: 4)

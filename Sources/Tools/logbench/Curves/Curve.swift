@@ -81,18 +81,19 @@ struct CurveRow: Reportable {
   var cells: [String] {
     let ceiling = point.ceiling
     return [
-      kind.rawValue, "\(point.x)", Wording.decimal(point.rate, 0), Text.range(point.own.rates, 0),
-      Wording.decimal(expected.rate, 0), point.own.p99.map { Wording.decimal($0, 0) } ?? "",
-      Wording.decimal(expected.p99, 0),
-      ceiling.map { Wording.decimal(Samples.median($0.rates), 0) } ?? "",
-      ceiling?.p99.map { Wording.decimal($0, 0) } ?? "",
+      kind.rawValue, "\(point.x)", TextFormat.decimal(point.rate, 0),
+      Text.range(point.own.rates, 0),
+      TextFormat.decimal(expected.rate, 0), point.own.p99.map { TextFormat.decimal($0, 0) } ?? "",
+      TextFormat.decimal(expected.p99, 0),
+      ceiling.map { TextFormat.decimal(Samples.median($0.rates), 0) } ?? "",
+      ceiling?.p99.map { TextFormat.decimal($0, 0) } ?? "",
     ]
   }
 
   func write(to line: inout JSONWriter) {
     line.field("curve", kind.rawValue)
     line.field("x", point.x)
-    line.field("answers_per_second", point.rate, places: 1)
+    line.field("ops_per_second", point.rate, places: 1)
     line.field("rates", point.own.rates, places: 1)
     line.field("model", expected.rate, places: 1)
     line.field("p99_us", point.own.p99, places: 1)

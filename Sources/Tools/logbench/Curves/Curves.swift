@@ -76,7 +76,8 @@ struct Curves: ParsableCommand {
     var curve = Curve(kind)
     func add(_ x: Int, _ clients: [Int], bytes: Int = 256, members: Int = 3) throws {
       let bench = ClusterBench(
-        workspace: workspace, ceiling: GroupCeiling(overSockets: false), load: Load(bytes: bytes),
+        workspace: workspace, ceiling: ReplicationBaseline(overSockets: false),
+        load: Load(bytes: bytes),
         seconds: seconds, rounds: rounds, peers: [])
       try bench.measure(clients, report) {
         try EmbeddedGroup(in: $0, members: members)

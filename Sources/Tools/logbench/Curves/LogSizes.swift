@@ -26,7 +26,7 @@ struct LogSizes {
     var bytes = 0
     for size in Self.sizes {
       try filler.fill(log, bytes: size - bytes - settling) {
-        report.progress("a log of \(Wording.bytes(size)): \(Text.share(bytes + $0, of: size))")
+        report.progress("a log of \(TextFormat.bytes(size)): \(Text.share(bytes + $0, of: size))")
       }
       try load.warmUp(bytes: settling)
       bytes = size
@@ -46,9 +46,9 @@ struct LogSizes {
     var probe = AppendProbe(path: probePath, writeBytes: Self.cell.probeBytes)
     let nanoseconds = UInt64(seconds * 1e9)
     for round in 1...rounds {
-      report.progress("a log of \(Wording.bytes(size)): round \(round) of \(rounds)")
+      report.progress("a log of \(TextFormat.bytes(size)): round \(round) of \(rounds)")
       Quiet.wait()
-      var latencies = Latencies()
+      var latencies = LatencyHistogram()
       let slice = try load.run(for: nanoseconds, &latencies)
       own.add(
         ClusterSlice(

@@ -51,7 +51,7 @@ extension FailoverResult: Reportable {
 
   var cells: [String] {
     [
-      "a write waits", Wording.decimal(Samples.median(milliseconds), 0),
+      "a write waits", TextFormat.decimal(Samples.median(milliseconds), 0),
       Text.range(milliseconds, 0), "\(milliseconds.count)",
     ]
   }

@@ -15,7 +15,7 @@ struct FailoverBench {
   /// - Returns: milliseconds of each time.
   func measure(_ report: Report) throws -> [Double] {
     let path = try workspace.directory("group")
-    let group = try LocalGroup(count: 3, in: path, program: ChildProcess.sibling("raftlog"))
+    let group = try LocalCluster(count: 3, in: path, program: ChildProcess.sibling("raftlog"))
     defer {
       group.end()
       workspace.discard("group")
@@ -26,7 +26,7 @@ struct FailoverBench {
     }
   }
 
-  private static func killLeader(of group: LocalGroup) async throws -> Double {
+  private static func killLeader(of group: LocalCluster) async throws -> Double {
     let leader = try await group.leader()
     let others = (1...group.count).filter { $0 != leader }
     var clients: [RESPClient] = []

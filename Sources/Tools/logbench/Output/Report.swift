@@ -92,11 +92,11 @@ struct Report {
       return "This system does not say how much of the machine others used."
     }
     let processors =
-      "Others used \(Wording.decimal(others, 2)) processors meanwhile (the kernel on nobody's account "
-      + "included), the hypervisor \(Wording.decimal(stolen, 2))"
+      "Others used \(TextFormat.decimal(others, 2)) processors meanwhile (the kernel on nobody's account "
+      + "included), the hypervisor \(TextFormat.decimal(stolen, 2))"
     guard let written = machine.othersWrittenBytesPerSecond else { return processors + "." }
     return processors
-      + ";\nothers wrote \(Wording.decimal(written / 1e6, 1)) MB a second to this disk."
+      + ";\nothers wrote \(TextFormat.decimal(written / 1e6, 1)) MB a second to this disk."
   }
 }
 

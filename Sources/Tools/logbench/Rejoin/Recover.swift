@@ -45,14 +45,14 @@ struct ReturnOptions: ParsableArguments {
     }
   }
 
-  func run(_ kind: ReturnBench.Kind) throws {
+  func run(_ kind: RejoinBenchmark.Kind) throws {
     try work.run { workspace in
       var report = Report(
         json: work.json, format: "logbench.return/1",
         legend: "ratio: the time of the raw reads or writes to that of the node")
       let before = workspace.machineTime
       try report.begin(ReturnResult.columns)
-      let bench = ReturnBench(workspace: workspace, kind: kind, rounds: rounds, bytes: bytes)
+      let bench = RejoinBenchmark(workspace: workspace, kind: kind, rounds: rounds, bytes: bytes)
       try report.row(bench.measure(report))
       try report.finish(workspace.machineTime.use(since: before))
     }

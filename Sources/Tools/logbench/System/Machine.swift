@@ -189,7 +189,7 @@ enum Quiet {
       _ = poll(nil, 0, 300)
       guard let others = workspace.machineTime.use(since: before).othersCores, others > neighbour
       else { return StandardError.progress("") }
-      let words = "others use \(Wording.decimal(others, 1)) processors"
+      let words = "others use \(TextFormat.decimal(others, 1)) processors"
       guard Double(Clock.nanoseconds - start) < seconds * 1e9 else {
         StandardError.progress("")
         return StandardError.line(

@@ -17,7 +17,7 @@ struct Target {
 
   private var places: Int { unit.isEmpty ? 2 : 0 }
 
-  func words(_ value: Double) -> String { Wording.decimal(value, places) + unit }
+  func words(_ value: Double) -> String { TextFormat.decimal(value, places) + unit }
   func range(_ values: [Double]) -> String { Text.range(values, places) }
 
   var wanted: String {

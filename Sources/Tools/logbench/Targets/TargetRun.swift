@@ -90,7 +90,7 @@ struct TargetRun {
 
   // MARK: Groups
 
-  private func bench(_ ceiling: GroupCeiling?, _ load: Load) -> ClusterBench {
+  private func bench(_ ceiling: ReplicationBaseline?, _ load: Load) -> ClusterBench {
     ClusterBench(
       workspace: workspace, ceiling: ceiling, load: load,
       seconds: seconds, rounds: rounds, peers: [])
@@ -98,7 +98,7 @@ struct TargetRun {
 
   private func embedded() throws {
     let load = Load(bytes: Self.valueBytes)
-    try bench(GroupCeiling(overSockets: false), load).measure([1, 16, 64, 256], report) {
+    try bench(ReplicationBaseline(overSockets: false), load).measure([1, 16, 64, 256], report) {
       try EmbeddedGroup(in: $0)
     } _: { cell, _ in
       try addRate("within a program", cell, .atLeast(cell.own.clients == 1 ? 0.8 : 0.4))
@@ -112,7 +112,7 @@ struct TargetRun {
   private func daemons() throws {
     let load = Load(bytes: Self.valueBytes)
     var peak: UInt64?
-    try bench(GroupCeiling(overSockets: true), load).measure([1, 16, 64, 256], report) {
+    try bench(ReplicationBaseline(overSockets: true), load).measure([1, 16, 64, 256], report) {
       try DaemonGroup(in: $0)
     } _: { cell, group in
       try addRate("processes", cell, .atLeast(cell.own.clients == 1 ? 0.6 : 0.4))
@@ -132,7 +132,7 @@ struct TargetRun {
   }
 
   private func clients(of cell: ClusterCell) -> String {
-    Wording.plain(cell.own.clients, "client", "clients")
+    TextFormat.plain(cell.own.clients, "client", "clients")
   }
 
   private func addRate(_ place: String, _ cell: ClusterCell, _ aim: Target.Aim) throws {

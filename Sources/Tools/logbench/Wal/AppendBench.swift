@@ -30,7 +30,7 @@ struct AppendCell {
     + [1, 16, 64].map { AppendCell(recordBytes: 1 << 10, appenders: .tasks($0)) }
 
   var name: String {
-    let size = Wording.bytes(recordBytes)
+    let size = TextFormat.bytes(recordBytes)
     return switch appenders {
     case .one(let records): "\(size) x \(records)"
     case .threads(let count): "\(size), \(count) thread\(count == 1 ? "" : "s")"
@@ -79,12 +79,12 @@ struct AppendSlice {
 struct AppendResult {
   let cell: AppendCell
   var slices: [AppendSlice] = []
-  var latencies = Latencies()
+  var latencies = LatencyHistogram()
   var probe: AppendProbe.Measured
   /// What the probe did with a part of the log's work, in records a second; empty unless asked for.
-  var burdened: [AppendBurden: [Double]] = [:]
+  var burdened: [LoadedBaseline: [Double]] = [:]
   /// What other programs did, by name.
-  var others: [String: [Peer.Outcome]] = [:]
+  var others: [String: [ExternalBenchmark.Outcome]] = [:]
   /// Bytes of the process that were resident at the peak of the log's slices.
   var peakBytes: UInt64 = 0
   var machine = MachineUse()
@@ -100,7 +100,7 @@ struct AppendResult {
   }
 
   /// What the probe did with that burden of what it does without, round by round.
-  func shares(_ burden: AppendBurden) -> [Double] {
+  func shares(_ burden: LoadedBaseline) -> [Double] {
     zip(burdened[burden] ?? [], probe.better).map {
       $0 / ($1.syncsPerSecond * Double(cell.recordsPerCommit))
     }
@@ -119,17 +119,17 @@ struct AppendBench {
   let seconds: Double
   let rounds: Int
   let cells: [AppendCell]
-  var peers: [Peer] = []
+  var peers: [ExternalBenchmark] = []
   var isBurdened = false
 
   /// It is written again from its beginning when it is full.
   private static let probeFileBytes = 256 << 20
 
   func run(_ report: inout Report) throws {
-    try report.begin(isBurdened ? BurdenResult.columns : AppendResult.columns)
+    try report.begin(isBurdened ? LoadedBaselineResult.columns : AppendResult.columns)
     let table = report
     try measure(table) {
-      if isBurdened { return try table.row(BurdenResult(append: $0)) }
+      if isBurdened { return try table.row(LoadedBaselineResult(append: $0)) }
       try table.row($0)
       for peer in peers { try table.row(AppendPeerResult(name: peer.name, append: $0)) }
     }
@@ -165,7 +165,7 @@ struct AppendBench {
       result.peakBytes = max(result.peakBytes, PeakMemory.bytes)
       try settle(log)
       try probe.run(for: nanoseconds)
-      for burden in AppendBurden.allCases where isBurdened {
+      for burden in LoadedBaseline.allCases where isBurdened {
         result.burdened[burden, default: []].append(
           try burden.run(
             cell, probe.measured.mode, workspace.file("burdened"),
@@ -212,7 +212,7 @@ struct AppendLoad {
     for _ in 0..<max(1, bytes / (48 << 10)) { try log.appendBlocking(contentsOf: payloads) }
   }
 
-  func run(for nanoseconds: UInt64, _ latencies: inout Latencies) throws -> AppendSlice {
+  func run(for nanoseconds: UInt64, _ latencies: inout LatencyHistogram) throws -> AppendSlice {
     var slice = AppendSlice()
     let syncs = log.status.syncs
     let processor = OwnTime.nanoseconds
@@ -234,7 +234,7 @@ struct AppendLoad {
 
   private struct Appended: Sendable {
     var records = 0
-    var latencies = Latencies()
+    var latencies = LatencyHistogram()
   }
 
   private func appendCommits(until end: UInt64) throws -> Appended {
@@ -334,12 +334,13 @@ extension AppendResult: Reportable {
 
   var cells: [String] {
     [
-      cell.name, Wording.decimal(recordsPerSecond, 0), Wording.decimal(syncsPerSecond, 0),
-      Wording.decimal(probe.syncsPerSecond, 0), Wording.decimal(Samples.median(ratios), 2),
-      Text.range(ratios, 2), Wording.decimal(Double(latencies.percentile(50)) / 1e3, 0),
-      Wording.decimal(Double(latencies.percentile(99)) / 1e3, 0),
-      Wording.decimal(Double(latencies.percentile(99.9)) / 1e3, 0),
-      Wording.decimal(processorPerRecord / 1e3, 2), Wording.decimal(Double(peakBytes) / 1e6, 1),
+      cell.name, TextFormat.decimal(recordsPerSecond, 0), TextFormat.decimal(syncsPerSecond, 0),
+      TextFormat.decimal(probe.syncsPerSecond, 0), TextFormat.decimal(Samples.median(ratios), 2),
+      Text.range(ratios, 2), TextFormat.decimal(Double(latencies.percentile(50)) / 1e3, 0),
+      TextFormat.decimal(Double(latencies.percentile(99)) / 1e3, 0),
+      TextFormat.decimal(Double(latencies.percentile(99.9)) / 1e3, 0),
+      TextFormat.decimal(processorPerRecord / 1e3, 2),
+      TextFormat.decimal(Double(peakBytes) / 1e6, 1),
     ]
   }
 
@@ -382,12 +383,12 @@ struct AppendPeerResult: Reportable {
   let name: String
   let append: AppendResult
 
-  private var outcomes: [Peer.Outcome] { append.others[name] ?? [] }
+  private var outcomes: [ExternalBenchmark.Outcome] { append.others[name] ?? [] }
   private var rates: [Double] { outcomes.map(\.answersPerSecond) }
   /// The log's records to its, by round.
   private var ratios: [Double] { zip(append.slices, rates).map { $0.recordsPerSecond / $1 } }
 
-  private func median(_ latency: KeyPath<Peer.Outcome, Double?>) -> Double? {
+  private func median(_ latency: KeyPath<ExternalBenchmark.Outcome, Double?>) -> Double? {
     let known = outcomes.compactMap { $0[keyPath: latency] }
     return known.isEmpty ? nil : Samples.median(known)
   }
@@ -395,12 +396,13 @@ struct AppendPeerResult: Reportable {
   static var columns: [Column] { AppendResult.columns }
 
   var cells: [String] {
-    func words(_ latency: KeyPath<Peer.Outcome, Double?>) -> String {
-      median(latency).map { Wording.decimal($0, 0) } ?? ""
+    func words(_ latency: KeyPath<ExternalBenchmark.Outcome, Double?>) -> String {
+      median(latency).map { TextFormat.decimal($0, 0) } ?? ""
     }
     return [
-      "  " + name, Wording.decimal(Samples.median(rates), 0), "", "",
-      Wording.decimal(Samples.median(ratios), 2), Text.range(ratios, 2), words(\.p50), words(\.p99),
+      "  " + name, TextFormat.decimal(Samples.median(rates), 0), "", "",
+      TextFormat.decimal(Samples.median(ratios), 2), Text.range(ratios, 2), words(\.p50),
+      words(\.p99),
       words(\.p999), "", "",
     ]
   }
@@ -419,7 +421,7 @@ struct AppendPeerResult: Reportable {
 }
 
 /// What of the distance to the device is work that any log would have.
-struct BurdenResult: Reportable {
+struct LoadedBaselineResult: Reportable {
   let append: AppendResult
 
   static let columns = [
@@ -430,10 +432,10 @@ struct BurdenResult: Reportable {
 
   var cells: [String] {
     func words(_ values: [Double]) -> [String] {
-      [Wording.decimal(Samples.median(values), 2), Text.range(values, 2)]
+      [TextFormat.decimal(Samples.median(values), 2), Text.range(values, 2)]
     }
     return [append.cell.name] + words(append.ratios)
-      + AppendBurden.allCases.flatMap { words(append.shares($0)) }
+      + LoadedBaseline.allCases.flatMap { words(append.shares($0)) }
   }
 
   func write(to line: inout JSONWriter) {

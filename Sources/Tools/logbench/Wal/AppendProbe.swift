@@ -19,7 +19,7 @@ struct AppendProbe {
   /// What the probe's slices came to.
   struct Measured {
     fileprivate(set) var slices: [Mode: [Slice]] = [:]
-    fileprivate var latenciesByMode: [Mode: Latencies] = [:]
+    fileprivate var latenciesByMode: [Mode: LatencyHistogram] = [:]
 
     /// Nil for a mode that this file system does not have.
     func median(_ mode: Mode) -> Double? {
@@ -30,7 +30,7 @@ struct AppendProbe {
     var mode: Mode { median(.direct) ?? 0 > median(.buffered) ?? 0 ? .direct : .buffered }
     var better: [Slice] { slices[mode] ?? [] }
     var syncsPerSecond: Double { median(mode) ?? 0 }
-    var latencies: Latencies { latenciesByMode[mode] ?? Latencies() }
+    var latencies: LatencyHistogram { latenciesByMode[mode] ?? LatencyHistogram() }
   }
 
   private let path: String
@@ -94,13 +94,13 @@ struct AppendProbe {
     measured.slices[mode, default: []].append(
       Slice(syncsPerSecond: Double(result.operations) * 1e9 / Double(max(result.nanoseconds, 1))))
     for latency in latencies.prefix(Int(result.operations)) {
-      measured.latenciesByMode[mode, default: Latencies()].add(UInt64(latency))
+      measured.latenciesByMode[mode, default: LatencyHistogram()].add(UInt64(latency))
     }
   }
 }
 
 /// The same device with what a log has to do besides: what is left of the difference is the log's own.
-enum AppendBurden: CaseIterable {
+enum LoadedBaseline: CaseIterable {
   /// It writes to space that is only reserved, like a log that grows.
   case space
   /// That, and each write uses as much processor time as the log does for one.

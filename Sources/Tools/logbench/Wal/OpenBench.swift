@@ -49,7 +49,7 @@ struct OpenBench {
   private func trial(of bytes: Int, in name: String, _ report: Report) throws -> OpenTrial {
     let (path, filler) = (workspace.file(name), LogFiller())
     try filler.build(path, options: options, bytes: bytes) {
-      report.progress("open: writing \(Wording.bytes(bytes)), \(Text.share($0, of: bytes))")
+      report.progress("open: writing \(TextFormat.bytes(bytes)), \(Text.share($0, of: bytes))")
     }
     return OpenTrial(
       path: path, options: options, filler: filler, tailBytes: tailBytes,
@@ -151,9 +151,9 @@ extension OpenResult: Reportable {
 
   var cells: [String] {
     [
-      "after \(stop), \(Wording.bytes(fileBytes))", "\(segments)",
-      Wording.decimal(nanoseconds / 1e6, 1),
-      Text.range(opens.map { $0 / 1e6 }, 1), ratio.map { Wording.decimal($0, 2) } ?? "",
+      "after \(stop), \(TextFormat.bytes(fileBytes))", "\(segments)",
+      TextFormat.decimal(nanoseconds / 1e6, 1),
+      Text.range(opens.map { $0 / 1e6 }, 1), ratio.map { TextFormat.decimal($0, 2) } ?? "",
     ]
   }
 

@@ -149,8 +149,8 @@ struct ReplayResult {
     let share = Samples.median(cachedShares)
     let isAsAsked = cache == .cold ? share < 0.01 : share > 0.99
     return isAsAsked
-      ? "\(cache), \(Wording.bytes(logBytes))"
-      : "\(cache), \(Wording.decimal(share * 100, 0))% cached"
+      ? "\(cache), \(TextFormat.bytes(logBytes))"
+      : "\(cache), \(TextFormat.decimal(share * 100, 0))% cached"
   }
 
   private func median(_ value: (Replay) -> Double) -> Double {
@@ -184,10 +184,11 @@ extension ReplayResult: Reportable {
 
   var cells: [String] {
     [
-      name, Wording.decimal(payloadSpeed, 0),
-      Wording.decimal(logSpeed, 0), Wording.decimal(probeSpeed, 0),
-      Wording.decimal(Samples.median(ratios), 2), Text.range(ratios, 2),
-      Wording.decimal(processorPerKibibyte / 1e3, 2), Wording.decimal(Double(peakBytes) / 1e6, 1),
+      name, TextFormat.decimal(payloadSpeed, 0),
+      TextFormat.decimal(logSpeed, 0), TextFormat.decimal(probeSpeed, 0),
+      TextFormat.decimal(Samples.median(ratios), 2), Text.range(ratios, 2),
+      TextFormat.decimal(processorPerKibibyte / 1e3, 2),
+      TextFormat.decimal(Double(peakBytes) / 1e6, 1),
     ]
   }
 

@@ -38,7 +38,7 @@ struct Wal: ParsableCommand {
       Another log that is measured in the same run: NAME=COMMAND. In its words {bytes}, {batch}, {threads}, \
       {seconds} and {dir} are replaced; it prints recs/s=NUMBER, and p50=, p99= and p999= if it knows them.
       """)
-  var peers: [Peer] = []
+  var peers: [ExternalBenchmark] = []
 
   @Option(help: "Bytes of the log that is replayed.")
   var replayBytes = 1 << 30

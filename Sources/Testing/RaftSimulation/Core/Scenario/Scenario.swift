@@ -33,7 +33,7 @@ package struct ScenarioError: Error, CustomStringConvertible {
 }
 
 package final class Scenario {
-  private var group = CoreGroup(voters: 1)
+  private var group = CoreCluster(voters: 1)
   private var hasGroup = false
   private var requests: [String: (node: NodeID, id: RequestID)] = [:]
   private var line = 0
@@ -113,7 +113,7 @@ package final class Scenario {
       throw error("1 to 9 voters, up to 9 learners and spares")
     }
     if let problem = options.problem { throw error(problem) }
-    group = CoreGroup(voters: voters, spares: spares, learners: learners, options: options)
+    group = CoreCluster(voters: voters, spares: spares, learners: learners, options: options)
     group.entriesKept = kept
     hasGroup = true
     for node in group.nodes { node.observer = { [unowned self] in note(node.id, $0, $1) } }
@@ -178,7 +178,7 @@ package final class Scenario {
   private func change(_ words: [String]) throws(ScenarioError) -> MembershipChange {
     var changes: [MemberChange] = []
     var words = words
-    var leaving: Configuration.Leaving?
+    var leaving: Configuration.JointTransition?
     if let i = words.firstIndex(of: "joint") {
       guard i + 2 == words.count else { throw error("joint explicit, or joint automatic") }
       leaving = words[i + 1] == "explicit" ? .explicit : .automatic
@@ -187,9 +187,9 @@ package final class Scenario {
     for word in words {
       let id = try node(String(word.dropFirst()))
       switch word.first {
-      case "+": changes.append(.voter(CoreGroup.member(id)))
-      case ".": changes.append(.learner(CoreGroup.member(id)))
-      case "!": changes.append(.joining(CoreGroup.member(id)))
+      case "+": changes.append(.voter(CoreCluster.member(id)))
+      case ".": changes.append(.learner(CoreCluster.member(id)))
+      case "!": changes.append(.joining(CoreCluster.member(id)))
       case "-": changes.append(.remove(id))
       default: throw error("+N, .N, !N or -N")
       }

@@ -1,0 +1,59 @@
+// ThrottledDirectory: a directory for those who read and write much of it while the log goes on.
+//
+// What must always hold: each call does what it does without a pace.
+
+import LogBuffers
+package import LogIO
+
+package final class ThrottledDirectory: StorageDirectory {
+  private let base: any StorageDirectory
+  private let pace: IOThrottle
+
+  package init(_ base: any StorageDirectory, _ pace: IOThrottle) {
+    self.base = base
+    self.pace = pace
+  }
+
+  package var path: String { base.path }
+
+  package func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
+    ThrottledFile(try base.open(name, access), pace)
+  }
+
+  package func list() throws(StorageError) -> [FileInfo] { try base.list() }
+  package func rename(_ from: String, to: String) throws(StorageError) {
+    try base.rename(from, to: to)
+  }
+  package func remove(_ name: String) throws(StorageError) { try base.remove(name) }
+  package func makeDirectory(_ name: String) throws(StorageError) { try base.makeDirectory(name) }
+  package func sync(_ subdirectory: String?) throws(StorageError) { try base.sync(subdirectory) }
+  package func lock() throws(StorageError) -> any DirectoryLock { try base.lock() }
+  package func isLocked() throws(StorageError) -> Bool { try base.isLocked() }
+}
+
+private final class ThrottledFile: StorageFile {
+  private let base: any StorageFile
+  private let pace: IOThrottle
+
+  init(_ base: any StorageFile, _ pace: IOThrottle) {
+    self.base = base
+    self.pace = pace
+  }
+
+  func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
+    try pace.keep { () throws(StorageError) in try base.read(count, at: offset) }
+  }
+
+  func write(_ bytes: Bytes, at offset: Int) throws(StorageError) {
+    try pace.keep { () throws(StorageError) in try base.write(bytes, at: offset) }
+  }
+
+  func sync() throws(StorageError) {
+    try pace.keep { () throws(StorageError) in try base.sync() }
+  }
+
+  func forgetCached() { base.forgetCached() }
+  func size() throws(StorageError) -> Int { try base.size() }
+  func truncate(to size: Int) throws(StorageError) { try base.truncate(to: size) }
+  func extendWithZeros(to size: Int) throws(StorageError) { try base.extendWithZeros(to: size) }
+}

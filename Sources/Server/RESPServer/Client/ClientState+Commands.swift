@@ -1,0 +1,203 @@
+// What a session answers by itself, and what it asks of others.
+
+import RESPCodec
+import RESPKeyspace
+
+/// What comes of a request that a session has looked at.
+enum DispatchResult {
+  case reply(Reply)
+  /// The transaction is to be carried out.
+  case exec(QueuedTransaction)
+  /// Somebody else knows.
+  case ask(ServerRequest)
+  /// The connection ends, with a last word.
+  case end(Reply?)
+}
+
+/// What a session asks of the server, the node or its group.
+enum ServerRequest {
+  case clients(ClientSubcommand)
+  case info(sections: [String])
+  /// How many nodes beside the leader have what this client wrote?
+  case copies(atLeast: Int64, patience: Int64)
+  case raft(RaftCommand)
+}
+
+extension ClientState {
+  /// Carries out what `step` has made of the request.
+  mutating func answer(_ step: Step, _ arguments: [[UInt8]]) -> DispatchResult {
+    do throws(CommandError) {
+      switch step {
+      case .own(let command): return try answer(command, arguments)
+      case .queue(let isWrite): return .reply(try queue(arguments, isWrite: isWrite))
+      case .refused(let error): throw error
+      case .foreign: return .end(nil)
+      case .keys, .follow: preconditionFailure("a session knows nothing of keys")
+      }
+    } catch {
+      transaction?.discard()
+      return .reply(error.reply)
+    }
+  }
+
+  private mutating func answer(
+    _ command: ServerCommand, _ arguments: [[UInt8]]
+  ) throws(CommandError) -> DispatchResult {
+    var rest = Arguments(arguments)
+    switch command {
+    case .ping, .echo: return .reply(try echo(command, arguments))
+    case .hello: return .reply(try greet(&rest))
+    case .auth: return .reply(try authenticate(&rest))
+    case .select:
+      guard try rest.integer() == 0 else { throw CommandError("ERR DB index is out of range") }
+      return .reply(.ok)
+    case .quit: return .end(.ok)
+    case .reset:
+      self = ClientState(id: id, server)
+      return .reply(.simple("RESET"))
+    case .client: return try client(&rest)
+    case .command: return .reply(try CommandTable.answer(&rest))
+    case .config: return .reply(try ServerParameters(server).answer(&rest))
+    case .info: return .ask(.info(sections: rest.rest.map(\.name)))
+    case .multi:
+      guard transaction == nil else { return .reply(.error("ERR MULTI calls can not be nested")) }
+      transaction = QueuedTransaction()
+      return .reply(.ok)
+    case .exec: return exec()
+    case .discard:
+      guard transaction != nil else { return .reply(.error("ERR DISCARD without MULTI")) }
+      transaction = nil
+      return .reply(.ok)
+    case .wait:
+      let count = try rest.integer()
+      return .ask(.copies(atLeast: count, patience: try rest.timeout()))
+    case .readonly, .readwrite:
+      readsLocally = command == .readonly
+      return .reply(.ok)
+    case .raft: return .ask(.raft(try RaftCommand(&rest)))
+    }
+  }
+
+  private func echo(_ command: ServerCommand, _ arguments: [[UInt8]]) throws(CommandError) -> Reply
+  {
+    guard arguments.count <= 2 else { throw .arity(command.rawValue) }
+    return arguments.count == 2 ? .bulk(arguments[1]) : .simple("PONG")
+  }
+
+  // MARK: Transactions
+
+  private mutating func queue(
+    _ arguments: [[UInt8]], isWrite: Bool
+  ) throws(CommandError) -> Reply {
+    var reply: Reply?
+    do throws(CommandError) {
+      if let command = ServerCommand(rawValue: arguments[0].name) {
+        reply = try echo(command, arguments)
+      } else {
+        _ = try Command(arguments)
+      }
+    } catch {
+      // What is wrong with its options is told in the answer to EXEC, and never comes into the log.
+      reply = error.reply
+    }
+    transaction?.add(arguments, isWrite: isWrite && reply == nil, reply: reply)
+    guard transaction?.bytes ?? 0 <= server.requestBytesMax else {
+      throw CommandError(
+        "ERR a transaction has \(server.requestBytesMax) bytes at most: it is one entry of the log")
+    }
+    return .simple("QUEUED")
+  }
+
+  private mutating func exec() -> DispatchResult {
+    guard let transaction = transaction.take() else {
+      return .reply(.error("ERR EXEC without MULTI"))
+    }
+    guard !transaction.isBroken else {
+      return .reply(
+        .error("EXECABORT Transaction discarded because of previous errors."))
+    }
+    return transaction.commands.isEmpty ? .reply(transaction.replies([])) : .exec(transaction)
+  }
+
+  // MARK: Greeting
+
+  /// `HELLO [version [AUTH user password] [SETNAME name]]`: all of it, or nothing.
+  private mutating func greet(_ arguments: inout Arguments) throws(CommandError) -> Reply {
+    var (version, name, isAuthenticated) = (version, name, isAuthenticated)
+    if !arguments.isAtEnd {
+      guard let number = Int64(decimal: arguments.next()) else {
+        throw CommandError("ERR Protocol version is not an integer or out of range")
+      }
+      guard let wanted = ProtocolVersion(rawValue: Int(truncatingIfNeeded: number)) else {
+        throw CommandError("NOPROTO unsupported protocol version")
+      }
+      version = wanted
+    }
+    while !arguments.isAtEnd {
+      if arguments.remaining > 2, arguments.take("AUTH") {
+        try check(user: arguments.next(), password: arguments.next())
+        isAuthenticated = true
+      } else if arguments.takeOption("SETNAME") {
+        name = try Self.word(arguments.next(), "Client names")
+      } else {
+        let option = String(decoding: arguments.next(), as: UTF8.self)
+        throw CommandError("ERR Syntax error in HELLO option '\(option)'")
+      }
+    }
+    guard isAuthenticated else { throw .greetingWithoutPassword }
+    (self.version, self.name, self.isAuthenticated) = (version, name, isAuthenticated)
+    return .map([
+      .init(.bulk("server"), .bulk("redis")),
+      .init(.bulk("version"), .bulk(ServerOptions.redisVersion)),
+      .init(.bulk("proto"), .integer(Int64(version.rawValue))),
+      .init(.bulk("id"), .integer(Int64(id))),
+      .init(.bulk("mode"), .bulk("standalone")),
+      .init(.bulk("role"), .bulk("master")),
+      .init(.bulk("modules"), .array([])),
+    ])
+  }
+
+  private mutating func authenticate(_ arguments: inout Arguments) throws(CommandError) -> Reply {
+    guard arguments.remaining <= 2 else { throw .syntax }
+    if arguments.remaining == 1, server.password == nil {
+      throw CommandError(
+        "ERR AUTH <password> called without any password configured for the default user. Are you "
+          + "sure your configuration is correct?")
+    }
+    let user = arguments.remaining == 2 ? arguments.next() : Array("default".utf8)
+    try check(user: user, password: arguments.next())
+    isAuthenticated = true
+    return .ok
+  }
+
+  private func check(user: [UInt8], password: [UInt8]) throws(CommandError) {
+    let isRight = server.password.map { password.isSame(as: $0) } ?? true
+    guard isRight, user == Array("default".utf8) else {
+      throw CommandError("WRONGPASS invalid username-password pair or user is disabled.")
+    }
+  }
+
+  /// - Returns: `text`, if it can stand in a list of clients.
+  static func word(_ text: [UInt8], _ what: String) throws(CommandError) -> [UInt8] {
+    guard text.count <= 1024, text.allSatisfy({ (0x21...0x7E).contains($0) }) else {
+      throw CommandError("ERR \(what) cannot contain spaces, newlines or special characters.")
+    }
+    return text
+  }
+}
+
+extension CommandError {
+  fileprivate static let greetingWithoutPassword = CommandError(
+    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
+      + "<pass> option can be used to authenticate the client and select the RESP protocol version at the "
+      + "same time")
+}
+
+extension [UInt8] {
+  /// Compares all of it, so that the time tells nothing of where they differ.
+  fileprivate func isSame(as other: [UInt8]) -> Bool {
+    var difference = count == other.count ? 0 : UInt8(1)
+    for i in indices { difference |= self[i] ^ (i < other.count ? other[i] : 0) }
+    return difference == 0
+  }
+}

@@ -1,0 +1,238 @@
+// BootstrapStateTests: whose a directory is, and that no crash on the way to a group leaves it nobody's.
+
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+import LogStorage
+import Raft
+import RaftNode
+import SimulatedIO
+import Testing
+
+@Suite struct BootstrapStateTests {
+  private var random = SplitMix64(seed: 1)
+  private let options = NodeOptions()
+
+  private func founders(_ file: BootstrapFile) throws -> Configuration {
+    try Configuration([
+      Member(id: 1, incarnation: file.incarnation),
+      Member(id: 2, incarnation: UID(high: 1, low: 2)),
+    ])
+  }
+
+  private mutating func formingFile(in disk: SimulatedDisk) throws -> BootstrapFile {
+    guard case .forming(let file) = try NodeOpener.belonging(of: disk, using: &random) else {
+      throw LogError(.unexpectedIndex, "an empty directory belongs to somebody")
+    }
+    return file
+  }
+
+  private func code(_ body: () throws -> Void) -> LogError.Code? {
+    do { try body() } catch let error as LogError { return error.code } catch {}
+    return nil
+  }
+
+  @Test mutating func anEmptyDirectoryKeepsItsName() throws {
+    let disk = SimulatedDisk()
+    let file = try formingFile(in: disk)
+    #expect(try formingFile(in: disk) == file)
+    let agreed = BootstrapFile(incarnation: file.incarnation, founders: try founders(file))
+    try agreed.write(in: disk)
+    #expect(try formingFile(in: disk) == agreed)
+  }
+
+  /// Whatever the step after which the process or the power fails: the directory goes on from there, and has
+  /// one name.
+  @Test(arguments: [false, true])
+  mutating func aCrashWhileAGroupIsFormedLosesNothing(isPowerCut: Bool) throws {
+    var call = 1
+    while true {
+      var disk = SimulatedDisk()
+      let file = try formingFile(in: disk)
+      let founders = try founders(file)
+      let group = UID(ofGroupOf: founders)
+      try BootstrapFile(incarnation: file.incarnation, founders: founders).write(in: disk)
+      disk.failForGood(after: call)
+      let isDone =
+        (try? NodeOpener.form(founders, file, in: disk, options: options, seed: 3)) != nil
+      disk.heal()
+      if isPowerCut { disk = disk.afterPowerCut() }
+      switch try NodeOpener.belonging(of: disk, using: &random) {
+      case .forming(let found):
+        #expect(!isDone && found.founders == founders)
+        try NodeOpener.form(founders, found, in: disk, options: options, seed: 4)
+      case .member(let found): #expect(found == group)
+      }
+      let opened = try NodeOpener.open(1, disk, group: group, options: options, seed: 5)
+      #expect(opened.incarnation == file.incarnation && opened.snapshotIndex == 0)
+      let node = opened.start(applied: 0, seed: 6, at: .zero)
+      let members = node.status.configuration.configuration
+      #expect(members == founders)
+      if isDone { break }
+      call += 1
+    }
+    #expect(call > 20, "the disk never failed")
+  }
+
+  /// A node that finds its group is its member's after every crash, or asks again.
+  @Test(arguments: [false, true])
+  mutating func aCrashWhileANodeJoinsLosesNothing(isPowerCut: Bool) throws {
+    let group = UID(high: 4, low: 4)
+    var call = 1
+    while true {
+      var disk = SimulatedDisk()
+      let file = try formingFile(in: disk)
+      disk.failForGood(after: call)
+      let isDone =
+        (try? NodeOpener.join(group, file, in: disk, options: options, seed: 3)) != nil
+      disk.heal()
+      if isPowerCut { disk = disk.afterPowerCut() }
+      switch try NodeOpener.belonging(of: disk, using: &random) {
+      case .forming(let found):
+        #expect(!isDone && found == file)
+        try NodeOpener.join(group, found, in: disk, options: options, seed: 4)
+      case .member(let found): #expect(found == group)
+      }
+      let opened = try NodeOpener.open(4, disk, group: group, options: options, seed: 5)
+      #expect(opened.incarnation == file.incarnation && opened.snapshotIndex == 0)
+      let node = opened.start(applied: 0, seed: 6, at: .zero)
+      #expect(node.status.configuration.configuration.members.isEmpty)
+      if isDone { break }
+      call += 1
+    }
+    #expect(call > 10, "the disk never failed")
+  }
+
+  @Test mutating func whatBelongsToOthersIsRefused() throws {
+    let alone = SimulatedDisk()
+    _ = try LogOpener.open(alone, options: options.engine, seed: 1)
+    let isForeign = code { _ = try NodeOpener.belonging(of: alone, using: &random) }
+    #expect(isForeign == .foreign)
+    let strange = SimulatedDisk()
+    _ = try strange.open("letters.txt", .create)
+    let isStrange = code { _ = try NodeOpener.belonging(of: strange, using: &random) }
+    #expect(isStrange == .notALogDirectory)
+    #expect(try strange.list().map(\.name) == ["letters.txt"])
+  }
+
+  /// A file that only the page cache may hold is made durable before anybody counts on it.
+  @Test mutating func whatAKilledProcessLeftIsDurableBeforeItIsUsed() throws {
+    var call = 0
+    var isDone = false
+    while !isDone {
+      call += 1
+      let disk = SimulatedDisk()
+      disk.failForGood(after: call)
+      isDone = (try? formingFile(in: disk)) != nil
+      disk.heal()
+      let found = try formingFile(in: disk)
+      #expect(try formingFile(in: disk.afterPowerCut()) == found)
+    }
+    #expect(call > 4, "the disk never failed")
+  }
+
+  @Test mutating func aNewerProgramsFileIsNotDamaged() throws {
+    let disk = SimulatedDisk()
+    _ = try formingFile(in: disk)
+    let file = try disk.open("forming", .update)
+    var bytes = ByteWriter(capacity: 64)
+    let written = try file.read(100, at: 0)
+    bytes.bytes(written.span)
+    bytes.replace(at: 12, with: UInt16(99))
+    bytes.u64(0x6E65_7765_7221)
+    bytes.replace(at: 8, with: bytes.crc32c(12..<bytes.count))
+    try file.write(bytes.finish(), at: 0)
+    let found = code { _ = try formingFile(in: disk) }
+    #expect(found == .unsupported)
+  }
+
+  /// Peers count on its name, and on what it agreed to, as soon as it says so.
+  @Test mutating func whatItSaidIsThereAfterAPowerCut() throws {
+    let disk = SimulatedDisk()
+    let file = try formingFile(in: disk)
+    #expect(try formingFile(in: disk.afterPowerCut()) == file)
+    let agreed = BootstrapFile(incarnation: file.incarnation, founders: try founders(file))
+    try agreed.write(in: disk)
+    #expect(try formingFile(in: disk.afterPowerCut()) == agreed)
+  }
+
+  /// Others count on what a member's log holds: nobody appends to it behind its node's back.
+  @Test mutating func aMembersLogIsNobodyElses() throws {
+    let (disk, _) = try member()
+    let code = code { _ = try LogOpener.open(disk, options: options.engine, seed: 1) }
+    #expect(code == .foreign)
+    let young = SimulatedDisk()
+    _ = try formingFile(in: young)
+    let early = self.code { _ = try LogOpener.open(young, options: options.engine, seed: 1) }
+    #expect(early == .foreign)
+  }
+
+  private mutating func member() throws -> (disk: SimulatedDisk, group: UID) {
+    let disk = SimulatedDisk()
+    let file = try formingFile(in: disk)
+    let founders = try founders(file)
+    try NodeOpener.form(founders, file, in: disk, options: options, seed: 3)
+    return (disk, UID(ofGroupOf: founders))
+  }
+
+  /// Puts an entry into the log, and lets the process end there.
+  private func append(to disk: SimulatedDisk) throws {
+    let plan = try LogOpener.open(disk, options: options.engine, isMember: true, seed: 7)
+    var engine = LogEngine(plan.opened, options: options.engine, seed: 8)
+    let ticket = try engine.append([Bytes("an entry")]).ticket
+    var executor = DiskExecutor(directory: disk)
+    while engine.durableTicket < ticket {
+      let job = try #require(
+        engine.nextJob(.writer, now: .zero) ?? engine.nextJob(.background, now: .zero))
+      try executor.run(job.steps)
+      engine.completed(job.id, nil, now: .zero)
+    }
+  }
+
+  /// Nothing else says who the members are: a node that knew nobody would be one more that cannot vote.
+  @Test mutating func aMemberWithoutASoundSnapshotIsRefused() throws {
+    let (disk, group) = try member()
+    let file = try disk.open("snapshot-0-0", .update)
+    try file.write(Bytes([0xFF]), at: 20)
+    let code = code {
+      _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5).incarnation
+    }
+    #expect(code == .damaged)
+    #expect(try disk.list().contains { $0.name == "snapshot-0-0" }, "it was moved")
+  }
+
+  @Test mutating func aSnapshotOfANewerProgramIsRefused() throws {
+    let (disk, group) = try member()
+    let file = try disk.open("snapshot-0-0", .update)
+    let bytes = try file.read(try file.size(), at: 0)
+    var writer = ByteWriter(capacity: bytes.count)
+    writer.bytes(bytes.span)
+    writer.replace(at: 12, with: UInt16(9))
+    let checksum = writer.crc32c(12..<bytes.count - SnapshotFooter.bytes)
+    writer.replace(at: 8, with: checksum)
+    try file.write(writer.finish(), at: 0)
+    let code = code {
+      _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5).incarnation
+    }
+    #expect(code == .unsupported)
+  }
+
+  /// Others counted on what a repair gives up: the member has to know that, and so has its vote.
+  @Test mutating func aRepairedMemberIsMarked() throws {
+    let (disk, group) = try member()
+    try append(to: disk)
+    for name in ["MANIFEST-0", "MANIFEST-1"] { try disk.remove(name) }
+    let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk))
+    #expect(!diagnosis.refusals.isEmpty)
+    let plan = try RepairPlan.make(
+      for: diagnosis, in: disk, accepting: [], keep: .before, using: &random)
+    #expect(plan.isAccepted)
+    var executor = DiskExecutor(directory: disk)
+    try executor.run(plan.steps)
+    let opened = try NodeOpener.open(1, disk, group: group, options: options, seed: 5)
+    let node = opened.start(applied: 0, seed: 6, at: .zero)
+    #expect(node.mark != nil)
+    #expect(node.boot.counter > 1 << 40, "a life that peers know may come again")
+  }
+}

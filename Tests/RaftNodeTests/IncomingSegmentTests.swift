@@ -1,0 +1,192 @@
+// IncomingSegmentTests: a sealed segment that the leader sends becomes part of a follower's log as it lies, or not at all.
+
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+import LogStorage
+import Raft
+import RaftNode
+import SimulatedIO
+import Testing
+
+@Suite struct IncomingSegmentTests {
+  private let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
+  private let lone: SingleNodeFixture
+  private let session: ReplicationEpoch
+
+  init() throws { try self.init(NodeOptions()) }
+
+  private init(_ options: NodeOptions) throws {
+    lone = try SingleNodeFixture(options, peers: [leader])
+    session = ReplicationEpoch(boot: lone.node.boot)
+  }
+
+  /// A file as another member would have sealed it, and what it says of it.
+  private func segment(
+    _ indices: ClosedRange<LogIndex>, behind term: Term = 1, number: UInt64 = 7,
+    members: Configuration? = nil
+  ) throws -> (info: SegmentInfo, file: Bytes) {
+    let header = SegmentHeader(
+      purpose: .roll, group: lone.node.group, uid: UID(high: 5, low: indices.lowerBound),
+      salt: 3, sequence: number, firstIndex: indices.lowerBound, previousTerm: term)
+    var copy = SegmentCopy(header: header)
+    for index in indices {
+      var builder = BatchBuilder(group: lone.node.group, firstIndex: index)
+      if let members, index == indices.upperBound {
+        builder.append(members.encoded.span, kind: .configuration, term: 1)
+      } else {
+        builder.append(Bytes("entry \(index)").span, kind: .data, term: 1)
+      }
+      try copy.append(try Batch(builder.finish(.none).body), index...index)
+    }
+    let made = copy.sealed()
+    let seal = try #require(made.record.seal)
+    let disk = SimulatedDisk()
+    var executor = DiskExecutor(directory: disk)
+    try executor.run(made.writing + made.naming)
+    let info = SegmentInfo(
+      uid: header.uid, previous: LogPosition(term: term, index: indices.lowerBound - 1),
+      last: LogPosition(term: 1, index: indices.upperBound), bytes: seal.size, digest: seal.digest)
+    return (info, try disk.open(made.record.fileName, .read).read(seal.size, at: 0))
+  }
+
+  private func send(_ info: SegmentInfo, _ file: Bytes) {
+    for start in stride(from: 0, to: file.count, by: 10_000) {
+      let range = start..<min(start + 10_000, file.count)
+      let chunk = FileChunk(
+        shipment: .segment(info), offset: range.lowerBound, bytes: range.count, session: session,
+        contact: 10)
+      lone.hear(.chunk(chunk), from: leader, term: 1, chunk: file[range])
+    }
+  }
+
+  /// The file in the log that has these bytes.
+  private func name(of file: Bytes) throws -> String? {
+    try lone.disk.list().map(\.name).first {
+      try lone.disk.open($0, .read).read(file.count + 1, at: 0) == file
+    }
+  }
+
+  private func expectWhole(through last: LogIndex) throws {
+    for index in 1...last {
+      let found = try lone.batches(from: index, through: index)
+      let entries = try found.flatMap { try $0.batch.entries(in: index...index) }
+      #expect(entries.map(\.index) == [index])
+    }
+    let diagnosis = Diagnosis(try DirectoryEvidence.gather(lone.disk, depth: .everything))
+    #expect(diagnosis.refusals.isEmpty)
+    // Room that was prepared, and not used yet.
+    #expect(diagnosis.findings.allSatisfy { $0.verdict == .leftover })
+  }
+
+  private var last: Message? { lone.sent.last }
+
+  @Test func aSegmentIsTakenAsItLies() throws {
+    let members = lone.node.status.configuration.configuration
+    let first = try segment(1...5, behind: 0, number: 1)
+    // The number that this log gives next, and the same one again.
+    let second = try segment(6...9, number: 3, members: members)
+    send(first.info, first.file)
+    #expect(last == .appendReply(AppendReply(.matched(5), session: session)))
+    send(second.info, second.file)
+    #expect(last == .appendReply(AppendReply(.matched(9), session: session)))
+    #expect(lone.node.applied == 9 && lone.node.status.configuration.index == 9)
+    for file in [first.file, second.file] {
+      let name = try #require(try name(of: file))
+      let header = try SegmentHeader(decoding: file.span)
+      #expect(SegmentName(name)?.firstIndex == header.firstIndex && name != header.fileName)
+    }
+    try expectWhole(through: 9)
+    // Entries follow as before, and all of it is there in the next life.
+    var builder = BatchBuilder(group: lone.node.group, firstIndex: 10)
+    builder.append(Bytes("entry 10").span, kind: .data, term: 1)
+    let batch = try Batch(builder.finish(.none).body)
+    let request = AppendRequest(
+      previous: second.info.last, entries: LogSlice(10...10, term: 1, bytes: batch.bytes.count),
+      commit: 10, session: session, contact: 10)
+    lone.hear(.append(request), from: leader, term: 1, batches: [batch])
+    #expect(lone.node.applied == 10)
+    try lone.reopen()
+    #expect(lone.node.lastPosition.index == 10)
+    try expectWhole(through: 10)
+  }
+
+  /// Both manifests are lost: the files say in which order they came here.
+  @Test func withoutAManifestItHasItsPlace() throws {
+    let first = try segment(1...5, behind: 0, number: 40)
+    let second = try segment(6...9, number: 20)
+    send(first.info, first.file)
+    send(second.info, second.file)
+    lone.step(.close)
+    for name in ManifestHeader.names { try lone.disk.remove(name) }
+    let diagnosis = Diagnosis(try DirectoryEvidence.gather(lone.disk, depth: .everything))
+    var random = SplitMix64(seed: 1)
+    let plan = try RepairPlan.make(
+      for: diagnosis, in: lone.disk, accepting: [], keep: .before, using: &random)
+    #expect(plan.losses.allSatisfy { $0.first > 9 })
+  }
+
+  /// Header, frame, payload, padding, footer.
+  @Test(arguments: [20, 100, 4096 + 10, 4096 + 130, 8000, -10, -4000])
+  func aBitThatIsNotWhatItWasIsNotTaken(_ offset: Int) throws {
+    let (info, file) = try segment(1...5, behind: 0)
+    var bytes = file.array
+    bytes[offset < 0 ? bytes.count + offset : offset] ^= 4
+    send(info, Bytes(bytes))
+    #expect(last == .chunkReply(FileChunkReply(uid: info.uid, received: nil, session: session)))
+    #expect(lone.node.lastPosition.index == 0 && lone.halt == nil)
+    #expect(try !lone.disk.list().contains { $0.name.hasSuffix(".tmp") })
+    send(info, file)
+    #expect(lone.node.applied == 5)
+  }
+
+  /// What the leader's log has left in the middle is not what it has to say.
+  @Test func aFileThatHoldsMoreIsNotTaken() throws {
+    var (info, file) = try segment(1...5, behind: 0)
+    info.last.index = 4
+    send(info, file)
+    #expect(lone.node.lastPosition.index == 0 && lone.halt == nil)
+  }
+
+  /// A log with a cap of its own could have no room for it, ever: it takes the entries.
+  @Test func whatIsTooLargeForTheLogIsDeclined() throws {
+    var options = NodeOptions()
+    options.engine.segmentBytesFirst = 64 << 10
+    options.engine.reserveBytes = 0
+    options.engine.bytesMax = 400 << 10
+    let small = try IncomingSegmentTests(options)
+    var (info, file) = try small.segment(1...5, behind: 0)
+    small.send(info, file)
+    #expect(small.lone.node.applied == 5)
+    info.previous = info.last
+    info.last.index = 9
+    info.uid = UID(high: 9, low: 9)
+    info.bytes = 101 << 10
+    small.send(info, file)
+    let decline = FileChunkReply(uid: info.uid, received: nil, session: small.session)
+    #expect(small.last == .chunkReply(decline))
+  }
+
+  /// The disk has no room for what the log needs beside the file: it is there when there is some.
+  @Test func aFullDiskTakesItLater() throws {
+    let (info, file) = try segment(1...5, behind: 0)
+    lone.isPrompt = false
+    send(info, file)
+    for _ in 0..<3 { lone.work() }
+    lone.disk.capacity = 0
+    for _ in 0..<5 { lone.work() }
+    try #require(lone.isFull && lone.node.applied == 0)
+    // Another leader's begins with the same entry, and is not taken for this one.
+    let other = try segment(1...7, behind: 0, number: 8)
+    send(other.info, other.file)
+    #expect(last == .appendReply(AppendReply(.matched(0), session: session)))
+    lone.disk.capacity = nil
+    for _ in 0..<40 where lone.node.applied < 5 {
+      lone.pass(.milliseconds(300))
+      lone.work()
+    }
+    #expect(lone.node.applied == 5)
+    #expect(try name(of: file) != nil)
+  }
+}

@@ -1,0 +1,59 @@
+// SnapshotWriterTests: a state on its way into a file.
+
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+import Raft
+import RaftNode
+import SimulatedIO
+import Testing
+
+@Suite struct SnapshotWriterTests {
+  private static let group = UID(high: 1, low: 2)
+
+  private static func header() throws -> SnapshotHeader {
+    let members = try Configuration([Member(id: 1, incarnation: UID(high: 3, low: 4))])
+    return SnapshotHeader(
+      group: group, uid: UID(high: 5, low: 6), name: SnapshotName(index: 7, term: 1),
+      configurationIndex: 0, configuration: members.encoded)
+  }
+
+  /// What nothing makes smaller.
+  private static func noise(_ count: Int) -> Bytes {
+    var random = SplitMix64(seed: 9)
+    var writer = ByteWriter(capacity: count)
+    while writer.count < count { writer.u8(UInt8(truncatingIfNeeded: random.next())) }
+    return writer.finish()
+  }
+
+  /// Whole pages go around the page cache, where a sync of the log would have to wait for them.
+  @Test(arguments: [0, 100, 5000, 700_000, 1_048_576])
+  func theDiskIsGivenWholePages(_ bytes: Int) throws {
+    let state = Self.noise(bytes)
+    var scribe = SnapshotWriter()
+    var steps = scribe.begin(try Self.header())
+    for start in stride(from: 0, to: bytes, by: SnapshotEncoder.blockBytes) {
+      steps += scribe.add(state[start..<min(start + SnapshotEncoder.blockBytes, bytes)])
+    }
+    steps += scribe.finish()
+    var end = 0
+    for step in steps {
+      guard case .write(_, let piece, let offset, _) = step else { continue }
+      #expect(offset == end && offset % Layout.page == 0)
+      #expect(piece.count % Layout.page == 0 || offset + piece.count == scribe.bytes)
+      // No more of the state is in memory than that.
+      #expect(piece.count <= 3 * SnapshotEncoder.blockBytes)
+      end += piece.count
+    }
+    #expect(end == scribe.bytes)
+    let disk = SimulatedDisk()
+    var executor = DiskExecutor(directory: disk)
+    try executor.run(steps)
+    let file = try SnapshotFile(SnapshotWriter.file, group: Self.group, in: disk)
+    var blocks = file.state
+    var read = ByteWriter(capacity: bytes)
+    while let block = try blocks.next() { read.bytes(block.span) }
+    #expect(read.finish() == state)
+  }
+}

@@ -1,0 +1,118 @@
+// ApplierTests: a state machine, who waits for it, and what becomes of them when it fails.
+
+import LogBuffers
+import LogFormat
+import LogStorage
+import RaftRuntime
+import Synchronization
+import Testing
+
+@Suite struct ApplierTests {
+  /// The sum of what it was given; it fails halfway at a zero.
+  private struct Sum: StateMachine {
+    var value = 0
+    /// A negative number is in the log alone.
+    var allowsAutomaticSnapshots = true
+
+    mutating func apply(_ entry: CommittedEntry) throws -> Int {
+      let number = Int(entry.payload.text) ?? 0
+      value += max(number, 1)
+      if number < 0 { allowsAutomaticSnapshots = false }
+      if number == 0 { throw CancellationError() }
+      return value
+    }
+
+    func capture() -> StateCapture { { _ in } }
+    mutating func restore(_ state: inout StateReader) {}
+  }
+
+  private let runner = Applier(Sum())
+  private let told = Told()
+
+  private func batch(_ first: LogIndex, _ numbers: [Int]) throws -> StoredBatch {
+    var builder = BatchBuilder(group: UID(high: 1, low: 1), firstIndex: first)
+    for number in numbers {
+      let payload = Bytes("\(number)")
+      builder.append(payload.span, kind: .data, term: 1)
+    }
+    let batch = try Batch(builder.finish(.none).body)
+    return StoredBatch(batch, batch.header.indices)
+  }
+
+  private func expect(_ index: LogIndex, since time: Duration = .zero) {
+    unsafe runner.expect([proposer(index)], since: time)
+  }
+
+  private func proposer(_ index: LogIndex) -> AnyEntryWaiter {
+    let proposer = EntryWaiter<Int> { [told] in
+      told.add((try? $0.get()).map { "\(index): \($0)" } ?? "\(index): unknown")
+    }
+    proposer.index = index
+    return proposer
+  }
+
+  private func read(at index: LogIndex, since time: Duration = .zero) {
+    let reader = EntryWaiter<Sum> { [told] in
+      told.add((try? $0.get()).map { "read \($0.value)" } ?? "not read")
+    }
+    unsafe runner.read([reader], at: index, since: time)
+  }
+
+  @Test func eachEntryIsAnsweredAndReadsWait() throws {
+    expect(2)
+    read(at: 3)
+    #expect(try runner.apply([try batch(1, [1, 2])]) == 2)
+    #expect(told.all == ["2: 3"])
+    // What comes once more is not applied once more.
+    #expect(try runner.apply([try batch(1, [1, 2, 3])]) == 3)
+    expect(3)
+    #expect(told.all == ["2: 3", "read 6", "3: unknown"])
+  }
+
+  /// Those whose entries are committed together ask together, and one of them may be late.
+  @Test func entriesAreExpectedTogether() throws {
+    _ = try runner.apply([try batch(1, [1])])
+    unsafe runner.expect([proposer(2), proposer(1), proposer(4)], since: .zero)
+    #expect(told.all == ["1: unknown"])
+    _ = try runner.apply([try batch(2, [1, 1, 1])])
+    #expect(told.all == ["1: unknown", "2: 2", "4: 4"])
+  }
+
+  /// What is nowhere but in the log is not let go of unless somebody asks for that.
+  @Test func aStateThatLacksEntriesIsTakenOnRequestAlone() throws {
+    _ = try runner.apply([try batch(1, [1])])
+    #expect(try runner.capture(isAsked: false)?.0 == 1)
+    _ = try runner.apply([try batch(2, [-1])])
+    #expect(try runner.capture(isAsked: false) == nil)
+    #expect(try runner.capture(isAsked: true)?.0 == 2)
+  }
+
+  /// Nobody sees what a machine has that failed halfway.
+  @Test func aMachineThatFailedIsNotLookedAt() throws {
+    expect(2)
+    #expect(throws: CancellationError.self) { try runner.apply([try batch(1, [5, 0])]) }
+    read(at: 1)
+    #expect(throws: (any Error).self) { _ = try runner.capture(isAsked: true) }
+    #expect(throws: (any Error).self) { try runner.apply([try batch(2, [1])]) }
+    runner.end()
+    #expect(told.all == ["not read", "2: unknown"])
+  }
+
+  /// A member that was removed hears of an entry that never comes.
+  @Test func nobodyWaitsForEver() {
+    expect(9, since: .seconds(1))
+    read(at: 9, since: .seconds(2))
+    runner.giveUp(behind: 0, since: .zero)
+    #expect(told.all.isEmpty)
+    runner.giveUp(behind: 0, since: .seconds(1))
+    #expect(told.all == ["9: unknown"])
+    runner.giveUp(behind: 0, since: .seconds(2))
+    #expect(told.all == ["9: unknown", "not read"])
+  }
+}
+
+private final class Told: Sendable {
+  private let list = Mutex<[String]>([])
+  var all: [String] { list.withLock { $0 } }
+  func add(_ text: String) { list.withLock { $0.append(text) } }
+}
