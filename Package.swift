@@ -105,7 +105,7 @@ let package = Package(
     module("Server/RESPKeyspace", "RESPCodec", "RaftSessions", collections("DequeModule")),
     module("Server/RESPServer", "RESPKeyspace", "RaftLog"),
 
-    module("Testing/SimulatedIO", "LogFormat", "LogIO"),
+    module("Testing/SimulatedIO", "LogFormat", "LogIO", collections("HeapModule")),
     module("Testing/RaftLogTesting", "RaftLog", "SimulatedIO"),
     module("Testing/RaftSimulation", "RaftNode", "SimulatedIO"),
 
