@@ -10,6 +10,12 @@ import LogIO
 import SystemPackage
 import Testing
 
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
 struct GoldenDirectory {
   /// Every directory under `Golden/version-1`.
   static let names = ["clean", "compacted", "killed", "terms", "torn", "voted"]
@@ -67,7 +73,7 @@ extension StorageFile {
 extension Entry {
   /// The entry in the words of the expected lines.
   var goldenLine: String { "entry \(index) \(term) \(kind) \(Hex.string(checksum))" }
-  var goldenPayloadLine: String { "payload \(index) \(Base64.string(payload))" }
+  var goldenPayloadLine: String { "payload \(index) \(Data(payload.array).base64EncodedString())" }
 }
 
 extension HardState {

@@ -61,7 +61,7 @@ struct InspectAnswer {
   private static func objects(_ output: [UInt8], of command: InspectCommandLine) -> [JSON] {
     expect(output.last ?? 0x0A == 0x0A, "\(command.arguments): the last line has no end")
     return output.split(separator: 0x0A, omittingEmptySubsequences: false).dropLast().map { line in
-      do throws(JSONError) {
+      do {
         let object = try JSON(line: line)
         expect(
           object.string("format") == "walinspect.\(command.name)/1",

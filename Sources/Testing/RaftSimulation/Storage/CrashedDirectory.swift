@@ -10,6 +10,12 @@ package import LogIO
 import LogRecovery
 package import SimulatedIO
 
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
 /// What stopped a log.
 package enum CrashOrigin: String, Sendable, CaseIterable {
   case crash
@@ -115,7 +121,7 @@ package struct CrashedDirectory: Sendable {
     lines += entries.map { entry in
       "{\"format\":\"raftlog.entry/1\",\"index\":\(entry.index),\"term\":\(entry.term),"
         + "\"kind\":\"\(entry.kind)\",\"crc\":\"\(Hex.string(entry.checksum))\",\"payload\":\""
-        + "\(Base64.string(entry.payload))\"}"
+        + "\(Data(entry.payload.array).base64EncodedString())\"}"
     }
     return lines.joined(separator: "\n") + "\n"
   }

@@ -6,9 +6,15 @@
 package import LogBuffers
 package import LogFormat
 
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
 package struct JSONWriter {
   private var bytes: [UInt8] = [UInt8(ascii: "{")]
-  private var isEmpty = true
+  private var keys: [String] = []
 
   /// Begins an object of the given format, `<program>.<command>/<version>`.
   package init(format: String) { field("format", format) }
@@ -51,7 +57,7 @@ package struct JSONWriter {
   package mutating func base64(_ name: String, _ payload: Bytes) {
     key(name)
     bytes.append(UInt8(ascii: "\""))
-    Base64.append(payload.span, to: &bytes)
+    bytes += Data(payload.array).base64EncodedData()
     bytes.append(UInt8(ascii: "\""))
   }
 
@@ -95,8 +101,9 @@ package struct JSONWriter {
   }
 
   private mutating func key(_ name: String) {
-    if !isEmpty { raw(",") }
-    isEmpty = false
+    precondition(!keys.contains(name), "duplicate JSON key \(name)")
+    if !keys.isEmpty { raw(",") }
+    keys.append(name)
     string(name)
     raw(":")
   }
