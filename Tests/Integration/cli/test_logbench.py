@@ -137,10 +137,9 @@ def test_failover_reports_a_median_as_json():
 
 
 @pytest.mark.extended
-def test_curves_reports_points_and_draws_a_chart():
-    result = logbench(f"curves --only members --chart chart.svg {BRIEFLY}")
+def test_curves_reports_points():
+    result = logbench(f"curves --only members {BRIEFLY}")
     assert has_line(result.stdout, "^members +7 +[1-9]")
-    assert "</svg>" in Path("chart.svg").read_text()
 
 
 @pytest.mark.extended

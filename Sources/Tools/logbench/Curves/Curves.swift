@@ -2,7 +2,6 @@
 
 import ArgumentParser
 import RaftLogToolSupport
-import SystemPackage
 
 struct Curves: ParsableCommand {
   static let configuration = CommandConfiguration(
@@ -22,17 +21,11 @@ struct Curves: ParsableCommand {
   @Option(help: "Measure this only: clients, bytes, members, log or conditions.")
   var only: CurvesPart?
 
-  @Option(help: "Draw them, too: a file that ends in .svg.")
-  var chart: String?
-
   @OptionGroup var work: WorkOptions
 
   func validate() throws {
     guard seconds > 0, seconds <= 600, (1...1000).contains(rounds) else {
       throw ValidationError("--seconds takes more than 0, up to 600; --rounds 1 to 1000.")
-    }
-    guard chart == nil || only != .conditions else {
-      throw ValidationError("--chart draws curves, and conditions are none.")
     }
   }
 
@@ -40,16 +33,13 @@ struct Curves: ParsableCommand {
     try work.run { workspace in
       var report = Report(json: work.json, format: "logbench.curves/1", legend: Self.legend)
       let before = workspace.machineTime
-      var curves: [Curve] = []
       for kind in CurveKind.allCases where isWanted(kind.part) {
         let curve = try measure(kind, in: workspace, report)
         try report.begin(CurveRow.columns)
-        for (point, expected) in zip(curve.points, curve.expected) {
-          try report.row(CurveRow(kind: kind, point: point, expected: expected))
+        for point in curve.points {
+          try report.row(CurveRow(kind: kind, point: point))
         }
-        curves.append(curve)
       }
-      if let chart { try draw(curves, chart) }
       if isWanted(.conditions) {
         let bench = ConditionsBench(workspace: workspace, rounds: rounds, seconds: seconds)
         let rows = try bench.measure(report)
@@ -99,42 +89,6 @@ struct Curves: ParsableCommand {
       { curve.add(point) }
     }
     return curve
-  }
-
-  private func draw(_ curves: [Curve], _ path: String) throws {
-    func series(
-      _ name: String, _ colour: String, _ curve: Curve, _ y: (Curve.Point) -> Double?
-    ) -> Chart.Series? {
-      let points = curve.points.compactMap { point in y(point).map { (Double(point.x), $0) } }
-      return points.count < 2 ? nil : Chart.Series(name: name, colour: colour, points: points)
-    }
-    let panels = curves.flatMap { curve in
-      let model = zip(curve.points, curve.expected).map { (x: Double($0.x), expected: $1) }
-      return [
-        Chart.Panel(
-          title: "answers a second by \(curve.kind.title)",
-          series: [
-            series("raftlog", "#0b6e4f", curve) { $0.rate },
-            series("ceiling", "#999", curve) { $0.ceiling.map { Samples.median($0.rates) } },
-            Chart.Series(
-              name: "model", colour: "#d1495b", isDashed: true,
-              points: model.map { ($0.x, $0.expected.rate) }),
-          ].compactMap(\.self)),
-        Chart.Panel(
-          title: "99th percentile in us",
-          series: [
-            series("raftlog", "#0b6e4f", curve) { $0.own.p99 },
-            series("ceiling", "#999", curve) { $0.ceiling?.p99 },
-            Chart.Series(
-              name: "model", colour: "#d1495b", isDashed: true,
-              points: model.map { ($0.x, $0.expected.p99) }),
-          ].compactMap(\.self)),
-      ]
-    }
-    let file = try FileDescriptor.open(
-      FilePath(path), .writeOnly, options: [.create, .truncate],
-      permissions: [.ownerReadWrite, .groupRead, .otherRead])
-    _ = try file.closeAfter { try file.writeAll(Chart(panels: panels).svg.utf8) }
   }
 }
 
