@@ -7,21 +7,21 @@ import LogStorage
 import Raft
 
 extension Node {
-  mutating func execute(_ effect: Effect) {
+  mutating func execute(_ effect: Effect, with attachment: Attachment) {
     switch effect {
-    case .append(let write, let append): self.append(write, append)
+    case .append(let write, let append): self.append(write, append, with: attachment)
     case .save(let write, let state):
       request { (engine) throws(LogError) in try engine.save(state) }.map {
         writes.begin(write, $0)
       }
-    case .send(let envelope, let write): send(envelope, after: write)
+    case .send(let envelope, let write): send(envelope, after: write, with: attachment)
     case .fetch(let fetch, _, let after, let bytesMax, let orSegment):
       self.fetch(fetch, after, bytesMax, orSegment: orSegment)
     case .apply(let index): effects.append(.apply(through: index))
     case .resolve(let id, let outcome): effects.append(.resolve(id, outcome))
     case .readReady(let id, let index): effects.append(.readReady(id, at: index))
     case .readFailed(let id, let refusal): effects.append(.readFailed(id, refusal))
-    case .store(let chunk): store(chunk)
+    case .store(let chunk): store(chunk, with: attachment)
     case .install(let info): snapshots.install(info)
     case .inspect(let info): inspect(info)
     case .compact(let index):
@@ -55,8 +55,8 @@ extension Node {
 
   // MARK: Entries
 
-  private mutating func append(_ write: WriteID, _ append: Append) {
-    if case .segment = append.origin { return adopt(write, append) }
+  private mutating func append(_ write: WriteID, _ append: Append, with attachment: Attachment) {
+    if case .segment = append.origin { return adopt(write, append, with: attachment) }
     let slice = append.entries
     if append.truncates {
       tail.truncate(after: slice.first - 1)
@@ -65,7 +65,7 @@ extension Node {
       }
     }
     var last: Ticket?
-    for stored in batches(of: append) {
+    for stored in batches(of: append, with: attachment) {
       // It is asked for once there is room.
       guard !isWaitingForSpace else {
         tail.append(stored)
@@ -84,7 +84,9 @@ extension Node {
   var isWaitingForSpace: Bool { shortage?.isWaiting ?? false }
 
   /// The batches that hold the entries of `append`, each cut to what the log takes of it.
-  private mutating func batches(of append: Append) -> [StoredBatch] {
+  private mutating func batches(
+    of append: Append, with attachment: Attachment
+  ) -> [StoredBatch] {
     let slice = append.entries
     switch (append.origin, attachment) {
     case (.proposal, .entries(let entries)): return [encoded(entries, slice)]
@@ -132,13 +134,16 @@ extension Node {
 
   // MARK: Messages
 
-  private mutating func send(_ envelope: Envelope, after write: WriteID?) {
+  private mutating func send(
+    _ envelope: Envelope, after write: WriteID?, with attachment: Attachment
+  ) {
     // What this step should have appended may be missing: the node is about to stop.
     guard refused == nil else { return }
     let effect: NodeEffect
     switch envelope.message {
     case .append(let request):
-      guard let batches = request.entries.map({ attached($0.indices) }) ?? [] else { return }
+      guard let batches = request.entries.map({ attached($0.indices, with: attachment) }) ?? []
+      else { return }
       effect = .send(Packet(envelope, batches: batches))
     case .propose:
       guard case .entries(let entries) = attachment else {
@@ -182,7 +187,9 @@ extension Node {
   }
 
   /// - Returns: nil if they cannot be had any more.
-  private mutating func attached(_ indices: ClosedRange<LogIndex>) -> [Batch]? {
+  private mutating func attached(
+    _ indices: ClosedRange<LogIndex>, with attachment: Attachment
+  ) -> [Batch]? {
     if let batches = tail.batches(holding: indices) { return whole(batches, cutTo: indices) }
     guard case .fetched(let fetched) = attachment else {
       preconditionFailure("entries \(indices) are sent, and are not at hand")
@@ -221,7 +228,7 @@ extension Node {
 
   // MARK: Snapshots
 
-  private mutating func store(_ chunk: FileChunk) {
+  private mutating func store(_ chunk: FileChunk, with attachment: Attachment) {
     guard case .packet(let packet) = attachment else {
       preconditionFailure("a part of a file that no message has brought")
     }

@@ -51,8 +51,6 @@ package struct Node: ~Copyable {
   /// What the engine has refused in this step.
   var refused: LogError?
   var random: SplitMix64
-  /// What the event of this step brought along.
-  var attachment = Attachment.none
   var effects: [NodeEffect] = []
   private var coreEffects: [Effect] = []
   var now = Duration.zero
@@ -64,6 +62,7 @@ package struct Node: ~Copyable {
     case restoring(SnapshotInfo)
   }
 
+  /// The payload of an event. The core handles only metadata, so the bytes bypass it.
   enum Attachment {
     case none
     case entries(PayloadBatch)
@@ -182,16 +181,14 @@ package struct Node: ~Copyable {
     }
   }
 
-  /// Has the core take an event, and carries out what follows.
-  mutating func step(_ event: consuming Event, with attachment: consuming Attachment = .none) {
-    self.attachment = attachment
+  /// Steps the core and executes its effects, which take their bytes from `attachment`.
+  mutating func step(_ event: consuming Event, with attachment: Attachment = .none) {
     var effects: [Effect] = []
     swap(&effects, &coreEffects)
     core.step(event, at: now, into: &effects)
-    for effect in effects { execute(effect) }
+    for effect in effects { execute(effect, with: attachment) }
     effects.removeAll(keepingCapacity: true)
     swap(&effects, &coreEffects)
-    self.attachment = .none
   }
 
   /// Looks at what has come about on the disk, and gives its lanes more to do.

@@ -61,7 +61,7 @@ extension Node {
   }
 
   /// The core takes the segment that was inspected in this step.
-  mutating func adopt(_ write: WriteID, _ append: Append) {
+  mutating func adopt(_ write: WriteID, _ append: Append, with attachment: Attachment) {
     guard case .segment(let segment) = attachment else {
       preconditionFailure("a segment is taken that was not inspected")
     }
