@@ -7,20 +7,44 @@ import Raft
 
 extension Node {
   mutating func finished(_ job: JobID, _ error: StorageError?) {
-    guard SnapshotStore.owns(job) else {
+    guard SnapshotLane.owns(job) else {
       engine.completed(job, error, now: now)
       return
     }
-    if let error { hadTrouble(error) }
-    switch snapshots.finished(job, error) {
-    case .nothing: break
-    case .verify(let file, let info): effects.append(.verify(file: file, info))
-    case .kept(let info): kept(info)
-    case .received(let info): beginBehind(info)
-    case .arrived(let uid): hasArrived(uid)
-    case .lost(let uid): lost(uid)
+    let purpose = snapshotLane.finish(job, succeeded: error == nil)
+    if let error {
+      hadTrouble(error)
+      snapshotJobFailed(purpose)
+    } else {
+      snapshotJobSucceeded(purpose)
     }
-    answerParts()
+    acknowledgeChunks()
+  }
+
+  private mutating func snapshotJobSucceeded(_ purpose: SnapshotLane.Purpose) {
+    switch purpose {
+    case .cleanup: break
+    case .discardLocalSnapshot: snapshots.didDiscard()
+    case .writeChunk(let uid, let end): receiver.didWrite(uid, upTo: end)
+    case .stageSegment(let uid):
+      if let segment = receiver.stagedSegment(uid) { effects.append(.inspect(segment)) }
+    case .stageSnapshot(let staged): effects.append(.verify(file: staged.file, staged.info))
+    case .publish(let staged):
+      snapshots.didPublish(staged, on: &snapshotLane)
+      switch staged.origin {
+      case .local: kept(staged.info)
+      case .received: install(staged.info)
+      }
+    }
+  }
+
+  private mutating func snapshotJobFailed(_ purpose: SnapshotLane.Purpose) {
+    switch purpose {
+    case .cleanup: break
+    case .discardLocalSnapshot: snapshots.didDiscard()
+    case .writeChunk(let uid, _), .stageSegment(let uid): failTransfer(uid)
+    case .stageSnapshot(let staged), .publish(let staged): discard(staged)
+    }
   }
 
   private mutating func hadTrouble(_ error: any Error) {
@@ -35,11 +59,11 @@ extension Node {
 
   mutating func saved(_ uid: UID, _ result: Result<Int, any Error>) {
     switch result {
-    case .success(let bytes): snapshots.wrote(uid, bytes: bytes)
+    case .success(let bytes): snapshots.stage(uid, bytes: bytes, on: &snapshotLane)
     case .failure(let error):
       schedule.failed(at: now)
       hadTrouble(error)
-      snapshots.failed(uid)
+      snapshots.discard(uid, on: &snapshotLane)
     }
   }
 
@@ -49,31 +73,38 @@ extension Node {
       schedule.failed(at: now)
       effects.append(.snapshotFailed("its file does not hold what was written to it"))
     }
-    if case .lost(let uid) = snapshots.verified(uid, isSound: isSound) { lost(uid) }
+    guard let staged = snapshotLane.finishVerification(of: uid, isValid: isSound) else { return }
+    if !isSound { discard(staged) }
   }
 
-  /// What has arrived of a file is gone: no part of it is acknowledged any more.
-  private mutating func lost(_ uid: UID) {
-    partAnswer = nil
-    if arrival?.info.uid == uid { arrival = nil }
+  private mutating func discard(_ staged: StagedSnapshot) {
+    switch staged.origin {
+    case .local: snapshots.discard(staged.info.uid, on: &snapshotLane)
+    case .received: failTransfer(staged.info.uid)
+    }
+  }
+
+  /// Discards an incoming file. The next transfer starts from the beginning.
+  private mutating func failTransfer(_ uid: UID) {
+    receiver.discard(uid, on: &snapshotLane)
     step(.shipmentFailed(uid))
   }
 
-  /// The snapshot is on the disk: the log begins behind it, and then the state machine has it.
-  private mutating func beginBehind(_ info: SnapshotInfo) {
+  /// Resets the log to a received snapshot. `pollStorage` then restores the state machine.
+  private mutating func install(_ info: SnapshotInfo) {
     let position = info.position
     let ticket = request { (engine) throws(LogError) in
       try engine.reset(after: position.index, of: position.term)
     }
-    installation = ticket.map { .beginning(info, $0) }
+    guard let ticket else { return receiver.cancelInstallation() }
+    receiver.beginInstallation(of: info, reset: ticket)
   }
 
   mutating func restored(_ uid: UID) {
-    guard case .restoring(let info)? = installation, info.uid == uid else { return }
-    installation = nil
+    guard let info = receiver.finishInstallation(of: uid) else { return }
     applied = max(applied, info.position.index)
     step(.installed(uid))
-    snapshots.removeOlder(behind: core.terms.firstIndex)
+    snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }
 
   /// Tells the core what has become durable, or has failed.
@@ -91,7 +122,7 @@ extension Node {
     }
     if let failure = refused.take() {
       writes.giveUp()
-      installation = nil
+      receiver.cancelInstallation()
       shortage = nil
       step(.storageFailed(failure.message))
       return true
@@ -103,8 +134,8 @@ extension Node {
     }
     endAdoptionIfDone()
     endShortageIfOver()
-    if case .beginning(let info, let ticket)? = installation, ticket <= engine.durableTicket {
-      installation = .restoring(info)
+    if receiver.isInstalling, let info = receiver.beginRestore(durableTicket: engine.durableTicket)
+    {
       // What follows an entry that the log had stays.
       if core.terms.term(at: info.position.index) == info.position.term {
         tail.trim(before: info.position.index + 1)

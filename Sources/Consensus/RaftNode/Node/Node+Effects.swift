@@ -22,11 +22,12 @@ extension Node {
     case .readReady(let id, let index): effects.append(.readReady(id, at: index))
     case .readFailed(let id, let refusal): effects.append(.readFailed(id, refusal))
     case .store(let chunk): store(chunk, with: attachment)
-    case .install(let info): snapshots.install(info)
-    case .inspect(let info): inspect(info)
+    case .install(let info): receiver.stageSnapshot(info, on: &snapshotLane)
+    case .inspect(let info):
+      receiver.stageSegment(IncomingSegment(info, group: group), on: &snapshotLane)
     case .compact(let index):
       request { (engine) throws(LogError) in try engine.compact(through: index) }
-      snapshots.removeOlder(behind: index + 1)
+      snapshots.removeObsolete(logStart: index + 1, on: &snapshotLane)
     case .role(let role, let term, let leader): effects.append(.role(role, term, leader: leader))
     case .resigned(let reason): effects.append(.resigned(reason))
     case .mark(let mark):
@@ -34,7 +35,7 @@ extension Node {
     case .misbehaved(let peer, let what): effects.append(.misbehaved(peer, what))
     case .halt(let reason):
       writes.giveUp()
-      partAnswer = nil
+      receiver.dropReply()
       effects.append(.halt(reason))
     }
   }
@@ -157,8 +158,8 @@ extension Node {
         return
       }
       effect = .sendChunk(envelope, of: file)
-    case .chunkReply(let reply) where reply.received != nil && snapshots.isStoring:
-      partAnswer = (envelope, after: write)
+    case .chunkReply(let reply) where reply.received != nil && snapshotLane.hasUnwrittenChunks:
+      receiver.holdReply(envelope, after: write)
       return
     default: effect = .send(Packet(envelope))
     }
@@ -170,20 +171,11 @@ extension Node {
     effects.append(effect)
   }
 
-  /// Parts of a file were written: who sends it gets to know, and goes on.
-  mutating func answerParts() {
-    guard let answer = partAnswer, case .chunkReply(var reply) = answer.envelope.message else {
-      return
+  /// Acknowledges the chunks that have been written, so that the sender can continue.
+  mutating func acknowledgeChunks() {
+    if let reply = receiver.nextReply(hasUnwrittenChunks: snapshotLane.hasUnwrittenChunks) {
+      emit(.send(Packet(reply.envelope)), after: reply.write)
     }
-    var envelope = answer.envelope
-    if snapshots.isStoring {
-      guard let written = snapshots.written(of: reply.uid) else { return }
-      reply.received = reply.received.map { min($0, written) }
-      envelope.message = .chunkReply(reply)
-    } else {
-      partAnswer = nil
-    }
-    emit(.send(Packet(envelope)), after: answer.after)
   }
 
   /// - Returns: nil if they cannot be had any more.
@@ -219,7 +211,7 @@ extension Node {
     guard let source = entries(from: first, through: core.lastPosition.index, bytesMax: bytesMax)
     else {
       // It is in a segment that is not part of the log yet: whoever lacks it asks again.
-      if adoption != nil { return reactions.append(.fetched(fetch, last: 0, bytes: 0)) }
+      if receiver.adopting != nil { return reactions.append(.fetched(fetch, last: 0, bytes: 0)) }
       preconditionFailure("entry \(first) is wanted: it is neither in memory nor on the disk")
     }
     reads[fetch] = Reading(first: first)
@@ -232,14 +224,14 @@ extension Node {
     guard case .packet(let packet) = attachment else {
       preconditionFailure("a part of a file that no message has brought")
     }
-    snapshots.store(packet.chunk, at: chunk.offset, of: chunk.shipment.uid)
+    receiver.write(packet.chunk, at: chunk.offset, of: chunk.shipment.uid, on: &snapshotLane)
   }
 
   /// Has the state machine captured, if the log has grown enough since the last snapshot.
   mutating func takeSnapshotIfDue() {
     let newest = snapshots.newest
     let last = newest?.position.index ?? 0
-    guard !snapshots.isTaking, installation == nil,
+    guard !snapshots.isTaking, !receiver.isInstalling,
       schedule.isDue(
         entries: applied - min(applied, last),
         bytes: applied < foundIndex
@@ -258,9 +250,9 @@ extension Node {
     let index = info.position.index
     let wanted = max(
       index - min(index, policy.entriesKept), engine.start(ofLast: policy.bytesKept) - 1)
-    let spare = snapshots.spareIndex(behind: core.terms.firstIndex) ?? index
-    step(.tookSnapshot(info, compact: min(wanted, spare)))
-    snapshots.removeOlder(behind: core.terms.firstIndex)
+    let fallback = snapshots.fallback(logStart: core.terms.firstIndex)?.index ?? index
+    step(.tookSnapshot(info, compact: min(wanted, fallback)))
+    snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }
 
   /// The state machine's state goes to the disk, with what has to be said of it.

@@ -35,10 +35,7 @@ extension Node {
     shortage = .waiting(until: now + DiskFullState.pause)
     schedule.isFull = failure.error.code == .quotaExceeded
     takeSnapshotIfDue()
-    if case .beginning(let info, let ticket)? = installation,
-      failure.tickets.contains(where: { $0.contains(ticket) })
-    {
-      installation = nil
+    if let info = receiver.cancelInstallation(ifAffectedBy: failure) {
       step(.shipmentFailed(info.uid))
     }
   }
@@ -48,7 +45,7 @@ extension Node {
     guard let retry = shortage?.retry, retry <= now else { return }
     takeSnapshotIfDue()
     // The log is beginning behind a snapshot: what follows that is asked for when it has.
-    guard installation == nil else {
+    guard !receiver.isInstalling else {
       shortage = .waiting(until: now + DiskFullState.pause)
       return
     }

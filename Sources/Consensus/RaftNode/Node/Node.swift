@@ -19,24 +19,17 @@ package struct Node: ~Copyable {
   var tail: EntryCache
   var writes = DurabilityTracker()
   var snapshots: SnapshotStore
+  var receiver = FileReceiver()
+  var snapshotLane = SnapshotLane()
   var schedule: SnapshotSchedule
   /// Up to where the state machine has the log.
   package internal(set) var applied: LogIndex
   /// The last entry that this life of the node has found in its log.
   let foundIndex: LogIndex
-  /// The answer to parts of a file that are not written yet, which says how far it has come: as long as it
-  /// waits the leader sends no more than its window, and no more is in memory.
-  var partAnswer: (envelope: Envelope, after: WriteID?)?
-  /// How far a snapshot is that takes the place of the log; nil if there is none.
-  var installation: Installation?
   /// True once a sync has failed: the next one may succeed and mean nothing, so the log is not closed.
   var isInDoubt = false
   /// Set while the disk is full.
   var shortage: DiskFullState?
-  /// A segment that was received, until it was read.
-  var arrival: IncomingSegment?
-  /// A segment that was received, until the log has it on the disk: its entries are in no memory.
-  var adoption: VerifiedSegment?
   /// What the core is told as soon as it is done with its step.
   var reactions: [Event] = []
   /// Segments that are smaller go entry by entry.
@@ -54,13 +47,6 @@ package struct Node: ~Copyable {
   var effects: [NodeEffect] = []
   private var coreEffects: [Effect] = []
   var now = Duration.zero
-
-  enum Installation {
-    /// The log is beginning behind it: that is the request.
-    case beginning(SnapshotInfo, Ticket)
-    /// The state machine is given its state.
-    case restoring(SnapshotInfo)
-  }
 
   /// The payload of an event. The core handles only metadata, so the bytes bypass it.
   enum Attachment {
@@ -201,7 +187,7 @@ package struct Node: ~Copyable {
     if let job = engine.nextJob(.background, now: now) {
       effects.append(.execute(.background, job))
     }
-    if let job = snapshots.nextJob() { effects.append(.execute(.snapshots, job)) }
+    if let job = snapshotLane.nextJob() { effects.append(.execute(.snapshots, job)) }
     // One that stops while it is being closed is as closed as it gets.
     if isClosing, engine.isClosed || engine.poison != nil || isInDoubt {
       isClosing = false

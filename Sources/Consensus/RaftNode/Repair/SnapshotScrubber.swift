@@ -92,7 +92,7 @@ extension Node {
 
   mutating func lookedAtSnapshot(isSound: Bool) {
     guard let looked = watch.looked else { return }
-    if !isSound { snapshots.hasRotted(looked) }
+    if !isSound { snapshots.markCorrupt(looked, on: &snapshotLane) }
     // Another one may have its place by now.
     guard let newest = snapshots.newest, newest.uid == looked.uid else {
       return watch.rest(at: now)

@@ -33,22 +33,8 @@ extension Node {
 
   // MARK: Taking one
 
-  /// All chunks of a segment are here.
-  mutating func inspect(_ info: SegmentInfo) {
-    let arrival = IncomingSegment(info, group: group)
-    self.arrival = arrival
-    snapshots.finish(info, as: arrival.fileName)
-  }
-
-  /// They are on the disk.
-  mutating func hasArrived(_ uid: UID) {
-    guard let arrival, arrival.info.uid == uid else { return }
-    effects.append(.inspect(arrival))
-  }
-
   mutating func inspected(_ uid: UID, _ result: Result<VerifiedSegment?, LogError>) {
-    guard let arrival, arrival.info.uid == uid else { return }
-    self.arrival = nil
+    guard let incoming = receiver.finishInspection(of: uid) else { return }
     // One that the log has under other entries was cut back, or is not what it says.
     if case .success(let segment?) = result, let entries = segment.slice,
       engine.fileName(of: uid) == nil
@@ -57,7 +43,7 @@ extension Node {
     } else {
       step(.shipmentFailed(uid))
     }
-    if adoption?.info.uid != uid { snapshots.remove(arrival.fileName) }
+    receiver.removeUnlessAdopting(incoming, on: &snapshotLane)
   }
 
   /// The core takes the segment that was inspected in this step.
@@ -69,7 +55,7 @@ extension Node {
     if append.truncates, !isWaitingForSpace {
       request { (engine) throws(LogError) in try engine.truncate(after: before) }
     }
-    adoption = segment
+    receiver.beginAdoption(of: segment)
     tail.restart(after: append.entries.last)
     schedule.appended(batch: segment.info.bytes)
     let ticket =
@@ -79,12 +65,11 @@ extension Node {
 
   /// The log has it, or begins behind it: a snapshot has come in its place.
   mutating func endAdoptionIfDone() {
-    guard let segment = adoption else { return }
+    guard let segment = receiver.adopting else { return }
     if engine.fileName(of: segment.info.uid) != nil {
-      adoption = nil
+      receiver.finishAdoption()
     } else if core.terms.firstIndex > segment.info.last.index {
-      adoption = nil
-      snapshots.remove(segment.fileName)
+      receiver.cancelAdoption(on: &snapshotLane)
     }
   }
 
@@ -92,8 +77,8 @@ extension Node {
   ///
   /// - Parameter common: the last entry that the engine has of the core's log.
   mutating func adoptAgain(behind common: LogIndex) -> Ticket? {
-    guard let adoption, adoption.info.previous.index == common else { return nil }
-    return request { (engine) throws(LogError) in try engine.adopt(adoption) }
+    guard let segment = receiver.adopting, segment.info.previous.index == common else { return nil }
+    return request { (engine) throws(LogError) in try engine.adopt(segment) }
   }
 }
 

@@ -1,0 +1,16 @@
+import Raft
+
+/// A complete snapshot in a temporary file, on its way to being verified and published.
+struct StagedSnapshot {
+  enum Origin {
+    /// Taken of this node's state machine.
+    case local
+    /// Received from the leader.
+    case received
+  }
+
+  let info: SnapshotInfo
+  let origin: Origin
+  /// The name of the temporary file.
+  let file: String
+}
