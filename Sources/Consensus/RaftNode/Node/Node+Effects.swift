@@ -214,7 +214,7 @@ extension Node {
       if receiver.adopting != nil { return reactions.append(.fetched(fetch, last: 0, bytes: 0)) }
       preconditionFailure("entry \(first) is wanted: it is neither in memory nor on the disk")
     }
-    reads[fetch] = Reading(first: first)
+    fetches.begin(fetch, from: first)
     effects.append(.fetch(fetch, source, bytesMax: bytesMax))
   }
 

@@ -36,9 +36,7 @@ package struct Node: ~Copyable {
   let shippedBytesMin: Int
   var healer: SegmentScrubber
   var watch: SnapshotScrubber
-  /// What is being read of the log.
-  var reads: [FetchID: Reading] = [:]
-  var lastLookUp: UInt64 = 0
+  var fetches = PendingFetches()
   /// True from the request to close until the log is closed.
   private var isClosing = false
   /// What the engine has refused in this step.
@@ -266,7 +264,7 @@ package struct Node: ~Copyable {
   }
 
   private mutating func fetched(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>) {
-    guard let reading = reads.removeValue(forKey: fetch) else { return }
+    guard let reading = fetches.finish(fetch) else { return }
     if case .failure(let error) = result, !error.isTransient {
       unreadable(reading.first, isVital: false)
     }

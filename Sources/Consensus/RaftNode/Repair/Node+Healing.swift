@@ -272,11 +272,7 @@ extension Node {
     switch source {
     case .memory(let batches): answer(request.first, with: batches, to: peer)
     case .disk:
-      // Whoever asks again has had no answer yet.
-      guard !reads.values.contains(where: { $0.peer == peer }) else { return }
-      lastLookUp += 1
-      let fetch = FetchID(rawValue: 1 << 63 | lastLookUp)
-      reads[fetch] = Reading(first: request.first, peer: peer)
+      guard let fetch = fetches.beginRepair(for: peer, from: request.first) else { return }
       effects.append(.fetch(fetch, source, bytesMax: Self.lookUpBytesMax))
     }
   }
@@ -300,11 +296,4 @@ extension Node {
 
   /// Bytes of entries in an answer.
   private static var lookUpBytesMax: Int { 1 << 20 }
-}
-
-/// Entries that are being read.
-struct Reading {
-  var first: LogIndex
-  /// Who has asked for them; nil for the core.
-  var peer: NodeID?
 }
