@@ -245,7 +245,7 @@ extension Node {
   /// stands in for one that goes bad; and some more for followers that lag.
   mutating func kept(_ info: SnapshotInfo) {
     schedule.kept()
-    healer.assured = info.uid
+    healer.didVerifySnapshot(info.uid)
     let policy = schedule.policy
     let index = info.position.index
     let wanted = max(

@@ -14,7 +14,7 @@ package import Raft
 /// One member of one group. The same value runs in production, under threads and sockets, and in the
 /// simulator.
 package struct Node: ~Copyable {
-  var core: RaftCore
+  private(set) var core: RaftCore
   var engine: LogEngine
   var tail: EntryCache
   var writes = DurabilityTracker()
@@ -44,7 +44,7 @@ package struct Node: ~Copyable {
   var random: SplitMix64
   var effects: [NodeEffect] = []
   private var coreEffects: [Effect] = []
-  var now = Duration.zero
+  private(set) var now = Duration.zero
 
   /// The payload of an event. The core handles only metadata, so the bytes bypass it.
   enum Attachment {

@@ -69,7 +69,7 @@ extension Node {
     case .searching(let search): if search.deadline <= now { ask(search) }
     case .replacing:
       if let look = engine.secondLook {
-        healer.current?.work = .readingBack
+        healer.advance(to: .readingBack)
         effects.append(.examine(doubt.segment, look))
       } else if !engine.isReplacing {
         // It could not be written, or the log has changed since.
@@ -123,17 +123,17 @@ extension Node {
       if uid == engine.active.record.uid {
         // It is looked at again once the log has left it.
         engine.leaveActive()
-        healer.current?.work = .waiting(until: nil)
+        healer.advance(to: .waiting(until: nil))
       } else {
         seek(lacking)
       }
     case (.reading, .success), (.making, .success(.sound)): dismiss(0)
     case (.making, .success(.remade(let segment))):
       guard engine.write(segment, for: uid) else { return rest() }
-      healer.current?.work = .replacing
+      healer.advance(to: .replacing)
     case (.readingBack, .success(.sound)):
       engine.approve()
-      healer.current?.work = .replacing
+      healer.advance(to: .replacing)
     case (.readingBack, _):
       engine.discard()
       rest()
@@ -146,10 +146,7 @@ extension Node {
   }
 
   private mutating func tell(_ fault: String, _ lacking: [ClosedRange<LogIndex>]) {
-    guard let doubt = healer.current else { return }
-    healer.current?.lacking = lacking
-    guard doubt.lacking == nil else { return }
-    healer.assured = nil
+    guard let doubt = healer.recordCorruption(missing: lacking) else { return }
     effects.append(.damaged(file: doubt.file, fault, lacking: lacking))
   }
 
@@ -182,7 +179,7 @@ extension Node {
       return nobodyHas(range, search)
     }
     search.ask(peer, until: now + doubt.patience)
-    healer.current?.work = .searching(search)
+    healer.advance(to: .searching(search))
     send(.lookUp(RepairRequest(first: range.lowerBound, last: range.upperBound)), to: peer)
   }
 
@@ -190,7 +187,7 @@ extension Node {
     guard let doubt = healer.current,
       let examination = engine.remaking(doubt.segment, with: spares)
     else { return rest() }
-    healer.current?.work = .making
+    healer.advance(to: .making)
     effects.append(.examine(doubt.segment, examination))
   }
 
@@ -255,7 +252,7 @@ extension Node {
     }
     let isLast = search.asked.last == peer
     if next == range.lowerBound { search.deny(peer, compacted: reply.compacted) }
-    healer.current?.work = .searching(search)
+    healer.advance(to: .searching(search))
     // Another one was asked in the meantime, and may still answer.
     if next > range.lowerBound || isLast { ask(search) }
   }

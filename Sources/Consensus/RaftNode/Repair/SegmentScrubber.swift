@@ -11,7 +11,7 @@ import Raft
 struct SegmentScrubber {
   private(set) var doubts: [SuspectSegment] = []
   /// The snapshot that was found whole since the last damage was: entries that it holds may go.
-  var assured: UID?
+  private(set) var assured: UID?
   /// In this time each segment has its turn; nil for never.
   private let cycle: Duration?
   private var nextTurn: Duration?
@@ -25,12 +25,26 @@ struct SegmentScrubber {
   }
 
   /// What is being done now; nil if there is nothing to do, or all of it rests.
-  var current: SuspectSegment? {
-    get { doubts.first.flatMap { $0.isIdle ? nil : $0 } }
-    set {
-      if let newValue { doubts[0] = newValue }
-    }
+  var current: SuspectSegment? { doubts.first.flatMap { $0.isIdle ? nil : $0 } }
+
+  /// Moves the current segment, if there is one, to another stage of its repair.
+  mutating func advance(to work: SuspectSegment.Work) {
+    if current != nil { doubts[0].work = work }
   }
+
+  /// Records which entries of the current segment are unreadable.
+  ///
+  /// - Returns: The segment if it was not yet known to be corrupt, so that it is reported once.
+  mutating func recordCorruption(missing: [ClosedRange<LogIndex>]) -> SuspectSegment? {
+    guard let previous = current else { return nil }
+    doubts[0].lacking = missing
+    guard previous.lacking == nil else { return nil }
+    assured = nil
+    return doubts[0]
+  }
+
+  /// Records that a snapshot is intact, so that corrupt entries which it covers may be compacted.
+  mutating func didVerifySnapshot(_ uid: UID) { assured = uid }
 
   /// - Parameter wanted: an entry that this node cannot go on without.
   mutating func doubt(_ segment: SegmentRecord, wanted: LogIndex? = nil) {

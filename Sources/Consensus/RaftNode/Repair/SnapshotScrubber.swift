@@ -98,7 +98,7 @@ extension Node {
       return watch.rest(at: now)
     }
     if isSound {
-      healer.assured = newest.uid
+      healer.didVerifySnapshot(newest.uid)
       watch.rest(at: now)
     } else {
       watch.found(damaged: newest, at: now)
