@@ -163,12 +163,12 @@ final class SingleNodeFixture {
     case .inspect(let arrival):
       return .inspected(
         arrival.info.uid, Result { () throws(LogError) in try arrival.run(in: disk) })
-    case .damaged(let file, let fault, _): damages.append("\(file): \(fault)")
-    case .healed(let file): healed.append(file)
+    case .report(.damaged(let file, let fault, _)): damages.append("\(file): \(fault)")
+    case .report(.healed(let file)): healed.append(file)
     case .resolve(let id, let outcome): outcomes[id] = outcome
     case .halt(let reason): halt = reason
     case .closed: isClosed = true
-    case .fullDisk: isFull = true
+    case .report(.fullDisk): isFull = true
     default: break
     }
     return nil

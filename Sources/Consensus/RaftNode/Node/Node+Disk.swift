@@ -54,7 +54,7 @@ extension Node {
       refused = refused ?? LogError(error)
       isInDoubt = true
     }
-    effects.append(.snapshotFailed("\(error)"))
+    report(.snapshotFailed("\(error)"))
   }
 
   mutating func saved(_ uid: UID, _ result: Result<Int, any Error>) {
@@ -71,7 +71,7 @@ extension Node {
     if watch.isLooking(at: uid) { return lookedAtSnapshot(isSound: isSound) }
     if !isSound {
       schedule.failed(at: now)
-      effects.append(.snapshotFailed("its file does not hold what was written to it"))
+      report(.snapshotFailed("its file does not hold what was written to it"))
     }
     guard let staged = snapshotLane.finishVerification(of: uid, isValid: isSound) else { return }
     if !isSound { discard(staged) }

@@ -29,7 +29,7 @@ extension Node {
       request { (engine) throws(LogError) in try engine.compact(through: index) }
       snapshots.removeObsolete(logStart: index + 1, on: &snapshotLane)
     case .role(let role, let term, let leader): effects.append(.role(role, term, leader: leader))
-    case .resigned(let reason): effects.append(.resigned(reason))
+    case .resigned(let reason): report(.resigned(reason))
     case .mark(let mark):
       request { (engine) throws(LogError) in try engine.save(mark: mark) }
     case .misbehaved(let peer, let what): effects.append(.misbehaved(peer, what))
@@ -39,6 +39,8 @@ extension Node {
       effects.append(.halt(reason))
     }
   }
+
+  mutating func report(_ report: NodeReport) { effects.append(.report(report)) }
 
   /// Asks something of the engine that the core has made sure of. What is refused all the same is told
   /// to the core like a failed write: once the log has stopped it refuses everything.

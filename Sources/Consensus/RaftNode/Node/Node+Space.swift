@@ -29,7 +29,7 @@ extension Node {
   mutating func ranOutOfSpace(_ failure: FailedRequests) {
     writes.refused(failure.tickets)
     if shortage == nil {
-      effects.append(.fullDisk(failure.error))
+      report(.fullDisk(failure.error))
       step(.hasSpace(false))
     }
     shortage = .waiting(until: now + DiskFullState.pause)

@@ -224,7 +224,7 @@ package struct Node: ~Copyable {
     if packet.envelope.message.isAnswer, let known = core.incarnation(of: peer),
       known != incarnation
     {
-      effects.append(.stranger(peer, incarnation))
+      report(.stranger(peer, incarnation))
       return
     }
     switch packet.envelope.message {

@@ -32,11 +32,6 @@ package enum NodeEffect: Sendable {
   indirect case inspect(IncomingSegment)
   /// Look at a segment, for as long as that takes, and tell with `examined`.
   indirect case examine(UID, SegmentScrub)
-  /// What is wrong with a file, and the entries that cannot be read because of it. They are asked for elsewhere, if there
-  /// is anybody.
-  indirect case damaged(file: String, String, lacking: [ClosedRange<LogIndex>])
-  /// A file that was damaged is so no more: another one has its place, or nobody needs it.
-  case healed(file: String)
   /// What became of a proposal, a change of members or a transfer.
   case resolve(RequestID, RequestOutcome)
   /// A read is linearizable as soon as the state machine has applied this index.
@@ -54,18 +49,10 @@ package enum NodeEffect: Sendable {
   case restore(SnapshotName, UID)
   /// This node plays another part from now on.
   case role(RoleKind, Term, leader: NodeID?)
-  /// Why this node has just given up leading; for people.
-  case resigned(StepDownReason)
-  /// A directory speaks under the id of another one that the group knows: a wiped disk, or a copy. What
-  /// it answers counts for nothing; whoever wants it in the group replaces the member.
-  case stranger(NodeID, UID)
   /// A peer broke the protocol; the connection to it should end.
   case misbehaved(NodeID, String)
-  /// The disk is full: this node takes no proposals and acknowledges nothing until there is room again.
-  case fullDisk(LogError)
-  /// The file of a snapshot could not be written, read back or removed, for this reason; one that is needed is
-  /// made or asked for anew.
-  case snapshotFailed(String)
+  /// Log or count a notification.
+  indirect case report(NodeReport)
   /// This node takes no further part.
   case halt(HaltReason)
   /// The log is closed: nothing more will come of this node.

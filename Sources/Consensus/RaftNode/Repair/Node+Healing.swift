@@ -93,7 +93,7 @@ extension Node {
     case .replacing, .readingBack: engine.discard()
     default: break
     }
-    if doubt.lacking != nil { effects.append(.healed(file: doubt.file)) }
+    if doubt.lacking != nil { report(.healed(file: doubt.file)) }
   }
 
   /// Looks at the first one that can be read now. One that was left waits for its footer.
@@ -147,7 +147,7 @@ extension Node {
 
   private mutating func tell(_ fault: String, _ lacking: [ClosedRange<LogIndex>]) {
     guard let doubt = healer.recordCorruption(missing: lacking) else { return }
-    effects.append(.damaged(file: doubt.file, fault, lacking: lacking))
+    report(.damaged(file: doubt.file, fault, lacking: lacking))
   }
 
   // MARK: Asking

@@ -103,7 +103,7 @@ extension Node {
     } else {
       watch.found(damaged: newest, at: now)
       step(.snapshotCorrupt(newest.uid))
-      effects.append(
+      report(
         .damaged(
           file: newest.name.description, "it does not hold what was written to it", lacking: []))
     }
@@ -115,7 +115,7 @@ extension Node {
     guard let damaged = watch.damaged else { return }
     if snapshots.newest?.uid != damaged.uid {
       watch.rest(at: now)
-      effects.append(.healed(file: damaged.name.description))
+      report(.healed(file: damaged.name.description))
       // Whoever was being sent it begins with the other one.
       step(.fileGone(damaged.uid))
     } else if watch.asks(at: now, isTaking: snapshots.isTaking) {

@@ -335,19 +335,18 @@ final class NodeLoop: @unchecked Sendable {
         failure = NodeError(halt)
       }
       finish(failure)
-    case .role(_, _, let leader):
+    case .role(let role, let term, let leader):
       addresses.follow(leader)
       reachPeers()
-      tell(effect)
-    case .damaged(let file, let fault, _):
-      metrics.damages.increment()
-      scrubs.found(file, fault)
-      tell(effect)
-    case .healed(let file):
-      metrics.heals.increment()
-      scrubs.healed(file)
-      tell(effect)
-    case .stranger, .fullDisk, .snapshotFailed, .resigned: tell(effect)
+      guard role != .halted else { break }
+      if leader != nil { metrics.leaderChanged() }
+      logger.notice(
+        "role",
+        metadata: [
+          "role": "\(role.rawValue)", "term": "\(term)",
+          "leader": "\(leader.map(String.init) ?? "none")",
+        ])
+    case .report(let report): tell(report)
     }
   }
 
@@ -423,16 +422,8 @@ final class NodeLoop: @unchecked Sendable {
   }
 
   /// Says what people want to know of.
-  func tell(_ effect: NodeEffect) {
-    switch effect {
-    case .role(let role, let term, let leader) where role != .halted:
-      if leader != nil { metrics.leaderChanged() }
-      logger.notice(
-        "role",
-        metadata: [
-          "role": "\(role.rawValue)", "term": "\(term)",
-          "leader": "\(leader.map(String.init) ?? "none")",
-        ])
+  func tell(_ report: NodeReport) {
+    switch report {
     case .stranger(let peer, let incarnation):
       guard strangers.count < Self.strangersMax, strangers.insert(incarnation).inserted else {
         return
@@ -445,6 +436,8 @@ final class NodeLoop: @unchecked Sendable {
         "no room on the disk: nothing is acknowledged until there is",
         metadata: ["error": "\(error)"])
     case .damaged(let file, let fault, let lacking):
+      metrics.damages.increment()
+      scrubs.found(file, fault)
       let entries = lacking.map { "\($0.lowerBound)-\($0.upperBound)" }.joined(separator: ", ")
       logger.error(
         "a file is damaged",
@@ -452,7 +445,10 @@ final class NodeLoop: @unchecked Sendable {
           "file": "\(file)", "fault": "\(fault)",
           "lacking": "\(entries.isEmpty ? "nothing" : entries)",
         ])
-    case .healed(let file): logger.notice("a damaged file is mended", metadata: ["file": "\(file)"])
+    case .healed(let file):
+      metrics.heals.increment()
+      scrubs.healed(file)
+      logger.notice("a damaged file is mended", metadata: ["file": "\(file)"])
     case .resigned(let reason):
       logger.notice("this node leads no longer", metadata: ["reason": "\(reason)"])
     case .snapshotFailed(let reason):
@@ -460,7 +456,6 @@ final class NodeLoop: @unchecked Sendable {
       guard reason != snapshots.trouble else { return }
       snapshots.trouble = reason
       logger.error("trouble with a snapshot", metadata: ["reason": "\(reason)"])
-    default: break
     }
   }
 

@@ -303,11 +303,11 @@ final class Cluster {
       if case .success(.some) = result { report.reach(.segmentReceived) }
       later(
         member, .inspected(arrival.info.uid, result), after: 100_000 + random.next() % 5_000_000)
-    case .damaged:
+    case .report(.damaged):
       report.reach(.damageFound)
       member.hasReadRot = member.hasReadRot || member.hasBadSector
       noticeRot(of: member)
-    case .healed: report.reach(.healed)
+    case .report(.healed): report.reach(.healed)
     case .resolve(let id, let outcome): resolve(id, outcome, member)
     case .readReady(let id, let index):
       member.openRequests.remove(id.rawValue)
@@ -329,12 +329,12 @@ final class Cluster {
       later(member, .verified(info.uid, isSound: isSound), after: 50_000)
     case .restore(let name, let uid): restore(name, uid, member)
     case .role(let role, let term, _): play(role, term, member)
-    case .stranger: report.reach(.stranger)
+    case .report(.stranger): report.reach(.stranger)
     case .misbehaved(let peer, let what):
       oracle.find("node \(member.id) says that node \(peer) misbehaved: \(what)")
     case .halt(let reason): halted(reason, member)
-    case .fullDisk: report.reach(.fullDisk)
-    case .snapshotFailed, .resigned: break
+    case .report(.fullDisk): report.reach(.fullDisk)
+    case .report(.snapshotFailed), .report(.resigned): break
     case .closed: queue.add(.exit(member.id, member.life), at: time + 1000)
     }
   }

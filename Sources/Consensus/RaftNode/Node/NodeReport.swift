@@ -1,0 +1,22 @@
+package import LogFormat
+package import LogStorage
+package import Raft
+
+/// A notification for logs and metrics. The node needs no action or reply from its driver.
+package enum NodeReport: Sendable {
+  /// A file is corrupt, for the given reason. The node requests the unreadable entries, `lacking`,
+  /// from its peers if it has any.
+  case damaged(file: String, String, lacking: [ClosedRange<LogIndex>])
+  /// A corrupt file has been replaced or is no longer needed.
+  case healed(file: String)
+  /// This node has stepped down as leader.
+  case resigned(StepDownReason)
+  /// A peer's incarnation differs from the configured one, for example after its disk was wiped.
+  /// Its votes and acknowledgements are ignored until an operator replaces the member.
+  case stranger(NodeID, UID)
+  /// The disk is full. The node rejects proposals and acknowledges nothing until space is freed.
+  case fullDisk(LogError)
+  /// A snapshot file could not be written, verified or removed, for the given reason. If the
+  /// snapshot is still needed, it is taken or requested again.
+  case snapshotFailed(String)
+}
