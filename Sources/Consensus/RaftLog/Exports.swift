@@ -11,5 +11,6 @@
 @_exported public import enum Raft.MemberChange
 @_exported public import enum Raft.MembershipChange
 @_exported public import struct Raft.RaftOptions
+@_exported public import struct Raft.RaftOptionsError
 @_exported public import enum Raft.RoleKind
 @_exported public import struct Raft.Status

@@ -54,8 +54,10 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     _ settings: ReplicatedLogOptions, machine: sending Machine, in directory: any StorageDirectory,
     host: () throws -> any NodeHost
   ) throws {
-    if let problem = settings.node.raft.problem {
-      throw NodeError(code: .invalidOptions, message: problem)
+    do {
+      try settings.node.raft.validate()
+    } catch {
+      throw NodeError(code: .invalidOptions, message: error.message)
     }
     lock = try LogOpener.lock(
       directory, options: settings.node.engine, isMember: true,

@@ -104,6 +104,7 @@ import Testing
     var options = RaftOptions()
     options.clockDriftMax = 10
     options.checkQuorum = false
-    #expect(options.problem?.contains("checkQuorum") == true)
+    let error = #expect(throws: RaftOptionsError.self) { try options.validate() }
+    #expect(error?.code == .conflict && error?.option == "clockDriftMax")
   }
 }

@@ -32,7 +32,7 @@ public struct RaftCore: ~Copyable {
     _ recovered: RecoveredState, options: RaftOptions = RaftOptions(), seed: UInt64,
     at now: Duration
   ) {
-    if let problem = options.problem { fatalError(problem) }
+    do { try options.validate() } catch { fatalError(error.message) }
     if let reason = recovered.haltReason {
       server = ServerState(RecoveredState(nothingBut: recovered), options, seed: seed)
       role = .halted(Halted(reason: reason))

@@ -49,28 +49,43 @@ public struct RaftOptions: Hashable, Sendable {
 
   public init() {}
 
-  /// What is wrong with these options; nil if they can be used.
-  public var problem: String? {
-    if electionTimeout <= .zero { return "the election timeout must be more than 0" }
-    if heartbeatInterval <= .zero { return "the heartbeat interval must be more than 0" }
+  /// Checks that the options are in range and consistent with each other.
+  ///
+  /// - Throws: ``RaftOptionsError`` for the first invalid option.
+  public func validate() throws(RaftOptionsError) {
+    func outOfRange(_ option: String, _ range: String) -> RaftOptionsError {
+      RaftOptionsError(.outOfRange, option: option, "\(option) must be \(range)")
+    }
+    if electionTimeout <= .zero { throw outOfRange("electionTimeout", "greater than 0") }
+    if heartbeatInterval <= .zero { throw outOfRange("heartbeatInterval", "greater than 0") }
     if heartbeatInterval * 2 > electionTimeout {
-      return "the heartbeat interval (\(heartbeatInterval)) must be at most half of the election "
-        + "timeout (\(electionTimeout)), or followers campaign against a leader that is well"
+      throw RaftOptionsError(
+        .conflict, option: "heartbeatInterval",
+        "the heartbeat interval (\(heartbeatInterval)) must be at most half of the election "
+          + "timeout (\(electionTimeout)), or followers will campaign against a healthy leader")
     }
-    if commitDelay < .zero { return "the commit delay must be 0 or more" }
+    if commitDelay < .zero { throw outOfRange("commitDelay", "at least 0") }
     if electionTimeoutMax < electionTimeout {
-      return "the longest election timeout is shorter than the election timeout"
+      throw RaftOptionsError(
+        .conflict, option: "electionTimeoutMax",
+        "the maximum election timeout (\(electionTimeoutMax)) must be at least the election "
+          + "timeout (\(electionTimeout))")
     }
-    if let clockDriftMax, clockDriftMax < 0 || !checkQuorum {
-      return "clocks differ by 0 or more, and leases need checkQuorum"
+    if let clockDriftMax {
+      if clockDriftMax < 0 { throw outOfRange("clockDriftMax", "at least 0") }
+      guard checkQuorum else {
+        throw RaftOptionsError(
+          .conflict, option: "clockDriftMax",
+          "clockDriftMax enables lease reads, which require checkQuorum")
+      }
     }
-    if tailBytesKept < 0 { return "tailBytesKept must be 0 or more" }
+    if tailBytesKept < 0 { throw outOfRange("tailBytesKept", "at least 0") }
     let positive = [
       ("messageBytesMax", messageBytesMax), ("inflightMessagesMax", inflightMessagesMax),
       ("inflightBytesMax", inflightBytesMax), ("uncommittedBytesMax", uncommittedBytesMax),
       ("tailBytesMax", tailBytesMax), ("waitingReadsMax", waitingReadsMax),
       ("chunkBytes", chunkBytes), ("chunksMax", chunksMax),
     ]
-    return positive.first { $0.1 < 1 }.map { "\($0.0) must be at least 1" }
+    for (option, value) in positive where value < 1 { throw outOfRange(option, "at least 1") }
   }
 }

@@ -112,7 +112,7 @@ package final class Scenario {
     guard (1...9).contains(voters), (0...9).contains(learners), (0...9).contains(spares) else {
       throw error("1 to 9 voters, up to 9 learners and spares")
     }
-    if let problem = options.problem { throw error(problem) }
+    do { try options.validate() } catch let invalid { throw error(invalid.message) }
     group = CoreCluster(voters: voters, spares: spares, learners: learners, options: options)
     group.entriesKept = kept
     hasGroup = true
