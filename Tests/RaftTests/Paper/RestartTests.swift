@@ -269,6 +269,10 @@ import Testing
         continue
       }
     }
+    let codes = group.node(1).findings.compactMap {
+      if case .misbehaved(_, let violation) = $0 { violation.code } else { nil }
+    }
+    #expect(codes.suffix(5) == [.invalidEntries] + repeatElement(.invalidTerm, count: 4))
     #expect(
       group[1].hardState.term == 2 && group.node(1).terms == [1, 2] && group.inFlight.isEmpty)
   }

@@ -41,7 +41,7 @@ public enum Effect: Sendable {
   /// The mark of a member that may have forgotten is lifted, or set.
   case mark(LossRecord?)
   /// A peer broke the protocol; the connection to it should end.
-  case misbehaved(NodeID, String)
+  case misbehaved(NodeID, ProtocolViolation)
   /// This node takes no further part.
   case halt(HaltReason)
 }

@@ -9,8 +9,10 @@ import LogFormat
 extension RaftCore {
   mutating func receive(_ envelope: Envelope) {
     guard !isHalted, envelope.to == server.id else { return }
-    if let fault = envelope.fault {
-      server.effects.append(.misbehaved(envelope.from, fault))
+    do {
+      try envelope.validate()
+    } catch {
+      server.effects.append(.misbehaved(envelope.from, error))
       return
     }
     if envelope.term > server.term {
@@ -115,44 +117,64 @@ extension RaftCore {
 }
 
 extension Envelope {
-  /// What no correct node says; nil for what one may say.
-  fileprivate var fault: String? {
-    guard from != 0, from != to else { return "a message from node \(from) to node \(to)" }
-    guard term < Layout.indexMax else { return "a message in term \(term)" }
+  /// Rejects messages that no correct node sends, whatever the state of the recipient.
+  fileprivate func validate() throws(ProtocolViolation) {
+    guard from != 0, from != to else {
+      throw ProtocolViolation(.invalidSender, "invalid sender \(from) of a message to node \(to)")
+    }
+    guard term < Layout.indexMax else {
+      throw ProtocolViolation(.invalidTerm, "term \(term) is out of range")
+    }
     switch message {
     case .preVote(let request) where request.term != term + 1:
-      return "a pre-vote of term \(term) for term \(request.term)"
+      throw ProtocolViolation(
+        .invalidTerm, "pre-vote for term \(request.term) requested in term \(term)")
     case .vote(let request) where request.term != term:
-      return "a vote of term \(term) for term \(request.term)"
+      throw ProtocolViolation(
+        .invalidTerm, "vote for term \(request.term) requested in term \(term)")
     case .preVote(let request), .vote(let request):
-      return request.last.term <= term ? nil : "a candidate of term \(term) with \(request.last)"
-    case .append(let request): return request.fault(in: term)
-    case .chunk(let chunk): return chunk.fault(in: term)
-    default: return nil
+      guard request.last.term <= term else {
+        throw ProtocolViolation(
+          .invalidTerm, "log of a candidate in term \(term) ends at \(request.last)")
+      }
+    case .append(let request): try request.validate(in: term)
+    case .chunk(let chunk): try chunk.validate(in: term)
+    default: break
     }
   }
 }
 
 extension AppendRequest {
-  fileprivate func fault(in term: Term) -> String? {
+  fileprivate func validate(in term: Term) throws(ProtocolViolation) {
     guard previous.term <= term, previous.index < Layout.indexMax,
       (previous.index == 0) == (previous == LogPosition())
-    else { return "entries of term \(term) behind \(previous)" }
-    guard let entries else { return nil }
+    else {
+      throw ProtocolViolation(
+        .invalidEntries, "invalid previous position \(previous) in term \(term)")
+    }
+    guard let entries else { return }
     guard entries.first == previous.index + 1, entries.last < Layout.indexMax,
       entries.runs[0].term >= previous.term, entries.lastPosition.term <= term
-    else { return "entries \(entries.indices) of term \(term) behind \(previous)" }
-    return nil
+    else {
+      throw ProtocolViolation(
+        .invalidEntries, "entries \(entries.indices) cannot follow \(previous) in term \(term)")
+    }
   }
 }
 
 extension FileChunk {
-  fileprivate func fault(in term: Term) -> String? {
+  fileprivate func validate(in term: Term) throws(ProtocolViolation) {
     guard shipment.last.term <= term, shipment.last.index < Layout.indexMax, shipment.isOrdered
-    else { return "a file with entries up to \(shipment.last) in term \(term)" }
+    else {
+      throw ProtocolViolation(
+        .invalidChunk, "invalid file with entries up to \(shipment.last) in term \(term)")
+    }
     guard offset >= 0, bytes > 0, offset < shipment.bytes, bytes <= shipment.bytes - offset
-    else { return "bytes \(offset) and \(bytes) more of a file of \(shipment.bytes)" }
-    return nil
+    else {
+      throw ProtocolViolation(
+        .invalidChunk,
+        "invalid chunk of \(bytes) bytes at offset \(offset) of a \(shipment.bytes)-byte file")
+    }
   }
 }
 

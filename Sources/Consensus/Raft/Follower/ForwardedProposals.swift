@@ -89,9 +89,9 @@ extension ServerState {
     guard forwards.areGiven(to: leader), reply.boot == boot, let count = forwards.remove(reply.id)
     else { return }
     if case .done(let position) = reply.outcome, position.index < LogIndex(count) {
-      effects.append(
-        .misbehaved(leader, "it has put \(count) entries into the log, the last one at \(position)")
-      )
+      let violation = ProtocolViolation(
+        .invalidReply, "a proposal of \(count) entries cannot end at \(position)")
+      effects.append(.misbehaved(leader, violation))
       return resolve(reply.id, .unknown)
     }
     resolve(reply.id, reply.outcome)

@@ -166,8 +166,9 @@ extension Leader {
       return nil
     case .over: return nil
     case .twin:
-      server.effects.append(
-        .misbehaved(id, "two lives of it are going on: its directory was copied or restored"))
+      let violation = ProtocolViolation(
+        .conflictingBoots, "two boots are active: the data directory was copied or restored")
+      server.effects.append(.misbehaved(id, violation))
       return nil
     }
     peers[i].heard = server.now
@@ -190,9 +191,9 @@ extension Leader {
     _ i: Int, _ index: LogIndex, _ server: inout ServerState
   ) -> StepDownReason? {
     guard index <= server.log.last.index else {
-      server.effects.append(
-        .misbehaved(
-          peers[i].id, "it acknowledges entry \(index), and the log ends at \(server.log.last)"))
+      let violation = ProtocolViolation(
+        .invalidReply, "entry \(index) acknowledged, but the log ends at \(server.log.last)")
+      server.effects.append(.misbehaved(peers[i].id, violation))
       return nil
     }
     let id = peers[i].id

@@ -58,8 +58,9 @@ extension Leader {
       return
     }
     guard delivery.received(through: received) else {
-      server.effects.append(
-        .misbehaved(id, "it has \(received) bytes of a file of \(delivery.shipment.bytes)"))
+      let violation = ProtocolViolation(
+        .invalidReply, "\(received) bytes of a \(delivery.shipment.bytes)-byte file acknowledged")
+      server.effects.append(.misbehaved(id, violation))
       return
     }
     peers[i].advance(delivery)

@@ -32,7 +32,7 @@ extension Node {
     case .resigned(let reason): report(.resigned(reason))
     case .mark(let mark):
       request { (engine) throws(LogError) in try engine.save(mark: mark) }
-    case .misbehaved(let peer, let what): effects.append(.misbehaved(peer, what))
+    case .misbehaved(let peer, let violation): effects.append(.misbehaved(peer, violation))
     case .halt(let reason):
       writes.giveUp()
       receiver.dropReply()

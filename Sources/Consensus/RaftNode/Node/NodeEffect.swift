@@ -50,7 +50,7 @@ package enum NodeEffect: Sendable {
   /// This node plays another part from now on.
   case role(RoleKind, Term, leader: NodeID?)
   /// A peer broke the protocol; the connection to it should end.
-  case misbehaved(NodeID, String)
+  case misbehaved(NodeID, ProtocolViolation)
   /// Log or count a notification.
   indirect case report(NodeReport)
   /// This node takes no further part.

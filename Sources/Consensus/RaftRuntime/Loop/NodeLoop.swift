@@ -323,7 +323,7 @@ final class NodeLoop: @unchecked Sendable {
     case .readFailed(let id, let refusal):
       guard let reply = requests.take(read: id) else { break }
       refuse { reply(.failure(ReplicatedLogError(refusal))) }
-    case .misbehaved(_, let what): fault = what
+    case .misbehaved(_, let violation): fault = violation.message
     case .halt(.closed): break
     case .halt(let reason):
       halt = reason

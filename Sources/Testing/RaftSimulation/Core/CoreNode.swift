@@ -195,7 +195,7 @@ package final class CoreNode {
 
   package enum Finding: Hashable, Sendable, CustomStringConvertible {
     /// A peer said what no correct node says.
-    case misbehaved(NodeID, String)
+    case misbehaved(NodeID, ProtocolViolation)
     case halted(HaltReason)
     /// An effect that cannot be right, whatever anybody said.
     case broken(String)

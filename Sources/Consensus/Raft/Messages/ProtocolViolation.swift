@@ -1,0 +1,28 @@
+/// Describes a message that no correct peer would send.
+public struct ProtocolViolation: Error, Hashable, Sendable, CustomStringConvertible {
+  public enum Code: Hashable, Sendable {
+    /// The sender's ID is 0 or equal to the recipient's.
+    case invalidSender
+    /// The term is out of range, or contradicts the vote request that it accompanies.
+    case invalidTerm
+    /// An AppendEntries request describes entries that no log can contain.
+    case invalidEntries
+    /// A chunk is outside its file, or describes a file that no log can contain.
+    case invalidChunk
+    /// A reply acknowledges entries or bytes that cannot have been sent.
+    case invalidReply
+    /// Two boots of one incarnation are active: its data directory was copied or restored.
+    case conflictingBoots
+  }
+
+  public let code: Code
+  /// A human-readable explanation.
+  public let message: String
+
+  init(_ code: Code, _ message: String) {
+    self.code = code
+    self.message = message
+  }
+
+  public var description: String { message }
+}
