@@ -32,106 +32,123 @@ struct MonotonicState {
 }
 
 extension RaftCore {
-  /// The rule that the last step broke; nil if it broke none.
-  func violation(since before: MonotonicState) -> String? {
-    brokenOrder ?? brokenDirection(since: before) ?? brokenLeadership
+  /// Checks the state after a step, and the effects of that step, which start at index `first`.
+  func checkInvariants(
+    since before: MonotonicState, effectsFrom first: Int
+  ) throws(InvariantViolation) {
+    try checkIndexOrder()
+    try checkMonotonicity(since: before)
+    switch role {
+    case .leader(let leader): try checkLeadership(leader)
+    default: break
+    }
+    try checkEffects(since: before, from: first)
   }
 
-  private var brokenOrder: String? {
+  private func checkIndexOrder() throws(InvariantViolation) {
     let log = server.log
     let snapshot = log.snapshot?.position.index ?? log.compacted
     guard log.compacted <= snapshot, snapshot <= log.applied, log.applied <= log.commit,
       log.commit <= log.last.index
     else {
       let order = [log.compacted, snapshot, log.applied, log.commit, log.last.index]
-      return "compacted <= snapshot <= applied <= commit <= last, but these are \(order)"
+      throw InvariantViolation(
+        "compacted <= snapshot <= applied <= commit <= last, but these are \(order)")
     }
     if log.applied > log.durable {
-      return "applied \(log.applied), of which \(log.durable) durable"
+      throw InvariantViolation("applied \(log.applied), of which \(log.durable) durable")
     }
-    if log.durable > log.last.index { return "durable \(log.durable) behind the last \(log.last)" }
+    if log.durable > log.last.index {
+      throw InvariantViolation("durable \(log.durable) is after the last entry \(log.last)")
+    }
     if log.tail.lastIndex != log.last.index {
-      return "sizes are known up to \(log.tail.lastIndex), and the log ends at \(log.last)"
+      throw InvariantViolation(
+        "sizes are known up to \(log.tail.lastIndex), and the log ends at \(log.last)")
     }
-    return nil
   }
 
-  /// Something that this step should not do: a vote or an acknowledgement that may leave before what it says is durable, or
-  /// a leader that cuts its own log.
-  func brokenPromise(since before: MonotonicState, from first: Int) -> String? {
+  /// Checks that no vote or acknowledgement can be sent before it is durable, and that a leader
+  /// does not truncate its own log.
+  private func checkEffects(
+    since before: MonotonicState, from first: Int
+  ) throws(InvariantViolation) {
     let leads = before.isLeader && role.kind == .leader && before.hardState.term == server.term
     for effect in server.effects[first...] {
       if case .append(_, let append) = effect, append.truncates, leads {
-        return "a leader truncated its own log behind \(append.entries.first - 1)"
+        throw InvariantViolation("a leader truncated its own log after \(append.entries.first - 1)")
       }
       guard case .send(let envelope, let write) = effect else { continue }
       switch envelope.message {
       case .appendReply(let reply):
         guard case .matched(let index) = reply.result, index > server.log.durable else { continue }
         guard let write, let needed = server.writes.write(covering: index), needed <= write else {
-          return "entry \(index) is acknowledged before it is durable"
+          throw InvariantViolation("entry \(index) is acknowledged before it is durable")
         }
       case .voteReply(let reply) where reply.isGranted:
         guard let needed = server.writes.hardState else { continue }
-        guard let write, needed <= write else { return "a vote is given before it is durable" }
+        guard let write, needed <= write else {
+          throw InvariantViolation("a vote is given before it is durable")
+        }
       default: continue
       }
     }
-    return nil
   }
 
-  private func brokenDirection(since before: MonotonicState) -> String? {
+  private func checkMonotonicity(since before: MonotonicState) throws(InvariantViolation) {
     let now = server.hardState
     if now.term < before.hardState.term {
-      return "the term went back from \(before.hardState.term)"
+      throw InvariantViolation("the term decreased from \(before.hardState.term)")
     }
     if now.term == before.hardState.term, let vote = before.hardState.vote, now.vote != vote {
-      return "the vote for \(vote) in term \(now.term) was changed"
+      throw InvariantViolation("the vote for \(vote) in term \(now.term) was changed")
     }
-    if server.log.commit < before.commit { return "the commit index went back" }
-    if server.log.applied < before.applied { return "the applied index went back" }
-    if server.log.compacted < before.compacted { return "the log grew at its front" }
-    return nil
-  }
-
-  private var brokenLeadership: String? {
-    switch role {
-    case .leader(let leader): brokenLeadership(leader)
-    default: nil
+    if server.log.commit < before.commit { throw InvariantViolation("the commit index decreased") }
+    if server.log.applied < before.applied {
+      throw InvariantViolation("the applied index decreased")
+    }
+    if server.log.compacted < before.compacted {
+      throw InvariantViolation("the compacted index decreased")
     }
   }
 
-  private func brokenLeadership(_ leader: borrowing Leader) -> String? {
-    if leader.term != server.term { return "a leader of term \(leader.term) in \(server.term)" }
-    if leader.uncommittedBytes < 0 { return "fewer than no bytes are uncommitted" }
-    return brokenConfiguration(leader) ?? brokenProgress(leader)
+  private func checkLeadership(_ leader: borrowing Leader) throws(InvariantViolation) {
+    if leader.term != server.term {
+      throw InvariantViolation("a leader of term \(leader.term) in \(server.term)")
+    }
+    if leader.uncommittedBytes < 0 {
+      throw InvariantViolation("the uncommitted byte count is negative")
+    }
+    try checkConfiguration(leader)
+    try checkProgress(leader)
   }
 
-  private func brokenConfiguration(_ leader: borrowing Leader) -> String? {
+  private func checkConfiguration(_ leader: borrowing Leader) throws(InvariantViolation) {
     let entries = server.log.configurations.entries
     // Before that it does not know how much of its log was committed long ago.
     if leader.isEstablished(server), entries.count > 1,
       entries[entries.count - 2].index > server.log.commit
     {
-      return "two configurations are uncommitted"
+      throw InvariantViolation("two configurations are uncommitted")
     }
     if leader.configuration.index != server.log.configurations.latest.index {
-      return "the leader's configuration is not the last one of its log"
+      throw InvariantViolation("the leader's configuration is not the last one of its log")
     }
-    return nil
   }
 
-  private func brokenProgress(_ leader: borrowing Leader) -> String? {
+  private func checkProgress(_ leader: borrowing Leader) throws(InvariantViolation) {
     for peer in leader.peers {
-      if peer.match >= peer.next { return "match \(peer.match) >= next \(peer.next) of \(peer.id)" }
-      if peer.next > server.log.last.index + 1 { return "\(peer.id) is ahead of its leader" }
+      if peer.match >= peer.next {
+        throw InvariantViolation("match \(peer.match) >= next \(peer.next) of \(peer.id)")
+      }
+      if peer.next > server.log.last.index + 1 {
+        throw InvariantViolation("\(peer.id) is ahead of its leader")
+      }
       if !peer.inflights.isEmpty, peer.state != .replicating {
-        return "messages are on their way to \(peer.id), which is not replicating"
+        throw InvariantViolation("messages are in flight to \(peer.id), which is not replicating")
       }
       if peer.inflights.exceeds(server.options) {
-        return "more is on its way to \(peer.id) than may be"
+        throw InvariantViolation("the in-flight limit of \(peer.id) is exceeded")
       }
     }
-    return nil
   }
 }

@@ -68,9 +68,11 @@ public struct RaftCore: ~Copyable {
     swap(&server.effects, &effects)
     take(event)
     server.save()
-    if let broken = violation(since: before) ?? brokenPromise(since: before, from: first) {
+    do {
+      try checkInvariants(since: before, effectsFrom: first)
+    } catch {
       withdrawEffects(from: first)
-      halt(.invariant(broken))
+      halt(.invariant(error.message))
     }
     swap(&server.effects, &effects)
   }

@@ -53,7 +53,8 @@ extension RecoveredState {
     if applied > terms.lastIndex {
       return .logEndsBeforeApplied(last: terms.lastIndex, applied: applied)
     }
-    return contradiction.map { .contradiction($0) }
+    do { try checkConsistency() } catch { return .contradiction(error.message) }
+    return nil
   }
 
   /// The names alone of what a node cannot go on with.
@@ -63,35 +64,39 @@ extension RecoveredState {
       base: ConfigurationEntry(index: 0, configuration: Configuration()))
   }
 
-  private var contradiction: String? {
+  private func checkConsistency() throws(InvariantViolation) {
     let compacted = terms.firstIndex - 1
     if compacted > snapshot?.position.index ?? 0 {
-      return "the log begins at \(terms.firstIndex), and no snapshot holds what came before"
+      throw InvariantViolation(
+        "the log begins at \(terms.firstIndex), and no snapshot holds what came before")
     }
     if applied < compacted {
-      return "the state machine has entry \(applied), and the log begins at \(terms.firstIndex)"
+      throw InvariantViolation(
+        "the state machine has entry \(applied), and the log begins at \(terms.firstIndex)")
     }
     if let snapshot, snapshot.position.index > applied {
-      return
-        "there is a snapshot of \(snapshot.position.index), and the state machine has \(applied)"
+      throw InvariantViolation(
+        "there is a snapshot of \(snapshot.position.index), and the state machine has \(applied)")
     }
     if let position = snapshot?.position, let term = terms.term(at: position.index),
       term != position.term
     {
-      return "there is a snapshot of \(position), and the log has term \(term) there"
+      throw InvariantViolation(
+        "there is a snapshot of \(position), and the log has term \(term) there")
     }
-    if let snapshot, snapshot.bytes < 1 { return "a snapshot without a byte" }
+    if let snapshot, snapshot.bytes < 1 { throw InvariantViolation("the snapshot file is empty") }
     if base.index > compacted {
-      return "the configuration before the log's first entry stands at \(base.index)"
+      throw InvariantViolation(
+        "the configuration before the log's first entry stands at \(base.index)")
     }
     let indices = [base.index] + configurations.map(\.index)
     let isOrdered = zip(indices, indices.dropFirst()).allSatisfy { $0 < $1 }
     guard isOrdered, indices.last! <= terms.lastIndex else {
-      return "configurations at \(indices) in a log up to \(terms.lastIndex)"
+      throw InvariantViolation("configurations at \(indices) in a log up to \(terms.lastIndex)")
     }
     if hardState.term < terms.lastTerm {
-      return "term \(hardState.term) is stored, and the log has entries of term \(terms.lastTerm)"
+      throw InvariantViolation(
+        "term \(hardState.term) is stored, and the log has entries of term \(terms.lastTerm)")
     }
-    return nil
   }
 }

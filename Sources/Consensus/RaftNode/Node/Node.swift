@@ -292,9 +292,10 @@ extension Node {
   package var firstIndex: LogIndex { engine.firstIndex }
   /// The last entry of the newest snapshot that is kept; nil if there is none.
   package var snapshotIndex: LogIndex? { snapshots.newest?.position.index }
-  /// What the disk refused, and left in doubt; nil if it is well.
-  package var diskFault: String? {
-    engine.poison?.message ?? (isInDoubt ? "a sync of a snapshot failed" : nil)
+  /// The storage failure that left the state of the disk unknown, if there was one.
+  package var diskFault: HaltReason? {
+    if let poison = engine.poison { return .storage(poison.message) }
+    return isInDoubt ? .storage("a sync of a snapshot failed") : nil
   }
   /// True once the log has taken much of the room that it may, or all that there is.
   package var isLowOnSpace: Bool {

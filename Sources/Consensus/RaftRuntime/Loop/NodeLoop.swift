@@ -331,7 +331,7 @@ final class NodeLoop: @unchecked Sendable {
       if !isStopping { finish(failure) }
     case .closed:
       if failure == nil, let fault = member.node.diskFault {
-        halt = .storage(fault)
+        halt = fault
         failure = NodeError(halt)
       }
       finish(failure)

@@ -1,0 +1,8 @@
+/// An inconsistency in the state of this node, found at startup or after a step.
+///
+/// The core catches it and halts with `HaltReason.contradiction` or `HaltReason.invariant`.
+struct InvariantViolation: Error {
+  let message: String
+
+  init(_ message: String) { self.message = message }
+}
