@@ -26,6 +26,7 @@ let arguments = Dependency.product(name: "ArgumentParser", package: "swift-argum
 let configuration = Dependency.product(name: "Configuration", package: "swift-configuration")
 let lifecycle = Dependency.product(name: "ServiceLifecycle", package: "swift-service-lifecycle")
 let logging = Dependency.product(name: "Logging", package: "swift-log")
+let inMemoryLogging = Dependency.product(name: "InMemoryLogging", package: "swift-log")
 let metrics = Dependency.product(name: "CoreMetrics", package: "swift-metrics")
 let system = Dependency.product(name: "SystemPackage", package: "swift-system")
 let tls = Dependency.product(
@@ -129,11 +130,11 @@ let package = Package(
     tests("LogFormat"),
     tests("LogIO"),
     tests("LogRecovery", "RaftSimulation"),
-    tests("LogStorage", "RaftSimulation", exclude: ["Golden"]),
+    tests("LogStorage", "RaftSimulation", inMemoryLogging, exclude: ["Golden"]),
     tests("Raft", "RaftSimulation", exclude: ["Scenarios"]),
     tests("RaftNode", "RaftSimulation"),
     tests("RaftRuntime", "SimulatedIO"),
-    tests("RaftTransport", "RaftLog", "RaftClusterTools", nio("NIOEmbedded")),
+    tests("RaftTransport", "RaftLog", "RaftClusterTools", nio("NIOEmbedded"), inMemoryLogging),
     tests("RESPCodec"),
     tests("RESPKeyspace"),
     tests("RESPServer", "RaftLogTesting", nio("NIOEmbedded")),

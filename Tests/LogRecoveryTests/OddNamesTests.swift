@@ -128,7 +128,7 @@ private final class OddDirectory: ForwardingDirectory {
     let disk = try POSIXDirectory(path: place.path)
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
-    let opened = try LogOpener.open(disk, options: options, seed: 1).opened
+    let opened = try LogOpener.open(disk, options: options, seed: 1, reporter: .silent).opened
     var state = opened.manifest
     let name = SegmentName(sequence: 9, firstIndex: 1)
     state.dropped = [name]
@@ -137,7 +137,7 @@ private final class OddDirectory: ForwardingDirectory {
     try executor.run(RecoveryPlan.replaceManifests(image))
     try disk.makeDirectory(name.description)
     for _ in 1...2 {
-      let plan = try LogOpener.open(disk, options: options, seed: 2)
+      let plan = try LogOpener.open(disk, options: options, seed: 2, reporter: .silent)
       #expect(plan.opened.manifest.dropped == [name] && plan.opened.removed.isEmpty)
       #expect(try disk.list().contains { $0.name == name.description })
     }
@@ -150,7 +150,7 @@ private final class OddDirectory: ForwardingDirectory {
     let place = TemporaryDirectory()
     let disk = try POSIXDirectory(path: place.path)
     let options = EngineOptions()
-    _ = try LogOpener.open(disk, options: options, seed: 1)
+    _ = try LogOpener.open(disk, options: options, seed: 1, reporter: .silent)
     for isRepair in [false, true] {
       try disk.remove(name)
       let path = "\(place.path)/\(name)"
@@ -168,7 +168,7 @@ private final class OddDirectory: ForwardingDirectory {
         var executor = DiskExecutor(directory: disk)
         try executor.run(plan.steps)
       } else {
-        _ = try LogOpener.open(disk, options: options, seed: 2)
+        _ = try LogOpener.open(disk, options: options, seed: 2, reporter: .silent)
       }
       #expect(Diagnosis(try DirectoryEvidence.gather(disk)).findings.isEmpty)
     }

@@ -27,7 +27,7 @@ final class WrittenLog {
   }
 
   init(_ disk: SimulatedDisk, seed: UInt64 = 3) throws {
-    let plan = try LogOpener.open(disk, options: Self.options, seed: seed)
+    let plan = try LogOpener.open(disk, options: Self.options, seed: seed, reporter: .silent)
     engine = LogEngine(plan.opened, options: Self.options, seed: seed + 1)
     writer = DiskExecutor(directory: disk)
     background = DiskExecutor(directory: disk)
@@ -617,7 +617,7 @@ struct RepairTests {
     #expect(before[copy] != nil)
     #expect(try LogFixture.diagnose(disk).refusals.map(\.verdict) == [.corruptManifest])
     #expect(throws: LogError.self) {
-      _ = try LogOpener.open(disk, options: WrittenLog.options, seed: 5)
+      _ = try LogOpener.open(disk, options: WrittenLog.options, seed: 5, reporter: .silent)
     }
     #expect(try disk.contents() == before)
     let plan = try repair(disk)

@@ -103,7 +103,8 @@ extension SimulatedDisk {
   @Test func theReserveIsFreeWhenOpeningIsTriedAgain() throws {
     let bench = try unclean(reserve: 2 * Self.segment)
     let disk = try JournaledDisk(bench.disk, free: Self.segment / 2)
-    let opened = try LogOpener.open(disk, options: bench.engine.options, seed: 3).opened
+    let opened = try LogOpener.open(disk, options: bench.engine.options, seed: 3, reporter: .silent)
+      .opened
     #expect(opened.active.end.index == 1)
     #expect(opened.reserveBytes == nil)
     #expect(try bench.disk.size(of: "reserve") == nil)
@@ -114,7 +115,7 @@ extension SimulatedDisk {
     let bench = try unclean(reserve: 0)
     let disk = try JournaledDisk(bench.disk, free: Self.segment / 2)
     let error = #expect(throws: LogError.self) {
-      try LogOpener.open(disk, options: bench.engine.options, seed: 3)
+      try LogOpener.open(disk, options: bench.engine.options, seed: 3, reporter: .silent)
     }
     #expect(error?.code == .diskFull)
   }
@@ -128,7 +129,7 @@ extension SimulatedDisk {
     // Enough for a manifest beside the ones that it replaces, and not for a segment.
     bench.disk.capacity = try bench.disk.bytes + 40 << 10
     let options = bench.engine.options
-    let opened = try LogOpener.open(bench.disk, options: options, seed: 3).opened
+    let opened = try LogOpener.open(bench.disk, options: options, seed: 3, reporter: .silent).opened
     #expect(opened.active.end.index == 1)
     #expect(try bench.disk.size(of: leftover) == nil)
   }
@@ -159,7 +160,7 @@ extension SimulatedDisk {
     let bench = try unclean(reserve: 64 << 10)
     let disk = SyncFailingDisk(bench.disk, call: call)
     let error = #expect(throws: LogError.self) {
-      try LogOpener.open(disk, options: bench.engine.options, seed: 5)
+      try LogOpener.open(disk, options: bench.engine.options, seed: 5, reporter: .silent)
     }
     #expect(error?.storageError?.isSyncFailure == true && disk.syncs == call)
     #expect(try bench.disk.list().contains { $0.name == "reserve" })

@@ -29,7 +29,7 @@ final class EngineFixture {
     options.segmentBytesFirst = 64 << 10
     options.reserveBytes = 0
     change(&options)
-    let plan = try LogOpener.open(disk, options: options, seed: seed)
+    let plan = try LogOpener.open(disk, options: options, seed: seed, reporter: .silent)
     engine = LogEngine(plan.opened, options: options, seed: seed + 1)
     writer = DiskExecutor(directory: disk)
     background = DiskExecutor(directory: disk)

@@ -23,7 +23,7 @@ private final class ObstructedLog {
     options.segmentBytesFirst = 64 << 10
     options.reserveBytes = reserve
     disk = try POSIXDirectory(path: place.path)
-    let plan = try LogOpener.open(disk, options: options, seed: 1)
+    let plan = try LogOpener.open(disk, options: options, seed: 1, reporter: .silent)
     engine = LogEngine(plan.opened, options: options, seed: 2)
     writer = DiskExecutor(directory: disk)
     background = DiskExecutor(directory: disk)
@@ -128,7 +128,8 @@ private final class ObstructedLog {
     log.settle()
     #expect(log.isClosed && !log.isPoisoned)
     #expect(log.drainWarnings().map(\.path) == ["\(log.place.path)/\(spare!)"])
-    let again = try LogOpener.open(log.disk, options: log.engine.options, seed: 9)
+    let again = try LogOpener.open(
+      log.disk, options: log.engine.options, seed: 9, reporter: .silent)
     #expect(again.findings.isEmpty && again.opened.active.end.index == log.lastIndices.taken)
   }
 

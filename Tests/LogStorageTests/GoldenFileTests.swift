@@ -162,7 +162,9 @@ import Testing
     }
     #expect(entries == script.entries)
     #expect(view.firstIndex == script.firstIndex)
-    let opened = try LogOpener.open(disk, options: script.bench.engine.options, seed: 77).opened
+    let opened = try LogOpener.open(
+      disk, options: script.bench.engine.options, seed: 77, reporter: .silent
+    ).opened
     #expect(opened.hardState == script.hardState)
     #expect(opened.active.end.index == script.entries.last?.index)
   }

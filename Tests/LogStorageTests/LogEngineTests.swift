@@ -92,7 +92,8 @@ import Testing
     #expect(bench.next(at: deadline - .nanoseconds(1)) == nil)
     try bench.settle(at: deadline)
     // A crash now needs no copy: the next opening goes on in the same segment.
-    let plan = try LogOpener.open(bench.disk, options: bench.engine.options, seed: 3)
+    let plan = try LogOpener.open(
+      bench.disk, options: bench.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.manifest.segments.count == 1)
   }
 
@@ -106,7 +107,8 @@ import Testing
     let deadline = try #require(due)
     try bench.settle(at: deadline)
     #expect(bench.engine.deadline == nil)
-    let plan = try LogOpener.open(bench.disk, options: bench.engine.options, seed: 3)
+    let plan = try LogOpener.open(
+      bench.disk, options: bench.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.manifest.segments.count == 1)
   }
 
@@ -143,7 +145,8 @@ import Testing
     let bench = try EngineFixture()
     _ = try bench.append("last")
     try bench.settle()
-    let plan = try LogOpener.open(bench.disk, options: bench.engine.options, seed: 3)
+    let plan = try LogOpener.open(
+      bench.disk, options: bench.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.manifest.segments.count == 2)
     #expect(plan.opened.active.end.index == 1)
     #expect(plan.opened.active.durableOrdinal == plan.opened.active.end.ordinal)
@@ -329,7 +332,7 @@ import Testing
       let due = bench.engine.deadline
       try bench.settle(at: try #require(due))
       let plan = try LogOpener.open(
-        copy(bench.disk), options: bench.engine.options, seed: 3)
+        copy(bench.disk), options: bench.engine.options, seed: 3, reporter: .silent)
       // Nothing had to be copied: all of it is vouched for.
       #expect(plan.opened.active.record.uid == bench.engine.active.record.uid)
     }
@@ -350,7 +353,7 @@ import Testing
       let due = bench.engine.deadline
       try bench.settle(at: try #require(due))
       let plan = try LogOpener.open(
-        copy(bench.disk), options: bench.engine.options, seed: 3)
+        copy(bench.disk), options: bench.engine.options, seed: 3, reporter: .silent)
       #expect(plan.opened.active.record.uid == bench.engine.active.record.uid)
     }
     let segments = bench.engine.manifest.segments

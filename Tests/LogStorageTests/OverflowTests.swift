@@ -13,7 +13,8 @@ import Testing
   /// An engine whose next entry has this index.
   private func engine(next: LogIndex, term: Term = 0) throws -> LogEngine {
     let bench = try EngineFixture()
-    let plan = try LogOpener.open(bench.disk, options: bench.engine.options, seed: 3)
+    let plan = try LogOpener.open(
+      bench.disk, options: bench.engine.options, seed: 3, reporter: .silent)
     var opened = plan.opened
     let header = SegmentHeader(
       purpose: .roll, group: opened.manifest.group, uid: UID(high: 1, low: 2), salt: 3,
@@ -129,7 +130,8 @@ import Testing
     let bench = try EngineFixture { $0.manifestRoom = EngineOptions.manifestRoomMax }
     _ = try bench.append("kept")
     try bench.settle()
-    let plan = try LogOpener.open(bench.disk, options: bench.engine.options, seed: 3)
+    let plan = try LogOpener.open(
+      bench.disk, options: bench.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.active.end.index == 1)
   }
 

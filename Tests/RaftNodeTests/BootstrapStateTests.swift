@@ -55,16 +55,18 @@ import Testing
       try BootstrapFile(incarnation: file.incarnation, founders: founders).write(in: disk)
       disk.failForGood(after: call)
       let isDone =
-        (try? NodeOpener.form(founders, file, in: disk, options: options, seed: 3)) != nil
+        (try? NodeOpener.form(
+          founders, file, in: disk, options: options, seed: 3, reporter: .silent)) != nil
       disk.heal()
       if isPowerCut { disk = disk.afterPowerCut() }
       switch try NodeOpener.belonging(of: disk, using: &random) {
       case .forming(let found):
         #expect(!isDone && found.founders == founders)
-        try NodeOpener.form(founders, found, in: disk, options: options, seed: 4)
+        try NodeOpener.form(founders, found, in: disk, options: options, seed: 4, reporter: .silent)
       case .member(let found): #expect(found == group)
       }
-      let opened = try NodeOpener.open(1, disk, group: group, options: options, seed: 5)
+      let opened = try NodeOpener.open(
+        1, disk, group: group, options: options, seed: 5, reporter: .silent)
       #expect(opened.incarnation == file.incarnation && opened.snapshotIndex == 0)
       let node = opened.start(applied: 0, seed: 6, at: .zero)
       let members = node.status.configuration.configuration
@@ -85,16 +87,18 @@ import Testing
       let file = try formingFile(in: disk)
       disk.failForGood(after: call)
       let isDone =
-        (try? NodeOpener.join(group, file, in: disk, options: options, seed: 3)) != nil
+        (try? NodeOpener.join(group, file, in: disk, options: options, seed: 3, reporter: .silent))
+        != nil
       disk.heal()
       if isPowerCut { disk = disk.afterPowerCut() }
       switch try NodeOpener.belonging(of: disk, using: &random) {
       case .forming(let found):
         #expect(!isDone && found == file)
-        try NodeOpener.join(group, found, in: disk, options: options, seed: 4)
+        try NodeOpener.join(group, found, in: disk, options: options, seed: 4, reporter: .silent)
       case .member(let found): #expect(found == group)
       }
-      let opened = try NodeOpener.open(4, disk, group: group, options: options, seed: 5)
+      let opened = try NodeOpener.open(
+        4, disk, group: group, options: options, seed: 5, reporter: .silent)
       #expect(opened.incarnation == file.incarnation && opened.snapshotIndex == 0)
       let node = opened.start(applied: 0, seed: 6, at: .zero)
       #expect(node.status.configuration.configuration.members.isEmpty)
@@ -106,7 +110,7 @@ import Testing
 
   @Test mutating func whatBelongsToOthersIsRefused() throws {
     let alone = SimulatedDisk()
-    _ = try LogOpener.open(alone, options: options.engine, seed: 1)
+    _ = try LogOpener.open(alone, options: options.engine, seed: 1, reporter: .silent)
     let isForeign = code { _ = try NodeOpener.belonging(of: alone, using: &random) }
     #expect(isForeign == .foreign)
     let strange = SimulatedDisk()
@@ -160,11 +164,15 @@ import Testing
   /// Others count on what a member's log holds: nobody appends to it behind its node's back.
   @Test mutating func aMembersLogIsNobodyElses() throws {
     let (disk, _) = try member()
-    let code = code { _ = try LogOpener.open(disk, options: options.engine, seed: 1) }
+    let code = code {
+      _ = try LogOpener.open(disk, options: options.engine, seed: 1, reporter: .silent)
+    }
     #expect(code == .foreign)
     let young = SimulatedDisk()
     _ = try formingFile(in: young)
-    let early = self.code { _ = try LogOpener.open(young, options: options.engine, seed: 1) }
+    let early = self.code {
+      _ = try LogOpener.open(young, options: options.engine, seed: 1, reporter: .silent)
+    }
     #expect(early == .foreign)
   }
 
@@ -172,13 +180,14 @@ import Testing
     let disk = SimulatedDisk()
     let file = try formingFile(in: disk)
     let founders = try founders(file)
-    try NodeOpener.form(founders, file, in: disk, options: options, seed: 3)
+    try NodeOpener.form(founders, file, in: disk, options: options, seed: 3, reporter: .silent)
     return (disk, UID(ofGroupOf: founders))
   }
 
   /// Puts an entry into the log, and lets the process end there.
   private func append(to disk: SimulatedDisk) throws {
-    let plan = try LogOpener.open(disk, options: options.engine, isMember: true, seed: 7)
+    let plan = try LogOpener.open(
+      disk, options: options.engine, isMember: true, seed: 7, reporter: .silent)
     var engine = LogEngine(plan.opened, options: options.engine, seed: 8)
     let ticket = try engine.append([Bytes("an entry")]).ticket
     var executor = DiskExecutor(directory: disk)
@@ -196,7 +205,8 @@ import Testing
     let file = try disk.open("snapshot-0-0", .update)
     try file.write(Bytes([0xFF]), at: 20)
     let code = code {
-      _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5).incarnation
+      _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5, reporter: .silent)
+        .incarnation
     }
     #expect(code == .damaged)
     #expect(try disk.list().contains { $0.name == "snapshot-0-0" }, "it was moved")
@@ -213,7 +223,8 @@ import Testing
     writer.replace(at: 8, with: checksum)
     try file.write(writer.finish(), at: 0)
     let code = code {
-      _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5).incarnation
+      _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5, reporter: .silent)
+        .incarnation
     }
     #expect(code == .unsupported)
   }
@@ -230,7 +241,8 @@ import Testing
     #expect(plan.isAccepted)
     var executor = DiskExecutor(directory: disk)
     try executor.run(plan.steps)
-    let opened = try NodeOpener.open(1, disk, group: group, options: options, seed: 5)
+    let opened = try NodeOpener.open(
+      1, disk, group: group, options: options, seed: 5, reporter: .silent)
     let node = opened.start(applied: 0, seed: 6, at: .zero)
     #expect(node.mark != nil)
     #expect(node.boot.counter > 1 << 40, "a life that peers know may come again")

@@ -27,12 +27,14 @@ import Testing
     #expect(old.last == LogPosition(term: 1, index: 9) && old.members.members.map(\.id) == [1])
     #expect(old.snapshot.index == snapshot ?? 0)
     let disk = SimulatedDisk()
-    let group = try old.found(7, at: "there:1", in: disk, options: NodeOptions(), seed: 3)
+    let group = try old.found(
+      7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
     #expect(try lone.disk.list() == files && group != old.group)
     // As a program that starts finds it.
     var random = SplitMix64(seed: 1)
     #expect(try NodeOpener.belonging(of: disk, using: &random) == .member(of: group))
-    let opened = try NodeOpener.open(7, disk, group: group, options: NodeOptions(), seed: 4)
+    let opened = try NodeOpener.open(
+      7, disk, group: group, options: NodeOptions(), seed: 4, reporter: .silent)
     #expect(opened.snapshotIndex == snapshot ?? 0)
     let node = opened.start(applied: snapshot ?? 0, seed: 5, at: .zero)
     let status = node.status
@@ -48,7 +50,8 @@ import Testing
   @Test func theNewStateKnowsTheNewMember() throws {
     let old = try QuorumRecovery(from: try member(snapshotAt: 5).disk)
     let disk = SimulatedDisk()
-    let group = try old.found(7, at: "there:1", in: disk, options: NodeOptions(), seed: 3)
+    let group = try old.found(
+      7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
     let name = try #require(try disk.list().map(\.name).first { SnapshotName($0) != nil })
     let file = try SnapshotFile(name, group: group, in: disk)
     #expect(file.info.configuration.configuration.members.map(\.address) == ["there:1"])
@@ -57,7 +60,7 @@ import Testing
   @Test func whatIsNoMembersIsRefused() throws {
     #expect(throws: LogError.self) { try QuorumRecovery(from: SimulatedDisk()) }
     let alone = SimulatedDisk()
-    _ = try LogOpener.open(alone, options: NodeOptions().engine, seed: 1)
+    _ = try LogOpener.open(alone, options: NodeOptions().engine, seed: 1, reporter: .silent)
     let error = #expect(throws: LogError.self) { try QuorumRecovery(from: alone) }
     #expect(error?.code == .foreign)
   }

@@ -48,9 +48,9 @@ final class SingleNodeFixture {
       preconditionFailure("an empty directory belongs to somebody")
     }
     let founders = try Configuration([Member(id: 1, incarnation: file.incarnation)] + peers)
-    try NodeOpener.form(founders, file, in: disk, options: options, seed: 2)
+    try NodeOpener.form(founders, file, in: disk, options: options, seed: 2, reporter: .silent)
     node = try NodeOpener.open(
-      1, disk, group: UID(ofGroupOf: founders), options: options, seed: 3
+      1, disk, group: UID(ofGroupOf: founders), options: options, seed: 3, reporter: .silent
     ).start(applied: 0, seed: 4, at: now)
     while peers.isEmpty, node.roleKind != .leader { wait() }
   }
@@ -91,7 +91,8 @@ final class SingleNodeFixture {
 
   /// The process ends, and another one begins.
   func reopen() throws {
-    let opened = try NodeOpener.open(1, disk, group: node.group, options: options, seed: 5)
+    let opened = try NodeOpener.open(
+      1, disk, group: node.group, options: options, seed: 5, reporter: .silent)
     let applied = opened.snapshotIndex
     node = opened.start(applied: applied, seed: 6, at: now)
   }

@@ -22,7 +22,7 @@ package final class RunningLog {
   /// Recovers the log on `disk`, or starts one there.
   package init(opening disk: SimulatedDisk, options: EngineOptions, seed: UInt64) throws(LogError) {
     var random = SplitMix64(seed: seed)
-    plan = try LogOpener.open(disk, options: options, seed: random.next())
+    plan = try LogOpener.open(disk, options: options, seed: random.next(), reporter: .silent)
     engine = LogEngine(plan.opened, options: options, seed: random.next())
     self.random = random
     writer = LaneRun(disk)

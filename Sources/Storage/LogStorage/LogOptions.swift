@@ -11,7 +11,7 @@ public struct LogOptions: Sendable {
   public var createsIfMissing = true
   /// The group that the log must belong to; nil takes any, and a random one for a new log.
   public var group: UID?
-  /// Gets what opening found, and why the log stopped if it did.
+  /// Receives recovery findings, tolerated I/O errors, and the error that poisons the log.
   public var logger: Logger?
 
   public init() {}

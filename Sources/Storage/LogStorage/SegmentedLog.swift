@@ -7,7 +7,6 @@ public import LogBuffers
 public import LogFormat
 public import LogIO
 public import LogRecovery
-import Logging
 import Synchronization
 
 /// What a log is like right now.
@@ -78,22 +77,19 @@ public final class SegmentedLog: Sendable {
     if !options.createsIfMissing { try requireLog(directory) }
     let lock = try LogOpener.lock(
       directory, options: options.engine, group: options.group, seed: seed)
+    let reporter = StorageReporter(options.logger)
     let plan: RecoveryPlan
     do {
       plan = try LogOpener.open(
-        directory, options: options.engine, group: options.group, seed: seed)
+        directory, options: options.engine, group: options.group, seed: seed, reporter: reporter)
     } catch {
       lock.release()
       throw error
     }
-    for finding in plan.findings {
-      options.logger?.info(
-        "recovery", metadata: ["finding": "\(finding)", "action": "\(finding.verdict.action)"])
-    }
     // Not what the opening drew from: that began with a number that the manifest shows to everybody.
     var random = SplitMix64(seed: ~seed)
     let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
-    let core = LogDriver(engine: engine, directory: directory, lock: lock, logger: options.logger)
+    let core = LogDriver(engine: engine, directory: directory, lock: lock, reporter: reporter)
     try core.start()
     return SegmentedLog(core: core, findings: plan.findings)
   }

@@ -86,10 +86,10 @@ extension NodeOpener {
   /// Makes the directory that of a founder: its log, and the first snapshot, which says of what group.
   package static func form(
     _ founders: Configuration, _ file: BootstrapFile, in directory: any StorageDirectory,
-    options: NodeOptions, seed: UInt64
+    options: NodeOptions, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
     let group = UID(ofGroupOf: founders)
-    try begin(file, of: group, in: directory, options, seed)
+    try begin(file, of: group, in: directory, options, seed, reporter: reporter)
     var random = SplitMix64(seed: ~seed)
     try found(founders, group: group, uid: UID(using: &random), in: directory)
     try end(directory)
@@ -99,20 +99,19 @@ extension NodeOpener {
   /// nobody, until one of them tells it who they are.
   package static func join(
     _ group: UID, _ file: BootstrapFile, in directory: any StorageDirectory, options: NodeOptions,
-    seed: UInt64
+    seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
-    try begin(file, of: group, in: directory, options, seed)
+    try begin(file, of: group, in: directory, options, seed, reporter: reporter)
     try end(directory)
   }
 
   private static func begin(
     _ file: BootstrapFile, of group: UID, in directory: any StorageDirectory,
-    _ options: NodeOptions,
-    _ seed: UInt64
+    _ options: NodeOptions, _ seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
     _ = try LogOpener.open(
       directory, options: options.engine, group: group, incarnation: file.incarnation,
-      isMember: true, seed: seed)
+      isMember: true, seed: seed, reporter: reporter)
   }
 
   private static func end(_ directory: any StorageDirectory) throws(LogError) {

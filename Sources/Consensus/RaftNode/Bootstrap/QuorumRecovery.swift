@@ -126,21 +126,23 @@ package struct QuorumRecovery: Sendable {
   ///   - target: the empty directory.
   ///   - options: of the log that begins there.
   ///   - seed: what names are drawn from.
+  ///   - reporter: Receives the recovery findings and tolerated I/O errors.
   ///   - progress: is told how far it has come.
   /// - Returns: the new group.
   package func found(
     _ id: NodeID, at address: String, in target: any StorageDirectory, options: NodeOptions,
-    seed: UInt64, progress: (LogIndex) -> Void = { _ in }
+    seed: UInt64, reporter: StorageReporter, progress: (LogIndex) -> Void = { _ in }
   ) throws(LogError) -> UID {
     var random = SplitMix64(seed: seed)
     let (group, incarnation) = (UID(using: &random), UID(using: &random))
     let plan = try LogOpener.open(
       target, options: options.engine, group: group, incarnation: incarnation, isMember: true,
-      seed: random.next())
+      seed: random.next(), reporter: reporter)
     let member = Member(id: id, incarnation: incarnation, address: address)
     do {
       var writer = QuorumRecoveryWriter(
         plan.opened, options.engine, in: target, seed: random.next())
+      defer { writer.reportWarnings(to: reporter) }
       try writer.request { (engine) throws(LogError) in
         try engine.save(HardState(term: term + 1))
       }
@@ -201,6 +203,10 @@ private struct QuorumRecoveryWriter: ~Copyable {
     engine = LogEngine(opened, options: options, seed: seed)
     executor = DiskExecutor(directory: directory)
     compression = options.compression
+  }
+
+  mutating func reportWarnings(to reporter: StorageReporter) {
+    for warning in engine.drainWarnings() { reporter.report(warning: warning) }
   }
 
   /// Puts entries behind the last one: as many batches as they came in, or one.

@@ -9,6 +9,7 @@ extension Node {
   mutating func finished(_ job: JobID, _ error: StorageError?) {
     guard SnapshotLane.owns(job) else {
       engine.completed(job, error, now: now)
+      for warning in engine.drainWarnings() { report(.storageWarning(warning)) }
       return
     }
     let purpose = snapshotLane.finish(job, succeeded: error == nil)

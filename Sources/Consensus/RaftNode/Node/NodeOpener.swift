@@ -83,10 +83,12 @@ package enum NodeOpener {
   ///   - group: the group that the directory must belong to.
   ///   - options: sizes, modes and timeouts.
   ///   - seed: what names are drawn from.
+  ///   - reporter: Receives the recovery findings and tolerated I/O errors.
   /// - Throws: `LogError`: what `LogOpener.open` throws, `damaged` or `storage` for a snapshot, and
   ///   `invalidOptions` for a sync mode that acknowledges what a power cut may take back.
   package static func open(
-    _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64
+    _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64,
+    reporter: StorageReporter
   ) throws(LogError) -> OpenedNode {
     guard options.engine.syncMode == .always else {
       throw LogError(
@@ -96,10 +98,12 @@ package enum NodeOpener {
     }
     let snapshots = try SnapshotSelector(group: group, in: directory)
     let plan = try LogOpener.open(
-      directory, options: options.engine, group: group, isMember: true, seed: seed)
+      directory, options: options.engine, group: group, isMember: true, seed: seed,
+      reporter: reporter)
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
     let snapshot = snapshots.newest
     if let info = snapshot?.info { try install(info, &engine, directory) }
+    for warning in engine.drainWarnings() { reporter.report(warning: warning) }
     let (base, configurations) = try configurations(engine, snapshot?.info, directory)
     return OpenedNode(
       id: id, incarnation: plan.opened.manifest.incarnation, options: options, snapshot: snapshot,

@@ -1,4 +1,5 @@
 package import LogFormat
+package import LogIO
 package import LogStorage
 package import Raft
 
@@ -19,4 +20,6 @@ package enum NodeReport: Sendable {
   /// A snapshot file could not be written, verified or removed, for the given reason. If the
   /// snapshot is still needed, it is taken or requested again.
   case snapshotFailed(String)
+  /// A background file operation failed, and the log continues. Pass it to `StorageReporter`.
+  case storageWarning(StorageError)
 }

@@ -3,6 +3,7 @@
 // What must always hold: what `ClusterBootstrap` has decided is on the disk before anybody is told.
 
 import LogFormat
+import LogStorage
 import Logging
 import RaftNode
 
@@ -58,7 +59,9 @@ extension NodeLoop {
         logger.notice("the group is formed", metadata: ["group": "\(UID(ofGroupOf: founders))"])
         stage = .opening
         onDisk {
-          try NodeOpener.form(founders, file, in: directory, options: settings.node, seed: seed)
+          try NodeOpener.form(
+            founders, file, in: directory, options: settings.node, seed: seed,
+            reporter: StorageReporter(self.logger))
         } then: { [self] in
           open(UID(ofGroupOf: founders))
         }

@@ -4,6 +4,7 @@
 // member.
 
 import LogFormat
+import LogStorage
 import Logging
 import RaftNode
 
@@ -38,7 +39,9 @@ extension NodeLoop {
     stage = .opening
     let (directory, options, seed) = (directory, settings.node, host.nextRandom())
     onDisk {
-      try NodeOpener.join(group, file, in: directory, options: options, seed: seed)
+      try NodeOpener.join(
+        group, file, in: directory, options: options, seed: seed,
+        reporter: StorageReporter(self.logger))
     } then: { [self] in
       open(group)
     }

@@ -188,7 +188,8 @@ final class NodeLoop: @unchecked Sendable {
     host.execute(on: .machine) { [self] in
       let result = Result {
         let opened = try NodeOpener.open(
-          settings.id, directory, group: group, options: settings.node, seed: seed)
+          settings.id, directory, group: group, options: settings.node, seed: seed,
+          reporter: StorageReporter(logger))
         let damaged = opened.damagedSnapshots
         let applied = try Self.begin(machine, with: opened.snapshot)
         return (MemberNode(opened.start(applied: applied, seed: ~seed, at: now)), damaged)
@@ -449,6 +450,7 @@ final class NodeLoop: @unchecked Sendable {
       metrics.heals.increment()
       scrubs.healed(file)
       logger.notice("a damaged file is mended", metadata: ["file": "\(file)"])
+    case .storageWarning(let error): StorageReporter(logger).report(warning: error)
     case .resigned(let reason):
       logger.notice("this node leads no longer", metadata: ["reason": "\(reason)"])
     case .snapshotFailed(let reason):

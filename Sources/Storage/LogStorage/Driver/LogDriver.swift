@@ -6,7 +6,6 @@
 import LogBuffers
 import LogFormat
 import LogIO
-import Logging
 import Synchronization
 
 /// Somebody who waits: a task, or a thread.
@@ -81,7 +80,7 @@ final class LogDriver: Sendable {
     var released = 0
     var opening = Latch.Opening.done
     var poison: LogError?
-    var obstacles: [StorageError] = []
+    var warnings: [StorageError] = []
     var wakesWriter = false
     var wakesBackground = false
   }
@@ -95,7 +94,7 @@ final class LogDriver: Sendable {
   let directory: any StorageDirectory
   let state: BargingMutex<State>
   private let lock: any DirectoryLock
-  private let logger: Logger?
+  private let reporter: StorageReporter
   private let writerParker = Parker()
   private let backgroundParker = Parker()
   /// Opens when the last thread has put its work down.
@@ -109,11 +108,11 @@ final class LogDriver: Sendable {
 
   init(
     engine: consuming sending LogEngine, directory: any StorageDirectory, lock: any DirectoryLock,
-    logger: Logger?
+    reporter: StorageReporter
   ) {
     self.directory = directory
     self.lock = lock
-    self.logger = logger
+    self.reporter = reporter
     writerLane = LaneExecutor(directory)
     backgroundLane = LaneExecutor(directory)
     state = BargingMutex(State(engine: engine))
@@ -141,12 +140,8 @@ final class LogDriver: Sendable {
   }
 
   private func tell(_ news: Notifications) {
-    if let poison = news.poison {
-      logger?.error("the log stops", metadata: ["reason": "\(poison)"])
-    }
-    for obstacle in news.obstacles {
-      logger?.warning("the log goes on without", metadata: ["reason": "\(obstacle)"])
-    }
+    if let poison = news.poison { reporter.report(poison: poison) }
+    for warning in news.warnings { reporter.report(warning: warning) }
     for gate in news.gates { gate.open(news.opening) }
     for finished in news.finished { finished.waiter.finish(finished.result) }
     if news.wakesWriter { writerParker.wake() }
@@ -417,7 +412,7 @@ extension LogDriver.State {
 
   /// What has come about since the last time.
   fileprivate mutating func takeNews(into news: inout LogDriver.Notifications) {
-    news.obstacles = engine.drainWarnings()
+    news.warnings = engine.drainWarnings()
     takeFailures()
     let hasFailed = failed.isFresh
     if hasFailed { news.poison = engine.poison }

@@ -53,24 +53,35 @@ package enum LogOpener {
   ///   - isMember: true for a member of a group of several: what it may have forgotten is noted,
   ///     and a directory that has lost its vote is refused.
   ///   - seed: what names and salts are drawn from.
+  ///   - reporter: Receives each finding once. Findings that prevent opening are thrown instead.
   /// - Returns: the plan that was carried out; `opened` is what the engine begins with.
   package static func open(
     _ directory: any StorageDirectory, options: EngineOptions, group: UID? = nil,
-    incarnation: UID? = nil, isMember: Bool = false, seed: UInt64
+    incarnation: UID? = nil, isMember: Bool = false, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) -> RecoveryPlan {
     try options.validate()
     var opening = openingOptions(options, group: group)
     opening.incarnation = incarnation
     opening.isMember = isMember
+    var reported: Set<Finding> = []
+    func attempt(seed: UInt64) throws(LogError) -> RecoveryPlan {
+      let plan = try plan(directory, opening, seed: seed)
+      // Report first: a recovery that fails or crashes may already have removed the evidence.
+      for finding in plan.findings where reported.insert(finding).inserted {
+        reporter.report(finding)
+      }
+      try execute(plan, in: directory)
+      return plan
+    }
     do {
-      return try attempt(directory, opening, seed: seed)
+      return try attempt(seed: seed)
     } catch {
       // After a sync that failed, what reads as written may not be: nothing is tried again.
       guard let reason = error.storageError, reason.isOutOfSpace, !reason.isSyncFailure,
         releaseReserve(directory)
       else { throw error }
       // Nothing that is made now may have the name or the salt of what the first attempt left.
-      return try attempt(directory, opening, seed: seed &+ 1)
+      return try attempt(seed: seed &+ 1)
     }
   }
 
@@ -81,17 +92,15 @@ package enum LogOpener {
       copyWholeBytesMax: min(256 << 10, segmentBytes / 2), manifestRoom: options.manifestRoom)
   }
 
-  private static func attempt(
-    _ directory: any StorageDirectory, _ options: RecoveryOptions, seed: UInt64
-  ) throws(LogError) -> RecoveryPlan {
-    let plan = try plan(directory, options, seed: seed)
+  private static func execute(
+    _ plan: RecoveryPlan, in directory: any StorageDirectory
+  ) throws(LogError) {
     var executor = DiskExecutor(directory: directory)
     do {
       try executor.run(plan.steps)
     } catch {
       throw LogError(error)
     }
-    return plan
   }
 
   /// What has to be done to open the directory as it is now. Only reads.

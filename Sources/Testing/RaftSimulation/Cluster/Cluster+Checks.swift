@@ -114,7 +114,7 @@ extension Cluster {
     do {
       let opened = try NodeOpener.open(
         member.id, member.diskAfterPowerCut(), group: group, options: plan.options(of: member.id),
-        seed: UInt64(steps))
+        seed: UInt64(steps), reporter: .silent)
       let applied = opened.snapshotIndex
       let found = SimulatedMember.DurableLog(of: opened.start(applied: applied, seed: 1, at: .zero))
       let said = member.durable

@@ -133,7 +133,7 @@ extension Cluster {
     member.disk.faults = [.failForGood(from: call, errno: 5)]
     let opened = try? NodeOpener.open(
       member.id, member.disk, group: group, options: plan.options(of: member.id),
-      seed: random.next())
+      seed: random.next(), reporter: .silent)
     if opened == nil, member.disk.failures > 0 { report.count(.cutOpening) }
     healDisk(of: member)
     if number >> 40 & 1 == 0 { cutPower(member, weakDirectory: false, withGarbage: false) }

@@ -98,7 +98,7 @@ final class Cluster {
     do {
       member.incarnation = try NodeOpener.open(
         member.id, member.disk, group: group, options: plan.options(of: member.id),
-        seed: random.next()
+        seed: random.next(), reporter: .silent
       ).incarnation
     } catch {
       oracle.find("node \(member.id) does not open: \(error)")
@@ -110,7 +110,7 @@ final class Cluster {
     do {
       let opened = try NodeOpener.open(
         member.id, member.disk, group: group, options: plan.options(of: member.id),
-        seed: random.next())
+        seed: random.next(), reporter: .silent)
       if member.incarnation != opened.incarnation { member.heardTerm = 0 }
       member.incarnation = opened.incarnation
       member.machine = SimulatedMachine()
@@ -236,7 +236,8 @@ final class Cluster {
     lookForMarks(member)
     if steps % 500 == 0 { pollStorage(of: member) }
     for effect in done { execute(effect, of: member) }
-    mix(member, done.count)
+    // A storage warning only repeats the result of a disk job, so the trace hash leaves it out.
+    mix(member, done.count { if case .report(.storageWarning) = $0 { false } else { true } })
     done.removeAll(keepingCapacity: true)
     swap(&done, &effects)
     scheduleWake(member)
@@ -334,7 +335,7 @@ final class Cluster {
       oracle.find("node \(member.id) says that node \(peer) misbehaved: \(what)")
     case .halt(let reason): halted(reason, member)
     case .report(.fullDisk): report.reach(.fullDisk)
-    case .report(.snapshotFailed), .report(.resigned): break
+    case .report(.snapshotFailed), .report(.resigned), .report(.storageWarning): break
     case .closed: queue.add(.exit(member.id, member.life), at: time + 1000)
     }
   }

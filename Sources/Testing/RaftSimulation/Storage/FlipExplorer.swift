@@ -153,7 +153,7 @@ package struct FlipExplorer {
     let disk = SimulatedDisk(rotten.state)
     let plan: RecoveryPlan
     do {
-      plan = try LogOpener.open(disk, options: log.options, seed: 1)
+      plan = try LogOpener.open(disk, options: log.options, seed: 1, reporter: .silent)
     } catch {
       guard !error.findings.isEmpty else {
         throw SimulationFailure(description: "refused without a finding: \(error)")

@@ -19,7 +19,7 @@ struct RecoveredImage {
   ) throws(SimulationFailure) -> RecoveredImage {
     let plan: RecoveryPlan
     do {
-      plan = try LogOpener.open(disk, options: options, seed: seed)
+      plan = try LogOpener.open(disk, options: options, seed: seed, reporter: .silent)
     } catch {
       throw SimulationFailure(
         description: "the log does not open: \(error)",

@@ -126,7 +126,9 @@ package struct SectorExplorer {
   /// Lets each read of an opening in turn fail once.
   package mutating func failEachRead() {
     let calm = SimulatedDisk(log.image.state)
-    guard (try? LogOpener.open(calm, options: log.options, seed: 1)) != nil, calm.reads > 0 else {
+    guard (try? LogOpener.open(calm, options: log.options, seed: 1, reporter: .silent)) != nil,
+      calm.reads > 0
+    else {
       report.failures.append("\(log.stop) stop: the log does not open")
       return
     }
@@ -238,7 +240,7 @@ package struct SectorExplorer {
     let disk = disk(faults)
     let plan: RecoveryPlan
     do {
-      plan = try LogOpener.open(disk, options: log.options, seed: 1)
+      plan = try LogOpener.open(disk, options: log.options, seed: 1, reporter: .silent)
     } catch {
       report.refusals += 1
       try requireUntouched(disk, error)

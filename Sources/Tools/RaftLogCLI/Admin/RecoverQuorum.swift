@@ -6,6 +6,7 @@ import ArgumentParser
 import LogFormat
 import LogIO
 import LogStorage
+import Logging
 import Raft
 import RaftLog
 import RaftLogToolSupport
@@ -138,8 +139,12 @@ struct RecoverQuorum: ParsableCommand {
   ) throws -> UID {
     let progress = ProgressLine("writing the new log")
     let (first, last) = (old.snapshot.index, old.last.index)
+    var logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
+    // The target is expected to be empty, which recovery reports at level `info`.
+    logger.logLevel = .notice
     return try old.found(
-      own.id, at: place, in: draft, options: NodeOptions(), seed: .random(in: 0 ... .max)
+      own.id, at: place, in: draft, options: NodeOptions(), seed: .random(in: 0 ... .max),
+      reporter: StorageReporter(logger)
     ) { progress.show(Int($0 - first), of: Int(last - first)) }
   }
 }

@@ -1,0 +1,44 @@
+package import LogIO
+import LogRecovery
+package import Logging
+
+/// Logs storage events in the same way for the standalone log and for replicated nodes.
+///
+/// `LogOpener.open` requires a reporter, so no driver can recover a directory without deciding
+/// where the findings go.
+package struct StorageReporter: Sendable {
+  private let logger: Logger?
+
+  package init(_ logger: Logger?) { self.logger = logger }
+
+  /// Discards all events. For simulations and tests.
+  package static var silent: StorageReporter { StorageReporter(nil) }
+
+  /// Logs a condition that recovery has found, at a level that reflects its severity.
+  func report(_ finding: Finding) {
+    let level: Logger.Level =
+      switch finding.severity {
+      case .clean: .info
+      // Expected after a crash. No acknowledged data is affected.
+      case .recoverable: .notice
+      case .damaged, .lost, .refused, .inputOutput: .error
+      }
+    logger?.log(
+      level: level, "recovery finding",
+      metadata: [
+        "verdict": "\(finding.verdict.rawValue)", "file": "\(finding.file)",
+        "finding": "\(finding)", "action": "\(finding.verdict.action)",
+      ])
+  }
+
+  /// Logs an I/O error that the engine has tolerated (`LogEngine.drainWarnings`).
+  package func report(warning error: StorageError) {
+    logger?.warning(
+      "background file operation failed", metadata: ["path": "\(error.path)", "error": "\(error)"])
+  }
+
+  /// Logs the error after which the engine rejects all requests.
+  func report(poison error: LogError) {
+    logger?.error("storage failed; log is poisoned", metadata: ["error": "\(error)"])
+  }
+}
