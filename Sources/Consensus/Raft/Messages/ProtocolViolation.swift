@@ -19,7 +19,7 @@ public struct ProtocolViolation: Error, Hashable, Sendable, CustomStringConverti
   /// A human-readable explanation.
   public let message: String
 
-  init(_ code: Code, _ message: String) {
+  package init(_ code: Code, _ message: String) {
     self.code = code
     self.message = message
   }
