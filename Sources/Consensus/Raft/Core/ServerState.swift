@@ -6,8 +6,7 @@
 import LogFormat
 
 struct ServerState: ~Copyable {
-  /// Has the core passed by its address, like `LogEngine.place`.
-  private let place: any Sendable = ()
+  private let passByAddress = PassByAddress()
   let id: NodeID
   let incarnation: UID
   let boot: Boot

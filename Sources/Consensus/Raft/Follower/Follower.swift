@@ -12,7 +12,7 @@ struct Follower: ~Copyable {
     var deadline: Duration
   }
 
-  private let place: any Sendable = ()
+  private let passByAddress = PassByAddress()
   /// The leader of this term; nil until it is heard of.
   private(set) var leader: NodeID? = nil
   /// When to campaign.

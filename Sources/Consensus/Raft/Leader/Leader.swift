@@ -14,7 +14,7 @@ struct Leader: ~Copyable {
     var bytes: Int
   }
 
-  private let place: any Sendable = ()
+  private let passByAddress = PassByAddress()
   let term: Term
   /// The empty entry with which the term began.
   let established: LogIndex

@@ -35,9 +35,7 @@ public struct AppendReceipt: Hashable, Sendable {
 }
 
 package struct LogEngine: ~Copyable {
-  /// Holds nothing, and has the engine passed by its address: an `any` is handled only in memory. Without it
-  /// calls copy some hundred fields, and the compiler follows each of them.
-  private let place: any Sendable = ()
+  private let passByAddress = PassByAddress()
   package let options: EngineOptions
 
   // What the disk is known to hold.
