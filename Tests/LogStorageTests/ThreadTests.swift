@@ -241,7 +241,7 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
     var gathering = GroupCommitDelay()
     let arrivals = Atomic(0)
     for count in [0, 1, 0, 1] { gathering.wait(for: count, atMost: .zero, since: 0, arrivals) }
-    #expect(gathering.pause == 0)
+    #expect(gathering.backoff.remainingRounds == 0)
   }
 
   /// Where waiting does not pay it is given up: for one batch, for two, four, and never for more than
@@ -252,17 +252,17 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
     func wait(since start: Int) { gathering.wait(for: 2, atMost: .zero, since: start, arrivals) }
     for pause in [1, 2, 4, 8, 16, 32, 64, 64] {
       wait(since: 6)
-      #expect(gathering.pause == pause)
+      #expect(gathering.backoff.remainingRounds == pause)
       for left in (0..<pause).reversed() {
         // Not waited for, and so it says nothing that all of them are there.
         wait(since: 5)
-        #expect(gathering.pause == left)
+        #expect(gathering.backoff.remainingRounds == left)
       }
     }
     wait(since: 5)
-    #expect(gathering.pause == 0)
+    #expect(gathering.backoff.remainingRounds == 0)
     wait(since: 6)
-    #expect(gathering.pause == 1)
+    #expect(gathering.backoff.remainingRounds == 1)
   }
 }
 

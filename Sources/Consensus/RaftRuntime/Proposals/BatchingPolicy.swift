@@ -4,6 +4,8 @@
 // What must always hold: a lone client is not kept waiting, but for once behind a crowd; while there is room under way
 // nobody waits longer than an eighth of the time that the last group took, or two milliseconds.
 
+import LogStorage
+
 package struct BatchingPolicy {
   /// Groups that may be under way at a time: one each eighth of the time that they take.
   private static let groupsMax = 8
@@ -18,8 +20,8 @@ package struct BatchingPolicy {
   /// How many had their answers at once, and are about to ask again: without them two halves of the clients would take
   /// turns, and wait for each other.
   private var returning = 0
-  /// Groups for which nobody is waited for any more, after those did not come back, and how many that will be next time.
-  private var (pause, nextPause) = (0, 1)
+  /// Disables waiting for some batches after too few clients returned.
+  private var backoff = ExponentialBackoff()
 
   package init() {}
 
@@ -49,10 +51,9 @@ package struct BatchingPolicy {
     if underWay == 0, returning > 1 {
       // Most of them are enough.
       if count * 4 >= returning * 3 {
-        nextPause = 1
+        backoff.recordSuccess()
       } else {
-        pause = nextPause
-        nextPause = min(nextPause * 2, 64)
+        backoff.recordFailure()
       }
     }
     returning = 0
@@ -66,10 +67,7 @@ package struct BatchingPolicy {
     arrival = now
     interval = max(Self.pauseMin, (now - since) / Self.groupsMax)
     patience = min((now - since) / 2, Self.pauseMin)
-    guard pause == 0 else {
-      pause -= 1
-      return
-    }
+    if backoff.skipRound() { return }
     returning = count + waiting
   }
 }

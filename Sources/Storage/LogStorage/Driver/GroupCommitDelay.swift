@@ -18,10 +18,8 @@ package import Synchronization
 package struct GroupCommitDelay {
   /// Longer than this nobody is waited for.
   private static let longest = Duration.microseconds(100)
-  /// Batches for which nobody is waited for any more, after it did not pay.
-  package private(set) var pause = 0
-  /// How long the next pause is.
-  private var nextPause = 1
+  /// Disables the delay for some batches after a wait times out.
+  package private(set) var backoff = ExponentialBackoff()
 
   package init() {}
 
@@ -35,19 +33,15 @@ package struct GroupCommitDelay {
     for count: Int, atMost limit: Duration, since start: Int, _ arrivals: borrowing Atomic<Int>
   ) {
     guard count > 1 else { return }
-    guard pause == 0 else {
-      pause -= 1
-      return
-    }
+    if backoff.skipRound() { return }
     let end = monotonicNow() + min(limit, Self.longest)
     while arrivals.load(ordering: .relaxed) - start < count {
       if monotonicNow() >= end {
-        pause = nextPause
-        nextPause = min(nextPause * 2, 64)
+        backoff.recordFailure()
         return
       }
       sched_yield()
     }
-    nextPause = 1
+    backoff.recordSuccess()
   }
 }

@@ -1,0 +1,31 @@
+/// Skips an optional action for exponentially more rounds after each consecutive failure.
+///
+/// Batching uses it to stop waiting for clients that do not return in time. It counts rounds, not
+/// time: the first failure skips one round, and each further failure doubles that, up to 64.
+package struct ExponentialBackoff: Sendable {
+  private static var roundsMax: Int { 64 }
+
+  /// The number of rounds left to skip.
+  package private(set) var remainingRounds = 0
+  private var roundsAfterNextFailure = 1
+
+  package init() {}
+
+  /// Consumes one of the remaining rounds, if there is one.
+  ///
+  /// - Returns: Whether the caller should skip the action in this round.
+  package mutating func skipRound() -> Bool {
+    guard remainingRounds > 0 else { return false }
+    remainingRounds -= 1
+    return true
+  }
+
+  /// Starts skipping rounds, and doubles their number for the next failure.
+  package mutating func recordFailure() {
+    remainingRounds = roundsAfterNextFailure
+    roundsAfterNextFailure = min(roundsAfterNextFailure * 2, Self.roundsMax)
+  }
+
+  /// Makes the next failure skip a single round again.
+  package mutating func recordSuccess() { roundsAfterNextFailure = 1 }
+}
