@@ -42,6 +42,18 @@ private final class FullDirectory: ForwardingDirectory, @unchecked Sendable {
 }
 
 @Suite struct DiskExecutorTests {
+  @Test func executeStopsAtTheFailedStepAndReportsIt() throws {
+    let temporary = TemporaryDirectory()
+    defer { withExtendedLifetime(temporary) {} }
+    let directory = try POSIXDirectory(path: temporary.path)
+    var executor = DiskExecutor(directory: directory)
+    let rename = DiskStep.rename("missing", to: "other")
+    let failure = executor.execute([.create("first", zeros: 0), rename, .create("last", zeros: 0)])
+    #expect(failure?.step == rename)
+    #expect(failure?.error.isNotFound == true)
+    #expect(try directory.list().map(\.name) == ["first"])
+  }
+
   /// A file that is removed elsewhere gives its space back only once nobody has it open.
   @Test func theFileOfAFailedStepIsLetGoOf() throws {
     let place = TemporaryDirectory()

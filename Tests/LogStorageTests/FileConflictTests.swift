@@ -37,12 +37,7 @@ private final class ObstructedLog {
       for lane in lanes {
         guard let job = engine.nextJob(lane, now: .zero) else { continue }
         isDone = false
-        var failure: StorageError?
-        do throws(StorageError) {
-          if lane == .writer { try writer.run(job.steps) } else { try background.run(job.steps) }
-        } catch {
-          failure = error
-        }
+        let failure = lane == .writer ? writer.execute(job.steps) : background.execute(job.steps)
         engine.completed(job.id, failure, now: .zero)
       }
     }

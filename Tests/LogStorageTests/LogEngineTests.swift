@@ -64,8 +64,8 @@ import Testing
     let bench = try EngineFixture()
     _ = try bench.append("doubtful")
     let job = try bench.take()
-    bench.engine.completed(
-      job.id, StorageError(.sync, path: "wal", errno: .ioError), now: .zero)
+    let error = StorageError(.sync, path: "wal", errno: .ioError)
+    bench.engine.completed(job.id, StepFailure(step: job.steps[1], error: error), now: .zero)
     #expect(bench.engine.poison?.code == .poisoned)
     #expect(bench.next() == nil)
     #expect(bench.engine.durableIndex == 0)
@@ -78,9 +78,27 @@ import Testing
     let bench = try EngineFixture()
     _ = try bench.append("doubtful")
     let job = try bench.take()
-    bench.engine.completed(
-      job.id, StorageError(.sync, path: "wal", errno: .noSpace), now: .zero)
+    let error = StorageError(.sync, path: "wal", errno: .noSpace)
+    bench.engine.completed(job.id, StepFailure(step: job.steps[1], error: error), now: .zero)
     #expect(bench.engine.poison?.code == .poisoned)
+  }
+
+  /// A custom `StorageDirectory` may put any text in the path of an error.
+  @Test(arguments: [false, true])
+  func failedStepDecidesWhetherAFullDiskPoisonsTheLog(failsInManifest: Bool) throws {
+    let fixture = try EngineFixture()
+    _ = try fixture.engine.reset(after: 10, of: 1)
+    #expect(fixture.next() == nil)
+    let preallocation = fixture.engine.nextJob(.background, now: .zero)
+    try fixture.execute(#require(preallocation), .background)
+    let job = try fixture.take()
+    let file = failsInManifest ? ManifestHeader.names[0] : "spare-1"
+    let step = try #require(job.steps.first { $0.fileName == file })
+    let misleadingPath = failsInManifest ? "/log/spare-1" : "unrelated"
+    let error = StorageError(.write, path: misleadingPath, errno: .noSpace)
+    fixture.engine.completed(job.id, StepFailure(step: step, error: error), now: .zero)
+    let codes = fixture.engine.takeFailures().map(\.error.code)
+    #expect(codes == [failsInManifest ? .poisoned : .diskFull])
   }
 
   @Test func anIdleLogVouchesForItsLastBatch() throws {
@@ -172,8 +190,8 @@ import Testing
   // MARK: Found by review
 
   private func fail(_ bench: EngineFixture, _ job: DiskJob, _ name: String = "wal") {
-    bench.engine.completed(
-      job.id, StorageError(.write, path: name, errno: .noSpace), now: .zero)
+    let error = StorageError(.write, path: name, errno: .noSpace)
+    bench.engine.completed(job.id, StepFailure(step: job.steps[0], error: error), now: .zero)
   }
 
   /// A compaction that failed set aside what another one, still waiting, was going to remove; a

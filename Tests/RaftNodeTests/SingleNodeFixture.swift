@@ -191,11 +191,6 @@ final class SingleNodeFixture {
   private func execute(_ job: DiskJob) -> NodeEvent {
     jobs += 1
     var executor = DiskExecutor(directory: disk)
-    do throws(StorageError) {
-      try executor.run(job.steps)
-      return .finished(job.id, nil)
-    } catch {
-      return .finished(job.id, error)
-    }
+    return .finished(job.id, executor.execute(job.steps))
   }
 }

@@ -12,17 +12,27 @@ package struct DiskExecutor: ~Copyable {
 
   package init(directory: any StorageDirectory) { self.directory = directory }
 
-  /// Carries out all steps; the first failure ends it, and lets go of the file that it concerns: it may
-  /// be removed elsewhere, and would keep its space for as long as it is open here.
-  package mutating func run(_ steps: [DiskStep]) throws(StorageError) {
+  /// Executes `steps` in order, stopping at the first failure.
+  ///
+  /// The file of a failed step is closed: another executor may delete it, and an open handle would
+  /// keep its space allocated.
+  ///
+  /// - Returns: The failure, or `nil` if every step succeeded.
+  package mutating func execute(_ steps: [DiskStep]) -> StepFailure? {
     for step in steps {
       do {
         try run(step)
       } catch {
-        open.removeAll { error.concerns($0.name) }
-        throw error
+        if let name = step.fileName { close(name) }
+        return StepFailure(step: step, error: error)
       }
     }
+    return nil
+  }
+
+  /// Like `execute(_:)`, for callers that do not need to know which step failed.
+  package mutating func run(_ steps: [DiskStep]) throws(StorageError) {
+    if let failure = execute(steps) { throw failure.error }
   }
 
   package mutating func run(_ step: DiskStep) throws(StorageError) {

@@ -23,6 +23,18 @@ package enum DiskStep: Sendable, Hashable {
   case copy(String, from: Int, to: String)
   /// Lets go of the open file, whatever it is called.
   case close(String)
+
+  /// The file that the step operates on, or `nil` for a step on a directory.
+  ///
+  /// This is the old name for a rename, and the destination for a copy.
+  package var fileName: String? {
+    switch self {
+    case .create(let name, _), .write(let name, _, _, _), .sync(let name), .truncate(let name, _),
+      .rename(let name, _), .remove(let name), .copy(_, _, let name), .close(let name):
+      name
+    case .makeDirectory, .syncDirectory: nil
+    }
+  }
 }
 
 /// Names a job, so that its completion can be told to whoever emitted it.

@@ -76,8 +76,6 @@ public struct StorageError: Error, Hashable, Sendable {
     default: return false
     }
   }
-  /// True where the call failed on the file of this name.
-  package func concerns(_ name: String) -> Bool { path.hasSuffix("/" + name) }
   /// This user may not.
   public var isDenied: Bool { errno == .permissionDenied || errno == .notPermitted }
   /// A symbolic link has the name of a file.

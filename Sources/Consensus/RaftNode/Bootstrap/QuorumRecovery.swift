@@ -227,12 +227,7 @@ private struct QuorumRecoveryWriter: ~Copyable {
         throw engine.takeFailures().first?.error ?? engine.poison
           ?? LogError(.poisoned, "the new log does not go on")
       }
-      do throws(StorageError) {
-        try executor.run(job.steps)
-        engine.completed(job.id, nil, now: .zero)
-      } catch {
-        engine.completed(job.id, error, now: .zero)
-      }
+      engine.completed(job.id, executor.execute(job.steps), now: .zero)
     }
   }
 }

@@ -6,14 +6,14 @@ import LogStorage
 import Raft
 
 extension Node {
-  mutating func finished(_ job: JobID, _ error: StorageError?) {
+  mutating func finished(_ job: JobID, _ failure: StepFailure?) {
     guard SnapshotLane.owns(job) else {
-      engine.completed(job, error, now: now)
+      engine.completed(job, failure, now: now)
       for warning in engine.drainWarnings() { report(.storageWarning(warning)) }
       return
     }
-    let purpose = snapshotLane.finish(job, succeeded: error == nil)
-    if let error {
+    let purpose = snapshotLane.finish(job, succeeded: failure == nil)
+    if let error = failure?.error {
       hadTrouble(error)
       snapshotJobFailed(purpose)
     } else {

@@ -17,7 +17,7 @@ package enum NodeEvent: Sendable {
   case changeMembers(RequestID, MembershipChange)
   case transfer(RequestID, to: NodeID)
   /// A job of the disk was carried out, or failed.
-  case finished(JobID, StorageError?)
+  case finished(JobID, StepFailure?)
   /// A `fetch` has ended.
   case fetched(FetchID, Result<[StoredBatch], LogError>)
   /// An entry of the log could not be read. It is looked at; a node that is alone ends if it is damaged, and vital: the

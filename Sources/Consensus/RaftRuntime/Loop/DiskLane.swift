@@ -14,14 +14,7 @@ final class DiskLane: @unchecked Sendable {
 
   init(_ directory: any StorageDirectory) { executor = DiskExecutor(directory: directory) }
 
-  func execute(_ job: DiskJob) -> StorageError? {
-    do throws(StorageError) {
-      try executor.run(job.steps)
-      return nil
-    } catch {
-      return error
-    }
-  }
+  func execute(_ job: DiskJob) -> StepFailure? { executor.execute(job.steps) }
 
   /// A state that is being written ends early; from any thread.
   func end() { isOver.store(true, ordering: .relaxed) }

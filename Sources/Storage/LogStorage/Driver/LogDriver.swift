@@ -239,13 +239,8 @@ final class LogDriver: Sendable {
   private func execute<Result>(
     _ job: DiskJob, _ lane: Lane, then body: (inout State) -> Result
   ) -> (result: Result, released: Int) {
-    var failure: StorageError?
-    do {
-      let executor = lane == .writer ? writerLane : backgroundLane
-      try executor.executor.run(job.steps)
-    } catch {
-      failure = error
-    }
+    let executor = lane == .writer ? writerLane : backgroundLane
+    let failure = executor.executor.execute(job.steps)
     let now = monotonicNow()
     return change { state in
       state.engine.completed(job.id, failure, now: now)

@@ -323,7 +323,8 @@ extension LogEngine {
     }
   }
 
-  mutating func failed(_ work: BackgroundWork, _ error: StorageError) {
+  mutating func failed(_ work: BackgroundWork, _ failure: StepFailure) {
+    let error = failure.error
     let cause = LogError(writing: error)
     if case .quarantine(let name) = work, error.hadNoEffect || cause.code == .diskFull {
       // Evidence is not worth a stop: it goes like whatever else the log has let go of.
@@ -331,7 +332,7 @@ extension LogEngine {
       background.removing.append(name)
       return
     }
-    if error.hadNoEffect, tolerateFailure(work, error) { return }
+    if error.hadNoEffect, tolerateFailure(work, failure) { return }
     guard cause.code == .diskFull else {
       poison(cause)
       return
@@ -357,7 +358,8 @@ extension LogEngine {
 
   /// Does without files that are no part of the log, yet or any more, and says what stands in the
   /// way. Nothing was made: of what has the name nothing is removed later either.
-  private mutating func tolerateFailure(_ work: BackgroundWork, _ error: StorageError) -> Bool {
+  private mutating func tolerateFailure(_ work: BackgroundWork, _ failure: StepFailure) -> Bool {
+    let error = failure.error
     switch work {
     case .spare(let spare):
       background.spareWanted = 0
@@ -371,10 +373,10 @@ extension LogEngine {
     case .remove(let names):
       // The manifest goes on naming it as dropped: the next opening removes it. The others are tried
       // again without it.
-      let obstructed = names.filter { error.concerns($0.description) }
+      let obstructed = names.filter { $0.description == failure.step.fileName }
       background.removing.removeAll { (obstructed.isEmpty ? names : obstructed).contains($0) }
     case .clean(let names):
-      let obstructed = names.filter(error.concerns)
+      let obstructed = names.filter { $0 == failure.step.fileName }
       background.debris.removeAll { (obstructed.isEmpty ? names : obstructed).contains($0) }
     // The damaged one is still there, and whoever looked at it does so again.
     case .remake(let uid): discard(uid)

@@ -161,9 +161,10 @@ extension LogEngine {
 
   // MARK: Failure
 
-  mutating func failed(_ work: WriterWork, _ error: StorageError) {
+  mutating func failed(_ work: WriterWork, _ failure: StepFailure) {
+    let (step, error) = (failure.step, failure.error)
     if let record = work.newSegment, let spare = background.spare, error.hadNoEffect,
-      error.path.hasSuffix("/\(spare.name)")
+      step.fileName == spare.name
     {
       // Nothing has the segment's name that is the log's, and no edit names it: the next attempt takes
       // the next number.
@@ -173,9 +174,9 @@ extension LogEngine {
       return
     }
     let cause = LogError(writing: error)
-    if case .note(_, _, _?) = work, error.operation == .rename,
+    if case .note(_, _, _?) = work, case .rename(let source, _) = step,
       let replacement = background.replacement,
-      error.concerns(replacement.segment.temporaryName),
+      source == replacement.segment.temporaryName,
       error.hadNoEffect || cause.code == .diskFull
     {
       // The new segment has not got its name, and no edit names it: the damaged one stays.
@@ -185,7 +186,7 @@ extension LogEngine {
       poison(cause)
       return
     }
-    if error.path.hasSuffix(ManifestHeader.temporaryName), background.hasReserve {
+    if step.fileName == ManifestHeader.temporaryName, background.hasReserve {
       // A manifest that is being rewritten may already be in one copy: this is carried through, with
       // the space that was kept for it.
       interrupted = work
@@ -200,7 +201,7 @@ extension LogEngine {
     case .marker:
       background.isTainted = true
     case .roll, .cut, .restart, .adopt:
-      guard let spare = background.spare, error.path.hasSuffix(spare.name) else {
+      guard let spare = background.spare, step.fileName == spare.name else {
         poison(LogError(poisoning: error))
         return
       }

@@ -498,18 +498,18 @@ package struct LogEngine: ~Copyable {
     }
   }
 
-  /// A job was carried out, or failed.
-  package mutating func completed(_ id: JobID, _ error: StorageError?, now: Duration) {
+  /// Reports the result of an in-flight job. `failure` is `nil` if every step succeeded.
+  package mutating func completed(_ id: JobID, _ failure: StepFailure?, now: Duration) {
     defer { checkInvariants() }
     if case .busy(let job, let work) = writer, job == id {
       writer = .idle
       // What the other lane's failure has put in doubt is not believed any more.
       guard poison == nil else { return }
-      if let error { failed(work, error) } else { finished(work, now: now) }
+      if let failure { failed(work, failure) } else { finished(work, now: now) }
     } else if case .busy(let job, let work)? = background.current, job == id {
       background.current = nil
       guard poison == nil else { return }
-      if let error { failed(work, error) } else { finished(work) }
+      if let failure { failed(work, failure) } else { finished(work) }
     } else {
       preconditionFailure("a job was reported that is not out")
     }

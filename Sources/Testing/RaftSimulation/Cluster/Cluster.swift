@@ -398,8 +398,8 @@ final class Cluster {
   }
 
   private func stepDisk(_ member: SimulatedMember, _ lane: NodeLane) {
-    if let (job, error) = member.stepDisk(lane) {
-      step(member, lane == .capture ? member.saved(error) : .finished(job, error))
+    if let (job, failure) = member.stepDisk(lane) {
+      step(member, lane == .capture ? member.saved(failure?.error) : .finished(job, failure))
     } else if member.lanes.isBusy(lane) {
       schedule(lane, of: member)
     }

@@ -360,7 +360,7 @@ final class SimulatedMember {
   /// Carries out one step of a lane's job.
   ///
   /// - Returns: the job and its error once it is over; nil while it is not.
-  func stepDisk(_ lane: NodeLane) -> (JobID, StorageError?)? { lanes.step(lane) }
+  func stepDisk(_ lane: NodeLane) -> (JobID, StepFailure?)? { lanes.step(lane) }
 }
 
 /// What is looked at after each step.
@@ -406,17 +406,14 @@ struct MemberLanes {
 
     init(_ disk: SimulatedDisk) { executor = DiskExecutor(directory: disk) }
 
-    func step() -> (JobID, StorageError?)? {
+    func step() -> (JobID, StepFailure?)? {
       guard let job else { return nil }
       if next < job.steps.count {
-        do throws(StorageError) {
-          // As a list of one: then a file that fails is let go.
-          try executor.run([job.steps[next]])
-          next += 1
-        } catch {
+        if let failure = executor.execute([job.steps[next]]) {
           self.job = nil
-          return (job.id, error)
+          return (job.id, failure)
         }
+        next += 1
       }
       guard next >= job.steps.count else { return nil }
       self.job = nil
@@ -439,7 +436,7 @@ struct MemberLanes {
 
   func isBusy(_ lane: NodeLane) -> Bool { lanes[lane.rawValue]?.job != nil }
 
-  func step(_ lane: NodeLane) -> (JobID, StorageError?)? { lanes[lane.rawValue]?.step() }
+  func step(_ lane: NodeLane) -> (JobID, StepFailure?)? { lanes[lane.rawValue]?.step() }
 
   /// What the next step of a lane does; nil if there is none.
   func next(_ lane: NodeLane) -> DiskStep? {

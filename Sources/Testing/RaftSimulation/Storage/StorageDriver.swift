@@ -415,7 +415,7 @@ final class StorageDriver {
 
   private func step(_ lane: Lane) throws(SimulationFailure) {
     guard let done = lane == .writer ? writer.step() : background.step() else { return }
-    engine!.engine.completed(done.id, done.error, now: now)
+    engine!.engine.completed(done.id, done.failure, now: now)
     try takeFailures()
     isPoisoned = engine!.engine.poison != nil
     acknowledge()
@@ -512,7 +512,7 @@ private struct LaneState: ~Copyable {
   }
 
   /// Carries out one step; the job's result once it is over.
-  mutating func step() -> (id: JobID, error: StorageError?)? {
+  mutating func step() -> (id: JobID, failure: StepFailure?)? {
     guard let job else { return nil }
     if next < job.steps.count {
       do {
@@ -520,7 +520,7 @@ private struct LaneState: ~Copyable {
         next += 1
       } catch {
         self.job = nil
-        return (job.id, error)
+        return (job.id, StepFailure(step: job.steps[next], error: error))
       }
     }
     guard next >= job.steps.count else { return nil }
