@@ -13,8 +13,7 @@ import Testing
 /// A log under its engine, driven by hand.
 final class WrittenLog {
   private(set) var engine: LogEngine
-  private var writer: DiskExecutor
-  private var background: DiskExecutor
+  private var driver: SynchronousDriver
 
   static var options: EngineOptions {
     var options = EngineOptions()
@@ -29,8 +28,7 @@ final class WrittenLog {
   init(_ disk: SimulatedDisk, seed: UInt64 = 3) throws {
     let plan = try LogOpener.open(disk, options: Self.options, seed: seed, reporter: .silent)
     engine = LogEngine(plan.opened, options: Self.options, seed: seed + 1)
-    writer = DiskExecutor(directory: disk)
-    background = DiskExecutor(directory: disk)
+    driver = SynchronousDriver(directory: disk, onFailure: .abort)
   }
 
   var activeName: String { engine.active.record.fileName }
@@ -52,18 +50,10 @@ final class WrittenLog {
   }
 
   private func settle() throws {
-    while true {
-      if let job = engine.nextJob(.writer, now: .zero) {
-        let before = activeName
-        try writer.run(job.steps)
-        engine.completed(job.id, nil, now: .zero)
-        rolls += activeName == before ? 0 : 1
-      } else if let job = engine.nextJob(.background, now: .zero) {
-        try background.run(job.steps)
-        engine.completed(job.id, nil, now: .zero)
-      } else {
-        return
-      }
+    var previous = activeName
+    while try driver.runNextJob(of: &engine) {
+      if activeName != previous { rolls += 1 }
+      previous = activeName
     }
   }
 }

@@ -13,8 +13,7 @@ import Testing
 final class EngineFixture {
   let disk: SimulatedDisk
   var engine: LogEngine
-  private var writer: DiskExecutor
-  private var background: DiskExecutor
+  private var driver: SynchronousDriver
 
   /// - Parameters:
   ///   - disk: holds a log that is recovered, or nothing yet.
@@ -31,8 +30,7 @@ final class EngineFixture {
     change(&options)
     let plan = try LogOpener.open(disk, options: options, seed: seed, reporter: .silent)
     engine = LogEngine(plan.opened, options: options, seed: seed + 1)
-    writer = DiskExecutor(directory: disk)
-    background = DiskExecutor(directory: disk)
+    driver = SynchronousDriver(directory: disk, onFailure: .abort)
   }
 
   func append(_ text: String) throws -> LogIndex {
@@ -56,22 +54,11 @@ final class EngineFixture {
 
   /// Carries out steps of a job that nobody reports.
   func run(_ steps: [DiskStep], _ lane: Lane) throws {
-    switch lane {
-    case .writer: try writer.run(steps)
-    case .background: try background.run(steps)
-    }
+    if let failure = driver.execute(steps, on: lane) { throw failure.error }
   }
 
   /// Carries out everything that there is to do.
   func settle(at now: Duration = .zero) throws {
-    while true {
-      if let job = engine.nextJob(.writer, now: now) {
-        try execute(job, .writer, at: now)
-      } else if let job = engine.nextJob(.background, now: now) {
-        try execute(job, .background, at: now)
-      } else {
-        return
-      }
-    }
+    while try driver.runNextJob(of: &engine, now: now) {}
   }
 }

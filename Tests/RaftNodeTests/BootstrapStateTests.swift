@@ -190,13 +190,8 @@ import Testing
       disk, options: options.engine, isMember: true, seed: 7, reporter: .silent)
     var engine = LogEngine(plan.opened, options: options.engine, seed: 8)
     let ticket = try engine.append([Bytes("an entry")]).ticket
-    var executor = DiskExecutor(directory: disk)
-    while engine.durableTicket < ticket {
-      let job = try #require(
-        engine.nextJob(.writer, now: .zero) ?? engine.nextJob(.background, now: .zero))
-      try executor.run(job.steps)
-      engine.completed(job.id, nil, now: .zero)
-    }
+    var driver = SynchronousDriver(directory: disk, onFailure: .abort)
+    try driver.run(&engine, untilDurable: ticket)
   }
 
   /// Nothing else says who the members are: a node that knew nobody would be one more that cannot vote.

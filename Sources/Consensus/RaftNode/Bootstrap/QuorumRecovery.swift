@@ -194,14 +194,14 @@ package struct QuorumRecovery: Sendable {
 /// The log of the new group while it is written, with nothing else going on.
 private struct QuorumRecoveryWriter: ~Copyable {
   private var engine: LogEngine
-  private var executor: DiskExecutor
+  private var driver: SynchronousDriver
   private let compression: Compression
 
   init(
     _ opened: OpenedLog, _ options: EngineOptions, in directory: any StorageDirectory, seed: UInt64
   ) {
     engine = LogEngine(opened, options: options, seed: seed)
-    executor = DiskExecutor(directory: directory)
+    driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
     compression = options.compression
   }
 
@@ -220,14 +220,6 @@ private struct QuorumRecoveryWriter: ~Copyable {
   /// Asks for something, and has it done.
   mutating func request(_ body: (inout LogEngine) throws(LogError) -> Ticket) throws {
     let ticket = try body(&engine)
-    while engine.durableTicket < ticket {
-      guard
-        let job = engine.nextJob(.writer, now: .zero) ?? engine.nextJob(.background, now: .zero)
-      else {
-        throw engine.takeFailures().first?.error ?? engine.poison
-          ?? LogError(.poisoned, "the new log does not go on")
-      }
-      engine.completed(job.id, executor.execute(job.steps), now: .zero)
-    }
+    try driver.run(&engine, untilDurable: ticket)
   }
 }

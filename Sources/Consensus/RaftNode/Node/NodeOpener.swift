@@ -167,18 +167,8 @@ package enum NodeOpener {
       engine.terms.term(at: position.index) != position.term
     else { return }
     let ticket = try engine.reset(after: position.index, of: position.term)
-    var executor = DiskExecutor(directory: directory)
-    while engine.durableTicket < ticket {
-      guard
-        let job = engine.nextJob(.writer, now: .zero) ?? engine.nextJob(.background, now: .zero)
-      else { throw LogError(.poisoned, "the log does not begin behind its snapshot") }
-      do throws(StorageError) {
-        try executor.run(job.steps)
-        engine.completed(job.id, nil, now: .zero)
-      } catch {
-        throw LogError(error)
-      }
-    }
+    var driver = SynchronousDriver(directory: directory, onFailure: .abort)
+    try driver.run(&engine, untilDurable: ticket)
   }
 
   /// The configuration before the log's first entry, and those in the log.

@@ -1,0 +1,28 @@
+import LogFormat
+import LogIO
+import LogStorage
+import SimulatedIO
+import Testing
+
+@Suite struct SynchronousDriverTests {
+  @Test func runsBothLanesUntilTheRequestIsDurable() throws {
+    let fixture = try EngineFixture()
+    var driver = SynchronousDriver(directory: fixture.disk, onFailure: .abort)
+    // A reset waits for the background lane to preallocate a segment.
+    let ticket = try fixture.engine.reset(after: 10, of: 1)
+    try driver.run(&fixture.engine, untilDurable: ticket)
+    #expect(fixture.engine.durableIndex == 10)
+  }
+
+  @Test(arguments: [SynchronousDriver.FailurePolicy.abort, .reportToEngine])
+  func failedJobFollowsThePolicy(policy: SynchronousDriver.FailurePolicy) throws {
+    let fixture = try EngineFixture()
+    var driver = SynchronousDriver(directory: fixture.disk, onFailure: policy)
+    try fixture.disk.remove(VoteFile.names[0])
+    let ticket = try fixture.engine.save(HardState(term: 1, vote: 1))
+    let error = #expect(throws: LogError.self) {
+      try driver.run(&fixture.engine, untilDurable: ticket)
+    }
+    #expect(error?.code == (policy == .abort ? .storage : .poisoned))
+  }
+}
