@@ -17,9 +17,8 @@ extension LogEngine {
         truncationHistory.note(after: cut)
       }
       for batch in write.batches { recent.append(batch.recent) }
-      writtenIndex = index
-      durableIndex = min(durableIndex, write.truncateAfter ?? index)
-      writtenTicket = tickets.upperBound
+      watermarks.didWriteEntries(through: index, truncatingAfter: write.truncateAfter)
+      watermarks.didWriteRequests(through: tickets.upperBound)
       if syncs { becomeDurable(through: appender.end.ordinal) } else { scheduleSync(now) }
       if case .always = options.syncMode { markerDeadline = now + options.markerDelay }
     case .marker(let write):
@@ -30,7 +29,7 @@ extension LogEngine {
     case .sync(let ordinal, let ticket):
       if ticket != nil { _ = queue.removeFirst() }
       if restarting == ticket { restarting = nil }
-      writtenTicket = ticket ?? writtenTicket
+      if let ticket { watermarks.didWriteRequests(through: ticket) }
       // What somebody may rely on now is vouched for in the modes that sync late, too.
       if !appender.isSynced { markerDeadline = now + options.markerDelay }
       becomeDurable(through: ordinal)
@@ -46,10 +45,8 @@ extension LogEngine {
       background.unsealed.removeAll { dropped.contains($0.record.uid) }
       recent.truncate(after: index)
       truncationHistory.note(after: index)
-      writtenIndex = index
-      durableIndex = min(durableIndex, index)
-      writtenTicket = ticket
-      durableTicket = ticket
+      watermarks.didTruncate(after: index)
+      watermarks.didPersistRequests(through: ticket)
       begin(record)
     case .restart(let record, let update, let ticket):
       _ = queue.removeFirst()
@@ -62,16 +59,13 @@ extension LogEngine {
       background.notes.superseded = []
       recent.truncate(after: 0)
       truncationHistory.note(after: 0)
-      writtenIndex = record.previousIndex
-      durableIndex = writtenIndex
-      writtenTicket = ticket
-      durableTicket = ticket
+      watermarks.didMoveEnd(to: record.previousIndex)
+      watermarks.didPersistRequests(through: ticket)
       begin(record)
     case .adopt(let record, let update, let ticket):
       _ = queue.removeFirst()
       adopted(record, update, now: now)
-      writtenTicket = ticket
-      durableTicket = ticket
+      watermarks.didPersistRequests(through: ticket)
     case .note(let update, let notes, let replacement):
       background.remove(notes)
       let damaged = manifest.segments.first { $0.uid == replacement }
@@ -85,7 +79,7 @@ extension LogEngine {
       background.unsealable.formIntersection(kept)
       install(update)
       terms.compact(through: index)
-      writtenTicket = ticket
+      watermarks.didWriteRequests(through: ticket)
       becomeDurable(through: appender.end.ordinal)
     case .hardState(let state, let mark, let generation, let ticket):
       _ = queue.removeFirst()
@@ -93,13 +87,12 @@ extension LogEngine {
       self.mark = mark
       voteGeneration = generation
       syncCount += 2
-      writtenTicket = ticket
-      if appender.isSynced { durableTicket = ticket }
+      watermarks.didWriteRequests(through: ticket)
+      if appender.isSynced { watermarks.didPersistRequests(through: ticket) }
     case .close(let update, let ticket):
       install(update)
       becomeDurable(through: appender.end.ordinal)
-      writtenTicket = ticket
-      durableTicket = ticket
+      watermarks.didPersistRequests(through: ticket)
       writer = .closed
     case .release:
       background.releasesReserve = false
@@ -111,8 +104,7 @@ extension LogEngine {
     if !appender.isSynced || options.syncMode == .always { syncCount += 1 }
     appender.commitSync(through: ordinal)
     guard appender.isSynced else { return }
-    durableIndex = writtenIndex
-    durableTicket = writtenTicket
+    watermarks.didSync()
     syncDeadline = nil
   }
 
@@ -144,8 +136,7 @@ extension LogEngine {
   /// The active segment has ended; its footer is written in the background.
   mutating func endActive() {
     appender.commitSync(through: appender.end.ordinal)
-    durableIndex = writtenIndex
-    durableTicket = writtenTicket
+    watermarks.didSync()
     syncDeadline = nil
     background.unsealed.append(UnsealedSegment(record: appender.record, footer: appender.footer))
   }

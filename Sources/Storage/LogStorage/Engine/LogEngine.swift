@@ -78,14 +78,7 @@ package struct LogEngine: ~Copyable {
   var compactingThrough: LogIndex = 0
 
   // What has been done.
-  /// The last index that is written, synced or not.
-  package internal(set) var writtenIndex: LogIndex
-  /// The last index that is on the disk.
-  package internal(set) var durableIndex: LogIndex
-  /// Every request up to here that did not fail is written.
-  package internal(set) var writtenTicket: Ticket = 0
-  /// Every request up to here that did not fail is on the disk.
-  package internal(set) var durableTicket: Ticket = 0
+  var watermarks: Watermarks
   var failures: [FailedRequests] = []
   /// Why the log answers nothing more.
   package internal(set) var poison: LogError?
@@ -120,8 +113,7 @@ package struct LogEngine: ~Copyable {
     random = SplitMix64(seed: seed)
     recent = TailCache(bytesMax: options.recentBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
-    writtenIndex = max(opened.active.end.index, terms.firstIndex - 1)
-    durableIndex = writtenIndex
+    watermarks = Watermarks(durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
     background.segmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
     // A short one was never finished, or is of another size: it is made anew.
     background.hasReserve = opened.reserveBytes == options.reserveBytes
@@ -139,6 +131,14 @@ package struct LogEngine: ~Copyable {
   /// The last index that was taken, written or not.
   package var lastIndex: LogIndex { terms.lastIndex }
   package var lastTerm: Term { terms.lastTerm }
+  /// The index of the last entry written, whether or not it is synced.
+  package var writtenIndex: LogIndex { watermarks.writtenIndex }
+  /// The index of the last entry synced.
+  package var durableIndex: LogIndex { watermarks.durableIndex }
+  /// Every request through this ticket is written, unless it failed.
+  package var writtenTicket: Ticket { watermarks.writtenTicket }
+  /// Every request through this ticket is durable, unless it failed.
+  package var durableTicket: Ticket { watermarks.durableTicket }
   /// False when so much waits for the disk that a caller should wait too.
   package var hasRoom: Bool { queue.pendingBytes < options.pendingBytesMax }
   /// True while a job of the writer is out.
@@ -532,11 +532,10 @@ package struct LogEngine: ~Copyable {
 
   func checkInvariants() {
     precondition(firstIndex <= durableIndex + 1, "the log begins behind what is durable")
-    precondition(durableIndex <= writtenIndex, "durable before it was written")
+    watermarks.checkInvariants()
     // A truncation lowers the last index when it is taken, the written one when it is done.
     let isSettled = queue.isEmpty && writer.isIdle && erasure == nil && poison == nil
     precondition(!isSettled || writtenIndex == lastIndex, "written and taken entries differ")
-    precondition(durableTicket <= writtenTicket, "durable before it was written")
     precondition(appender.durableOrdinal <= appender.end.ordinal, "durable past the end")
   }
 }

@@ -76,8 +76,7 @@ extension LogEngine {
     install(update)
     if !wasEmpty { endActive() }
     recent.truncate(after: 0)
-    writtenIndex = record.previousIndex
-    durableIndex = writtenIndex
+    watermarks.didMoveEnd(to: record.previousIndex)
     begin(record)
     // Another one may follow at once: no room is prepared for what others write.
     background.segmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
