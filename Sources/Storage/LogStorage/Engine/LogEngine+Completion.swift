@@ -81,11 +81,9 @@ extension LogEngine {
       terms.compact(through: index)
       watermarks.didWriteRequests(through: ticket)
       becomeDurable(through: appender.end.ordinal)
-    case .hardState(let state, let mark, let generation, let ticket):
+    case .hardState(let contents, let ticket):
       _ = queue.removeFirst()
-      hardState = state
-      self.mark = mark
-      voteGeneration = generation
+      hardStateStore.didStore(contents)
       syncCount += 2
       watermarks.didWriteRequests(through: ticket)
       if appender.isSynced { watermarks.didPersistRequests(through: ticket) }

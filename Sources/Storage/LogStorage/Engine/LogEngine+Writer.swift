@@ -50,8 +50,8 @@ extension LogEngine {
       if index == appender.end.index { return syncJob(ticket: ticket) }
       // Its replacement goes to the next segment, which begins where this one is cut here.
       return frameJob(needs: Layout.page, truncateAfter: index)
-    case .hardState(let state, let mark, let ticket):
-      return hardStateJob(state, mark, ticket)
+    case .hardState(let contents, let ticket):
+      return hardStateJob(contents, ticket)
     case .compact(let index, let ticket):
       return compactJob(through: index, ticket)
     case .restart(let index, let term, let ticket):
@@ -351,18 +351,12 @@ extension LogEngine {
     return start(.compact(update, through: index, ticket), sync + update.steps)
   }
 
-  private mutating func hardStateJob(
-    _ state: HardState, _ mark: LossRecord?, _ ticket: Ticket
-  ) -> DiskJob? {
-    let generation = voteGeneration + 1
-    let vote = VoteFile(
-      generation: generation, state: state, incarnation: manifest.incarnation, group: group,
-      mark: mark, isClusterMember: isClusterMember)
-    let bytes = vote.encoded()
-    let steps: [DiskStep] = VoteFile.names.flatMap { name -> [DiskStep] in
-      [.write(name, bytes, at: 0), .sync(name)]
-    }
-    return start(.hardState(state, mark, generation: generation, ticket), steps)
+  private mutating func hardStateJob(_ contents: HardStateStore.Contents, _ ticket: Ticket)
+    -> DiskJob?
+  {
+    let steps = hardStateStore.steps(
+      storing: contents, group: group, incarnation: manifest.incarnation)
+    return start(.hardState(contents, ticket), steps)
   }
 
   /// Closes once nothing is left in the background; "closed" is the last edit of a clean stop.

@@ -41,12 +41,7 @@ package struct LogEngine: ~Copyable {
   // What the disk is known to hold.
   package internal(set) var manifest: ManifestState
   var position: ManifestPosition
-  package internal(set) var hardState: HardState
-  /// Set while the directory may have lost something that it acknowledged.
-  package internal(set) var mark: LossRecord?
-  var voteGeneration: UInt64
-  /// True for the directory of a node of a group.
-  let isClusterMember: Bool
+  var hardStateStore: HardStateStore
   var appender: SegmentAppender
   var lastSequence: UInt64
   package let boot: Boot
@@ -71,9 +66,6 @@ package struct LogEngine: ~Copyable {
   var restarting: Ticket?
   /// The request to close, once there was one.
   var closing: Ticket?
-  /// What was asked last to be stored.
-  var requestedState: HardState
-  var requestedMark: LossRecord?
   /// The highest index that a waiting compaction removes.
   var compactingThrough: LogIndex = 0
 
@@ -101,12 +93,7 @@ package struct LogEngine: ~Copyable {
     self.options = options
     manifest = opened.manifest
     position = opened.manifestPosition
-    hardState = opened.hardState
-    voteGeneration = opened.voteGeneration
-    isClusterMember = opened.isClusterMember
-    requestedState = opened.hardState
-    mark = opened.mark
-    requestedMark = opened.mark
+    hardStateStore = HardStateStore(opened)
     appender = SegmentAppender(opened.active, group: opened.manifest.group)
     lastSequence = opened.lastSequence
     boot = opened.boot
@@ -139,6 +126,10 @@ package struct LogEngine: ~Copyable {
   package var writtenTicket: Ticket { watermarks.writtenTicket }
   /// Every request through this ticket is durable, unless it failed.
   package var durableTicket: Ticket { watermarks.durableTicket }
+  /// The durable term and vote.
+  package var hardState: HardState { hardStateStore.stored.hardState }
+  /// The durable loss record, which is set while this node may be missing acknowledged entries.
+  package var mark: LossRecord? { hardStateStore.stored.lossRecord }
   /// False when so much waits for the disk that a caller should wait too.
   package var hasRoom: Bool { queue.pendingBytes < options.pendingBytesMax }
   /// True while a job of the writer is out.
@@ -410,27 +401,18 @@ package struct LogEngine: ~Copyable {
   /// Stores term and vote, together.
   package mutating func save(_ state: HardState) throws(LogError) -> Ticket {
     try admit()
-    guard state.term >= requestedState.term else {
-      throw LogError(
-        .termRegressed, "storing term \(state.term) over term \(requestedState.term)")
-    }
-    guard state.term <= Layout.indexMax else {
-      throw LogError(.outOfRange, "term \(state.term) is more than a log may reach")
-    }
-    requestedState = state
-    return saveRequested()
+    return enqueue(try hardStateStore.request(state))
   }
 
   /// Stores that the directory may have lost something that it acknowledged, or that it has it back.
   package mutating func save(mark: LossRecord?) throws(LogError) -> Ticket {
     try admit()
-    requestedMark = mark
-    return saveRequested()
+    return enqueue(hardStateStore.request(lossRecord: mark))
   }
 
-  private mutating func saveRequested() -> Ticket {
+  private mutating func enqueue(_ contents: HardStateStore.Contents) -> Ticket {
     let ticket = ticket()
-    queue.append(.hardState(requestedState, requestedMark, ticket))
+    queue.append(.hardState(contents, ticket))
     return ticket
   }
 

@@ -93,7 +93,7 @@ enum PendingWrite {
   case batch(PendingBatch)
   indirect case ready(EncodedBatch, Ticket)
   case truncate(after: LogIndex, Ticket)
-  indirect case hardState(HardState, LossRecord?, Ticket)
+  indirect case hardState(HardStateStore.Contents, Ticket)
   case compact(through: LogIndex, Ticket)
   /// The log begins behind this entry, which a snapshot holds.
   indirect case restart(after: LogIndex, of: Term, Ticket)
@@ -105,7 +105,7 @@ enum PendingWrite {
   var tickets: ClosedRange<Ticket> {
     switch self {
     case .batch(let batch): batch.firstTicket...batch.lastTicket
-    case .truncate(_, let ticket), .ready(_, let ticket), .hardState(_, _, let ticket),
+    case .truncate(_, let ticket), .ready(_, let ticket), .hardState(_, let ticket),
       .compact(_, let ticket), .restart(_, _, let ticket), .adopt(_, let ticket),
       .sync(let ticket), .close(let ticket):
       ticket...ticket

@@ -35,7 +35,7 @@ indirect enum WriterWork {
   /// Seals and removals are noted, and which damaged segment another one takes the place of.
   case note(ManifestUpdate, PendingManifestChanges, UID?)
   case compact(ManifestUpdate, through: LogIndex, Ticket)
-  case hardState(HardState, LossRecord?, generation: UInt64, Ticket)
+  case hardState(HardStateStore.Contents, Ticket)
   case close(ManifestUpdate, Ticket)
   /// The reserve is given up for something that must not fail.
   case release

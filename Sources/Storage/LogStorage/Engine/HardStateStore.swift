@@ -1,0 +1,70 @@
+import LogFormat
+import LogIO
+import LogRecovery
+
+/// Tracks the hard state and the loss record, which share the two vote files.
+///
+/// Invariants:
+/// - The requested term never decreases.
+/// - `stored` changes only after both files are synced.
+/// - Each write has a higher generation than the last, so recovery can identify the newer copy.
+struct HardStateStore: ~Copyable {
+  /// The values that one write stores together.
+  struct Contents {
+    var hardState: HardState
+    var lossRecord: LossRecord?
+  }
+
+  /// The contents that are durable in both files.
+  private(set) var stored: Contents
+  /// The contents after all queued writes. A request changes one field and keeps the other.
+  private var requested: Contents
+  private var generation: UInt64
+  private let isClusterMember: Bool
+
+  init(_ opened: OpenedLog) {
+    let contents = Contents(hardState: opened.hardState, lossRecord: opened.mark)
+    stored = contents
+    requested = contents
+    generation = opened.voteGeneration
+    isClusterMember = opened.isClusterMember
+  }
+
+  /// Validates a new hard state and returns the contents to queue for writing.
+  mutating func request(_ state: HardState) throws(LogError) -> Contents {
+    guard state.term >= requested.hardState.term else {
+      throw LogError(
+        .termRegressed, "storing term \(state.term) over term \(requested.hardState.term)")
+    }
+    guard state.term <= Layout.indexMax else {
+      throw LogError(.outOfRange, "term \(state.term) is more than a log may reach")
+    }
+    requested.hardState = state
+    return requested
+  }
+
+  /// Sets or clears the loss record and returns the contents to queue for writing.
+  mutating func request(lossRecord: LossRecord?) -> Contents {
+    requested.lossRecord = lossRecord
+    return requested
+  }
+
+  /// Returns the steps that store `contents`. Only one such write may be in flight.
+  ///
+  /// The first copy is synced before the second is written, so a crash can tear at most one.
+  func steps(storing contents: Contents, group: UID, incarnation: UID) -> [DiskStep] {
+    let vote = VoteFile(
+      generation: generation + 1, state: contents.hardState, incarnation: incarnation, group: group,
+      mark: contents.lossRecord, isClusterMember: isClusterMember)
+    let bytes = vote.encoded()
+    return VoteFile.names.flatMap { name -> [DiskStep] in
+      [.write(name, bytes, at: 0), .sync(name)]
+    }
+  }
+
+  /// Records that `contents` are durable in both files.
+  mutating func didStore(_ contents: Contents) {
+    stored = contents
+    generation += 1
+  }
+}
