@@ -17,20 +17,6 @@ struct UnsealedSegment: Sendable {
   let footer: SegmentFooter
 }
 
-/// What a job of the background lane is for.
-indirect enum BackgroundWork {
-  case spare(PreallocatedSegment)
-  case seal(UID, SegmentSeal)
-  case remove([SegmentName])
-  case reserve
-  /// A damaged segment is kept for people, once another one has its place.
-  case quarantine(SegmentName)
-  /// The file that is to take the place of a damaged one.
-  case remake(UID)
-  /// What a failed attempt left is removed.
-  case clean([String])
-}
-
 /// What was done in the background and is to be noted in the manifest.
 struct PendingManifestChanges: Sendable {
   /// Ended segments that are sealed on the disk.
@@ -74,13 +60,8 @@ struct BackgroundState {
   var removing: [SegmentName] = []
   /// Names of files to remove after a failure.
   var debris: [String] = []
-  var hasReserve = false
-  /// True while the reserve is being given up for something that must not fail.
-  var releasesReserve = false
   /// What stood in the way of work that can wait, for people.
   var obstacles: [StorageError] = []
-  /// True when making the reserve failed; tried again after a compaction.
-  var reserveFailed = false
   /// True when the active segment may hold part of a batch that failed: the next one goes elsewhere.
   var isTainted = false
   /// True when the active segment is damaged: the log leaves it as soon as there is another one.
@@ -90,10 +71,9 @@ struct BackgroundState {
 
   var spareBytes: Int { spare?.bytes ?? 0 }
 
-  /// True as soon as the reserve takes room.
-  var takesReserve: Bool {
+  var isCreatingReserve: Bool {
     if case .busy(_, .reserve)? = current { return true }
-    return hasReserve
+    return false
   }
 
   /// True when the manifest has to be told of something.
@@ -142,8 +122,10 @@ extension LogEngine {
     if let (name, edit) = background.displaced.first { return quarantineJob(name, edit) }
     if background.spareWanted > 0, background.spare == nil { return spareJob() }
     if let job = sealJob() { return job }
-    return remakeJob() ?? reserveJob()
+    return remakeJob() ?? (wantsReserve ? start(reserve.creationTask) : nil)
   }
+
+  private mutating func start(_ task: BackgroundTask) -> DiskJob { start(task.work, task.steps) }
 
   private mutating func start(_ work: BackgroundWork, _ steps: [DiskStep]) -> DiskJob {
     let job = newJob(steps)
@@ -269,17 +251,8 @@ extension LogEngine {
 
   /// True when there is no reserve, and it can be made.
   var wantsReserve: Bool {
-    !background.hasReserve && !background.reserveFailed && !background.releasesReserve && !isClosing
-      && background.spareWanted == 0 && options.reserveBytes <= allowance
-  }
-
-  /// Keeps space aside, so that a full disk has room for a recovery and a compaction.
-  private mutating func reserveJob() -> DiskJob? {
-    guard wantsReserve else { return nil }
-    let name = DirectoryEvidence.Names.reserve
-    return start(
-      .reserve,
-      [.create(name, zeros: options.reserveBytes), .sync(name), .close(name), .syncDirectory(nil)])
+    reserve.needsCreation && !isClosing
+      && background.spareWanted == 0 && reserve.bytes <= allowance
   }
 
   /// Segments that a copy after a crash replaced are let go of once the log has gone on without them.
@@ -306,11 +279,11 @@ extension LogEngine {
     case .remove(let names):
       background.removing.removeAll { names.contains($0) }
       background.notes.forgotten += names
-      background.reserveFailed = options.reserveBytes == 0
+      reserve.resume()
       background.spareFailed = false
       background.sealFailed = false
     case .reserve:
-      background.hasReserve = true
+      reserve.didCreate()
     case .quarantine(let name):
       background.displaced.removeFirst()
       background.notes.forgotten.append(name)
@@ -346,8 +319,8 @@ extension LogEngine {
       if background.isSpareAwaited { failQueuedWrites(cause, []) }
       background.isSpareAwaited = false
     case .reserve:
-      background.debris.append(DirectoryEvidence.Names.reserve)
-      background.reserveFailed = true
+      background.debris.append(SpaceReserve.fileName)
+      reserve.didFailToCreate()
     case .seal:
       background.sealFailed = true
     case .remake(let uid): discard(uid)
@@ -369,7 +342,7 @@ extension LogEngine {
       }
       background.isSpareAwaited = false
     case .reserve:
-      background.reserveFailed = true
+      reserve.didFailToCreate()
     case .remove(let names):
       // The manifest goes on naming it as dropped: the next opening removes it. The others are tried
       // again without it.

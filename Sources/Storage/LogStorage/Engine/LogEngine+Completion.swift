@@ -93,8 +93,7 @@ extension LogEngine {
       watermarks.didPersistRequests(through: ticket)
       writer = .closed
     case .release:
-      background.releasesReserve = false
-      background.hasReserve = false
+      reserve.didRelease()
     }
   }
 
@@ -175,11 +174,11 @@ extension LogEngine {
       poison(cause)
       return
     }
-    if step.fileName == ManifestHeader.temporaryName, background.hasReserve {
+    if step.fileName == ManifestHeader.temporaryName, reserve.exists {
       // A manifest that is being rewritten may already be in one copy: this is carried through, with
       // the space that was kept for it.
       interrupted = work
-      background.releasesReserve = true
+      reserve.requestRelease()
       return
     }
     switch work {

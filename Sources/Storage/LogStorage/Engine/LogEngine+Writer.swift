@@ -14,7 +14,7 @@ extension LogEngine {
       self.erasure = nil
       return eraseJob(erasure.tickets, erasure.cause, frames: erasure.frames)
     }
-    if background.releasesReserve { return start(.release, releaseSteps()) }
+    if reserve.needsRelease { return start(.release, reserve.releaseSteps) }
     if let work = interrupted {
       interrupted = nil
       return start(work, work.update?.steps ?? [])
@@ -373,10 +373,4 @@ extension LogEngine {
     return start(.close(update, ticket), steps + update.steps)
   }
 
-  private func releaseSteps() -> [DiskStep] {
-    [
-      .remove(DirectoryEvidence.Names.reserve), .remove(ManifestHeader.temporaryName),
-      .syncDirectory(nil),
-    ]
-  }
 }

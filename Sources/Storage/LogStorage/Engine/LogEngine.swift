@@ -61,6 +61,7 @@ package struct LogEngine: ~Copyable {
   /// Work whose last steps are carried out again once the reserve is given up.
   var interrupted: WriterWork?
   var background = BackgroundState()
+  var reserve: SpaceReserve
   var random: SplitMix64
   /// The request to begin behind a snapshot, while it waits.
   var restarting: Ticket?
@@ -97,15 +98,12 @@ package struct LogEngine: ~Copyable {
     appender = SegmentAppender(opened.active, group: opened.manifest.group)
     lastSequence = opened.lastSequence
     boot = opened.boot
+    reserve = SpaceReserve(bytes: options.reserveBytes, existingBytes: opened.reserveBytes)
     random = SplitMix64(seed: seed)
     recent = TailCache(bytesMax: options.recentBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
     watermarks = Watermarks(durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
     background.segmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
-    // A short one was never finished, or is of another size: it is made anew.
-    background.hasReserve = opened.reserveBytes == options.reserveBytes
-    // A log that keeps no reserve never tries to make one.
-    background.reserveFailed = options.reserveBytes == 0
     // The opening removed these files; the manifest does not know yet.
     background.notes.forgotten = opened.removed
     precondition(terms.lastIndex == writtenIndex, "the term table does not reach the last entry")
@@ -141,7 +139,7 @@ package struct LogEngine: ~Copyable {
   package var diskBytes: Int {
     manifest.segments.reduce(0) { $0 + ($1.seal?.size ?? $1.capacity) }
       + background.spareBytes + 2 * position.fileBytes + 2 * Layout.voteFile
-      + (background.takesReserve ? options.reserveBytes : 0)
+      + (reserve.exists || background.isCreatingReserve ? reserve.bytes : 0)
   }
 
   /// Bytes of the segments that hold entries behind `index`.
@@ -464,7 +462,7 @@ package struct LogEngine: ~Copyable {
     switch lane {
     case .writer:
       return !queue.isEmpty || background.hasNotes || erasure != nil || interrupted != nil
-        || background.releasesReserve
+        || reserve.needsRelease
     case .background:
       return background.hasWork || (background.current == nil && wantsReserve && !isClosed)
     }

@@ -1,0 +1,26 @@
+import LogFormat
+import LogIO
+
+/// The purpose of a background job, which determines how the engine handles its result.
+indirect enum BackgroundWork {
+  /// Preallocates the next segment.
+  case spare(PreallocatedSegment)
+  /// Writes the footer of an ended segment.
+  case seal(UID, SegmentSeal)
+  /// Deletes segments that the manifest has dropped.
+  case remove([SegmentName])
+  /// Creates the reserve file.
+  case reserve
+  /// Moves a corrupt segment to the quarantine directory after it has been replaced.
+  case quarantine(SegmentName)
+  /// Writes the replacement for a corrupt segment.
+  case remake(UID)
+  /// Deletes leftover temporary files.
+  case clean([String])
+}
+
+/// A background job that has not been assigned an ID yet.
+struct BackgroundTask {
+  let work: BackgroundWork
+  let steps: [DiskStep]
+}
