@@ -48,18 +48,10 @@ struct BackgroundState {
   var unsealed: [UnsealedSegment] = []
   /// What takes the place of a damaged segment.
   var replacement: Replacement?
-  /// Damaged files that the log does without, and the edits that say so.
-  var displaced: [(name: SegmentName, edit: UInt64)] = []
-  /// How many of them may still be kept for people in this life: a disk that goes on rotting must not fill itself up.
-  var quarantineRoom = 8
   /// Segments whose files were gone when they were to be sealed.
   var unsealable: Set<UID> = []
   /// What the manifest does not know yet.
   var notes = PendingManifestChanges()
-  /// Dropped files that are still there.
-  var removing: [SegmentName] = []
-  /// Names of files to remove after a failure.
-  var debris: [String] = []
   /// What stood in the way of work that can wait, for people.
   var obstacles: [StorageError] = []
   /// True when the active segment may hold part of a batch that failed: the next one goes elsewhere.
@@ -84,10 +76,7 @@ struct BackgroundState {
 
   /// True when there is a job to take; whoever has damaged segments replaced asks anyway.
   var hasWork: Bool {
-    current == nil
-      && (!debris.isEmpty || !removing.isEmpty || !displaced.isEmpty
-        || (spareWanted > 0 && spare == nil)
-        || (!sealFailed && nextUnsealed != nil))
+    (spareWanted > 0 && spare == nil) || (!sealFailed && nextUnsealed != nil)
   }
 
   /// The next one that is to get its footer.
@@ -99,8 +88,7 @@ struct BackgroundState {
 
   /// True when nothing is left to do before a clean close.
   var isQuiet: Bool {
-    current == nil && (nextUnsealed == nil || sealFailed) && !hasNotes && removing.isEmpty
-      && displaced.isEmpty && debris.isEmpty
+    current == nil && (nextUnsealed == nil || sealFailed) && !hasNotes
   }
 
   /// The manifest knows these now; what was done in the meantime waits for the next edit.
@@ -116,10 +104,8 @@ struct BackgroundState {
 extension LogEngine {
   mutating func nextBackgroundJob() -> DiskJob? {
     guard background.current == nil, !isClosed else { return nil }
-    if !background.debris.isEmpty { return start(.clean(background.debris), cleanSteps()) }
-    // What is removed makes room for what is made.
-    if !background.removing.isEmpty { return removeJob() }
-    if let (name, edit) = background.displaced.first { return quarantineJob(name, edit) }
+    // Deletions come first because they free space for the other jobs.
+    if let task = cleaner.nextTask() { return start(task) }
     if background.spareWanted > 0, background.spare == nil { return spareJob() }
     if let job = sealJob() { return job }
     return remakeJob() ?? (wantsReserve ? start(reserve.creationTask) : nil)
@@ -131,10 +117,6 @@ extension LogEngine {
     let job = newJob(steps)
     background.current = .busy(job.id, work)
     return job
-  }
-
-  private func cleanSteps() -> [DiskStep] {
-    background.debris.map { .remove($0) } + [.syncDirectory(nil)]
   }
 
   // MARK: Spares
@@ -162,7 +144,7 @@ extension LogEngine {
       Layout.segmentHeader + bytes + Layout.page + SegmentFooter.size(termRuns: 3, batches: 2)
     if let spare = background.spare {
       if spare.bytes >= least { return spare }
-      background.debris.append(spare.name)
+      cleaner.delete(temporaryFile: spare.name)
       background.spare = nil
     }
     let allowance = frees ? max(allowance, Layout.pages(least)) : allowance
@@ -224,29 +206,12 @@ extension LogEngine {
       ])
   }
 
-  private mutating func removeJob() -> DiskJob {
-    let names = background.removing
-    return start(
-      .remove(names), names.map { .remove($0.description) } + [.syncDirectory(nil)])
-  }
-
   /// Makes the file of a new segment.
   private mutating func remakeJob() -> DiskJob? {
     guard let replacement = background.replacement, case .writing = replacement.stage else {
       return nil
     }
     return start(.remake(replacement.segment.record.uid), replacement.segment.writing)
-  }
-
-  private mutating func quarantineJob(_ name: SegmentName, _ edit: UInt64) -> DiskJob {
-    let quarantine = DirectoryEvidence.Names.quarantine
-    return start(
-      .quarantine(name),
-      [
-        .makeDirectory(quarantine),
-        .rename(name.description, to: "\(quarantine)/\(name).before-edit-\(edit)"),
-        .syncDirectory(quarantine), .syncDirectory(nil),
-      ])
   }
 
   /// True when there is no reserve, and it can be made.
@@ -277,7 +242,7 @@ extension LogEngine {
         background.notes.sealed.append((uid, seal))
       }
     case .remove(let names):
-      background.removing.removeAll { names.contains($0) }
+      cleaner.didDelete(segments: names)
       background.notes.forgotten += names
       reserve.resume()
       background.spareFailed = false
@@ -285,24 +250,22 @@ extension LogEngine {
     case .reserve:
       reserve.didCreate()
     case .quarantine(let name):
-      background.displaced.removeFirst()
+      cleaner.didQuarantine()
       background.notes.forgotten.append(name)
     case .remake(let uid):
       if background.replacement?.segment.record.uid == uid {
         background.replacement?.stage = .written
       }
     case .clean(let names):
-      background.debris.removeAll { names.contains($0) }
+      cleaner.didDelete(temporaryFiles: names)
     }
   }
 
   mutating func failed(_ work: BackgroundWork, _ failure: StepFailure) {
     let error = failure.error
     let cause = LogError(writing: error)
-    if case .quarantine(let name) = work, error.hadNoEffect || cause.code == .diskFull {
-      // Evidence is not worth a stop: it goes like whatever else the log has let go of.
-      background.displaced.removeFirst()
-      background.removing.append(name)
+    if case .quarantine = work, error.hadNoEffect || cause.code == .diskFull {
+      cleaner.didFailToQuarantine()
       return
     }
     if error.hadNoEffect, tolerateFailure(work, failure) { return }
@@ -312,14 +275,14 @@ extension LogEngine {
     }
     switch work {
     case .spare(let spare):
-      background.debris.append(spare.name)
+      cleaner.delete(temporaryFile: spare.name)
       background.spareWanted = 0
       background.spareFailed = true
       // Made ahead of need, it is no loss yet: the active segment still has room.
       if background.isSpareAwaited { failQueuedWrites(cause, []) }
       background.isSpareAwaited = false
     case .reserve:
-      background.debris.append(SpaceReserve.fileName)
+      cleaner.delete(temporaryFile: SpaceReserve.fileName)
       reserve.didFailToCreate()
     case .seal:
       background.sealFailed = true
@@ -344,13 +307,9 @@ extension LogEngine {
     case .reserve:
       reserve.didFailToCreate()
     case .remove(let names):
-      // The manifest goes on naming it as dropped: the next opening removes it. The others are tried
-      // again without it.
-      let obstructed = names.filter { $0.description == failure.step.fileName }
-      background.removing.removeAll { (obstructed.isEmpty ? names : obstructed).contains($0) }
+      cleaner.didFailToDelete(segments: names, at: failure.step)
     case .clean(let names):
-      let obstructed = names.filter { $0 == failure.step.fileName }
-      background.debris.removeAll { (obstructed.isEmpty ? names : obstructed).contains($0) }
+      cleaner.didFailToDelete(temporaryFiles: names, at: failure.step)
     // The damaged one is still there, and whoever looked at it does so again.
     case .remake(let uid): discard(uid)
     case .seal(let uid, _):

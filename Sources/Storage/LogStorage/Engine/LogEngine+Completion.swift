@@ -115,7 +115,7 @@ extension LogEngine {
     let gone = update.state.dropped.filter { !manifest.dropped.contains($0) }
     manifest = update.state
     position = update.position
-    background.removing += gone
+    cleaner.delete(segments: gone)
     syncCount += 2
   }
 
@@ -124,10 +124,7 @@ extension LogEngine {
     background.replacement = nil
     background.unsealed.removeAll { $0.record.uid == damaged.uid }
     background.unsealable.remove(damaged.uid)
-    guard background.quarantineRoom > 0 else { return }
-    background.quarantineRoom -= 1
-    background.removing.removeAll { $0 == damaged.name }
-    background.displaced.append((damaged.name, position.number))
+    cleaner.quarantine(damaged.name, replacedByEdit: position.number)
   }
 
   /// The active segment has ended; its footer is written in the background.
@@ -156,7 +153,7 @@ extension LogEngine {
     {
       // Nothing has the segment's name that is the log's, and no edit names it: the next attempt takes
       // the next number.
-      background.debris.append(spare.name)
+      cleaner.delete(temporaryFile: spare.name)
       background.spare = nil
       failQueuedWrites(LogError(obstructed: error, name: record.fileName), [])
       return
@@ -194,7 +191,7 @@ extension LogEngine {
         return
       }
       // The spare did not get its name: it is no part of the log, and is made anew.
-      background.debris.append(spare.name)
+      cleaner.delete(temporaryFile: spare.name)
       background.spare = nil
       failQueuedWrites(cause, [])
     case .note, .compact, .close, .hardState, .sync, .release, .erase:

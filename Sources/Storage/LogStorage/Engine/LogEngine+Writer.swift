@@ -364,10 +364,10 @@ extension LogEngine {
     background.spareWanted = 0
     discard()
     if let spare = background.spare {
-      background.debris.append(spare.name)
+      cleaner.delete(temporaryFile: spare.name)
       background.spare = nil
     }
-    guard background.isQuiet else { return nil }
+    guard background.isQuiet, !cleaner.hasWork else { return nil }
     let steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
     let update = update([.closed(appender.record.uid, ordinal: appender.end.ordinal)])
     return start(.close(update, ticket), steps + update.steps)

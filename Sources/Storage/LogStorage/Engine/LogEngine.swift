@@ -62,6 +62,7 @@ package struct LogEngine: ~Copyable {
   var interrupted: WriterWork?
   var background = BackgroundState()
   var reserve: SpaceReserve
+  var cleaner = FileCleaner()
   var random: SplitMix64
   /// The request to begin behind a snapshot, while it waits.
   var restarting: Ticket?
@@ -464,7 +465,8 @@ package struct LogEngine: ~Copyable {
       return !queue.isEmpty || background.hasNotes || erasure != nil || interrupted != nil
         || reserve.needsRelease
     case .background:
-      return background.hasWork || (background.current == nil && wantsReserve && !isClosed)
+      guard background.current == nil else { return false }
+      return cleaner.hasWork || background.hasWork || (wantsReserve && !isClosed)
     }
   }
 

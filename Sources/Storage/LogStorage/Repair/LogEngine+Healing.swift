@@ -109,7 +109,7 @@ extension LogEngine {
   /// It is not, or is not needed.
   package mutating func discard() {
     guard let replacement = background.replacement.take() else { return }
-    background.debris.append(replacement.segment.temporaryName)
+    cleaner.delete(temporaryFile: replacement.segment.temporaryName)
   }
 
   /// What the next edit says of it; nil if there is none. The log may have been cut off in the damaged one since, or have

@@ -1,0 +1,94 @@
+import LogFormat
+import LogIO
+import LogRecovery
+
+/// Deletes or quarantines files that are no longer part of the log.
+///
+/// A file stays scheduled until the result of its job is reported, and more files may be scheduled
+/// in the meantime.
+///
+/// Invariant: a segment is scheduled only after the manifest edit that drops it is durable.
+struct FileCleaner: ~Copyable {
+  private var temporaryFiles: [String] = []
+  private var droppedSegments: [SegmentName] = []
+  /// Segments to quarantine, oldest first, with the number of the edit that replaced each.
+  private var corruptSegments: [(name: SegmentName, edit: UInt64)] = []
+  /// Limits quarantined files per boot, so that recurring corruption cannot fill the disk.
+  private var quarantineSlots = 8
+
+  var hasWork: Bool {
+    !temporaryFiles.isEmpty || !droppedSegments.isEmpty || !corruptSegments.isEmpty
+  }
+
+  // MARK: Scheduling
+
+  mutating func delete(temporaryFile name: String) { temporaryFiles.append(name) }
+
+  mutating func delete(segments names: [SegmentName]) { droppedSegments += names }
+
+  /// Keeps a segment that is scheduled for deletion for diagnosis instead, if the limit allows.
+  mutating func quarantine(_ name: SegmentName, replacedByEdit edit: UInt64) {
+    guard quarantineSlots > 0 else { return }
+    quarantineSlots -= 1
+    droppedSegments.removeAll { $0 == name }
+    corruptSegments.append((name, edit))
+  }
+
+  func nextTask() -> BackgroundTask? {
+    if !temporaryFiles.isEmpty {
+      return BackgroundTask(
+        work: .clean(temporaryFiles),
+        steps: temporaryFiles.map { .remove($0) } + [.syncDirectory(nil)])
+    }
+    if !droppedSegments.isEmpty {
+      return BackgroundTask(
+        work: .remove(droppedSegments),
+        steps: droppedSegments.map { .remove($0.description) } + [.syncDirectory(nil)])
+    }
+    guard let (name, edit) = corruptSegments.first else { return nil }
+    let directory = DirectoryEvidence.Names.quarantine
+    return BackgroundTask(
+      work: .quarantine(name),
+      steps: [
+        .makeDirectory(directory),
+        .rename(name.description, to: "\(directory)/\(name).before-edit-\(edit)"),
+        .syncDirectory(directory), .syncDirectory(nil),
+      ])
+  }
+
+  // MARK: Results
+
+  mutating func didDelete(temporaryFiles names: [String]) {
+    temporaryFiles.removeAll { names.contains($0) }
+  }
+
+  mutating func didDelete(segments names: [SegmentName]) {
+    droppedSegments.removeAll { names.contains($0) }
+  }
+
+  mutating func didQuarantine() { corruptSegments.removeFirst() }
+
+  /// Gives up on the file that `step` could not delete. The others are retried.
+  mutating func didFailToDelete(temporaryFiles names: [String], at step: DiskStep) {
+    let abandoned = Self.files(among: names, affectedBy: step)
+    temporaryFiles.removeAll { abandoned.contains($0) }
+  }
+
+  /// Gives up on the segment that `step` could not delete. The others are retried.
+  ///
+  /// The manifest still lists the segment as dropped, so the next recovery deletes it.
+  mutating func didFailToDelete(segments names: [SegmentName], at step: DiskStep) {
+    let abandoned = Self.files(among: names.map(\.description), affectedBy: step)
+    droppedSegments.removeAll { abandoned.contains($0.description) }
+  }
+
+  /// Deletes the segment instead: keeping it for diagnosis is not worth stopping the log.
+  mutating func didFailToQuarantine() {
+    droppedSegments.append(corruptSegments.removeFirst().name)
+  }
+
+  /// A failed step on the directory affects every file of the job.
+  private static func files(among names: [String], affectedBy step: DiskStep) -> [String] {
+    step.fileName.map { [$0] } ?? names
+  }
+}
