@@ -1,6 +1,5 @@
 // The background lane: spares ahead of need, footers of ended segments, removal of dropped files.
 
-import LogBuffers
 import LogFormat
 package import LogIO
 import LogRecovery
@@ -9,12 +8,6 @@ import LogRecovery
 struct PreallocatedSegment: Hashable, Sendable {
   let name: String
   let bytes: Int
-}
-
-/// A segment that has ended, and what will seal it.
-struct UnsealedSegment: Sendable {
-  let record: SegmentRecord
-  let footer: SegmentFooter
 }
 
 /// What was done in the background and is to be noted in the manifest.
@@ -44,12 +37,8 @@ struct BackgroundState {
   var nextSpareNumber: UInt64 = 1
   /// The size of the next segment.
   var segmentBytes = 0
-  /// Ended segments, oldest first; the ones without a seal on the disk.
-  var unsealed: [UnsealedSegment] = []
   /// What takes the place of a damaged segment.
   var replacement: Replacement?
-  /// Segments whose files were gone when they were to be sealed.
-  var unsealable: Set<UID> = []
   /// What the manifest does not know yet.
   var notes = PendingManifestChanges()
   /// What stood in the way of work that can wait, for people.
@@ -58,8 +47,6 @@ struct BackgroundState {
   var isTainted = false
   /// True when the active segment is damaged: the log leaves it as soon as there is another one.
   var isLeft = false
-  /// The seal that could not be written for want of space.
-  var sealFailed = false
 
   var spareBytes: Int { spare?.bytes ?? 0 }
 
@@ -76,25 +63,17 @@ struct BackgroundState {
 
   /// True when there is a job to take; whoever has damaged segments replaced asks anyway.
   var hasWork: Bool {
-    (spareWanted > 0 && spare == nil) || (!sealFailed && nextUnsealed != nil)
-  }
-
-  /// The next one that is to get its footer.
-  var nextUnsealed: UnsealedSegment? {
-    guard !unsealed.isEmpty else { return nil }
-    let done = unsealable.union(notes.sealed.map(\.uid))
-    return unsealed.first { !done.contains($0.record.uid) }
+    spareWanted > 0 && spare == nil
   }
 
   /// True when nothing is left to do before a clean close.
   var isQuiet: Bool {
-    current == nil && (nextUnsealed == nil || sealFailed) && !hasNotes
+    current == nil && !hasNotes
   }
 
   /// The manifest knows these now; what was done in the meantime waits for the next edit.
   mutating func remove(_ noted: PendingManifestChanges) {
     let done = Set(noted.sealed.map(\.uid))
-    unsealed.removeAll { done.contains($0.record.uid) }
     notes.sealed.removeAll { done.contains($0.uid) }
     notes.forgotten.removeAll { noted.forgotten.contains($0) }
     notes.superseded.removeAll { noted.superseded.contains($0) }
@@ -107,7 +86,7 @@ extension LogEngine {
     // Deletions come first because they free space for the other jobs.
     if let task = cleaner.nextTask() { return start(task) }
     if background.spareWanted > 0, background.spare == nil { return spareJob() }
-    if let job = sealJob() { return job }
+    if let task = sealer.nextTask(group: group) { return start(task) }
     return remakeJob() ?? (wantsReserve ? start(reserve.creationTask) : nil)
   }
 
@@ -193,19 +172,6 @@ extension LogEngine {
 
   // MARK: Seals, removals, reserve
 
-  private mutating func sealJob() -> DiskJob? {
-    guard !background.sealFailed, let segment = background.nextUnsealed else { return nil }
-    let name = segment.record.fileName
-    let footer = segment.footer.encoded(header: segment.record.header(group: group))
-    let size = segment.footer.offset + footer.count
-    return start(
-      .seal(segment.record.uid, SegmentSeal(size: size, digest: segment.footer.digest)),
-      [
-        .write(name, footer, at: segment.footer.offset), .sync(name),
-        .truncate(name, to: size), .sync(name), .close(name),
-      ])
-  }
-
   /// Makes the file of a new segment.
   private mutating func remakeJob() -> DiskJob? {
     guard let replacement = background.replacement, case .writing = replacement.stage else {
@@ -238,7 +204,7 @@ extension LogEngine {
       background.isSpareAwaited = false
       background.spareFailed = false
     case .seal(let uid, let seal):
-      if background.unsealed.contains(where: { $0.record.uid == uid }) {
+      if sealer.didWriteFooter(of: uid) {
         background.notes.sealed.append((uid, seal))
       }
     case .remove(let names):
@@ -246,7 +212,7 @@ extension LogEngine {
       background.notes.forgotten += names
       reserve.resume()
       background.spareFailed = false
-      background.sealFailed = false
+      sealer.resume()
     case .reserve:
       reserve.didCreate()
     case .quarantine(let name):
@@ -285,7 +251,7 @@ extension LogEngine {
       cleaner.delete(temporaryFile: SpaceReserve.fileName)
       reserve.didFailToCreate()
     case .seal:
-      background.sealFailed = true
+      sealer.didRunOutOfSpace()
     case .remake(let uid): discard(uid)
     case .remove, .clean, .quarantine:
       poison(LogError(poisoning: error))
@@ -313,9 +279,8 @@ extension LogEngine {
     // The damaged one is still there, and whoever looked at it does so again.
     case .remake(let uid): discard(uid)
     case .seal(let uid, _):
-      // It has lost its name: whoever looks at the log finds out, and asks others for all of it.
       guard error.isNotFound else { return false }
-      background.unsealable.insert(uid)
+      sealer.didFindFileMissing(uid)
     case .quarantine: return false
     }
     background.obstacles.append(error)

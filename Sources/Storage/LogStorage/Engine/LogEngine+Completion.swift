@@ -40,9 +40,7 @@ extension LogEngine {
       begin(record)
     case .cut(let record, let update, let index, let ticket):
       _ = queue.removeFirst()
-      let dropped = Set(manifest.segments.map(\.uid)).subtracting(update.state.segments.map(\.uid))
       install(update)
-      background.unsealed.removeAll { dropped.contains($0.record.uid) }
       recent.truncate(after: index)
       truncationHistory.note(after: index)
       watermarks.didTruncate(after: index)
@@ -53,8 +51,6 @@ extension LogEngine {
       restarting = nil
       install(update)
       terms = Self.terms(manifest, nil)
-      background.unsealed = []
-      background.unsealable = []
       background.notes.sealed = []
       background.notes.superseded = []
       recent.truncate(after: 0)
@@ -74,9 +70,6 @@ extension LogEngine {
     case .compact(let update, let index, let ticket):
       _ = queue.removeFirst()
       if restarting == ticket { restarting = nil }
-      let kept = Set(update.state.segments.map(\.uid))
-      background.unsealed.removeAll { !kept.contains($0.record.uid) }
-      background.unsealable.formIntersection(kept)
       install(update)
       terms.compact(through: index)
       watermarks.didWriteRequests(through: ticket)
@@ -116,14 +109,13 @@ extension LogEngine {
     manifest = update.state
     position = update.position
     cleaner.delete(segments: gone)
+    sealer.didCommit(update.state)
     syncCount += 2
   }
 
   /// Another one has the place of this segment: its file is kept for people, unless that is one of very many.
   private mutating func displace(_ damaged: SegmentRecord) {
     background.replacement = nil
-    background.unsealed.removeAll { $0.record.uid == damaged.uid }
-    background.unsealable.remove(damaged.uid)
     cleaner.quarantine(damaged.name, replacedByEdit: position.number)
   }
 
@@ -132,7 +124,7 @@ extension LogEngine {
     appender.commitSync(through: appender.end.ordinal)
     watermarks.didSync()
     syncDeadline = nil
-    background.unsealed.append(UnsealedSegment(record: appender.record, footer: appender.footer))
+    sealer.enqueue(appender.record, footer: appender.footer)
   }
 
   mutating func begin(_ record: SegmentRecord) {

@@ -367,7 +367,7 @@ extension LogEngine {
       cleaner.delete(temporaryFile: spare.name)
       background.spare = nil
     }
-    guard background.isQuiet, !cleaner.hasWork else { return nil }
+    guard background.isQuiet, !sealer.hasWork, !cleaner.hasWork else { return nil }
     let steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
     let update = update([.closed(appender.record.uid, ordinal: appender.end.ordinal)])
     return start(.close(update, ticket), steps + update.steps)

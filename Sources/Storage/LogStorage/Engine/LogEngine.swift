@@ -62,6 +62,7 @@ package struct LogEngine: ~Copyable {
   var interrupted: WriterWork?
   var background = BackgroundState()
   var reserve: SpaceReserve
+  var sealer = SegmentSealer()
   var cleaner = FileCleaner()
   var random: SplitMix64
   /// The request to begin behind a snapshot, while it waits.
@@ -181,7 +182,7 @@ package struct LogEngine: ~Copyable {
   /// The batches of a segment that is not sealed yet; nil when its file's footer says it.
   package func batches(of uid: UID) -> [BatchLocation]? {
     if uid == appender.record.uid { return appender.batches }
-    return background.unsealed.first { $0.record.uid == uid }?.footer.batches
+    return sealer.batches(of: uid)
   }
 
   // MARK: Requests
@@ -466,7 +467,7 @@ package struct LogEngine: ~Copyable {
         || reserve.needsRelease
     case .background:
       guard background.current == nil else { return false }
-      return cleaner.hasWork || background.hasWork || (wantsReserve && !isClosed)
+      return cleaner.hasWork || background.hasWork || sealer.hasWork || (wantsReserve && !isClosed)
     }
   }
 

@@ -64,7 +64,7 @@ extension LogEngine {
       return appender.isSynced && !background.isLeft ? (record, appender.end, first) : nil
     }
     guard let end = record.end, manifest.needs(record),
-      record.seal != nil || record.isCut || background.unsealable.contains(uid)
+      record.seal != nil || record.isCut || sealer.isFileMissing(uid)
     else { return nil }
     return (record, end, first)
   }
