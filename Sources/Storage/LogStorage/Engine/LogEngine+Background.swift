@@ -10,18 +10,6 @@ struct PreallocatedSegment: Hashable, Sendable {
   let bytes: Int
 }
 
-/// What was done in the background and is to be noted in the manifest.
-struct PendingManifestChanges: Sendable {
-  /// Ended segments that are sealed on the disk.
-  var sealed: [(uid: UID, seal: SegmentSeal)] = []
-  /// Dropped files that are gone.
-  var forgotten: [SegmentName] = []
-  /// Segments that hold nothing of the log any more.
-  var superseded: [UID] = []
-
-  var isEmpty: Bool { sealed.isEmpty && forgotten.isEmpty && superseded.isEmpty }
-}
-
 struct BackgroundState {
   enum Current { case busy(JobID, BackgroundWork) }
 
@@ -39,8 +27,6 @@ struct BackgroundState {
   var segmentBytes = 0
   /// What takes the place of a damaged segment.
   var replacement: Replacement?
-  /// What the manifest does not know yet.
-  var notes = PendingManifestChanges()
   /// What stood in the way of work that can wait, for people.
   var obstacles: [StorageError] = []
   /// True when the active segment may hold part of a batch that failed: the next one goes elsewhere.
@@ -55,29 +41,11 @@ struct BackgroundState {
     return false
   }
 
-  /// True when the manifest has to be told of something.
-  var hasNotes: Bool {
-    if case .approved? = replacement?.stage { return true }
-    return !notes.isEmpty
-  }
-
   /// True when there is a job to take; whoever has damaged segments replaced asks anyway.
   var hasWork: Bool {
     spareWanted > 0 && spare == nil
   }
 
-  /// True when nothing is left to do before a clean close.
-  var isQuiet: Bool {
-    current == nil && !hasNotes
-  }
-
-  /// The manifest knows these now; what was done in the meantime waits for the next edit.
-  mutating func remove(_ noted: PendingManifestChanges) {
-    let done = Set(noted.sealed.map(\.uid))
-    notes.sealed.removeAll { done.contains($0.uid) }
-    notes.forgotten.removeAll { noted.forgotten.contains($0) }
-    notes.superseded.removeAll { noted.superseded.contains($0) }
-  }
 }
 
 extension LogEngine {
@@ -131,9 +99,10 @@ extension LogEngine {
     while size > allowance, size > Layout.pages(least) { size = max(size / 2, Layout.pages(least)) }
     guard size <= allowance else {
       // What a crash left behind makes room first, if the log has gone on without it.
-      if appender.durableOrdinal > appender.record.durableThrough {
-        dropSuperseded()
-        if !background.notes.superseded.isEmpty { return nil }
+      if appender.durableOrdinal > appender.record.durableThrough,
+        manifestWriter.dropSupersededSegments()
+      {
+        return nil
       }
       background.spareWanted = 0
       background.isSpareAwaited = false
@@ -186,14 +155,6 @@ extension LogEngine {
       && background.spareWanted == 0 && reserve.bytes <= allowance
   }
 
-  /// Segments that a copy after a crash replaced are let go of once the log has gone on without them.
-  mutating func dropSuperseded() {
-    let empty = manifest.segments.dropLast().filter {
-      $0.isCut && $0.end?.index == $0.previousIndex
-    }
-    background.notes.superseded = empty.map(\.uid)
-  }
-
   // MARK: Completion
 
   mutating func finished(_ work: BackgroundWork) {
@@ -205,11 +166,11 @@ extension LogEngine {
       background.spareFailed = false
     case .seal(let uid, let seal):
       if sealer.didWriteFooter(of: uid) {
-        background.notes.sealed.append((uid, seal))
+        manifestWriter.recordSeal(seal, of: uid)
       }
     case .remove(let names):
       cleaner.didDelete(segments: names)
-      background.notes.forgotten += names
+      manifestWriter.recordDeletion(of: names)
       reserve.resume()
       background.spareFailed = false
       sealer.resume()
@@ -217,7 +178,7 @@ extension LogEngine {
       reserve.didCreate()
     case .quarantine(let name):
       cleaner.didQuarantine()
-      background.notes.forgotten.append(name)
+      manifestWriter.recordDeletion(of: [name])
     case .remake(let uid):
       if background.replacement?.segment.record.uid == uid {
         background.replacement?.stage = .written

@@ -51,8 +51,7 @@ extension LogEngine {
       restarting = nil
       install(update)
       terms = Self.terms(manifest, nil)
-      background.notes.sealed = []
-      background.notes.superseded = []
+      manifestWriter.didResetLog()
       recent.truncate(after: 0)
       truncationHistory.note(after: 0)
       watermarks.didMoveEnd(to: record.previousIndex)
@@ -62,8 +61,7 @@ extension LogEngine {
       _ = queue.removeFirst()
       adopted(record, update, now: now)
       watermarks.didPersistRequests(through: ticket)
-    case .note(let update, let notes, let replacement):
-      background.remove(notes)
+    case .note(let update, let replacement):
       let damaged = manifest.segments.first { $0.uid == replacement }
       install(update)
       if let damaged { displace(damaged) }
@@ -105,10 +103,8 @@ extension LogEngine {
   }
 
   mutating func install(_ update: ManifestUpdate) {
-    let gone = update.state.dropped.filter { !manifest.dropped.contains($0) }
-    manifest = update.state
-    position = update.position
-    cleaner.delete(segments: gone)
+    let dropped = manifestWriter.commit(update)
+    cleaner.delete(segments: dropped)
     sealer.didCommit(update.state)
     syncCount += 2
   }
@@ -116,7 +112,7 @@ extension LogEngine {
   /// Another one has the place of this segment: its file is kept for people, unless that is one of very many.
   private mutating func displace(_ damaged: SegmentRecord) {
     background.replacement = nil
-    cleaner.quarantine(damaged.name, replacedByEdit: position.number)
+    cleaner.quarantine(damaged.name, replacedByEdit: manifestWriter.editNumber)
   }
 
   /// The active segment has ended; its footer is written in the background.
@@ -133,7 +129,7 @@ extension LogEngine {
     background.isTainted = false
     background.isLeft = false
     background.segmentBytes = min(segmentBytesMax, background.segmentBytes * 4)
-    dropSuperseded()
+    manifestWriter.dropSupersededSegments()
   }
 
   // MARK: Failure
@@ -151,7 +147,7 @@ extension LogEngine {
       return
     }
     let cause = LogError(writing: error)
-    if case .note(_, _, _?) = work, case .rename(let source, _) = step,
+    if case .note(_, _?) = work, case .rename(let source, _) = step,
       let replacement = background.replacement,
       source == replacement.segment.temporaryName,
       error.hadNoEffect || cause.code == .diskFull

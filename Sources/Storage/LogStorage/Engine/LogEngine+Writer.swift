@@ -85,14 +85,14 @@ extension LogEngine {
       let framed = batch.finish(options.compression)
       last = framed.lastIndex
       write = appender.frame(
-        framed, truncateAfter: truncateAfter, manifestEdit: position.number)
+        framed, truncateAfter: truncateAfter, manifestEdit: manifestWriter.editNumber)
     case .ready(let ready, _):
       last = ready.last
       write = appender.frame(
         ready.framed(), from: ready.first, truncateAfter: truncateAfter,
-        manifestEdit: position.number)
+        manifestEdit: manifestWriter.editNumber)
     default:
-      write = appender.frameTruncation(after: last, manifestEdit: position.number)
+      write = appender.frameTruncation(after: last, manifestEdit: manifestWriter.editNumber)
     }
     if let more = frameMore(behind: write) {
       (write, last) = (more.write, more.write.end.index)
@@ -125,7 +125,8 @@ extension LogEngine {
       _ = queue.removeFirst()
       writes.append(
         appender.frame(
-          ready.framed(), from: ready.first, truncateAfter: nil, manifestEdit: position.number,
+          ready.framed(), from: ready.first, truncateAfter: nil,
+          manifestEdit: manifestWriter.editNumber,
           behind: writes.last))
       last = ticket
     }
@@ -154,7 +155,7 @@ extension LogEngine {
     markerDeadline = nil
     guard appender.bytesFreeForMarker >= Layout.page, appender.isSynced, !background.isTainted
     else { return nil }
-    let write = appender.frameMarker(manifestEdit: position.number)
+    let write = appender.frameMarker(manifestEdit: manifestWriter.editNumber)
     let file = appender.fileName
     return start(
       .marker(write), [.write(file, write.bytes, at: write.offset), .sync(file)])
@@ -173,7 +174,7 @@ extension LogEngine {
     guard let spare = takeSpare(needs: bytes) else { return noteJob() }
     let record = newRecord(
       firstIndex: appender.end.index + 1, previousTerm: appender.end.term, capacity: spare.bytes)
-    let update = update([
+    let update = manifestWriter.prepare([
       .ended(appender.record.uid, appender.end, isCut: false), .added(record),
     ])
     var steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
@@ -211,7 +212,7 @@ extension LogEngine {
     }
     let record = newRecord(firstIndex: index + 1, previousTerm: term, capacity: spare.bytes)
     changes.append(.added(record))
-    let update = update(changes)
+    let update = manifestWriter.prepare(changes)
     return start(
       .cut(record, update, after: index, ticket),
       activation(of: spare, as: record) + [.close(appender.fileName)] + update.steps)
@@ -226,7 +227,7 @@ extension LogEngine {
     if holds(index, of: term) { return compactJob(through: index, ticket) }
     guard let spare = takeSpare(needs: Layout.page, frees: true) else { return noteJob() }
     let record = newRecord(firstIndex: index + 1, previousTerm: term, capacity: spare.bytes)
-    let update = update(
+    let update = manifestWriter.prepare(
       [.first(index + 1, previousTerm: term)] + manifest.segments.map { .dropped($0.uid) }
         + [.added(record)])
     return start(
@@ -276,53 +277,20 @@ extension LogEngine {
 
   // MARK: Manifest and votes
 
-  /// The manifest after `changes`, and the steps that make it so.
-  func update(_ changes: [ManifestChange]) -> ManifestUpdate {
-    var state = manifest
-    for change in changes {
-      do {
-        try state.apply(change)
-      } catch {
-        preconditionFailure("the engine made an edit that its manifest refuses: \(error)")
-      }
-    }
-    let number = position.number + 1
-    let edit = ManifestEdit(number: number, changes: changes)
-      .encoded(previousChecksum: position.checksum)
-    guard position.end + edit.bytes.count <= position.fileBytes else {
-      var opening = RecoveryOptions()
-      opening.manifestRoom = options.manifestRoom
-      let (image, position) = RecoveryPlan.manifestImage(state, number: number, opening)
-      return ManifestUpdate(
-        state: state, position: position, steps: RecoveryPlan.replaceManifests(image))
-    }
-    var next = position
-    next.number = number
-    next.checksum = edit.checksum
-    next.end += edit.bytes.count
-    let steps: [DiskStep] = ManifestHeader.names.flatMap { name -> [DiskStep] in
-      [.write(name, edit.bytes, at: position.end), .sync(name)]
-    }
-    return ManifestUpdate(state: state, position: next, steps: steps)
+  /// Whether finished background work is waiting to be recorded in the manifest.
+  var needsManifestEdit: Bool {
+    if case .approved? = background.replacement?.stage { return true }
+    return manifestWriter.hasPendingChanges
   }
 
   /// Seals and removals that are done and not in the manifest yet.
   mutating func noteJob() -> DiskJob? {
-    guard background.hasNotes else { return nil }
+    guard needsManifestEdit else { return nil }
     let replacement = takeApproved()
-    let notes = background.notes
-    guard replacement != nil || !notes.isEmpty else { return nil }
-    let known = Set(manifest.segments.map(\.uid))
-    let changes =
-      notes.sealed.filter { known.contains($0.uid) }.map {
-        ManifestChange.sealed($0.uid, $0.seal)
-      }
-      + [replacement].compactMap(\.self).map { .replaced($0.damaged, by: $0.segment.record) }
-      + notes.superseded.filter { known.contains($0) }.map { .dropped($0) }
-      + notes.forgotten.map { .forgotten($0) }
-    let update = update(changes)
+    guard replacement != nil || manifestWriter.hasPendingChanges else { return nil }
+    let update = manifestWriter.preparePendingChanges(with: replacement)
     let naming = replacement?.segment.naming ?? []
-    return start(.note(update, notes, replacement?.damaged), naming + update.steps)
+    return start(.note(update, replacement?.damaged), naming + update.steps)
   }
 
   private mutating func compactJob(through index: LogIndex, _ ticket: Ticket) -> DiskJob? {
@@ -345,7 +313,7 @@ extension LogEngine {
     for segment in manifest.segments.dropLast() where segment.end!.index <= index {
       changes.append(.dropped(segment.uid))
     }
-    let update = update(changes)
+    let update = manifestWriter.prepare(changes)
     // What the log begins behind must be on the disk, or the log could end before it begins.
     let sync: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
     return start(.compact(update, through: index, ticket), sync + update.steps)
@@ -367,9 +335,13 @@ extension LogEngine {
       cleaner.delete(temporaryFile: spare.name)
       background.spare = nil
     }
-    guard background.isQuiet, !sealer.hasWork, !cleaner.hasWork else { return nil }
+    guard background.current == nil, !needsManifestEdit, !sealer.hasWork, !cleaner.hasWork else {
+      return nil
+    }
     let steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
-    let update = update([.closed(appender.record.uid, ordinal: appender.end.ordinal)])
+    let update = manifestWriter.prepare([
+      .closed(appender.record.uid, ordinal: appender.end.ordinal)
+    ])
     return start(.close(update, ticket), steps + update.steps)
   }
 

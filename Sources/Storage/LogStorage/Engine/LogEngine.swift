@@ -39,8 +39,7 @@ package struct LogEngine: ~Copyable {
   package let options: EngineOptions
 
   // What the disk is known to hold.
-  package internal(set) var manifest: ManifestState
-  var position: ManifestPosition
+  var manifestWriter: ManifestWriter
   var hardStateStore: HardStateStore
   var appender: SegmentAppender
   var lastSequence: UInt64
@@ -94,8 +93,7 @@ package struct LogEngine: ~Copyable {
   ///   - seed: what names and salts are drawn from.
   package init(_ opened: OpenedLog, options: EngineOptions, seed: UInt64) {
     self.options = options
-    manifest = opened.manifest
-    position = opened.manifestPosition
+    manifestWriter = ManifestWriter(opened, headroomBytes: options.manifestRoom)
     hardStateStore = HardStateStore(opened)
     appender = SegmentAppender(opened.active, group: opened.manifest.group)
     lastSequence = opened.lastSequence
@@ -106,14 +104,17 @@ package struct LogEngine: ~Copyable {
     terms = Self.terms(opened.manifest, opened.active.end)
     watermarks = Watermarks(durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
     background.segmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
-    // The opening removed these files; the manifest does not know yet.
-    background.notes.forgotten = opened.removed
     precondition(terms.lastIndex == writtenIndex, "the term table does not reach the last entry")
   }
 
   // MARK: The log as it stands
 
-  package var group: UID { manifest.group }
+  /// The durable manifest.
+  package var manifest: ManifestState {
+    // Yields in place: a getter would retain each array for a caller that reads a single field.
+    _read { yield manifestWriter.state }
+  }
+  package var group: UID { manifestWriter.state.group }
   package var firstIndex: LogIndex { terms.firstIndex }
   /// The last index that was taken, written or not.
   package var lastIndex: LogIndex { terms.lastIndex }
@@ -140,7 +141,7 @@ package struct LogEngine: ~Copyable {
   /// Bytes that the log's files take, prepared space included.
   package var diskBytes: Int {
     manifest.segments.reduce(0) { $0 + ($1.seal?.size ?? $1.capacity) }
-      + background.spareBytes + 2 * position.fileBytes + 2 * Layout.voteFile
+      + background.spareBytes + manifestWriter.diskBytes + 2 * Layout.voteFile
       + (reserve.exists || background.isCreatingReserve ? reserve.bytes : 0)
   }
 
@@ -463,7 +464,7 @@ package struct LogEngine: ~Copyable {
     guard poison == nil else { return false }
     switch lane {
     case .writer:
-      return !queue.isEmpty || background.hasNotes || erasure != nil || interrupted != nil
+      return !queue.isEmpty || needsManifestEdit || erasure != nil || interrupted != nil
         || reserve.needsRelease
     case .background:
       guard background.current == nil else { return false }

@@ -1,8 +1,7 @@
-// WriterWork: what a job of the writer lane is for, and the manifest that it leaves.
+// WriterWork: what a job of the writer lane is for.
 
 import LogFormat
 import LogIO
-import LogRecovery
 
 /// What the writer is doing.
 enum WriterState {
@@ -33,19 +32,12 @@ indirect enum WriterWork {
   /// A truncation to below the active segment, which goes on in a new one.
   case cut(SegmentRecord, ManifestUpdate, after: LogIndex, Ticket)
   /// Seals and removals are noted, and which damaged segment another one takes the place of.
-  case note(ManifestUpdate, PendingManifestChanges, UID?)
+  case note(ManifestUpdate, UID?)
   case compact(ManifestUpdate, through: LogIndex, Ticket)
   case hardState(HardStateStore.Contents, Ticket)
   case close(ManifestUpdate, Ticket)
   /// The reserve is given up for something that must not fail.
   case release
-}
-
-/// The manifest as it will be when an edit is durable in both copies.
-struct ManifestUpdate {
-  let state: ManifestState
-  let position: ManifestPosition
-  let steps: [DiskStep]
 }
 
 extension WriterWork {
@@ -64,7 +56,7 @@ extension WriterWork {
     switch self {
     case .roll(_, let update), .cut(_, let update, _, _), .restart(_, let update, _),
       .adopt(_, let update, _),
-      .note(let update, _, _), .compact(let update, _, _), .close(let update, _):
+      .note(let update, _), .compact(let update, _, _), .close(let update, _):
       update
     case .frame, .marker, .erase, .sync, .hardState, .release: nil
     }

@@ -62,7 +62,7 @@ extension LogEngine {
     let left: ManifestChange =
       appender.isEmpty
       ? .dropped(appender.record.uid) : .ended(appender.record.uid, appender.end, isCut: false)
-    let update = update([left, .added(adopted), .added(record)])
+    let update = manifestWriter.prepare([left, .added(adopted), .added(record)])
     let sync: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
     let naming = [DiskStep.rename(segment.fileName, to: adopted.fileName)]
     return start(

@@ -1,0 +1,145 @@
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+
+/// A prepared manifest edit: the steps that write it, and the manifest that results.
+struct ManifestUpdate {
+  let state: ManifestState
+  fileprivate let position: ManifestPosition
+  let steps: [DiskStep]
+  /// The pending changes that this edit records.
+  fileprivate var flushed = PendingManifestChanges()
+}
+
+/// Seals and deletions that the manifest does not record yet.
+private struct PendingManifestChanges {
+  /// Ended segments whose footers are durable.
+  var sealed: [(uid: UID, seal: SegmentSeal)] = []
+  /// Dropped segments whose files are gone.
+  var deleted: [SegmentName] = []
+  /// Segments that no longer hold any entry of the log.
+  var superseded: [UID] = []
+
+  var isEmpty: Bool { sealed.isEmpty && deleted.isEmpty && superseded.isEmpty }
+
+  mutating func subtract(_ other: Self) {
+    let sealedUIDs = Set(other.sealed.map(\.uid))
+    sealed.removeAll { sealedUIDs.contains($0.uid) }
+    deleted.removeAll { other.deleted.contains($0) }
+    superseded.removeAll { other.superseded.contains($0) }
+  }
+}
+
+/// Owns the manifest, encodes edits to it, and collects changes that can wait for a later edit.
+///
+/// Preparing an update has no effect until it is committed, so a failed job needs no rollback. Only
+/// one update may be in flight.
+///
+/// Invariant: `state` is durable in both manifest files.
+struct ManifestWriter: ~Copyable {
+  private(set) var state: ManifestState
+  private var position: ManifestPosition
+  private var pending: PendingManifestChanges
+  /// The space that a rewritten manifest leaves for later edits.
+  private let headroomBytes: Int
+
+  init(_ opened: OpenedLog, headroomBytes: Int) {
+    state = opened.manifest
+    position = opened.manifestPosition
+    // Recovery deleted these files without recording that in the manifest.
+    pending = PendingManifestChanges(deleted: opened.removed)
+    self.headroomBytes = headroomBytes
+  }
+
+  /// The number of the last durable edit.
+  var editNumber: UInt64 { position.number }
+  /// The combined size of both manifest files.
+  var diskBytes: Int { 2 * position.fileBytes }
+
+  // MARK: Edits
+
+  /// Prepares an edit that applies `changes`. If it does not fit, both files are rewritten.
+  func prepare(_ changes: [ManifestChange]) -> ManifestUpdate {
+    var state = state
+    for change in changes {
+      do {
+        try state.apply(change)
+      } catch {
+        preconditionFailure("invalid manifest edit: \(error)")
+      }
+    }
+    let number = position.number + 1
+    let edit = ManifestEdit(number: number, changes: changes)
+      .encoded(previousChecksum: position.checksum)
+    guard position.end + edit.bytes.count <= position.fileBytes else {
+      var options = RecoveryOptions()
+      options.manifestRoom = headroomBytes
+      let (image, position) = RecoveryPlan.manifestImage(state, number: number, options)
+      return ManifestUpdate(
+        state: state, position: position, steps: RecoveryPlan.replaceManifests(image))
+    }
+    var next = position
+    next.number = number
+    next.checksum = edit.checksum
+    next.end += edit.bytes.count
+    let steps: [DiskStep] = ManifestHeader.names.flatMap { name -> [DiskStep] in
+      [.write(name, edit.bytes, at: position.end), .sync(name)]
+    }
+    return ManifestUpdate(state: state, position: next, steps: steps)
+  }
+
+  /// Prepares one edit with all pending changes and, optionally, a segment replacement.
+  func preparePendingChanges(with replacement: Replacement?) -> ManifestUpdate {
+    let live = Set(state.segments.map(\.uid))
+    var changes: [ManifestChange] = []
+    for (uid, seal) in pending.sealed where live.contains(uid) {
+      changes.append(.sealed(uid, seal))
+    }
+    if let replacement {
+      changes.append(.replaced(replacement.damaged, by: replacement.segment.record))
+    }
+    for uid in pending.superseded where live.contains(uid) { changes.append(.dropped(uid)) }
+    for name in pending.deleted { changes.append(.forgotten(name)) }
+    var update = prepare(changes)
+    update.flushed = pending
+    return update
+  }
+
+  /// Applies a durable update. Changes added since it was prepared stay pending.
+  ///
+  /// - Returns: The segments that the update dropped, whose files may now be deleted.
+  mutating func commit(_ update: ManifestUpdate) -> [SegmentName] {
+    let dropped = update.state.dropped.filter { !state.dropped.contains($0) }
+    state = update.state
+    position = update.position
+    pending.subtract(update.flushed)
+    return dropped
+  }
+
+  // MARK: Pending changes
+
+  var hasPendingChanges: Bool { !pending.isEmpty }
+
+  mutating func recordSeal(_ seal: SegmentSeal, of uid: UID) { pending.sealed.append((uid, seal)) }
+
+  mutating func recordDeletion(of names: [SegmentName]) { pending.deleted += names }
+
+  /// Schedules dropping the segments that crash recovery replaced with a copy.
+  ///
+  /// Call this only after the log has advanced past that copy.
+  ///
+  /// - Returns: Whether there are any such segments.
+  @discardableResult
+  mutating func dropSupersededSegments() -> Bool {
+    let empty = state.segments.dropLast().filter { $0.isCut && $0.end?.index == $0.previousIndex }
+    pending.superseded = empty.map(\.uid)
+    return !empty.isEmpty
+  }
+
+  /// Discards the pending changes that became obsolete when a reset dropped every segment.
+  mutating func didResetLog() {
+    pending.sealed = []
+    pending.superseded = []
+  }
+}
