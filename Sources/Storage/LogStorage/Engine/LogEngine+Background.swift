@@ -4,27 +4,10 @@ import LogFormat
 package import LogIO
 import LogRecovery
 
-/// A segment file that is prepared and not part of the log yet.
-struct PreallocatedSegment: Hashable, Sendable {
-  let name: String
-  let bytes: Int
-}
-
 struct BackgroundState {
   enum Current { case busy(JobID, BackgroundWork) }
 
   var current: Current?
-  /// A spare that is ready.
-  var spare: PreallocatedSegment?
-  /// Bytes that the next spare must have; 0 when none is wanted.
-  var spareWanted = 0
-  /// True when the writer cannot go on without the spare.
-  var isSpareAwaited = false
-  /// True when making a spare ahead of need failed; tried again when it is needed.
-  var spareFailed = false
-  var nextSpareNumber: UInt64 = 1
-  /// The size of the next segment.
-  var segmentBytes = 0
   /// What takes the place of a damaged segment.
   var replacement: Replacement?
   /// What stood in the way of work that can wait, for people.
@@ -34,16 +17,9 @@ struct BackgroundState {
   /// True when the active segment is damaged: the log leaves it as soon as there is another one.
   var isLeft = false
 
-  var spareBytes: Int { spare?.bytes ?? 0 }
-
   var isCreatingReserve: Bool {
     if case .busy(_, .reserve)? = current { return true }
     return false
-  }
-
-  /// True when there is a job to take; whoever has damaged segments replaced asks anyway.
-  var hasWork: Bool {
-    spareWanted > 0 && spare == nil
   }
 
 }
@@ -53,7 +29,7 @@ extension LogEngine {
     guard background.current == nil, !isClosed else { return nil }
     // Deletions come first because they free space for the other jobs.
     if let task = cleaner.nextTask() { return start(task) }
-    if background.spareWanted > 0, background.spare == nil { return spareJob() }
+    if let task = allocator.nextTask() { return start(task) }
     if let task = sealer.nextTask(group: group) { return start(task) }
     return remakeJob() ?? (wantsReserve ? start(reserve.creationTask) : nil)
   }
@@ -76,68 +52,44 @@ extension LogEngine {
 
   /// Wants a spare, unless there is one, or no room for it.
   mutating func prepareSpare() {
-    if background.spare == nil, background.spareWanted == 0, !background.spareFailed,
-      allowance >= background.segmentBytes
-    {
-      background.spareWanted = background.segmentBytes
-    }
+    // Checked first because this runs for most writes, and `allowance` visits every segment.
+    guard allocator.canRequestAhead else { return }
+    allocator.requestAhead(allowance: allowance)
   }
 
-  /// The spare, if it can hold a batch of `bytes`; otherwise one that can is asked for.
+  /// Returns the preallocated segment if it can hold a batch of `bytes`.
   ///
-  /// - Parameter frees: true for whoever lets go of more than that: the log's own cap does not stand in the way.
+  /// Otherwise this requests a large enough one, or fails the queued writes if the quota forbids it.
+  ///
+  /// - Parameters:
+  ///   - bytes: The space that the batch occupies in a segment.
+  ///   - frees: Whether the operation frees more space than it uses, and so may exceed the quota.
   mutating func takeSpare(needs bytes: Int, frees: Bool = false) -> PreallocatedSegment? {
-    let least =
-      Layout.segmentHeader + bytes + Layout.page + SegmentFooter.size(termRuns: 3, batches: 2)
-    if let spare = background.spare {
-      if spare.bytes >= least { return spare }
-      cleaner.delete(temporaryFile: spare.name)
-      background.spare = nil
-    }
-    let allowance = frees ? max(allowance, Layout.pages(least)) : allowance
-    var size = max(background.segmentBytes, Layout.pages(least))
-    while size > allowance, size > Layout.pages(least) { size = max(size / 2, Layout.pages(least)) }
-    guard size <= allowance else {
-      // What a crash left behind makes room first, if the log has gone on without it.
-      if appender.durableOrdinal > appender.record.durableThrough,
-        manifestWriter.dropSupersededSegments()
-      {
-        return nil
-      }
-      background.spareWanted = 0
-      background.isSpareAwaited = false
-      failQueuedWrites(
-        LogError(
-          .quotaExceeded,
-          "the log takes \(diskBytes) of the \(options.bytesMax ?? 0) bytes it may; compact it to "
-            + "append again"), [])
-      return nil
-    }
-    // There may be less room than when it was asked for.
-    background.spareWanted = size
-    background.isSpareAwaited = true
+    let neededBytes = SegmentAllocator.minimumBytes(forBatchOf: bytes)
+    if let segment = allocator.preallocated, segment.bytes >= neededBytes { return segment }
+    discardPreallocatedSegment()
+    let minimumBytes = Layout.pages(neededBytes)
+    let allowance = frees ? max(allowance, minimumBytes) : allowance
+    if allocator.requestNow(minimumBytes: minimumBytes, allowance: allowance) { return nil }
+    // Before failing, reclaim segments left by crash recovery, if the log has advanced since.
+    let hasAdvanced = appender.durableOrdinal > appender.record.durableThrough
+    if hasAdvanced, manifestWriter.dropSupersededSegments() { return nil }
+    allocator.cancelRequest()
+    failQueuedWrites(
+      LogError(
+        .quotaExceeded,
+        "the log takes \(diskBytes) of the \(options.bytesMax ?? 0) bytes it may; compact it to "
+          + "append again"), [])
     return nil
   }
 
-  /// To what size segments grow. Under a cap compaction has to make room for the next one while there is some, and it
-  /// removes whole segments.
-  var segmentBytesMax: Int {
-    guard let cap = options.bytesMax else { return options.segmentBytes }
-    return min(options.segmentBytes, max(Layout.pages(cap / 16), options.segmentBytesFirst))
+  /// Schedules the deletion of the preallocated segment, if there is one.
+  mutating func discardPreallocatedSegment() {
+    if let segment = allocator.discardPreallocated() { cleaner.delete(temporaryFile: segment.name) }
   }
 
   /// Bytes that may still be added under the log's own cap.
   var allowance: Int { options.bytesMax.map { $0 - diskBytes } ?? Int.max }
-
-  private mutating func spareJob() -> DiskJob {
-    let spare = PreallocatedSegment(
-      name: DirectoryEvidence.Names.spare(background.nextSpareNumber),
-      bytes: background.spareWanted)
-    background.nextSpareNumber += 1
-    return start(
-      .spare(spare),
-      [.create(spare.name, zeros: spare.bytes), .sync(spare.name), .close(spare.name)])
-  }
 
   // MARK: Seals, removals, reserve
 
@@ -152,7 +104,7 @@ extension LogEngine {
   /// True when there is no reserve, and it can be made.
   var wantsReserve: Bool {
     reserve.needsCreation && !isClosing
-      && background.spareWanted == 0 && reserve.bytes <= allowance
+      && !allocator.hasRequest && reserve.bytes <= allowance
   }
 
   // MARK: Completion
@@ -160,10 +112,7 @@ extension LogEngine {
   mutating func finished(_ work: BackgroundWork) {
     switch work {
     case .spare(let spare):
-      background.spare = spare
-      background.spareWanted = 0
-      background.isSpareAwaited = false
-      background.spareFailed = false
+      allocator.didPreallocate(spare)
     case .seal(let uid, let seal):
       if sealer.didWriteFooter(of: uid) {
         manifestWriter.recordSeal(seal, of: uid)
@@ -172,7 +121,7 @@ extension LogEngine {
       cleaner.didDelete(segments: names)
       manifestWriter.recordDeletion(of: names)
       reserve.resume()
-      background.spareFailed = false
+      allocator.resume()
       sealer.resume()
     case .reserve:
       reserve.didCreate()
@@ -203,11 +152,9 @@ extension LogEngine {
     switch work {
     case .spare(let spare):
       cleaner.delete(temporaryFile: spare.name)
-      background.spareWanted = 0
-      background.spareFailed = true
       // Made ahead of need, it is no loss yet: the active segment still has room.
-      if background.isSpareAwaited { failQueuedWrites(cause, []) }
-      background.isSpareAwaited = false
+      if allocator.isAwaited { failQueuedWrites(cause, []) }
+      allocator.didFailToPreallocate()
     case .reserve:
       cleaner.delete(temporaryFile: SpaceReserve.fileName)
       reserve.didFailToCreate()
@@ -225,12 +172,10 @@ extension LogEngine {
     let error = failure.error
     switch work {
     case .spare(let spare):
-      background.spareWanted = 0
-      background.spareFailed = true
-      if background.isSpareAwaited {
+      if allocator.isAwaited {
         failQueuedWrites(LogError(obstructed: error, name: spare.name), [])
       }
-      background.isSpareAwaited = false
+      allocator.didFailToPreallocate()
     case .reserve:
       reserve.didFailToCreate()
     case .remove(let names):

@@ -125,10 +125,9 @@ extension LogEngine {
 
   mutating func begin(_ record: SegmentRecord) {
     appender = SegmentAppender(record: record, group: group)
-    background.spare = nil
+    allocator.didActivate()
     background.isTainted = false
     background.isLeft = false
-    background.segmentBytes = min(segmentBytesMax, background.segmentBytes * 4)
     manifestWriter.dropSupersededSegments()
   }
 
@@ -136,13 +135,12 @@ extension LogEngine {
 
   mutating func failed(_ work: WriterWork, _ failure: StepFailure) {
     let (step, error) = (failure.step, failure.error)
-    if let record = work.newSegment, let spare = background.spare, error.hadNoEffect,
+    if let record = work.newSegment, let spare = allocator.preallocated, error.hadNoEffect,
       step.fileName == spare.name
     {
       // Nothing has the segment's name that is the log's, and no edit names it: the next attempt takes
       // the next number.
-      cleaner.delete(temporaryFile: spare.name)
-      background.spare = nil
+      discardPreallocatedSegment()
       failQueuedWrites(LogError(obstructed: error, name: record.fileName), [])
       return
     }
@@ -174,13 +172,12 @@ extension LogEngine {
     case .marker:
       background.isTainted = true
     case .roll, .cut, .restart, .adopt:
-      guard let spare = background.spare, step.fileName == spare.name else {
+      guard let spare = allocator.preallocated, step.fileName == spare.name else {
         poison(LogError(poisoning: error))
         return
       }
       // The spare did not get its name: it is no part of the log, and is made anew.
-      cleaner.delete(temporaryFile: spare.name)
-      background.spare = nil
+      discardPreallocatedSegment()
       failQueuedWrites(cause, [])
     case .note, .compact, .close, .hardState, .sync, .release, .erase:
       poison(LogError(poisoning: error))

@@ -184,7 +184,7 @@ extension LogEngine {
 
   /// The log goes on in another segment as soon as there is one. Nobody has to wait for that: this one has room.
   private mutating func leaveJob() -> DiskJob? {
-    guard background.spare != nil else {
+    guard allocator.preallocated != nil else {
       prepareSpare()
       return nil
     }
@@ -255,10 +255,8 @@ extension LogEngine {
     firstIndex: LogIndex, previousTerm: Term, capacity: Int
   ) -> SegmentRecord {
     // Drawn only when the roll begins: a roll that fails for want of space takes the next number.
-    lastSequence += 1
-    let header = SegmentHeader(
-      purpose: .roll, group: group, uid: manifest.freshUID(using: &random), salt: random.next(),
-      sequence: lastSequence, firstIndex: firstIndex, previousTerm: previousTerm)
+    let header = allocator.makeHeader(
+      purpose: .roll, firstIndex: firstIndex, previousTerm: previousTerm, in: manifestWriter.state)
     return SegmentRecord(header: header, capacity: capacity)
   }
 
@@ -329,12 +327,9 @@ extension LogEngine {
 
   /// Closes once nothing is left in the background; "closed" is the last edit of a clean stop.
   private mutating func closeJob(_ ticket: Ticket) -> DiskJob? {
-    background.spareWanted = 0
+    allocator.cancelRequest()
     discard()
-    if let spare = background.spare {
-      cleaner.delete(temporaryFile: spare.name)
-      background.spare = nil
-    }
+    discardPreallocatedSegment()
     guard background.current == nil, !needsManifestEdit, !sealer.hasWork, !cleaner.hasWork else {
       return nil
     }

@@ -42,7 +42,6 @@ package struct LogEngine: ~Copyable {
   var manifestWriter: ManifestWriter
   var hardStateStore: HardStateStore
   var appender: SegmentAppender
-  var lastSequence: UInt64
   package let boot: Boot
 
   // What was asked for.
@@ -63,7 +62,7 @@ package struct LogEngine: ~Copyable {
   var reserve: SpaceReserve
   var sealer = SegmentSealer()
   var cleaner = FileCleaner()
-  var random: SplitMix64
+  var allocator: SegmentAllocator
   /// The request to begin behind a snapshot, while it waits.
   var restarting: Ticket?
   /// The request to close, once there was one.
@@ -96,14 +95,12 @@ package struct LogEngine: ~Copyable {
     manifestWriter = ManifestWriter(opened, headroomBytes: options.manifestRoom)
     hardStateStore = HardStateStore(opened)
     appender = SegmentAppender(opened.active, group: opened.manifest.group)
-    lastSequence = opened.lastSequence
     boot = opened.boot
     reserve = SpaceReserve(bytes: options.reserveBytes, existingBytes: opened.reserveBytes)
-    random = SplitMix64(seed: seed)
+    allocator = SegmentAllocator(options: options, lastSequence: opened.lastSequence, seed: seed)
     recent = TailCache(bytesMax: options.recentBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
     watermarks = Watermarks(durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
-    background.segmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
     precondition(terms.lastIndex == writtenIndex, "the term table does not reach the last entry")
   }
 
@@ -141,7 +138,7 @@ package struct LogEngine: ~Copyable {
   /// Bytes that the log's files take, prepared space included.
   package var diskBytes: Int {
     manifest.segments.reduce(0) { $0 + ($1.seal?.size ?? $1.capacity) }
-      + background.spareBytes + manifestWriter.diskBytes + 2 * Layout.voteFile
+      + (allocator.preallocated?.bytes ?? 0) + manifestWriter.diskBytes + 2 * Layout.voteFile
       + (reserve.exists || background.isCreatingReserve ? reserve.bytes : 0)
   }
 
@@ -468,7 +465,8 @@ package struct LogEngine: ~Copyable {
         || reserve.needsRelease
     case .background:
       guard background.current == nil else { return false }
-      return cleaner.hasWork || background.hasWork || sealer.hasWork || (wantsReserve && !isClosed)
+      return cleaner.hasWork || allocator.hasRequest || sealer.hasWork
+        || (wantsReserve && !isClosed)
     }
   }
 

@@ -45,11 +45,9 @@ extension LogEngine {
   /// The same, to put it together anew with the help of what others have kept; nil for the one that is being written, too.
   package mutating func remaking(_ uid: UID, with spares: [StoredBatch]) -> SegmentScrub? {
     guard let (record, end, first) = place(of: uid), uid != appender.record.uid else { return nil }
-    lastSequence += 1
-    let header = SegmentHeader(
-      purpose: .healed, group: group, uid: manifest.freshUID(using: &random), salt: random.next(),
-      sequence: lastSequence, firstIndex: first,
-      previousTerm: first == record.firstIndex ? record.previousTerm : manifest.previousTerm)
+    let previousTerm = first == record.firstIndex ? record.previousTerm : manifest.previousTerm
+    let header = allocator.makeHeader(
+      purpose: .healed, firstIndex: first, previousTerm: previousTerm, in: manifestWriter.state)
     return SegmentScrub(
       record, group: group, end: end, first: first, successor: header, spares: spares)
   }

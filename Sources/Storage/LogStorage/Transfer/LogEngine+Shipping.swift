@@ -53,10 +53,7 @@ extension LogEngine {
       return nil
     }
     guard let spare = takeSpare(needs: Layout.page) else { return noteJob() }
-    lastSequence += 1
-    // By its number a file is told from one that was made here.
-    if lastSequence == segment.header.sequence { lastSequence += 1 }
-    let adopted = segment.record(as: lastSequence)
+    let adopted = segment.record(as: allocator.nextSequence(adopting: segment.header))
     let record = newRecord(
       firstIndex: segment.end.index + 1, previousTerm: segment.end.term, capacity: spare.bytes)
     let left: ManifestChange =
@@ -79,7 +76,7 @@ extension LogEngine {
     watermarks.didMoveEnd(to: record.previousIndex)
     begin(record)
     // Another one may follow at once: no room is prepared for what others write.
-    background.segmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
+    allocator.resetGrowth()
     prepareSpare()
     // Nothing else here says of the last edit that it was made, and entries were acknowledged by it.
     markerDeadline = now + options.markerDelay

@@ -1,0 +1,166 @@
+import LogFormat
+import LogIO
+import LogRecovery
+
+/// A segment file that has been created ahead of use and is not part of the log yet.
+struct PreallocatedSegment: Hashable, Sendable {
+  let name: String
+  let bytes: Int
+}
+
+/// Sizes, preallocates and numbers new segments.
+///
+/// Segments start small and grow fourfold with each roll, up to the configured size.
+///
+/// Invariants:
+/// - At most one preallocated segment is requested or ready.
+/// - File numbers and sequence numbers are not reused, even after a failed attempt.
+struct SegmentAllocator: ~Copyable {
+  private enum State {
+    case idle
+    /// A file is requested ahead of need, while the active segment still has space.
+    case requested(bytes: Int)
+    /// The writer is blocked until a file is ready.
+    case awaited(bytes: Int)
+    case ready(PreallocatedSegment)
+  }
+
+  private var state = State.idle
+  /// Set after a failure. A file is then requested only when the writer needs one.
+  private var isSuspended = false
+  private var nextFileNumber: UInt64 = 1
+  private var nextSegmentBytes: Int
+  private let initialSegmentBytes: Int
+  private let segmentBytesMax: Int
+  private var lastSequence: UInt64
+  private var random: SplitMix64
+
+  init(options: EngineOptions, lastSequence: UInt64, seed: UInt64) {
+    initialSegmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
+    nextSegmentBytes = initialSegmentBytes
+    // Compaction deletes entire segments. Under a quota they must be small enough that it can free
+    // space for the next one before the quota is reached.
+    let quotaShare = options.bytesMax.map { max(Layout.pages($0 / 16), options.segmentBytesFirst) }
+    segmentBytesMax = min(options.segmentBytes, quotaShare ?? .max)
+    self.lastSequence = lastSequence
+    random = SplitMix64(seed: seed)
+  }
+
+  /// The file that is ready to become the next segment.
+  var preallocated: PreallocatedSegment? {
+    if case .ready(let segment) = state { segment } else { nil }
+  }
+
+  /// Whether a file is requested and not ready yet.
+  var hasRequest: Bool { requestedBytes != nil }
+
+  /// Whether the writer is blocked on the requested file.
+  var isAwaited: Bool { if case .awaited = state { true } else { false } }
+
+  /// Whether a file may be requested ahead of need.
+  var canRequestAhead: Bool { if case .idle = state { !isSuspended } else { false } }
+
+  private var requestedBytes: Int? {
+    switch state {
+    case .requested(let bytes), .awaited(let bytes): bytes
+    case .idle, .ready: nil
+    }
+  }
+
+  // MARK: Sizing
+
+  /// Returns the size of the smallest segment that holds a batch, a sync marker and a footer.
+  static func minimumBytes(forBatchOf bytes: Int) -> Int {
+    Layout.segmentHeader + bytes + Layout.page + SegmentFooter.size(termRuns: 3, batches: 2)
+  }
+
+  /// Makes the next segment as small as the first one.
+  mutating func resetGrowth() { nextSegmentBytes = initialSegmentBytes }
+
+  // MARK: Preallocation
+
+  /// Requests a file ahead of need, if one of the regular size fits in `allowance` bytes.
+  mutating func requestAhead(allowance: Int) {
+    if canRequestAhead, allowance >= nextSegmentBytes {
+      state = .requested(bytes: nextSegmentBytes)
+    }
+  }
+
+  /// Requests a file for a blocked writer, halving the regular size until it fits in `allowance`.
+  ///
+  /// This replaces an earlier request, because the allowance may have shrunk since. No file may be
+  /// ready.
+  ///
+  /// - Returns: `false`, without any change, if even `minimumBytes` exceeds the allowance.
+  mutating func requestNow(minimumBytes: Int, allowance: Int) -> Bool {
+    var bytes = max(nextSegmentBytes, minimumBytes)
+    while bytes > allowance, bytes > minimumBytes { bytes = max(bytes / 2, minimumBytes) }
+    guard bytes <= allowance else { return false }
+    state = .awaited(bytes: bytes)
+    return true
+  }
+
+  /// Withdraws the request, if there is one. A job that is already in flight still delivers its file.
+  mutating func cancelRequest() {
+    if hasRequest { state = .idle }
+  }
+
+  mutating func nextTask() -> BackgroundTask? {
+    guard let bytes = requestedBytes else { return nil }
+    let name = DirectoryEvidence.Names.spare(nextFileNumber)
+    nextFileNumber += 1
+    return BackgroundTask(
+      work: .spare(PreallocatedSegment(name: name, bytes: bytes)),
+      steps: [.create(name, zeros: bytes), .sync(name), .close(name)])
+  }
+
+  mutating func didPreallocate(_ segment: PreallocatedSegment) {
+    state = .ready(segment)
+    isSuspended = false
+  }
+
+  /// Withdraws the request and suspends requests ahead of need.
+  mutating func didFailToPreallocate() {
+    state = .idle
+    isSuspended = true
+  }
+
+  /// Allows requests ahead of need again, after disk space was freed.
+  mutating func resume() { isSuspended = false }
+
+  /// Gives up the preallocated file, if there is one, and returns it for deletion.
+  mutating func discardPreallocated() -> PreallocatedSegment? {
+    guard let segment = preallocated else { return nil }
+    state = .idle
+    return segment
+  }
+
+  /// Records that the preallocated file has become the active segment.
+  mutating func didActivate() {
+    state = .idle
+    nextSegmentBytes = min(segmentBytesMax, nextSegmentBytes * 4)
+  }
+
+  // MARK: Numbering
+
+  /// Returns a header with the next sequence number, a random salt and a UID unused in `manifest`.
+  mutating func makeHeader(
+    purpose: SegmentPurpose, firstIndex: LogIndex, previousTerm: Term, in manifest: ManifestState
+  ) -> SegmentHeader {
+    lastSequence += 1
+    return SegmentHeader(
+      purpose: purpose, group: manifest.group, uid: manifest.freshUID(using: &random),
+      salt: random.next(), sequence: lastSequence, firstIndex: firstIndex,
+      previousTerm: previousTerm)
+  }
+
+  /// Returns the local sequence number for a segment received from another node.
+  ///
+  /// It never equals the number in `header`, because that mismatch distinguishes a received file
+  /// from one created locally.
+  mutating func nextSequence(adopting header: SegmentHeader) -> UInt64 {
+    lastSequence += 1
+    if lastSequence == header.sequence { lastSequence += 1 }
+    return lastSequence
+  }
+}
