@@ -1,6 +1,15 @@
 import LogFormat
 import LogIO
 
+/// The job in flight on the background lane, if any.
+enum BackgroundState {
+  case idle
+  case busy(JobID, BackgroundWork)
+
+  var isIdle: Bool { if case .idle = self { true } else { false } }
+  var isCreatingReserve: Bool { if case .busy(_, .reserve) = self { true } else { false } }
+}
+
 /// The purpose of a background job, which determines how the engine handles its result.
 indirect enum BackgroundWork {
   /// Preallocates the next segment.

@@ -4,42 +4,24 @@ import LogFormat
 package import LogIO
 import LogRecovery
 
-struct BackgroundState {
-  enum Current { case busy(JobID, BackgroundWork) }
-
-  var current: Current?
-  /// What takes the place of a damaged segment.
-  var replacement: Replacement?
-  /// What stood in the way of work that can wait, for people.
-  var obstacles: [StorageError] = []
-  /// True when the active segment may hold part of a batch that failed: the next one goes elsewhere.
-  var isTainted = false
-  /// True when the active segment is damaged: the log leaves it as soon as there is another one.
-  var isLeft = false
-
-  var isCreatingReserve: Bool {
-    if case .busy(_, .reserve)? = current { return true }
-    return false
-  }
-
-}
-
 extension LogEngine {
   mutating func nextBackgroundJob() -> DiskJob? {
-    guard background.current == nil, !isClosed else { return nil }
-    // Deletions come first because they free space for the other jobs.
-    if let task = cleaner.nextTask() { return start(task) }
-    if let task = allocator.nextTask() { return start(task) }
-    if let task = sealer.nextTask(group: group) { return start(task) }
-    return remakeJob() ?? (wantsReserve ? start(reserve.creationTask) : nil)
+    guard background.isIdle, !isClosed, let task = nextBackgroundTask() else { return nil }
+    let job = newJob(task.steps)
+    background = .busy(job.id, task.work)
+    return job
   }
 
-  private mutating func start(_ task: BackgroundTask) -> DiskJob { start(task.work, task.steps) }
-
-  private mutating func start(_ work: BackgroundWork, _ steps: [DiskStep]) -> DiskJob {
-    let job = newJob(steps)
-    background.current = .busy(job.id, work)
-    return job
+  private mutating func nextBackgroundTask() -> BackgroundTask? {
+    // Deletions come first because they free space for the other jobs.
+    if let task = cleaner.nextTask() { return task }
+    if let task = allocator.nextTask() { return task }
+    if let task = sealer.nextTask(group: group) { return task }
+    if let replacement = pendingReplacement, case .writing = replacement.stage {
+      let segment = replacement.segment
+      return BackgroundTask(work: .remake(segment.record.uid), steps: segment.writing)
+    }
+    return wantsReserve ? reserve.creationTask : nil
   }
 
   // MARK: Spares
@@ -91,15 +73,7 @@ extension LogEngine {
   /// Bytes that may still be added under the log's own cap.
   var allowance: Int { options.bytesMax.map { $0 - diskBytes } ?? Int.max }
 
-  // MARK: Seals, removals, reserve
-
-  /// Makes the file of a new segment.
-  private mutating func remakeJob() -> DiskJob? {
-    guard let replacement = background.replacement, case .writing = replacement.stage else {
-      return nil
-    }
-    return start(.remake(replacement.segment.record.uid), replacement.segment.writing)
-  }
+  // MARK: Reserve
 
   /// True when there is no reserve, and it can be made.
   var wantsReserve: Bool {
@@ -129,8 +103,8 @@ extension LogEngine {
       cleaner.didQuarantine()
       manifestWriter.recordDeletion(of: [name])
     case .remake(let uid):
-      if background.replacement?.segment.record.uid == uid {
-        background.replacement?.stage = .written
+      if pendingReplacement?.segment.record.uid == uid {
+        pendingReplacement?.stage = .written
       }
     case .clean(let names):
       cleaner.didDelete(temporaryFiles: names)
@@ -189,14 +163,14 @@ extension LogEngine {
       sealer.didFindFileMissing(uid)
     case .quarantine: return false
     }
-    background.obstacles.append(error)
+    warnings.append(error)
     return true
   }
 
   /// What stood in the way since the last call, though nobody's request failed for it.
   package mutating func drainWarnings() -> [StorageError] {
-    guard !background.obstacles.isEmpty else { return [] }
-    defer { background.obstacles = [] }
-    return background.obstacles
+    guard !warnings.isEmpty else { return [] }
+    defer { warnings = [] }
+    return warnings
   }
 }

@@ -111,7 +111,7 @@ extension LogEngine {
 
   /// Another one has the place of this segment: its file is kept for people, unless that is one of very many.
   private mutating func displace(_ damaged: SegmentRecord) {
-    background.replacement = nil
+    pendingReplacement = nil
     cleaner.quarantine(damaged.name, replacedByEdit: manifestWriter.editNumber)
   }
 
@@ -126,8 +126,6 @@ extension LogEngine {
   mutating func begin(_ record: SegmentRecord) {
     appender = SegmentAppender(record: record, group: group)
     allocator.didActivate()
-    background.isTainted = false
-    background.isLeft = false
     manifestWriter.dropSupersededSegments()
   }
 
@@ -146,7 +144,7 @@ extension LogEngine {
     }
     let cause = LogError(writing: error)
     if case .note(_, _?) = work, case .rename(let source, _) = step,
-      let replacement = background.replacement,
+      let replacement = pendingReplacement,
       source == replacement.segment.temporaryName,
       error.hadNoEffect || cause.code == .diskFull
     {
@@ -167,10 +165,10 @@ extension LogEngine {
     switch work {
     case .frame(let write, let tickets, _, _):
       // Part of the batch may lie behind the end of the log: the next one goes to a new segment.
-      background.isTainted = true
+      appender.markTainted()
       erasure = (tickets, cause, write.frames)
     case .marker:
-      background.isTainted = true
+      appender.markTainted()
     case .roll, .cut, .restart, .adopt:
       guard let spare = allocator.preallocated, step.fileName == spare.name else {
         poison(LogError(poisoning: error))

@@ -22,7 +22,7 @@ extension LogEngine {
     if let job = noteJob() { return job }
     // Before the queue, which need never be empty: the interval is a promise.
     if let syncDeadline, now >= syncDeadline { return syncJob(ticket: nil) }
-    if background.isLeft, let job = leaveJob() { return job }
+    if appender.isCorrupt, let job = leaveJob() { return job }
     while let item = queue.first {
       if let job = job(for: item) { return job }
       // No job: either it waits for the background, or it failed and the next one gets its turn.
@@ -135,7 +135,7 @@ extension LogEngine {
 
   /// True when the active segment can take so much, and still be ended.
   private func hasRoom(for bytes: Int) -> Bool {
-    bytes <= appender.bytesFree && !background.isTainted
+    bytes <= appender.bytesFree && !appender.isTainted
   }
 
   /// Without its first frame nothing of a write is part of the log. The others go all the same: where the
@@ -153,7 +153,7 @@ extension LogEngine {
 
   private mutating func markerJob() -> DiskJob? {
     markerDeadline = nil
-    guard appender.bytesFreeForMarker >= Layout.page, appender.isSynced, !background.isTainted
+    guard appender.bytesFreeForMarker >= Layout.page, appender.isSynced, !appender.isTainted
     else { return nil }
     let write = appender.frameMarker(manifestEdit: manifestWriter.editNumber)
     let file = appender.fileName
@@ -277,7 +277,7 @@ extension LogEngine {
 
   /// Whether finished background work is waiting to be recorded in the manifest.
   var needsManifestEdit: Bool {
-    if case .approved? = background.replacement?.stage { return true }
+    if case .approved? = pendingReplacement?.stage { return true }
     return manifestWriter.hasPendingChanges
   }
 
@@ -330,7 +330,7 @@ extension LogEngine {
     allocator.cancelRequest()
     discard()
     discardPreallocatedSegment()
-    guard background.current == nil, !needsManifestEdit, !sealer.hasWork, !cleaner.hasWork else {
+    guard background.isIdle, !needsManifestEdit, !sealer.hasWork, !cleaner.hasWork else {
       return nil
     }
     let steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]

@@ -1,13 +1,3 @@
-// LogEngine: the log as a value. Requests, completions and time go in; disk jobs come out.
-//
-// What must always hold:
-//   - the value does no I/O, reads no clock and draws no randomness of its own;
-//   - at most one job a lane is out at any time, and a lane's jobs are carried out in order;
-//   - nothing counts as durable before the job that syncs it is reported done;
-//   - after a failed write or sync nothing counts as durable ever again (`poison`).
-//
-// compacted < first index <= durable + 1, durable <= written <= last: checked at every step.
-
 package import LogBuffers
 public import LogFormat
 package import LogIO
@@ -34,6 +24,19 @@ public struct AppendReceipt: Hashable, Sendable {
   package let ticket: Ticket
 }
 
+/// The write-ahead log as a deterministic state machine: it turns requests, job results and the
+/// current time into disk jobs.
+///
+/// The engine validates requests, orders jobs and routes their results. Its components, such as
+/// `ManifestWriter` and `SegmentAllocator`, each own the state of one task and never call each other.
+///
+/// Invariants:
+/// - The engine performs no I/O, reads no clock, and derives all randomness from its seed.
+/// - Each lane has at most one job in flight, so its jobs run in order.
+/// - Nothing is durable until the job that syncs it is reported as successful.
+/// - Once a failed write or sync has poisoned the log, nothing more becomes durable.
+/// - `firstIndex <= durableIndex + 1` and `durableIndex <= writtenIndex`. When no writes are
+///   pending, `writtenIndex == lastIndex`.
 package struct LogEngine: ~Copyable {
   private let passByAddress = PassByAddress()
   package let options: EngineOptions
@@ -43,6 +46,12 @@ package struct LogEngine: ~Copyable {
   var hardStateStore: HardStateStore
   var appender: SegmentAppender
   package let boot: Boot
+
+  // The sources of background jobs.
+  var allocator: SegmentAllocator
+  var sealer = SegmentSealer()
+  var cleaner = FileCleaner()
+  var reserve: SpaceReserve
 
   // What was asked for.
   var queue = WriteQueue()
@@ -58,11 +67,9 @@ package struct LogEngine: ~Copyable {
   var erasure: (tickets: ClosedRange<Ticket>, cause: LogError, frames: [Int])?
   /// Work whose last steps are carried out again once the reserve is given up.
   var interrupted: WriterWork?
-  var background = BackgroundState()
-  var reserve: SpaceReserve
-  var sealer = SegmentSealer()
-  var cleaner = FileCleaner()
-  var allocator: SegmentAllocator
+  var background = BackgroundState.idle
+  /// The rebuilt segment that will replace a corrupt one.
+  var pendingReplacement: Replacement?
   /// The request to begin behind a snapshot, while it waits.
   var restarting: Ticket?
   /// The request to close, once there was one.
@@ -73,6 +80,8 @@ package struct LogEngine: ~Copyable {
   // What has been done.
   var watermarks: Watermarks
   var failures: [FailedRequests] = []
+  /// Non-fatal I/O errors from background jobs, kept until the driver logs them.
+  var warnings: [StorageError] = []
   /// Why the log answers nothing more.
   package internal(set) var poison: LogError?
   /// When the last write that is not synced yet has to be.
@@ -464,7 +473,7 @@ package struct LogEngine: ~Copyable {
       return !queue.isEmpty || needsManifestEdit || erasure != nil || interrupted != nil
         || reserve.needsRelease
     case .background:
-      guard background.current == nil else { return false }
+      guard background.isIdle else { return false }
       return cleaner.hasWork || allocator.hasRequest || sealer.hasWork
         || (wantsReserve && !isClosed)
     }
@@ -488,8 +497,8 @@ package struct LogEngine: ~Copyable {
       // What the other lane's failure has put in doubt is not believed any more.
       guard poison == nil else { return }
       if let failure { failed(work, failure) } else { finished(work, now: now) }
-    } else if case .busy(let job, let work)? = background.current, job == id {
-      background.current = nil
+    } else if case .busy(let job, let work) = background, job == id {
+      background = .idle
       guard poison == nil else { return }
       if let failure { failed(work, failure) } else { finished(work) }
     } else {

@@ -52,6 +52,10 @@ struct SegmentAppender {
   private let seed: FrameSeed
   /// Spelled once: each write and each sync names it.
   let fileName: String
+  /// Whether a failed write may have left bytes after `end`. No more frames may be written then.
+  private(set) var isTainted = false
+  /// Whether a scrub found corruption. The log then rolls as soon as another segment is ready.
+  private(set) var isCorrupt = false
 
   init(_ active: ActiveSegment, group: UID) {
     record = active.record
@@ -81,6 +85,9 @@ struct SegmentAppender {
   var isSynced: Bool { durableOrdinal == end.ordinal }
   /// True while the log has no entry in it.
   var isEmpty: Bool { end.index == record.previousIndex }
+
+  mutating func markTainted() { isTainted = true }
+  mutating func markCorrupt() { isCorrupt = true }
 
   /// Room for batches: the marker that vouches for the last one has to fit behind them.
   var bytesFree: Int { bytesFreeForMarker - Layout.page }

@@ -59,7 +59,7 @@ extension LogEngine {
     // What was compacted need not be there.
     let first = max(record.firstIndex, manifest.firstIndex)
     if uid == appender.record.uid {
-      return appender.isSynced && !background.isLeft ? (record, appender.end, first) : nil
+      return appender.isSynced && !appender.isCorrupt ? (record, appender.end, first) : nil
     }
     guard let end = record.end, manifest.needs(record),
       record.seal != nil || record.isCut || sealer.isFileMissing(uid)
@@ -70,24 +70,24 @@ extension LogEngine {
   // MARK: Replacing
 
   /// Goes on in another segment as soon as there is one: the active one is damaged.
-  package mutating func leaveActive() { background.isLeft = true }
+  package mutating func leaveActive() { appender.markCorrupt() }
 
   /// Has the file of a new segment written, for a damaged one; one at a time.
   ///
   /// - Returns: false if the log's cap has no room for both.
   package mutating func write(_ segment: RebuiltSegment, for damaged: UID) -> Bool {
-    precondition(background.replacement == nil, "two segments are made anew at once")
+    precondition(pendingReplacement == nil, "two segments are made anew at once")
     guard segment.record.capacity <= allowance else { return false }
-    background.replacement = Replacement(damaged: damaged, segment: segment)
+    pendingReplacement = Replacement(damaged: damaged, segment: segment)
     return true
   }
 
   /// True from `write` until the manifest names it, or nothing comes of it.
-  package var isReplacing: Bool { background.replacement != nil }
+  package var isReplacing: Bool { pendingReplacement != nil }
 
   /// A look at the new file, once it is written.
   package var secondLook: SegmentScrub? {
-    guard let replacement = background.replacement, case .written = replacement.stage else {
+    guard let replacement = pendingReplacement, case .written = replacement.stage else {
       return nil
     }
     let record = replacement.segment.record
@@ -97,23 +97,23 @@ extension LogEngine {
   }
 
   /// The new file is what it should be: it takes the place of the damaged one.
-  package mutating func approve() { background.replacement?.stage = .approved }
+  package mutating func approve() { pendingReplacement?.stage = .approved }
 
   /// The new file could not be written; another one may be wanted by now.
   mutating func discard(_ uid: UID) {
-    if background.replacement?.segment.record.uid == uid { discard() }
+    if pendingReplacement?.segment.record.uid == uid { discard() }
   }
 
   /// It is not, or is not needed.
   package mutating func discard() {
-    guard let replacement = background.replacement.take() else { return }
+    guard let replacement = pendingReplacement.take() else { return }
     cleaner.delete(temporaryFile: replacement.segment.temporaryName)
   }
 
   /// What the next edit says of it; nil if there is none. The log may have been cut off in the damaged one since, or have
   /// let go of it: then it is made anew once more.
   mutating func takeApproved() -> Replacement? {
-    guard let replacement = background.replacement, case .approved = replacement.stage else {
+    guard let replacement = pendingReplacement, case .approved = replacement.stage else {
       return nil
     }
     let old = manifest.segments.first { $0.uid == replacement.damaged }
