@@ -119,7 +119,7 @@ extension Node {
     guard let doubt = healer.current, doubt.segment == uid else { return }
     switch (doubt.work, result) {
     case (.reading, .success(.damaged(let fault, let lacking))):
-      tell(fault, lacking)
+      tell(fault.description, lacking)
       if uid == engine.active.record.uid {
         // It is looked at again once the log has left it.
         engine.leaveActive()

@@ -106,7 +106,7 @@ struct SegmentScanner {
       }
       return try .broken(missingFrame(page), nil, unframedBody(page), error.message)
     }
-    if let wrong = disorder(frame) { return .broken(.outOfOrder, frame, nil, wrong) }
+    if let error = orderError(frame) { return .broken(.outOfOrder, frame, nil, error.description) }
     if !frame.kind.isKnown && !frame.kind.isIgnorable {
       return .unsupported(
         FormatError(.unsupported, "a frame of kind \(frame.kind.rawValue)", at: offset))
@@ -127,11 +127,13 @@ struct SegmentScanner {
       }
       header = decoded
       // Before anything is summed up: what does not belong here may lie on every page.
-      if let wrong = disorder(frame, decoded) { return .broken(.outOfOrder, frame, decoded, wrong) }
+      if let error = orderError(frame, decoded) {
+        return .broken(.outOfOrder, frame, decoded, error.description)
+      }
       let batch = try Batch(body)
       try batch.verifyChecksums()
-      if let wrong = disorder(frame, try batch.rows(), decoded) {
-        return .broken(.outOfOrder, frame, decoded, wrong)
+      if let error = orderError(frame, try batch.rows(), decoded) {
+        return .broken(.outOfOrder, frame, decoded, error.description)
       }
       return .frame(frame, batch, bytes)
     } catch {
@@ -181,40 +183,42 @@ struct SegmentScanner {
   }
 
   /// What is out of order about a frame whose own checksum is right, or nil.
-  private func disorder(_ frame: Frame) -> String? {
+  private func orderError(_ frame: Frame) -> FrameOrderError? {
     if frame.ordinal > ordinalMax {
-      return "frame \(frame.ordinal) in a file that has room for \(ordinalMax)"
+      return .ordinalTooLarge(frame.ordinal, limit: ordinalMax)
     }
     if isBroken {
       return frame.ordinal < expectedOrdinal
-        ? "frame \(frame.ordinal) behind frame \(expectedOrdinal - 1)" : nil
+        ? .ordinalRegressed(frame.ordinal, previous: expectedOrdinal - 1) : nil
     }
     if frame.ordinal != expectedOrdinal {
-      return "frame \(frame.ordinal) where \(expectedOrdinal) was expected"
+      return .unexpectedOrdinal(frame.ordinal, expected: expectedOrdinal)
     }
     if frame.previousChecksum != scan.end.checksum {
-      return "the frame is not chained to the one before it"
+      return .brokenChain
     }
     if let t = frame.truncateAfter,
       t < scan.header.previousIndex || t > scan.end.index
     {
-      return "a truncation after \(t) in a log that ends at \(scan.end.index)"
+      return .truncationOutOfRange(after: t, lastIndex: scan.end.index)
     }
     return nil
   }
 
-  private func disorder(_ frame: Frame, _ header: BatchHeader) -> String? {
-    if header.group != scan.header.group { return "a batch of group \(header.group)" }
-    guard frame.skip < header.count else { return "a batch of which every entry is skipped" }
+  private func orderError(_ frame: Frame, _ header: BatchHeader) -> FrameOrderError? {
+    if header.group != scan.header.group { return .foreignGroup(header.group) }
+    guard frame.skip < header.count else { return .allEntriesSkipped }
     return nil
   }
 
-  private func disorder(_ frame: Frame, _ rows: BatchRows, _ header: BatchHeader) -> String? {
+  private func orderError(_ frame: Frame, _ rows: BatchRows, _ header: BatchHeader)
+    -> FrameOrderError?
+  {
     if isBroken { return nil }
     let last = frame.truncateAfter ?? scan.end.index
     let first = header.firstIndex + LogIndex(frame.skip)
-    if first != last + 1 { return "index \(first) where \(last + 1) was expected" }
-    if rows[frame.skip].term < scan.term(at: last) { return "the term falls at index \(first)" }
+    if first != last + 1 { return .unexpectedIndex(first, expected: last + 1) }
+    if rows[frame.skip].term < scan.term(at: last) { return .termRegressed(at: first) }
     return nil
   }
 

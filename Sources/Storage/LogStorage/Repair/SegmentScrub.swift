@@ -15,7 +15,7 @@ package enum SegmentHealth: Sendable {
   /// Each byte is what it should be.
   case sound
   /// What is wrong, and the entries that cannot be read because of it, if any.
-  case damaged(String, lacking: [ClosedRange<LogIndex>])
+  case damaged(SegmentFault, lacking: [ClosedRange<LogIndex>])
   /// It is damaged, and here is all of it.
   case remade(RebuiltSegment)
 }
@@ -87,41 +87,41 @@ package struct SegmentScrub: Sendable {
 
   // MARK: What is wrong
 
-  /// What is not as it should be, in words; nil if nothing is.
+  /// Returns the first problem in the segment, or `nil` if it is intact.
   private func fault(
     _ file: (any StorageFile)?, _ scan: SegmentScan?
-  ) throws(StorageError) -> String? {
-    guard let file, let scan else { return "the file is not there" }
-    if let failure = scan.failure { return "\(failure)" }
+  ) throws(StorageError) -> SegmentFault? {
+    guard let file, let scan else { return .fileMissing }
+    if let failure = scan.failure { return .unreadable(failure) }
     if let found = scan.breaks.first(where: { $0.ordinal <= end.ordinal }) {
-      return "frame \(found.ordinal) at byte \(found.offset): \(found.detail)"
+      return .invalidFrame(found)
     }
     guard scan.end.offset == end.offset, scan.end.checksum == end.checksum else {
-      return "its frames end at byte \(scan.end.offset), and should at \(end.offset)"
+      return .endMismatch(offset: scan.end.offset, expected: end.offset)
     }
     let front = try file.readTolerantly(Layout.segmentHeader, at: 0).bytes
     guard let written = try? SegmentHeader(decoding: front.span),
       written.checksum == header.checksum
-    else { return "its header is not what was written" }
+    else { return .headerMismatch }
     return record.seal.flatMap { fault($0, file, scan) }
   }
 
   private func fault(
     _ seal: SegmentSeal, _ file: any StorageFile, _ scan: SegmentScan
-  ) -> String? {
-    guard scan.digest == seal.digest else { return "what lies between its batches was changed" }
+  ) -> SegmentFault? {
+    guard scan.digest == seal.digest else { return .digestMismatch }
     do throws(FormatError) {
       let footer = try SegmentFooter.read(file, size: seal.size, header: header)
-      return footer.digest == seal.digest ? nil : "its footer is another one's"
+      return footer.digest == seal.digest ? nil : .footerMismatch
     } catch {
-      return "its footer: \(error.message)"
+      return .invalidFooter(error)
     }
   }
 
   // MARK: Putting it together
 
   private func remade(
-    _ file: (any StorageFile)?, _ scan: SegmentScan?, because fault: String
+    _ file: (any StorageFile)?, _ scan: SegmentScan?, because fault: SegmentFault
   ) -> SegmentHealth {
     var copy = successor.map { SegmentCopy(header: $0) }
     let batches = scan?.readableBatches ?? []

@@ -1,0 +1,38 @@
+package import LogFormat
+package import LogRecovery
+
+/// The first problem that a scrub found in a segment.
+package enum SegmentFault: Error {
+  /// The file does not exist or is not a regular file.
+  case fileMissing
+  /// A read failed.
+  case unreadable(ReadFailure)
+  /// A frame that belongs to the log is missing or corrupt.
+  case invalidFrame(SegmentBreak)
+  /// The last frame has an unexpected end offset or checksum.
+  case endMismatch(offset: Int, expected: Int)
+  /// The header is corrupt or differs from the manifest.
+  case headerMismatch
+  /// All frames are valid, but the digest of the file differs from its seal.
+  case digestMismatch
+  /// The footer is valid, but its digest differs from the seal.
+  case footerMismatch
+  /// The footer cannot be decoded.
+  case invalidFooter(FormatError)
+}
+
+extension SegmentFault: CustomStringConvertible {
+  package var description: String {
+    switch self {
+    case .fileMissing: "the file is not there"
+    case .unreadable(let failure): "\(failure)"
+    case .invalidFrame(let frame): "frame \(frame.ordinal) at byte \(frame.offset): \(frame.detail)"
+    case .endMismatch(let offset, let expected):
+      "its frames end at byte \(offset), and should at \(expected)"
+    case .headerMismatch: "its header is not what was written"
+    case .digestMismatch: "what lies between its batches was changed"
+    case .footerMismatch: "its footer is another one's"
+    case .invalidFooter(let error): "its footer: \(error.message)"
+    }
+  }
+}
