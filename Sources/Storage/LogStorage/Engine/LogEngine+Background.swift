@@ -41,7 +41,7 @@ extension LogEngine {
 
   /// Returns the preallocated segment if it can hold a batch of `bytes`.
   ///
-  /// Otherwise this requests a large enough one, or fails the queued writes if the quota forbids it.
+  /// Otherwise this requests one that can, or fails the queued writes if the quota forbids it.
   ///
   /// - Parameters:
   ///   - bytes: The space that the batch occupies in a segment.

@@ -339,5 +339,4 @@ extension LogEngine {
     ])
     return start(.close(update, ticket), steps + update.steps)
   }
-
 }

@@ -28,7 +28,7 @@ public struct AppendReceipt: Hashable, Sendable {
 /// current time into disk jobs.
 ///
 /// The engine validates requests, orders jobs and routes their results. Its components, such as
-/// `ManifestWriter` and `SegmentAllocator`, each own the state of one task and never call each other.
+/// `ManifestWriter` and `SegmentAllocator`, each own their state and never call each other.
 ///
 /// Invariants:
 /// - The engine performs no I/O, reads no clock, and derives all randomness from its seed.

@@ -100,7 +100,7 @@ struct SegmentAllocator: ~Copyable {
     return true
   }
 
-  /// Withdraws the request, if there is one. A job that is already in flight still delivers its file.
+  /// Withdraws the request, if there is one. A job already in flight still delivers its file.
   mutating func cancelRequest() {
     if hasRequest { state = .idle }
   }
