@@ -85,7 +85,7 @@ import Testing
     ]
     let outcomes: [RequestOutcome] = [
       .done(position), .unknown, .rejected(.notLeader(hint: nil)), .rejected(.malformed),
-      .rejected(.overloaded(waiting: 5, limit: 6)), .rejected(.fenced(current: 9)),
+      .rejected(.overloaded(waiting: 5, limit: 6, unit: .bytes)), .rejected(.fenced(current: 9)),
       .rejected(.transferring(to: 3)), .rejected(.noSpace),
     ]
     let proposal = Proposal(id: id, count: 3, bytes: proposedBytes, fence: 5)

@@ -1,7 +1,7 @@
 // ReplicatedLogError: why a replicated log did not do what it was asked, and whether it may have all the same.
 
 public import LogFormat
-import Raft
+package import Raft
 
 public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvertible {
   /// The kinds of failure; more may come, so a switch over them needs a default.
@@ -84,7 +84,7 @@ extension ReplicatedLogError {
       "it is committed as entry \(index), and what the state machine made of it is not known here")
   }
 
-  init(_ refusal: RejectionReason) {
+  package init(_ refusal: RejectionReason) {
     switch refusal {
     case .notLeader(let hint):
       self.init(
@@ -97,8 +97,10 @@ extension ReplicatedLogError {
       isDuringTransfer = true
     case .notYetEstablished: self.init(.notLeader, "the leader has only just been elected")
     case .timedOut: self.init(.notLeader, "the leader did not answer in time")
-    case .overloaded(let waiting, let limit):
-      self.init(.overloaded, "\(waiting) wait already, and \(limit) may")
+    case .overloaded(let waiting, let limit, let unit):
+      self.init(
+        .overloaded, "overloaded: \(waiting) \(unit.rawValue) pending (limit \(limit)); retry later"
+      )
     case .fenced(let current): self.init(.fenced, "the term is \(current)")
     case .tooLarge(let bytes, let limit):
       self.init(.tooLarge, "\(bytes) bytes, and the log takes \(limit)")

@@ -212,9 +212,11 @@ import Testing
     #expect(group.outcome(2, fenced) == .rejected(.fenced(current: 1)))
     let other = group.propose(2)
     group.deliver { isProposal($0) || isReply($0) }
-    #expect(group.outcome(2, other) == .rejected(.overloaded(waiting: 100, limit: 150)))
+    #expect(
+      group.outcome(2, other) == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))
     let (first, second) = (group.propose(3), group.propose(3))
-    #expect(group.outcome(3, second) == .rejected(.overloaded(waiting: 100, limit: 150)))
+    #expect(
+      group.outcome(3, second) == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))
     group.deliver()
     #expect(group.outcome(1, one) == .done(LogPosition(term: 1, index: 2)))
     #expect(group.outcome(3, first) != nil)

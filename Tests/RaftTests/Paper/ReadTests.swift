@@ -158,7 +158,8 @@ import Testing
     let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
     let reads = (0..<3).map { _ in group.read(1) }
-    #expect(group.readOutcome(1, reads[2]) == .failed(.overloaded(waiting: 2, limit: 2)))
+    #expect(
+      group.readOutcome(1, reads[2]) == .failed(.overloaded(waiting: 2, limit: 2, unit: .reads)))
     group.deliver()
     #expect(group.readOutcome(1, reads[1]) == .ready(1))
   }

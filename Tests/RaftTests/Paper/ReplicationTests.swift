@@ -235,7 +235,7 @@ import Testing
     let large = group.propose(1, bytes: 5000)
     let refused = group.propose(1, bytes: 1)
     #expect(
-      group.outcome(1, refused) == .rejected(.overloaded(waiting: 5000, limit: 1000)))
+      group.outcome(1, refused) == .rejected(.overloaded(waiting: 5000, limit: 1000, unit: .bytes)))
     group.deliver()
     #expect(group.outcome(1, large) == .done(LogPosition(term: 1, index: 2)))
     let next = group.propose(1, bytes: 1000)
@@ -257,7 +257,7 @@ import Testing
     try #require(group.outcome(1, first) == .done(LogPosition(term: 1, index: 2)))
     let refused = group.propose(1, bytes: 1)
     #expect(
-      group.outcome(1, refused) == .rejected(.overloaded(waiting: 1000, limit: 1000)))
+      group.outcome(1, refused) == .rejected(.overloaded(waiting: 1000, limit: 1000, unit: .bytes)))
     group.completeWrites(1)
     let next = group.propose(1, bytes: 1)
     #expect(group.outcome(1, next) == nil)

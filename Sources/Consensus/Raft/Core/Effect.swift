@@ -88,8 +88,8 @@ public enum RequestOutcome: Hashable, Sendable {
 /// Why a request was not taken.
 public enum RejectionReason: Hashable, Sendable {
   case notLeader(hint: NodeID?)
-  /// So many bytes wait to be committed, or so many reads for their index.
-  case overloaded(waiting: Int, limit: Int)
+  /// Too many bytes are waiting to be committed, or too many reads for their read index.
+  case overloaded(waiting: Int, limit: Int, unit: LoadUnit)
   /// The term moved on from the one that was asked for.
   case fenced(current: Term)
   /// Leadership is being handed over.
@@ -112,6 +112,14 @@ public enum RejectionReason: Hashable, Sendable {
   case noSpace
   /// A proposal without entries, or with more than an index can count.
   case malformed
+
+  /// The unit of the values in `overloaded`.
+  public enum LoadUnit: String, Hashable, Sendable {
+    /// Bytes of proposed entries.
+    case bytes
+    /// Read requests.
+    case reads
+  }
 }
 
 /// The part that a node plays.

@@ -239,7 +239,8 @@ struct Follower: ~Copyable {
     }
     let limit = server.options.waitingReadsMax
     guard reads.count < limit else {
-      server.effects.append(.readFailed(id, .overloaded(waiting: reads.count, limit: limit)))
+      server.effects.append(
+        .readFailed(id, .overloaded(waiting: reads.count, limit: limit, unit: .reads)))
       return
     }
     // The leader gives up on it in half of that, and says so.

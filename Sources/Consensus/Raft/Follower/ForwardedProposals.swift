@@ -78,7 +78,7 @@ extension Follower {
     let limit = server.options.uncommittedBytesMax
     let waiting = server.forwards.bytes
     guard waiting == 0 || waiting + proposal.bytes <= limit else {
-      return .overloaded(waiting: waiting, limit: limit)
+      return .overloaded(waiting: waiting, limit: limit, unit: .bytes)
     }
     return nil
   }

@@ -16,7 +16,7 @@ extension Leader {
     if case .follower = reader { limit = max(1, limit / max(1, peers.count)) }
     let count = reads.count(besides: reader)
     guard count < limit else {
-      refuse(reader, .overloaded(waiting: count, limit: limit), &server)
+      refuse(reader, .overloaded(waiting: count, limit: limit, unit: .reads), &server)
       return
     }
     reads.add(reader, at: server.now)

@@ -100,7 +100,7 @@ struct Leader: ~Copyable {
     // What the others have committed may wait for this disk all the same, in memory.
     let waiting = max(uncommittedBytes, server.writes.bytes)
     if waiting > 0, waiting + proposal.bytes > limit {
-      return .overloaded(waiting: waiting, limit: limit)
+      return .overloaded(waiting: waiting, limit: limit, unit: .bytes)
     }
     return nil
   }

@@ -102,7 +102,7 @@ extension ByteWriter {
       switch outcome {
       case .done(let position): (.done, position.term, position.index)
       case .unknown: (.unknown, 0, 0)
-      case .rejected(.overloaded(let waiting, let limit)):
+      case .rejected(.overloaded(let waiting, let limit, _)):
         (.overloaded, UInt64(waiting), UInt64(limit))
       case .rejected(.fenced(let current)): (.fenced, current, 0)
       case .rejected(.transferring(let target)): (.transferring, target, 0)

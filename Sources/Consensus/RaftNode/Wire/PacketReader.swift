@@ -193,7 +193,8 @@ struct PacketReader: ~Escapable {
     case .done: .done(LogPosition(term: a, index: b))
     case .unknown: .unknown
     case .notLeader: .rejected(.notLeader(hint: nil))
-    case .overloaded: .rejected(.overloaded(waiting: Int(a), limit: Int(b)))
+    // Only the outcomes of proposals are sent, so the unit is not encoded.
+    case .overloaded: .rejected(.overloaded(waiting: Int(a), limit: Int(b), unit: .bytes))
     case .fenced: .rejected(.fenced(current: a))
     case .transferring: .rejected(.transferring(to: a))
     case .malformed: .rejected(.malformed)

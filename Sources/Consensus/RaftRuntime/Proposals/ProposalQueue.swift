@@ -158,7 +158,7 @@ package final class ProposalQueue: Sendable {
     let (refusal, isNews) = queue.withLock { queue -> (RejectionReason?, Bool) in
       if let end = queue.end { return (.halted(end), false) }
       if queue.bytes > 0, queue.bytes + bytes > Self.bytesMax {
-        return (.overloaded(waiting: queue.bytes, limit: Self.bytesMax), false)
+        return (.overloaded(waiting: queue.bytes, limit: Self.bytesMax, unit: .bytes), false)
       }
       queue.add(item.take()!, counts)
       let isNews = !queue.isCalled && (queue.count >= queue.callsAt || !queue.mayGrow)

@@ -141,7 +141,7 @@ extension RejectionReason {
   var words: String {
     switch self {
     case .notLeader(let hint): "not leader\(hint.map { ", \($0) is" } ?? "")"
-    case .overloaded(let waiting, let limit): "overloaded \(waiting) of \(limit)"
+    case .overloaded(let waiting, let limit, _): "overloaded \(waiting) of \(limit)"
     case .fenced(let current): "fenced in term \(current)"
     case .transferring(let target): "transferring to \(target)"
     case .notYetEstablished: "not yet established"
