@@ -43,8 +43,8 @@ import Testing
     unsafe runner.expect([proposer(index)], since: time)
   }
 
-  private func proposer(_ index: LogIndex) -> AnyEntryWaiter {
-    let proposer = EntryWaiter<Int> { [told] in
+  private func proposer(_ index: LogIndex) -> AnyProposalWaiter {
+    let proposer = ProposalWaiter<Int> { [told] in
       told.add((try? $0.get()).map { "\(index): \($0)" } ?? "\(index): unknown")
     }
     proposer.index = index
@@ -52,7 +52,7 @@ import Testing
   }
 
   private func read(at index: LogIndex, since time: Duration = .zero) {
-    let reader = EntryWaiter<Sum> { [told] in
+    let reader = ReadWaiter<Sum> { [told] in
       told.add((try? $0.get()).map { "read \($0.value)" } ?? "not read")
     }
     unsafe runner.read([reader], at: index, since: time)

@@ -156,7 +156,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     _ command: Bytes, fence: Term? = nil,
     _ reply: consuming @escaping @Sendable (Result<Machine.Output, ReplicatedLogError>) -> Void
   ) {
-    door.perform(command, fence: fence, for: EntryWaiter(reply))
+    door.perform(command, fence: fence, for: ProposalWaiter(reply))
   }
 
   /// Appends entries without a task, all of them or none. `reply` is called once, on whichever thread.
@@ -181,7 +181,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   package func read(
     _ body: @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void
   ) {
-    door.read(EntryWaiter(body))
+    door.read(ReadWaiter(body))
   }
 
   /// Returns once this node has everything applied that was done when this was called, by whomever: what `readLocally`
@@ -199,7 +199,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   package func readLocally(
     _ body: @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void
   ) {
-    door.readLocally(EntryWaiter(body))
+    door.readLocally(ReadWaiter(body))
   }
 
   /// Committed entries from `index` on, and those that follow, for as long as somebody asks for the next.

@@ -20,12 +20,12 @@ package protocol AnyApplier: AnyObject, Sendable {
   func restore(_ snapshot: SnapshotFile) throws
   /// Entries of this node's users are committed: what do they give? They are told once that is known.
   ///
-  /// - Parameter proposers: each waits for an output of this machine: nobody looks whether that is so.
-  @unsafe func expect(_ proposers: [AnyEntryWaiter], since time: Duration)
+  /// - Parameter proposers: Each must be a `ProposalWaiter<Machine.Output>`. This is not checked.
+  @unsafe func expect(_ proposers: [AnyProposalWaiter], since time: Duration)
   /// Lets somebody look as soon as the machine has everything up to `index`.
   ///
-  /// - Parameter readers: each waits for this machine: nobody looks whether that is so.
-  @unsafe func read(_ readers: [AnyEntryWaiter], at index: LogIndex, since time: Duration)
+  /// - Parameter readers: Each must be a `ReadWaiter<Machine>`. This is not checked.
+  @unsafe func read(_ readers: [AnyReadWaiter], at index: LogIndex, since time: Duration)
   /// - Parameter isAsked: somebody wants one, whatever it leaves out.
   /// - Returns: nil where none is to be taken.
   func capture(isAsked: Bool) throws -> (LogIndex, StateCapture)?
@@ -39,10 +39,10 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   /// Nil once it has failed.
   private var machine: Machine?
   private var applied: LogIndex = 0
-  private var proposers: [LogIndex: AnyEntryWaiter] = [:]
+  private var proposers: [LogIndex: AnyProposalWaiter] = [:]
   /// Behind this one nobody waits for what an entry gives.
   private var lastExpected: LogIndex = 0
-  private var readers: [AnyEntryWaiter] = []
+  private var readers: [AnyReadWaiter] = []
   private var isOver = false
 
   package init(_ machine: sending Machine) { self.machine = machine }
@@ -93,7 +93,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
       proposers[entry.index] = proposer
       throw error
     }
-    unsafe unsafeDowncast(proposer, to: EntryWaiter<Machine.Output>.self).succeed(output)
+    unsafe unsafeDowncast(proposer, to: ProposalWaiter<Machine.Output>.self).succeed(output)
     return true
   }
 
@@ -127,7 +127,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
 
   // MARK: Who waits
 
-  @unsafe package func expect(_ awaited: [AnyEntryWaiter], since time: Duration) {
+  @unsafe package func expect(_ awaited: [AnyProposalWaiter], since time: Duration) {
     for proposer in awaited {
       let index = proposer.index
       // A node that heard late of its own entry has applied it by now, or ended.
@@ -142,7 +142,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   }
 
   @unsafe package func read(
-    _ awaited: [AnyEntryWaiter], at index: LogIndex, since time: Duration
+    _ awaited: [AnyReadWaiter], at index: LogIndex, since time: Duration
   ) {
     guard !isOver, let machine else {
       for reader in awaited { reader.fail(.stopped) }
@@ -153,9 +153,9 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     readers += awaited
   }
 
-  private func answer(_ ready: [AnyEntryWaiter], _ machine: Machine) {
+  private func answer(_ ready: [AnyReadWaiter], _ machine: Machine) {
     for reader in ready {
-      unsafe unsafeDowncast(reader, to: EntryWaiter<Machine>.self).succeed(machine)
+      unsafe unsafeDowncast(reader, to: ReadWaiter<Machine>.self).succeed(machine)
     }
   }
 
@@ -167,7 +167,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   }
 
   private func refuseReaders(
-    _ error: ReplicatedLogError, where isLost: (AnyEntryWaiter) -> Bool
+    _ error: ReplicatedLogError, where isLost: (AnyReadWaiter) -> Bool
   ) {
     let lost = readers.filter(isLost)
     readers.removeAll(where: isLost)
@@ -175,7 +175,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   }
 
   package func giveUp(behind index: LogIndex, since time: Duration) {
-    let isLost = { (waiter: AnyEntryWaiter) in waiter.index > index && waiter.since <= time }
+    let isLost = { (waiter: EntryWaiter) in waiter.index > index && waiter.since <= time }
     giveUpProposers(where: isLost)
     refuseReaders(.behind, where: isLost)
   }
@@ -186,7 +186,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     refuseReaders(.stopped) { _ in true }
   }
 
-  private func giveUpProposers(where isLost: (AnyEntryWaiter) -> Bool) {
+  private func giveUpProposers(where isLost: (AnyProposalWaiter) -> Bool) {
     for (index, proposer) in proposers where isLost(proposer) {
       proposers[index] = nil
       proposer.fail(.outputUnknown(at: index))

@@ -1,32 +1,53 @@
-// EntryWaiter: somebody who waits until the state machine has an entry: for what that gives, or to look at the machine.
-//
-// What must always hold: it is answered once.
-
 package import LogFormat
 
-/// What does not depend on the machine. The type of a queue or a table of these is known when it is compiled: one that depends
-/// on the machine is looked up while the program runs, each time, and that takes longer than many a command.
-package class AnyEntryWaiter: @unchecked Sendable {
-  // Touched by whoever has it: the node's loop, and then the machine's lane.
+/// A request that waits until the state machine has applied an entry. It completes exactly once.
+///
+/// Queues and tables hold the non-generic subclasses `AnyProposalWaiter` and `AnyReadWaiter`. A
+/// collection that is generic over the state machine would look up type metadata on every access,
+/// which takes longer than many commands.
+///
+/// One thread at a time owns a waiter: first the event loop, then the state machine's lane.
+package class EntryWaiter: @unchecked Sendable {
+  /// The index of the awaited entry.
   package final var index: LogIndex = 0
+  /// The time at which the wait began.
   final var since = Duration.zero
 
   fileprivate init() {}
 
-  /// Nobody can say, or will.
   package func fail(_ error: ReplicatedLogError) {
-    preconditionFailure("whoever waits waits for something")
+    preconditionFailure("subclasses must override fail(_:)")
   }
 }
 
-/// - Parameter Value: what the machine gives for the entry, or the machine.
-package final class EntryWaiter<Value>: AnyEntryWaiter, @unchecked Sendable {
-  private let reply: @Sendable (Result<Value, ReplicatedLogError>) -> Void
+/// A `ProposalWaiter` whose output type is erased.
+package class AnyProposalWaiter: EntryWaiter, @unchecked Sendable {}
 
-  package init(_ reply: consuming @escaping @Sendable (Result<Value, ReplicatedLogError>) -> Void) {
+/// A `ReadWaiter` whose state machine type is erased.
+package class AnyReadWaiter: EntryWaiter, @unchecked Sendable {}
+
+/// Waits for the state machine's output for a proposed entry.
+package final class ProposalWaiter<Output>: AnyProposalWaiter, @unchecked Sendable {
+  private let reply: @Sendable (Result<Output, ReplicatedLogError>) -> Void
+
+  package init(_ reply: consuming @escaping @Sendable (Result<Output, ReplicatedLogError>) -> Void)
+  {
     self.reply = reply
   }
 
-  func succeed(_ value: Value) { reply(.success(value)) }
+  func succeed(_ output: Output) { reply(.success(output)) }
+  package override func fail(_ error: ReplicatedLogError) { reply(.failure(error)) }
+}
+
+/// Waits for read access to the state machine.
+package final class ReadWaiter<Machine>: AnyReadWaiter, @unchecked Sendable {
+  private let reply: @Sendable (Result<Machine, ReplicatedLogError>) -> Void
+
+  package init(_ reply: consuming @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void)
+  {
+    self.reply = reply
+  }
+
+  func succeed(_ machine: Machine) { reply(.success(machine)) }
   package override func fail(_ error: ReplicatedLogError) { reply(.failure(error)) }
 }

@@ -10,13 +10,13 @@ import Raft
 final class StateMachineDispatcher: Sendable {
   private let node: NodeLoop
   /// Their entries are committed.
-  private let proposers = Mailbox<AnyEntryWaiter>()
-  private let readers = Mailbox<AnyEntryWaiter>()
+  private let proposers = Mailbox<AnyProposalWaiter>()
+  private let readers = Mailbox<AnyReadWaiter>()
 
   init(_ node: NodeLoop) { self.node = node }
 
   /// Appends an entry, and has the machine tell `proposer` what it makes of it.
-  func perform(_ command: Bytes, fence: Term?, for proposer: AnyEntryWaiter) {
+  func perform(_ command: Bytes, fence: Term?, for proposer: AnyProposalWaiter) {
     node.submit(
       ProposalQueue.Item(payloads: [command], fence: fence) { [self] outcome in
         switch outcome.result {
@@ -27,7 +27,7 @@ final class StateMachineDispatcher: Sendable {
   }
 
   /// On the loop.
-  private func expect(_ proposer: AnyEntryWaiter, at index: LogIndex) {
+  private func expect(_ proposer: AnyProposalWaiter, at index: LogIndex) {
     proposer.index = index
     node.awaitsApplied(index)
     guard proposers.add(proposer) else { return }
@@ -39,14 +39,14 @@ final class StateMachineDispatcher: Sendable {
   }
 
   /// Has `reader` look at the machine once that has everything that was done when this was called.
-  func read(_ reader: AnyEntryWaiter) {
+  func read(_ reader: AnyReadWaiter) {
     guard readers.add(reader) else { return }
     let isAsked = node.host.execute { [self] in readTogether(readers.takeAll()) }
     if !isAsked { Self.refuse(readers.takeAll()) }
   }
 
   /// An index that is found after all of them have come is right for each of them.
-  private func readTogether(_ readers: [AnyEntryWaiter]) {
+  private func readTogether(_ readers: [AnyReadWaiter]) {
     node.read { [node] index in
       switch index {
       case .success(let index):
@@ -61,14 +61,14 @@ final class StateMachineDispatcher: Sendable {
   }
 
   /// Has `reader` look at the machine as it is now.
-  func readLocally(_ reader: AnyEntryWaiter) {
+  func readLocally(_ reader: AnyReadWaiter) {
     let isAsked = node.host.execute(on: .machine) { [node] in
       unsafe node.machine.read([reader], at: 0, since: .zero)
     }
     if !isAsked { Self.refuse([reader]) }
   }
 
-  private static func refuse(_ readers: [AnyEntryWaiter]) {
+  private static func refuse(_ readers: [AnyReadWaiter]) {
     for reader in readers { reader.fail(.stopped) }
   }
 }
