@@ -43,38 +43,46 @@ import Testing
     }
   }
 
-  @Test func whoBelongsElsewhereIsRefused() {
+  @Test func whoBelongsElsewhereIsRefused() throws {
     var book = PeerRegistry()
-    #expect(book.meet(hello(), own: own) == nil)
-    #expect(book.meet(hello(1), own: own)?.contains("so is this one") == true)
+    try book.meet(hello(), own: own)
+    #expect(throws: HandshakeError.duplicateID(1)) { try book.meet(hello(1), own: own) }
     let foreign = hello(3, group: UID(high: 0, low: 1))
-    #expect(book.meet(foreign, own: own)?.contains("check the addresses") == true)
-    #expect(book.meet(hello(3, group: UID(high: 0, low: 1), isFormed: false), own: own) == nil)
+    #expect(throws: HandshakeError.groupMismatch(peer: UID(high: 0, low: 1), local: group)) {
+      try book.meet(foreign, own: own)
+    }
+    try book.meet(hello(3, group: UID(high: 0, low: 1), isFormed: false), own: own)
     var newer = hello()
     newer.versions = 2...3
-    #expect(book.meet(newer, own: own)?.contains("upgrade") == true)
+    #expect(throws: HandshakeError.unsupportedVersions(2...3)) { try book.meet(newer, own: own) }
   }
 
   /// A directory that was copied, or restored from a backup, has another past than the one that was met.
-  @Test func aCopyIsRefused() {
+  @Test func aCopyIsRefused() throws {
     var book = PeerRegistry()
-    #expect(book.meet(hello(boots: 1...5), own: own) == nil)
-    #expect(book.meet(hello(boots: 1...5), own: own) == nil, "the same life, once more")
-    #expect(book.meet(hello(boots: 1...6), own: own) == nil, "the next one")
-    #expect(book.meet(hello(boots: 1...5), own: own)?.contains("restored from a backup") == true)
-    #expect(book.meet(hello(boots: 1...6, copy: 1), own: own)?.contains("copied") == true)
-    #expect(book.meet(hello(boots: 8...23), own: own) == nil, "it was away for many lives")
+    try book.meet(hello(boots: 1...5), own: own)
+    try book.meet(hello(boots: 1...5), own: own)
+    try book.meet(hello(boots: 1...6), own: own)
+    let lastSeen = try #require(hello(boots: 1...6).boots.last)
+    #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
+      try book.meet(hello(boots: 1...5), own: own)
+    }
+    #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
+      try book.meet(hello(boots: 1...6, copy: 1), own: own)
+    }
+    // The peer has restarted so often that its history no longer reaches back to that boot.
+    try book.meet(hello(boots: 8...23), own: own)
   }
 
   /// A directory whose vote is not what it was is told so by whoever heard it in a later term.
-  @Test func theLatestTermIsRemembered() {
+  @Test func theLatestTermIsRemembered() throws {
     var book = PeerRegistry()
     let incarnation = hello().announcement.incarnation
     #expect(book.heard(from: incarnation) == 0)
-    _ = book.meet(hello(), own: own)
+    try book.meet(hello(), own: own)
     book.hear(7, from: incarnation)
     book.hear(5, from: incarnation)
-    _ = book.meet(hello(boots: 1...4), own: own)
+    try book.meet(hello(boots: 1...4), own: own)
     #expect(book.heard(from: incarnation) == 7)
     #expect(book.heard(from: UID(high: 8, low: 8)) == 0)
   }

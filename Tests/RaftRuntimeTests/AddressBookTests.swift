@@ -103,10 +103,12 @@ import Testing
     members[3] = "d:1"
     book.learn(try entry(6, members, named: [3: other]), commit: 6)
     #expect(changes() == "-3 3=d:1|hint3:7")
-    func answer(_ incarnation: UID) -> String? {
-      book.refusal(of: PeerIdentity(id: 3, incarnation: incarnation, isFormed: true))
+    func validate(_ incarnation: UID) throws {
+      try book.validateIncarnation(
+        of: PeerIdentity(id: 3, incarnation: incarnation, isFormed: true))
     }
-    #expect(answer(incarnation(3)) != nil && answer(other) == nil)
+    #expect(throws: HandshakeError.incarnationMismatch(3)) { try validate(incarnation(3)) }
+    try validate(other)
   }
 
   /// Two strangers take turns in claiming an id that no member has.

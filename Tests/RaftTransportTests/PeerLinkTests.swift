@@ -14,7 +14,7 @@ import Testing
   /// The node that the link belongs to, and the network.
   private final class Node: SilentPeer, @unchecked Sendable {
     let loop = EmbeddedEventLoop()
-    var refusal: String?
+    var refusal: HandshakeError?
     private(set) var losses = 0
     /// Every connection that was made, oldest first.
     private(set) var channels: [EmbeddedChannel] = []
@@ -64,7 +64,9 @@ import Testing
       return prepare(channel).flatMap { channel.connect(to: address!) }.map { channel }
     }
 
-    override func validateHandshake(_ hello: Hello, at place: PeerAddress) -> String? { refusal }
+    override func validateHandshake(_ hello: Hello, at place: PeerAddress) throws(HandshakeError) {
+      if let refusal { throw refusal }
+    }
     override func lost(_ peer: NodeID) { losses += 1 }
   }
 
@@ -194,7 +196,7 @@ import Testing
     let node = Node()
     try node.channels[0].hear(.hello(hello(3).encoded))
     #expect(!node.channels[0].isActive)
-    node.refusal = "not this one"
+    node.refusal = .incarnationMismatch(2)
     node.loop.advanceTime(by: .seconds(1))
     try node.channels[1].hear(.hello(hello(2).encoded))
     #expect(!node.channels[1].isActive && !node.speaking.send(heartbeat))

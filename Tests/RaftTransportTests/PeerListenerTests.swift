@@ -13,8 +13,8 @@ import Testing
 @Suite struct PeerListenerTests {
   private final class Node: SilentPeer, @unchecked Sendable {
     let loop = EmbeddedEventLoop()
-    var refusal: String?
-    var fault: String?
+    var refusal: HandshakeError?
+    var fault: ProtocolViolation?
     var members: Set<NodeID> = [2]
     private(set) var packets: [Packet] = []
     private(set) var losses: [NodeID] = []
@@ -35,14 +35,14 @@ import Testing
     }
 
     private(set) var greetings = 0
-    override func validateHandshake(by hello: Hello) -> String? {
+    override func validateHandshake(by hello: Hello) throws(HandshakeError) {
       greetings += 1
-      return refusal
+      if let refusal { throw refusal }
     }
     override func isMember(_ peer: PeerIdentity) -> Bool { members.contains(peer.id) }
-    override func received(_ packet: Packet, from incarnation: UID) -> String? {
+    override func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {
       packets.append(packet)
-      return fault
+      if let fault { throw fault }
     }
     override func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {
       arriving.append(peer)
@@ -123,11 +123,11 @@ import Testing
 
   @Test func whoIsNotWantedIsToldWhy() throws {
     let node = Node()
-    node.refusal = "not one of us"
+    node.refusal = .notInitialMember(9)
     let guest = try node.guest()
     try guest.hear(.hello(hello(9).encoded))
     #expect(!guest.isActive)
-    #expect(try guest.refusal() == "not one of us")
+    #expect(try guest.refusal() == HandshakeError.notInitialMember(9).description)
   }
 
   @Test func nobodySpeaksInTheNameOfOthers() throws {
@@ -144,7 +144,7 @@ import Testing
 
   @Test func whoBreaksTheProtocolIsCutOff() throws {
     let node = Node()
-    node.fault = "a term that cannot be"
+    node.fault = ProtocolViolation(.invalidTerm, "a term that cannot be")
     let guest = try node.guest()
     try guest.hear(.hello(hello(2).encoded))
     try guest.hear(packet(from: 2))
@@ -154,7 +154,7 @@ import Testing
   /// What came together with something that ended the connection is not heard any more.
   @Test func whoWasRefusedIsNotHeard() throws {
     let node = Node()
-    node.refusal = "not yet"
+    node.refusal = .notInitialMember(2)
     let guest = try node.guest()
     var both = ByteBuffer()
     both.writeFrame(.hello(hello(2).encoded))

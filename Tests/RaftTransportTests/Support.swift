@@ -51,9 +51,9 @@ class SilentPeer: PeerDelegate, @unchecked Sendable {
 
   func answer(to hello: Hello) -> Hello { self.hello }
   func isMember(_ peer: PeerIdentity) -> Bool { true }
-  func validateHandshake(by hello: Hello) -> String? { nil }
-  func validateHandshake(_ hello: Hello, at place: PeerAddress) -> String? { nil }
-  func received(_ packet: Packet, from incarnation: UID) -> String? { nil }
+  func validateHandshake(by hello: Hello) throws(HandshakeError) {}
+  func validateHandshake(_ hello: Hello, at place: PeerAddress) throws(HandshakeError) {}
+  func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {}
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {}
   func lost(_ peer: NodeID) {}
   func inboundClosed(_ peer: PeerIdentity) {}

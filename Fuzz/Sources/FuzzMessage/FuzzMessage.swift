@@ -87,8 +87,12 @@ private func checkHello(_ bytes: Bytes) {
   var book = PeerRegistry()
   let own = PeerIdentity(
     id: 1, incarnation: UID(high: 1, low: 1), group: MessageSamples.group, isFormed: true)
-  let first = book.meet(hello, own: own)
-  expect(book.meet(hello, own: own) == first, "the same greeting is judged anew")
+  func rejection() -> HandshakeError? {
+    do { try book.meet(hello, own: own) } catch { return error }
+    return nil
+  }
+  let first = rejection()
+  expect(rejection() == first, "repeating a handshake changed its result")
 }
 
 private func checkConfiguration(_ bytes: Bytes) {

@@ -5,6 +5,7 @@
 // lane; what was taken is done, also where the host is ending.
 
 package import LogFormat
+package import Raft
 package import RaftNode
 
 /// A thread that may block.
@@ -70,20 +71,18 @@ package protocol PeerDelegate: AnyObject, Sendable {
   var hello: Hello { get }
   /// What it says to whoever greets it.
   func answer(to hello: Hello) -> Hello
-  /// Somebody greets.
+  /// Validates the handshake on an inbound connection.
+  func validateHandshake(by hello: Hello) throws(HandshakeError)
+  /// Validates the reply to this node's handshake on an outbound connection.
   ///
-  /// - Returns: why it is not listened to; nil to go on.
-  func validateHandshake(by hello: Hello) -> String?
-  /// Somebody has answered with how it stands, at the place of a peer; its id is 0 for whoever is there.
-  ///
-  /// - Returns: why nothing is to be said to it; nil to go on.
-  func validateHandshake(_ hello: Hello, at place: PeerAddress) -> String?
+  /// The ID of `place` is 0 if any node may reply at that address.
+  func validateHandshake(_ hello: Hello, at place: PeerAddress) throws(HandshakeError)
   /// True for the directory of a member, as far as this node knows the group.
   func isMember(_ peer: PeerIdentity) -> Bool
   /// The group whose packets are taken; nil while there is none.
   var acceptedGroup: UID? { get }
-  /// - Returns: what rule of the protocol the packet broke; nil if it broke none.
-  func received(_ packet: Packet, from incarnation: UID) -> String?
+  /// Processes a packet from the peer with the given incarnation.
+  func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation)
   /// Something long that a peer says is arriving; told now and then until it is there.
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID)
   /// The connection to a peer broke.

@@ -146,11 +146,12 @@ package final class SimulatedHost: NodeHost {
     state.withLock { $0.incarnation = hello.announcement.incarnation }
     // The greeting and its answer are events of their nodes.
     world.add(other, at: world.now + Self.messageTime) { [self] in
-      let answer = delegate.validateHandshake(by: hello) == nil ? delegate.answer(to: hello) : nil
+      let isAccepted = (try? delegate.validateHandshake(by: hello)) != nil
+      let answer = isAccepted ? delegate.answer(to: hello) : nil
       world.add(self, at: world.now + Self.messageTime) { [self] in
         var place = SimulatedWorld.address(of: other.id)
         place.id = peer
-        if let answer, own.validateHandshake(answer, at: place) == nil { return }
+        if let answer, (try? own.validateHandshake(answer, at: place)) != nil { return }
         if state.withLock({ $0.links[peer]?.host === other }) { lookElsewhere(for: peer) }
       }
     }
@@ -169,7 +170,7 @@ package final class SimulatedHost: NodeHost {
       // The link may have been cut while it was on its way.
       guard world.reach(other.id, from: id) === other else { return }
       let delegate = other.state.withLock { $0.delegate }
-      if delegate?.acceptedGroup != nil { _ = delegate?.received(packet, from: incarnation) }
+      if delegate?.acceptedGroup != nil { try? delegate?.received(packet, from: incarnation) }
     }
     return true
   }

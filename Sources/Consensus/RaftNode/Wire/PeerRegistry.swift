@@ -22,47 +22,34 @@ package struct PeerRegistry: Sendable {
 
   package init() {}
 
-  /// Looks at a greeting.
-  ///
-  /// - Parameters:
-  ///   - hello: what the peer says of itself.
-  ///   - own: how this node stands.
-  /// - Returns: why whoever speaks is not listened to; nil if it is.
-  package mutating func meet(_ hello: Hello, own: PeerIdentity) -> String? {
+  /// Validates a peer's handshake against this node's identity, and records the peer's boot.
+  package mutating func meet(_ hello: Hello, own: PeerIdentity) throws(HandshakeError) {
     let other = hello.announcement
     guard hello.versions.overlaps(Hello.versionsSpoken) else {
-      return "it speaks versions \(hello.versions) of the protocol, and this node "
-        + "\(Hello.versionsSpoken): upgrade the older program first"
+      throw .unsupportedVersions(hello.versions)
     }
-    guard other.id != own.id else {
-      return
-        "it is node \(other.id), and so is this one: give each node an id and a directory of its own"
-    }
+    guard other.id != own.id else { throw .duplicateID(other.id) }
     if own.isFormed, other.isFormed, own.group != other.group {
-      return
-        "it belongs to group \(other.group!), and this node to \(own.group!): check the addresses"
+      throw .groupMismatch(peer: other.group!, local: own.group!)
     }
-    return meet(hello.boots, of: other)
+    try meet(hello.boots, of: other)
   }
 
-  private mutating func meet(_ boots: [Boot], of other: PeerIdentity) -> String? {
-    guard let boot = boots.last else { return nil }
+  private mutating func meet(_ boots: [Boot], of other: PeerIdentity) throws(HandshakeError) {
+    guard let boot = boots.last else { return }
     guard let i = met.firstIndex(where: { $0.incarnation == other.incarnation }) else {
       met.append(KnownPeer(id: other.id, incarnation: other.incarnation, boot: boot))
       if met.count > Self.metMax { met.removeFirst() }
-      return nil
+      return
     }
     let known = met[i].boot
     // One that is older than the list goes back may be behind it.
     guard boots.contains(known) || known.counter < boots[0].counter else {
-      return
-        "its directory does not know the life in which it was met last (boot \(known.counter)): it "
-        + "was copied, or restored from a backup. Replace this member with an empty directory"
+      throw .divergedBootHistory(lastSeen: known)
     }
     var acquaintance = met.remove(at: i)
     acquaintance.boot = boot
     met.append(acquaintance)
-    return nil
   }
 
   /// A directory speaks in this term: it is on its disk.

@@ -28,12 +28,10 @@ extension NodeLoop {
   }
 
   /// Somebody answers where members of the group should be.
-  ///
-  /// - Returns: why to ask elsewhere, or later again; nil if that was a member.
-  func join(_ other: PeerIdentity) -> String? {
-    guard case .joining(let file) = stage else { return nil }
+  func join(_ other: PeerIdentity) throws(HandshakeError) {
+    guard case .joining(let file) = stage else { return }
     guard other.isFormed, let group = other.group else {
-      return "node \(other.id) is there, and belongs to no group itself yet"
+      throw .notBootstrapped(other.id)
     }
     host.disconnect(0)
     stage = .opening
@@ -45,6 +43,5 @@ extension NodeLoop {
     } then: { [self] in
       open(group)
     }
-    return nil
   }
 }

@@ -21,40 +21,37 @@ extension NodeLoop: PeerDelegate {
     return answer
   }
 
-  func validateHandshake(by hello: Hello) -> String? {
-    if let refusal = meet(hello) { return refusal }
+  func validateHandshake(by hello: Hello) throws(HandshakeError) {
+    try meet(hello)
     if announcement.isFormed, hello.announcement.isFormed {
       addresses.call(from: hello.announcement, at: hello.address)
       reachPeers()
     }
-    return nil
   }
 
-  private func meet(_ hello: Hello) -> String? {
+  private func meet(_ hello: Hello) throws(HandshakeError) {
     let other = hello.announcement
     // A member may not have heard yet of others: whoever belongs to its group is listened to.
     if case .forming = stage, !settings.peers.contains(where: { $0.id == other.id }) {
-      return "node \(other.id) is none of the peers that this node founds a group with"
+      throw .notInitialMember(other.id)
     }
-    if let refusal = book.meet(hello, own: announcement) { return refusal }
+    try book.meet(hello, own: announcement)
     change { $0.hear(other) }
-    return nil
   }
 
-  func validateHandshake(_ hello: Hello, at place: PeerAddress) -> String? {
-    if let refusal = meet(hello) {
-      if place.id == 0 { turnAway(refusal) }
-      return refusal
+  func validateHandshake(_ hello: Hello, at place: PeerAddress) throws(HandshakeError) {
+    do { try meet(hello) } catch {
+      if place.id == 0 { turnAway(error.description) }
+      throw error
     }
     guard place.id > 0 else {
       welcome(hello.announcement)
-      return join(hello.announcement)
+      return try join(hello.announcement)
     }
-    if let refusal = addresses.refusal(of: hello.announcement) { return refusal }
+    try addresses.validateIncarnation(of: hello.announcement)
     // A member that answers where it is expected may say what it heard of this node; not whoever comes along and
     // wants to be called back, for it can end this node.
     if hello.heard > 0, isMember(place.id), addresses.names(place) { step(.wasHeard(hello.heard)) }
-    return nil
   }
 
   func isMember(_ peer: PeerIdentity) -> Bool {
@@ -67,7 +64,7 @@ extension NodeLoop: PeerDelegate {
     return member.node.incarnation(of: peer) != nil
   }
 
-  func received(_ packet: Packet, from incarnation: UID) -> String? {
+  func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {
     fault = nil
     step(.received(packet, from: incarnation))
     if fault == nil, packet.envelope.to == settings.id, case .member(let member) = stage {
@@ -75,7 +72,7 @@ extension NodeLoop: PeerDelegate {
       // forgotten is no member any more.
       book.hear(min(packet.envelope.term, member.node.term), from: incarnation)
     }
-    return fault
+    if let fault { throw fault }
   }
 
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {

@@ -81,7 +81,7 @@ final class NodeLoop: @unchecked Sendable {
   /// What whoever asks is told once the node is over.
   private(set) var halt = HaltReason.closed
   /// The rule that the packet of this step has broken.
-  var fault: String?
+  var fault: ProtocolViolation?
   /// Directories that were told of.
   private var strangers: Set<UID> = []
   /// Whoever can connect can make them up.
@@ -324,7 +324,7 @@ final class NodeLoop: @unchecked Sendable {
     case .readFailed(let id, let refusal):
       guard let reply = requests.take(read: id) else { break }
       refuse { reply(.failure(ReplicatedLogError(refusal))) }
-    case .misbehaved(_, let violation): fault = violation.message
+    case .misbehaved(_, let violation): fault = violation
     case .halt(.closed): break
     case .halt(let reason):
       halt = reason

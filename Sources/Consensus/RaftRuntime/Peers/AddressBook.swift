@@ -140,13 +140,11 @@ package struct AddressBook {
 
   // MARK: Who answers
 
-  /// Why somebody is not the one that is meant; nil if it is.
-  package func refusal(of other: PeerIdentity) -> String? {
-    guard let incarnation = incarnation(of: other.id), incarnation != other.incarnation else {
-      return nil
+  /// Checks that a peer has the incarnation that is expected for its ID.
+  package func validateIncarnation(of peer: PeerIdentity) throws(HandshakeError) {
+    if let expected = incarnation(of: peer.id), expected != peer.incarnation {
+      throw .incarnationMismatch(peer.id)
     }
-    return
-      "another directory than that of member \(other.id) answers: if the member has lost its disk, replace it"
   }
 
   /// True for a place that the log or the settings name, and not only somebody who says to be there.

@@ -243,8 +243,10 @@ package final class PeerLink: @unchecked Sendable {
       return end(
         because: "node \(hello.announcement.id) listens there: check the addresses of the peers")
     }
-    if let refusal = delegate?.validateHandshake(hello, at: places[0]) {
-      return end(because: refusal)
+    do {
+      try delegate?.validateHandshake(hello, at: places[0])
+    } catch {
+      return end(because: error.description)
     }
     guard case .greeting(let channel) = state else { return }
     state = .open(channel)

@@ -203,7 +203,11 @@ private final class PeerHandler: ChannelInboundHandler {
     {
       return refuse("two nodes on one connection", context)
     }
-    if let refusal = delegate.validateHandshake(by: hello) { return refuse(refusal, context) }
+    do {
+      try delegate.validateHandshake(by: hello)
+    } catch {
+      return refuse(error.description, context)
+    }
     patience?.cancel()
     let isNew = guest.hello == nil
     guest.hello = hello
@@ -222,8 +226,10 @@ private final class PeerHandler: ChannelInboundHandler {
       throw FormatError(
         .inconsistent, "node \(peer.id) speaks in the name of node \(packet.envelope.from)")
     }
-    if let fault = delegate.received(packet, from: peer.incarnation) {
-      throw FormatError(.inconsistent, fault)
+    do {
+      try delegate.received(packet, from: peer.incarnation)
+    } catch {
+      throw FormatError(.inconsistent, error.description)
     }
   }
 

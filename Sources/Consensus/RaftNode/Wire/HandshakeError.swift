@@ -1,0 +1,44 @@
+package import LogFormat
+
+/// The reason why a node rejects a peer's handshake.
+///
+/// Both nodes may log the description, which is written from the rejecting node's point of view.
+package enum HandshakeError: Error, Hashable, CustomStringConvertible {
+  /// The peer supports only these protocol versions, and this node supports none of them.
+  case unsupportedVersions(ClosedRange<UInt16>)
+  /// The peer has the same ID as this node.
+  case duplicateID(NodeID)
+  /// The peer belongs to a different cluster.
+  case groupMismatch(peer: UID, local: UID)
+  /// The peer's boot history does not contain the boot in which it last connected.
+  case divergedBootHistory(lastSeen: Boot)
+  /// This node is bootstrapping a cluster, and the peer is not one of the initial members.
+  case notInitialMember(NodeID)
+  /// This node wants to join a cluster, and the peer does not belong to one yet.
+  case notBootstrapped(NodeID)
+  /// The peer has a member's ID but not that member's data directory.
+  case incarnationMismatch(NodeID)
+
+  package var description: String {
+    switch self {
+    case .unsupportedVersions(let versions):
+      "the peer supports protocol versions \(versions), but this node supports "
+        + "\(Hello.versionsSpoken); upgrade the older node first"
+    case .duplicateID(let id):
+      "both nodes have ID \(id); give each node its own ID and data directory"
+    case .groupMismatch(let peer, let local):
+      "the peer is in a different cluster: it belongs to group \(peer), not \(local); check the "
+        + "peer addresses"
+    case .divergedBootHistory(let boot):
+      "the peer has no record of boot \(boot.counter), in which it last connected, so its data "
+        + "directory was copied or restored from a backup; replace the member, using an empty "
+        + "directory"
+    case .notInitialMember(let id):
+      "node \(id) is not an initial member of the cluster that this node is bootstrapping"
+    case .notBootstrapped(let id): "node \(id) does not belong to a cluster yet"
+    case .incarnationMismatch(let id):
+      "the peer does not have the data directory of member \(id); if the member lost its disk, "
+        + "replace the member"
+    }
+  }
+}
