@@ -302,15 +302,15 @@ import Testing
             RAFT ADD 7 127.0.0.1:1 VOTER
             -ERR syntax error
             RAFT ADD 1 127.0.0.1:1
-            -ERR node 1 is this one, and not at 127.0.0.1:1: start it there first
+            -ERR this node (ID 1) is not listening on 127.0.0.1:1; restart it there first
             RAFT ADD 1 127.0.0.1:1 LEARNER
-            -ERR node 1 votes already: a new one needs a number of its own
+            -ERR node 1 is already a voter; give the new node an unused ID
             RAFT REPLACE 3 4 127.0.0.1:1
-            -ERR node 3 is no member of the group
+            -ERR node 3 is not a member of the cluster
             RAFT PROMOTE 3
-            -ERR node 3 is no member of the group
+            -ERR node 3 is not a member of the cluster
             RAFT REMOVE 3
-            -ERR node 3 is no member of the group
+            -ERR node 3 is not a member of the cluster
             RAFT REMOVE 1
             -ERR the configuration has no voters
             RAFT TRANSFER 7

@@ -67,10 +67,11 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     let end = end
     var settings = settings
     settings.node.snapshots = settings.node.snapshots ?? Machine.snapshots
-    node = NodeLoop(settings, host: self.host, directory: directory, machine: self.machine) {
+    node = NodeLoop(settings, host: self.host, directory: directory, applier: self.machine) {
       end.complete($0.map { .failure($0) } ?? .success(()))
     }
-    door = StateMachineDispatcher(node)
+    door = StateMachineDispatcher(node, host: self.host, applier: self.machine)
+    leaderTimeout = settings.leaderTimeout
   }
 
   /// Takes part until it is stopped: by `stop`, by its service group, or because its task is cancelled. Once.
@@ -104,7 +105,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     machine.end()
   }
 
-  package var leaderTimeout: Duration { node.settings.leaderTimeout }
+  package let leaderTimeout: Duration
 
   /// How it has ended; nil while it goes on.
   package var outcome: Result<Void, any Error>? { end.answer }
@@ -164,7 +165,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     _ payloads: consuming [Bytes], fence: Term? = nil,
     _ reply: consuming @escaping @Sendable (RequestOutcome) -> Void
   ) {
-    node.submit(ProposalQueue.Item(payloads: payloads, fence: fence, reply: reply))
+    node.proposals.submit(
+      ProposalQueue.Item(payloads: payloads, fence: fence, reply: reply), context: node)
   }
 
   // MARK: Reading
@@ -205,7 +207,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Committed entries from `index` on, and those that follow, for as long as somebody asks for the next.
   public func committed(from index: LogIndex = 1) -> CommittedEntries {
     CommittedEntries(from: index) { [self] (index) async throws(ReplicatedLogError) in
-      try await ask { $0.follow(from: index, $1) }
+      try await ask { $0.subscriptions.requestPage(from: index, $1, context: $0) }
     }
   }
 
@@ -216,8 +218,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     try await ask { node, reply in
       switch node.stage {
       case .member(let member): reply.succeed(member.node.status)
-      case .over: reply.fail(.stopped)
-      case .opening, .forming, .joining: reply.succeed(nil)
+      case .stopped: reply.fail(.stopped)
+      case .idle, .starting: reply.succeed(nil)
       }
     }
   }
@@ -235,8 +237,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     try await ask { node, reply in
       switch node.stage {
       case .member(let member): reply.succeed(member.node.storage)
-      case .over: reply.fail(.stopped)
-      case .opening, .forming, .joining: reply.succeed(nil)
+      case .stopped: reply.fail(.stopped)
+      case .idle, .starting: reply.succeed(nil)
       }
     }
   }
@@ -253,31 +255,31 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func add(
     _ node: PeerAddress, replacing old: NodeID? = nil
   ) async throws(ReplicatedLogError) -> LogPosition {
-    try await administer { $0.add(node, as: .joining, replacing: old, $1) }
+    try await administer { $0.changeCluster(.add(node, as: .joining, replacing: old), $1) }
   }
 
   /// Adds a node that receives the log, and decides nothing until it is promoted.
   @discardableResult
   public func addLearner(_ node: PeerAddress) async throws(ReplicatedLogError) -> LogPosition {
-    try await administer { $0.add(node, as: .learner, replacing: nil, $1) }
+    try await administer { $0.changeCluster(.add(node, as: .learner, replacing: nil), $1) }
   }
 
   /// Has a learner vote, once it has the log; on the leader.
   @discardableResult
   public func promote(_ learner: NodeID) async throws(ReplicatedLogError) -> LogPosition {
-    try await administer { $0.promote(learner, $1) }
+    try await administer { $0.changeCluster(.promote(learner), $1) }
   }
 
   /// Takes a member out of the group; on the leader, which may be the one. Stop its node afterwards.
   @discardableResult
   public func remove(_ member: NodeID) async throws(ReplicatedLogError) -> LogPosition {
-    try await administer { $0.remove(member, $1) }
+    try await administer { $0.changeCluster(.remove(member), $1) }
   }
 
   /// Changes several members at once; on the leader.
   @discardableResult
   public func change(_ change: MembershipChange) async throws(ReplicatedLogError) -> LogPosition {
-    try await administer { node, reply in node.change(change) { reply.complete($0.result) } }
+    try await administer { $0.changeCluster(.reconfigure(change), $1) }
   }
 
   /// Has another voter lead; on the leader: `ReplicatedLogError.leader` says who that is. Returns when this node leads no
@@ -285,11 +287,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   ///
   /// - Throws: `unknownOutcome` where the other one did not take over in time, and may do so yet.
   public func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
-    let _: LogPosition = try await administer { node, reply in
-      node.transfer(to: target) { outcome in
-        reply.complete(
-          outcome == .rejected(.timedOut) ? .failure(.notTaken(by: target)) : outcome.result)
-      }
+    let _: LogPosition = try await administer {
+      $0.changeCluster(.transferLeadership(to: target), $1)
     }
   }
 
@@ -334,7 +333,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
           host.now - start < leaderTimeout
         else { throw error }
       }
-      try await ask { $0.waitForRetry($1) }
+      try await ask { $0.proposals.waitForRetry($1, context: $0) }
     }
   }
 

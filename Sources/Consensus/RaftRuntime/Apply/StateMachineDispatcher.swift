@@ -1,74 +1,82 @@
-// StateMachineDispatcher: those who want something of a node's state machine, on their way to it. Those who come together go
-// together: the leader is asked once for all who read, and the machine's thread is woken once.
-//
-// What must always hold: order is kept; the machine is told who waits for an entry before it is given that entry.
-
 import LogBuffers
 import LogFormat
 import Raft
 
+/// Dispatches commands and reads to the state machine, from any thread. Concurrent reads share one
+/// ReadIndex request and one wake-up of the state machine's lane.
+///
+/// Invariants:
+/// - Commands keep their order, and so do linearizable reads.
+/// - A proposer is registered with the applier before its entry is scheduled to be applied.
 final class StateMachineDispatcher: Sendable {
-  private let node: NodeLoop
-  /// Their entries are committed.
+  private let loop: NodeLoop
+  private let host: any NodeHost
+  private let applier: any AnyApplier
+  /// Proposers whose entries are committed.
   private let proposers = Mailbox<AnyProposalWaiter>()
+  /// Readers that need a read index.
   private let readers = Mailbox<AnyReadWaiter>()
 
-  init(_ node: NodeLoop) { self.node = node }
-
-  /// Appends an entry, and has the machine tell `proposer` what it makes of it.
-  func perform(_ command: Bytes, fence: Term?, for proposer: AnyProposalWaiter) {
-    node.submit(
-      ProposalQueue.Item(payloads: [command], fence: fence) { [self] outcome in
-        switch outcome.result {
-        case .success(let position): expect(proposer, at: position.index)
-        case .failure(let error): proposer.fail(error)
-        }
-      })
+  init(_ loop: NodeLoop, host: any NodeHost, applier: any AnyApplier) {
+    self.loop = loop
+    self.host = host
+    self.applier = applier
   }
 
-  /// On the loop.
-  private func expect(_ proposer: AnyProposalWaiter, at index: LogIndex) {
-    proposer.index = index
-    node.awaitsApplied(index)
-    guard proposers.add(proposer) else { return }
-    let isAsked = node.host.execute(on: .machine) { [self] in
-      unsafe node.machine.expect(proposers.takeAll(), since: node.host.now)
+  /// Proposes a command and completes `proposer` with the state machine's output.
+  func perform(_ command: Bytes, fence: Term?, for proposer: AnyProposalWaiter) {
+    let item = ProposalQueue.Item(payloads: [command], fence: fence) { [self] outcome in
+      switch outcome.result {
+      case .success(let position): register(proposer, at: position.index)
+      case .failure(let error): proposer.fail(error)
+      }
     }
-    guard !isAsked else { return }
+    loop.proposals.submit(item, context: loop)
+  }
+
+  /// Runs on the event loop.
+  private func register(_ proposer: AnyProposalWaiter, at index: LogIndex) {
+    proposer.index = index
+    loop.stage.member?.applyScheduler.expedite(through: index)
+    guard proposers.add(proposer) else { return }
+    let isScheduled = host.execute(on: .machine) { [self] in
+      unsafe applier.expect(proposers.takeAll(), since: host.now)
+    }
+    guard !isScheduled else { return }
     for proposer in proposers.takeAll() { proposer.fail(.outputUnknown(at: proposer.index)) }
   }
 
-  /// Has `reader` look at the machine once that has everything that was done when this was called.
+  /// Completes `reader` once every entry that was committed before this call has been applied.
   func read(_ reader: AnyReadWaiter) {
     guard readers.add(reader) else { return }
-    let isAsked = node.host.execute { [self] in readTogether(readers.takeAll()) }
-    if !isAsked { Self.refuse(readers.takeAll()) }
+    let isScheduled = host.execute { [self] in read(batch: readers.takeAll()) }
+    if !isScheduled { Self.fail(readers.takeAll(), .stopped) }
   }
 
-  /// An index that is found after all of them have come is right for each of them.
-  private func readTogether(_ readers: [AnyReadWaiter]) {
-    node.read { [node] index in
-      switch index {
+  /// A read index that is requested after all readers have arrived is valid for each of them.
+  private func read(batch: [AnyReadWaiter]) {
+    loop.proposals.requestReadIndex(context: loop) { [self] result in
+      switch result {
       case .success(let index):
-        node.awaitsApplied(index)
-        let isAsked = node.host.execute(on: .machine) {
-          unsafe node.machine.read(readers, at: index, since: node.host.now)
+        loop.stage.member?.applyScheduler.expedite(through: index)
+        let isScheduled = host.execute(on: .machine) { [self] in
+          unsafe applier.read(batch, at: index, since: host.now)
         }
-        if !isAsked { Self.refuse(readers) }
-      case .failure(let error): for reader in readers { reader.fail(error) }
+        if !isScheduled { Self.fail(batch, .stopped) }
+      case .failure(let error): Self.fail(batch, error)
       }
     }
   }
 
-  /// Has `reader` look at the machine as it is now.
+  /// Completes `reader` with the current state, which may be stale.
   func readLocally(_ reader: AnyReadWaiter) {
-    let isAsked = node.host.execute(on: .machine) { [node] in
-      unsafe node.machine.read([reader], at: 0, since: .zero)
+    let isScheduled = host.execute(on: .machine) { [applier] in
+      unsafe applier.read([reader], at: 0, since: .zero)
     }
-    if !isAsked { Self.refuse([reader]) }
+    if !isScheduled { reader.fail(.stopped) }
   }
 
-  private static func refuse(_ readers: [AnyReadWaiter]) {
-    for reader in readers { reader.fail(.stopped) }
+  private static func fail(_ readers: [AnyReadWaiter], _ error: ReplicatedLogError) {
+    for reader in readers { reader.fail(error) }
   }
 }

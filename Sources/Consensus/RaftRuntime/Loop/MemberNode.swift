@@ -1,24 +1,47 @@
-// MemberNode: a node that belongs to its group, in a box: a noncopyable value has to have one place.
-//
-// What must always hold: one thread at a time touches it: the one that opens it, then its host's loop.
-
 import DequeModule
-import LogFormat
 import RaftNode
 
+/// The `Node`, together with the runtime state that exists only while its log is open.
+///
+/// One thread at a time accesses it: first the lane that opens the log, then the event loop.
 final class MemberNode: @unchecked Sendable {
-  var node: Node
-  /// What has happened and was not taken yet, in order.
-  var events = Deque<NodeEvent>()
-  var isStepping = false
+  private(set) var node: Node
+  let applyScheduler: ApplyScheduler
+  let snapshots: SnapshotCoordinator
+  let membership: MembershipCoordinator
+  var scrubs = ScrubRequests()
+  /// The timer for `Node.deadline`.
+  var timer = TimerCoalescer()
+  private var events = Deque<NodeEvent>()
+  private var isStepping = false
+  /// Reused by every step to avoid allocations.
   private var effects: [NodeEffect] = []
 
-  init(_ node: consuming Node) { self.node = node }
+  init(
+    _ node: consuming Node, applyScheduler: ApplyScheduler, snapshots: SnapshotCoordinator,
+    membership: MembershipCoordinator
+  ) {
+    self.node = node
+    self.applyScheduler = applyScheduler
+    self.snapshots = snapshots
+    self.membership = membership
+  }
 
-  var incarnation: UID { node.incarnation }
-  var boot: Boot { node.boot }
-  /// The last lives of its directory, this one last.
-  var boots: [Boot] { node.boots }
+  /// Queues an event.
+  ///
+  /// - Returns: True if the caller must now drain the queue with `nextEvent`, or false if a caller
+  ///   further up the stack is already doing so.
+  func enqueue(_ event: consuming NodeEvent) -> Bool {
+    events.append(event)
+    return !exchange(&isStepping, with: true)
+  }
+
+  /// Removes the oldest queued event. Returning nil ends the drain.
+  func nextEvent() -> NodeEvent? {
+    if let event = events.popFirst() { return event }
+    isStepping = false
+    return nil
+  }
 
   func step(_ event: consuming NodeEvent, at now: Duration) -> [NodeEffect] {
     effects.removeAll(keepingCapacity: true)

@@ -1,0 +1,149 @@
+import LogFormat
+import LogStorage
+import RaftNode
+
+/// Decides when to pass committed entries and received snapshots to the state machine's lane.
+///
+/// Invariants:
+/// - At most one batch is in flight, and each batch starts after the last applied entry.
+/// - All mutable state is confined to the event loop.
+final class ApplyScheduler: @unchecked Sendable {
+  private enum State {
+    case idle
+    case applying
+    /// A batch could not be read and will be retried.
+    case waitingToRetry
+    /// The state machine threw an error. Its state is unknown, so it receives no more entries.
+    case failed
+  }
+
+  /// A batch could not be read, so the state machine is unchanged.
+  private struct ReadFailure: Error { let error: LogError }
+
+  private static let batchBytesMax = 1 << 20
+  /// How long entries accumulate if no local request waits for them. Each batch wakes two threads.
+  private static let batchInterval = Duration.milliseconds(3)
+  private static let readRetryDelay = Duration.seconds(1)
+
+  /// The index of the last entry that may be applied.
+  private(set) var target: LogIndex
+  private var state = State.idle
+  /// The highest index that a local request waits for.
+  private var awaitedIndex: LogIndex = 0
+  /// The earliest time for a batch that no local request waits for.
+  private var nextBatchTime = Duration.zero
+  private var isTimerScheduled = false
+
+  private let applier: any AnyApplier
+  private let host: any NodeHost
+  private let io: NodeIO
+  private let reporter: NodeReporter
+  private let context: any NodeContext
+
+  init(
+    _ applier: any AnyApplier, applied: LogIndex, host: any NodeHost, io: NodeIO,
+    reporter: NodeReporter, context: any NodeContext
+  ) {
+    target = applied
+    self.applier = applier
+    self.host = host
+    self.io = io
+    self.reporter = reporter
+    self.context = context
+  }
+
+  func advanceTarget(to index: LogIndex) { target = max(target, index) }
+
+  /// Exempts the entries up to `index` from the batching delay, because a request waits for them.
+  func expedite(through index: LogIndex) { awaitedIndex = max(awaitedIndex, index) }
+
+  /// Starts or schedules the next batch, unless one is in flight.
+  func applyPendingEntries(of member: MemberNode) {
+    let applied = member.node.applied
+    guard state == .idle, applied < target else { return }
+    guard awaitedIndex > applied || host.now >= nextBatchTime else { return scheduleBatch() }
+    nextBatchTime = host.now + Self.batchInterval
+    // There is no source while a snapshot is replacing the entries.
+    guard
+      let source = member.node.entries(
+        from: applied + 1, through: target, bytesMax: Self.batchBytesMax)
+    else { return }
+    state = .applying
+    // `NodeIO.run` would allocate two more closures for every batch.
+    host.execute(on: .machine) { [self] in
+      let start = host.now
+      let result = Result { try applier.apply(try read(source)) }
+      reporter.recordApply(host.now - start)
+      host.execute { [self] in batchCompleted(result) }
+    }
+  }
+
+  private func scheduleBatch() {
+    guard !isTimerScheduled else { return }
+    isTimerScheduled = true
+    host.execute(at: nextBatchTime) { [self] in
+      isTimerScheduled = false
+      if let member = context.stage.member { applyPendingEntries(of: member) }
+    }
+  }
+
+  private func read(_ source: EntrySource) throws(ReadFailure) -> [StoredBatch] {
+    do throws(LogError) {
+      return try io.readForApply(source, bytesMax: Self.batchBytesMax)
+    } catch {
+      throw ReadFailure(error: error)
+    }
+  }
+
+  private func batchCompleted(_ result: Result<LogIndex, any Error>) {
+    switch result {
+    case .success(let index):
+      state = .idle
+      context.step(.applied(index))
+    case .failure(let failure as ReadFailure): retry(after: failure.error)
+    case .failure(let error): fail("\(error)")
+    }
+  }
+
+  /// Retries later: a snapshot may have replaced the entries, or a peer may repair them.
+  private func retry(after error: LogError) {
+    state = .waitingToRetry
+    if error.code != .compacted { reporter.entriesUnreadable(error) }
+    if !error.isTransient, let member = context.stage.member {
+      context.step(.unreadable(member.node.applied + 1, isVital: true))
+    }
+    host.execute(at: host.now + Self.readRetryDelay) { [self] in
+      state = .idle
+      if let member = context.stage.member { applyPendingEntries(of: member) }
+    }
+  }
+
+  private func fail(_ reason: String) {
+    state = .failed
+    context.stateMachineFailed(reason)
+  }
+
+  /// Replaces the state machine's state with a snapshot.
+  func restore(_ name: SnapshotName, uid: UID, group: UID) {
+    io.run(on: .machine) { [applier] directory in
+      Result {
+        try applier.restore(try SnapshotFile(name.description, group: group, in: directory))
+      }
+    } then: { [self] result in
+      switch result {
+      case .success:
+        advanceTarget(to: name.index)
+        context.step(.restored(uid))
+      case .failure(let error): fail("\(name) cannot be restored: \(error)")
+      }
+    }
+  }
+
+  /// Fails the requests that have waited since `time` for an entry after `target`.
+  ///
+  /// A partitioned or removed node may never receive such an entry. Entries up to `target` will be
+  /// applied eventually, so their waiters do not expire.
+  func expireWaiters(waitingSince time: Duration) {
+    host.execute(on: .machine) { [applier, target] in applier.giveUp(behind: target, since: time) }
+  }
+}

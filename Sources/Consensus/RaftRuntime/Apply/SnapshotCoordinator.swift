@@ -1,0 +1,118 @@
+import LogFormat
+import RaftNode
+
+/// Captures the state machine for snapshots and completes the requests that wait for them.
+///
+/// Invariants:
+/// - At most one snapshot is in progress. A request that arrives meanwhile waits for the next one,
+///   so its snapshot contains every entry that was applied at the time of the request.
+/// - All mutable state is confined to the event loop.
+final class SnapshotCoordinator: @unchecked Sendable {
+  private struct Attempt {
+    /// Empty for an automatic snapshot.
+    let replies: [Reply<LogIndex>]
+    /// The index of the last entry in the snapshot; nil until the state has been captured.
+    var index: LogIndex?
+  }
+
+  private var current: Attempt?
+  private var queued: [Reply<LogIndex>] = []
+  /// The captured state, held only while the node decides whether to save it.
+  private var capture: StateCapture?
+  private var lastFailure = "there is nothing to take a snapshot of"
+
+  private let applier: any AnyApplier
+  private let io: NodeIO
+  private let reporter: NodeReporter
+  private let context: any NodeContext
+
+  init(_ applier: any AnyApplier, io: NodeIO, reporter: NodeReporter, context: any NodeContext) {
+    self.applier = applier
+    self.io = io
+    self.reporter = reporter
+    self.context = context
+  }
+
+  func takeSnapshot(_ reply: Reply<LogIndex>) {
+    queued.append(reply)
+    startIfRequested()
+  }
+
+  /// Starts a snapshot unless one is in progress.
+  func takeAutomaticSnapshot() {
+    if current == nil { start() }
+  }
+
+  private func startIfRequested() {
+    if !queued.isEmpty, current == nil { start() }
+  }
+
+  private func start() {
+    let isRequested = !queued.isEmpty
+    current = Attempt(replies: exchange(&queued, with: []))
+    io.run(on: .machine) { [applier] _ in
+      Result { try applier.capture(isAsked: isRequested) }
+    } then: { [self] in
+      captureCompleted($0)
+    }
+  }
+
+  private func captureCompleted(_ result: Result<(LogIndex, StateCapture)?, any Error>) {
+    switch result {
+    case .success(let (index, state)?):
+      current?.index = index
+      capture = state
+      context.step(.captured(index))
+      // The node does not save the state if it already has a newer snapshot.
+      capture = nil
+    case .success(nil):
+      current = nil
+      let reason = "the state machine declined an automatic snapshot"
+      if exchange(&lastFailure, with: reason) != reason { reporter.automaticSnapshotDeclined() }
+      startIfRequested()
+    case .failure(let error):
+      let reason = "cannot capture the state machine: \(error)"
+      recordFailure(reason)
+      complete(.failure(ReplicatedLogError(.storage, reason)))
+      startIfRequested()
+    }
+  }
+
+  /// Writes the state that was just captured, while the state machine continues to apply entries.
+  func save(_ header: SnapshotHeader) {
+    guard let state = capture.take() else { preconditionFailure("no captured state to save") }
+    io.writeSnapshot(state, header: header, context: context)
+  }
+
+  /// Logs a failure unless it repeats the previous one, because snapshots are retried indefinitely.
+  func recordFailure(_ reason: String) {
+    if exchange(&lastFailure, with: reason) != reason { reporter.snapshotFailed(reason) }
+  }
+
+  /// Completes the current attempt if the node has stored or abandoned it, and starts the next.
+  ///
+  /// - Parameters:
+  ///   - newestIndex: The index of the last entry in the newest stored snapshot.
+  ///   - isSaving: Whether the node is still storing a snapshot.
+  func update(newestIndex: LogIndex?, isSaving: Bool) {
+    // The index alone proves nothing: a corrupt snapshot of the same entries may already exist.
+    if !isSaving, let index = current?.index {
+      if let newestIndex, newestIndex >= index {
+        complete(.success(newestIndex))
+      } else {
+        complete(.failure(ReplicatedLogError(.storage, "no snapshot was stored: \(lastFailure)")))
+      }
+    }
+    startIfRequested()
+  }
+
+  private func complete(_ result: Result<LogIndex, ReplicatedLogError>) {
+    guard let attempt = current.take() else { return }
+    for reply in attempt.replies { reply.complete(result) }
+  }
+
+  func shutdown() {
+    complete(.failure(.stopped))
+    for reply in exchange(&queued, with: []) { reply.fail(.stopped) }
+  }
+}

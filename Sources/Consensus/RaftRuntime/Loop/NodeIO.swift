@@ -1,0 +1,152 @@
+import LogBuffers
+import LogFormat
+import LogIO
+import LogStorage
+import Raft
+import RaftNode
+
+/// Runs a node's disk I/O on the host's lanes and posts the results to the event loop.
+///
+/// Long operations on the node's own files use the capture lane. That lane is throttled in favor
+/// of log writes, and keeps the reader lane free for replication.
+final class NodeIO: Sendable {
+  private let host: any NodeHost
+  private let reporter: NodeReporter
+  private let directory: any StorageDirectory
+  private let throttledDirectory: any StorageDirectory
+  private let throttle: IOThrottle
+  /// Indexed by `NodeLane.rawValue`.
+  private let diskLanes: [DiskLane]
+  /// The batch offsets of the segment that was last read for the state machine.
+  private let applyBatchCache = BatchIndex()
+  /// The batch offsets of the segment that was last read for a peer or a subscriber.
+  private let readerBatchCache = BatchIndex()
+
+  init(_ directory: any StorageDirectory, host: any NodeHost, reporter: NodeReporter) {
+    self.host = host
+    self.reporter = reporter
+    self.directory = directory
+    throttle = IOThrottle(now: { host.now }, rest: { host.sleep($0) })
+    let throttled = ThrottledDirectory(directory, throttle)
+    throttledDirectory = throttled
+    diskLanes = NodeLane.allCases.map { DiskLane($0 == .capture ? throttled : directory) }
+  }
+
+  /// Runs `work` on a lane, and then `completion` on the event loop unless the host has shut down.
+  func run<Value: Sendable>(
+    on lane: HostLane, _ work: @escaping @Sendable (any StorageDirectory) -> Value,
+    then completion: @escaping @Sendable (Value) -> Void
+  ) {
+    host.execute(on: lane) { [self] in
+      let value = work(lane == .capture ? throttledDirectory : directory)
+      host.execute { completion(value) }
+    }
+  }
+
+  func setThrottling(_ isEnabled: Bool) { throttle.hurry(!isEnabled) }
+
+  /// Stops throttling and aborts any snapshot write, so that neither delays the shutdown.
+  func shutdown() {
+    setThrottling(false)
+    diskLanes[NodeLane.capture.rawValue].end()
+  }
+
+  // MARK: Effects
+
+  func execute(_ job: DiskJob, on lane: NodeLane, context: some NodeContext) {
+    // `run` would allocate two more closures for every append.
+    host.execute(on: HostLane(lane)) { [self] in
+      let start = host.now
+      if lane == .writer { throttle.wrote() }
+      let failure = diskLanes[lane.rawValue].execute(job)
+      if lane == .writer { reporter.recordWrite(host.now - start) }
+      host.execute { [id = job.id] in context.step(.finished(id, failure)) }
+    }
+  }
+
+  func fetch(_ id: FetchID, from source: EntrySource, bytesMax: Int, context: some NodeContext) {
+    run(on: .reader) { [self] _ in
+      Result { () throws(LogError) in try read(source, bytesMax: bytesMax) }
+    } then: {
+      context.step(.fetched(id, $0))
+    }
+  }
+
+  func scrubSegment(_ uid: UID, _ scrub: SegmentScrub, context: some NodeContext) {
+    run(on: .capture) { directory in
+      Result { () throws(LogError) in try scrub.run(in: directory) }
+    } then: { [reporter] in
+      reporter.scrubbed(bytes: scrub.bytes)
+      context.step(.examined(uid, $0))
+    }
+  }
+
+  /// Verifies a received segment. This is not throttled, because both nodes wait for the result.
+  func verifySegment(_ segment: IncomingSegment, context: some NodeContext) {
+    run(on: .reader) { directory in
+      Result { () throws(LogError) in try segment.run(in: directory) }
+    } then: {
+      context.step(.inspected(segment.info.uid, $0))
+    }
+  }
+
+  func verifySnapshot(_ file: String, _ info: SnapshotInfo, group: UID, context: some NodeContext) {
+    let isScrub = SnapshotName(file) != nil
+    let isLocal = isScrub || file == SnapshotWriter.file
+    run(on: isLocal ? .capture : .reader) { directory in
+      SnapshotFile.holds(info, file, group: group, in: directory)
+    } then: { [reporter] isValid in
+      if isScrub { reporter.scrubbed(bytes: info.bytes) }
+      context.step(.verified(info.uid, isSound: isValid))
+    }
+  }
+
+  func writeSnapshot(
+    _ capture: @escaping StateCapture, header: SnapshotHeader, context: some NodeContext
+  ) {
+    run(on: .capture) { [self] _ in
+      Result { try diskLanes[NodeLane.capture.rawValue].write(capture, behind: header) }
+    } then: {
+      context.step(.saved(header.uid, $0))
+    }
+  }
+
+  func sendChunk(_ envelope: Envelope, of file: String, context: some NodeContext) {
+    guard case .chunk(let chunk) = envelope.message else { return }
+    run(on: .reader) { directory in
+      try? directory.open(file, .read).read(chunk.bytes, at: chunk.offset)
+    } then: { [host] bytes in
+      guard let bytes, bytes.count == chunk.bytes else {
+        return context.step(.fileGone(chunk.shipment.uid))
+      }
+      // A lost chunk is sent again with a later heartbeat.
+      _ = host.send(Packet(envelope, chunk: bytes))
+      host.flush()
+    }
+  }
+
+  // MARK: Blocking reads
+
+  /// Reads entries for a peer or a subscriber. Call this on the reader lane.
+  func read(_ source: EntrySource, bytesMax: Int) throws(LogError) -> [StoredBatch] {
+    try source.read(bytesMax: bytesMax, in: directory, readerBatchCache)
+  }
+
+  /// Reads entries for the state machine. Call this on the state machine's lane.
+  func readForApply(_ source: EntrySource, bytesMax: Int) throws(LogError) -> [StoredBatch] {
+    // Later entries will also be in memory, as long as the state machine keeps up.
+    if source.isInMemory { applyBatchCache.forget() }
+    return try source.read(bytesMax: bytesMax, in: directory, applyBatchCache)
+  }
+}
+
+extension HostLane {
+  fileprivate init(_ lane: NodeLane) {
+    switch lane {
+    case .writer: self = .writer
+    case .background: self = .background
+    case .snapshots: self = .snapshots
+    case .capture: self = .capture
+    }
+  }
+}

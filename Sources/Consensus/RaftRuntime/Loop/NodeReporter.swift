@@ -1,0 +1,155 @@
+import CoreMetrics
+import LogFormat
+import LogStorage
+import Logging
+import Raft
+import RaftNode
+
+/// Writes a node's log messages and metrics. Reporting never affects the node's behavior.
+///
+/// Call its methods on the event loop, unless they state otherwise.
+final class NodeReporter: @unchecked Sendable {
+  /// Bounds memory and log volume, because any peer that can connect can invent incarnations.
+  private static let reportedIncarnationsMax = 100
+
+  /// Logs recovery findings and non-fatal I/O errors. Thread-safe.
+  let storage: StorageReporter
+  private let logger: Logger
+  private var metrics: NodeMetrics
+  // Lanes use these copies, because the event loop mutates `metrics`.
+  private let writeTimer: Timer
+  private let applyTimer: Timer
+  private var reportedIncarnations: Set<UID> = []
+
+  init(_ options: ReplicatedLogOptions) {
+    var logger = options.logger
+    logger[metadataKey: "node"] = "\(options.id)"
+    self.logger = logger
+    storage = StorageReporter(logger)
+    metrics = NodeMetrics(options.id, options.metrics)
+    writeTimer = metrics.writes
+    applyTimer = metrics.applies
+  }
+
+  // MARK: Measurements
+
+  func record(_ status: Status, _ storage: StorageStatus) { metrics.record(status, storage) }
+
+  /// Records the duration of a writer job. Thread-safe.
+  func recordWrite(_ duration: Duration) { writeTimer.record(duration) }
+
+  /// Records the time taken to read and apply a batch. Thread-safe.
+  func recordApply(_ duration: Duration) { applyTimer.record(duration) }
+
+  func scrubbed(bytes: Int) { metrics.scrubs.increment(by: bytes) }
+
+  // MARK: Startup
+
+  func waitingForInitialMembers(_ missing: [NodeID]) {
+    guard !missing.isEmpty else { return }
+    logger.notice(
+      "waiting for all initial members to bootstrap the cluster",
+      metadata: ["nodes": "\(missing.map(String.init).joined(separator: " "))"])
+  }
+
+  func bootstrapped(_ group: UID) {
+    logger.notice("cluster bootstrapped", metadata: ["group": "\(group)"])
+  }
+
+  func joining(through addresses: [PeerAddress]) {
+    logger.notice(
+      "contacting the cluster to join",
+      metadata: ["at": "\(addresses.map(\.address).joined(separator: " "))"])
+  }
+
+  func snapshotQuarantined(_ snapshot: DamagedSnapshot) {
+    metrics.damages.increment()
+    // Falling back to the previous snapshot counts as a repair.
+    metrics.heals.increment()
+    logger.warning(
+      "corrupt snapshot skipped and kept in quarantine/",
+      metadata: ["snapshot": "\(snapshot.name)", "reason": "\(snapshot.reason)"])
+  }
+
+  func started(_ node: borrowing Node, at address: PeerAddress?) {
+    let (group, last, boot) = (node.group, node.lastPosition, node.boot.counter)
+    logger.notice(
+      "node started", metadata: ["group": "\(group)", "last": "\(last)", "boot": "\(boot)"])
+    if node.status.configuration.configuration.members.isEmpty, let address {
+      logger.notice(
+        "waiting to be added to the cluster",
+        metadata: ["command": "RAFT ADD \(address.id) \(address.address)"])
+    }
+    if let lossRecord = node.mark {
+      logger.warning(
+        "node may have lost acknowledged entries; it cannot lead until it has caught up",
+        metadata: ["loss_record": "\(lossRecord)"])
+    }
+  }
+
+  // MARK: Consensus
+
+  func roleChanged(to role: RoleKind, term: Term, leader: NodeID?) {
+    guard role != .halted else { return }
+    if leader != nil { metrics.leaderChanged() }
+    logger.notice(
+      "role changed",
+      metadata: [
+        "role": "\(role.rawValue)", "term": "\(term)",
+        "leader": "\(leader.map(String.init) ?? "none")",
+      ])
+  }
+
+  func steppedDown(_ reason: StepDownReason) {
+    logger.notice("leader stepped down", metadata: ["reason": "\(reason)"])
+  }
+
+  /// Logs each mismatched incarnation once.
+  func incarnationMismatch(_ peer: NodeID, _ incarnation: UID) {
+    guard reportedIncarnations.count < Self.reportedIncarnationsMax,
+      reportedIncarnations.insert(incarnation).inserted
+    else { return }
+    logger.warning(
+      "peer incarnation mismatch; ignoring its votes and acknowledgements",
+      metadata: [
+        "peer": "\(peer)", "incarnation": "\(incarnation)", "action": "replace the member",
+      ])
+  }
+
+  // MARK: Storage
+
+  func diskFull(_ error: LogError) {
+    logger.error(
+      "disk full; no entries are acknowledged until space is freed", metadata: ["error": "\(error)"]
+    )
+  }
+
+  func fileCorrupt(_ file: String, fault: String, unreadable: [ClosedRange<LogIndex>]) {
+    metrics.damages.increment()
+    let entries = unreadable.map { "\($0.lowerBound)-\($0.upperBound)" }.joined(separator: ", ")
+    logger.error(
+      "corrupt file detected",
+      metadata: [
+        "file": "\(file)", "fault": "\(fault)",
+        "unreadable": "\(entries.isEmpty ? "none" : entries)",
+      ])
+  }
+
+  func fileRepaired(_ file: String) {
+    metrics.heals.increment()
+    logger.notice("corrupt file repaired", metadata: ["file": "\(file)"])
+  }
+
+  func entriesUnreadable(_ error: LogError) {
+    logger.warning("cannot read committed entries", metadata: ["error": "\(error)"])
+  }
+
+  func snapshotFailed(_ reason: String) {
+    logger.error("snapshot failed", metadata: ["reason": "\(reason)"])
+  }
+
+  func automaticSnapshotDeclined() {
+    logger.notice(
+      "state machine declined an automatic snapshot; the log grows until one is requested")
+  }
+}

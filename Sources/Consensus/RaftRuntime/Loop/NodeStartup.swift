@@ -1,0 +1,239 @@
+import LogFormat
+import LogIO
+import Raft
+import RaftNode
+
+/// Opens a node's log, after bootstrapping or joining a cluster if the data directory is new.
+///
+/// Invariants:
+/// - Each decision of `ClusterBootstrap` is durable before it is announced to a peer.
+/// - A data directory belongs to one cluster forever. The group ID is durable before the node
+///   accepts a packet from any member.
+/// - All mutable state is confined to the event loop.
+final class NodeStartup: @unchecked Sendable {
+  private enum State {
+    /// The data directory is being read, initialized or recovered.
+    case opening
+    /// The node is agreeing on a new cluster with the other initial members.
+    case bootstrapping(ClusterBootstrap, BootstrapFile)
+    /// The node is asking the members of an existing cluster for their group ID.
+    case joining(BootstrapFile)
+    case finished
+  }
+
+  private var state = State.opening
+  private let options: ReplicatedLogOptions
+  private let host: any NodeHost
+  private let io: NodeIO
+  private let applier: any AnyApplier
+  private let peers: PeerManager
+  private let reporter: NodeReporter
+  /// Boxes the noncopyable node, so that it can leave the lane on which it was opened.
+  private let makeMember: @Sendable (consuming Node) -> MemberNode
+  /// Called once on the event loop, unless the startup is cancelled.
+  private let completion: (Result<MemberNode, any Error>) -> Void
+
+  init(
+    _ options: ReplicatedLogOptions, host: any NodeHost, io: NodeIO, applier: any AnyApplier,
+    peers: PeerManager, reporter: NodeReporter,
+    makeMember: @escaping @Sendable (consuming Node) -> MemberNode,
+    completion: @escaping (Result<MemberNode, any Error>) -> Void
+  ) {
+    self.options = options
+    self.host = host
+    self.io = io
+    self.applier = applier
+    self.peers = peers
+    self.reporter = reporter
+    self.makeMember = makeMember
+    self.completion = completion
+  }
+
+  func begin() {
+    withDirectory { [host] directory in
+      var random = HostRandom(host: host)
+      return try NodeOpener.belonging(of: directory, using: &random)
+    } then: { [self] stored in
+      switch stored {
+      case .member(let group): open(group)
+      case .forming(let file):
+        if options.join.isEmpty { bootstrap(file) } else { findCluster(file) }
+      }
+    }
+  }
+
+  /// Discards the results of any disk operations in flight.
+  func cancel() { state = .finished }
+
+  private func complete(_ result: Result<MemberNode, any Error>) {
+    state = .finished
+    completion(result)
+  }
+
+  private func fail(_ code: NodeError.Code, _ message: String) {
+    complete(.failure(NodeError(code: code, message: message)))
+  }
+
+  /// Runs blocking work on a lane and continues on the event loop. An error fails the startup.
+  private func withDirectory<Value: Sendable>(
+    on lane: HostLane = .reader, _ work: @escaping @Sendable (any StorageDirectory) throws -> Value,
+    then next: @escaping @Sendable (Value) -> Void
+  ) {
+    io.run(on: lane) { directory in
+      Result { try work(directory) }
+    } then: { [self] result in
+      if case .finished = state { return }
+      switch result {
+      case .success(let value): next(value)
+      case .failure(let error): complete(.failure(error))
+      }
+    }
+  }
+
+  // MARK: Bootstrapping a cluster
+
+  /// Rejects all peers but the initial members while the node is bootstrapping.
+  func validate(_ peer: PeerIdentity) throws(HandshakeError) {
+    if case .bootstrapping = state, !options.peers.contains(where: { $0.id == peer.id }) {
+      throw .notInitialMember(peer.id)
+    }
+  }
+
+  func acceptedHandshake(from peer: PeerIdentity) { advanceBootstrap { $0.hear(peer) } }
+
+  private func bootstrap(_ file: BootstrapFile) {
+    do throws(BootstrapError) {
+      var bootstrap = try ClusterBootstrap(
+        options.id, peers: options.peers.map { ($0.id, $0.address) }, file: file)
+      let effects = bootstrap.start()
+      state = .bootstrapping(bootstrap, file)
+      peers.listen(as: bootstrap.announcement)
+      execute(effects)
+      if case .bootstrapping(let bootstrap, _) = state {
+        reporter.waitingForInitialMembers(bootstrap.missing)
+      }
+    } catch {
+      fail(.invalidOptions, error.message)
+    }
+  }
+
+  private func advanceBootstrap(_ body: (inout ClusterBootstrap) -> [ClusterBootstrap.Effect]) {
+    guard case .bootstrapping(var bootstrap, let file) = state else { return }
+    let missing = bootstrap.missing
+    let effects = body(&bootstrap)
+    state = .bootstrapping(bootstrap, file)
+    peers.listen(as: bootstrap.announcement)
+    if bootstrap.missing != missing { reporter.waitingForInitialMembers(bootstrap.missing) }
+    execute(effects)
+  }
+
+  private func execute(_ effects: [ClusterBootstrap.Effect]) {
+    for effect in effects {
+      guard case .bootstrapping(let bootstrap, let file) = state else { return }
+      let seed = host.nextRandom()
+      switch effect {
+      case .save(let members):
+        let agreed = BootstrapFile(incarnation: file.incarnation, founders: members)
+        state = .bootstrapping(bootstrap, agreed)
+        withDirectory {
+          try agreed.write(in: $0)
+        } then: { [self] in
+          advanceBootstrap { $0.saved() }
+        }
+      case .announce: host.announce()
+      case .form(let members):
+        let group = UID(ofGroupOf: members)
+        reporter.bootstrapped(group)
+        state = .opening
+        withDirectory { [options, reporter] in
+          try NodeOpener.form(
+            members, file, in: $0, options: options.node, seed: seed, reporter: reporter.storage)
+        } then: { [self] in
+          open(group)
+        }
+      case .fail(let error): fail(.forming, error.message)
+      }
+    }
+  }
+
+  // MARK: Joining a cluster
+
+  private func findCluster(_ file: BootstrapFile) {
+    guard file.founders == nil else {
+      return fail(
+        .invalidOptions,
+        "the node in \(options.path) has agreed to bootstrap a cluster and cannot join another; "
+          + "start it with its previous options, or use an empty directory")
+    }
+    state = .joining(file)
+    peers.listen(as: PeerIdentity(id: options.id, incarnation: file.incarnation))
+    reporter.joining(through: options.join)
+    host.startProbe(of: options.join)
+  }
+
+  /// Joins the cluster of a peer that replied at one of the join addresses.
+  ///
+  /// - Throws: If the peer has no cluster. The transport then retries, or tries another address.
+  func probeReached(_ peer: PeerIdentity) throws(HandshakeError) {
+    guard case .joining(let file) = state else { return }
+    guard peer.isFormed, let group = peer.group else { throw .notBootstrapped(peer.id) }
+    host.stopProbe()
+    state = .opening
+    let seed = host.nextRandom()
+    withDirectory { [options, reporter] in
+      try NodeOpener.join(
+        group, file, in: $0, options: options.node, seed: seed, reporter: reporter.storage)
+    } then: { [self] in
+      open(group)
+    }
+  }
+
+  // MARK: Opening the log
+
+  private func open(_ group: UID) {
+    let (seed, now) = (host.nextRandom(), host.now)
+    // The state machine must be restored on its own lane, before it receives any entries.
+    withDirectory(on: .machine) { [self] directory in
+      let opened = try NodeOpener.open(
+        options.id, directory, group: group, options: options.node, seed: seed,
+        reporter: reporter.storage)
+      let corruptSnapshots = opened.damagedSnapshots
+      let applied = try openStateMachine(from: opened.snapshot)
+      return (makeMember(opened.start(applied: applied, seed: ~seed, at: now)), corruptSnapshots)
+    } then: { [self] (member: MemberNode, corruptSnapshots: [DamagedSnapshot]) in
+      for snapshot in corruptSnapshots { reporter.snapshotQuarantined(snapshot) }
+      didOpen(member)
+    }
+  }
+
+  /// Returns the index of the last entry that the state machine has applied.
+  private func openStateMachine(from snapshot: SnapshotFile?) throws -> LogIndex {
+    do {
+      return try applier.open(snapshot)
+    } catch {
+      throw NodeError(
+        code: .stateMachine, message: "the state machine cannot restore its snapshot: \(error)")
+    }
+  }
+
+  private func didOpen(_ member: MemberNode) {
+    let status = member.node.status
+    if let reason = status.halt { return complete(.failure(NodeError(reason, in: options.path))) }
+    let members = status.configuration.configuration.members
+    if let owner = members.first(where: { $0.incarnation == member.node.incarnation }),
+      owner.id != options.id
+    {
+      return fail(
+        .invalidOptions,
+        "\(options.path) is the directory of node \(owner.id), but this is node \(options.id); "
+          + "start each node with its own directory")
+    }
+    complete(.success(member))
+  }
+}
+
+private struct HostRandom: RandomNumberGenerator {
+  let host: any NodeHost
+
+  func next() -> UInt64 { host.nextRandom() }
+}

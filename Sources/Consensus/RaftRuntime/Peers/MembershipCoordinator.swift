@@ -1,0 +1,176 @@
+import LogFormat
+import Raft
+import RaftNode
+
+/// Validates and submits membership changes and leadership transfers.
+///
+/// Invariants:
+/// - A node that is added by address is proposed only after its handshake has shown its incarnation
+///   and that it belongs to this cluster, because the members rely on its replies from then on.
+/// - All mutable state is confined to the event loop.
+final class MembershipCoordinator: @unchecked Sendable {
+  /// A node that is being added and has not identified itself yet.
+  private struct PendingMember {
+    let address: PeerAddress
+    let suffrage: Suffrage
+    let replaced: NodeID?
+    let reply: Reply<LogPosition>
+
+    /// Returns the change that adds the node, or that updates its address if it is a member.
+    func change(for peer: PeerIdentity, in members: Configuration) -> MemberChange {
+      if let known = members[peer.id], replaced == nil,
+        suffrage == .joining || known.suffrage == .learner
+      {
+        return .address(peer.id, address.address)
+      }
+      let member = Member(
+        id: peer.id, incarnation: peer.incarnation, address: address.address, suffrage: suffrage,
+        replacing: replaced)
+      return suffrage == .learner ? .learner(member) : .joining(member)
+    }
+  }
+
+  private static let probeTimeout = Duration.seconds(5)
+  private static let probeInterval = Duration.milliseconds(100)
+
+  private var pending: PendingMember?
+  private let localID: NodeID
+  private let localAddress: PeerAddress?
+  private let host: any NodeHost
+  private let proposals: ProposalPipeline
+  private let context: any NodeContext
+
+  init(
+    _ options: ReplicatedLogOptions, host: any NodeHost, proposals: ProposalPipeline,
+    context: any NodeContext
+  ) {
+    localID = options.id
+    localAddress = options.own
+    self.host = host
+    self.proposals = proposals
+    self.context = context
+  }
+
+  /// Validates a change against the node's current status and starts it.
+  func submit(_ change: ClusterChange, status: Status, _ reply: Reply<LogPosition>) {
+    do throws(ReplicatedLogError) {
+      switch change {
+      case .add(let address, let suffrage, let replaced):
+        try add(
+          PendingMember(address: address, suffrage: suffrage, replaced: replaced, reply: reply),
+          to: status.leaderConfiguration())
+      case .promote(let id):
+        guard let member = try status.leaderConfiguration()[id] else { throw .notAMember(id) }
+        propose(.change([.joining(member)]), reply)
+      case .remove(let id):
+        guard try status.leaderConfiguration()[id] != nil else { throw .notAMember(id) }
+        propose(.change([.remove(id)]), reply)
+      case .reconfigure(let change): propose(change, reply)
+      case .transferLeadership(let target):
+        transferLeadership(to: target) { outcome in
+          reply.complete(
+            outcome == .rejected(.timedOut) ? .failure(.notTaken(by: target)) : outcome.result)
+        }
+      }
+    } catch {
+      reply.fail(error)
+    }
+  }
+
+  func transferLeadership(to target: NodeID, _ reply: @escaping PendingRequests.OutcomeReply) {
+    context.step(.transfer(proposals.registerChange(reply), to: target))
+  }
+
+  private func propose(_ change: MembershipChange, _ reply: Reply<LogPosition>) {
+    let id = proposals.registerChange { reply.complete($0.result) }
+    context.step(.changeMembers(id, change))
+  }
+
+  func shutdown() { pending.take()?.reply.fail(.stopped) }
+
+  // MARK: Adding a node
+
+  private func add(_ new: PendingMember, to members: Configuration) throws(ReplicatedLogError) {
+    let peer = new.address
+    if let replaced = new.replaced, members[replaced] == nil { throw .notAMember(replaced) }
+    let mayBeAddressChange = new.replaced == nil && new.suffrage == .joining
+    guard mayBeAddressChange || !members.isVoter(peer.id) else {
+      throw ReplicatedLogError(
+        .invalidRequest, "node \(peer.id) is already a voter; give the new node an unused ID")
+    }
+    if peer.id == localID {
+      guard peer == localAddress else {
+        throw ReplicatedLogError(
+          .invalidRequest,
+          "this node (ID \(peer.id)) is not listening on \(peer.address); restart it there first")
+      }
+      return propose(.change([.address(peer.id, peer.address)]), new.reply)
+    }
+    guard pending == nil else {
+      throw ReplicatedLogError(.invalidRequest, "another node is being added; retry later")
+    }
+    pending = new
+    host.startProbe(of: [peer])
+    repeatHandshake(for: new.reply, until: host.now + Self.probeTimeout)
+  }
+
+  /// Repeats the handshake, because the new node may not have learned its group ID yet.
+  private func repeatHandshake(for reply: Reply<LogPosition>, until deadline: Duration) {
+    guard let pending, pending.reply === reply else { return }
+    guard host.now < deadline, reply.isOpen else {
+      let peer = pending.address
+      return rejectPendingMember(
+        "node \(peer.id) did not reply at \(peer.address) as part of this cluster; start it there "
+          + "with a join address, then add it again")
+    }
+    host.announce()
+    host.execute(at: host.now + Self.probeInterval) { [self] in
+      repeatHandshake(for: reply, until: deadline)
+    }
+  }
+
+  /// Proposes the pending member if `peer`, which replied at its address, is the expected node.
+  func probeReached(_ peer: PeerIdentity) {
+    guard let pending else { return }
+    let expected = pending.address
+    guard peer.id == expected.id else {
+      return rejectPendingMember(
+        "the node at \(expected.address) has ID \(peer.id), not \(expected.id)")
+    }
+    // Keep probing until the peer has joined the cluster.
+    guard peer.isFormed, let member = context.stage.member else { return }
+    let members = member.node.status.configuration.configuration
+    if let known = members[peer.id], known.incarnation != peer.incarnation {
+      return rejectPendingMember(
+        "the node at \(expected.address) does not have the data directory of member \(peer.id); "
+          + "give it an unused ID")
+    }
+    self.pending = nil
+    host.stopProbe()
+    propose(.change([pending.change(for: peer, in: members)]), pending.reply)
+  }
+
+  func probeFailed(_ error: HandshakeError) { rejectPendingMember(error.description) }
+
+  private func rejectPendingMember(_ reason: String) {
+    guard let rejected = pending.take() else { return }
+    host.stopProbe()
+    rejected.reply.fail(ReplicatedLogError(.invalidRequest, "nothing was changed: \(reason)"))
+  }
+}
+
+extension Status {
+  /// Returns the current configuration, or throws `notLeader` unless this node is the leader.
+  fileprivate func leaderConfiguration() throws(ReplicatedLogError) -> Configuration {
+    if role == .leader { return configuration.configuration }
+    guard let leader else { throw ReplicatedLogError(.notLeader(hint: nil)) }
+    throw ReplicatedLogError(
+      .notLeader, "node \(leader) is the leader; send membership changes to it", leader: leader)
+  }
+}
+
+extension ReplicatedLogError {
+  fileprivate static func notAMember(_ id: NodeID) -> ReplicatedLogError {
+    ReplicatedLogError(.invalidRequest, "node \(id) is not a member of the cluster")
+  }
+}

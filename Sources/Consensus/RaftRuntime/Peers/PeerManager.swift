@@ -1,0 +1,179 @@
+import LogFormat
+import Raft
+import RaftNode
+
+/// Manages a node's connections, validates handshakes and delivers received packets to the node.
+///
+/// Invariants:
+/// - The node neither listens nor connects until it has read its identity from its data directory.
+/// - All mutable state is confined to the event loop.
+final class PeerManager: @unchecked Sendable {
+  private let host: any NodeHost
+  private let localAddress: PeerAddress?
+  private var identity: PeerIdentity
+  private(set) var acceptedGroup: UID?
+  private var isListening = false
+  private var addresses: AddressBook
+  private var registry = PeerRegistry()
+  /// The violation that the node found in the packet that is being delivered.
+  private var violation: ProtocolViolation?
+  /// Stored because the transport calls this object directly. `shutdown` breaks the cycle.
+  private var context: (any NodeContext)?
+
+  init(_ options: ReplicatedLogOptions, host: any NodeHost) {
+    self.host = host
+    localAddress = options.own
+    identity = PeerIdentity(id: options.id, incarnation: UID(high: 0, low: 0))
+    addresses = AddressBook(of: options.id, hints: options.peers)
+  }
+
+  private var startup: NodeStartup? { context?.stage.startup }
+  private var member: MemberNode? { context?.stage.member }
+
+  func attach(to context: any NodeContext) { self.context = context }
+
+  /// Uses `identity` in future handshakes. The first call also starts listening and connecting.
+  func listen(as identity: PeerIdentity) {
+    self.identity = identity
+    guard !isListening else { return }
+    guard let localAddress else {
+      let message = "the peer list does not include this node (ID \(identity.id)); add its address"
+      context?.finish(NodeError(code: .invalidOptions, message: message))
+      return
+    }
+    isListening = true
+    host.listen(as: localAddress, self)
+    updateConnections()
+  }
+
+  /// Starts accepting packets and announces the node's cluster to its peers.
+  func becameMember(_ member: MemberNode) {
+    let (incarnation, group) = (member.node.incarnation, member.node.group)
+    acceptedGroup = group
+    listen(
+      as: PeerIdentity(id: identity.id, incarnation: incarnation, group: group, isFormed: true))
+    updateMembers(from: member)
+    host.announce()
+  }
+
+  /// Updates the connections if the configuration has changed or has been committed.
+  func updateMembers(from member: MemberNode) {
+    let (index, commit) = (member.node.configurationIndex, member.node.commitIndex)
+    guard !addresses.knows(index, commit: commit) else { return }
+    addresses.learn(member.node.status.configuration, commit: commit)
+    updateConnections()
+  }
+
+  func leaderChanged(to leader: NodeID?) {
+    addresses.follow(leader)
+    updateConnections()
+  }
+
+  /// Makes the enclosing call of `received` throw.
+  func rejectCurrentPacket(_ violation: ProtocolViolation) { self.violation = violation }
+
+  func shutdown() {
+    context = nil
+    acceptedGroup = nil
+    host.closeAll()
+  }
+
+  private func updateConnections() {
+    guard isListening else { return }
+    let changes = addresses.changes()
+    for peer in changes.left { host.disconnect(peer) }
+    for candidates in changes.reached { host.connect(candidates) }
+  }
+}
+
+extension PeerManager: PeerDelegate {
+  var hello: Hello {
+    var hello = Hello(identity, address: localAddress?.address ?? "")
+    if let member { hello.boots = member.node.boots }
+    return hello
+  }
+
+  func answer(to hello: Hello) -> Hello {
+    var reply = self.hello
+    reply.heard = registry.heard(from: hello.announcement.incarnation)
+    return reply
+  }
+
+  func validateHandshake(by hello: Hello) throws(HandshakeError) {
+    try admit(hello)
+    if identity.isFormed, hello.announcement.isFormed {
+      addresses.call(from: hello.announcement, at: hello.address)
+      updateConnections()
+    }
+  }
+
+  func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError) {
+    if address.isProbe { return try validateProbeReply(hello) }
+    try admit(hello)
+    try addresses.validateIncarnation(of: hello.announcement)
+    // The term in which the peer last saw this node can halt the node. Trust it only from a member
+    // at a configured address, not from an address that an inbound connection advertised.
+    if hello.heard > 0, let member, member.node.incarnation(of: address.id) != nil,
+      addresses.names(address)
+    {
+      context?.step(.wasHeard(hello.heard))
+    }
+  }
+
+  private func validateProbeReply(_ hello: Hello) throws(HandshakeError) {
+    do {
+      try admit(hello)
+    } catch {
+      member?.membership.probeFailed(error)
+      throw error
+    }
+    member?.membership.probeReached(hello.announcement)
+    try startup?.probeReached(hello.announcement)
+  }
+
+  /// Runs the checks that apply to both inbound and outbound connections.
+  ///
+  /// A member admits any node of its cluster, because its configuration may be out of date.
+  private func admit(_ hello: Hello) throws(HandshakeError) {
+    try startup?.validate(hello.announcement)
+    try registry.meet(hello, own: identity)
+    startup?.acceptedHandshake(from: hello.announcement)
+  }
+
+  func isMember(_ peer: PeerIdentity) -> Bool {
+    guard let member else { return false }
+    return member.node.incarnation(of: peer.id) == peer.incarnation
+  }
+
+  func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {
+    guard let context else { return }
+    violation = nil
+    context.step(.received(packet, from: incarnation))
+    if let violation { throw violation }
+    if packet.envelope.to == identity.id, let member = context.stage.member {
+      // Record only terms that this node has adopted. The term is reported back in handshakes, and
+      // a peer that has no record of it can no longer be a member.
+      registry.hear(min(packet.envelope.term, member.node.term), from: incarnation)
+    }
+  }
+
+  func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {
+    context?.step(.hears(peer, from: incarnation))
+  }
+
+  func lost(_ peer: NodeID) { context?.step(.unreachable(peer)) }
+
+  func inboundClosed(_ peer: PeerIdentity) {
+    addresses.hangUp(peer.incarnation)
+    updateConnections()
+    lost(peer.id)
+  }
+
+  func cannotListen(_ reason: String) {
+    context?.finish(
+      NodeError(
+        code: .address,
+        message: "cannot listen on \(localAddress?.address ?? "the peer address"): \(reason); "
+          + "check that the port is free and that the address belongs to this host"))
+  }
+}

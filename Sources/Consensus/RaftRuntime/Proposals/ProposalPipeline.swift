@@ -1,0 +1,186 @@
+import LogFormat
+import LogStorage
+import Raft
+import RaftNode
+
+/// Batches proposals, submits them to the node and routes the outcomes back to the callers.
+///
+/// It also tracks reads and cluster changes, which share its request IDs and its retry timer.
+///
+/// Invariants:
+/// - Every request completes exactly once, at the latest in `shutdown`.
+/// - Only `submit` may be called outside the event loop.
+final class ProposalPipeline: @unchecked Sendable {
+  private static let rejectionDelay = Duration.milliseconds(1)
+
+  private let host: any NodeHost
+  private let entryBytesMax: Int
+  private let queue: ProposalQueue
+  private var batching = BatchingPolicy()
+  private var batchTimer = TimerCoalescer()
+  private var requests = PendingRequests()
+  private var leaderWait: LeaderWait
+  /// Reads and administrative requests that wait for their next attempt, one per calling task.
+  private var retryWaiters: [Reply<Void>] = []
+  private var isRetryScheduled = false
+  private var delayedRejections: [() -> Void] = []
+  /// Prevents recursion: proposing steps the node, and every step ends by proposing.
+  private var isProposing = false
+  private var isShutDown = false
+
+  init(_ options: ReplicatedLogOptions, host: any NodeHost) {
+    self.host = host
+    entryBytesMax = options.node.engine.entryBytesMax
+    queue = ProposalQueue(ProposalCounts(options.id, options.metrics))
+    leaderWait = LeaderWait(queue, timeout: options.leaderTimeout)
+  }
+
+  // MARK: Proposals
+
+  /// Queues a proposal. Thread-safe.
+  func submit(_ item: consuming ProposalQueue.Item, context: some NodeContext) {
+    // Validate before batching, so that an invalid proposal does not fail the rest of its batch.
+    if let reason = Node.refusal(of: item.payloads, entryBytesMax: entryBytesMax) {
+      return item.reply(.rejected(reason))
+    }
+    guard queue.add(item) else { return }
+    let isScheduled = host.execute { [self] in proposeReadyBatches(context: context) }
+    if !isScheduled { queue.end() }
+  }
+
+  /// Proposes as many queued batches as the batching policy allows.
+  func proposeReadyBatches(context: some NodeContext) {
+    guard !isProposing, !isShutDown else { return }
+    isProposing = true
+    defer { isProposing = false }
+    while !leaderWait.isPaused {
+      let (countMin, deadline): (Int, Duration?)
+      switch batching.wait(at: host.now) {
+      case .nothing: (countMin, deadline) = (1, nil)
+      case .company(let count, let end): (countMin, deadline) = (count, end)
+      case .turn(let end): (countMin, deadline) = (.max, end)
+      // The queue is not rearmed, so it wakes the loop at most once until a batch completes.
+      case .room: return
+      }
+      queue.isHeard(callAt: countMin)
+      guard case .group(let batch) = queue.next(least: countMin) else {
+        if let deadline { scheduleBatch(at: deadline, context: context) }
+        return
+      }
+      propose(batch, context: context)
+    }
+  }
+
+  private func scheduleBatch(at deadline: Duration, context: some NodeContext) {
+    guard batchTimer.arm(for: deadline) else { return }
+    host.execute(at: deadline) { [self] in
+      batchTimer.fired(for: deadline)
+      proposeReadyBatches(context: context)
+    }
+  }
+
+  private func propose(_ batch: ProposalQueue.ProposalBatch, context: some NodeContext) {
+    guard context.stage.isActiveMember else {
+      return resolve(batch, .rejected(context.stage.rejection), context: context)
+    }
+    batching.left(batch.count, at: host.now)
+    let id = requests.begin(batch, at: host.now)
+    context.step(.propose(id, batch.payloads, fence: batch.fence))
+  }
+
+  /// Returns the ID for a membership change or a leadership transfer that the caller submits.
+  func registerChange(_ reply: @escaping PendingRequests.OutcomeReply) -> RequestID {
+    requests.begin(change: reply)
+  }
+
+  /// Reports the outcome of a proposal, a membership change or a leadership transfer.
+  func resolve(_ id: RequestID, _ outcome: RequestOutcome, context: some NodeContext) {
+    if let (batch, since) = requests.take(group: id) {
+      batching.arrived(batch.count, since: since, waiting: queue.count, at: host.now)
+      resolve(batch, outcome, context: context)
+    } else if let reply = requests.take(id) {
+      if case .rejected = outcome { delayRejection { reply(outcome) } } else { reply(outcome) }
+    }
+  }
+
+  private func resolve(
+    _ batch: ProposalQueue.ProposalBatch, _ outcome: RequestOutcome, context: some NodeContext
+  ) {
+    if leaderWait.retries(batch, after: outcome) { return scheduleRetry(context: context) }
+    if case .rejected = outcome {
+      delayRejection { batch.resolve(outcome) }
+    } else {
+      batch.resolve(outcome)
+    }
+  }
+
+  // MARK: Reads
+
+  /// Requests the index that the state machine must reach for a read to be linearizable.
+  func requestReadIndex(context: some NodeContext, _ reply: @escaping PendingRequests.IndexReply) {
+    guard context.stage.isActiveMember else {
+      let reason = context.stage.rejection
+      return delayRejection { reply(.failure(ReplicatedLogError(reason))) }
+    }
+    let id = requests.begin(read: reply)
+    context.step(.read(id))
+  }
+
+  func completeRead(_ id: RequestID, at index: LogIndex) {
+    guard let reply = requests.take(read: id) else { return }
+    reply(.success(index))
+  }
+
+  func rejectRead(_ id: RequestID, _ reason: RejectionReason) {
+    guard let reply = requests.take(read: id) else { return }
+    delayRejection { reply(.failure(ReplicatedLogError(reason))) }
+  }
+
+  // MARK: Retries and rejections
+
+  /// Completes `reply` when a request that found no leader should be attempted again.
+  func waitForRetry(_ reply: Reply<Void>, context: some NodeContext) {
+    guard !isShutDown else { return reply.fail(ReplicatedLogError(context.stage.rejection)) }
+    retryWaiters.append(reply)
+    scheduleRetry(context: context)
+  }
+
+  private func scheduleRetry(context: some NodeContext) {
+    guard !isRetryScheduled else { return }
+    isRetryScheduled = true
+    host.execute(at: host.now + LeaderWait.retryInterval) { [self] in
+      guard !isShutDown else { return }
+      isRetryScheduled = false
+      for reply in exchange(&retryWaiters, with: []) { reply.succeed(()) }
+      leaderWait.poll(at: host.now, hasBatchesInFlight: requests.hasBatchesInFlight)
+      if leaderWait.isPaused {
+        scheduleRetry(context: context)
+      } else {
+        proposeReadyBatches(context: context)
+      }
+    }
+  }
+
+  /// Delivers a rejection after a short delay. Otherwise a caller that retries immediately could
+  /// keep the event loop from processing the events that would let the request succeed.
+  private func delayRejection(_ deliver: @escaping () -> Void) {
+    // Timers may no longer fire after shutdown.
+    guard !isShutDown else { return deliver() }
+    delayedRejections.append(deliver)
+    guard delayedRejections.count == 1 else { return }
+    host.execute(at: host.now + Self.rejectionDelay) { [self] in deliverRejections() }
+  }
+
+  private func deliverRejections() {
+    for deliver in exchange(&delayedRejections, with: []) { deliver() }
+  }
+
+  /// Fails all pending and future requests. Proposals in flight have an unknown outcome.
+  func shutdown(_ reason: HaltReason) {
+    isShutDown = true
+    deliverRejections()
+    for fail in requests.takeAll() { fail() }
+    for reply in exchange(&retryWaiters, with: []) { reply.fail(.stopped) }
+    queue.end(reason)
+  }
+}
