@@ -53,15 +53,15 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
 }
 
 extension ReplicatedLogError {
-  static let unknownOutcome = ReplicatedLogError(
+  package static let unknownOutcome = ReplicatedLogError(
     .unknownOutcome,
     "nobody can say whether this is in the log: the leader was lost before it answered. Read before "
       + "trying again")
   static let stopped = ReplicatedLogError(.stopped, "the node was stopped")
-  static let cancelled = ReplicatedLogError(
+  package static let cancelled = ReplicatedLogError(
     .cancelled, "the task was cancelled; what it asked for may be done all the same")
 
-  static func sessionExpired(_ id: UInt64) -> ReplicatedLogError {
+  package static func sessionExpired(_ id: UInt64) -> ReplicatedLogError {
     ReplicatedLogError(
       .sessionExpired,
       "session \(id) was not used for too long: nobody can say whether this was done. Begin another one"

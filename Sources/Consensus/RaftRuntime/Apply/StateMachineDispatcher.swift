@@ -10,6 +10,8 @@ import Raft
 /// - A proposer is registered with the applier before its entry is scheduled to be applied.
 final class StateMachineDispatcher: Sendable {
   private let loop: NodeLoop
+  /// Stored because going through `loop` costs a retain for every proposal.
+  private let proposals: ProposalPipeline
   private let host: any NodeHost
   private let applier: any AnyApplier
   /// Proposers whose entries are committed.
@@ -19,6 +21,7 @@ final class StateMachineDispatcher: Sendable {
 
   init(_ loop: NodeLoop, host: any NodeHost, applier: any AnyApplier) {
     self.loop = loop
+    proposals = loop.proposals
     self.host = host
     self.applier = applier
   }
@@ -31,7 +34,7 @@ final class StateMachineDispatcher: Sendable {
       case .failure(let error): proposer.fail(error)
       }
     }
-    loop.proposals.submit(item, context: loop)
+    proposals.submit(item, context: loop)
   }
 
   /// Runs on the event loop.
@@ -55,7 +58,7 @@ final class StateMachineDispatcher: Sendable {
 
   /// A read index that is requested after all readers have arrived is valid for each of them.
   private func read(batch: [AnyReadWaiter]) {
-    loop.proposals.requestReadIndex(context: loop) { [self] result in
+    proposals.requestReadIndex(context: loop) { [self] result in
       switch result {
       case .success(let index):
         loop.stage.member?.applyScheduler.expedite(through: index)

@@ -123,4 +123,6 @@ public struct StateReader {
 /// A state has not the bytes that its machine expects.
 public struct StateError: Error, Hashable, Sendable, CustomStringConvertible {
   public let description: String
+
+  package init(description: String) { self.description = description }
 }

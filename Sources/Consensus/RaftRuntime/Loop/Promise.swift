@@ -2,10 +2,11 @@
 //
 // What must always hold: the first answer stays, and whoever waits, or comes to do so, goes on with it.
 
+package import LogFormat
 import Synchronization
 
-final class Promise<Value: Sendable, Failure: Error>: Sendable {
-  typealias Answer = Result<Value, Failure>
+package final class Promise<Value: Sendable, Failure: Error>: Sendable {
+  package typealias Answer = Result<Value, Failure>
 
   @safe private struct Waiter {
     var number: UInt64
@@ -22,10 +23,12 @@ final class Promise<Value: Sendable, Failure: Error>: Sendable {
 
   private let state = Mutex(State())
 
+  package init() {}
+
   func succeed(_ value: Value) { complete(.success(value)) }
   func fail(_ error: Failure) { complete(.failure(error)) }
 
-  func complete(_ answer: Answer) {
+  package func complete(_ answer: Answer) {
     let waiting = state.withLock { state -> [Waiter] in
       guard state.answer == nil else { return [] }
       state.answer = answer
@@ -36,7 +39,7 @@ final class Promise<Value: Sendable, Failure: Error>: Sendable {
   }
 
   /// Waits for the answer.
-  func result() async -> Answer {
+  package func result() async -> Answer {
     guard let answer = await wait(as: 0) else { preconditionFailure("nobody ends this wait") }
     return answer
   }
@@ -74,7 +77,7 @@ final class Promise<Value: Sendable, Failure: Error>: Sendable {
   }
 
   /// Nil as long as there is none.
-  var answer: Answer? { state.withLock(\.answer) }
+  package var answer: Answer? { state.withLock(\.answer) }
 
   /// False once there is an answer: nobody needs another.
   var isOpen: Bool { answer == nil }
@@ -85,7 +88,7 @@ typealias Reply<Value: Sendable> = Promise<Value, ReplicatedLogError>
 
 extension Promise where Failure == ReplicatedLogError {
   /// Has `ask` ask for something, and waits for what becomes of it.
-  static func to(_ ask: (Reply<Value>) -> Void) async throws(ReplicatedLogError) -> Value {
+  package static func to(_ ask: (Promise) -> Void) async throws(ReplicatedLogError) -> Value {
     let reply = Reply<Value>()
     ask(reply)
     return try await reply.value()
@@ -100,9 +103,12 @@ extension Promise where Failure == ReplicatedLogError {
     }
     return try answer.get()
   }
+}
 
-  /// The same where others may wait, too.
-  func sharedValue() async throws(ReplicatedLogError) -> Value {
+// Concrete types let the compiler specialize the append path for callers in other modules.
+extension Promise<LogPosition, ReplicatedLogError> {
+  /// Waits for the result. Cancelling the task does not affect other waiters.
+  package func sharedValue() async throws(ReplicatedLogError) -> LogPosition {
     guard let answer = await takeUnlessCancelled() else { throw .cancelled }
     return try answer.get()
   }

@@ -1,49 +1,51 @@
-// SessionMachine: a state machine around another one, which is given each request of a client once, however often that is
-// sent (Raft section 8, dissertation 6.3).
-//
-// What must always hold: sessions are a part of the state: they are in each snapshot, and come back with it.
-//
-// An entry of a session begins with eight bytes, of which the first is in no text. The last says what it is: 0 begins a session;
-// 1 is a request: the session's number and its own follow (u64 each), and then the command for the machine within. Any other
-// entry is a command as it is.
-
 public import LogBuffers
+public import RaftRuntime
 public import LogFormat
 public import RaftNode
 import RaftSessions
 
-/// What a state machine gives back, and can be kept until nobody asks for it again.
+/// A state machine output that can be saved in a snapshot, so that a retry can return it.
 public protocol StorableOutput: Sendable {
+  /// The encoded output.
   var stored: Bytes { get }
-  /// - Throws: for what `stored` never gave.
+  /// Decodes an output.
+  ///
+  /// - Throws: If the bytes were not produced by `stored`.
   init(stored: Bytes) throws
 }
 
-/// A machine with sessions.
+/// Wraps a state machine so that each client request is applied once, however often it is sent
+/// (Raft paper section 8, dissertation 6.3).
 ///
-///     let log = try ReplicatedLog(settings, machine: SessionMachine(Counter()))
+///     let log = try ReplicatedLog(options, machine: SessionMachine(Counter()))
 ///     var session = try await log.openSession()
-///     let value = try await session.perform(Bytes("up"))      // up once, whatever happens on the way
+///     let value = try await session.perform(Bytes("up"))
 ///
-/// What `ReplicatedLog.perform` and `append` write is for the machine within, too, and has nobody to see that it is done once:
-/// a log may have had entries before it had sessions.
+/// The sessions are part of the replicated state and are included in every snapshot.
+///
+/// Entries from `ReplicatedLog.perform` and `append` reach the wrapped state machine without
+/// deduplication, because a log may contain entries from before it used sessions.
 public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output: StorableOutput {
+  /// The result of applying an entry.
   public enum Output: Sendable {
-    /// A session, and its number.
+    /// A session was opened with this ID.
     case opened(UInt64)
-    /// What the machine within has made of the request, now or when it came first.
+    /// The wrapped state machine's output. A duplicate request receives the original output.
     case done(Base.Output)
-    /// Others of the session have followed the request, or the session is gone: nobody knows any more whether it was done.
+    /// The outcome is no longer known, because the session has expired or has made later requests.
     case forgotten
   }
 
-  /// The machine within.
+  /// The wrapped state machine.
   public private(set) var base: Base
   private var sessions = SessionTable<Base.Output>()
 
-  /// - Parameter base: a machine that keeps nothing by itself: it would be further than its sessions after a restart.
+  /// Adds sessions to a state machine.
+  ///
+  /// - Parameter base: A state machine that does not persist its own state. Otherwise it would be
+  ///   ahead of the session table after a restart.
   public init(_ base: Base) {
-    precondition(base.appliedIndex == 0, "a machine that keeps its state cannot have sessions")
+    precondition(base.appliedIndex == 0, "a persistent state machine cannot use sessions")
     self.base = base
   }
 
@@ -56,7 +58,7 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
       case .new:
         var inner = entry
         inner.payload = command
-        // It is kept for whoever may ask once more.
+        // Every node needs the output, because the client may retry on any of them.
         inner.isAwaited = true
         let output = try base.apply(inner)
         sessions.finish(number, in: session, with: output)
@@ -84,13 +86,13 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
 
   public mutating func restore(_ state: inout StateReader) throws {
     var restored = SessionTable<Base.Output>()
-    // An empty record ends them.
+    // An empty record terminates the session table.
     while let part = try state.record(), !part.isEmpty {
       try restored.add(part.span) { bytes throws(FormatError) in
         do {
           return try Base.Output(stored: Bytes(copying: bytes))
         } catch {
-          throw FormatError(.inconsistent, "an output that is none: \(error)")
+          throw FormatError(.inconsistent, "cannot decode a stored output: \(error)")
         }
       }
     }
@@ -99,20 +101,24 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
   }
 }
 
-/// What stands in an entry for a machine with sessions.
+/// The payload of an entry that belongs to a session.
+///
+/// It starts with an eight-byte prefix whose first byte, 0xFF, never occurs in UTF-8. The last byte
+/// of the prefix is 0 to open a session, or 1 for a request. A request continues with the session
+/// ID (u64), the request number (u64) and the command. Any other payload is a plain command.
 enum SessionEntry {
   case open
   case request(session: UInt64, number: UInt64, Bytes)
 
-  private static let openMark: UInt64 = 0x006f_6973_7365_73ff
-  private static let requestMark = openMark | 1 << 56
+  private static let openPrefix: UInt64 = 0x006f_6973_7365_73ff
+  private static let requestPrefix = openPrefix | 1 << 56
 
-  /// Nil for an entry that belongs to no session.
+  /// Returns nil for a plain command.
   init?(_ payload: Bytes) {
     var reader = ByteReader(payload.span)
     switch try? reader.u64() {
-    case Self.openMark where reader.remaining == 0: self = .open
-    case Self.requestMark:
+    case Self.openPrefix where reader.remaining == 0: self = .open
+    case Self.requestPrefix:
       guard let session = try? reader.u64(), let number = try? reader.u64() else { return nil }
       self = .request(
         session: session, number: number, payload[reader.offset..<payload.count])
@@ -123,9 +129,9 @@ enum SessionEntry {
   var encoded: Bytes {
     var writer = ByteWriter(capacity: 64)
     switch self {
-    case .open: writer.u64(Self.openMark)
+    case .open: writer.u64(Self.openPrefix)
     case .request(let session, let number, let command):
-      writer.u64(Self.requestMark)
+      writer.u64(Self.requestPrefix)
       writer.u64(session)
       writer.u64(number)
       writer.bytes(command.span)
@@ -143,7 +149,9 @@ extension Int: StorableOutput {
   public var stored: Bytes { Bytes("\(self)") }
 
   public init(stored: Bytes) throws {
-    guard let value = Int(stored.text) else { throw StateError(description: "no number") }
+    guard let value = Int(stored.text) else {
+      throw StateError(description: "the stored output is not an integer")
+    }
     self = value
   }
 }

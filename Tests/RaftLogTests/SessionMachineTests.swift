@@ -2,7 +2,7 @@
 
 import LogBuffers
 import LogFormat
-import RaftRuntime
+import RaftLog
 import Testing
 
 @Suite struct SessionMachineTests {

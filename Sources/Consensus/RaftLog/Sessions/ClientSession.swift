@@ -1,0 +1,89 @@
+public import LogBuffers
+public import RaftRuntime
+
+/// A client session, in which each command is applied at most once even if it is retried.
+///
+/// Create a session with `ReplicatedLog.openSession`. It has one request in flight at a time and
+/// numbers its requests in increasing order. It is noncopyable because two copies would use the
+/// same numbers for different commands.
+public struct ClientSession<Base: StateMachine>: ~Copyable, Sendable
+where Base.Output: StorableOutput {
+  private let log: ReplicatedLog<SessionMachine<Base>>
+  /// The session's ID, which is unique within the cluster.
+  public let id: UInt64
+  private var number: UInt64 = 0
+  private var command = Bytes()
+
+  fileprivate init(_ log: ReplicatedLog<SessionMachine<Base>>, id: UInt64) {
+    self.log = log
+    self.id = id
+  }
+
+  /// Applies a command once, retrying while its outcome is unknown.
+  ///
+  /// - Parameters:
+  ///   - command: The command for the wrapped state machine.
+  ///   - patience: How long to keep retrying. The last attempt may wait for a leader for up to
+  ///     `ReplicatedLogOptions.leaderTimeout` beyond that.
+  /// - Throws: `sessionExpired` if the session was evicted. `unknownOutcome` if the time ran out
+  ///   and the command may have been applied; call `repeat` to obtain its output.
+  public mutating func perform(
+    _ command: Bytes, patience: Duration = .seconds(30)
+  ) async throws(ReplicatedLogError) -> Base.Output {
+    number += 1
+    self.command = command
+    return try await `repeat`(patience: patience)
+  }
+
+  /// Sends the last command again. It is applied only if it has not been applied before.
+  ///
+  /// - Parameter patience: How long to keep retrying, as for `perform`.
+  /// - Returns: The output from the one time that the command was applied.
+  public func `repeat`(
+    patience: Duration = .seconds(30)
+  ) async throws(ReplicatedLogError) -> Base.Output {
+    precondition(number > 0, "the session has no command to repeat")
+    let entry = SessionEntry.request(session: id, number: number, command)
+    guard case .done(let output) = try await log.performWithRetries(entry, patience) else {
+      throw .sessionExpired(id)
+    }
+    return output
+  }
+}
+
+extension ReplicatedLog {
+  /// Opens a client session, retrying for up to `patience`.
+  ///
+  /// If there are too many sessions, the least recently used ones expire.
+  public func openSession<Base>(
+    patience: Duration = .seconds(30)
+  ) async throws(ReplicatedLogError) -> ClientSession<Base> where Machine == SessionMachine<Base> {
+    // A retry may open a second session. The unused one is harmless.
+    guard case .opened(let id) = try await performWithRetries(.open, patience) else {
+      preconditionFailure("opening a session produced an unexpected output")
+    }
+    return ClientSession(self, id: id)
+  }
+
+  fileprivate func performWithRetries<Base>(
+    _ entry: SessionEntry, _ patience: Duration
+  ) async throws(ReplicatedLogError) -> SessionMachine<Base>.Output
+  where Machine == SessionMachine<Base> {
+    let (end, encoded) = (ContinuousClock.now + patience, entry.encoded)
+    // Once an attempt may have been committed, a later rejection does not prove failure.
+    var mayBeCommitted = false
+    while true {
+      do throws(ReplicatedLogError) {
+        return try await perform(encoded)
+      } catch {
+        let isUnknown = error.code == .unknownOutcome || error.code == .unknownOutput
+        mayBeCommitted = mayBeCommitted || isUnknown
+        let isRetryable = isUnknown || error.code == .notLeader || error.code == .overloaded
+        guard isRetryable, ContinuousClock.now < end else {
+          throw mayBeCommitted ? .unknownOutcome : error
+        }
+      }
+      do { try await Task.sleep(for: .milliseconds(10)) } catch { throw .cancelled }
+    }
+  }
+}

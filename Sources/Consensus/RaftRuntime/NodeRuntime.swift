@@ -1,0 +1,180 @@
+package import LogBuffers
+package import LogFormat
+package import LogIO
+package import Raft
+package import RaftNode
+
+/// The thread-safe interface of a running node, on which `ReplicatedLog` is built.
+///
+/// Every request completes exactly once, on an unspecified thread. The class is not generic over
+/// the state machine, so that the append path is specialized within this module.
+package final class NodeRuntime: Sendable {
+  package let leaderTimeout: Duration
+  private let host: any NodeHost
+  private let applier: any AnyApplier
+  private let loop: NodeLoop
+  /// Stored because going through `loop` costs a retain for every proposal.
+  private let proposals: ProposalPipeline
+  private let dispatcher: StateMachineDispatcher
+
+  /// Creates a node in a directory that the caller has locked.
+  ///
+  /// `onStop` is called once when the node has stopped, with nil after a clean shutdown.
+  package init(
+    _ options: ReplicatedLogOptions, host: any NodeHost, directory: any StorageDirectory,
+    applier: any AnyApplier, onStop: @escaping @Sendable ((any Error)?) -> Void
+  ) {
+    leaderTimeout = options.leaderTimeout
+    self.host = host
+    self.applier = applier
+    loop = NodeLoop(options, host: host, directory: directory, applier: applier, onStop: onStop)
+    proposals = loop.proposals
+    dispatcher = StateMachineDispatcher(loop, host: host, applier: applier)
+  }
+
+  // MARK: Lifecycle
+
+  package func start() { host.execute { [loop] in loop.start() } }
+
+  /// Begins a graceful shutdown.
+  package func stop() { host.execute { [loop] in loop.stop() } }
+
+  /// Fails all pending requests after a simulated crash. Nothing may be running on the host.
+  package func abandon() {
+    loop.finish(nil)
+    applier.end()
+  }
+
+  // MARK: Proposals
+
+  /// Proposes entries atomically.
+  package func submit(
+    _ payloads: consuming [Bytes], fence: Term?,
+    _ reply: consuming @escaping @Sendable (RequestOutcome) -> Void
+  ) {
+    proposals.submit(
+      ProposalQueue.Item(payloads: payloads, fence: fence, reply: reply), context: loop)
+  }
+
+  /// Proposes entries atomically and returns a promise for the position of the last one.
+  package func enqueue(_ payloads: [Bytes], fence: Term?) -> Promise<
+    LogPosition, ReplicatedLogError
+  > {
+    let reply = Reply<LogPosition>()
+    submit(payloads, fence: fence) { reply.complete($0.result) }
+    return reply
+  }
+
+  /// Proposes a command. The waiter's output type must be that of the node's state machine.
+  @unsafe package func perform(_ command: Bytes, fence: Term?, for waiter: AnyProposalWaiter) {
+    dispatcher.perform(command, fence: fence, for: waiter)
+  }
+
+  // MARK: Reads
+
+  /// Attempts a linearizable read. The waiter must be for the node's state machine type.
+  @unsafe package func read(_ waiter: AnyReadWaiter) { dispatcher.read(waiter) }
+
+  /// Reads the local state. The waiter must be for the node's state machine type.
+  @unsafe package func readLocally(_ waiter: AnyReadWaiter) { dispatcher.readLocally(waiter) }
+
+  /// Waits until the entry at `index` is committed, and returns a page that starts there.
+  package func committedPage(from index: LogIndex) async throws(ReplicatedLogError) -> CommittedPage
+  {
+    try await onLoop { loop, reply in
+      loop.subscriptions.requestPage(from: index, reply, context: loop)
+    }
+  }
+
+  // MARK: Status
+
+  /// Returns nil while the node is starting.
+  package func status() async throws(ReplicatedLogError) -> Status? {
+    try await inspect { $0.node.status }
+  }
+
+  /// Passes nil to `body` if the node is starting or has stopped.
+  package func withStatus(_ body: @escaping @Sendable (Status?) -> Void) {
+    let isScheduled = host.execute { [loop] in body(loop.stage.member.map { $0.node.status }) }
+    if !isScheduled { body(nil) }
+  }
+
+  /// Returns nil while the node is starting.
+  package func storage() async throws(ReplicatedLogError) -> StorageStatus? {
+    try await inspect { $0.node.storage }
+  }
+
+  private func inspect<Value: Sendable>(
+    _ body: @escaping @Sendable (MemberNode) -> Value
+  ) async throws(ReplicatedLogError) -> Value? {
+    try await onLoop { loop, reply in
+      guard !loop.stage.isStopped else { return reply.fail(.stopped) }
+      reply.succeed(loop.stage.member.map(body))
+    }
+  }
+
+  // MARK: Administration
+
+  package func changeCluster(_ change: ClusterChange) async throws(ReplicatedLogError)
+    -> LogPosition
+  {
+    try await administer { $0.changeCluster(change, $1) }
+  }
+
+  package func takeSnapshot() async throws(ReplicatedLogError) -> LogIndex {
+    try await administer { $0.takeSnapshot($1) }
+  }
+
+  package func scrub() async throws(ReplicatedLogError) -> ScrubReport {
+    try await administer { $0.scrub($1) }
+  }
+
+  /// Runs an administrative request on the event loop. These requests are not forwarded.
+  private func administer<Value: Sendable>(
+    _ request: @escaping @Sendable (NodeLoop, Reply<Value>) -> Void
+  ) async throws(ReplicatedLogError) -> Value {
+    try await waitingForLeader(isForwarded: false) { reply in
+      if !host.execute({ [loop] in request(loop, reply) }) { reply.fail(.stopped) }
+    }
+  }
+
+  /// Repeats a request that fails with `notLeader` until the leader timeout expires.
+  ///
+  /// A request that is not forwarded fails as soon as another node is known to be the leader.
+  /// Proposals must keep their order, so they wait in their queue instead; see `LeaderWait`.
+  package func waitingForLeader<Value: Sendable>(
+    isForwarded: Bool, _ attempt: (Promise<Value, ReplicatedLogError>) -> Void
+  ) async throws(ReplicatedLogError) -> Value {
+    let start = host.now
+    while true {
+      do throws(ReplicatedLogError) {
+        return try await Promise.to(attempt)
+      } catch {
+        guard error.code == .notLeader,
+          isForwarded || error.leader == nil || error.isDuringTransfer,
+          host.now - start < leaderTimeout
+        else { throw error }
+      }
+      try await onLoop { loop, reply in loop.proposals.waitForRetry(reply, context: loop) }
+    }
+  }
+
+  /// Runs a request on the event loop and waits for its reply.
+  private func onLoop<Value: Sendable>(
+    _ request: @escaping @Sendable (NodeLoop, Reply<Value>) -> Void
+  ) async throws(ReplicatedLogError) -> Value {
+    try await Promise.to { reply in
+      if !host.execute({ [loop] in request(loop, reply) }) { reply.fail(.stopped) }
+    }
+  }
+}
+
+extension RequestOutcome {
+  var result: Result<LogPosition, ReplicatedLogError> {
+    switch self {
+    case .done(let position): .success(position)
+    case .rejected(let reason): .failure(ReplicatedLogError(reason))
+    case .unknown: .failure(.unknownOutcome)
+    }
+  }
+}
