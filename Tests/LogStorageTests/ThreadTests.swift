@@ -208,15 +208,15 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
     #expect(second !== first)
     #expect(house.join(4) === second)
     // Not before all of a gate's tickets are done.
-    #expect(house.takeDone(through: 1).gates.isEmpty)
+    #expect(house.takeDone(through: 1).latches.isEmpty)
     let done = house.takeDone(through: 3)
-    #expect(done.gates.map(ObjectIdentifier.init) == [ObjectIdentifier(first)])
+    #expect(done.latches.map(ObjectIdentifier.init) == [ObjectIdentifier(first)])
     #expect(done.waiting == 2)
     // Without a job in between the second one is still open to others.
     #expect(house.join(5) === second)
-    #expect(house.takeDone(through: 4).gates.isEmpty)
+    #expect(house.takeDone(through: 4).latches.isEmpty)
     let rest = house.takeDone(through: 9)
-    #expect(rest.gates.map(ObjectIdentifier.init) == [ObjectIdentifier(second)])
+    #expect(rest.latches.map(ObjectIdentifier.init) == [ObjectIdentifier(second)])
     #expect(rest.waiting == 3)
     #expect(house.isEmpty)
     #expect(house.join(6) !== second)
@@ -231,7 +231,7 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
     }
     #expect(house.takeAll().map(ObjectIdentifier.init) == gates)
     #expect(house.isEmpty)
-    #expect(house.takeDone(through: .max).gates.isEmpty)
+    #expect(house.takeDone(through: .max).latches.isEmpty)
   }
 }
 
@@ -315,7 +315,7 @@ private struct Hall {
         let fails = jobs % 16 == 0
         let gates = hall.withLock { hall in
           hall.written = fails ? hall.last : job
-          guard fails else { return hall.house.takeDone(through: job).gates }
+          guard fails else { return hall.house.takeDone(through: job).latches }
           hall.failed = hall.last
           return hall.house.takeAll()
         }

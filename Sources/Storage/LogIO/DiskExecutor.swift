@@ -1,11 +1,9 @@
-// DiskExecutor: carries out disk steps on a directory, keeping files open between them.
-//
-// What must always hold: it belongs to one thread at a time; after a rename or removal it never
-// writes through a handle that was opened under the old name.
-
 package import LogBuffers
 
-/// Carries out jobs, step by step.
+/// Executes disk steps in a directory, keeping files open between steps.
+///
+/// Only one thread may use an executor at a time. The executor closes a file before renaming or
+/// removing it, so that later steps never write through a stale handle.
 package struct DiskExecutor: ~Copyable {
   package let directory: any StorageDirectory
   private var open: [(name: String, file: any StorageFile)] = []
@@ -63,9 +61,9 @@ package struct DiskExecutor: ~Copyable {
     }
   }
 
-  /// The open file of that name, opening it if need be.
+  /// Returns the handle for `name`, opening the file if necessary.
   private mutating func file(_ name: String) throws(StorageError) -> any StorageFile {
-    // The one that was opened last is the one that is written.
+    // Search backward, because most steps use the most recently opened file.
     if let entry = open.last(where: { $0.name == name }) { return entry.file }
     let file = try directory.open(name, .update)
     open.append((name, file))
@@ -89,7 +87,7 @@ package struct DiskExecutor: ~Copyable {
 
   private mutating func close(_ name: String) { open.removeAll { $0.name == name } }
 
-  /// Copies in pieces, so that memory stays bounded; a sector that cannot be read is filled with 0xEE.
+  /// Copies a file in 1 MiB chunks to bound memory use. Unreadable sectors are filled with 0xEE.
   private mutating func copy(
     _ from: String, from start: Int, to name: String
   ) throws(StorageError) {
@@ -98,21 +96,21 @@ package struct DiskExecutor: ~Copyable {
     let end = try source.size()
     var offset = start
     while offset < end {
-      let piece = try source.readTolerantly(min(1 << 20, end - offset), at: offset).bytes
-      if piece.isEmpty { break }
-      try target.write(piece, at: offset - start)
-      offset += piece.count
+      let chunk = try source.readTolerantly(min(1 << 20, end - offset), at: offset).bytes
+      if chunk.isEmpty { break }
+      try target.write(chunk, at: offset - start)
+      offset += chunk.count
     }
   }
 }
 
-/// What could be read of a range, and which sectors of it could not.
+/// The result of a read that continues past unreadable sectors.
 package struct TolerantRead: Sendable {
   package var bytes: Bytes
-  /// Byte ranges of the file that the device failed to deliver, in order: whole sectors, except at
-  /// the end of the file.
+  /// The unreadable byte ranges of the file, sorted. They are sector-aligned, except at the end of
+  /// the file.
   package var unreadable: [Range<Int>]
-  /// The first of the calls that failed for good; nil if everything was delivered.
+  /// The error for the first unreadable sector, or `nil` if all sectors were read.
   package var error: StorageError?
 
   package init(bytes: Bytes, unreadable: [Range<Int>] = [], error: StorageError? = nil) {
@@ -123,8 +121,9 @@ package struct TolerantRead: Sendable {
 }
 
 extension StorageFile {
-  /// Reads a range, and where the device fails narrows the failure down to single sectors. These are
-  /// filled with 0xEE: never zeros, which would look like space that was not written yet.
+  /// Reads a range, retrying sector by sector if the device reports an error.
+  ///
+  /// Unreadable sectors are filled with 0xEE, because zeros would look like unwritten space.
   package func readTolerantly(_ count: Int, at offset: Int) throws(StorageError) -> TolerantRead {
     do {
       return TolerantRead(bytes: try read(count, at: offset))
@@ -136,16 +135,16 @@ extension StorageFile {
     var failure: StorageError?
     let fileEnd = try size()
     let end = min(offset + count, fileEnd)
-    var at = offset
-    while at < end {
-      let next = min(end, (at / sector + 1) * sector)
+    var position = offset
+    while position < end {
+      let next = min(end, (position / sector + 1) * sector)
       do {
-        let bytes = try read(next - at, at: at)
+        let bytes = try read(next - position, at: position)
         writer.bytes(bytes.span)
       } catch  where error.isReadFailure {
-        writer.fill(0xEE, count: next - at)
-        // All of a sector comes, or none of it.
-        let start = at / sector * sector
+        writer.fill(0xEE, count: next - position)
+        // Report the entire sector, even if only part of it was requested.
+        let start = position / sector * sector
         let range = start..<min(start + sector, fileEnd)
         if let last = unreadable.last, last.upperBound == start {
           unreadable[unreadable.count - 1] = last.lowerBound..<range.upperBound
@@ -154,7 +153,7 @@ extension StorageFile {
         }
         if failure == nil { failure = error }
       }
-      at = next
+      position = next
     }
     return TolerantRead(bytes: writer.finish(), unreadable: unreadable, error: failure)
   }

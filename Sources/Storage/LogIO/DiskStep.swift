@@ -1,27 +1,32 @@
-// DiskStep: one operation on the disk, as a value. DiskJob: steps in an order that must hold.
-//
-// The engine decides, and emits jobs; somebody else carries them out. A crash may come between any
-// two steps, and the simulator tries them all: that is why steps are values and not calls.
-
 package import LogBuffers
 
-/// One operation on a file or on the directory.
+/// One operation on a file or directory.
+///
+/// The engine returns steps instead of performing I/O, and a `DiskExecutor` runs them. This lets
+/// the simulator inject a crash between any two steps.
 package enum DiskStep: Sendable, Hashable {
-  /// A new file with room for so many bytes, which reads as zeros; an old file of that name is removed first.
+  /// Creates a file with `zeros` preallocated bytes that read as zeros, replacing any existing
+  /// file.
   case create(String, zeros: Int)
-  /// Writes bytes, and up to so many zeros behind them, where there is nothing yet: it is the same to whoever reads, and
-  /// spares the next syncs some work.
+  /// Writes bytes at an offset, then zero-fills up to `trailingZeros` bytes of unwritten space.
+  ///
+  /// The zero fill is invisible to readers and only makes later syncs faster.
   case write(String, Bytes, at: Int, trailingZeros: Int = 0)
+  /// Makes the contents and size of a file durable.
   case sync(String)
+  /// Sets the size of a file in bytes.
   case truncate(String, to: Int)
+  /// Renames a file atomically, replacing any existing destination.
   case rename(String, to: String)
-  /// Removes a file; one that is not there is fine.
+  /// Removes a file if it exists.
   case remove(String)
+  /// Creates a subdirectory.
   case makeDirectory(String)
+  /// Syncs a subdirectory, or the log's directory if the name is `nil`.
   case syncDirectory(String?)
-  /// Copies a file from `offset` to its end into a new file; used to save bytes before a cut.
+  /// Copies a file from an offset onward into a new file, to preserve data before discarding it.
   case copy(String, from: Int, to: String)
-  /// Lets go of the open file, whatever it is called.
+  /// Closes the executor's handle for a file, if it has one.
   case close(String)
 
   /// The file that the step operates on, or `nil` for a step on a directory.
@@ -37,14 +42,14 @@ package enum DiskStep: Sendable, Hashable {
   }
 }
 
-/// Names a job, so that its completion can be told to whoever emitted it.
+/// Identifies a job when its result is reported.
 package struct JobID: Hashable, Sendable, Comparable {
   package let rawValue: UInt64
   package init(_ rawValue: UInt64) { self.rawValue = rawValue }
   package static func < (a: JobID, b: JobID) -> Bool { a.rawValue < b.rawValue }
 }
 
-/// Steps to be carried out in order; the first that fails ends the job.
+/// A list of steps to execute in order, stopping at the first failure.
 package struct DiskJob: Sendable {
   package let id: JobID
   package var steps: [DiskStep]

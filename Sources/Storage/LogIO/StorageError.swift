@@ -1,24 +1,47 @@
-// StorageError: a system call that failed, with everything needed to say so to a person.
-
 public import SystemPackage
 
 /// A failed operation on a file or directory.
 public struct StorageError: Error, Hashable, Sendable {
-  /// What was attempted, by the verb that the system call has.
+  /// The kind of operation that failed. The raw value is the verb used in error messages.
   public enum Operation: String, Sendable {
-    case open, read, write, sync, truncate, allocate, rename, remove, list, lock, stat
+    /// Opening or creating a file, or opening a directory.
+    case open
+    /// Reading from a file.
+    case read
+    /// Writing to a file.
+    case write
+    /// Syncing a file.
+    case sync
+    /// Changing the size of a file.
+    case truncate
+    /// Preallocating space for a file.
+    case allocate
+    /// Renaming a file.
+    case rename
+    /// Removing a file.
+    case remove
+    /// Listing a directory.
+    case list
+    /// Acquiring or testing the directory lock.
+    case lock
+    /// Reading metadata.
+    case stat
+    /// Creating a directory.
     case makeDirectory = "mkdir"
+    /// Syncing a directory.
     case syncDirectory = "sync the directory"
   }
 
+  /// The operation that failed.
   public let operation: Operation
-  /// The file or directory, as the caller named it.
+  /// The path of the file or directory, as the caller specified it.
   public let path: String
-  /// The system's reason.
+  /// The error that the system call returned.
   public let errno: Errno
-  /// Byte offset in the file, where one was involved.
+  /// The byte offset in the file, if the operation has one.
   public let offset: Int?
 
+  /// Creates an error for a failed operation on `path`.
   public init(_ operation: Operation, path: String, errno: Errno, offset: Int? = nil) {
     self.operation = operation
     self.path = path
@@ -26,7 +49,7 @@ public struct StorageError: Error, Hashable, Sendable {
     self.offset = offset
   }
 
-  /// What opening a thing that is no regular file would say.
+  /// Creates the error that opening `file` would produce, given that it is not a regular file.
   public init(opening file: FileInfo, in directory: String) {
     let errno: Errno =
       switch file.kind {
@@ -37,35 +60,43 @@ public struct StorageError: Error, Hashable, Sendable {
     self.init(.open, path: "\(directory)/\(file.name)", errno: errno)
   }
 
-  /// The system's number for its reason.
+  /// The numeric value of `errno`.
   public var number: Int { Int(errno.rawValue) }
-  /// The file system has no room: nothing is wrong with what is there.
+  /// Whether the file system or the user's disk quota is full (`ENOSPC` or `EDQUOT`).
   public var isOutOfSpace: Bool { errno == .noSpace || errno == .diskQuotaExceeded }
-  /// A sync failed: the next one may succeed, and mean nothing.
+  /// Whether a file or directory sync failed.
+  ///
+  /// Do not retry the sync: a second attempt can succeed even though the data was lost.
   public var isSyncFailure: Bool { operation == .sync || operation == .syncDirectory }
+  /// Whether the file or directory does not exist (`ENOENT`).
   public var isNotFound: Bool { errno == .noSuchFileOrDirectory }
-  /// The directory is open in another process, or twice in this one.
+  /// Whether the directory lock is already held, by this process or another.
   public var isLocked: Bool { operation == .lock && errno == .wouldBlock }
-  /// The device failed to deliver what it holds, or the file system does not believe what it got.
+  /// Whether a read failed because of a device error or a file system integrity check (`EIO`,
+  /// `EBADMSG` or `ENODATA`).
   public var isReadFailure: Bool {
     operation == .read && (errno == .ioError || errno == .badMessage || errno == .noData)
   }
-  /// True where this one file cannot be had: of others nothing is said. False where the process or
-  /// the machine has run out of something, so that any call may fail.
+  /// Whether the error is specific to this file.
+  ///
+  /// This is `false` for errors of the process or host that could affect any file: `EMFILE`,
+  /// `ENFILE`, `ENOMEM` and `EBADF`.
   public var concernsFile: Bool {
     switch errno {
     case .tooManyOpenFiles, .tooManyOpenFilesInSystem, .noMemory, .badFileDescriptor: false
     default: true
     }
   }
-  /// `LOCK` is no regular file: nobody can lock it.
+  /// Whether locking failed because `LOCK` is not a regular file.
   public var isNoLockFile: Bool {
     operation == .lock
       && (errno == .isDirectory || errno == .tooManySymbolicLinkLevels
         || errno == .noSuchAddressOrDevice)
   }
-  /// A name could not be had, and nothing was done: something else has it, what should have it is
-  /// gone, this user may not, or the process has too many files open. Of the device it says nothing.
+  /// Whether an open, rename or removal failed without changing anything on disk.
+  ///
+  /// The cause is a name conflict, a missing file, insufficient permissions or too many open files.
+  /// None of these indicates a device fault.
   public var hadNoEffect: Bool {
     guard operation == .open || operation == .rename || operation == .remove else { return false }
     switch errno {
@@ -76,11 +107,11 @@ public struct StorageError: Error, Hashable, Sendable {
     default: return false
     }
   }
-  /// This user may not.
+  /// Whether permission was denied (`EACCES` or `EPERM`).
   public var isDenied: Bool { errno == .permissionDenied || errno == .notPermitted }
-  /// A symbolic link has the name of a file.
+  /// Whether an open failed because the path is a symbolic link.
   public var isSymbolicLink: Bool { operation == .open && errno == .tooManySymbolicLinkLevels }
-  /// What has this name is no regular file: a directory, a symbolic link, a pipe, a device.
+  /// Whether an open failed because the path is a directory, symbolic link, pipe or device.
   public var isNoRegularFile: Bool {
     isSymbolicLink
       || operation == .open && (errno == .isDirectory || errno == .noSuchAddressOrDevice)
@@ -88,16 +119,17 @@ public struct StorageError: Error, Hashable, Sendable {
 }
 
 extension StorageError: CustomStringConvertible {
+  /// A human-readable message with the operation, path, cause and, if known, the remedy.
   public var description: String {
-    let place = offset.map { " at byte \($0)" } ?? ""
-    let advice =
+    let location = offset.map { " at byte \($0)" } ?? ""
+    let remedy =
       if isNoLockFile {
-        "; this is no regular file: move it away, the log makes one of its own"
+        "; not a regular file: move it so that the log can create its lock file"
       } else if errno == .tooManyOpenFiles {
-        "; this process may not open more: raise its limit (ulimit -n)"
+        "; raise the open file limit (ulimit -n)"
       } else {
         ""
       }
-    return "cannot \(operation.rawValue) \(path)\(place): \(errno)\(advice)"
+    return "cannot \(operation.rawValue) \(path)\(location): \(errno)\(remedy)"
   }
 }

@@ -1,52 +1,77 @@
-// LogError: why the log did not do what it was asked, where, and what the caller may do.
-
 import LogFormat
 public import LogIO
 public import LogRecovery
 
-/// A request that the log refused, or could not carry out.
+/// An error from opening, reading or modifying a log.
+///
+/// Use `code` to decide how to handle the error:
+///
+/// ```swift
+/// do {
+///   try await log.append(payload)
+/// } catch let error as LogError where error.code == .diskFull {
+///   // The log is still usable. Free some disk space before appending again.
+/// }
+/// ```
 public struct LogError: Error, Sendable {
-  /// The kinds of failure; more may come, so a switch over them needs a default.
+  /// The category of a `LogError`.
+  ///
+  /// Future versions may add codes, so a `switch` needs a `default` case.
   public struct Code: Hashable, Sendable, CustomStringConvertible {
+    /// The name of the code, such as `diskFull`.
     public let description: String
 
-    /// Another process, or another part of this one, has the directory open.
+    /// The log is already open, in this process or another.
     public static let locked = Code(description: "locked")
-    /// The file system has no room. Nothing is lost; appends work again when there is.
+    /// The file system is out of space (`ENOSPC` or `EDQUOT`).
+    ///
+    /// Acknowledged entries are safe. Appends succeed again once space is available, without
+    /// reopening the log.
     public static let diskFull = Code(description: "diskFull")
-    /// The log's own limit in bytes is reached. Compaction makes room.
+    /// The log has reached `EngineOptions.bytesMax`. Compact it to free space.
     public static let quotaExceeded = Code(description: "quotaExceeded")
-    /// A write or sync failed: what is on the disk is no longer known, and the log answers nothing
-    /// more. Close it, and open it again once the device is in order.
+    /// A write or sync failed, and the log rejects all further changes.
+    ///
+    /// The log never retries a failed sync, because the kernel may have discarded the data.
+    /// Acknowledged entries remain readable. Close the log, fix the cause, and reopen it. Requests
+    /// that were pending may or may not have taken effect.
     public static let poisoned = Code(description: "poisoned")
-    /// The entry is larger than this log's limit.
+    /// A payload is larger than `EngineOptions.entryBytesMax`.
     public static let entryTooLarge = Code(description: "entryTooLarge")
-    /// The index is below the first one: it was compacted away.
+    /// The requested entry was removed by compaction.
     public static let compacted = Code(description: "compacted")
-    /// The index is above the last one.
+    /// An index or term is outside the valid range, or an append contains no entries.
     public static let outOfRange = Code(description: "outOfRange")
-    /// The entry would not get the index that the caller expects.
+    /// The appended entries would not start at the index that the caller expects.
     public static let unexpectedIndex = Code(description: "unexpectedIndex")
-    /// The term is lower than the last entry's, or than the term that is stored.
+    /// An entry has a lower term than the preceding entry, or a hard state has a lower term than
+    /// the previous hard state.
     public static let termRegressed = Code(description: "termRegressed")
-    /// The log was closed.
+    /// The log is closed or closing.
     public static let closed = Code(description: "closed")
-    /// The task that waited was cancelled.
+    /// The task was cancelled while waiting. A request that was already queued may still take
+    /// effect.
     public static let cancelled = Code(description: "cancelled")
-    /// A configuration that no log can have.
+    /// An option is outside its valid range. The message names the option.
     public static let invalidOptions = Code(description: "invalidOptions")
-    /// Recovery refused the directory, or a read met damage; `recovery` says more.
-    public static let damaged = Code(description: "damaged")
+    /// Recovery or a read detected corrupt data. For recovery, `LogError.findings` has the details.
+    public static let damaged = Code(description: "corrupt")
+    /// A required segment is missing, or neither copy of the manifest is usable.
     public static let lost = Code(description: "lost")
+    /// The log was written in a newer format than this version supports.
     public static let unsupported = Code(description: "unsupported")
+    /// A file has the wrong group ID, or the directory of a cluster node was opened as a standalone
+    /// log.
     public static let foreign = Code(description: "foreign")
+    /// No log exists at the path.
     public static let noLog = Code(description: "noLog")
+    /// The directory contains unrelated files and no log.
     public static let notALogDirectory = Code(description: "notALogDirectory")
-    /// A system call failed while nothing was at stake.
+    /// A system call failed without poisoning the log. See `LogError.storageError`.
     public static let storage = Code(description: "storage")
   }
 
-  /// Behind a reference: results are handed on with each append, and hardly one of them is an error.
+  /// The fields are boxed to keep the `Result` of every append small. Errors are rare.
   private final class Content: Sendable {
     let code: Code
     let message: String
@@ -63,61 +88,68 @@ public struct LogError: Error, Sendable {
 
   private let content: Content
 
+  /// The category of the error.
   public var code: Code { content.code }
-  /// What happened, where, and what can be done about it.
+  /// A human-readable description of the problem and, if there is one, the remedy.
+  ///
+  /// The wording may change between versions. Do not parse it.
   public var message: String { content.message }
-  /// The failed system call behind it, if there is one.
+  /// The failed system call that caused the error, if any.
   public var storageError: StorageError? { content.storageError }
-  /// What recovery found, if it was recovery that refused.
+  /// The recovery findings that prevented the log from opening. Empty for other errors.
   public var findings: [Finding] { content.findings }
 
+  /// Creates an error from a code, a human-readable message and optional details.
   public init(
     _ code: Code, _ message: String, storageError: StorageError? = nil, findings: [Finding] = []
   ) {
     content = Content(code, message, storageError, findings)
   }
 
-  /// A failure on the durable path: out of space, or the end of trust in the device.
+  /// Classifies the error of a disk job as `diskFull` or `poisoned`.
+  ///
+  /// A failed sync always poisons the log, even with `ENOSPC`: the kernel may have marked the pages
+  /// clean, so a retry could succeed without writing them.
   init(writing error: StorageError) {
     if error.isOutOfSpace && !error.isSyncFailure {
       self.init(
         .diskFull,
-        "\(error): the append was not done, everything before it is kept; free space and append "
-          + "again", storageError: error)
+        "\(error); the append failed, but earlier entries are intact; free disk space and retry",
+        storageError: error)
     } else {
       self.init(poisoning: error)
     }
   }
 
-  /// A file that is no part of the log yet could not be made or named: nothing is in doubt.
+  /// Creates a non-fatal error for a new file that could not be created or renamed.
   ///
-  /// - Parameter name: the file that was to be there in the end.
+  /// `name` is the file's intended final name. The file was not part of the log yet.
   init(obstructed error: StorageError, name: String) {
     let directory = error.path.split(separator: "/", omittingEmptySubsequences: false).dropLast()
     let path = (directory + [name[...]]).joined(separator: "/")
     self.init(
       .storage,
-      "\(error): the log needs a new file \(path); the append was not done, everything before it "
-        + "is kept; if something else has that name move it away, else let this user make files "
-        + "there, and append again", storageError: error)
+      "\(error); the append failed because \(path) could not be created, but earlier entries are "
+        + "intact; move any conflicting file or fix the directory permissions, then retry",
+      storageError: error)
   }
 
-  /// The end of trust in the device, or of what can be done about a name that is taken.
+  /// Creates a `poisoned` error for a failed write or sync, or for an inaccessible required file.
   init(poisoning error: StorageError) {
     if error.hadNoEffect {
       self.init(
         .poisoned,
-        "\(error): the log cannot go on without this file and stops here; see what has that name, "
-          + "and who may change it, then open the log again", storageError: error)
+        "\(error); the log is poisoned because it requires this file; check for a conflicting "
+          + "file or wrong permissions, then reopen the log", storageError: error)
       return
     }
     self.init(
       .poisoned,
-      "\(error): what reached the disk is not known, so the log stops here; check the device, "
-        + "then open the log again", storageError: error)
+      "\(error); the log is poisoned because its state on disk is unknown; check the device, "
+        + "then reopen the log", storageError: error)
   }
 
-  /// A refusal of recovery, in the log's own terms.
+  /// Converts a recovery error, preserving its message, findings and underlying error.
   public init(_ error: RecoveryError) {
     let code: Code =
       switch error.code {
@@ -133,13 +165,13 @@ public struct LogError: Error, Sendable {
     self.init(code, error.message, storageError: error.storageError, findings: error.findings)
   }
 
-  /// A failed system call outside of the durable path.
+  /// Converts a failed system call to an error with the code `locked`, `diskFull` or `storage`.
   public init(_ error: StorageError) {
     if error.isLocked {
       self.init(
         .locked,
-        "\(error.path) is locked: another process has this log open; stop it, or read the log "
-          + "without opening it", storageError: error)
+        "\(error.path) is locked: another process has this log open; stop that process, or use "
+          + "a read-only tool such as walinspect", storageError: error)
     } else if error.isOutOfSpace {
       self.init(.diskFull, "\(error)", storageError: error)
     } else {
@@ -149,10 +181,13 @@ public struct LogError: Error, Sendable {
 }
 
 extension LogError {
-  /// True where the process or the machine has run out of something, such as descriptors: the same may work in a moment.
+  /// Whether the cause is a shortage of file descriptors or memory, so that a retry may succeed.
+  ///
+  /// A poisoned log must be reopened before retrying.
   public var isTransient: Bool { storageError.map { !$0.concernsFile } ?? false }
 }
 
 extension LogError: CustomStringConvertible {
+  /// The same text as `message`.
   public var description: String { message }
 }

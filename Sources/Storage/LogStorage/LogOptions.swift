@@ -1,18 +1,33 @@
-// LogOptions: how a log is opened.
-
 public import LogFormat
 public import Logging
 
-/// What an embedder may choose; the defaults are for a log that must lose nothing.
+/// The options for opening a `SegmentedLog`.
+///
+/// With the defaults, every acknowledged append survives a power failure. This example trades about
+/// 100 ms of durability for lower latency:
+///
+/// ```swift
+/// var options = LogOptions()
+/// options.engine.syncMode = .interval(.milliseconds(100))
+/// let log = try SegmentedLog.open("data", options: options)
+/// ```
 public struct LogOptions: Sendable {
-  /// Sizes, sync mode, compression.
+  /// The sync mode, compression and size limits.
   public var engine = EngineOptions()
-  /// Starts a log where there is none, making the directory if need be.
+  /// Whether to create the log and its directory if they do not exist. The default is `true`.
+  ///
+  /// If this is `false`, opening a missing log fails with `LogError.Code.noLog`.
   public var createsIfMissing = true
-  /// The group that the log must belong to; nil takes any, and a random one for a new log.
+  /// The group ID that an existing log must have, and that a new log is given.
+  ///
+  /// Opening a log with a different ID fails with `LogError.Code.foreign`. The default, `nil`,
+  /// accepts any existing log and gives a new log a random ID.
   public var group: UID?
-  /// Receives recovery findings, tolerated I/O errors, and the error that poisons the log.
+  /// The logger for recovery findings, tolerated I/O errors, and the error that poisons the log.
+  ///
+  /// The default, `nil`, disables logging.
   public var logger: Logger?
 
+  /// Creates the default options.
   public init() {}
 }

@@ -1,39 +1,73 @@
-// SegmentedLog: the log on one machine, for a program to embed. The threaded shell around LogEngine.
-//
-// What must always hold: what `append` returned is as durable as the sync mode promises; a failed
-// write or sync is told to everybody who waits, and to everybody who comes later.
-
 public import LogBuffers
 public import LogFormat
 public import LogIO
 public import LogRecovery
 import Synchronization
 
-/// What a log is like right now.
+/// The state of a `SegmentedLog` at one point in time.
 public struct LogStatus: Sendable {
+  /// The group ID, which ties the log's files together.
   public var group: UID
+  /// The unique ID of this data directory.
   public var incarnation: UID
+  /// The index of the first entry, or `appendedIndex + 1` if the log is empty.
   public var firstIndex: LogIndex
+  /// The index of the last accepted entry, which may not be written yet.
   public var appendedIndex: LogIndex
+  /// The index of the last entry that is synced to disk.
   public var durableIndex: LogIndex
+  /// The term of the entry at `appendedIndex`.
   public var lastTerm: Term
+  /// The number of segments, including the active segment.
   public var segments: Int
-  /// Bytes that the log's files take, prepared space included.
+  /// The size of the log's files in bytes, including preallocated space and the reserve.
   public var diskBytes: Int
-  /// Syncs since it was opened.
+  /// The approximate number of syncs since the log was opened, excluding background work.
   public var syncs: Int
 }
 
-/// A durable, append-only log in one directory.
+/// A write-ahead log stored as segment files in one directory.
 ///
-///     let log = try SegmentedLog.open("data")
-///     let index = try await log.append(Bytes("hello"))
-///     for try await entry in log.entries(from: 1) { print(entry.index, entry.payload.text) }
-///     try await log.close()
+/// ```swift
+/// let log = try SegmentedLog.open("data")
+/// let index = try await log.append(Bytes("hello"))
+/// print(try log.read(index).payload.text)
+/// try await log.close()
+/// ```
+///
+/// Entries have consecutive indices, starting at 1. Each entry also has a Raft term, which
+/// applications that do not implement Raft can ignore.
+///
+/// ## Durability
+///
+/// By default, an append returns only after its entries are synced to disk. `SyncMode` offers
+/// weaker guarantees with lower latency. Opening a log recovers it from a crash automatically.
+///
+/// Readers can see an entry as soon as it is written. Compare its index with `durableIndex` to
+/// check whether it would survive a power failure.
+///
+/// ## Concurrency
+///
+/// Any number of tasks and threads can share a log. Requests take effect in the order in which the
+/// log accepts them, and concurrent appends share a write and a sync (group commit). Each log runs
+/// two threads for disk I/O, and locks its directory until it is closed.
+///
+/// ## Errors
+///
+/// Methods throw `LogError`. In addition to the codes that each method lists, a method that
+/// modifies the log or waits for it can fail with:
+///
+/// - `poisoned` after a failed write or sync. All pending and later changes fail too.
+/// - `closed` after a call to `close()`.
+/// - `cancelled` if the task is cancelled while waiting. The request may still take effect.
+///
+/// Appends and truncations can also fail with `diskFull`, with `quotaExceeded`, or with `storage`
+/// if a new segment cannot be created. These errors fail all queued appends and truncations, but
+/// the log remains usable.
 public final class SegmentedLog: Sendable {
   let core: LogDriver
   private let reader: SegmentedLogReader
-  /// What opening found and mended.
+  /// The conditions, such as torn writes, that recovery found and handled when opening the log.
   public let findings: [Finding]
 
   private init(core: LogDriver, findings: [Finding]) {
@@ -46,7 +80,18 @@ public final class SegmentedLog: Sendable {
 
   // MARK: Opening and closing
 
-  /// Opens the log in the directory at `path`, recovering it if it was not closed.
+  /// Opens the log in a directory, recovering it from a crash if necessary.
+  ///
+  /// This method blocks the calling thread until recovery is complete.
+  ///
+  /// - Parameters:
+  ///   - path: The path of the directory. By default, a missing directory or log is created.
+  ///   - options: The options for the log.
+  /// - Returns: The open log. Call `close()` when you no longer need it.
+  /// - Throws: `LogError` with `invalidOptions`; `locked` if the log is already open; `noLog`,
+  ///   `notALogDirectory` or `foreign` if the directory does not contain the expected log;
+  ///   `corrupt`, `lost` or `unsupported` if the log cannot be recovered; or `diskFull` or
+  ///   `storage` if I/O fails.
   public static func open(
     _ path: String, options: LogOptions = LogOptions()
   ) throws(LogError) -> SegmentedLog {
@@ -56,7 +101,7 @@ public final class SegmentedLog: Sendable {
       directory = try POSIXDirectory(path: path, create: options.createsIfMissing)
     } catch {
       if error.isNotFound {
-        throw LogError(.noLog, "\(path): there is no such directory", storageError: error)
+        throw LogError(.noLog, "\(path): no such directory", storageError: error)
       }
       throw LogError(error)
     }
@@ -64,12 +109,15 @@ public final class SegmentedLog: Sendable {
     return try open(directory, options: options, seed: random.next())
   }
 
-  /// Opens the log in `directory`, wherever that is.
+  /// Opens the log in a custom `StorageDirectory`, such as a simulated disk.
   ///
   /// - Parameters:
-  ///   - directory: where the log is, or will be.
-  ///   - options: sizes and modes.
-  ///   - seed: what names and salts are drawn from; random in production.
+  ///   - directory: The directory that contains, or will contain, the log.
+  ///   - options: The options for the log.
+  ///   - seed: The seed for IDs and checksum salts. Outside of tests, pass a new random value on
+  ///     every call.
+  /// - Returns: The open log.
+  /// - Throws: The same errors as `open(_:options:)`.
   public static func open(
     _ directory: any StorageDirectory, options: LogOptions, seed: UInt64
   ) throws(LogError) -> SegmentedLog {
@@ -86,31 +134,37 @@ public final class SegmentedLog: Sendable {
       lock.release()
       throw error
     }
-    // Not what the opening drew from: that began with a number that the manifest shows to everybody.
+    // Use a different random sequence than recovery, whose first value is visible in the manifest.
     var random = SplitMix64(seed: ~seed)
     let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
-    let core = LogDriver(engine: engine, directory: directory, lock: lock, reporter: reporter)
-    try core.start()
-    return SegmentedLog(core: core, findings: plan.findings)
+    let driver = LogDriver(engine: engine, directory: directory, lock: lock, reporter: reporter)
+    try driver.start()
+    return SegmentedLog(core: driver, findings: plan.findings)
   }
 
   private static func requireLog(_ directory: any StorageDirectory) throws(LogError) {
     do {
       if Diagnosis(try DirectoryEvidence.gather(directory)).isUninitialized {
-        throw LogError(.noLog, "\(directory.path): there is no log in this directory")
+        throw LogError(.noLog, "\(directory.path): the directory contains no log")
       }
     } catch let error as LogError {
       throw error
     } catch let error as StorageError {
       throw LogError(error)
     } catch {
-      preconditionFailure("an error of another kind: \(error)")
+      preconditionFailure("unexpected error type: \(error)")
     }
   }
 
-  /// Finishes what was asked, syncs, and notes that this was a clean stop. The log cannot be used
-  /// afterwards, and gives its directory up, even if closing fails; closing it twice is fine. A task
-  /// that is cancelled goes on closing.
+  /// Completes pending requests, syncs the log, and records a clean shutdown.
+  ///
+  /// The log releases its directory lock even if this method throws. Calling it again is harmless,
+  /// and cancelling the task does not interrupt it.
+  ///
+  /// A log that is deallocated without being closed abandons its queued requests. The next open
+  /// then recovers it as if the process had crashed.
+  ///
+  /// - Throws: `LogError` with `poisoned` if the log could not shut down cleanly.
   public func close() async throws(LogError) {
     let result: Result<Void, LogError>
     do throws(LogError) {
@@ -125,16 +179,19 @@ public final class SegmentedLog: Sendable {
 
   // MARK: Appending
 
-  /// Appends an entry, and returns its index once it is as durable as the sync mode promises.
+  /// Appends an entry and waits until it is as durable as the sync mode requires.
   ///
-  /// Any number of tasks may append at the same time; entries that arrive while a sync is under way
-  /// share the next one. A task that is cancelled while it waits gets `cancelled`, and its entry may
-  /// be in the log all the same.
+  /// Entries that arrive while a sync is in flight share the next sync. If the task is cancelled,
+  /// the entry may still be appended.
   ///
   /// - Parameters:
-  ///   - payload: its bytes, which may be none.
-  ///   - kind: what readers are told it is; `data` for an application's entries.
-  ///   - term: the entry's term; nil takes the last entry's.
+  ///   - payload: The contents of the entry. May be empty.
+  ///   - kind: The kind of the entry. Use `data` for application entries.
+  ///   - term: The term of the entry, or `nil` for the term of the last entry.
+  /// - Returns: The index of the new entry.
+  /// - Throws: `LogError` with `entryTooLarge` if the payload exceeds
+  ///   `EngineOptions.entryBytesMax`, or `termRegressed` if `term` is lower than the term of the
+  ///   last entry.
   @discardableResult
   public func append(
     _ payload: Bytes, kind: EntryKind = .data, term: Term? = nil
@@ -142,7 +199,19 @@ public final class SegmentedLog: Sendable {
     try await append(contentsOf: [payload], kind: kind, term: term).upperBound
   }
 
-  /// Appends entries, one behind the other with nothing between them.
+  /// Appends consecutive entries and waits until they are as durable as the sync mode requires.
+  ///
+  /// The log validates all entries before accepting any, and never interleaves them with other
+  /// appends. The append is not atomic, however: the entries may span several writes, so a crash or
+  /// a full disk can leave only a prefix of them in the log.
+  ///
+  /// - Parameters:
+  ///   - payloads: The contents of the entries, in order.
+  ///   - kind: The kind of the entries. Use `data` for application entries.
+  ///   - term: The term of the entries, or `nil` for the term of the last entry.
+  /// - Returns: The indices of the new entries.
+  /// - Throws: `LogError` with `outOfRange` if `payloads` is empty, or any error of
+  ///   `append(_:kind:term:)`.
   @discardableResult
   public func append(
     contentsOf payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
@@ -152,8 +221,19 @@ public final class SegmentedLog: Sendable {
     return receipt.indices
   }
 
-  /// Appends entries on the calling thread, which does the disk work itself when nobody else does:
-  /// no hand-off between threads. Not to be called where blocking is not allowed.
+  /// Appends consecutive entries, blocking until they are as durable as the sync mode requires.
+  ///
+  /// If the writer thread is idle, the calling thread performs the I/O itself, which avoids a
+  /// handoff between threads.
+  ///
+  /// - Important: Do not call this method from a task or an event loop.
+  ///
+  /// - Parameters:
+  ///   - payloads: The contents of the entries, in order.
+  ///   - kind: The kind of the entries. Use `data` for application entries.
+  ///   - term: The term of the entries, or `nil` for the term of the last entry.
+  /// - Returns: The indices of the new entries.
+  /// - Throws: The same errors as `append(contentsOf:kind:term:)`.
   @discardableResult
   public func appendBlocking(
     contentsOf payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
@@ -161,16 +241,28 @@ public final class SegmentedLog: Sendable {
     try core.appendBlocking(Entries(payloads: payloads, kind: kind, term: term))
   }
 
-  /// Takes entries and returns without waiting for the disk; `wait(for:)` tells when they are done.
-  /// Waits only while so much is under way that there is no room.
+  /// Queues entries for appending and returns without waiting for them to be written.
+  ///
+  /// Use this method to pipeline appends from one task. It suspends only for backpressure, while
+  /// the write queue holds at least `EngineOptions.pendingBytesMax` bytes.
+  ///
+  /// ```swift
+  /// let first = try await log.enqueue([Bytes("a")])
+  /// let second = try await log.enqueue([Bytes("b")], expecting: first.indices.upperBound + 1)
+  /// try await log.wait(for: first)
+  /// try await log.wait(for: second)
+  /// ```
   ///
   /// - Parameters:
-  ///   - payloads: an entry each, in their order.
-  ///   - kind: what readers are told it is; `data` for an application's entries.
-  ///   - term: the entries' term; nil takes the last entry's.
-  ///   - expecting: the index that the first entry must get. Who enqueues without waiting passes
-  ///     the index behind the last receipt's: if an earlier request failed, what was to follow it
-  ///     is refused with `unexpectedIndex`, and no gap arises.
+  ///   - payloads: The contents of the entries, in order.
+  ///   - kind: The kind of the entries. Use `data` for application entries.
+  ///   - term: The term of the entries, or `nil` for the term of the last entry.
+  ///   - expecting: The index that the first entry must get, or `nil` for any index. When
+  ///     pipelining, pass the index after the previous receipt. If that request has failed, this
+  ///     one is then rejected instead of leaving a gap in your data.
+  /// - Returns: A receipt to pass to `wait(for:)` or `waitUntilDurable(_:)`.
+  /// - Throws: `LogError` with `unexpectedIndex` if the next index is not `expecting`, or
+  ///   `entryTooLarge`, `termRegressed` or `outOfRange` if the entries are invalid.
   public func enqueue(
     _ payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil, expecting: LogIndex? = nil
   ) async throws(LogError) -> AppendReceipt {
@@ -182,18 +274,38 @@ public final class SegmentedLog: Sendable {
     }
   }
 
-  /// Returns once the entries are as durable as the sync mode promises.
+  /// Waits until queued entries are as durable as the sync mode requires.
+  ///
+  /// The log remembers at least the last 512 write failures. For a receipt that predates the
+  /// remembered failures, this method throws because the outcome is unknown.
+  ///
+  /// - Parameter receipt: A receipt that this instance returned.
+  /// - Throws: The `LogError` that caused the append to fail.
   public func wait(for receipt: AppendReceipt) async throws(LogError) {
     try await wait(for: .done(receipt.ticket))
   }
 
-  /// Returns once the entries are on the disk, whatever the sync mode.
+  /// Waits until queued entries are synced to disk, regardless of the sync mode.
+  ///
+  /// This method does not start a sync. With `SyncMode.never`, it can wait indefinitely unless you
+  /// call `sync()`.
+  ///
+  /// - Parameter receipt: A receipt that this instance returned.
+  /// - Throws: The `LogError` that caused the append or the sync to fail.
   public func waitUntilDurable(_ receipt: AppendReceipt) async throws(LogError) {
     try await wait(for: .durable(receipt.ticket))
   }
 
-  /// Takes entries if there is room; nil when so much waits for the disk that the caller should wait,
-  /// too.
+  /// Queues entries for appending, unless the write queue is full.
+  ///
+  /// - Parameters:
+  ///   - payloads: The contents of the entries, in order.
+  ///   - kind: The kind of the entries. Use `data` for application entries.
+  ///   - term: The term of the entries, or `nil` for the term of the last entry.
+  ///   - expecting: The index that the first entry must get, or `nil` for any index.
+  /// - Returns: A receipt, or `nil` if the queue holds at least `EngineOptions.pendingBytesMax`
+  ///   bytes. In that case, no entries were queued.
+  /// - Throws: The same errors as `enqueue(_:kind:term:expecting:)`.
   public func tryEnqueue(
     _ payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil, expecting: LogIndex? = nil
   ) throws(LogError) -> AppendReceipt? {
@@ -201,26 +313,37 @@ public final class SegmentedLog: Sendable {
     return try core.append(entries)
   }
 
-  // MARK: Changing
+  // MARK: Truncating, compacting and syncing
 
-  /// Cuts off every entry behind `index`, durably as the sync mode promises.
+  /// Deletes all entries after an index.
+  ///
+  /// The truncation is atomic. When this method returns, it is as durable as the sync mode
+  /// requires.
+  ///
+  /// - Parameter index: The index of the last entry to keep. Pass `firstIndex - 1` to delete all
+  ///   entries.
+  /// - Throws: `LogError` with `compacted` if `index` is less than `firstIndex - 1`, or
+  ///   `outOfRange` if it is greater than `appendedIndex`.
   public func truncate(after index: LogIndex) async throws(LogError) {
     try await perform { engine throws(LogError) in try engine.truncate(after: index) }
   }
 
-  /// Cuts off every entry behind `index` and appends others in their place: all of it is checked
-  /// first, and nothing changes if a part is refused.
+  /// Replaces all entries after an index with new entries.
   ///
-  /// Within the segment that is being written, where that has room and the payloads fit into one batch
-  /// (`EngineOptions.batchBytesMax`), it is one write and one sync: a crash leaves what was there, or
-  /// what takes its place. Elsewhere the cut comes first, or with a first part of the payloads, and a
-  /// crash may leave that alone; so may a disk that is full.
+  /// The log validates both the truncation and the new entries before it changes anything.
+  ///
+  /// The replacement is a single atomic write if all deleted entries are in the active segment, and
+  /// the new entries fit both in that segment and in one batch (`EngineOptions.batchBytesMax`).
+  /// Otherwise, a crash or a full disk can leave the log truncated, with none or only a prefix of
+  /// the new entries.
   ///
   /// - Parameters:
-  ///   - index: the last entry that stays.
-  ///   - payloads: an entry each, in their order.
-  ///   - kind: what readers are told it is; `data` for an application's entries.
-  ///   - term: the term of all of them; nil takes that of the entry at `index`.
+  ///   - index: The index of the last entry to keep.
+  ///   - payloads: The contents of the new entries, in order.
+  ///   - kind: The kind of the new entries. Use `data` for application entries.
+  ///   - term: The term of the new entries, or `nil` for the term of the entry at `index`.
+  /// - Returns: The indices of the new entries.
+  /// - Throws: Any error of `truncate(after:)` or `append(contentsOf:kind:term:)`.
   @discardableResult
   public func replace(
     after index: LogIndex, with payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
@@ -232,17 +355,33 @@ public final class SegmentedLog: Sendable {
     return receipt.indices
   }
 
-  /// Forgets every entry up to `index`; files that hold nothing else are deleted.
+  /// Deletes all entries up to and including an index.
+  ///
+  /// The compaction is atomic, and durable when this method returns, regardless of the sync mode.
+  /// Disk space is freed in the background, by deleting segments that contain only compacted
+  /// entries. The active segment is never deleted.
+  ///
+  /// - Parameter index: The index of the last entry to delete. An index before `firstIndex` has no
+  ///   effect.
+  /// - Throws: `LogError` with `outOfRange` if `index` is greater than `durableIndex`.
   public func compact(through index: LogIndex) async throws(LogError) {
     try await perform { engine throws(LogError) in try engine.compact(through: index) }
   }
 
-  /// Stores term and vote, together and durably.
+  /// Stores the Raft term and vote atomically.
+  ///
+  /// The state is durable when this method returns, regardless of the sync mode.
+  ///
+  /// - Parameter state: The new hard state.
+  /// - Throws: `LogError` with `termRegressed` if the term is lower than the last saved term.
   public func save(_ state: HardState) async throws(LogError) {
     try await perform { engine throws(LogError) in try engine.save(state) }
   }
 
-  /// Returns once everything that was appended before is on the disk, whatever the sync mode.
+  /// Syncs all earlier appends and truncations to disk, regardless of the sync mode.
+  ///
+  /// This method does not report the failure of an earlier queued append. Use `wait(for:)` to get
+  /// the result of each one.
   public func sync() async throws(LogError) {
     try await perform { engine throws(LogError) in try engine.sync() }
   }
@@ -256,20 +395,24 @@ public final class SegmentedLog: Sendable {
 
   // MARK: State
 
-  /// The first index of the log; lower ones were compacted away.
+  /// The index of the first entry, or `appendedIndex + 1` if the log is empty.
   public var firstIndex: LogIndex { core.state.withLock { $0.engine.firstIndex } }
-  /// The last index that was taken; its entry may not be written yet.
+  /// The index of the last accepted entry, which may not be written yet. It is 0 for a new log.
   public var appendedIndex: LogIndex { core.state.withLock { $0.engine.lastIndex } }
-  /// The last index that is on the disk. A power cut takes nothing up to here.
+  /// The index of the last entry that is synced to disk and will survive a power failure.
   public var durableIndex: LogIndex { core.state.withLock { $0.engine.durableIndex } }
-  /// Term and vote as they were last stored.
+  /// The most recent durable term and vote.
   public var hardState: HardState { core.state.withLock { $0.engine.hardState } }
 
-  /// The term of an entry, or of the one before the first; nil for an index that is not in the log.
+  /// Returns the term of an entry without reading from disk.
+  ///
+  /// - Parameter index: An index from `firstIndex - 1` through `appendedIndex`.
+  /// - Returns: The term, or `nil` if `index` is outside that range.
   public func term(at index: LogIndex) -> Term? {
     core.state.withLock { $0.engine.terms.term(at: index) }
   }
 
+  /// The current indices and disk usage, captured atomically.
   public var status: LogStatus {
     core.state.withLock { state in
       LogStatus(
@@ -283,69 +426,102 @@ public final class SegmentedLog: Sendable {
 
   // MARK: Reading
 
-  /// The entry at `index`, checked. Reads on the calling thread.
+  /// Reads an entry and verifies its checksum.
+  ///
+  /// This method may block the calling thread on disk I/O.
+  ///
+  /// - Parameter index: The index of the entry.
+  /// - Returns: The entry, which is written but not necessarily durable.
+  /// - Throws: `LogError` with `compacted` if the entry was compacted, `outOfRange` if it has not
+  ///   been written, `corrupt` if verification fails, or `storage` if I/O fails.
   public func read(_ index: LogIndex) throws(LogError) -> Entry {
     try reader.read(from: index, to: index, bytesMax: .max)[0]
   }
 
-  /// Entries from `range`, checked, in order: at least one, and more while their payloads add up to
-  /// at most `bytesMax`. Payloads are slices of what was read. Reads on the calling thread.
+  /// Reads consecutive entries and verifies their checksums.
+  ///
+  /// The result reflects one state of the log, even during a concurrent truncation. Payloads share
+  /// the read buffer, so retaining one payload retains the entire buffer. This method may block the
+  /// calling thread on disk I/O.
+  ///
+  /// - Parameters:
+  ///   - range: The indices to read. The upper bound may be past the end of the log.
+  ///   - bytesMax: The maximum total payload size in bytes. The default is 1 MiB. The first entry
+  ///     is returned even if it is larger.
+  /// - Returns: At least one entry, starting at the lower bound of `range`.
+  /// - Throws: The same errors as `read(_:)`.
   public func read(
     _ range: ClosedRange<LogIndex>, bytesMax: Int = 1 << 20
   ) throws(LogError) -> [Entry] {
     try reader.read(from: range.lowerBound, to: range.upperBound, bytesMax: bytesMax)
   }
 
-  /// The log's entries from `index` on, and then those that are appended, for as long as the log is
-  /// open. The sequence ends when it is closed.
+  /// Returns a sequence that reads the existing entries and then waits for new ones.
+  ///
+  /// ```swift
+  /// for try await entry in log.entries(from: log.firstIndex) {
+  ///   print(entry.index, entry.payload.text)
+  /// }
+  /// ```
+  ///
+  /// See `LogEntries` for the effects of truncation and compaction.
+  ///
+  /// - Parameter index: The index of the first entry to deliver.
+  /// - Returns: A sequence that ends when the log is closed and all entries have been delivered.
   public func entries(from index: LogIndex) -> LogEntries { LogEntries(log: self, from: index) }
 
   // MARK: Waiting
 
-  func wait(for milestone: WaitCondition) async throws(LogError) {
-    let place = Mutex<WaiterTable.Place?>(nil)
+  func wait(for condition: WaitCondition) async throws(LogError) {
+    let registration = Mutex<WaiterTable.Place?>(nil)
     let result = await withTaskCancellationHandler {
       await withCheckedContinuation {
         (continuation: CheckedContinuation<Result<Void, LogError>, Never>) in
-        let registered = core.wait(.task(continuation), for: milestone)
-        place.withLock { $0 = registered }
-        // Cancelled before it was registered: the handler found nothing to cancel.
+        let registered = core.wait(.task(continuation), for: condition)
+        registration.withLock { $0 = registered }
+        // If the task was cancelled before registration, the handler had nothing to cancel.
         if let registered, Task.isCancelled { core.cancel(registered) }
       }
     } onCancel: {
-      if let registered = place.withLock({ $0 }) { core.cancel(registered) }
+      if let registered = registration.withLock({ $0 }) { core.cancel(registered) }
     }
     try result.get()
   }
 }
 
-/// The entries of a log, followed as it grows.
+/// An asynchronous sequence that tails a `SegmentedLog`.
 ///
-/// An entry is delivered once it is written; it may not be durable yet, and may be taken back. Once
-/// `truncate(after:)` has returned, no entry that it took back is delivered any more, though it was
-/// read ahead. What takes its place is delivered: if entries were taken back that had been delivered
-/// already, the sequence goes back, and the next entry has an index that is not above the last one's.
-/// From that index on, everything delivered before is replaced. The sequence never goes back to below
-/// the index that it began with, and now and then by more than was taken back.
+/// The sequence delivers each entry once it is written, which may be before it is durable.
+/// Iteration throws `LogError` with `compacted` if the next entry has been compacted.
 ///
-/// Throws `compacted` when the next entry was compacted away before it was delivered.
+/// ## Truncation
+///
+/// After `SegmentedLog.truncate(after:)` returns, the sequence delivers none of the deleted
+/// entries, even if it has buffered them. If it has already delivered some of them, it rewinds and
+/// delivers their replacements.
+///
+/// When you receive an index that is not greater than the previous one, discard the entries that
+/// you received earlier from that index onward. The sequence may rewind further than the truncation
+/// requires, but never past its starting index.
 public struct LogEntries: AsyncSequence, Sendable {
+  /// The type of the values that the sequence delivers.
   public typealias Element = Entry
   let log: SegmentedLog
   let from: LogIndex
 
+  /// Creates an iterator positioned at the sequence's starting index.
   public func makeAsyncIterator() -> Iterator { Iterator(log: log, from: from) }
 
-  /// Reads ahead by up to a mebibyte.
+  /// An iterator that buffers up to 1 MiB of payloads. It reads from disk on the calling thread.
   public struct Iterator: AsyncIteratorProtocol {
     private let log: SegmentedLog
     private let history: TruncationHistory
     private let from: LogIndex
-    /// The index that is delivered next.
+    /// The index of the next entry to deliver.
     private var next: LogIndex
     private var buffer: [Entry] = []
     private var position = 0
-    /// The truncations that `next` and `buffer` know of.
+    /// The number of truncations that `next` and `buffer` account for.
     private var truncations: Int
 
     init(log: SegmentedLog, from: LogIndex) {
@@ -356,6 +532,7 @@ public struct LogEntries: AsyncSequence, Sendable {
       next = from
     }
 
+    /// Waits for the next entry and returns it, or returns `nil` at the end of a closed log.
     public mutating func next() async throws(LogError) -> Entry? {
       goBack()
       while position == buffer.count {
@@ -372,13 +549,14 @@ public struct LogEntries: AsyncSequence, Sendable {
       return buffer[position]
     }
 
+    /// Waits for the next entry and returns it, or returns `nil` at the end of a closed log.
     public mutating func next(
       isolation actor: isolated (any Actor)?
     ) async throws(LogError) -> Entry? {
       try await next()
     }
 
-    /// Reads ahead; nothing if what was to be read was taken back in the meantime.
+    /// Refills the buffer. A concurrent truncation may leave it empty.
     private mutating func fill() throws(LogError) {
       position = 0
       buffer = []
@@ -390,7 +568,7 @@ public struct LogEntries: AsyncSequence, Sendable {
       }
     }
 
-    /// Lets go of what was read and has been taken back.
+    /// After a truncation, discards the buffer and rewinds to the first deleted index if necessary.
     private mutating func goBack() {
       guard let (last, count) = history.lowest(since: truncations) else { return }
       truncations = count

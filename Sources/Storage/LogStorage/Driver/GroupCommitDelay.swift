@@ -1,9 +1,3 @@
-// GroupCommitDelay: how long the writer waits for the appenders of the last batch to come back.
-//
-// What must always hold: a lone appender is never waited for, and where waiting does not pay it is
-// given up for a while. Without it two groups of appenders take turns, and every batch carries
-// half of them: whoever was woken by a sync arrives just after the next one has begun.
-
 import LogIO
 package import Synchronization
 
@@ -15,28 +9,34 @@ package import Synchronization
   import Glibc
 #endif
 
+/// Briefly delays the next write so that the appenders of the previous batch can join it.
+///
+/// Without the delay, appenders that a sync releases arrive just after the next write has started.
+/// They then split into two alternating sets, and each batch is half as large as it could be.
+///
+/// A single appender is never delayed.
 package struct GroupCommitDelay {
-  /// Longer than this nobody is waited for.
   private static let longest = Duration.microseconds(100)
   /// Disables the delay for some batches after a wait times out.
   package private(set) var backoff = ExponentialBackoff()
 
   package init() {}
 
-  /// Gives the processor away until as many have come as were let go of.
+  /// Spins, yielding the CPU, until `count` new appends have arrived or the wait times out.
   ///
   /// - Parameters:
-  ///   - count: how many waited for the last batch.
-  ///   - limit: how long is waited at most.
-  ///   - start: what `arrivals` was before they were let go of.
+  ///   - count: The number of waiters that the previous batch released.
+  ///   - limit: The timeout, which is capped at `delayMax`.
+  ///   - start: The value of `arrivals` before those waiters were released.
+  ///   - arrivals: The running count of appends.
   package mutating func wait(
     for count: Int, atMost limit: Duration, since start: Int, _ arrivals: borrowing Atomic<Int>
   ) {
     guard count > 1 else { return }
     if backoff.skipRound() { return }
-    let end = monotonicNow() + min(limit, Self.longest)
+    let deadline = monotonicNow() + min(limit, Self.longest)
     while arrivals.load(ordering: .relaxed) - start < count {
-      if monotonicNow() >= end {
+      if monotonicNow() >= deadline {
         backoff.recordFailure()
         return
       }

@@ -1,6 +1,9 @@
 package import LogIO
 
-/// The gates in front of which threads wait for their tickets, in the order of the tickets.
+/// The latches on which blocking appenders wait, in ticket order.
+///
+/// Threads that arrive between the starts of two writer jobs share a latch, so one futex call wakes
+/// them all.
 package struct LatchQueue {
   private struct Entry {
     let gate: Latch
@@ -9,14 +12,14 @@ package struct LatchQueue {
   }
 
   private var entries: [Entry] = []
-  /// True when a job was taken since the last gate was made: who comes now waits for a later one.
+  /// Whether a job has started since the last latch was created. New waiters then need a new latch.
   private var isLastShut = true
 
   package init() {}
 
   package var isEmpty: Bool { entries.isEmpty }
 
-  /// The gate that opens when `ticket` is done.
+  /// Registers a waiting thread and returns a latch that opens after `ticket` completes.
   package mutating func join(_ ticket: Ticket) -> Latch {
     if isLastShut || entries.isEmpty {
       entries.append(Entry(gate: Latch(), last: ticket, waiting: 0))
@@ -28,13 +31,13 @@ package struct LatchQueue {
     return entries[i].gate
   }
 
-  /// Nobody else joins those who are waiting already.
+  /// Makes later waiters use a new latch.
   package mutating func shut() { isLastShut = true }
 
-  /// Takes out the gates to be opened: those whose tickets are all done, or all of them.
+  /// Removes the latches whose tickets are all at or below `written`.
   ///
-  /// - Returns: the gates, and how many threads wait in front of them.
-  package mutating func takeDone(through written: Ticket) -> (gates: [Latch], waiting: Int) {
+  /// - Returns: The latches to open, and the number of threads waiting on them.
+  package mutating func takeDone(through written: Ticket) -> (latches: [Latch], waiting: Int) {
     guard let first = entries.first, first.last <= written else { return ([], 0) }
     let done = entries.prefix { $0.last <= written }
     defer { entries.removeFirst(done.count) }

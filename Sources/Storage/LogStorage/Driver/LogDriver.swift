@@ -1,14 +1,9 @@
-// LogDriver: the engine behind a mutex, the threads that carry its jobs out, and those who wait.
-//
-// What must always hold: the mutex is never held during I/O; a lane's executor is used only by the
-// thread that took that lane's job; whoever waits is told exactly once.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import Synchronization
 
-/// Somebody who waits: a task, or a thread.
+/// A suspended task or a blocked thread that is waiting for a result.
 enum Waiter: Sendable {
   case task(CheckedContinuation<Result<Void, LogError>, Never>)
   case thread(ThreadWaiter)
@@ -21,7 +16,7 @@ enum Waiter: Sendable {
   }
 }
 
-/// A thread that waits for one result.
+/// Blocks a thread until a result is delivered.
 final class ThreadWaiter: Sendable {
   private let parker = Parker()
   private let result = Mutex<Result<Void, LogError>?>(nil)
@@ -31,7 +26,7 @@ final class ThreadWaiter: Sendable {
     parker.wake()
   }
 
-  /// The result, if it is there already.
+  /// The result, or `nil` if it has not been delivered yet.
   var value: Result<Void, LogError>? { result.withLock { $0 } }
 
   func wait() throws(LogError) {
@@ -42,41 +37,48 @@ final class ThreadWaiter: Sendable {
   }
 }
 
-/// What somebody waits for.
+/// A condition that a caller can wait for.
 enum WaitCondition: Sendable {
-  /// Written; durable as well if the sync mode says so.
+  /// The request is written, and also synced if the sync mode requires it.
   case done(Ticket)
+  /// The request is synced.
   case durable(Ticket)
-  /// There is an entry with this index to read, or more truncations were done than these.
+  /// The entry at this index is written, or the truncation count no longer equals `truncations`.
   case readable(LogIndex, truncations: Int)
-  /// There is room for more appends.
+  /// The write queue can accept more appends.
   case room
 }
 
+/// Runs a `LogEngine` under a mutex, executes its jobs on one thread per lane, and notifies
+/// waiters.
+///
+/// Invariants:
+/// - The mutex is never held during I/O.
+/// - Only the thread that dequeued a lane's current job uses that lane's executor.
+/// - Each waiter is resumed exactly once.
 final class LogDriver: Sendable {
   struct State: ~Copyable {
     var engine: LogEngine
     var waiters = WaiterTable()
     var gates = LatchQueue()
-    /// Requests that failed, for those who ask later.
     var failed = FailedTickets()
-    /// True while the writer thread has something to do and will look for more by itself.
+    /// Whether the writer thread will poll the engine again without being woken.
     var writerIsAwake = true
     var backgroundIsAwake = true
-    /// When the writer thread wakes by itself; nil for never.
+    /// The time at which the sleeping writer thread times out, or `nil` if it has no timeout.
     var writerWakesAt: Duration?
-    /// True when what the writer has to do waits for the background lane.
+    /// Whether the writer's next job is blocked on the background lane.
     var writerIsStuck = false
     var isStopping = false
-    /// The two threads, and those that carry a job out for themselves.
+    /// The number of running lane threads, plus blocking appenders that are executing a job.
     var threads = 2
   }
 
-  /// What a change of the state entails, carried out once the lock is let go of.
+  /// The wake-ups and log messages that a state change produces. They are issued after unlocking.
   fileprivate struct Notifications {
     var finished: [WaiterTable.Finished] = []
     var gates: [Latch] = []
-    /// How many wait no longer, tasks and threads together.
+    /// The number of tasks and threads whose wait has ended.
     var released = 0
     var opening = Latch.Opening.done
     var poison: LogError?
@@ -85,7 +87,7 @@ final class LogDriver: Sendable {
     var wakesBackground = false
   }
 
-  /// A lane's executor; only the holder of the lane's job touches it.
+  /// Boxes a lane's executor. It needs no lock because a lane has at most one job in flight.
   private final class LaneExecutor: @unchecked Sendable {
     var executor: DiskExecutor
     init(_ directory: any StorageDirectory) { executor = DiskExecutor(directory: directory) }
@@ -97,13 +99,13 @@ final class LogDriver: Sendable {
   private let reporter: StorageReporter
   private let writerParker = Parker()
   private let backgroundParker = Parker()
-  /// Opens when the last thread has put its work down.
+  /// Opens when `State.activeThreads` reaches zero.
   private let idle = Latch()
-  /// Opens when the directory is given up.
+  /// Opens when the directory lock has been released.
   private let stopped = Latch()
   private let writerLane: LaneExecutor
   private let backgroundLane: LaneExecutor
-  /// Counts appends, so that the writer sees without the lock who has come back.
+  /// Counts appends, so that `GroupCommitDelay` can detect new ones without locking the mutex.
   private let arrivals = Atomic<Int>(0)
 
   init(
@@ -120,37 +122,39 @@ final class LogDriver: Sendable {
 
   // MARK: Changing the state
 
-  /// Changes the state, tells whoever waited for that, and wakes the thread that has something to do
-  /// now. Every change goes through here, so none can forget to.
+  /// Mutates the state under the mutex, then resumes finished waiters and wakes lanes that have
+  /// work.
   ///
-  /// - Returns: what `body` returned, and how many wait no longer.
+  /// Every engine mutation must use this method so that no wake-up is missed.
+  ///
+  /// - Returns: The result of `body`, and the number of waiters released.
   @discardableResult
   private func change<Result, Failure: Error>(
     _ body: (inout State) throws(Failure) -> Result
   ) throws(Failure) -> (result: Result, released: Int) {
-    // Not returned beside the result: in a pair with something generic all of it would be copied.
-    var news = Notifications()
+    // Filled in place, because returning it in a tuple with a generic result would copy it.
+    var notifications = Notifications()
     let result = try state.withLock { state throws(Failure) in
       let result = try body(&state)
-      state.takeNews(into: &news)
+      state.takeNews(into: &notifications)
       return result
     }
-    tell(news)
-    return (result, news.released)
+    tell(notifications)
+    return (result, notifications.released)
   }
 
-  private func tell(_ news: Notifications) {
-    if let poison = news.poison { reporter.report(poison: poison) }
-    for warning in news.warnings { reporter.report(warning: warning) }
-    for gate in news.gates { gate.open(news.opening) }
-    for finished in news.finished { finished.waiter.finish(finished.result) }
-    if news.wakesWriter { writerParker.wake() }
-    if news.wakesBackground { backgroundParker.wake() }
+  private func tell(_ notifications: Notifications) {
+    if let poison = notifications.poison { reporter.report(poison: poison) }
+    for warning in notifications.warnings { reporter.report(warning: warning) }
+    for latch in notifications.gates { latch.open(notifications.opening) }
+    for finished in notifications.finished { finished.waiter.finish(finished.result) }
+    if notifications.wakesWriter { writerParker.wake() }
+    if notifications.wakesBackground { backgroundParker.wake() }
   }
 
   // MARK: Threads
 
-  /// Starts the two threads of a log, or gives the directory up.
+  /// Starts both lane threads. On failure, it releases the directory lock and throws.
   func start() throws(LogError) {
     var missing = 2
     if BlockingThread.start({ [self] in runWriter() }) {
@@ -159,26 +163,26 @@ final class LogDriver: Sendable {
     guard missing > 0 else { return }
     for _ in 0..<missing { threadEnded() }
     stop()
-    throw LogError(.storage, "\(directory.path): the system has no thread for the log's writer")
+    throw LogError(.storage, "\(directory.path): cannot start the log's I/O threads")
   }
 
-  /// What a thread does next.
+  /// The next action of a lane thread.
   private enum Next {
     case job(DiskJob)
-    /// Nothing to do until somebody comes, or this much time has passed.
+    /// Sleeps until woken, or until the timeout expires if there is one.
     case sleep(Duration?)
     case stop
   }
 
   private func runWriter() {
-    var gathering = GroupCommitDelay()
+    var commitDelay = GroupCommitDelay()
     loop: while true {
       switch nextForWriter() {
       case .job(let job):
         let start = monotonicNow()
-        // Counted before anybody is let go of.
+        // Read the counter before the waiters are released and can append again.
         let (arrived, released) = execute(job, .writer) { _ in arrivals.load(ordering: .relaxed) }
-        gathering.wait(
+        commitDelay.wait(
           for: released, atMost: (monotonicNow() - start) / 2, since: arrived, arrivals)
       case .sleep(let timeout):
         writerParker.park(timeout: timeout)
@@ -208,18 +212,20 @@ final class LogDriver: Sendable {
     if isLast { idle.open(.done) }
   }
 
-  /// The writer's next job. That there is none and that the writer sleeps is one step: a request
-  /// that comes behind it finds the writer asleep, and wakes it.
+  /// Returns the writer thread's next action.
+  ///
+  /// Finding no job and clearing `writerIsAwake` happen in one critical section, so a later request
+  /// always wakes the thread.
   private func nextForWriter() -> Next {
     let now = monotonicNow()
     return change { state in
       if state.isStopping { return .stop }
       if let job = state.takeWriterJob(now: now) { return .job(job) }
       state.writerIsAwake = false
-      // An appender that carries its own jobs out leaves a deadline behind with each: to look every
-      // now and then costs less than being woken every time.
-      let look = state.engine.isWriting ? now + state.engine.options.markerDelay : nil
-      state.writerWakesAt = state.engine.deadline ?? look
+      // A blocking appender that executes its own jobs sets a new deadline after each one. Polling
+      // is cheaper than being woken for every deadline.
+      let pollTime = state.engine.isWriting ? now + state.engine.options.markerDelay : nil
+      state.writerWakesAt = state.engine.deadline ?? pollTime
       return .sleep(state.writerWakesAt.map { $0 - now })
     }.result
   }
@@ -234,7 +240,8 @@ final class LogDriver: Sendable {
     }.result
   }
 
-  /// Carries a job out, reports it, and returns what `body` makes of the state then.
+  /// Executes a job, then reports its result to the engine and calls `body` in one critical
+  /// section.
   @discardableResult
   private func execute<Result>(
     _ job: DiskJob, _ lane: Lane, then body: (inout State) -> Result
@@ -248,36 +255,38 @@ final class LogDriver: Sendable {
     }
   }
 
-  /// Stops the threads and gives the directory up; what was not done is left undone.
+  /// Stops the threads, fails the remaining waiters and releases the directory lock.
+  ///
+  /// Jobs in flight finish, but queued requests are abandoned.
   func stop() {
-    let first = state.withLock { state in
+    let isFirstCall = state.withLock { state in
       defer { state.isStopping = true }
       return !state.isStopping
     }
-    guard first else {
+    guard isFirstCall else {
       _ = stopped.pass()
       return
     }
     writerParker.wake()
     backgroundParker.wake()
     _ = idle.pass()
-    let (left, gates) = state.withLock { ($0.waiters.removeAll(), $0.gates.takeAll()) }
-    for gate in gates { gate.open(.lookAgain) }
-    for waiter in left { waiter.finish(.failure(LogError(.closed, "the log is closed"))) }
+    let (waiters, latches) = state.withLock { ($0.waiters.removeAll(), $0.gates.takeAll()) }
+    for latch in latches { latch.open(.lookAgain) }
+    for waiter in waiters { waiter.finish(.failure(LogError(.closed, "the log is closed"))) }
     lock.release()
     stopped.open(.done)
   }
 
   // MARK: Requests
 
-  /// Makes a request of the engine.
+  /// Calls `body` with exclusive access to the engine.
   func request<Result>(
     _ body: (inout LogEngine) throws(LogError) -> Result
   ) throws(LogError) -> Result {
     try change { state throws(LogError) in try body(&state.engine) }.result
   }
 
-  /// Takes entries; nil when so much waits for the disk that the caller should wait for room first.
+  /// Queues entries for appending, or returns `nil` if the write queue is full.
   func append(_ entries: Entries) throws(LogError) -> AppendReceipt? {
     try change { state throws(LogError) in
       let receipt = try state.take(entries)
@@ -286,25 +295,26 @@ final class LogDriver: Sendable {
     }.result
   }
 
-  /// What a thread does that waits for its request.
+  /// The next action of a thread in `appendBlocking`.
   fileprivate enum Turn {
     case over(Result<Void, LogError>)
-    /// Nobody is at work: it does the work itself.
+    /// The writer lane is idle, so the calling thread executes the job itself.
     case carry(DiskJob)
     case wait(Latch)
   }
 
-  /// Appends on the calling thread, which carries the writer's jobs out itself while nobody else does.
+  /// Appends entries and blocks until they complete. The caller executes writer jobs if the lane is
+  /// idle.
   func appendBlocking(_ entries: Entries) throws(LogError) -> ClosedRange<LogIndex> {
     while true {
       let now = monotonicNow()
-      let taken = try change { state throws(LogError) -> (AppendReceipt, Turn)? in
+      let accepted = try change { state throws(LogError) -> (AppendReceipt, Turn)? in
         guard let receipt = try state.take(entries) else { return nil }
         arrivals.add(1, ordering: .relaxed)
         return (receipt, state.turn(for: receipt.ticket, now: now))
       }.result
-      if let (receipt, turn) = taken {
-        try finish(turn, for: receipt.ticket)
+      if let (receipt, action) = accepted {
+        try finish(action, for: receipt.ticket)
         return receipt.indices
       }
       let waiter = ThreadWaiter()
@@ -314,73 +324,73 @@ final class LogDriver: Sendable {
   }
 
   private func finish(_ first: Turn, for ticket: Ticket) throws(LogError) {
-    var turn = first
+    var action = first
     while true {
-      switch turn {
+      switch action {
       case .over(let result): return try result.get()
       case .carry(let job):
-        turn = execute(job, .writer) { $0.turn(for: ticket, now: monotonicNow()) }.result
+        action = execute(job, .writer) { $0.turn(for: ticket, now: monotonicNow()) }.result
         threadEnded()
-      case .wait(let gate):
-        if gate.pass() == .done { return }
-        turn = change { $0.turn(for: ticket, now: monotonicNow()) }.result
+      case .wait(let latch):
+        if latch.pass() == .done { return }
+        action = change { $0.turn(for: ticket, now: monotonicNow()) }.result
       }
     }
   }
 
   // MARK: Waiting
 
-  /// Registers somebody who waits, or tells them at once.
+  /// Registers a waiter, or resumes it immediately if the result is already known.
   ///
-  /// - Returns: a place to cancel the wait with, if it goes on.
+  /// - Returns: A registration to pass to `cancel`, or `nil` if the waiter was already resumed.
   @discardableResult
-  func wait(_ waiter: Waiter, for milestone: WaitCondition) -> WaiterTable.Place? {
+  func wait(_ waiter: Waiter, for condition: WaitCondition) -> WaiterTable.Place? {
     let outcome = state.withLock {
-      state -> (place: WaiterTable.Place?, result: Result<Void, LogError>?) in
-      if let result = state.outcome(of: milestone) { return (nil, result) }
-      return (state.waiters.add(waiter, for: milestone), nil)
+      state -> (registration: WaiterTable.Place?, result: Result<Void, LogError>?) in
+      if let result = state.outcome(of: condition) { return (nil, result) }
+      return (state.waiters.add(waiter, for: condition), nil)
     }
     if let result = outcome.result { waiter.finish(result) }
-    return outcome.place
+    return outcome.registration
   }
 
-  /// Ends a wait whose task was cancelled; what was asked for goes on.
-  func cancel(_ place: WaiterTable.Place) {
-    let waiter = state.withLock { $0.waiters.remove(place) }
-    let rest =
-      place.isOfRequest
-      ? "the request may still be carried out" : "nothing was asked of the log, so nothing changes"
-    waiter?.finish(.failure(LogError(.cancelled, "the wait was cancelled; \(rest)")))
+  /// Resumes a waiter with a `cancelled` error. Its request, if any, is not withdrawn.
+  func cancel(_ registration: WaiterTable.Place) {
+    let waiter = state.withLock { $0.waiters.remove(registration) }
+    let consequence =
+      registration.isOfRequest
+      ? "the request may still take effect" : "the log was not modified"
+    waiter?.finish(.failure(LogError(.cancelled, "the wait was cancelled; \(consequence)")))
   }
 }
 
-/// Entries that are appended together.
+/// The arguments of one append.
 struct Entries {
   let payloads: [Bytes]
   let kind: EntryKind
-  /// Nil for the last entry's term.
+  /// The term of the entries, or `nil` for the term of the last entry.
   let term: Term?
-  /// The index that the first one must get, if it matters.
+  /// The index that the first entry must get, or `nil` for any index.
   var expecting: LogIndex?
 }
 
 extension LogDriver.State {
-  /// Takes entries, all or none; nil if there is no room.
+  /// Queues all of the entries, or returns `nil` if the write queue is full.
   fileprivate mutating func take(_ entries: Entries) throws(LogError) -> AppendReceipt? {
     if isStopping { throw LogError(.closed, "the log is closed") }
     guard engine.hasRoom || engine.poison != nil else { return nil }
     if let expecting = entries.expecting, expecting != engine.lastIndex + 1, engine.poison == nil {
       throw LogError(
         .unexpectedIndex,
-        "the next entry would be \(engine.lastIndex + 1), not \(expecting): an earlier request "
-          + "failed, or somebody else appends")
+        "the next index is \(engine.lastIndex + 1), expected \(expecting): an earlier request "
+          + "failed, or another caller modified the log")
     }
     return try engine.append(entries.payloads, kind: entries.kind, term: entries.term)
   }
 
   fileprivate mutating func takeWriterJob(now: Duration) -> DiskJob? {
     guard let job = engine.nextJob(.writer, now: now) else {
-      // Without a job of its own out, what it has to do waits for the other lane.
+      // An idle lane that has work but no job is waiting for the background lane.
       writerIsStuck = !engine.isWriting && engine.hasWork(.writer)
       return nil
     }
@@ -388,14 +398,14 @@ extension LogDriver.State {
     return job
   }
 
-  /// What a thread does next that waits for `ticket`.
+  /// Returns the next action of a blocking appender that is waiting for `ticket`.
   fileprivate mutating func turn(for ticket: Ticket, now: Duration) -> LogDriver.Turn {
     if let result = outcome(of: .done(ticket)) { return .over(result) }
     if !writerIsAwake, let job = takeWriterJob(now: now) {
       threads += 1
       return .carry(job)
     }
-    // Looking for a job may have failed the request, for want of space.
+    // Polling for a job may have failed the request because of the quota.
     takeFailures()
     if let result = outcome(of: .done(ticket)) { return .over(result) }
     return .wait(gates.join(ticket))
@@ -405,35 +415,36 @@ extension LogDriver.State {
     for failure in engine.takeFailures() { failed.add(failure) }
   }
 
-  /// What has come about since the last time.
-  fileprivate mutating func takeNews(into news: inout LogDriver.Notifications) {
-    news.warnings = engine.drainWarnings()
+  /// Collects the notifications that have become due since the last call.
+  fileprivate mutating func takeNews(into notifications: inout LogDriver.Notifications) {
+    notifications.warnings = engine.drainWarnings()
     takeFailures()
     let hasFailed = failed.isFresh
-    if hasFailed { news.poison = engine.poison }
-    news.finished = settled()
+    if hasFailed { notifications.poison = engine.poison }
+    notifications.finished = settled()
     failed.isFresh = false
-    news.released = news.finished.count
+    notifications.released = notifications.finished.count
     if hasFailed || engine.poison != nil {
-      news.gates = gates.takeAll()
-      news.opening = .lookAgain
+      notifications.gates = gates.takeAll()
+      notifications.opening = .lookAgain
     } else if !gates.isEmpty {
       let done = gates.takeDone(through: engine.writtenTicket)
-      news.gates = done.gates
-      news.released += done.waiting
+      notifications.gates = done.latches
+      notifications.released += done.waiting
     }
     if isWriterWanted {
       writerIsAwake = true
-      news.wakesWriter = true
+      notifications.wakesWriter = true
     }
     if !backgroundIsAwake, engine.hasWork(.background) {
       backgroundIsAwake = true
-      news.wakesBackground = true
+      notifications.wakesBackground = true
     }
   }
 
-  /// True when the writer thread sleeps, and has something to do or must wake earlier. Whoever has a
-  /// job out looks for more when it is done.
+  /// Whether the sleeping writer thread has new work or an earlier deadline.
+  ///
+  /// This is `false` while a job is in flight, because completing the job repeats the check.
   private var isWriterWanted: Bool {
     guard !writerIsAwake, !engine.isWriting else { return false }
     if engine.hasWork(.writer) { return !writerIsStuck }
@@ -443,9 +454,9 @@ extension LogDriver.State {
 }
 
 extension LogDriver.State {
-  /// The result of a wait, if it is known.
-  fileprivate func outcome(of milestone: WaitCondition) -> Result<Void, LogError>? {
-    switch milestone {
+  /// Returns the result of waiting for `condition`, or `nil` if the caller must keep waiting.
+  fileprivate func outcome(of condition: WaitCondition) -> Result<Void, LogError>? {
+    switch condition {
     case .done(let ticket):
       if let error = failed.error(for: ticket) { return .failure(error) }
       if ticket <= engine.writtenTicket { return .success(()) }
@@ -458,28 +469,27 @@ extension LogDriver.State {
     case .room:
       if engine.hasRoom { return .success(()) }
     }
-    // What was done stays done: only then does it matter that nothing else will be.
+    // Checked last, so that a completed request still succeeds after the log stops or is poisoned.
     if isStopping { return .failure(LogError(.closed, "the log is closed")) }
     return engine.poison.map { .failure($0) }
   }
 
-  /// Takes out everybody whose wait is over.
+  /// Removes and returns the waiters whose results are known.
   mutating func settled() -> [WaiterTable.Finished] {
     guard !waiters.isEmpty else { return [] }
-    // Each line stands in the order in which things come about: the first that has to wait speaks
-    // for those behind it.
+    // Each queue is in completion order, so stop at the first waiter that has no result.
     var finished: [WaiterTable.Finished] = []
-    for line in WaiterTable.Line.allCases {
-      while let milestone = waiters.first(in: line), let result = outcome(of: milestone) {
-        finished.append(.init(waiter: waiters.removeFirst(in: line), result: result))
+    for queue in WaiterTable.Line.allCases {
+      while let condition = waiters.first(in: queue), let result = outcome(of: condition) {
+        finished.append(.init(waiter: waiters.removeFirst(in: queue), result: result))
       }
     }
     guard failed.isFresh else { return finished }
-    // Only a failure reaches past the first that has to wait.
-    var room = WaiterTable()
-    swap(&room, &waiters)
-    finished += room.removeRequests { outcome(of: $0) }
-    swap(&room, &waiters)
+    // Requests can fail out of order, so a new failure requires a full scan.
+    var table = WaiterTable()
+    swap(&table, &waiters)
+    finished += table.removeRequests { outcome(of: $0) }
+    swap(&table, &waiters)
     return finished
   }
 }

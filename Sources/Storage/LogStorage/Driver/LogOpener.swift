@@ -1,17 +1,15 @@
-// LogOpener: from a directory to a log that may be appended to: gather, decide, act.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 package import LogRecovery
 
-/// Opens directories. Whoever calls `open` holds the directory's lock.
+/// Locks a log directory and runs recovery on it.
 package enum LogOpener {
-  /// Takes the lock of `directory`, for `open` with the same arguments.
+  /// Acquires the directory lock. Call `open` with the same arguments afterward.
   ///
-  /// Taking it makes a file. Where there is none yet, what `open` would refuse is refused here, so
-  /// that nothing is left behind in a directory that is somebody else's. What is decided here counts
-  /// for nothing under the lock: `open` looks again.
+  /// Locking creates the `LOCK` file. If that file does not exist yet, this method first checks
+  /// that `open` would accept the directory, to avoid leaving a file in an unrelated directory.
+  /// `open` repeats the check under the lock.
   package static func lock(
     _ directory: any StorageDirectory, options: EngineOptions, group: UID? = nil,
     isMember: Bool = false, seed: UInt64
@@ -19,12 +17,13 @@ package enum LogOpener {
     try options.validate()
     do {
       if try !hasLock(directory) {
-        var opening = openingOptions(options, group: group)
-        opening.isMember = isMember
-        _ = try plan(directory, opening, seed: seed)
+        var recoveryOptions = openingOptions(options, group: group)
+        recoveryOptions.isMember = isMember
+        _ = try plan(directory, recoveryOptions, seed: seed)
       }
     } catch {
-      // Who made the file in the meantime may have been changing what we looked at.
+      // If the lock file exists now, the check may have raced with another writer. Ignore its
+      // error.
       guard try hasLock(directory) else { throw error }
     }
     do {
@@ -43,29 +42,33 @@ package enum LogOpener {
     }
   }
 
-  /// Recovers the log in `directory`, or starts one there.
+  /// Recovers the log in `directory`, or creates a new log. The caller must hold the directory
+  /// lock.
+  ///
+  /// If recovery runs out of space, this method deletes the reserve and retries once.
   ///
   /// - Parameters:
-  ///   - directory: where the log is, or will be.
-  ///   - options: sizes and modes.
-  ///   - group: the group that the log must belong to; nil takes any.
-  ///   - incarnation: the name of a directory that becomes a log; nil for a random one.
-  ///   - isMember: true for a member of a group of several: what it may have forgotten is noted,
-  ///     and a directory that has lost its vote is refused.
-  ///   - seed: what names and salts are drawn from.
+  ///   - directory: The log's directory.
+  ///   - options: The engine options.
+  ///   - group: The required group ID, or `nil` to accept any.
+  ///   - incarnation: The incarnation of a new log, or `nil` for a random one.
+  ///   - isMember: Whether the log belongs to a cluster node. If so, recovery writes a loss record
+  ///     when acknowledged entries may be missing, and refuses to open a log that has lost its
+  ///     vote.
+  ///   - seed: The seed for IDs and checksum salts.
   ///   - reporter: Receives each finding once. Findings that prevent opening are thrown instead.
-  /// - Returns: the plan that was carried out; `opened` is what the engine begins with.
+  /// - Returns: The executed plan. Its `opened` property is the engine's initial state.
   package static func open(
     _ directory: any StorageDirectory, options: EngineOptions, group: UID? = nil,
     incarnation: UID? = nil, isMember: Bool = false, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) -> RecoveryPlan {
     try options.validate()
-    var opening = openingOptions(options, group: group)
-    opening.incarnation = incarnation
-    opening.isMember = isMember
+    var recoveryOptions = openingOptions(options, group: group)
+    recoveryOptions.incarnation = incarnation
+    recoveryOptions.isMember = isMember
     var reported: Set<Finding> = []
     func attempt(seed: UInt64) throws(LogError) -> RecoveryPlan {
-      let plan = try plan(directory, opening, seed: seed)
+      let plan = try plan(directory, recoveryOptions, seed: seed)
       // Report first: a recovery that fails or crashes may already have removed the evidence.
       for finding in plan.findings where reported.insert(finding).inserted {
         reporter.report(finding)
@@ -76,11 +79,11 @@ package enum LogOpener {
     do {
       return try attempt(seed: seed)
     } catch {
-      // After a sync that failed, what reads as written may not be: nothing is tried again.
+      // Never retry after a failed sync: reads may return cached data that never reached the disk.
       guard let reason = error.storageError, reason.isOutOfSpace, !reason.isSyncFailure,
         releaseReserve(directory)
       else { throw error }
-      // Nothing that is made now may have the name or the salt of what the first attempt left.
+      // A new seed avoids reusing the UIDs and salts of files that the first attempt left.
       return try attempt(seed: seed &+ 1)
     }
   }
@@ -103,19 +106,19 @@ package enum LogOpener {
     }
   }
 
-  /// What has to be done to open the directory as it is now. Only reads.
+  /// Scans the directory and plans its recovery, without modifying it.
   private static func plan(
     _ directory: any StorageDirectory, _ options: RecoveryOptions, seed: UInt64
   ) throws(LogError) -> RecoveryPlan {
     do {
       var random = SplitMix64(seed: seed)
       let evidence = try DirectoryEvidence.gather(directory)
-      // Others count on what a member's log holds: only its node writes to it.
+      // Only the node may write to its log, because the rest of the cluster relies on the contents.
       guard options.isMember || !evidence.isOfNode else {
         throw RecoveryError(
           .foreign,
-          "\(directory.path) belongs to a node of a group, and was not touched: append through the node "
-            + "(`raftlog serve`), or choose another directory")
+          "\(directory.path) belongs to a cluster node and was not modified; append through the "
+            + "node (`raftlog serve`), or choose another directory")
       }
       return try RecoveryPlan.make(
         for: Diagnosis(evidence), in: directory, options: options, using: &random)
@@ -124,15 +127,15 @@ package enum LogOpener {
     } catch let error as StorageError {
       throw LogError(error)
     } catch {
-      preconditionFailure("an error of another kind: \(error)")
+      preconditionFailure("unexpected error type: \(error)")
     }
   }
 
-  /// Gives up the space that was kept for this; false when there is none.
+  /// Deletes the reserve to free space for recovery, and returns whether that succeeded.
   private static func releaseReserve(_ directory: any StorageDirectory) -> Bool {
     do {
       try directory.remove(DirectoryEvidence.Names.reserve)
-      // A journaled file system hands the blocks out again only after that.
+      // A journaling file system may not reuse the freed blocks until the directory is synced.
       try directory.sync(nil)
       return true
     } catch {

@@ -1,76 +1,76 @@
-// WaitQueue: those who wait for a number to be reached, in its order.
-//
-// What must always hold: the lowest goal comes first, and of equal ones who came first; looking at the
-// first costs the same however many wait, and taking one out of turn hardly more. Those who wait no
-// more are never more than those who wait, but for a few.
-
 import LogRecovery
 
-package struct WaitQueue<Goal: Comparable, Waiter> {
+/// A queue of waiters, sorted by the ticket or index that each is waiting for.
+///
+/// Waiters with the same target are in FIFO order. Reading the first target is O(1). Removing an
+/// arbitrary waiter is amortized O(log n) and leaves a tombstone.
+///
+/// Invariant: tombstones outnumber live waiters by at most 256.
+package struct WaitQueue<Target: Comparable, Waiter> {
   private struct Entry {
-    let goal: Goal
+    let goal: Target
     let number: UInt64
-    /// Nil once it was taken out of turn.
+    /// The waiter, or `nil` for a tombstone.
     var waiter: Waiter?
   }
 
-  /// The entry at `head` is one of somebody who waits, if there is one.
+  /// Unless the queue is empty, `entries[head]` is the first live waiter.
   private var entries: [Entry] = []
   private var head = 0
   package private(set) var count = 0
 
-  /// Entries in memory, those who wait no more included.
+  /// The number of entries from `head` onward, including tombstones.
   package var places: Int { entries.count - head }
 
   package init() {}
 
   package var isEmpty: Bool { count == 0 }
 
-  /// Adds a waiter; goal and number take it out again.
-  ///
-  /// - Parameter number: higher than those of all who came before.
-  package mutating func add(_ waiter: Waiter, for goal: Goal, number: UInt64) {
-    let entry = Entry(goal: goal, number: number, waiter: waiter)
+  /// Adds a waiter. Its `id` must be greater than all earlier IDs.
+  package mutating func add(_ waiter: Waiter, for target: Target, number: UInt64) {
+    let entry = Entry(goal: target, number: number, waiter: waiter)
     count += 1
-    // Nearly everybody waits for more than those before.
-    guard head < entries.count, entries[entries.count - 1].goal > goal else {
+    // Fast path: targets almost always arrive in increasing order.
+    guard head < entries.count, entries[entries.count - 1].goal > target else {
       entries.append(entry)
       return
     }
-    entries.insert(entry, at: entries[head...].partitioningIndex { $0.goal > goal })
+    entries.insert(entry, at: entries[head...].partitioningIndex { $0.goal > target })
   }
 
-  /// The lowest goal that somebody waits for.
-  package var firstGoal: Goal? { head < entries.count ? entries[head].goal : nil }
+  /// The lowest target of any waiter.
+  package var firstGoal: Target? { head < entries.count ? entries[head].goal : nil }
 
-  /// Takes out whoever waits for the lowest goal.
+  /// Removes the waiter with the lowest target. The queue must not be empty.
   package mutating func removeFirst() -> Waiter {
-    guard head < entries.count, let waiter = take(head) else { preconditionFailure("nobody waits") }
+    guard head < entries.count, let waiter = take(head) else {
+      preconditionFailure("wait queue is empty")
+    }
     tidy()
     return waiter
   }
 
-  /// Everybody, in order.
+  /// All live waiters, in order.
   package var waiters: [Waiter] { entries[head...].compactMap(\.waiter) }
 
-  package mutating func remove(_ number: UInt64, goal: Goal) -> Waiter? {
-    let i = entries[head...].partitioningIndex { ($0.goal, $0.number) >= (goal, number) }
-    guard i < entries.count, entries[i].number == number else { return nil }
+  package mutating func remove(_ id: UInt64, goal: Target) -> Waiter? {
+    let i = entries[head...].partitioningIndex { ($0.goal, $0.number) >= (goal, id) }
+    guard i < entries.count, entries[i].number == id else { return nil }
     defer { tidy() }
     return take(i)
   }
 
-  /// Takes out everybody for whose goal `choose` returns something, with what it returned.
+  /// Removes each waiter for whose target `resolve` returns a result, and returns both.
   package mutating func removeAll<Result>(
-    _ choose: (Goal) -> Result?
+    _ resolve: (Target) -> Result?
   ) -> [(waiter: Waiter, result: Result)] {
-    var taken: [(waiter: Waiter, result: Result)] = []
+    var removed: [(waiter: Waiter, result: Result)] = []
     for i in head..<entries.count where entries[i].waiter != nil {
-      guard let result = choose(entries[i].goal), let waiter = take(i) else { continue }
-      taken.append((waiter, result))
+      guard let result = resolve(entries[i].goal), let waiter = take(i) else { continue }
+      removed.append((waiter, result))
     }
     tidy()
-    return taken
+    return removed
   }
 
   private mutating func take(_ i: Int) -> Waiter? {
@@ -79,7 +79,7 @@ package struct WaitQueue<Goal: Comparable, Waiter> {
     return entries[i].waiter
   }
 
-  /// Lets go of the entries of those who wait no more, once they are many.
+  /// Advances `head` past tombstones, and compacts the array if it has too many.
   private mutating func tidy() {
     while head < entries.count, entries[head].waiter == nil { head += 1 }
     if head == entries.count {

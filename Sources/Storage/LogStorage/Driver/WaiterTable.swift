@@ -1,17 +1,15 @@
-// WaiterTable: everybody who waits for the log, and what for.
-//
-// What must always hold: who waits for the same kind of thing stands in the order in which it comes
-// about, so that a change of the log costs those whose wait it ends, and nobody else.
-
 import LogFormat
 
+/// The waiters of a log, in one queue per kind of `WaitCondition`.
+///
+/// Each queue is sorted in the order in which its conditions become true. The cost of a state
+/// change therefore depends only on the number of waiters that it releases.
 struct WaiterTable {
   struct Finished: Sendable {
     let waiter: Waiter
     let result: Result<Void, LogError>
   }
 
-  /// A line for each kind of milestone.
   enum Line: CaseIterable {
     case done, durable, readable, room
   }
@@ -19,21 +17,21 @@ struct WaiterTable {
   private var done = WaitQueue<Ticket, Waiter>()
   private var durable = WaitQueue<Ticket, Waiter>()
   private var readable = WaitQueue<LogIndex, Waiter>()
-  /// Room is there for all or for none.
+  /// In arrival order. All of these waiters are released together.
   private var room = WaitQueue<UInt64, Waiter>()
   private var nextNumber: UInt64 = 1
-  /// The truncations that those who wait for an entry know of; all of them know the same, since the
-  /// next one ends their wait.
+  /// The truncation count that the `readable` waiters have seen. One value is enough, because every
+  /// truncation releases them all.
   private var truncations = 0
 
   var isEmpty: Bool { done.isEmpty && durable.isEmpty && readable.isEmpty && room.isEmpty }
 
-  /// Where somebody waits.
+  /// Identifies a waiter so that it can be cancelled.
   struct Place: Sendable {
     fileprivate let milestone: WaitCondition
     fileprivate let number: UInt64
 
-    /// True for a wait for what was asked of the log, and goes on without it.
+    /// Whether the waiter is waiting for a request, which proceeds even if the wait is cancelled.
     var isOfRequest: Bool {
       switch milestone {
       case .done, .durable: true
@@ -42,25 +40,26 @@ struct WaiterTable {
     }
   }
 
-  /// Adds a waiter; the place takes it out again.
-  mutating func add(_ waiter: Waiter, for milestone: WaitCondition) -> Place {
-    let number = nextNumber
+  /// Adds a waiter and returns the registration to pass to `remove`.
+  mutating func add(_ waiter: Waiter, for condition: WaitCondition) -> Place {
+    let id = nextNumber
     nextNumber += 1
-    switch milestone {
-    case .done(let ticket): done.add(waiter, for: ticket, number: number)
-    case .durable(let ticket): durable.add(waiter, for: ticket, number: number)
+    switch condition {
+    case .done(let ticket): done.add(waiter, for: ticket, number: id)
+    case .durable(let ticket): durable.add(waiter, for: ticket, number: id)
     case .readable(let index, let truncations):
       self.truncations = truncations
-      readable.add(waiter, for: index, number: number)
-    case .room: room.add(waiter, for: number, number: number)
+      readable.add(waiter, for: index, number: id)
+    case .room: room.add(waiter, for: id, number: id)
     }
-    return Place(milestone: milestone, number: number)
+    return Place(milestone: condition, number: id)
   }
 
-  /// What the first in a line waits for; if that did not come about, it did for nobody in the line,
-  /// but for requests that failed.
-  func first(in line: Line) -> WaitCondition? {
-    switch line {
+  /// Returns the condition of the first waiter in `queue`.
+  ///
+  /// While this condition is false, a later waiter can finish only if its request fails.
+  func first(in queue: Line) -> WaitCondition? {
+    switch queue {
     case .done: done.firstGoal.map { .done($0) }
     case .durable: durable.firstGoal.map { .durable($0) }
     case .readable: readable.firstGoal.map { .readable($0, truncations: truncations) }
@@ -68,8 +67,8 @@ struct WaiterTable {
     }
   }
 
-  mutating func removeFirst(in line: Line) -> Waiter {
-    switch line {
+  mutating func removeFirst(in queue: Line) -> Waiter {
+    switch queue {
     case .done: done.removeFirst()
     case .durable: durable.removeFirst()
     case .readable: readable.removeFirst()
@@ -77,7 +76,7 @@ struct WaiterTable {
     }
   }
 
-  /// Takes out, wherever they stand, those who wait for a request that `result` knows to be over.
+  /// Removes the waiters of all requests for which `result` returns a value, at any queue position.
   mutating func removeRequests(
     _ result: (WaitCondition) -> Result<Void, LogError>?
   ) -> [Finished] {
@@ -85,12 +84,12 @@ struct WaiterTable {
       .map { Finished(waiter: $0.waiter, result: $0.result) }
   }
 
-  mutating func remove(_ place: Place) -> Waiter? {
-    switch place.milestone {
-    case .done(let ticket): done.remove(place.number, goal: ticket)
-    case .durable(let ticket): durable.remove(place.number, goal: ticket)
-    case .readable(let index, _): readable.remove(place.number, goal: index)
-    case .room: room.remove(place.number, goal: place.number)
+  mutating func remove(_ registration: Place) -> Waiter? {
+    switch registration.milestone {
+    case .done(let ticket): done.remove(registration.number, goal: ticket)
+    case .durable(let ticket): durable.remove(registration.number, goal: ticket)
+    case .readable(let index, _): readable.remove(registration.number, goal: index)
+    case .room: room.remove(registration.number, goal: registration.number)
     }
   }
 

@@ -1,114 +1,179 @@
-// EngineOptions: the sizes and times that the engine keeps to.
-
 public import LogFormat
 
-/// When an append counts as done.
+/// Determines when the log syncs entries to disk, and whether appends wait for the sync.
+///
+/// Acknowledged entries survive a process crash in every mode. The modes differ in how much a power
+/// failure or a kernel crash can lose.
 public enum SyncMode: Hashable, Sendable {
-  /// When it is on the disk. A power cut loses nothing that was acknowledged.
+  /// Acknowledges an append after syncing it. A power failure loses no acknowledged entries.
   case always
-  /// When it is written; it is synced at most this long afterwards. A crash of the process loses
-  /// nothing, a power cut at most what was acknowledged in this time.
+  /// Acknowledges an append after writing it, and schedules a sync within the given interval.
+  ///
+  /// A power failure can lose the entries of one interval, extended by the time needed to finish
+  /// the I/O in flight and the sync. The interval must be positive.
   case interval(Duration)
-  /// When it is written; it is synced when a segment ends and on close. A crash of the process loses
-  /// nothing, a power cut may lose everything since.
+  /// Acknowledges an append after writing it, and schedules no sync.
+  ///
+  /// The log still syncs when a segment ends, on compaction, on close, and on
+  /// `SegmentedLog.sync()`. A power failure can lose all entries since the last sync.
   case never
 }
 
-/// What the engine is told once, in bytes unless a name says otherwise.
+/// The durability settings and size limits of the storage engine.
+///
+/// ```swift
+/// var options = LogOptions()
+/// options.engine.segmentBytes = 16 << 20  // 16 MiB
+/// options.engine.bytesMax = 10 << 30  // 10 GiB
+/// let log = try SegmentedLog.open("data", options: options)
+/// ```
+///
+/// All sizes are in bytes. The options are not stored on disk, so you can reopen a log with
+/// different values.
 public struct EngineOptions: Sendable {
+  /// When the log syncs appended entries. The default is `always`.
   public var syncMode: SyncMode = .always
+  /// How the log compresses new batches. The default is `automatic`.
   public var compression: Compression = .automatic
-  /// A segment is rolled at this size. Segments begin small and grow to it.
+  /// The target size of a segment file, from 16 KiB to 4 GiB. The default is 64 MiB.
+  ///
+  /// Compaction frees space one segment at a time, so smaller segments free it sooner. A segment
+  /// exceeds this size only if a single batch requires it.
   public var segmentBytes: Int = 64 << 20
-  /// The size that the first segment has, and the one after a crash.
+  /// The size of the first segments created after opening, from 16 KiB to 4 GiB. The default is 1
+  /// MiB.
+  ///
+  /// Later segments grow fourfold until they reach `segmentBytes`, which also limits this value.
   public var segmentBytesFirst: Int = 1 << 20
-  /// A small write takes so many zeros along, behind it. What comes next is written in their place then, and its sync takes
-  /// half as long as that of a write into space that is only reserved. More of them cost less altogether, and keep that one
-  /// write waiting for longer: 2 ms for 512 KiB, where a sync takes 0.1. Up to `zerosAheadBytesMax`; 0 for none.
+  /// The number of bytes to zero-fill after a small write, up to 1 MiB. The default is 512 KiB.
+  ///
+  /// Later appends then overwrite initialized blocks, which halves sync latency compared with
+  /// writing to preallocated, unwritten extents. Larger values reduce the total cost but delay the
+  /// write that carries the zeros: 512 KiB adds 2 ms on a device that syncs in 0.1 ms.
+  ///
+  /// Zero fill applies only to `SyncMode.always`. Set this to 0 to disable it.
   public var zerosAheadBytes: Int = 512 << 10
-  /// Writes of this size and more bring none: they would take as much of the device again.
+  /// The write size at or above which the log skips zero fill. The default is 32 KiB.
+  ///
+  /// Zero fill writes every block twice, which would halve the bandwidth available to large writes.
   public var bulkWriteBytes: Int = 32 << 10
-  /// The largest payload that is taken.
+  /// The maximum payload size of an entry, from 1 byte to 64 MiB. The default is 4 MiB.
+  ///
+  /// Appending a larger payload fails with `LogError.Code.entryTooLarge`.
   public var entryBytesMax: Int = 4 << 20
-  /// A batch is closed at this many raw bytes.
+  /// The maximum uncompressed size of a batch. Must be positive. The default is 1 MiB.
+  ///
+  /// A batch is a run of entries that are compressed and written together. An entry that exceeds
+  /// this size gets its own batch.
   public var batchBytesMax: Int = 1 << 20
-  /// The most payload that waits to be written; `LogEngine.hasRoom` is false above it.
+  /// The size of the write queue at which backpressure starts. Must be positive. The default is 32
+  /// MiB.
+  ///
+  /// While the queue holds at least this many bytes, new appends wait and `SegmentedLog.tryEnqueue`
+  /// returns `nil`.
   public var pendingBytesMax: Int = 32 << 20
-  /// The most that is kept in memory of what was written last, for readers at the tail.
+  /// The capacity of the in-memory cache of recently written batches. The default is 1 MiB.
+  ///
+  /// Writes bypass the page cache, so readers at the end of the log rely on this cache to avoid
+  /// disk reads. Set this to 0 to disable it.
   public var recentBytesMax: Int = 1 << 20
-  /// The most that appending lets the log's files take, spares and the reserve included; nil for no
-  /// limit but the disk's. Beyond it go what an opening copies after a crash (a segment at the most),
-  /// a manifest while it is rewritten, and `quarantine/`, which is not the log's to delete.
+  /// The disk quota, including preallocated space and the reserve. The default is `nil` (no quota).
+  ///
+  /// An append that would exceed the quota fails with `LogError.Code.quotaExceeded`. The quota must
+  /// cover four initial segments, the reserve and two manifests, which is just over 6 MiB by
+  /// default. Segments stop growing at one sixteenth of the quota.
+  ///
+  /// Actual disk usage can be higher. The quota does not limit the data that crash recovery copies
+  /// (at most one segment), the temporary file of a manifest rewrite, or the `quarantine/`
+  /// directory, which the log never empties.
   public var bytesMax: Int?
-  /// After this long without work, the last batch is vouched for by a marker.
+  /// The idle time after a sync before the log writes a sync marker. Must be positive. The default
+  /// is 5 ms.
+  ///
+  /// The marker proves that the last batch was durable. Without it, crash recovery cannot
+  /// distinguish corruption in that batch from a torn write.
   public var markerDelay: Duration = .milliseconds(5)
-  /// Zeros behind a rewritten manifest, for edits.
+  /// The space that each manifest file leaves for future edits, up to 16 MiB. The default is 32
+  /// KiB.
+  ///
+  /// The log rewrites the manifest when this space is used up.
   public var manifestRoom: Int = 32 << 10
-  /// Bytes set aside so that a full disk still has room for recovery and compaction.
+  /// The size of the reserve file, up to 4 GiB. The default is 2 MiB.
+  ///
+  /// The log deletes this file if recovery or a manifest rewrite runs out of space, so that it can
+  /// still be opened and compacted on a full disk. Set this to 0 to disable the reserve.
   public var reserveBytes: Int = 2 << 20
 
+  /// Creates the default options.
   public init() {}
 
-  /// The smallest segment that any configuration may ask for.
+  /// The minimum value of `segmentBytes` and `initialSegmentBytes`: 16 KiB.
   public static let segmentBytesMin = 16 << 10
-  /// A manifest is read whole, so it must not grow without bound.
+  /// The maximum value of `manifestHeadroomBytes`: 16 MiB.
+  ///
+  /// The limit exists because recovery reads the entire manifest into memory.
   public static let manifestRoomMax = 16 << 20
+  /// The maximum value of `zeroFillBytes`: 1 MiB.
   public static let zerosAheadBytesMax = 1 << 20
 
-  /// Refuses what cannot work, saying which option and why.
+  /// Checks that the options are within their valid ranges. Opening a log does this automatically.
+  ///
+  /// - Throws: `LogError` with `invalidOptions` and a message that names the option.
   public func validate() throws(LogError) {
     guard segmentBytes >= Self.segmentBytesMin, segmentBytes <= Layout.segmentBytesMax else {
       throw LogError(
         .invalidOptions,
-        "a segment of \(segmentBytes) bytes: it must have \(Self.segmentBytesMin) to "
-          + "\(Layout.segmentBytesMax)")
+        "invalid segment size of \(segmentBytes) bytes; segmentBytes must be between "
+          + "\(Self.segmentBytesMin) and \(Layout.segmentBytesMax)")
     }
     guard segmentBytesFirst >= Self.segmentBytesMin, segmentBytesFirst <= Layout.segmentBytesMax
     else {
       throw LogError(
         .invalidOptions,
-        "a first segment of \(segmentBytesFirst) bytes: it must have \(Self.segmentBytesMin) to "
-          + "\(Layout.segmentBytesMax)")
+        "invalid initial segment size of \(segmentBytesFirst) bytes; initialSegmentBytes must be "
+          + "between \(Self.segmentBytesMin) and \(Layout.segmentBytesMax)")
     }
     guard batchBytesMax >= 1, pendingBytesMax >= 1, manifestRoom >= 0, reserveBytes >= 0,
       recentBytesMax >= 0, markerDelay > .zero
     else {
       throw LogError(
         .invalidOptions,
-        "batchBytesMax, pendingBytesMax and markerDelay must be more than "
-          + "nothing, manifestRoom, reserveBytes and recentBytesMax not less")
+        "batchBytesMax, pendingBytesMax and syncMarkerDelay must be positive; "
+          + "manifestHeadroomBytes, reserveBytes and tailCacheBytesMax must not be negative")
     }
     if case .interval(let interval) = syncMode, interval <= .zero {
       throw LogError(
-        .invalidOptions, "a sync interval of \(interval): it must be longer than that")
+        .invalidOptions, "invalid sync interval of \(interval); the interval must be positive")
     }
     guard entryBytesMax >= 1, entryBytesMax <= Layout.entryBytesMax else {
       throw LogError(
         .invalidOptions,
-        "entries of up to \(entryBytesMax) bytes: the limit must be 1 to \(Layout.entryBytesMax)")
+        "invalid entry size limit of \(entryBytesMax) bytes; entryBytesMax must be between 1 and "
+          + "\(Layout.entryBytesMax)")
     }
     guard (0...Self.zerosAheadBytesMax).contains(zerosAheadBytes) else {
       throw LogError(
         .invalidOptions,
-        "\(zerosAheadBytes) zeros behind a write: there may be 0 to \(Self.zerosAheadBytesMax)")
+        "invalid zero fill of \(zerosAheadBytes) bytes; zeroFillBytes must be between 0 and "
+          + "\(Self.zerosAheadBytesMax)")
     }
     guard manifestRoom <= Self.manifestRoomMax, reserveBytes <= Layout.segmentBytesMax else {
       throw LogError(
         .invalidOptions,
-        "room for \(manifestRoom) bytes of edits and a reserve of \(reserveBytes): they may have up "
-          + "to \(Self.manifestRoomMax) and \(Layout.segmentBytesMax)")
+        "manifestHeadroomBytes (\(manifestRoom), limit \(Self.manifestRoomMax)) or reserveBytes "
+          + "(\(reserveBytes), limit \(Layout.segmentBytesMax)) is too large")
     }
     try validateCap()
   }
 
   private func validateCap() throws(LogError) {
-    let first = min(segmentBytes, segmentBytesFirst)
-    let least = 4 * first + reserveBytes + 2 * (manifestRoom + Layout.page)
-    if let bytesMax, bytesMax < least {
+    let initialBytes = min(segmentBytes, segmentBytesFirst)
+    let minimum = 4 * initialBytes + reserveBytes + 2 * (manifestRoom + Layout.page)
+    if let bytesMax, bytesMax < minimum {
       throw LogError(
         .invalidOptions,
-        "a cap of \(bytesMax) bytes: with four first segments, the reserve and two manifests a log "
-          + "takes \(least)")
+        "quota of \(bytesMax) bytes is too small; bytesMax must be at least \(minimum) to hold "
+          + "four initial segments, the reserve and two manifests")
     }
   }
 }

@@ -1,29 +1,31 @@
-// FailedTickets: which requests failed, and why, for those who ask later.
-//
-// What must always hold: the ranges are in order and do not overlap; what somebody was told of a
-// request stays what anybody is told; a request that may have failed is never said to be done.
-
 import LogRecovery
 
+/// Records which requests failed and why, for callers that check their result later.
+///
+/// Invariants:
+/// - The ticket ranges are sorted and disjoint.
+/// - A later failure never overwrites the error recorded for a ticket.
+/// - A request that may have failed is never reported as successful.
 package struct FailedTickets {
   private struct Failure {
     var tickets: ClosedRange<Ticket>
     let error: LogError
   }
 
-  /// In order; neighbours that failed for the same reason are one.
+  /// Sorted by ticket. A new range extends an adjacent earlier range with the same error code.
   private var failures: [Failure] = []
-  /// The failure up to which the older ones were forgotten.
+  /// The newest evicted failure. The results of all tickets through its range are unknown.
   private var forgotten: Failure?
-  /// True when a failure was added that nobody was told of yet.
+  /// Whether a failure was added since the driver last notified waiters.
   package var isFresh = false
 
-  /// A receipt is the embedder's, who may ask as late as it likes: what is kept has to be bounded.
+  /// Bounds memory use. An application can hold a receipt indefinitely, so failures never become
+  /// obsolete.
   package static let rangesMax = 1024
 
   package init() {}
 
-  /// How many ranges are kept.
+  /// The number of stored ranges.
   package var count: Int { failures.count }
 
   mutating func add(_ failure: FailedRequests) { add(failure.tickets, failure.error) }
@@ -32,13 +34,13 @@ package struct FailedTickets {
     isFresh = true
     for tickets in ranges { add(tickets, error) }
     guard failures.count > Self.rangesMax else { return }
-    // Half of them at once, so that it costs little each time.
-    let oldest = failures.count - Self.rangesMax / 2
-    forgotten = failures[oldest - 1]
-    failures.removeFirst(oldest)
+    // Evict half of the ranges at once to amortize the cost.
+    let evictedCount = failures.count - Self.rangesMax / 2
+    forgotten = failures[evictedCount - 1]
+    failures.removeFirst(evictedCount)
   }
 
-  /// Adds what of `tickets` is not known to have failed already.
+  /// Records `error` for the tickets that do not have an error yet.
   private mutating func add(_ tickets: ClosedRange<Ticket>, _ error: LogError) {
     var i = failures.partitioningIndex { $0.tickets.upperBound >= tickets.lowerBound }
     var next = tickets.lowerBound
@@ -51,7 +53,9 @@ package struct FailedTickets {
     if next <= tickets.upperBound { _ = insert(next...tickets.upperBound, error, at: i) }
   }
 
-  /// Makes the range longer that ends in front of this one, or inserts one; true if it did.
+  /// Inserts a range at position `i`, or merges it into the preceding range.
+  ///
+  /// - Returns: `true` if the range was inserted, or `false` if it was merged.
   private mutating func insert(
     _ tickets: ClosedRange<Ticket>, _ error: LogError, at i: Int
   ) -> Bool {
@@ -65,16 +69,16 @@ package struct FailedTickets {
     return true
   }
 
-  /// Why a request failed; nil if it did not.
+  /// Returns the error of a request, or `nil` if the request has not failed.
   ///
-  /// Of a request that is older than the last `rangesMax / 2` ranges of failures, nobody knows any
-  /// more whether it failed: the error then says so, with the code of the last failure of that time.
+  /// At least the last `rangesMax / 2` ranges are retained. If a ticket's history was evicted, this
+  /// returns an error that reports an unknown outcome, with the code of the newest evicted failure.
   package func error(for ticket: Ticket) -> LogError? {
-    if let forgotten, ticket <= forgotten.tickets.upperBound {
+    if let evicted = forgotten, ticket <= evicted.tickets.upperBound {
       return LogError(
-        forgotten.error.code,
-        "request \(ticket) is too old to tell whether it failed, as others then did "
-          + "(\(forgotten.error.message)); read the log to see")
+        evicted.error.code,
+        "request \(ticket) is too old for its outcome to be known, and may have failed "
+          + "(\(evicted.error.message)); read the log to check")
     }
     let i = failures.partitioningIndex { $0.tickets.upperBound >= ticket }
     guard i < failures.count, failures[i].tickets.contains(ticket) else { return nil }

@@ -34,6 +34,10 @@ struct FileCleaner: ~Copyable {
     corruptSegments.append((name, edit))
   }
 
+  /// Returns the next deletion or quarantine job.
+  ///
+  /// Each job syncs the directories that it changes. Otherwise, a file could reappear after a
+  /// crash, when the manifest no longer lists it.
   func nextTask() -> BackgroundTask? {
     if !temporaryFiles.isEmpty {
       return BackgroundTask(

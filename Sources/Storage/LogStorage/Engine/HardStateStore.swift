@@ -34,10 +34,12 @@ struct HardStateStore: ~Copyable {
   mutating func request(_ state: HardState) throws(LogError) -> Contents {
     guard state.term >= requested.hardState.term else {
       throw LogError(
-        .termRegressed, "storing term \(state.term) over term \(requested.hardState.term)")
+        .termRegressed,
+        "cannot save term \(state.term): it is lower than the current term "
+          + "\(requested.hardState.term)")
     }
     guard state.term <= Layout.indexMax else {
-      throw LogError(.outOfRange, "term \(state.term) is more than a log may reach")
+      throw LogError(.outOfRange, "term \(state.term) exceeds the maximum of \(Layout.indexMax)")
     }
     requested.hardState = state
     return requested
@@ -51,7 +53,8 @@ struct HardStateStore: ~Copyable {
 
   /// Returns the steps that store `contents`. Only one such write may be in flight.
   ///
-  /// The first copy is synced before the second is written, so a crash can tear at most one.
+  /// The first copy is synced before the second is written, so a crash can tear at most one. The
+  /// second is synced too, so that losing either copy cannot make the node vote twice.
   func steps(storing contents: Contents, group: UID, incarnation: UID) -> [DiskStep] {
     let vote = VoteFile(
       generation: generation + 1, state: contents.hardState, incarnation: incarnation, group: group,

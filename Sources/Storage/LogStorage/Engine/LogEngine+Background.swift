@@ -1,9 +1,8 @@
-// The background lane: spares ahead of need, footers of ended segments, removal of dropped files.
-
 import LogFormat
 package import LogIO
 import LogRecovery
 
+// Schedules the jobs of the background lane and handles their results.
 extension LogEngine {
   mutating func nextBackgroundJob() -> DiskJob? {
     guard background.isIdle, !isClosed, let task = nextBackgroundTask() else { return nil }
@@ -19,22 +18,23 @@ extension LogEngine {
     if let task = sealer.nextTask(group: group) { return task }
     if let replacement = pendingReplacement, case .writing = replacement.stage {
       let segment = replacement.segment
+      // These steps sync the file, so that it is complete before the manifest refers to it.
       return BackgroundTask(work: .remake(segment.record.uid), steps: segment.writing)
     }
     return wantsReserve ? reserve.creationTask : nil
   }
 
-  // MARK: Spares
+  // MARK: Preallocation
 
-  /// Wants a spare once a sixteenth of the active segment is used, long before it is needed.
+  /// Requests the next segment early, once one sixteenth of the active segment is used.
   mutating func prepareSpareInTime() {
     let used = appender.end.offset - Layout.segmentHeader
     if used * 16 >= appender.record.capacity { prepareSpare() }
   }
 
-  /// Wants a spare, unless there is one, or no room for it.
+  /// Requests the next segment, unless it is already requested or would exceed the quota.
   mutating func prepareSpare() {
-    // Checked first because this runs for most writes, and `allowance` visits every segment.
+    // Checked first because this runs for most writes, and `remainingQuota` visits every segment.
     guard allocator.canRequestAhead else { return }
     allocator.requestAhead(allowance: allowance)
   }
@@ -45,7 +45,8 @@ extension LogEngine {
   ///
   /// - Parameters:
   ///   - bytes: The space that the batch occupies in a segment.
-  ///   - frees: Whether the operation frees more space than it uses, and so may exceed the quota.
+  ///   - freesSpace: Whether the operation frees more space than it uses, and so may exceed the
+  ///     quota.
   mutating func takeSpare(needs bytes: Int, frees: Bool = false) -> PreallocatedSegment? {
     let neededBytes = SegmentAllocator.minimumBytes(forBatchOf: bytes)
     if let segment = allocator.preallocated, segment.bytes >= neededBytes { return segment }
@@ -60,8 +61,8 @@ extension LogEngine {
     failQueuedWrites(
       LogError(
         .quotaExceeded,
-        "the log takes \(diskBytes) of the \(options.bytesMax ?? 0) bytes it may; compact it to "
-          + "append again"), [])
+        "quota exceeded: the log uses \(diskBytes) of \(options.bytesMax ?? 0) bytes and needs a "
+          + "new segment; compact the log or raise the quota"), [])
     return nil
   }
 
@@ -70,12 +71,12 @@ extension LogEngine {
     if let segment = allocator.discardPreallocated() { cleaner.delete(temporaryFile: segment.name) }
   }
 
-  /// Bytes that may still be added under the log's own cap.
+  /// The number of bytes by which the log may grow before it exceeds its quota.
   var allowance: Int { options.bytesMax.map { $0 - diskBytes } ?? Int.max }
 
   // MARK: Reserve
 
-  /// True when there is no reserve, and it can be made.
+  /// Whether the reserve is missing and can be created now.
   var wantsReserve: Bool {
     reserve.needsCreation && !isClosing
       && !allocator.hasRequest && reserve.bytes <= allowance
@@ -85,8 +86,8 @@ extension LogEngine {
 
   mutating func finished(_ work: BackgroundWork) {
     switch work {
-    case .spare(let spare):
-      allocator.didPreallocate(spare)
+    case .spare(let segment):
+      allocator.didPreallocate(segment)
     case .seal(let uid, let seal):
       if sealer.didWriteFooter(of: uid) {
         manifestWriter.recordSeal(seal, of: uid)
@@ -124,9 +125,9 @@ extension LogEngine {
       return
     }
     switch work {
-    case .spare(let spare):
-      cleaner.delete(temporaryFile: spare.name)
-      // Made ahead of need, it is no loss yet: the active segment still has room.
+    case .spare(let segment):
+      cleaner.delete(temporaryFile: segment.name)
+      // Requests fail only if the writer is blocked on this file.
       if allocator.isAwaited { failQueuedWrites(cause, []) }
       allocator.didFailToPreallocate()
     case .reserve:
@@ -140,14 +141,18 @@ extension LogEngine {
     }
   }
 
-  /// Does without files that are no part of the log, yet or any more, and says what stands in the
-  /// way. Nothing was made: of what has the name nothing is removed later either.
+  /// Handles a failed step that had no effect on disk, and records a warning.
+  ///
+  /// If a preallocated segment or the reserve could not be created, its name is not scheduled for
+  /// deletion, because an unrelated file may have that name.
+  ///
+  /// - Returns: `false` if the log cannot continue after this failure.
   private mutating func tolerateFailure(_ work: BackgroundWork, _ failure: StepFailure) -> Bool {
     let error = failure.error
     switch work {
-    case .spare(let spare):
+    case .spare(let segment):
       if allocator.isAwaited {
-        failQueuedWrites(LogError(obstructed: error, name: spare.name), [])
+        failQueuedWrites(LogError(obstructed: error, name: segment.name), [])
       }
       allocator.didFailToPreallocate()
     case .reserve:
@@ -156,7 +161,7 @@ extension LogEngine {
       cleaner.didFailToDelete(segments: names, at: failure.step)
     case .clean(let names):
       cleaner.didFailToDelete(temporaryFiles: names, at: failure.step)
-    // The damaged one is still there, and whoever looked at it does so again.
+    // The corrupt segment stays in the log, and the scrubber will retry the repair.
     case .remake(let uid): discard(uid)
     case .seal(let uid, _):
       guard error.isNotFound else { return false }
@@ -167,7 +172,7 @@ extension LogEngine {
     return true
   }
 
-  /// What stood in the way since the last call, though nobody's request failed for it.
+  /// Returns the non-fatal background I/O errors since the last call.
   package mutating func drainWarnings() -> [StorageError] {
     guard !warnings.isEmpty else { return [] }
     defer { warnings = [] }

@@ -1,20 +1,16 @@
-// The writer lane's outcomes: what follows when a job is done, and when it failed.
-//
-// What must always hold: nothing is said to be durable before the sync that makes it so; after a failed sync
-// nothing is believed any more.
-
 import LogFormat
 import LogIO
 import LogRecovery
 
+// Handles the results of writer jobs. Durable state advances only after a successful sync.
 extension LogEngine {
   mutating func finished(_ work: WriterWork, now: Duration) {
     switch work {
     case .frame(let write, let tickets, let index, let syncs):
       appender.commit(write)
-      if let cut = write.truncateAfter {
-        recent.truncate(after: cut)
-        truncationHistory.note(after: cut)
+      if let lastRetained = write.truncateAfter {
+        recent.truncate(after: lastRetained)
+        truncationHistory.note(after: lastRetained)
       }
       for batch in write.batches { recent.append(batch.recent) }
       watermarks.didWriteEntries(through: index, truncatingAfter: write.truncateAfter)
@@ -30,7 +26,8 @@ extension LogEngine {
       if ticket != nil { _ = queue.removeFirst() }
       if restarting == ticket { restarting = nil }
       if let ticket { watermarks.didWriteRequests(through: ticket) }
-      // What somebody may rely on now is vouched for in the modes that sync late, too.
+      // Callers may now rely on the synced entries, so the `interval` and `never` modes need a sync
+      // marker too.
       if !appender.isSynced { markerDeadline = now + options.markerDelay }
       becomeDurable(through: ordinal)
     case .roll(let record, let update):
@@ -61,10 +58,10 @@ extension LogEngine {
       _ = queue.removeFirst()
       adopted(record, update, now: now)
       watermarks.didPersistRequests(through: ticket)
-    case .note(let update, let replacement):
-      let damaged = manifest.segments.first { $0.uid == replacement }
+    case .note(let update, let corruptUID):
+      let corrupt = manifest.segments.first { $0.uid == corruptUID }
       install(update)
-      if let damaged { displace(damaged) }
+      if let corrupt { displace(corrupt) }
     case .compact(let update, let index, let ticket):
       _ = queue.removeFirst()
       if restarting == ticket { restarting = nil }
@@ -102,6 +99,7 @@ extension LogEngine {
     }
   }
 
+  /// Applies a durable manifest edit and schedules the deletion of the segments that it dropped.
   mutating func install(_ update: ManifestUpdate) {
     let dropped = manifestWriter.commit(update)
     cleaner.delete(segments: dropped)
@@ -109,13 +107,13 @@ extension LogEngine {
     syncCount += 2
   }
 
-  /// Another one has the place of this segment: its file is kept for people, unless that is one of very many.
-  private mutating func displace(_ damaged: SegmentRecord) {
+  /// Completes a segment replacement and schedules the corrupt file for quarantine.
+  private mutating func displace(_ corrupt: SegmentRecord) {
     pendingReplacement = nil
-    cleaner.quarantine(damaged.name, replacedByEdit: manifestWriter.editNumber)
+    cleaner.quarantine(corrupt.name, replacedByEdit: manifestWriter.editNumber)
   }
 
-  /// The active segment has ended; its footer is written in the background.
+  /// Records that the active segment is synced and ended, and schedules writing its footer.
   mutating func endActive() {
     appender.commitSync(through: appender.end.ordinal)
     watermarks.didSync()
@@ -133,11 +131,11 @@ extension LogEngine {
 
   mutating func failed(_ work: WriterWork, _ failure: StepFailure) {
     let (step, error) = (failure.step, failure.error)
-    if let record = work.newSegment, let spare = allocator.preallocated, error.hadNoEffect,
-      step.fileName == spare.name
+    if let record = work.newSegment, let preallocated = allocator.preallocated, error.hadNoEffect,
+      step.fileName == preallocated.name
     {
-      // Nothing has the segment's name that is the log's, and no edit names it: the next attempt takes
-      // the next number.
+      // The file was not renamed and the manifest does not refer to it, so the log is unchanged.
+      // The next attempt uses a new sequence number.
       discardPreallocatedSegment()
       failQueuedWrites(LogError(obstructed: error, name: record.fileName), [])
       return
@@ -148,7 +146,7 @@ extension LogEngine {
       source == replacement.segment.temporaryName,
       error.hadNoEffect || cause.code == .diskFull
     {
-      // The new segment has not got its name, and no edit names it: the damaged one stays.
+      // The replacement was not renamed and is not in the manifest. Keep the corrupt segment.
       return discard()
     }
     guard cause.code == .diskFull else {
@@ -156,25 +154,25 @@ extension LogEngine {
       return
     }
     if step.fileName == ManifestHeader.temporaryName, reserve.exists {
-      // A manifest that is being rewritten may already be in one copy: this is carried through, with
-      // the space that was kept for it.
+      // One manifest copy may already be replaced, so the rewrite must finish. Release the reserve
+      // and retry.
       interrupted = work
       reserve.requestRelease()
       return
     }
     switch work {
     case .frame(let write, let tickets, _, _):
-      // Part of the batch may lie behind the end of the log: the next one goes to a new segment.
+      // The failed write may have left partial data, so the next batch must go to a new segment.
       appender.markTainted()
       erasure = (tickets, cause, write.frames)
     case .marker:
       appender.markTainted()
     case .roll, .cut, .restart, .adopt:
-      guard let spare = allocator.preallocated, step.fileName == spare.name else {
+      guard let preallocated = allocator.preallocated, step.fileName == preallocated.name else {
         poison(LogError(poisoning: error))
         return
       }
-      // The spare did not get its name: it is no part of the log, and is made anew.
+      // The preallocated file was not renamed, so it is not part of the log and can be discarded.
       discardPreallocatedSegment()
       failQueuedWrites(cause, [])
     case .note, .compact, .close, .hardState, .sync, .release, .erase:
@@ -182,7 +180,7 @@ extension LogEngine {
     }
   }
 
-  /// Everything that waits for space fails; the log stands as it was before it was asked.
+  /// Fails `tickets` and all queued requests that need disk space, and rolls back their terms.
   mutating func failQueuedWrites(_ error: LogError, _ tickets: [ClosedRange<Ticket>]) {
     let waiting = queue.removeAllNeedingSpace()
     restarting = nil
@@ -192,7 +190,7 @@ extension LogEngine {
 }
 
 extension LogEngine {
-  /// The terms of what is written, and of what the job that is out writes.
+  /// The term table as it will be after the job in flight, ignoring queued requests.
   private var termsOnTheirWay: TermTable {
     switch writer {
     case .busy(_, .frame(let write, _, _, _)): Self.terms(manifest, write.end)
@@ -203,7 +201,8 @@ extension LogEngine {
     }
   }
 
-  /// The terms of all entries of a log whose active segment ends at `end`, or is empty.
+  /// Builds the term table of a log. `end` is the end of the active segment, or `nil` if it is
+  /// empty.
   static func terms(_ manifest: ManifestState, _ end: SegmentEnd?) -> TermTable {
     var terms = TermTable(firstIndex: manifest.firstIndex, previousTerm: manifest.previousTerm)
     for end in manifest.segments.compactMap(\.end) + [end].compactMap(\.self) {

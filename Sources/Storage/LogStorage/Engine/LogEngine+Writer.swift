@@ -1,18 +1,16 @@
-// The writer lane: batches, truncations, rolls, manifest edits, votes. One job at a time.
-//
-// Durability.md gives the reason for each sync in here, and the test that fails without it.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
 
+// Builds the jobs of the writer lane. Docs/Durability.md lists every sync with the test that covers
+// it.
 extension LogEngine {
   mutating func nextWriterJob(now: Duration) -> DiskJob? {
     guard case .idle = writer else { return nil }
     if let erasure {
       self.erasure = nil
-      return eraseJob(erasure.tickets, erasure.cause, frames: erasure.frames)
+      return eraseJob(erasure.tickets, erasure.cause, frames: erasure.frameOffsets)
     }
     if reserve.needsRelease { return start(.release, reserve.releaseSteps) }
     if let work = interrupted {
@@ -20,12 +18,13 @@ extension LogEngine {
       return start(work, work.update?.steps ?? [])
     }
     if let job = noteJob() { return job }
-    // Before the queue, which need never be empty: the interval is a promise.
+    // Check the sync deadline before the queue, which may never drain under sustained load.
     if let syncDeadline, now >= syncDeadline { return syncJob(ticket: nil) }
     if appender.isCorrupt, let job = leaveJob() { return job }
     while let item = queue.first {
       if let job = job(for: item) { return job }
-      // No job: either it waits for the background, or it failed and the next one gets its turn.
+      // If the request is still queued, it is blocked on the background lane. Otherwise it failed,
+      // and the next request can run.
       if let next = queue.first, next.tickets == item.tickets { return nil }
     }
     if let markerDeadline, now >= markerDeadline { return markerJob() }
@@ -48,7 +47,7 @@ extension LogEngine {
         return frameJob(needs: bytes, truncateAfter: index)
       }
       if index == appender.end.index { return syncJob(ticket: ticket) }
-      // Its replacement goes to the next segment, which begins where this one is cut here.
+      // Write the truncation alone. A following batch that does not fit goes to the next segment.
       return frameJob(needs: Layout.page, truncateAfter: index)
     case .hardState(let contents, let ticket):
       return hardStateJob(contents, ticket)
@@ -66,7 +65,11 @@ extension LogEngine {
 
   // MARK: Frames
 
-  /// Writes what is at the head of the queue, or makes room for it first.
+  /// Writes the batch or truncation at the head of the queue, or rolls to a new segment if it does
+  /// not fit.
+  ///
+  /// In `SyncMode.always`, the job also syncs the segment, so that acknowledged entries survive a
+  /// power failure.
   private mutating func frameJob(needs bytes: Int, truncateAfter: LogIndex?) -> DiskJob? {
     guard hasRoom(for: bytes) else { return rollJob(needs: bytes) }
     prepareSpareInTime()
@@ -86,17 +89,17 @@ extension LogEngine {
       last = framed.lastIndex
       write = appender.frame(
         framed, truncateAfter: truncateAfter, manifestEdit: manifestWriter.editNumber)
-    case .ready(let ready, _):
-      last = ready.last
+    case .ready(let encoded, _):
+      last = encoded.last
       write = appender.frame(
-        ready.framed(), from: ready.first, truncateAfter: truncateAfter,
+        encoded.framed(), from: encoded.first, truncateAfter: truncateAfter,
         manifestEdit: manifestWriter.editNumber)
     default:
       write = appender.frameTruncation(after: last, manifestEdit: manifestWriter.editNumber)
     }
-    if let more = frameMore(behind: write) {
-      (write, last) = (more.write, more.write.end.index)
-      tickets = tickets.lowerBound...more.last
+    if let merged = frameMore(behind: write) {
+      (write, last) = (merged.write, merged.write.end.index)
+      tickets = tickets.lowerBound...merged.last
     }
     let file = appender.fileName
     write.trailingZeros = appender.zeros(behind: write, options)
@@ -107,9 +110,11 @@ extension LogEngine {
       syncs ? [step, .sync(file)] : [step])
   }
 
-  /// Batches that others have encoded come many at a time: those that wait behind a write, and fit, share its sync.
+  /// Merges the encoded batches at the head of the queue into `first`, so that they share a sync.
   ///
-  /// - Returns: all of that as one write, and the last request in it; nil if nothing waits that fits.
+  /// A follower often receives many such batches at once.
+  ///
+  /// - Returns: The merged write and its last ticket, or `nil` if no batch could be added.
   private mutating func frameMore(
     behind first: FramedWrite
   ) -> (write: FramedWrite, last: Ticket)? {
@@ -117,15 +122,15 @@ extension LogEngine {
     var writes = [first]
     var last: Ticket?
     var bytes = first.bytes.count
-    while case .ready(let ready, let ticket)? = queue.first {
-      bytes += ready.segmentBytes
+    while case .ready(let encoded, let ticket)? = queue.first {
+      bytes += encoded.segmentBytes
       guard bytes <= options.batchBytesMax,
-        ready.segmentBytes <= appender.bytesFree(behind: writes)
+        encoded.segmentBytes <= appender.bytesFree(behind: writes)
       else { break }
       _ = queue.removeFirst()
       writes.append(
         appender.frame(
-          ready.framed(), from: ready.first, truncateAfter: nil,
+          encoded.framed(), from: encoded.first, truncateAfter: nil,
           manifestEdit: manifestWriter.editNumber,
           behind: writes.last))
       last = ticket
@@ -133,13 +138,16 @@ extension LogEngine {
     return last.map { (.joined(writes), $0) }
   }
 
-  /// True when the active segment can take so much, and still be ended.
+  /// Returns whether the active segment is writable and has space for a frame of `bytes`.
   private func hasRoom(for bytes: Int) -> Bool {
     bytes <= appender.bytesFree && !appender.isTainted
   }
 
-  /// Without its first frame nothing of a write is part of the log. The others go all the same: where the
-  /// manifest is lost, whatever can be read is taken for an entry that somebody may miss.
+  /// Zeroes the first page of each frame of a failed write.
+  ///
+  /// Erasing the first frame is enough for normal recovery. The other frames are erased because a
+  /// repair without a manifest treats every readable frame as possibly acknowledged. The sync
+  /// prevents the failed batches from reappearing after a power failure.
   private mutating func eraseJob(
     _ tickets: ClosedRange<Ticket>, _ cause: LogError, frames: [Int]
   ) -> DiskJob? {
@@ -151,6 +159,10 @@ extension LogEngine {
       frames.map { .write(file, page, at: $0) } + [.sync(file)])
   }
 
+  /// Appends a sync marker, which proves to recovery that the preceding frames were durable.
+  ///
+  /// The marker is synced because the next frame will record it as durable. Otherwise, a marker
+  /// lost in a crash would look like corruption.
   private mutating func markerJob() -> DiskJob? {
     markerDeadline = nil
     guard appender.bytesFreeForMarker >= Layout.page, appender.isSynced, !appender.isTainted
@@ -161,6 +173,8 @@ extension LogEngine {
       .marker(write), [.write(file, write.bytes, at: write.offset), .sync(file)])
   }
 
+  /// Makes the writes of the `interval` and `never` modes durable. `ticket` is `nil` for a timed
+  /// sync.
   private mutating func syncJob(ticket: Ticket?) -> DiskJob? {
     syncDeadline = nil
     let steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
@@ -169,20 +183,23 @@ extension LogEngine {
 
   // MARK: New segments
 
-  /// Ends the active segment and activates a spare, if there is one that is large enough.
+  /// Ends the active segment and activates the next one, once a large enough file is preallocated.
   private mutating func rollJob(needs bytes: Int) -> DiskJob? {
-    guard let spare = takeSpare(needs: bytes) else { return noteJob() }
+    guard let preallocated = takeSpare(needs: bytes) else { return noteJob() }
     let record = newRecord(
-      firstIndex: appender.end.index + 1, previousTerm: appender.end.term, capacity: spare.bytes)
+      firstIndex: appender.end.index + 1, previousTerm: appender.end.term, capacity: preallocated.bytes)
     let update = manifestWriter.prepare([
       .ended(appender.record.uid, appender.end, isCut: false), .added(record),
     ])
+    // Sync the old segment first, because the edit declares all of its frames durable.
     var steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
-    steps += activation(of: spare, as: record) + [.close(appender.fileName)] + update.steps
+    steps += activation(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps
     return start(.roll(record, update), steps)
   }
 
-  /// The log goes on in another segment as soon as there is one. Nobody has to wait for that: this one has room.
+  /// Rolls away from a corrupt active segment if the next file is ready.
+  ///
+  /// Until then, appends continue in the corrupt segment instead of blocking.
   private mutating func leaveJob() -> DiskJob? {
     guard allocator.preallocated != nil else {
       prepareSpare()
@@ -191,10 +208,12 @@ extension LogEngine {
     return rollJob(needs: Layout.page)
   }
 
-  /// Truncates to an index below the active segment: whole segments leave the log, the one that
-  /// holds the index ends there, and a new one follows. One edit, so it happens or it does not.
+  /// Truncates the log to an index before the active segment.
+  ///
+  /// One atomic manifest edit drops the later segments, ends the segment that contains `index` at
+  /// that entry, and adds a new active segment.
   private mutating func cutJob(after index: LogIndex, _ ticket: Ticket) -> DiskJob? {
-    guard let spare = takeSpare(needs: Layout.page, frees: true) else { return noteJob() }
+    guard let preallocated = takeSpare(needs: Layout.page, frees: true) else { return noteJob() }
     let term = writtenTerm(at: index)
     var changes: [ManifestChange] = []
     for segment in manifest.segments.reversed() {
@@ -210,36 +229,37 @@ extension LogEngine {
       }
       break
     }
-    let record = newRecord(firstIndex: index + 1, previousTerm: term, capacity: spare.bytes)
+    let record = newRecord(firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
     changes.append(.added(record))
     let update = manifestWriter.prepare(changes)
     return start(
       .cut(record, update, after: index, ticket),
-      activation(of: spare, as: record) + [.close(appender.fileName)] + update.steps)
+      activation(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)
   }
 
-  /// The log begins behind an entry that a snapshot holds. Where it has that very entry this is a
-  /// compaction, and what follows stays; otherwise all segments leave the log, and a new one begins
-  /// there: one edit, so it happens or it does not.
+  /// Makes the log start after the last entry of a snapshot.
+  ///
+  /// If the log contains that entry, this is a compaction. Otherwise, one atomic manifest edit
+  /// replaces all segments with a new, empty segment.
   private mutating func restartJob(
     after index: LogIndex, of term: Term, _ ticket: Ticket
   ) -> DiskJob? {
     if holds(index, of: term) { return compactJob(through: index, ticket) }
-    guard let spare = takeSpare(needs: Layout.page, frees: true) else { return noteJob() }
-    let record = newRecord(firstIndex: index + 1, previousTerm: term, capacity: spare.bytes)
+    guard let preallocated = takeSpare(needs: Layout.page, frees: true) else { return noteJob() }
+    let record = newRecord(firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
     let update = manifestWriter.prepare(
       [.first(index + 1, previousTerm: term)] + manifest.segments.map { .dropped($0.uid) }
         + [.added(record)])
     return start(
       .restart(record, update, ticket),
-      activation(of: spare, as: record) + [.close(appender.fileName)] + update.steps)
+      activation(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)
   }
 
   private func holds(_ index: LogIndex, of term: Term) -> Bool {
     index <= appender.end.index && index >= manifest.previousIndex && writtenTerm(at: index) == term
   }
 
-  /// The term of an entry that is written, whatever waits in the queue.
+  /// Returns the term of a written entry, ignoring queued requests.
   private func writtenTerm(at index: LogIndex) -> Term {
     if index >= appender.record.firstIndex {
       return appender.end.termRuns.last { $0.firstIndex <= index }?.term
@@ -254,26 +274,27 @@ extension LogEngine {
   mutating func newRecord(
     firstIndex: LogIndex, previousTerm: Term, capacity: Int
   ) -> SegmentRecord {
-    // Drawn only when the roll begins: a roll that fails for want of space takes the next number.
+    // Each attempt gets a new sequence number, so a retry never reuses a failed roll's file name.
     let header = allocator.makeHeader(
       purpose: .roll, firstIndex: firstIndex, previousTerm: previousTerm, in: manifestWriter.state)
     return SegmentRecord(header: header, capacity: capacity)
   }
 
-  /// The spare gets its header, then its name; the edit that follows makes it part of the log.
+  /// Returns the steps that turn a preallocated file into the segment described by `record`.
   ///
-  /// - Parameter others: names that other files get, and that are synced with this one.
+  /// The file sync and the directory sync make the header and the name durable before the caller's
+  /// manifest edit refers to them. `renames` are additional steps that share the directory sync.
   func activation(
-    of spare: PreallocatedSegment, as record: SegmentRecord, besides others: [DiskStep] = []
+    of preallocated: PreallocatedSegment, as record: SegmentRecord, besides renames: [DiskStep] = []
   ) -> [DiskStep] {
     [
-      .write(spare.name, record.header(group: group).encoded(), at: 0),
-      .sync(spare.name),
-      .rename(spare.name, to: record.fileName),
-    ] + others + [.syncDirectory(nil)]
+      .write(preallocated.name, record.header(group: group).encoded(), at: 0),
+      .sync(preallocated.name),
+      .rename(preallocated.name, to: record.fileName),
+    ] + renames + [.syncDirectory(nil)]
   }
 
-  // MARK: Manifest and votes
+  // MARK: Manifest and hard state
 
   /// Whether finished background work is waiting to be recorded in the manifest.
   var needsManifestEdit: Bool {
@@ -281,27 +302,30 @@ extension LogEngine {
     return manifestWriter.hasPendingChanges
   }
 
-  /// Seals and removals that are done and not in the manifest yet.
+  /// Records finished seals, deletions and an approved segment replacement in the manifest.
   mutating func noteJob() -> DiskJob? {
     guard needsManifestEdit else { return nil }
     let replacement = takeApproved()
     guard replacement != nil || manifestWriter.hasPendingChanges else { return nil }
     let update = manifestWriter.preparePendingChanges(with: replacement)
-    let naming = replacement?.segment.naming ?? []
-    return start(.note(update, replacement?.damaged), naming + update.steps)
+    // These steps sync the directory, so that the edit never refers to a missing file.
+    let renameSteps = replacement?.segment.naming ?? []
+    return start(.note(update, replacement?.damaged), renameSteps + update.steps)
   }
 
   private mutating func compactJob(through index: LogIndex, _ ticket: Ticket) -> DiskJob? {
     guard index >= manifest.firstIndex else {
       return start(.sync(ordinal: appender.durableOrdinal, ticket: ticket), [])
     }
-    // A truncation that came first may have taken the entries, and what was to replace them failed.
+    // An earlier truncation may have removed these entries, and their replacements failed to
+    // append.
     guard index <= appender.end.index else {
       _ = queue.removeFirst()
       let error = LogError(
-        .outOfRange, "compacting through entry \(index), but the log ends at \(appender.end.index)")
+        .outOfRange,
+        "cannot compact through entry \(index): the log ends at \(appender.end.index)")
       failures.append(FailedRequests(tickets: [ticket...ticket], error: error))
-      // Those that still wait go on standing in the way of truncations.
+      // Compactions that are still queued continue to limit truncation.
       compactingThrough = queue.compactsThrough ?? firstIndex - 1
       return nil
     }
@@ -312,7 +336,8 @@ extension LogEngine {
       changes.append(.dropped(segment.uid))
     }
     let update = manifestWriter.prepare(changes)
-    // What the log begins behind must be on the disk, or the log could end before it begins.
+    // Sync the segment before the edit. Otherwise, a crash could leave a log that ends before its
+    // first index, or bring back truncated entries.
     let sync: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
     return start(.compact(update, through: index, ticket), sync + update.steps)
   }
@@ -325,7 +350,7 @@ extension LogEngine {
     return start(.hardState(contents, ticket), steps)
   }
 
-  /// Closes once nothing is left in the background; "closed" is the last edit of a clean stop.
+  /// Records a clean shutdown as the last manifest edit, once all background work has finished.
   private mutating func closeJob(_ ticket: Ticket) -> DiskJob? {
     allocator.cancelRequest()
     discard()
@@ -333,6 +358,7 @@ extension LogEngine {
     guard background.isIdle, !needsManifestEdit, !sealer.hasWork, !cleaner.hasWork else {
       return nil
     }
+    // Sync the segment first, because the edit declares all of its frames durable.
     let steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
     let update = manifestWriter.prepare([
       .closed(appender.record.uid, ordinal: appender.end.ordinal)

@@ -3,23 +3,23 @@ public import LogFormat
 package import LogIO
 package import LogRecovery
 
-/// Who carries a job out.
+/// A serial queue of disk jobs. The two lanes run concurrently.
 package enum Lane: Sendable, CaseIterable {
-  /// Batches, manifest edits, votes: what somebody waits for.
+  /// Jobs that callers wait for: writing batches, manifest edits and the hard state.
   case writer
-  /// Spares, seals, removals: what can take its time.
+  /// Jobs that can be deferred: preallocating, sealing and deleting segments.
   case background
 }
 
-/// What became of requests, where it is not success.
+/// Requests that failed with the same error.
 package struct FailedRequests: Sendable {
   package let tickets: [ClosedRange<Ticket>]
   package let error: LogError
 }
 
-/// Where appended entries landed, and what to wait for.
+/// Identifies a queued append. Pass it to `SegmentedLog.wait(for:)` to get the result.
 public struct AppendReceipt: Hashable, Sendable {
-  /// The indices that the entries have, in order.
+  /// The indices assigned to the entries. If the append fails, later entries reuse them.
   public let indices: ClosedRange<LogIndex>
   package let ticket: Ticket
 }
@@ -29,6 +29,9 @@ public struct AppendReceipt: Hashable, Sendable {
 ///
 /// The engine validates requests, orders jobs and routes their results. Its components, such as
 /// `ManifestWriter` and `SegmentAllocator`, each own their state and never call each other.
+///
+/// Each request returns a ticket. The request is complete when `writtenTicket` reaches that ticket,
+/// and durable when `durableTicket` does, unless `drainFailures()` has reported it.
 ///
 /// Invariants:
 /// - The engine performs no I/O, reads no clock, and derives all randomness from its seed.
@@ -41,7 +44,7 @@ package struct LogEngine: ~Copyable {
   private let passByAddress = PassByAddress()
   package let options: EngineOptions
 
-  // What the disk is known to hold.
+  // The state on disk.
   var manifestWriter: ManifestWriter
   var hardStateStore: HardStateStore
   var appender: SegmentAppender
@@ -53,52 +56,48 @@ package struct LogEngine: ~Copyable {
   var cleaner = FileCleaner()
   var reserve: SpaceReserve
 
-  // What was asked for.
+  // Accepted requests.
   var queue = WriteQueue()
-  /// The terms of all entries up to the last one that was taken, written or not.
+  /// The terms of all accepted entries, including entries that are not written yet.
   package internal(set) var terms: TermTable
   var lastTicket: Ticket = 0
 
-  // What is on its way.
+  // Work in progress.
   var nextJobNumber: UInt64 = 1
   var writer = WriterState.idle
-  /// Batches that failed for want of space, to be taken away before anybody is told, and where their frames
-  /// may lie.
-  var erasure: (tickets: ClosedRange<Ticket>, cause: LogError, frames: [Int])?
-  /// Work whose last steps are carried out again once the reserve is given up.
+  /// A write that ran out of space. Its frames must be erased before its failure is reported.
+  var erasure: (tickets: ClosedRange<Ticket>, cause: LogError, frameOffsets: [Int])?
+  /// Work whose manifest rewrite ran out of space and is retried after releasing the reserve.
   var interrupted: WriterWork?
   var background = BackgroundState.idle
   /// The rebuilt segment that will replace a corrupt one.
   var pendingReplacement: Replacement?
-  /// The request to begin behind a snapshot, while it waits.
+  /// The ticket of the pending `reset` request, if any.
   var restarting: Ticket?
-  /// The request to close, once there was one.
+  /// The ticket of the `close` request. It stays set after the log has closed.
   var closing: Ticket?
-  /// The highest index that a waiting compaction removes.
+  /// The highest index that an accepted compaction removes. Truncations must not go below it.
   var compactingThrough: LogIndex = 0
 
-  // What has been done.
+  // Results and timers.
   var watermarks: Watermarks
   var failures: [FailedRequests] = []
   /// Non-fatal I/O errors from background jobs, kept until the driver logs them.
   var warnings: [StorageError] = []
-  /// Why the log answers nothing more.
+  /// The error that poisoned the log. Once it is set, the engine issues no jobs and rejects
+  /// requests.
   package internal(set) var poison: LogError?
-  /// When the last write that is not synced yet has to be.
+  /// The time at which the oldest unsynced write is due for a sync, in `SyncMode.interval`.
   var syncDeadline: Duration?
-  /// When the last batch is to be vouched for.
+  /// The time at which an idle writer appends a sync marker.
   var markerDeadline: Duration?
-  /// What was written last.
   var recent: TailCache
-  /// Truncations that were done, for readers.
+  /// Lets readers detect truncations.
   let truncationHistory = TruncationHistory()
-  /// Syncs that were carried out, for people.
+  /// The approximate number of syncs on the writer lane, for diagnostics.
   package internal(set) var syncCount = 0
 
-  /// - Parameters:
-  ///   - opened: what recovery made of the directory.
-  ///   - options: sizes and modes.
-  ///   - seed: what names and salts are drawn from.
+  /// Creates an engine for a recovered log. `seed` determines segment UIDs and checksum salts.
   package init(_ opened: OpenedLog, options: EngineOptions, seed: UInt64) {
     self.options = options
     manifestWriter = ManifestWriter(opened, headroomBytes: options.manifestRoom)
@@ -110,10 +109,10 @@ package struct LogEngine: ~Copyable {
     recent = TailCache(bytesMax: options.recentBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
     watermarks = Watermarks(durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
-    precondition(terms.lastIndex == writtenIndex, "the term table does not reach the last entry")
+    precondition(terms.lastIndex == writtenIndex, "term table does not end at the written index")
   }
 
-  // MARK: The log as it stands
+  // MARK: State
 
   /// The durable manifest.
   package var manifest: ManifestState {
@@ -122,7 +121,7 @@ package struct LogEngine: ~Copyable {
   }
   package var group: UID { manifestWriter.state.group }
   package var firstIndex: LogIndex { terms.firstIndex }
-  /// The last index that was taken, written or not.
+  /// The index of the last accepted entry, which may not be written yet.
   package var lastIndex: LogIndex { terms.lastIndex }
   package var lastTerm: Term { terms.lastTerm }
   /// The index of the last entry written, whether or not it is synced.
@@ -137,21 +136,21 @@ package struct LogEngine: ~Copyable {
   package var hardState: HardState { hardStateStore.stored.hardState }
   /// The durable loss record, which is set while this node may be missing acknowledged entries.
   package var mark: LossRecord? { hardStateStore.stored.lossRecord }
-  /// False when so much waits for the disk that a caller should wait too.
+  /// Whether the write queue is below its limit. If not, the driver should apply backpressure.
   package var hasRoom: Bool { queue.pendingBytes < options.pendingBytesMax }
-  /// True while a job of the writer is out.
+  /// Whether a writer job is in flight.
   package var isWriting: Bool { if case .busy = writer { true } else { false } }
   var isClosing: Bool { closing != nil }
   package var isClosed: Bool { if case .closed = writer { true } else { false } }
 
-  /// Bytes that the log's files take, prepared space included.
+  /// The size of the log's files, including preallocated space and the reserve.
   package var diskBytes: Int {
     manifest.segments.reduce(0) { $0 + ($1.seal?.size ?? $1.capacity) }
       + (allocator.preallocated?.bytes ?? 0) + manifestWriter.diskBytes + 2 * Layout.voteFile
       + (reserve.exists || background.isCreatingReserve ? reserve.bytes : 0)
   }
 
-  /// Bytes of the segments that hold entries behind `index`.
+  /// Returns the total size of the segments that contain the entries after `index`.
   package func bytes(behind index: LogIndex) -> Int {
     var bytes = 0
     for segment in manifest.segments.reversed() {
@@ -161,13 +160,15 @@ package struct LogEngine: ~Copyable {
     return bytes
   }
 
-  /// The first entry of the segments that are within the last `bytes` of the log; at least the newest one is.
+  /// Returns the first index of the newest segments whose total size is at most `bytes`.
+  ///
+  /// The newest non-empty segment is always included.
   package func start(ofLast bytes: Int) -> LogIndex {
-    var left = bytes
+    var remaining = bytes
     var start = lastIndex + 1
     for segment in manifest.segments.reversed() {
-      left -= self.bytes(of: segment)
-      guard left >= 0 || start > lastIndex else { break }
+      remaining -= self.bytes(of: segment)
+      guard remaining >= 0 || start > lastIndex else { break }
       start = segment.firstIndex
     }
     return max(start, firstIndex)
@@ -178,15 +179,15 @@ package struct LogEngine: ~Copyable {
     return segment.seal?.size ?? segment.end?.offset ?? segment.capacity
   }
 
-  /// Truncations that were done; it rises in the step in which their entries stop being readable.
+  /// The number of completed truncations. It increases as their entries become unreadable.
   package var truncations: Int { truncationHistory.count }
 
-  /// The segment that is being written, and the batches in it.
+  /// The active segment and its batch index.
   package var active: (record: SegmentRecord, batches: [BatchLocation]) {
     (appender.record, appender.batches)
   }
 
-  /// The batches of a segment that is not sealed yet; nil when its file's footer says it.
+  /// Returns the in-memory batch index of a segment, or `nil` if it must be loaded from the file.
   package func batches(of uid: UID) -> [BatchLocation]? {
     if uid == appender.record.uid { return appender.batches }
     return sealer.batches(of: uid)
@@ -199,11 +200,12 @@ package struct LogEngine: ~Copyable {
     if isClosing || isClosed { throw LogError(.closed, "the log is closed") }
   }
 
-  /// For requests that change which entries there are.
+  /// Throws unless the log can accept a request that adds or truncates entries.
   mutating func admitChange() throws(LogError) {
     try admit()
     guard restarting == nil else {
-      throw LogError(.unexpectedIndex, "the log is about to begin behind a snapshot: wait for that")
+      throw LogError(
+        .unexpectedIndex, "the log is being reset to a snapshot; retry after the reset completes")
     }
   }
 
@@ -212,8 +214,7 @@ package struct LogEngine: ~Copyable {
     return lastTicket
   }
 
-  /// Takes an entry; it is done when `durableTicket` (or `writtenTicket`, in the other sync modes)
-  /// reaches the ticket.
+  /// Queues one entry for appending.
   package mutating func append(
     _ payload: RawSpan, kind: EntryKind = .data, term: Term
   ) throws(LogError) -> (index: LogIndex, ticket: Ticket) {
@@ -221,18 +222,15 @@ package struct LogEngine: ~Copyable {
     guard payload.byteCount <= options.entryBytesMax else {
       throw LogError(
         .entryTooLarge,
-        "an entry of \(payload.byteCount) bytes; this log takes up to \(options.entryBytesMax)")
+        "entry is too large: \(payload.byteCount) bytes (limit \(options.entryBytesMax) bytes)")
     }
     try requireNumbers(for: 1, behind: terms.lastIndex, terms.lastTerm, term: term)
     return take(payload, kind: kind, term: term)
   }
 
-  /// Takes entries, all of them or none.
+  /// Queues one entry per payload. If any entry is invalid, none are queued.
   ///
-  /// - Parameters:
-  ///   - payloads: an entry each, in their order.
-  ///   - kind: what all of them are.
-  ///   - term: the term of all of them; nil for the last entry's.
+  /// `term` defaults to the term of the last entry.
   package mutating func append(
     _ payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) throws(LogError) -> AppendReceipt {
@@ -243,20 +241,17 @@ package struct LogEngine: ~Copyable {
     return take(payloads, kind: kind, term: term)
   }
 
-  /// Cuts off every entry behind `index`. What is appended next takes their place in the same write.
+  /// Queues the deletion of all entries after `index`. The next append may share its write.
   package mutating func truncate(after index: LogIndex) throws(LogError) -> Ticket {
     try admitChange()
     try requireCut(after: index)
     return take(truncationAfter: index)
   }
 
-  /// Cuts off every entry behind `index` and takes others in their place, all of it or nothing.
+  /// Queues a truncation after `index` followed by an append. If either is invalid, neither is
+  /// queued.
   ///
-  /// - Parameters:
-  ///   - index: the last entry that stays.
-  ///   - payloads: an entry each, in their order.
-  ///   - kind: what all of them are.
-  ///   - term: the term of all of them; nil for that of the entry at `index`.
+  /// `term` defaults to the term of the entry at `index`.
   package mutating func replace(
     after index: LogIndex, with payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) throws(LogError) -> AppendReceipt {
@@ -270,49 +265,54 @@ package struct LogEngine: ~Copyable {
     return take(payloads, kind: kind, term: term)
   }
 
-  /// Takes a batch as it was encoded elsewhere, where `first` is the next index: its entries from there
-  /// on. The bytes are written as they are.
+  /// Queues an encoded batch, which is written unchanged. Its entries before `first` are skipped.
   ///
-  /// - Throws: `LogError` with `damaged` if the batch is of another group, or is not what its checksums
-  ///   say; nothing was taken then.
+  /// - Throws: `LogError` with `unexpectedIndex` unless `first` is the next index and is in the
+  ///   batch, or `corrupt` if the batch has the wrong group ID or fails verification.
   package mutating func append(_ batch: Batch, from first: LogIndex) throws(LogError) -> Ticket {
     try admitChange()
     let header = batch.header
     guard first == terms.lastIndex + 1, header.indices.contains(first) else {
       throw LogError(
         .unexpectedIndex,
-        "a batch of entries \(header.firstIndex) to \(header.lastIndex) for index \(first), and the "
-          + "log ends at \(terms.lastIndex)")
+        "cannot append batch \(header.firstIndex)-\(header.lastIndex) at index \(first): the log "
+          + "ends at \(terms.lastIndex)")
     }
     guard header.group == group else {
-      throw LogError(.damaged, "a batch of group \(header.group), and this is \(group)")
+      throw LogError(.damaged, "batch has group ID \(header.group), expected \(group)")
     }
-    let ready: EncodedBatch
+    let encoded: EncodedBatch
     do throws(FormatError) {
       try batch.verifyChecksums()
-      ready = try EncodedBatch(batch, from: first)
+      encoded = try EncodedBatch(batch, from: first)
     } catch {
-      throw LogError(.damaged, "a batch for index \(first) is not what was sent: \(error.message)")
+      throw LogError(.damaged, "batch at index \(first) is corrupt: \(error.message)")
     }
     try requireNumbers(
       for: Int(header.lastIndex - first) + 1, behind: terms.lastIndex, terms.lastTerm,
-      term: ready.termRuns[0].term)
+      term: encoded.termRuns[0].term)
     let ticket = ticket()
-    terms.append(ready.termRuns, through: ready.last)
-    queue.append(.ready(ready, ticket))
+    terms.append(encoded.termRuns, through: encoded.last)
+    queue.append(.ready(encoded, ticket))
     markerDeadline = nil
     return ticket
   }
 
-  /// Lets the log begin behind an entry that a snapshot holds. If the log has that very entry, those
-  /// behind it stay; otherwise they are gone. Until that is done no entries are taken.
+  /// Queues a reset that makes the log start after the last entry of a snapshot.
+  ///
+  /// If the log has an entry with this index and term, it keeps the later entries. Otherwise it
+  /// discards all entries (Raft paper, section 7). Appends and truncations are rejected until the
+  /// reset completes.
   package mutating func reset(after index: LogIndex, of term: Term) throws(LogError) -> Ticket {
     try admitChange()
     guard index >= max(firstIndex, compactingThrough) else {
-      throw LogError(.compacted, "beginning behind \(index), and the log begins at \(firstIndex)")
+      throw LogError(
+        .compacted, "cannot reset to compacted index \(index): the log begins at \(firstIndex)")
     }
     guard index < Layout.indexMax, term <= Layout.indexMax else {
-      throw LogError(.outOfRange, "beginning behind \(index), of term \(term)")
+      throw LogError(
+        .outOfRange, "cannot reset to index \(index), term \(term): the limit is \(Layout.indexMax)"
+      )
     }
     let ticket = ticket()
     restarting = ticket
@@ -320,7 +320,7 @@ package struct LogEngine: ~Copyable {
     return ticket
   }
 
-  // MARK: Taking what was checked
+  // MARK: Queueing and validation
 
   private mutating func take(
     _ payload: RawSpan, kind: EntryKind, term: Term
@@ -347,7 +347,7 @@ package struct LogEngine: ~Copyable {
 
   private mutating func take(truncationAfter index: LogIndex) -> Ticket {
     let ticket = ticket()
-    // Also where the log seems to end there already: what made it end there may fail yet.
+    // Queue it even if the log already ends at `index`: an earlier truncation may still fail.
     terms.truncate(after: index)
     queue.append(.truncate(after: index, ticket))
     return ticket
@@ -355,49 +355,56 @@ package struct LogEngine: ~Copyable {
 
   private func requireSizes(_ payloads: [Bytes]) throws(LogError) {
     guard !payloads.isEmpty else {
-      throw LogError(.outOfRange, "an append of no entries: there is no index to return")
+      throw LogError(.outOfRange, "an append must contain at least one entry")
     }
     let limit = options.entryBytesMax
     guard let i = payloads.firstIndex(where: { $0.count > limit }) else { return }
     throw LogError(
       .entryTooLarge,
-      "entry \(i + 1) of \(payloads.count) has \(payloads[i].count) bytes; this log takes up to "
-        + "\(limit)")
+      "entry \(i + 1) of \(payloads.count) is too large: \(payloads[i].count) bytes "
+        + "(limit \(limit) bytes)")
   }
 
+  /// Throws unless `count` entries of `term` may follow the entry at index `last`.
   func requireNumbers(
     for count: Int, behind last: LogIndex, _ lastTerm: Term, term: Term
   ) throws(LogError) {
     guard term >= lastTerm else {
-      throw LogError(.termRegressed, "an entry of term \(term) behind one of term \(lastTerm)")
+      throw LogError(
+        .termRegressed, "term \(term) is lower than the preceding entry's term \(lastTerm)")
     }
     guard term <= Layout.indexMax else {
-      throw LogError(.outOfRange, "term \(term) is more than a log may reach")
+      throw LogError(.outOfRange, "term \(term) exceeds the maximum of \(Layout.indexMax)")
     }
-    let (end, isPast) = last.addingReportingOverflow(LogIndex(count))
-    guard !isPast, end < Layout.indexMax else {
-      throw LogError(.outOfRange, "the log's indices are used up")
+    let (end, overflow) = last.addingReportingOverflow(LogIndex(count))
+    guard !overflow, end < Layout.indexMax else {
+      throw LogError(.outOfRange, "log index would exceed the maximum of \(Layout.indexMax - 1)")
     }
   }
 
   private func requireCut(after index: LogIndex) throws(LogError) {
     guard index >= max(firstIndex - 1, compactingThrough) else {
       throw LogError(
-        .compacted, "truncating after entry \(index), but the log begins at \(firstIndex)")
+        .compacted,
+        "cannot truncate after entry \(index): the log begins at "
+          + "\(max(firstIndex, compactingThrough + 1))")
     }
     guard index <= lastIndex else {
-      throw LogError(.outOfRange, "truncating after entry \(index) of \(lastIndex)")
+      throw LogError(
+        .outOfRange, "cannot truncate after entry \(index): the log ends at \(lastIndex)")
     }
   }
 
   // MARK: Other requests
 
-  /// Forgets every entry up to `index`; files that hold nothing else are deleted.
+  /// Queues the deletion of all entries through `index`, which must be durable.
   package mutating func compact(through index: LogIndex) throws(LogError) -> Ticket {
     try admit()
     guard index <= durableIndex, index <= lastIndex else {
       throw LogError(
-        .outOfRange, "compacting through entry \(index), of which \(durableIndex) are durable")
+        .outOfRange,
+        "cannot compact through entry \(index): the last durable entry is "
+          + "\(min(durableIndex, lastIndex))")
     }
     let ticket = ticket()
     compactingThrough = max(compactingThrough, index)
@@ -405,13 +412,13 @@ package struct LogEngine: ~Copyable {
     return ticket
   }
 
-  /// Stores term and vote, together.
+  /// Queues an atomic write of the term and vote.
   package mutating func save(_ state: HardState) throws(LogError) -> Ticket {
     try admit()
     return enqueue(try hardStateStore.request(state))
   }
 
-  /// Stores that the directory may have lost something that it acknowledged, or that it has it back.
+  /// Queues a write that sets the loss record, or clears it if `lossRecord` is `nil`.
   package mutating func save(mark: LossRecord?) throws(LogError) -> Ticket {
     try admit()
     return enqueue(hardStateStore.request(lossRecord: mark))
@@ -423,7 +430,7 @@ package struct LogEngine: ~Copyable {
     return ticket
   }
 
-  /// Done when everything that was asked before is on the disk, whatever the sync mode.
+  /// Queues a sync of all earlier requests, regardless of the sync mode.
   package mutating func sync() throws(LogError) -> Ticket {
     try admit()
     let ticket = ticket()
@@ -431,11 +438,11 @@ package struct LogEngine: ~Copyable {
     return ticket
   }
 
-  /// Finishes what was asked, syncs, and notes in the manifest that this was a clean stop.
+  /// Queues a final request that syncs the log and records a clean shutdown in the manifest.
   ///
-  /// Closing a log that is being closed is the same request once more.
+  /// Repeated calls return the same ticket.
   package mutating func close() throws(LogError) -> Ticket {
-    if let closing { return closing }
+    if let ticket = closing { return ticket }
     try admit()
     let ticket = ticket()
     closing = ticket
@@ -443,7 +450,7 @@ package struct LogEngine: ~Copyable {
     return ticket
   }
 
-  /// Requests that failed since the last call.
+  /// Returns the requests that have failed since the last call.
   package mutating func takeFailures() -> [FailedRequests] {
     defer { failures = [] }
     return failures
@@ -451,11 +458,9 @@ package struct LogEngine: ~Copyable {
 
   // MARK: Jobs
 
-  /// The next job of a lane, or nil while there is nothing to do or one is out.
+  /// Starts the next job of `lane`. Returns `nil` if no job is ready or the lane is busy.
   ///
-  /// - Parameters:
-  ///   - lane: whose turn it is.
-  ///   - now: a monotonic time, on any scale.
+  /// `now` is a monotonic time with an arbitrary origin.
   package mutating func nextJob(_ lane: Lane, now: Duration) -> DiskJob? {
     defer { checkInvariants() }
     guard poison == nil else { return nil }
@@ -465,7 +470,7 @@ package struct LogEngine: ~Copyable {
     }
   }
 
-  /// True when a lane has something to do, or waits for the other one to have done something.
+  /// Returns whether `lane` has pending work, including work that is blocked on the other lane.
   package func hasWork(_ lane: Lane) -> Bool {
     guard poison == nil else { return false }
     switch lane {
@@ -479,10 +484,11 @@ package struct LogEngine: ~Copyable {
     }
   }
 
-  /// When the writer has something to do even if nobody asks; nil for never.
+  /// The time at which the driver must poll the writer lane for a sync or a sync marker, if any.
   package var deadline: Duration? {
     guard poison == nil, case .idle = writer else { return nil }
-    // A marker is for an idle writer: behind what waits for the background it has no time.
+    // Sync markers are written only when the queue is empty. Reporting their deadline while a
+    // request is blocked on the background lane would make the driver spin.
     switch (syncDeadline, queue.isEmpty ? markerDeadline : nil) {
     case (let a?, let b?): return min(a, b)
     case (let a, let b): return a ?? b
@@ -494,7 +500,7 @@ package struct LogEngine: ~Copyable {
     defer { checkInvariants() }
     if case .busy(let job, let work) = writer, job == id {
       writer = .idle
-      // What the other lane's failure has put in doubt is not believed any more.
+      // Ignore the result if the other lane poisoned the log while this job was running.
       guard poison == nil else { return }
       if let failure { failed(work, failure) } else { finished(work, now: now) }
     } else if case .busy(let job, let work) = background, job == id {
@@ -502,7 +508,7 @@ package struct LogEngine: ~Copyable {
       guard poison == nil else { return }
       if let failure { failed(work, failure) } else { finished(work) }
     } else {
-      preconditionFailure("a job was reported that is not out")
+      preconditionFailure("completed job is not in flight")
     }
   }
 
@@ -511,22 +517,23 @@ package struct LogEngine: ~Copyable {
     return DiskJob(id: JobID(nextJobNumber), steps: steps)
   }
 
-  /// Nothing on the disk is trusted from here on; everybody who waits is told.
+  /// Stops all further disk jobs and fails every pending request with `error`.
   mutating func poison(_ error: LogError) {
     guard poison == nil else { return }
     poison = error
-    // Also those whose job is out, and will not be believed.
+    // This range includes the requests in flight, whose results will be ignored.
     let waiting = writtenTicket < lastTicket ? [writtenTicket + 1...lastTicket] : []
     _ = queue.removeAll()
     failures.append(FailedRequests(tickets: waiting, error: error))
   }
 
   func checkInvariants() {
-    precondition(firstIndex <= durableIndex + 1, "the log begins behind what is durable")
+    precondition(firstIndex <= durableIndex + 1, "first index is past the durable entries")
     watermarks.checkInvariants()
-    // A truncation lowers the last index when it is taken, the written one when it is done.
-    let isSettled = queue.isEmpty && writer.isIdle && erasure == nil && poison == nil
-    precondition(!isSettled || writtenIndex == lastIndex, "written and taken entries differ")
-    precondition(appender.durableOrdinal <= appender.end.ordinal, "durable past the end")
+    // The indices can differ while a request is pending: `lastIndex` changes when an append or
+    // truncation is accepted, and `writtenIndex` when it completes.
+    let isIdle = queue.isEmpty && writer.isIdle && erasure == nil && poison == nil
+    precondition(!isIdle || writtenIndex == lastIndex, "idle log has unwritten changes")
+    precondition(appender.durableOrdinal <= appender.end.ordinal, "unwritten frame is durable")
   }
 }

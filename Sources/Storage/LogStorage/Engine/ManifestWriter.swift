@@ -83,6 +83,8 @@ struct ManifestWriter: ~Copyable {
     next.number = number
     next.checksum = edit.checksum
     next.end += edit.bytes.count
+    // Sync each copy in turn. A crash can then tear at most one, and both contain the edit before
+    // the log relies on it.
     let steps: [DiskStep] = ManifestHeader.names.flatMap { name -> [DiskStep] in
       [.write(name, edit.bytes, at: position.end), .sync(name)]
     }

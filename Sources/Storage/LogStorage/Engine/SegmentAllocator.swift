@@ -109,6 +109,8 @@ struct SegmentAllocator: ~Copyable {
     guard let bytes = requestedBytes else { return nil }
     let name = DirectoryEvidence.Names.spare(nextFileNumber)
     nextFileNumber += 1
+    // This sync only reduces latency. It persists the allocation now, so that the sync at
+    // activation, which appends wait for, has less to do.
     return BackgroundTask(
       work: .spare(PreallocatedSegment(name: name, bytes: bytes)),
       steps: [.create(name, zeros: bytes), .sync(name), .close(name)])

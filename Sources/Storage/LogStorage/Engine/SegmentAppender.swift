@@ -1,35 +1,30 @@
-// SegmentAppender: the active segment as its writer knows it, and the frames that go into it.
-//
-// What must always hold: ordinals, chain and offsets follow each other without a gap; the state moves
-// on only when a write is known to have happened (`commit`), so a failed one leaves no trace.
-
 import LogBuffers
 import LogFormat
 import LogRecovery
 
-/// A batch of a write: where it will lie, and what readers at the tail are given of it.
+/// The location and the tail cache item of one batch in a `FramedWrite`.
 struct WrittenBatch {
   let location: BatchLocation
   let recent: TailCache.Item
 }
 
-/// A frame that is ready to be written, or several that follow each other, and the state once they are.
+/// One or more consecutive frames, encoded and ready to be written.
 struct FramedWrite {
   let bytes: Bytes
   let offset: Int
-  /// Where the segment ends once this is written.
+  /// The end of the segment after this write.
   let end: SegmentEnd
-  /// Oldest first.
+  /// The batches in log order.
   let batches: [WrittenBatch]
-  /// Entries that this write cuts off before it adds its own.
+  /// If set, the write deletes the entries after this index before it adds its own.
   let truncateAfter: LogIndex?
-  /// Zeros that go with it.
+  /// The number of bytes to zero-fill after the frames.
   var trailingZeros = 0
 
-  /// Where its frames begin in the file.
+  /// The file offset of each frame.
   var frames: [Int] { batches.isEmpty ? [offset] : batches.map(\.location.offset) }
 
-  /// One write of several, each of which was framed behind the one before.
+  /// Concatenates consecutive writes into one.
   static func joined(_ writes: [FramedWrite]) -> FramedWrite {
     var bytes = ByteWriter(capacity: writes.reduce(0) { $0 + $1.bytes.count })
     for write in writes { bytes.bytes(write.bytes.span) }
@@ -39,18 +34,25 @@ struct FramedWrite {
   }
 }
 
+/// Tracks the end of the active segment and encodes the frames to append to it.
+///
+/// Encoding a frame does not change the appender. Its state advances only in `commit`, so a failed
+/// write needs no rollback.
+///
+/// Invariant: frames have consecutive ordinals and offsets, and each contains the checksum of its
+/// predecessor.
 struct SegmentAppender {
   private(set) var record: SegmentRecord
   private(set) var end: SegmentEnd
-  /// Every frame up to here was synced.
+  /// The ordinal of the last synced frame.
   private(set) var durableOrdinal: UInt32
   private(set) var batches: [BatchLocation]
-  /// Up to here zeros were sent along, or may have been: the space was written to, and not only reserved.
+  /// The offset up to which the file may already be zero-filled.
   private var zeroedEnd = 0
-  /// CRC32C of the file up to `end`.
+  /// The CRC32C of the file up to `end`.
   private(set) var digest: UInt32
   private let seed: FrameSeed
-  /// Spelled once: each write and each sync names it.
+  /// Cached because every write and sync needs it.
   let fileName: String
   /// Whether a failed write may have left bytes after `end`. No more frames may be written then.
   private(set) var isTainted = false
@@ -61,7 +63,8 @@ struct SegmentAppender {
     record = active.record
     fileName = active.record.fileName
     end = active.end
-    // What an earlier life has sent is not sent again: a torn write shows where something was written before.
+    // Skip the range that an earlier boot may have zero-filled. Zero fill is crash-safe only in
+    // unwritten extents; in initialized blocks, a torn write could leave garbage.
     if end.ordinal > 0 { zeroedEnd = end.offset + EngineOptions.zerosAheadBytesMax }
     durableOrdinal = active.durableOrdinal
     batches = active.batches
@@ -69,7 +72,7 @@ struct SegmentAppender {
     seed = active.record.header(group: group).seed
   }
 
-  /// A segment that was just activated.
+  /// Creates an appender for a new, empty segment.
   init(record: SegmentRecord, group: UID) {
     self.init(
       ActiveSegment(
@@ -83,19 +86,19 @@ struct SegmentAppender {
   }
 
   var isSynced: Bool { durableOrdinal == end.ordinal }
-  /// True while the log has no entry in it.
+  /// Whether the segment contains no live entries.
   var isEmpty: Bool { end.index == record.previousIndex }
 
   mutating func markTainted() { isTainted = true }
   mutating func markCorrupt() { isCorrupt = true }
 
-  /// Room for batches: the marker that vouches for the last one has to fit behind them.
+  /// The space available for a batch, leaving enough for a sync marker and the footer.
   var bytesFree: Int { bytesFreeForMarker - Layout.page }
 
-  /// Room for frames: the footer has to fit behind them.
+  /// The space available for a sync marker, leaving enough for the footer.
   var bytesFreeForMarker: Int { bytesFree(behind: end, batches: batches.count) }
 
-  /// Room for one more batch behind those that are about to be written.
+  /// Returns the space available for another batch after the uncommitted `writes`.
   func bytesFree(behind writes: [FramedWrite]) -> Int {
     bytesFree(behind: writes.last?.end ?? end, batches: batches.count + writes.count) - Layout.page
   }
@@ -105,7 +108,7 @@ struct SegmentAppender {
       - SegmentFooter.size(termRuns: end.termRuns.count + 2, batches: batches + 1)
   }
 
-  /// Frames a batch.
+  /// Encodes a frame for all entries of `batch`.
   func frame(
     _ batch: consuming FramedBatch, truncateAfter: LogIndex?, manifestEdit: UInt64
   ) -> FramedWrite {
@@ -113,9 +116,9 @@ struct SegmentAppender {
     return frame(batch, from: first, truncateAfter: truncateAfter, manifestEdit: manifestEdit)
   }
 
-  /// Frames what the log takes of a batch: its entries from `first` on.
+  /// Encodes a frame for `batch` that skips the entries before `first`.
   ///
-  /// - Parameter previous: what is written in front of it, in the same write; nil for nothing.
+  /// If several frames share one write, `previous` is the preceding, uncommitted frame.
   func frame(
     _ batch: consuming FramedBatch, from first: LogIndex, truncateAfter: LogIndex?,
     manifestEdit: UInt64, behind previous: FramedWrite? = nil
@@ -127,7 +130,7 @@ struct SegmentAppender {
     let written = batch.framed(frame, seed: seed)
     var next = end.advanced(by: written.bytes, written.frame)
     if let truncateAfter { next.termRuns.removeAll { $0.firstIndex > truncateAfter } }
-    // A run that goes on is no new run; hardly ever is there one.
+    // Most batches continue the current term run, which leaves the array unchanged.
     let isContinued = next.termRuns.last?.term == runs[0].term
     if !isContinued || runs.count > 1 {
       next.termRuns += runs.dropFirst(isContinued ? 1 : 0)
@@ -146,7 +149,7 @@ struct SegmentAppender {
       ], truncateAfter: truncateAfter)
   }
 
-  /// Frames a truncation that no batch follows.
+  /// Encodes a truncation frame without a batch.
   func frameTruncation(after index: LogIndex, manifestEdit: UInt64) -> FramedWrite {
     let frame = nextFrame(
       .truncation, behind: end, truncateAfter: index, manifestEdit: manifestEdit)
@@ -159,7 +162,7 @@ struct SegmentAppender {
       bytes: written.bytes, offset: end.offset, end: next, batches: [], truncateAfter: index)
   }
 
-  /// Frames a marker, which vouches for what was synced.
+  /// Encodes a sync marker, which records that the frames through `durableOrdinal` are durable.
   func frameMarker(manifestEdit: UInt64) -> FramedWrite {
     let frame = nextFrame(.marker, behind: end, truncateAfter: nil, manifestEdit: manifestEdit)
     let written = frame.encoded(seed: seed)
@@ -168,13 +171,15 @@ struct SegmentAppender {
       end: end.advanced(by: written.bytes, written.frame), batches: [], truncateAfter: nil)
   }
 
-  /// Zeros that are worth their time with a write: none where there are some, and none behind a large one.
+  /// Returns the number of bytes to zero-fill after `write`.
+  ///
+  /// Only a small, synced write that extends past the zero-filled range gets any.
   func zeros(behind write: FramedWrite, _ options: EngineOptions) -> Int {
     guard options.syncMode == .always, write.bytes.count < options.bulkWriteBytes,
       write.end.offset > zeroedEnd
     else { return 0 }
-    let room = (record.capacity - write.end.offset) / Layout.page * Layout.page
-    return min(Layout.pages(options.zerosAheadBytes), room)
+    let available = (record.capacity - write.end.offset) / Layout.page * Layout.page
+    return min(Layout.pages(options.zerosAheadBytes), available)
   }
 
   private func nextFrame(
@@ -185,9 +190,9 @@ struct SegmentAppender {
       manifestEdit: manifestEdit, previousChecksum: end.checksum, truncateAfter: truncateAfter)
   }
 
-  /// The write happened.
+  /// Advances the end of the segment after `write` has succeeded.
   mutating func commit(_ write: FramedWrite) {
-    precondition(write.offset == end.offset, "a frame that is not the next one")
+    precondition(write.offset == end.offset, "write does not start at the end of the segment")
     if let index = write.truncateAfter {
       while let last = batches.last, last.lastIndex > index {
         if last.firstIndex > index {
@@ -203,7 +208,7 @@ struct SegmentAppender {
     if write.trailingZeros > 0 { zeroedEnd = end.offset + write.trailingZeros }
   }
 
-  /// What seals this segment at its present end.
+  /// The footer that seals the segment at its current end.
   var footer: SegmentFooter {
     SegmentFooter(
       offset: end.offset, lastOrdinal: end.ordinal, lastChecksum: end.checksum,
@@ -211,15 +216,15 @@ struct SegmentAppender {
       batches: batches)
   }
 
-  /// Everything that was written when the sync began is durable.
+  /// Records that the frames through `ordinal` are durable.
   mutating func commitSync(through ordinal: UInt32) {
-    precondition(ordinal <= end.ordinal, "durable past the end")
+    precondition(ordinal <= end.ordinal, "synced ordinal is past the last frame")
     durableOrdinal = max(durableOrdinal, ordinal)
   }
 }
 
 extension SegmentEnd {
-  /// The end once a frame was written there.
+  /// Returns the end of the segment after appending `frame`, whose encoding is `bytes`.
   fileprivate func advanced(by bytes: Bytes, _ frame: Frame) -> SegmentEnd {
     var next = self
     next.ordinal = frame.ordinal

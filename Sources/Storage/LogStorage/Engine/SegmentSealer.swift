@@ -47,6 +47,8 @@ struct SegmentSealer: ~Copyable {
     let name = segment.record.fileName
     let footer = segment.footer.encoded(header: segment.record.header(group: group))
     let size = segment.footer.offset + footer.count
+    // The first sync makes the footer durable before the file is trimmed. The second makes the new
+    // size durable before the manifest records it.
     return BackgroundTask(
       work: .seal(segment.record.uid, SegmentSeal(size: size, digest: segment.footer.digest)),
       steps: [

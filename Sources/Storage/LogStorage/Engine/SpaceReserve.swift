@@ -38,6 +38,7 @@ struct SpaceReserve: ~Copyable {
 
   // MARK: Creation
 
+  /// Creates the file, and syncs it and the directory so that it is available to crash recovery.
   var creationTask: BackgroundTask {
     let name = Self.fileName
     return BackgroundTask(
@@ -61,6 +62,8 @@ struct SpaceReserve: ~Copyable {
   mutating func requestRelease() { state = .releasing }
 
   /// The steps that delete the reserve and the partial manifest that ran out of space.
+  ///
+  /// A journaling file system may not reuse the freed blocks until the directory is synced.
   var releaseSteps: [DiskStep] {
     [.remove(Self.fileName), .remove(ManifestHeader.temporaryName), .syncDirectory(nil)]
   }

@@ -1,13 +1,14 @@
-// TruncationHistory: how far the log was cut back since somebody looked.
-//
-// What must always hold: the count rises when a truncation is done, in the same step in which its
-// entries stop being readable; the lowest index that is told is never above the true one.
-
 package import LogFormat
 import LogRecovery
 import Synchronization
 
-/// Shared by the engine, which notes, and by readers, who ask for the count without the log's lock.
+/// Lets a reader find out how far the log has been truncated since the reader last checked.
+///
+/// The engine records truncations. Readers can query them without holding the driver's mutex.
+///
+/// Invariants:
+/// - `count` increases in the same engine step that makes the truncated entries unreadable.
+/// - The reported index may be lower than the actual truncation point, but is never higher.
 package final class TruncationHistory: Sendable {
   private struct Truncation {
     let number: Int
@@ -15,38 +16,41 @@ package final class TruncationHistory: Sendable {
   }
 
   private let number = Atomic<Int>(0)
-  /// Those that no later one reached below: numbers and indices both rise.
+  /// The truncations not superseded by a later, deeper one. Numbers and indices both increase.
   private let lows = Mutex<[Truncation]>([])
   private static let lowsMax = 64
 
   package init() {}
 
-  /// Truncations that were done.
+  /// The number of completed truncations.
   package var count: Int { number.load(ordering: .acquiring) }
 
-  /// Takes in one that is done, and that kept `lastIndex`.
+  /// Records a completed truncation that removed the entries after `lastIndex`.
   package func note(after lastIndex: LogIndex) {
-    lows.withLock { lows in
+    lows.withLock { truncations in
       let next = number.load(ordering: .relaxed) + 1
-      while let last = lows.last, last.lastIndex >= lastIndex { lows.removeLast() }
-      lows.append(Truncation(number: next, lastIndex: lastIndex))
-      if lows.count > Self.lowsMax {
-        // Of the two oldest, whoever has seen the first one is told of it again.
-        lows[1] = Truncation(number: lows[1].number, lastIndex: lows[0].lastIndex)
-        lows.removeFirst()
+      while let last = truncations.last, last.lastIndex >= lastIndex { truncations.removeLast() }
+      truncations.append(Truncation(number: next, lastIndex: lastIndex))
+      if truncations.count > Self.lowsMax {
+        // Merge the two oldest records and keep the lower index. A reader that has seen only the
+        // first will rewind further than necessary.
+        truncations[1] = Truncation(number: truncations[1].number, lastIndex: truncations[0].lastIndex)
+        truncations.removeFirst()
       }
       number.store(next, ordering: .releasing)
     }
   }
 
-  /// The last entry that every truncation kept since there were `count`, and how many there are now;
-  /// nil if there was none.
+  /// Returns the lowest truncation point after the first `count` truncations, with the current
+  /// count.
+  ///
+  /// Returns `nil` if there have been no further truncations.
   package func lowest(since count: Int) -> (lastIndex: LogIndex, count: Int)? {
     guard self.count != count else { return nil }
-    return lows.withLock { lows in
-      let i = lows.partitioningIndex { $0.number > count }
-      guard i < lows.count else { return nil }
-      return (lows[i].lastIndex, number.load(ordering: .relaxed))
+    return lows.withLock { truncations in
+      let i = truncations.partitioningIndex { $0.number > count }
+      guard i < truncations.count else { return nil }
+      return (truncations[i].lastIndex, number.load(ordering: .relaxed))
     }
   }
 }

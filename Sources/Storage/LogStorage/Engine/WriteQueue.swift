@@ -1,25 +1,22 @@
-// WriteQueue: what was asked of the log and is not on its way to the disk yet, in order.
-//
-// What must always hold: requests leave in the order in which they came; appends next to each other
-// share a batch until it is full, and nothing else lies between the entries of a batch.
-
 import DequeModule
 import LogBuffers
 import LogFormat
 
-/// Names a request; tickets grow by one with each.
+/// The sequence number of a storage request. Tickets start at 1 each time the log is opened.
 package typealias Ticket = UInt64
 
-/// A batch that is being filled. A class, because an array cannot hold what cannot be copied.
+/// A queued batch that can still accept entries.
+///
+/// This is a class because the queue cannot store the noncopyable `BatchBuilder` directly.
 final class PendingBatch {
   private var builder: BatchBuilder?
   let firstTicket: Ticket
   private(set) var lastTicket: Ticket
   let firstIndex: LogIndex
   private(set) var nextIndex: LogIndex
-  /// Payload bytes.
+  /// The total uncompressed size of the payloads.
   private(set) var rawBytes: Int
-  /// Bytes that the batch takes in a segment if it is not compressed, in the footer too.
+  /// The segment space that the batch needs without compression, including its share of the footer.
   private(set) var segmentBytes: Int
 
   init(builder: consuming BatchBuilder, ticket: Ticket) {
@@ -32,10 +29,10 @@ final class PendingBatch {
     lastTicket = ticket
   }
 
-  /// What it counts for among the bytes that wait.
+  /// The size that counts toward `EngineOptions.pendingBytesMax`.
   var pendingBytes: Int { rawBytes + Int(nextIndex - firstIndex) * Layout.tableRow }
 
-  /// Adds an entry, unless the batch has no room for it.
+  /// Adds an entry if it fits, and returns whether it was added.
   func append(
     _ payload: RawSpan, kind: EntryKind, term: Term, ticket: Ticket, limit: Int
   ) -> Bool {
@@ -52,21 +49,21 @@ final class PendingBatch {
     return fits
   }
 
-  /// Closes the batch; nothing can be added afterwards.
+  /// Encodes the batch. No entries can be added afterward.
   func finish(_ compression: Compression) -> FramedBatch {
     guard let open = builder.take() else { preconditionFailure("a batch was finished twice") }
     return open.finish(compression)
   }
 }
 
-/// A batch that somebody else has encoded, of which the log takes the entries from `first` on.
+/// A batch that arrives already encoded. Only its entries from `first` onward are appended.
 struct EncodedBatch {
   let batch: Batch
   let first: LogIndex
-  /// The terms of the entries that are taken.
+  /// The terms of the appended entries.
   let termRuns: TermRuns
 
-  /// - Throws: `FormatError` if the batch's table does not hold what its header says.
+  /// - Throws: `FormatError` if the batch's entry table is inconsistent with its header.
   init(_ batch: Batch, from first: LogIndex) throws(FormatError) {
     self.batch = batch
     self.first = first
@@ -74,30 +71,30 @@ struct EncodedBatch {
   }
 
   var last: LogIndex { batch.header.lastIndex }
-  /// Entries at its front that are not taken.
+  /// The number of leading entries that are not appended.
   var skip: Int { Int(first - batch.header.firstIndex) }
-  /// What it counts for among the bytes that wait.
+  /// The size that counts toward `EngineOptions.pendingBytesMax`.
   var pendingBytes: Int { batch.bytes.count }
-  /// Bytes that it takes in a segment, in the footer too.
+  /// The segment space that the batch needs, including its share of the footer.
   var segmentBytes: Int {
     Layout.pages(Layout.frame + batch.bytes.count)
       + Layout.pages(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
   }
 
-  /// The batch with room for a frame in front of it.
+  /// Returns the batch in a buffer that has leading space for the frame header.
   func framed() -> FramedBatch { FramedBatch(adopting: batch, termRuns) }
 }
 
-/// A request that waits for the writer.
+/// A request that is queued for the writer lane.
 enum PendingWrite {
   case batch(PendingBatch)
   indirect case ready(EncodedBatch, Ticket)
   case truncate(after: LogIndex, Ticket)
   indirect case hardState(HardStateStore.Contents, Ticket)
   case compact(through: LogIndex, Ticket)
-  /// The log begins behind this entry, which a snapshot holds.
+  /// Makes the log start after the last entry of a snapshot.
   indirect case restart(after: LogIndex, of: Term, Ticket)
-  /// Entries in a segment that another member has made.
+  /// Appends a segment received from another node.
   indirect case adopt(VerifiedSegment, Ticket)
   case sync(Ticket)
   case close(Ticket)
@@ -112,7 +109,7 @@ enum PendingWrite {
     }
   }
 
-  /// True for what fails when the disk is full; the rest needs no new space.
+  /// Whether the request needs new disk space, and therefore fails when the disk is full.
   var needsSpace: Bool {
     switch self {
     case .batch, .ready, .truncate, .restart, .adopt: true
@@ -120,7 +117,7 @@ enum PendingWrite {
     }
   }
 
-  /// Bytes that it takes in a segment if it brings entries; nil if it brings none.
+  /// The segment space that the request's batch needs, or `nil` if it has no batch.
   var batchBytes: Int? {
     switch self {
     case .batch(let batch): batch.segmentBytes
@@ -129,7 +126,7 @@ enum PendingWrite {
     }
   }
 
-  /// What it counts for among the bytes that wait.
+  /// The size that counts toward `EngineOptions.pendingBytesMax`.
   fileprivate var pendingBytes: Int {
     switch self {
     case .batch(let batch): batch.pendingBytes
@@ -139,19 +136,22 @@ enum PendingWrite {
   }
 }
 
+/// The FIFO queue of requests for the writer lane.
+///
+/// Consecutive appends share a batch until it is full. Any other request ends the batch, so
+/// batching never reorders requests.
 struct WriteQueue {
   private var items = Deque<PendingWrite>()
-  /// Bytes that wait: payloads, and their rows in the tables of their batches.
+  /// The total size of the queued payloads and their entry table rows.
   private(set) var pendingBytes = 0
-  /// Payload bytes that are about to come in one go.
+  /// The payload bytes that the current multi-entry append has yet to add.
   private var expectedBytes = 0
 
   var isEmpty: Bool { items.isEmpty }
   var first: PendingWrite? { items.first }
-  /// The item behind the first.
   var second: PendingWrite? { items.count > 1 ? items[1] : nil }
 
-  /// The highest index that a waiting compaction removes.
+  /// The highest index that a queued compaction removes.
   var compactsThrough: LogIndex? {
     items.compactMap { if case .compact(let index, _) = $0 { index } else { nil } }.max()
   }
@@ -161,10 +161,10 @@ struct WriteQueue {
     items.append(item)
   }
 
-  /// Says how much is about to be added, so that the next batch is made with room for it.
+  /// Announces the total size of upcoming payloads, so that new batches reserve enough capacity.
   mutating func expect(bytes: Int) { expectedBytes = bytes }
 
-  /// Adds an entry to the last batch, or begins a new one.
+  /// Adds an entry to the last batch, or starts a new batch.
   mutating func append(
     _ payload: RawSpan, kind: EntryKind, term: Term, index: LogIndex, group: UID, ticket: Ticket,
     limit: Int
@@ -183,9 +183,10 @@ struct WriteQueue {
     items.append(.batch(PendingBatch(builder: builder, ticket: ticket)))
   }
 
-  /// Room for payloads with what belongs to them; a batch of very small entries grows beyond it.
-  private static func capacity(for payloads: Int) -> Int {
-    Layout.pages(Layout.frame + Layout.bodyHeader + Layout.tableRow + payloads + payloads / 64)
+  /// Estimates the buffer size of a batch, including metadata. Many tiny entries can exceed the
+  /// estimate.
+  private static func capacity(for payloadBytes: Int) -> Int {
+    Layout.pages(Layout.frame + Layout.bodyHeader + Layout.tableRow + payloadBytes + payloadBytes / 64)
   }
 
   mutating func removeFirst() -> PendingWrite {
@@ -194,7 +195,7 @@ struct WriteQueue {
     return item
   }
 
-  /// Takes out everything that needs space and returns its tickets.
+  /// Removes the requests that need disk space and returns their tickets.
   mutating func removeAllNeedingSpace() -> [ClosedRange<Ticket>] {
     let failed = items.filter(\.needsSpace).map(\.tickets)
     items.removeAll(where: \.needsSpace)
@@ -202,7 +203,7 @@ struct WriteQueue {
     return failed
   }
 
-  /// Takes out everything and returns its tickets.
+  /// Removes all requests and returns their tickets.
   mutating func removeAll() -> [ClosedRange<Ticket>] {
     let failed = items.map(\.tickets)
     items = []

@@ -1,9 +1,7 @@
-// WriterWork: what a job of the writer lane is for.
-
 import LogFormat
 import LogIO
 
-/// What the writer is doing.
+/// The state of the writer lane.
 enum WriterState {
   case idle
   case busy(JobID, WriterWork)
@@ -12,36 +10,40 @@ enum WriterState {
   var isIdle: Bool { if case .idle = self { true } else { false } }
 }
 
-/// What a job of the writer is for, and what follows when it is done. Behind a reference: what the writer is doing is
-/// looked at with every request.
+/// The purpose of a writer job, which determines how the engine handles its result.
+///
+/// The enum is `indirect` to keep `WriterState` small, because every request reads that state.
 indirect enum WriterWork {
-  /// A batch or truncation, and batches behind it; `syncs` when the job makes them durable as well.
+  /// Writes batches or a truncation, after which the log ends at `index`.
   case frame(FramedWrite, tickets: ClosedRange<Ticket>, index: LogIndex, syncs: Bool)
+  /// Writes and syncs a sync marker.
   case marker(FramedWrite)
-  /// What a failed write may have left of a batch is taken away, before anybody is told that the
-  /// batch failed: a batch that failed never comes back.
+  /// Erases a failed write before the failure is reported, so that its entries cannot reappear.
   case erase(tickets: ClosedRange<Ticket>, LogError)
-  /// Everything up to the ordinal becomes durable.
+  /// Syncs the frames through `ordinal`.
   case sync(ordinal: UInt32, ticket: Ticket?)
-  /// The log goes on in a new segment, for what waits at the head of the queue.
+  /// Ends the active segment and activates a new one.
   case roll(SegmentRecord, ManifestUpdate)
-  /// The log begins anew, in a new segment.
+  /// Replaces all segments with an empty segment that starts after a snapshot.
   case restart(SegmentRecord, ManifestUpdate, Ticket)
-  /// The log goes on behind a segment that another member has made.
+  /// Adds a segment received from another node, followed by a new active segment.
   case adopt(SegmentRecord, ManifestUpdate, Ticket)
-  /// A truncation to below the active segment, which goes on in a new one.
+  /// Truncates to an index before the active segment and activates a new segment.
   case cut(SegmentRecord, ManifestUpdate, after: LogIndex, Ticket)
-  /// Seals and removals are noted, and which damaged segment another one takes the place of.
+  /// Records pending manifest changes. The UID identifies a corrupt segment that is being replaced.
   case note(ManifestUpdate, UID?)
+  /// Advances the first index and drops the segments before it.
   case compact(ManifestUpdate, through: LogIndex, Ticket)
+  /// Writes both vote files.
   case hardState(HardStateStore.Contents, Ticket)
+  /// Records a clean shutdown.
   case close(ManifestUpdate, Ticket)
-  /// The reserve is given up for something that must not fail.
+  /// Deletes the reserve so that a manifest rewrite can finish.
   case release
 }
 
 extension WriterWork {
-  /// The segment that a roll or a cut makes out of a spare.
+  /// The segment that this work activates, if any.
   var newSegment: SegmentRecord? {
     switch self {
     case .roll(let record, _), .cut(let record, _, _, _), .restart(let record, _, _),
@@ -51,7 +53,7 @@ extension WriterWork {
     }
   }
 
-  /// The edit that this work makes.
+  /// The manifest edit that this work writes, if any.
   var update: ManifestUpdate? {
     switch self {
     case .roll(_, let update), .cut(_, let update, _, _), .restart(_, let update, _),

@@ -1,27 +1,27 @@
-// BatchIndex: where the batches of the segment lie that was read last. Whoever reads a log piece by piece would look for them
-// each time: in its footer, or in all of its frames where a crash left it none.
-//
-// What must always hold: it is asked about the same segment, as the manifest has it, or it knows nothing.
-
 import LogFormat
 import LogRecovery
 import Synchronization
 
+/// Caches the batch index of the most recently read segment.
+///
+/// Without it, each sequential read would reload the footer, or scan every frame if a crash left
+/// the segment without a footer. The key is the entire manifest record, so any change to the record
+/// invalidates the cache.
 package final class BatchIndex: Sendable {
   private let known = Mutex<(record: SegmentRecord, batches: [BatchLocation])?>(nil)
 
   package init() {}
 
-  /// - Parameter find: looks for them, in the file.
+  /// Returns the batch index of `record`, calling `load` on a cache miss.
   func batches(
-    of record: SegmentRecord, _ find: () throws -> [BatchLocation]
+    of record: SegmentRecord, _ load: () throws -> [BatchLocation]
   ) rethrows -> [BatchLocation] {
-    if let known = known.withLock({ $0 }), known.record == record { return known.batches }
-    let batches = try find()
+    if let entry = known.withLock({ $0 }), entry.record == record { return entry.batches }
+    let batches = try load()
     known.withLock { $0 = (record, batches) }
     return batches
   }
 
-  /// Takes no memory any more: nobody reads on.
+  /// Empties the cache and frees its memory.
   package func forget() { known.withLock { $0 = nil } }
 }

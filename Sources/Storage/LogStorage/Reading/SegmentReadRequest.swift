@@ -1,15 +1,9 @@
-// SegmentReadRequest: where batches lie on the disk, as a value that can be read elsewhere: beside the engine,
-// while that goes on.
-//
-// What must always hold: what is read is what the log held when the place was looked up; a file that is
-// gone by then is reported as compacted, never as damage.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 import LogRecovery
 
-/// A batch as it lies on the disk, and the part of it that the log holds.
+/// An encoded batch and the range of its entries that are in use.
 package struct StoredBatch: Sendable {
   package var batch: Batch
   package var indices: ClosedRange<LogIndex>
@@ -20,16 +14,20 @@ package struct StoredBatch: Sendable {
   }
 }
 
-/// The batches of one segment, from the one with an entry on.
+/// Describes a read of consecutive batches from one segment.
+///
+/// Another thread can execute the request while the engine continues. It returns the entries that
+/// the log contained when the request was created. If the file has been deleted since then, the
+/// read reports compaction instead of corruption.
 package struct SegmentReadRequest: Sendable {
   private let record: SegmentRecord
   private let header: SegmentHeader
-  /// Nil where the footer says it.
+  /// The batch locations, or `nil` if they must be loaded from the file.
   private let batches: [BatchLocation]?
   private let first: LogIndex
   private var last: LogIndex
 
-  /// Batches whose places are taken over at a time.
+  /// The maximum number of batch locations to copy from the engine.
   private static let locationsMax = 1024
 
   init(
@@ -44,83 +42,88 @@ package struct SegmentReadRequest: Sendable {
     self.last = last
   }
 
-  /// The same, up to an entry: what lies behind that is not meant.
+  /// Returns a copy of the request that reads no further than `index`.
   package func ending(at index: LogIndex) -> SegmentReadRequest {
-    var place = self
-    place.last = min(last, index)
-    return place
+    var request = self
+    request.last = min(last, index)
+    return request
   }
 
-  /// Reads batches from the first entry on, one at least, and more while they fit into `bytesMax`.
+  /// Reads and verifies batches, starting with the batch that contains the first requested entry.
   ///
   /// - Parameters:
-  ///   - bytesMax: the size of a piece.
-  ///   - directory: where the log is.
-  ///   - index: of whoever reads one piece after the other.
-  /// - Throws: `LogError`: `compacted` if the file is gone.
+  ///   - bytesMax: The maximum total encoded size. The first batch is returned even if it is
+  ///     larger.
+  ///   - directory: The log's directory.
+  ///   - cache: A cache to share between sequential reads.
+  /// - Throws: `LogError` with `compacted` if the file no longer exists, or with `corrupt` or
+  ///   `storage` if the first batch cannot be read.
   package func read(
-    bytesMax: Int, in directory: any StorageDirectory, _ index: BatchIndex = BatchIndex()
+    bytesMax: Int, in directory: any StorageDirectory, _ cache: BatchIndex = BatchIndex()
   ) throws(LogError) -> [StoredBatch] {
     do {
-      return try read(bytesMax, directory.open(record.fileName, .read), directory.path, index)
+      return try read(bytesMax, directory.open(record.fileName, .read), directory.path, cache)
     } catch let error as RecoveryError {
-      // It may have been read wrong, and is looked for again.
-      index.forget()
+      // The cached index may come from a faulty read, so reload it next time.
+      cache.forget()
       throw LogError(error)
     } catch let error as StorageError {
       guard error.isNotFound else { throw LogError(error) }
-      throw LogError(.compacted, "entry \(first) was compacted away while it was looked for")
+      throw LogError(.compacted, "entry \(first) was compacted during the read")
     } catch {
-      preconditionFailure("an error of another kind: \(error)")
+      preconditionFailure("unexpected error type: \(error)")
     }
   }
 
   private func read(
-    _ bytesMax: Int, _ file: any StorageFile, _ path: String, _ index: BatchIndex
+    _ bytesMax: Int, _ file: any StorageFile, _ path: String, _ cache: BatchIndex
   ) throws -> [StoredBatch] {
     let batches =
       try batches
-      ?? index.batches(of: record) {
+      ?? cache.batches(of: record) {
         try SegmentIndex.load(record, header: header, from: file).complete()
       }
     var reader = try BatchReader(
       file, header: header, path: "\(path)/\(record.fileName)",
       windowBytes: min(1 << 20, max(64 << 10, bytesMax)))
-    var found: [StoredBatch] = []
+    var result: [StoredBatch] = []
     do {
       let start = batches.partitioningIndex { $0.lastIndex >= first }
-      try read(batches[start...], bytesMax, &reader, &found)
+      try read(batches[start...], bytesMax, &reader, &result)
     } catch {
-      // Whoever comes back for what is damaged is told of it.
-      if found.isEmpty { throw error }
+      // Return the batches read so far. The next read starts at the bad batch and gets the error.
+      if result.isEmpty { throw error }
     }
-    guard found.first?.indices.lowerBound == first else {
-      throw RecoveryError(.damaged, "\(path)/\(record.fileName) holds no entry \(first)")
+    guard result.first?.indices.lowerBound == first else {
+      throw RecoveryError(.damaged, "entry \(first) is missing from \(path)/\(record.fileName)")
     }
-    return found
+    return result
   }
 
   private func read(
     _ batches: ArraySlice<BatchLocation>, _ bytesMax: Int, _ reader: inout BatchReader,
-    _ found: inout [StoredBatch]
+    _ result: inout [StoredBatch]
   ) throws {
     var bytes = 0
     var next = first
     for location in batches where location.firstIndex <= last {
-      // Batches that were found frame by frame lack those that are damaged: whoever asks for these is told.
+      // An index built by scanning omits corrupt batches. Stop at the gap; the next read reports
+      // it.
       guard location.firstIndex <= next else { break }
       let batch = try reader.whole(at: location)
       bytes += batch.bytes.count
-      if bytes > bytesMax, !found.isEmpty { break }
+      if bytes > bytesMax, !result.isEmpty { break }
       let indices = max(first, location.firstIndex)...min(last, location.lastIndex)
-      found.append(StoredBatch(batch, indices))
+      result.append(StoredBatch(batch, indices))
       next = indices.upperBound + 1
     }
   }
 }
 
 extension LogEngine {
-  /// Where an entry lies, and those behind it in the same file; nil if it is not written, or compacted.
+  /// Returns a request that reads from `index` toward the end of its segment.
+  ///
+  /// Returns `nil` if the entry is compacted or not written yet.
   package func place(of index: LogIndex) -> SegmentReadRequest? {
     guard index >= manifest.firstIndex, index <= writtenIndex else { return nil }
     let segments = manifest.segments

@@ -1,41 +1,43 @@
-// SegmentedLogReader: reads entries of an open log, beside its writer.
-//
-// What must always hold: only what is written is read; what one call returns was the log at one
-// moment, however many rounds it took and whatever was truncated between them; a file that compaction
-// deletes in the meantime is either read to the end or reported as compacted, never as damage.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
 import Synchronization
 
+/// Reads entries from an open log, concurrently with the writer.
+///
+/// Invariants:
+/// - Only written entries are returned.
+/// - Each result reflects one state of the log, even if the log is truncated during the read.
+/// - A file that compaction deletes during a read is either read successfully or reported as
+///   compacted, never as corrupt.
 final class SegmentedLogReader: Sendable {
   private let core: LogDriver
-  /// Batch indexes of sealed segments, the most recently used last.
+  /// A FIFO cache of the batch indexes loaded from segment files.
   private let indexes = Mutex<[(uid: UID, batches: [BatchLocation])]>([])
   private static let indexesMax = 8
 
   private let history: TruncationHistory
 
-  init(_ core: LogDriver) {
-    self.core = core
-    history = core.state.withLock { $0.engine.truncationHistory }
+  init(_ driver: LogDriver) {
+    self.core = driver
+    history = driver.state.withLock { $0.engine.truncationHistory }
   }
 
-  /// Where a run of entries lies.
+  /// The location of consecutive entries within one segment.
   private struct Place {
     let record: SegmentRecord
     let header: SegmentHeader
-    /// Nil when the footer says it; else the first few from the entry that is wanted on.
+    /// The batches from the first requested entry onward, or `nil` if the index must be loaded from
+    /// the file.
     let batches: [BatchLocation]?
-    /// The last entry that `batches`, or the footer, tell the place of.
+    /// The index of the last entry that this location covers.
     let last: LogIndex
   }
 
-  /// Batches whose places are taken over at a time, while the log is locked.
+  /// The maximum number of batch locations to copy while holding the driver's mutex.
   private static let locationsMax = 1024
-  /// A file that is gone may be looked for elsewhere so often.
+  /// The maximum number of attempts at a read whose file is deleted concurrently.
   private static let attemptsMax = 4
 
   func read(
@@ -44,46 +46,46 @@ final class SegmentedLogReader: Sendable {
     var entries: [Entry] = []
     var bytes = 0
     var next = first
-    // Those that `entries` knows of.
+    // The number of truncations that `entries` accounts for.
     var truncations = core.state.withLock { _ in history.count }
     repeat {
-      var round: (entries: [Entry], isLast: Bool) = ([], false)
+      var chunk: (entries: [Entry], isLast: Bool) = ([], false)
       do throws(LogError) {
-        round = try readRound(
+        chunk = try readRound(
           next...max(next, last), bytesLeft: bytesMax - bytes, atLeastOne: entries.isEmpty)
       } catch {
-        // What was to be read may have been taken back.
+        // Retry if a concurrent truncation may have caused the error.
         guard history.count != truncations else { throw error }
       }
-      entries += round.entries
-      bytes += round.entries.reduce(0) { $0 + $1.payload.count }
-      if let (kept, count) = core.state.withLock({ _ in history.lowest(since: truncations) }) {
+      entries += chunk.entries
+      bytes += chunk.entries.reduce(0) { $0 + $1.payload.count }
+      if let (lastRetained, count) = core.state.withLock({ _ in history.lowest(since: truncations) }) {
         truncations = count
-        if let end = entries.firstIndex(where: { $0.index > kept }) {
+        if let end = entries.firstIndex(where: { $0.index > lastRetained }) {
           entries.removeSubrange(end...)
           bytes = entries.reduce(0) { $0 + $1.payload.count }
-          round.isLast = false
+          chunk.isLast = false
         }
       }
       next = first + LogIndex(entries.count)
-      if round.isLast { break }
+      if chunk.isLast { break }
     } while entries.isEmpty || (next <= last && bytes < bytesMax && isWritten(next))
     return entries
   }
 
-  /// The next entries, from one place, and whether no more fit behind them.
+  /// Reads entries from the tail cache or from one segment. `isLast` means that the byte limit was
+  /// reached.
   private func readRound(
     _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
   ) throws(LogError) -> (entries: [Entry], isLast: Bool) {
-    if let recent = try recentEntries(range, bytesLeft: bytesLeft, atLeastOne: atLeastOne) {
-      return recent
+    if let cached = try recentEntries(range, bytesLeft: bytesLeft, atLeastOne: atLeastOne) {
+      return cached
     }
     let (read, end) = try readFile(range, bytesLeft: bytesLeft, atLeastOne: atLeastOne)
     return (read, (read.last?.index ?? 0) < end)
   }
 
-  /// Entries from memory, and whether the next one does not fit; nil if these are not among the last
-  /// that were written.
+  /// Reads entries from the tail cache, or returns `nil` if the first entry is not cached.
   private func recentEntries(
     _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
   ) throws(LogError) -> (entries: [Entry], isLast: Bool)? {
@@ -97,15 +99,16 @@ final class SegmentedLogReader: Sendable {
     var entries: [Entry] = []
     var bytes = 0
     for item in batches {
-      let part = max(range.lowerBound, item.first)...min(range.upperBound, item.last)
+      let indices = max(range.lowerBound, item.first)...min(range.upperBound, item.last)
       do throws(FormatError) {
-        for entry in try Batch(item.body).entries(in: part) {
+        for entry in try Batch(item.body).entries(in: indices) {
           bytes += entry.payload.count
           if bytes > bytesLeft, !entries.isEmpty || !atLeastOne { return (entries, true) }
           entries.append(entry)
         }
       } catch {
-        throw LogError(.damaged, "entries \(part.lowerBound)-\(part.upperBound) rotted in memory")
+        throw LogError(
+          .damaged, "entries \(indices.lowerBound)-\(indices.upperBound) are corrupt in memory")
       }
     }
     return (entries, false)
@@ -115,26 +118,27 @@ final class SegmentedLogReader: Sendable {
     core.state.withLock { $0.engine.writtenIndex >= index }
   }
 
-  /// Entries from one file, and up to where that file was to be read.
+  /// Reads entries from one segment. `end` is the last index that the read would reach without the
+  /// byte limit.
   private func readFile(
     _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
   ) throws(LogError) -> (entries: [Entry], end: LogIndex) {
-    var place = try locate(range)
+    var slice = try locate(range)
     var attempt = 1
     while true {
-      let end = max(range.lowerBound, min(place.last, range.upperBound))
+      let end = max(range.lowerBound, min(slice.last, range.upperBound))
       do throws(LogError) {
         let entries = try read(
-          place, range.lowerBound...end, bytesLeft: bytesLeft, atLeastOne: atLeastOne)
+          slice, range.lowerBound...end, bytesLeft: bytesLeft, atLeastOne: atLeastOne)
         return (entries, end)
       } catch {
-        let isGone = error.storageError?.isNotFound == true
-        guard isGone, attempt < Self.attemptsMax else { throw error }
-        // Gone since it was located: a compaction or a truncation came first, and the entries are
-        // elsewhere, or gone as well. If they are not, the file is missing.
-        let other = try locate(range)
-        guard other.record.uid != place.record.uid else { throw error }
-        place = other
+        let isNotFound = error.storageError?.isNotFound == true
+        guard isNotFound, attempt < Self.attemptsMax else { throw error }
+        // A compaction or truncation may have deleted the file, so locate the entries again. If
+        // they still map to the same segment, the file is really missing.
+        let relocated = try locate(range)
+        guard relocated.record.uid != slice.record.uid else { throw error }
+        slice = relocated
         attempt += 1
       }
     }
@@ -143,15 +147,16 @@ final class SegmentedLogReader: Sendable {
   private func locate(_ range: ClosedRange<LogIndex>) throws(LogError) -> Place {
     let index = range.lowerBound
     return try core.state.withLock { state throws(LogError) in
-      guard index > 0 else { throw LogError(.outOfRange, "there is no entry 0: the first is 1") }
+      guard index > 0 else { throw LogError(.outOfRange, "invalid index 0: indices start at 1") }
       guard index >= state.engine.firstIndex else {
         throw LogError(
           .compacted,
-          "entry \(index) was compacted away; the log begins at \(state.engine.firstIndex)")
+          "entry \(index) was compacted; the log begins at \(state.engine.firstIndex)")
       }
       guard index <= state.engine.writtenIndex else {
         throw LogError(
-          .outOfRange, "entry \(index) is not there; the log ends at \(state.engine.writtenIndex)")
+          .outOfRange,
+          "entry \(index) does not exist; the log ends at \(state.engine.writtenIndex)")
       }
       let segments = state.engine.manifest.segments
       let record = segments[segments.partitioningIndex { ($0.end?.index ?? .max) >= index }]
@@ -163,25 +168,26 @@ final class SegmentedLogReader: Sendable {
     }
   }
 
-  /// A copy of the few places that matter: to hold on to all of them would make the writer copy them
-  /// with its next batch.
+  /// Copies the locations of the batches that overlap `range`.
+  ///
+  /// Retaining the engine's array instead would trigger copy-on-write at the next append.
   private static func locations(
     of range: ClosedRange<LogIndex>, in batches: [BatchLocation]?
   ) -> [BatchLocation]? {
     guard let batches else { return nil }
     let start = batches.partitioningIndex { $0.lastIndex >= range.lowerBound }
-    let wanted = batches[start...].prefix(locationsMax)
-    return Array(wanted[..<wanted.partitioningIndex { $0.firstIndex > range.upperBound }])
+    let candidates = batches[start...].prefix(locationsMax)
+    return Array(candidates[..<candidates.partitioningIndex { $0.firstIndex > range.upperBound }])
   }
 
   private func read(
-    _ place: Place, _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
+    _ slice: Place, _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
   ) throws(LogError) -> [Entry] {
     do {
-      let file = try core.directory.open(place.record.fileName, .read)
-      let batches = try place.batches ?? self.batches(place, in: file)
+      let file = try core.directory.open(slice.record.fileName, .read)
+      let batches = try slice.batches ?? self.batches(slice, in: file)
       var reader = try BatchReader(
-        file, header: place.header, path: "\(core.directory.path)/\(place.record.fileName)",
+        file, header: slice.header, path: "\(core.directory.path)/\(slice.record.fileName)",
         windowBytes: min(1 << 20, max(64 << 10, bytesLeft == .max ? 0 : bytesLeft)))
       var entries: [Entry] = []
       var bytes = 0
@@ -190,9 +196,9 @@ final class SegmentedLogReader: Sendable {
         let first = max(range.lowerBound, location.firstIndex)
         let last = min(range.upperBound, location.lastIndex)
         guard first <= last else { break }
-        // Batches that were found frame by frame lack those that are damaged.
+        // An index built by scanning omits corrupt batches, so check for a gap.
         let next = range.lowerBound + LogIndex(entries.count)
-        guard first == next else { throw Self.isMissing(next, in: place) }
+        guard first == next else { throw Self.isMissing(next, in: slice) }
         for entry in try reader.entries(at: location, in: first...last) {
           bytes += entry.payload.count
           if bytes > bytesLeft, !entries.isEmpty || !atLeastOne { return entries }
@@ -201,7 +207,7 @@ final class SegmentedLogReader: Sendable {
         if bytes >= bytesLeft { break }
       }
       guard !entries.isEmpty else {
-        throw Self.isMissing(range.lowerBound, in: place)
+        throw Self.isMissing(range.lowerBound, in: slice)
       }
       return entries
     } catch let error as LogError {
@@ -211,24 +217,24 @@ final class SegmentedLogReader: Sendable {
     } catch let error as StorageError {
       throw LogError(error)
     } catch {
-      preconditionFailure("an error of another kind: \(error)")
+      preconditionFailure("unexpected error type: \(error)")
     }
   }
 
-  private static func isMissing(_ index: LogIndex, in place: Place) -> LogError {
-    LogError(.damaged, "\(place.record.fileName) holds no entry \(index), though it should")
+  private static func isMissing(_ index: LogIndex, in slice: Place) -> LogError {
+    LogError(.damaged, "entry \(index) is missing from \(slice.record.fileName)")
   }
 
   private func batches(
-    _ place: Place, in file: any StorageFile
+    _ slice: Place, in file: any StorageFile
   ) throws(StorageError) -> [BatchLocation] {
-    if let known = indexes.withLock({ $0.first { $0.uid == place.record.uid }?.batches }) {
-      return known
+    if let cached = indexes.withLock({ $0.first { $0.uid == slice.record.uid }?.batches }) {
+      return cached
     }
-    // What a device did not deliver it may deliver the next time: nothing is remembered of that.
-    let batches = try SegmentIndex.load(place.record, header: place.header, from: file).complete()
+    // A read error may be transient, so throw instead of caching an incomplete index.
+    let batches = try SegmentIndex.load(slice.record, header: slice.header, from: file).complete()
     indexes.withLock {
-      $0.append((place.record.uid, batches))
+      $0.append((slice.record.uid, batches))
       if $0.count > Self.indexesMax { $0.removeFirst() }
     }
     return batches

@@ -1,21 +1,21 @@
-// TailCache: the batches that were written last, for readers that follow the tail.
-//
-// What must always hold: the batches follow each other without a gap, and each is what the file
-// holds. Small batches go around the page cache, so whoever reads them back at once would wait for
-// the device, and get in the way of the next sync.
-
 import DequeModule
 import LogBuffers
 import LogFormat
 import LogRecovery
 
+/// Keeps the most recently written batches in memory for readers at the end of the log.
+///
+/// Writes bypass the page cache (`O_DIRECT`). Reading a new batch from its file would therefore
+/// wait for the device and delay the next sync.
+///
+/// Invariant: the cached batches are consecutive and identical to the batches on disk.
 struct TailCache {
   struct Item: Sendable {
     let first: LogIndex
-    /// Lower than the batch's own if the log was truncated within it.
+    /// The last live entry. A truncation can make this lower than the batch's last index.
     var last: LogIndex
     let body: Bytes
-    /// Memory that the body keeps, the padding of its frame included.
+    /// The memory that `body` retains, including the frame header and padding.
     let extent: Int
   }
 
@@ -25,14 +25,15 @@ struct TailCache {
 
   init(bytesMax: Int) { self.bytesMax = bytesMax }
 
-  /// Takes in a batch that was written; the oldest make room.
+  /// Adds a written batch and evicts the oldest batches as needed. An oversized batch empties the
+  /// cache.
   mutating func append(_ item: Item) {
     guard item.extent <= bytesMax else {
       removeAll()
       return
     }
     precondition(
-      items.last.map { $0.last + 1 == item.first } ?? true, "a gap between recent batches")
+      items.last.map { $0.last + 1 == item.first } ?? true, "cached batches are not consecutive")
     items.append(item)
     bytes += item.extent
     while bytes > bytesMax { bytes -= items.removeFirst().extent }
@@ -54,7 +55,9 @@ struct TailCache {
     bytes = 0
   }
 
-  /// The batches from the one with `index` on, up to about `limit` bytes; none if it is no recent one.
+  /// Returns the batches that overlap `index...last`, up to about `limit` bytes.
+  ///
+  /// The result is empty if `index` is not cached.
   func batches(from index: LogIndex, to last: LogIndex, limit: Int) -> [Item] {
     guard let first = items.first, index >= first.first else { return [] }
     let start = items.partitioningIndex { $0.last >= index }

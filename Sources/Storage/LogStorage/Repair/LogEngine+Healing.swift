@@ -1,20 +1,15 @@
-// What the engine does about a damaged segment: it says where its entries are, and puts another one in its place.
-//
-// What must always hold: the new file was read back before the log lets go of the old one; one edit does that, on the
-// lane on which the log's end changes, so that the two hold the same.
-
 package import LogFormat
 import LogIO
 package import LogRecovery
 
-/// A segment that was made anew, on its way into the log.
+/// A rebuilt segment that will replace a corrupt segment.
 struct Replacement {
   enum Stage {
-    /// Its file waits to be written, or is being written.
+    /// The write of the new file is pending or in flight.
     case writing
-    /// It is to be read back.
+    /// The file is synced and must be read back for verification.
     case written
-    /// The next edit names it.
+    /// The file is verified and ready to be added to the manifest.
     case approved
   }
 
@@ -23,40 +18,47 @@ struct Replacement {
   var stage = Stage.writing
 }
 
+// Scrubs segments and replaces corrupt ones.
+//
+// A replacement is read back and verified before one manifest edit swaps it in. That edit runs on
+// the writer lane, so it cannot race with a truncation of the old segment.
 extension LogEngine {
-  /// The segment that holds an entry; nil for one that the log does not have.
+  /// Returns the segment that contains `index`, or `nil` if the entry is compacted or not written
+  /// yet.
   package func segment(with index: LogIndex) -> SegmentRecord? {
     guard index >= manifest.firstIndex, index <= writtenIndex else { return nil }
     let segments = manifest.segments
     return segments[segments.partitioningIndex { ($0.end?.index ?? .max) >= index }]
   }
 
-  // MARK: Looking
+  // MARK: Scrubbing
 
-  /// A look at all that is on the disk of a segment.
+  /// Returns a scrub that verifies a segment.
   ///
-  /// - Returns: nil while it has a writer whose work is not synced, or waits for its footer, and for one that is not the
-  ///   log's any more.
+  /// Returns `nil` if the segment has unsynced writes, is waiting to be sealed, is active and
+  /// already known to be corrupt, or is no longer part of the log.
   package func examination(of uid: UID) -> SegmentScrub? {
     guard let (record, end, first) = place(of: uid) else { return nil }
     return SegmentScrub(record, group: group, end: end, first: first)
   }
 
-  /// The same, to put it together anew with the help of what others have kept; nil for the one that is being written, too.
-  package mutating func remaking(_ uid: UID, with spares: [StoredBatch]) -> SegmentScrub? {
+  /// Returns a scrub that also rebuilds a corrupt segment, filling its gaps from `peerBatches`.
+  ///
+  /// Returns `nil` for the active segment and in the same cases as `makeScrub(of:)`.
+  package mutating func remaking(_ uid: UID, with peerBatches: [StoredBatch]) -> SegmentScrub? {
     guard let (record, end, first) = place(of: uid), uid != appender.record.uid else { return nil }
     let previousTerm = first == record.firstIndex ? record.previousTerm : manifest.previousTerm
     let header = allocator.makeHeader(
       purpose: .healed, firstIndex: first, previousTerm: previousTerm, in: manifestWriter.state)
     return SegmentScrub(
-      record, group: group, end: end, first: first, successor: header, spares: spares)
+      record, group: group, end: end, first: first, successor: header, spares: peerBatches)
   }
 
   private func place(
     of uid: UID
   ) -> (record: SegmentRecord, end: SegmentEnd, first: LogIndex)? {
     guard let record = manifest.segments.first(where: { $0.uid == uid }) else { return nil }
-    // What was compacted need not be there.
+    // Compacted entries do not need to be recoverable.
     let first = max(record.firstIndex, manifest.firstIndex)
     if uid == appender.record.uid {
       return appender.isSynced && !appender.isCorrupt ? (record, appender.end, first) : nil
@@ -69,23 +71,24 @@ extension LogEngine {
 
   // MARK: Replacing
 
-  /// Goes on in another segment as soon as there is one: the active one is damaged.
+  /// Makes the log roll to a new segment as soon as one is ready, so that this segment can be
+  /// repaired.
   package mutating func leaveActive() { appender.markCorrupt() }
 
-  /// Has the file of a new segment written, for a damaged one; one at a time.
+  /// Schedules writing the replacement for a corrupt segment. Only one replacement may be pending.
   ///
-  /// - Returns: false if the log's cap has no room for both.
-  package mutating func write(_ segment: RebuiltSegment, for damaged: UID) -> Bool {
-    precondition(pendingReplacement == nil, "two segments are made anew at once")
+  /// - Returns: `false` if keeping both files would exceed the quota.
+  package mutating func write(_ segment: RebuiltSegment, for corruptUID: UID) -> Bool {
+    precondition(pendingReplacement == nil, "a segment replacement is already pending")
     guard segment.record.capacity <= allowance else { return false }
-    pendingReplacement = Replacement(damaged: damaged, segment: segment)
+    pendingReplacement = Replacement(damaged: corruptUID, segment: segment)
     return true
   }
 
-  /// True from `write` until the manifest names it, or nothing comes of it.
+  /// Whether a replacement has been started and is neither committed nor discarded.
   package var isReplacing: Bool { pendingReplacement != nil }
 
-  /// A look at the new file, once it is written.
+  /// A scrub that verifies the replacement file, or `nil` if no file is awaiting verification.
   package var secondLook: SegmentScrub? {
     guard let replacement = pendingReplacement, case .written = replacement.stage else {
       return nil
@@ -96,22 +99,24 @@ extension LogEngine {
       first: record.firstIndex)
   }
 
-  /// The new file is what it should be: it takes the place of the damaged one.
+  /// Marks the replacement as verified, which schedules the manifest edit that commits it.
   package mutating func approve() { pendingReplacement?.stage = .approved }
 
-  /// The new file could not be written; another one may be wanted by now.
+  /// Discards the pending replacement if it has this UID. A newer replacement is unaffected.
   mutating func discard(_ uid: UID) {
     if pendingReplacement?.segment.record.uid == uid { discard() }
   }
 
-  /// It is not, or is not needed.
+  /// Abandons the pending replacement, if any, and schedules the deletion of its file.
   package mutating func discard() {
     guard let replacement = pendingReplacement.take() else { return }
     cleaner.delete(temporaryFile: replacement.segment.temporaryName)
   }
 
-  /// What the next edit says of it; nil if there is none. The log may have been cut off in the damaged one since, or have
-  /// let go of it: then it is made anew once more.
+  /// Returns the approved replacement if it is still valid.
+  ///
+  /// If the corrupt segment has been truncated or dropped since it was rebuilt, this discards the
+  /// replacement and returns `nil`.
   mutating func takeApproved() -> Replacement? {
     guard let replacement = pendingReplacement, case .approved = replacement.stage else {
       return nil

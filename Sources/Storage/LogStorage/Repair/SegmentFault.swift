@@ -24,15 +24,15 @@ package enum SegmentFault: Error {
 extension SegmentFault: CustomStringConvertible {
   package var description: String {
     switch self {
-    case .fileMissing: "the file is not there"
+    case .fileMissing: "file is missing"
     case .unreadable(let failure): "\(failure)"
     case .invalidFrame(let frame): "frame \(frame.ordinal) at byte \(frame.offset): \(frame.detail)"
     case .endMismatch(let offset, let expected):
-      "its frames end at byte \(offset), and should at \(expected)"
-    case .headerMismatch: "its header is not what was written"
-    case .digestMismatch: "what lies between its batches was changed"
-    case .footerMismatch: "its footer is another one's"
-    case .invalidFooter(let error): "its footer: \(error.message)"
+      "last frame does not match the recorded end (ends at byte \(offset), expected \(expected))"
+    case .headerMismatch: "header is corrupt or does not match the manifest"
+    case .digestMismatch: "file digest does not match the manifest"
+    case .footerMismatch: "footer does not match the manifest"
+    case .invalidFooter(let error): "invalid footer: \(error.message)"
     }
   }
 }

@@ -1,37 +1,38 @@
-// SegmentScrub: a look at every byte of a segment, and the segment put together anew where it is damaged; as a
-// value that is carried out elsewhere, while the log goes on.
-//
-// What must always hold: an entry is the log's if its index and term are those that the log has there, whoever has kept
-// it (Log Matching, Raft section 5.3), and if it is what the damaged segment still says of it; a segment that is made
-// anew holds all of the log's entries in the old one.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 package import LogRecovery
 
-/// What a look at a segment has shown.
+/// The result of scrubbing a segment.
 package enum SegmentHealth: Sendable {
-  /// Each byte is what it should be.
+  /// The segment passed all checks.
   case sound
-  /// What is wrong, and the entries that cannot be read because of it, if any.
+  /// The segment is corrupt. `missing` lists the entries that could not be recovered, if any.
   case damaged(SegmentFault, lacking: [ClosedRange<LogIndex>])
-  /// It is damaged, and here is all of it.
+  /// The segment is corrupt, and a complete replacement was built.
   case remade(RebuiltSegment)
 }
 
+/// Verifies a segment and optionally rebuilds it if it is corrupt.
+///
+/// Another thread can run the scrub while the engine continues.
+///
+/// Invariants:
+/// - An entry from a peer is used only if its index and term match the local log (Log Matching,
+///   Raft paper, section 5.3). If the local checksum of the entry survived, that must match too.
+/// - A rebuilt segment contains every live entry of the original.
 package struct SegmentScrub: Sendable {
   private let record: SegmentRecord
   private let header: SegmentHeader
   private let fileName: String
-  /// Where the log leaves it, or is on its disk.
+  /// The recorded end of the segment, or the synced end if the segment is active.
   private let end: SegmentEnd
-  /// The first entry that the log has in it.
+  /// The index of the segment's first entry that is not compacted.
   private let first: LogIndex
   private let terms: TermTable
-  /// What takes its place if it is damaged; nil to look only.
+  /// The header for the rebuilt segment, or `nil` to verify without rebuilding.
   private let successor: SegmentHeader?
-  /// Entries that others have kept, in order.
+  /// Batches fetched from peers, sorted by index.
   private let spares: [StoredBatch]
 
   init(
@@ -50,12 +51,12 @@ package struct SegmentScrub: Sendable {
     self.spares = spares
   }
 
-  /// How much there is to read.
+  /// The number of bytes to scan.
   package var bytes: Int { end.offset }
 
-  /// Reads all of it.
+  /// Reads and verifies the entire segment. A missing file counts as corruption.
   ///
-  /// - Throws: `LogError` if the file cannot be opened, and may be in a moment. One that is not there is damaged.
+  /// - Throws: `LogError` if the file is inaccessible for another reason, which may be transient.
   package func run(in directory: any StorageDirectory) throws(LogError) -> SegmentHealth {
     do throws(StorageError) {
       let file = try open(directory)
@@ -72,7 +73,7 @@ package struct SegmentScrub: Sendable {
   ) throws(StorageError) -> (any StorageFile)? {
     do throws(StorageError) {
       let file = try directory.open(fileName, .read)
-      // What the disk has is to be seen, and not what the memory remembers of it.
+      // Verify the data on the device, not a cached copy.
       file.forgetCached()
       return file
     } catch {
@@ -85,7 +86,7 @@ package struct SegmentScrub: Sendable {
     try SegmentScan.scan(file, header: header, limit: end.offset)
   }
 
-  // MARK: What is wrong
+  // MARK: Verification
 
   /// Returns the first problem in the segment, or `nil` if it is intact.
   private func fault(
@@ -93,14 +94,14 @@ package struct SegmentScrub: Sendable {
   ) throws(StorageError) -> SegmentFault? {
     guard let file, let scan else { return .fileMissing }
     if let failure = scan.failure { return .unreadable(failure) }
-    if let found = scan.breaks.first(where: { $0.ordinal <= end.ordinal }) {
-      return .invalidFrame(found)
+    if let segmentBreak = scan.breaks.first(where: { $0.ordinal <= end.ordinal }) {
+      return .invalidFrame(segmentBreak)
     }
     guard scan.end.offset == end.offset, scan.end.checksum == end.checksum else {
       return .endMismatch(offset: scan.end.offset, expected: end.offset)
     }
-    let front = try file.readTolerantly(Layout.segmentHeader, at: 0).bytes
-    guard let written = try? SegmentHeader(decoding: front.span),
+    let headerBytes = try file.readTolerantly(Layout.segmentHeader, at: 0).bytes
+    guard let written = try? SegmentHeader(decoding: headerBytes.span),
       written.checksum == header.checksum
     else { return .headerMismatch }
     return record.seal.flatMap { fault($0, file, scan) }
@@ -118,37 +119,38 @@ package struct SegmentScrub: Sendable {
     }
   }
 
-  // MARK: Putting it together
+  // MARK: Rebuilding
 
   private func remade(
     _ file: (any StorageFile)?, _ scan: SegmentScan?, because fault: SegmentFault
   ) -> SegmentHealth {
     var copy = successor.map { SegmentCopy(header: $0) }
     let batches = scan?.readableBatches ?? []
-    let remains = spares.isEmpty ? [:] : tables(file, scan)
-    var lacking: [ClosedRange<LogIndex>] = []
+    let localRows = spares.isEmpty ? [:] : tables(file, scan)
+    var missing: [ClosedRange<LogIndex>] = []
     var next = first
     while next <= end.index {
-      guard let found = own(next, file, batches) ?? spare(next, remains) else {
-        let begin = lacking.last?.upperBound == next - 1 ? lacking.removeLast().lowerBound : next
-        lacking.append(begin...next)
+      guard let stored = own(next, file, batches) ?? spare(next, localRows) else {
+        let begin = missing.last?.upperBound == next - 1 ? missing.removeLast().lowerBound : next
+        missing.append(begin...next)
         next += 1
         continue
       }
-      // A copy with a gap is none.
-      if !lacking.isEmpty { copy = nil }
+      // The segment cannot be rebuilt with a gap. Continue only to list the missing entries.
+      if !missing.isEmpty { copy = nil }
       do throws(FormatError) {
-        try copy?.append(found.batch, found.indices)
+        try copy?.append(stored.batch, stored.indices)
       } catch {
-        preconditionFailure("a batch that was checked is not what it was: \(error)")
+        preconditionFailure("cannot copy a verified batch: \(error)")
       }
-      next = found.indices.upperBound + 1
+      next = stored.indices.upperBound + 1
     }
-    guard lacking.isEmpty, let copy else { return .damaged(fault, lacking: lacking) }
+    guard missing.isEmpty, let copy else { return .damaged(fault, lacking: missing) }
     return .remade(copy.sealed())
   }
 
-  /// What the segment itself has of the log, from an entry on.
+  /// Returns the intact local batch that contains `index`, restricted to live entries from `index`
+  /// onward.
   private func own(
     _ index: LogIndex, _ file: (any StorageFile)?, _ batches: [BatchLocation]
   ) -> StoredBatch? {
@@ -159,45 +161,51 @@ package struct SegmentScrub: Sendable {
     return terms.entries(of: batch, from: index, through: min(batches[i].lastIndex, end.index))
   }
 
-  /// What others have kept of it.
-  private func spare(_ index: LogIndex, _ remains: [LogIndex: BatchRow]) -> StoredBatch? {
+  /// Returns the peer batch that contains `index`, restricted to entries that match the local log.
+  private func spare(_ index: LogIndex, _ localRows: [LogIndex: BatchRow]) -> StoredBatch? {
     let i = spares.partitioningIndex { $0.indices.upperBound >= index }
     guard i < spares.count, spares[i].indices.contains(index) else { return nil }
     let last = min(spares[i].indices.upperBound, end.index)
-    let found = terms.entries(of: spares[i].batch, from: index, through: last)
-    return found.flatMap { agrees($0, with: remains) ? $0 : nil }
+    let stored = terms.entries(of: spares[i].batch, from: index, through: last)
+    return stored.flatMap { agrees($0, with: localRows) ? $0 : nil }
   }
 
-  /// Index and term say which entry it is; where its checksum survived, that says so, too.
-  private func agrees(_ found: StoredBatch, with remains: [LogIndex: BatchRow]) -> Bool {
-    guard !remains.isEmpty, let rows = try? found.batch.rows() else { return remains.isEmpty }
-    return found.indices.allSatisfy { index in
-      let row = rows[Int(index - found.batch.header.firstIndex)]
-      guard let own = remains[index], own.term == row.term else { return true }
-      return own.checksum == row.checksum
+  /// Returns whether a peer's entries match every surviving local checksum for the same index and
+  /// term.
+  private func agrees(_ stored: StoredBatch, with localRows: [LogIndex: BatchRow]) -> Bool {
+    guard !localRows.isEmpty, let rows = try? stored.batch.rows() else { return localRows.isEmpty }
+    return stored.indices.allSatisfy { index in
+      let row = rows[Int(index - stored.batch.header.firstIndex)]
+      guard let local = localRows[index], local.term == row.term else { return true }
+      return local.checksum == row.checksum
     }
   }
 
-  /// What damaged batches still say of their entries: their tables have checksums of their own.
+  /// Returns the entry table rows that survive in corrupt batches.
+  ///
+  /// A table has its own checksum, so it can be trusted even if the payloads are corrupt.
   private func tables(
     _ file: (any StorageFile)?, _ scan: SegmentScan?
   ) -> [LogIndex: BatchRow] {
-    var remains: [LogIndex: BatchRow] = [:]
-    for found in scan?.breaks ?? [] {
-      guard let file, let page = try? file.read(Layout.frame, at: found.offset),
+    var localRows: [LogIndex: BatchRow] = [:]
+    for segmentBreak in scan?.breaks ?? [] {
+      guard let file, let page = try? file.read(Layout.frame, at: segmentBreak.offset),
         let frame = try? Frame(decoding: page.span, seed: header.seed), frame.kind == .batch,
-        let body = try? file.read(frame.bodyBytes, at: found.offset + Layout.frame),
+        let body = try? file.read(frame.bodyBytes, at: segmentBreak.offset + Layout.frame),
         let batch = try? Batch(body), batch.header.checksum == frame.bodyChecksum,
         let rows = try? batch.rows()
       else { continue }
-      for (i, row) in rows.enumerated() { remains[batch.header.firstIndex + LogIndex(i)] = row }
+      for (i, row) in rows.enumerated() { localRows[batch.header.firstIndex + LogIndex(i)] = row }
     }
-    return remains
+    return localRows
   }
 }
 
 extension TermTable {
-  /// The entries of a batch from `index` on that are those of a log with these terms; nil if the first is not.
+  /// Returns the longest run of entries in `batch`, starting at `index`, whose terms match this
+  /// table.
+  ///
+  /// Returns `nil` if the entry at `index` does not match.
   package func entries(
     of batch: Batch, from index: LogIndex, through last: LogIndex
   ) -> StoredBatch? {

@@ -1,36 +1,34 @@
-// IncomingSegment: a segment that another member has sent, before it is part of the log; as a value that is looked at
-// elsewhere, while the log goes on.
-//
-// What must always hold: each byte was found to be what its author sealed, and each frame, batch and term to follow from
-// those before it, before any of it counts.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 import LogRecovery
 
-/// A whole segment, as its file lies here, and what it holds.
+/// A received segment that has passed verification and can be added to the log.
 package struct VerifiedSegment: Sendable {
   package let info: SegmentInfo
-  /// The name of the file until it is part of the log.
+  /// The temporary name that the file has until it is added to the log.
   package let fileName: String
-  /// The terms of its entries.
+  /// The terms of the segment's entries.
   package let termRuns: TermRuns
-  /// Its entries that say who the members are.
+  /// The cluster configuration entries in the segment.
   package let configurations: [Entry]
   let header: SegmentHeader
   let end: SegmentEnd
 
-  /// What the manifest says of it.
-  func record(as number: UInt64) -> SegmentRecord {
+  /// Returns the manifest record for the segment under a local sequence number.
+  func record(as localSequence: UInt64) -> SegmentRecord {
     var record = SegmentRecord(
-      header: header, as: number, capacity: info.bytes, durableThrough: end.ordinal)
+      header: header, as: localSequence, capacity: info.bytes, durableThrough: end.ordinal)
     record.end = end
     record.seal = SegmentSeal(size: info.bytes, digest: info.digest)
     return record
   }
 }
 
+/// A sealed segment that was received from another node and is not verified yet.
+///
+/// Verification checks the file against the sender's digest and checks the order of its frames,
+/// batches and terms. It can run on another thread while the engine continues.
 package struct IncomingSegment: Sendable {
   package let info: SegmentInfo
   private let group: UID
@@ -40,22 +38,24 @@ package struct IncomingSegment: Sendable {
     self.group = group
   }
 
-  /// Where the file is to be, synced, when `run` reads it. A crash leaves it behind, and the next opening removes it.
+  /// The temporary file that the caller must write and sync before calling `run(in:)`.
+  ///
+  /// Recovery deletes this file after a crash.
   package var fileName: String {
-    // No segment has that number.
+    // Sequence number 0 cannot collide with a real segment.
     DirectoryEvidence.Names.unfinished(
       SegmentName(sequence: 0, firstIndex: info.previous.index + 1).description)
   }
 
-  /// Reads all of it.
+  /// Reads and verifies the entire file.
   ///
-  /// - Returns: nil if it is not what it was said to be.
-  /// - Throws: `LogError` if it cannot be read.
+  /// - Returns: The verified segment, or `nil` if the file is corrupt or does not match `info`.
+  /// - Throws: `LogError` if the file cannot be read.
   package func run(in directory: any StorageDirectory) throws(LogError) -> VerifiedSegment? {
     do throws(StorageError) {
       let file = try directory.open(fileName, .read)
-      let front = try file.read(Layout.segmentHeader, at: 0)
-      guard let header = try? SegmentHeader(decoding: front.span), isExpected(header),
+      let headerBytes = try file.read(Layout.segmentHeader, at: 0)
+      guard let header = try? SegmentHeader(decoding: headerBytes.span), isExpected(header),
         try file.size() == info.bytes,
         let footer = try? SegmentFooter.read(file, size: info.bytes, header: header)
       else { return nil }
@@ -78,7 +78,10 @@ package struct IncomingSegment: Sendable {
       && header.purpose != .shipped
   }
 
-  /// The log has all of it: one that was cut back in it later would not have what lies behind.
+  /// Returns whether the file is intact and ends exactly at `info.last`.
+  ///
+  /// If the sender truncated its log within the sealed segment, the file still contains the deleted
+  /// entries and fails this check.
   private func isWhole(_ scan: SegmentScan) -> Bool {
     scan.breaks.isEmpty && scan.unsupported == nil && scan.failure == nil
       && scan.digest == info.digest && scan.end.index == info.last.index
@@ -88,12 +91,12 @@ package struct IncomingSegment: Sendable {
   private func configurations(
     _ scan: SegmentScan, _ file: any StorageFile
   ) throws(FormatError) -> [Entry] {
-    var found: [Entry] = []
+    var entries: [Entry] = []
     for index in scan.configurations {
       let location = scan.batches[scan.batches.partitioningIndex { $0.lastIndex >= index }]
       let batch = try file.batch(at: location, seed: scan.header.seed)
-      found += try batch.entries(in: index...index)
+      entries += try batch.entries(in: index...index)
     }
-    return found
+    return entries
   }
 }

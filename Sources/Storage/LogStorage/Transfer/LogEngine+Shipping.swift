@@ -1,14 +1,13 @@
-// Sealed segments on their way between members: which can go as they are, and how one becomes part of this log.
-//
-// What must always hold: one edit takes a segment in, behind the entry that it follows; until then nothing in it is
-// acknowledged, and a crash leaves a file that nobody needs.
-
 package import LogFormat
 import LogIO
 import LogRecovery
 
+// Transfers sealed segments between nodes as files.
+//
+// One manifest edit adds a received segment to the end of the log. None of its entries are
+// acknowledged before that edit is durable, so an earlier crash leaves only an unused file.
 extension LogEngine {
-  /// The sealed segment that begins right behind an entry; nil if none does.
+  /// Returns the sealed segment whose first entry is `index + 1`, if there is one.
   package func sealedSegment(behind index: LogIndex) -> SegmentInfo? {
     guard let record = segment(with: index + 1), record.firstIndex == index + 1,
       let end = record.end, let seal = record.seal, end.index > index
@@ -18,20 +17,20 @@ extension LogEngine {
       last: LogPosition(term: end.term, index: end.index), bytes: seal.size, digest: seal.digest)
   }
 
-  /// The file of a segment; nil for one that is not the log's any more.
+  /// Returns the file name of a segment, or `nil` if the segment is no longer part of the log.
   package func fileName(of uid: UID) -> String? {
     manifest.segments.first { $0.uid == uid }?.fileName
   }
 
-  /// Takes a segment that another member has sent, where it begins with the next index.
+  /// Queues a received segment for appending. It must directly follow the last entry of the log.
   package mutating func adopt(_ segment: VerifiedSegment) throws(LogError) -> Ticket {
     try admitChange()
     let (previous, last) = (segment.info.previous, segment.info.last)
     guard previous == LogPosition(term: terms.lastTerm, index: terms.lastIndex) else {
       throw LogError(
         .unexpectedIndex,
-        "a segment behind entry \(previous), and the log ends at \(terms.lastIndex), of term \(terms.lastTerm)"
-      )
+        "cannot append a segment that follows entry \(previous): the log ends at index "
+          + "\(terms.lastIndex), term \(terms.lastTerm)")
     }
     try requireNumbers(
       for: Int(last.index - previous.index), behind: previous.index, previous.term, term: last.term)
@@ -42,29 +41,33 @@ extension LogEngine {
     return ticket
   }
 
-  /// The log goes on behind that segment, in one of its own. What was empty before it goes.
+  /// Adds a received segment to the log, followed by a new active segment.
+  ///
+  /// The old active segment is ended, or dropped if it is empty.
   mutating func adoptJob(_ segment: VerifiedSegment, _ ticket: Ticket) -> DiskJob? {
     guard segment.info.bytes <= allowance else {
       failQueuedWrites(
         LogError(
           .quotaExceeded,
-          "a segment of \(segment.info.bytes) bytes, and the log takes \(diskBytes) of the "
-            + "\(options.bytesMax ?? 0) that it may"), [])
+          "quota exceeded: cannot add a segment of \(segment.info.bytes) bytes because the log "
+            + "uses \(diskBytes) of \(options.bytesMax ?? 0) bytes"), [])
       return nil
     }
-    guard let spare = takeSpare(needs: Layout.page) else { return noteJob() }
+    guard let preallocated = takeSpare(needs: Layout.page) else { return noteJob() }
     let adopted = segment.record(as: allocator.nextSequence(adopting: segment.header))
     let record = newRecord(
-      firstIndex: segment.end.index + 1, previousTerm: segment.end.term, capacity: spare.bytes)
-    let left: ManifestChange =
+      firstIndex: segment.end.index + 1, previousTerm: segment.end.term, capacity: preallocated.bytes)
+    let oldSegmentChange: ManifestChange =
       appender.isEmpty
       ? .dropped(appender.record.uid) : .ended(appender.record.uid, appender.end, isCut: false)
-    let update = manifestWriter.prepare([left, .added(adopted), .added(record)])
+    let update = manifestWriter.prepare([oldSegmentChange, .added(adopted), .added(record)])
+    // The old segment's frames and both new file names must be durable before the edit refers to
+    // them.
     let sync: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
-    let naming = [DiskStep.rename(segment.fileName, to: adopted.fileName)]
+    let renameSteps = [DiskStep.rename(segment.fileName, to: adopted.fileName)]
     return start(
       .adopt(record, update, ticket),
-      sync + activation(of: spare, as: record, besides: naming) + [.close(appender.fileName)]
+      sync + activation(of: preallocated, as: record, besides: renameSteps) + [.close(appender.fileName)]
         + update.steps)
   }
 
@@ -75,10 +78,11 @@ extension LogEngine {
     recent.truncate(after: 0)
     watermarks.didMoveEnd(to: record.previousIndex)
     begin(record)
-    // Another one may follow at once: no room is prepared for what others write.
+    // Another received segment may follow immediately, which would waste a large preallocation.
     allocator.resetGrowth()
     prepareSpare()
-    // Nothing else here says of the last edit that it was made, and entries were acknowledged by it.
+    // Acknowledged entries depend on this manifest edit, but no frame refers to it yet. A sync
+    // marker records the edit number, so that recovery can detect the loss of the edit.
     markerDeadline = now + options.markerDelay
   }
 }
