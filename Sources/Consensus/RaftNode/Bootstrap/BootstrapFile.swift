@@ -1,28 +1,28 @@
-// BootstrapFile: what a directory holds before its node belongs to a group: `forming`.
-//
-//   offset size
-//        0    8  magic "RLFORM\0" 0x01
-//        8    4  CRC32C of everything behind it
-//       12    4  major, minor version (u16 each)
-//       16   16  incarnation: the directory's name, drawn once
-//       32    4  n: bytes of the founders' configuration; 0 while the node has agreed to none
-//       36    n  the configuration
-//
-// What must always hold: it is replaced whole, by a rename; the founders that it names once it names
-// for ever. It goes when the directory has its first snapshot.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 import LogRecovery
 package import Raft
 
+/// The persistent state of a node that does not belong to a cluster yet, in the file `forming`.
+///
+/// The file is replaced atomically by a rename. Once it records the initial configuration, that
+/// configuration never changes. The file is removed when the node has bootstrapped or joined a
+/// cluster.
+///
+///     offset size
+///          0    8  magic "RLFORM\0" 0x01
+///          8    4  CRC32C of all following bytes
+///         12    4  major, minor version (u16 each)
+///         16   16  incarnation: the random, permanent identity of the directory
+///         32    4  n: length of the initial configuration, or 0 if there is none yet
+///         36    n  initial configuration
 package struct BootstrapFile: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_4D52_4F46_4C52  // "RLFORM\0\u{1}"
   private static let fixedBytes = 36
 
   package var incarnation: UID
-  /// The group that this node has agreed to found; nil while it does not know all of them.
+  /// The configuration that this node has agreed to, or `nil` until it knows every incarnation.
   package var founders: Configuration?
 
   package init(incarnation: UID, founders: Configuration? = nil) {
@@ -49,33 +49,34 @@ package struct BootstrapFile: Hashable, Sendable {
   init(decoding bytes: RawSpan) throws(FormatError) {
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic else {
-      throw FormatError(.badMagic, "not a file of a node that is forming a group")
+      throw FormatError(.badMagic, "not a bootstrap file")
     }
     let checksum = try reader.u32()
-    // Up to the version every format is the same: one that is not known is told from a damaged one.
+    // All versions share the layout through the version field. Verifying the checksum first
+    // therefore distinguishes corruption from an unknown version.
     guard CRC32C.checksum(bytes.extracting(12...)) == checksum else {
-      throw FormatError(.badChecksum, "its checksum is wrong", at: 8)
+      throw FormatError(.badChecksum, "bootstrap file checksum mismatch", at: 8)
     }
     let major = try reader.u16()
     guard major == FormatVersion.major else {
-      throw FormatError(.unsupported, "it is of format \(major)", at: 12)
+      throw FormatError(.unsupported, "unsupported format version \(major)", at: 12)
     }
     try reader.skip(2)
     incarnation = UID(high: try reader.u64(), low: try reader.u64())
     let length = Int(try reader.u32())
     let configuration = try reader.span(length)
     guard reader.remaining == 0 else {
-      throw FormatError(.inconsistent, "bytes behind the founders", at: reader.offset)
+      throw FormatError(.inconsistent, "trailing bytes after the configuration", at: reader.offset)
     }
     if length > 0 { founders = try Configuration(decoding: configuration) }
   }
 }
 
 extension BootstrapFile {
-  /// What is in `directory`; nil if there is none.
+  /// Reads the bootstrap file in `directory`, or returns `nil` if it does not exist.
   ///
-  /// - Throws: `StorageError`, or `FormatError` for one that does not decode: it is durable before its
-  ///   node says a word, so that no crash leaves half of one.
+  /// - Throws: `StorageError`, or `FormatError` if the file cannot be decoded. A crash cannot cause
+  ///   a decoding error, because the file is written atomically.
   package static func read(in directory: any StorageDirectory) throws -> BootstrapFile? {
     do {
       let file = try directory.open(DirectoryEvidence.Names.forming, .read)
@@ -86,7 +87,7 @@ extension BootstrapFile {
     }
   }
 
-  /// Replaces what is there; durable when this returns.
+  /// Atomically replaces the bootstrap file. The new file is durable when this method returns.
   package func write(in directory: any StorageDirectory) throws(StorageError) {
     let temporary = DirectoryEvidence.Names.formingTemporary
     var executor = DiskExecutor(directory: directory)
@@ -97,7 +98,7 @@ extension BootstrapFile {
     ])
   }
 
-  /// Takes it away: the directory is that of a member.
+  /// Durably removes the bootstrap file, once the node belongs to a cluster.
   static func remove(in directory: any StorageDirectory) throws(StorageError) {
     var executor = DiskExecutor(directory: directory)
     try executor.run([.remove(DirectoryEvidence.Names.forming), .syncDirectory(nil)])

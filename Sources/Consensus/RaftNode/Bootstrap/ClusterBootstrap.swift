@@ -1,22 +1,15 @@
-// ClusterBootstrap: how nodes with empty directories become a group, as a value. Until it is formed nobody
-// votes, and nobody acknowledges anything.
-//
-// What must always hold: a node agrees to one list of founders in its directory's life, and that is on
-// its disk before anybody is told; a group is formed only of founders who have all agreed to it. So
-// there is one group of them at most, and a disk that was wiped is no founder of it.
-
 import LogBuffers
 package import LogFormat
 package import Raft
 
-/// How a node stands, as it tells its peers.
+/// The identity and bootstrap progress that a node announces in its handshake.
 package struct PeerIdentity: Hashable, Sendable {
   package var id: NodeID
-  /// Its directory.
+  /// The identity of the node's data directory.
   package var incarnation: UID
-  /// The group that it has agreed to, or belongs to; nil while it does not know all founders.
+  /// The ID of the cluster that the node belongs to or has agreed to bootstrap, if any.
   package var group: UID?
-  /// True once it belongs to that group.
+  /// Whether the node already belongs to that cluster.
   package var isFormed: Bool
 
   package init(id: NodeID, incarnation: UID, group: UID? = nil, isFormed: Bool = false) {
@@ -27,20 +20,21 @@ package struct PeerIdentity: Hashable, Sendable {
   }
 }
 
-/// Why there will be no group of these directories.
+/// An error that prevents a set of nodes from bootstrapping a cluster.
 package struct BootstrapError: Error, Hashable, Sendable {
   package struct Code: Hashable, Sendable {
     let name: String
-    /// The list of peers names nobody, or somebody twice, or not this node.
-    package static let badPeers = Code(name: "badPeers")
-    /// Nodes have agreed to different groups, and nobody has formed one.
+    /// The peer list is invalid, omits this node, or differs from the list that it has agreed to.
+    package static let badPeers = Code(name: "invalidPeers")
+    /// The nodes have agreed to different initial configurations, and none is known to have
+    /// finished.
     package static let disagreement = Code(name: "disagreement")
-    /// A peer belongs to a group in which this directory has no part.
-    package static let otherGroup = Code(name: "otherGroup")
+    /// A peer belongs to a cluster that this incarnation has not agreed to bootstrap.
+    package static let otherGroup = Code(name: "foreignCluster")
   }
 
   package let code: Code
-  /// What happened, and what to do.
+  /// A description of the problem and its remedy.
   package let message: String
 }
 
@@ -48,31 +42,49 @@ extension BootstrapError: CustomStringConvertible {
   package var description: String { message }
 }
 
+/// The protocol by which nodes with empty directories form a cluster, as a state machine without
+/// I/O.
+///
+/// Each node collects the incarnations of all peers, saves the resulting initial configuration and
+/// announces its hash as the group ID. A node finishes when all peers have announced the same ID,
+/// or when one peer has finished with that ID. Until then it neither votes nor acknowledges
+/// entries.
+///
+/// Invariants:
+/// - An incarnation agrees to only one initial configuration, and makes it durable before
+///   announcing it.
+/// - A cluster forms only after all of its initial members have agreed.
+///
+/// An incarnation therefore bootstraps at most one cluster, and a node whose disk was wiped cannot
+/// pass for an initial member.
 package struct ClusterBootstrap: Sendable {
   package enum Effect: Hashable, Sendable {
-    /// Put the founders on the disk, and tell with `saved`.
+    /// Write the initial configuration durably, then call `didSave()`.
     case save(Configuration)
-    /// How this node stands has changed: tell everybody.
+    /// Send the updated `identity` to all peers.
     case announce
-    /// The group is there: this is its first configuration.
+    /// Start the node as a member of the cluster with this initial configuration.
     case form(Configuration)
+    /// Abort the bootstrap.
     case fail(BootstrapError)
   }
 
   private let id: NodeID
   private let incarnation: UID
-  /// Everybody, this node too, in ascending order.
+  /// All initial members, including this node, sorted by ID.
   private let peers: [Member]
-  /// What others have said last.
+  /// The latest identity received from each peer.
   private var heard: [PeerIdentity] = []
   private var founders: Configuration?
   private var isSaved: Bool
   private var isOver = false
 
+  /// Prepares a new bootstrap, or resumes an interrupted one.
+  ///
   /// - Parameters:
-  ///   - id: this node.
-  ///   - peers: ids and addresses of all founders, this node among them, the same on each of them.
-  ///   - file: what the node's directory says of it.
+  ///   - id: The ID of this node.
+  ///   - peers: All initial members, including this node. Every node must use the same list.
+  ///   - file: The bootstrap file from this node's directory.
   package init(
     _ id: NodeID, peers: [(id: NodeID, address: String)], file: BootstrapFile
   ) throws(BootstrapError) {
@@ -80,54 +92,54 @@ package struct ClusterBootstrap: Sendable {
     incarnation = file.incarnation
     founders = file.founders
     isSaved = file.founders != nil
-    let unnamed = UID(high: 0, low: 0)
-    self.peers = peers.map { Member(id: $0.id, incarnation: unnamed, address: $0.address) }
+    let placeholder = UID(high: 0, low: 0)
+    self.peers = peers.map { Member(id: $0.id, incarnation: placeholder, address: $0.address) }
       .sorted { $0.id < $1.id }
     do {
       _ = try Configuration(self.peers)
     } catch {
-      throw BootstrapError(code: .badPeers, message: "these peers are no group: \(error)")
+      throw BootstrapError(code: .badPeers, message: "invalid peer list: \(error)")
     }
-    if let founders = file.founders,
-      founders.members.map({ "\($0.id)=\($0.address)" })
+    if let agreed = file.founders,
+      agreed.members.map({ "\($0.id)=\($0.address)" })
         != self.peers.map({ "\($0.id)=\($0.address)" })
     {
-      let list = founders.members.map { "\($0.id)=\($0.address)" }.joined(separator: ",")
+      let list = agreed.members.map { "\($0.id)=\($0.address)" }.joined(separator: ",")
       throw BootstrapError(
         code: .badPeers,
         message:
-          "this directory's node has agreed to found the group of \(list), and these peers are "
-          + "others: start it with that list")
+          "this node has already agreed to bootstrap a cluster with a different peer list; "
+          + "restart it with the peers \(list)")
     }
     guard peers.contains(where: { $0.id == id }) else {
       throw BootstrapError(
         code: .badPeers,
         message:
-          "the peers do not name node \(id), which this one is: name all nodes, the same on each")
+          "the peer list does not include this node (\(id)); give every node the same complete list")
     }
   }
 
-  /// How this node stands.
+  /// The identity to announce. It includes the group ID only once the configuration is durable.
   package var announcement: PeerIdentity {
     PeerIdentity(
       id: id, incarnation: incarnation, group: isSaved ? founders.map(UID.init(ofGroupOf:)) : nil)
   }
 
-  /// Those that have not been heard of.
+  /// The peers whose identity has not been received yet.
   package var missing: [NodeID] {
     peers.map(\.id).filter { id in id != self.id && !heard.contains { $0.id == id } }
   }
 
-  /// Begins: a group of one is formed at once, and what was agreed to before a crash still counts.
+  /// Starts the protocol. A single-node cluster proceeds without waiting for a handshake.
   package mutating func start() -> [Effect] { advance() }
 
-  /// The founders are on the disk.
+  /// Records that the initial configuration is durable.
   package mutating func saved() -> [Effect] {
     isSaved = true
     return [.announce] + advance()
   }
 
-  /// A peer says how it stands.
+  /// Handles the identity from a peer's handshake.
   package mutating func hear(_ other: PeerIdentity) -> [Effect] {
     guard !isOver, other.id != id, peers.contains(where: { $0.id == other.id }) else { return [] }
     heard.removeAll { $0.id == other.id }
@@ -137,45 +149,45 @@ package struct ClusterBootstrap: Sendable {
 
   private mutating func advance() -> [Effect] {
     guard !isOver else { return [] }
-    if let stranger = heard.first(where: { $0.isFormed && !isMine($0) }) {
-      return fail(.otherGroup, Self.words(ofOther: stranger, id))
+    if let foreign = heard.first(where: { $0.isFormed && !isMine($0) }) {
+      return fail(.otherGroup, Self.words(ofOther: foreign, id))
     }
-    guard let founders = founders ?? everybody else { return [] }
-    let group = UID(ofGroupOf: founders)
+    guard let configuration = founders ?? everybody else { return [] }
+    let group = UID(ofGroupOf: configuration)
     if let other = heard.first(where: { $0.group != nil && $0.group != group }) {
-      return fail(.disagreement, disagreement(with: other, founders))
+      return fail(.disagreement, disagreement(with: other, configuration))
     }
     guard isSaved else {
       guard self.founders == nil else { return [] }
-      self.founders = founders
-      return [.save(founders)]
+      self.founders = configuration
+      return [.save(configuration)]
     }
-    let hasFormed = heard.contains { $0.isFormed }
-    let haveAllAgreed = founders.members.allSatisfy { founder in
-      founder.id == id && founder.incarnation == incarnation
+    let hasPeerFinished = heard.contains { $0.isFormed }
+    let haveAllAgreed = configuration.members.allSatisfy { member in
+      member.id == id && member.incarnation == incarnation
         || heard.contains {
-          $0.id == founder.id && $0.incarnation == founder.incarnation && $0.group == group
+          $0.id == member.id && $0.incarnation == member.incarnation && $0.group == group
         }
     }
-    guard hasFormed || haveAllAgreed else { return [] }
+    guard hasPeerFinished || haveAllAgreed else { return [] }
     isOver = true
-    return [.form(founders)]
+    return [.form(configuration)]
   }
 
-  /// True for a member of the group that this node has agreed to.
+  /// Whether the peer has announced the cluster that this node has durably agreed to.
   private func isMine(_ other: PeerIdentity) -> Bool {
     isSaved && other.group == founders.map(UID.init(ofGroupOf:))
   }
 
-  /// The founders, once all of them are known.
+  /// The configuration with the announced incarnations, or `nil` while any peer is missing.
   private var everybody: Configuration? {
     guard missing.isEmpty else { return nil }
-    let named = peers.map { peer in
+    let members = peers.map { peer in
       var member = peer
       member.incarnation = heard.first { $0.id == peer.id }?.incarnation ?? incarnation
       return member
     }
-    return try? Configuration(named)
+    return try? Configuration(members)
   }
 
   private mutating func fail(_ code: BootstrapError.Code, _ message: String) -> [Effect] {
@@ -184,34 +196,37 @@ package struct ClusterBootstrap: Sendable {
   }
 
   private static func words(ofOther peer: PeerIdentity, _ id: NodeID) -> String {
-    "node \(peer.id) belongs to group \(peer.group.map { "\($0)" } ?? "unknown"), of which this "
-      + "directory is no member. If node \(id) has lost its disk, have a new node join that group and take its "
-      + "place; if this is to be another group, check the addresses of the peers"
+    "node \(peer.id) belongs to cluster \(peer.group.map { "\($0)" } ?? "unknown"), which does not "
+      + "include this data directory. If node \(id) has lost its disk, add a new node to that "
+      + "cluster to replace it. To create a separate cluster, check the peer addresses"
   }
 
-  private func disagreement(with other: PeerIdentity, _ founders: Configuration) -> String {
-    let changed = heard.filter { founders[$0.id]?.incarnation != $0.incarnation }.map(\.id)
+  private func disagreement(with other: PeerIdentity, _ configuration: Configuration) -> String {
+    let changed = heard.filter { configuration[$0.id]?.incarnation != $0.incarnation }.map(\.id)
     let cause =
       changed.isEmpty
-      ? "their lists of peers differ, or a directory was made anew in the meantime"
-      : "the directory of node \(changed.map(String.init).joined(separator: ", ")) was made anew since"
-    let advice =
+      ? "their peer lists differ, or a data directory was recreated"
+      : "the data directory of node \(changed.map(String.init).joined(separator: ", ")) "
+        + "was recreated"
+    let remedy =
       missing.isEmpty
-      ? "If none of them has logged that it is a member, nothing is lost: give all nodes the same list, "
-        + "delete the data directories of nodes "
-        + "\(peers.map { "\($0.id)" }.joined(separator: ", ")), and start them again"
-      : "Start node \(missing.map(String.init).joined(separator: ", ")) too before anything is deleted: "
-        + "it may have formed the group"
-    return "nodes \(id) and \(other.id) have agreed to different groups: \(cause). \(advice)"
+      ? "If the logs show that no node became a member, no data is at risk: give all nodes the "
+        + "same peer list, delete the data directories of nodes "
+        + "\(peers.map { "\($0.id)" }.joined(separator: ", ")), and restart them"
+      : "Start node \(missing.map(String.init).joined(separator: ", ")) before deleting anything, "
+        + "because it may have completed the bootstrap"
+    return "nodes \(id) and \(other.id) disagree on the initial configuration: \(cause). \(remedy)"
   }
 }
 
 extension UID {
-  /// The name of the group that these founders make: the same on each of them, and no other group's, for
-  /// their directories have random names. Nobody is kept from making up a group that has it.
-  package init(ofGroupOf founders: Configuration) {
+  /// Derives the group ID by hashing the initial configuration.
+  ///
+  /// Every initial member computes the same ID, and the random incarnations make it unique. The
+  /// hash is not cryptographic, so it does not prevent deliberate collisions.
+  package init(ofGroupOf configuration: Configuration) {
     var (high, low): (UInt64, UInt64) = (0x9E37_79B9_7F4A_7C15, 0xD1B5_4A32_D192_ED03)
-    for byte in founders.encoded.array {
+    for byte in configuration.encoded.array {
       var (a, b) = (SplitMix64(seed: high ^ UInt64(byte)), SplitMix64(seed: low &+ UInt64(byte)))
       (high, low) = (a.next(), b.next())
     }

@@ -1,28 +1,28 @@
-// How a directory becomes that of a member: from nothing, over `forming`, to its first snapshot.
-//
-// What must always hold: `forming` is there before the log is begun, and a founder's until its first snapshot is
-// durable; so a crash in between leaves a directory that goes on from there, and never a log that
-// belongs to nobody.
-
 package import LogFormat
 package import LogIO
 import LogRecovery
 package import LogStorage
 package import Raft
 
-/// Whose directory it is.
+/// Whether a data directory already belongs to a cluster.
 package enum BootstrapState: Hashable, Sendable {
-  /// A member's of this group.
+  /// The directory belongs to the cluster with this group ID.
   case member(of: UID)
-  /// A node's that is forming a group.
+  /// The node has yet to bootstrap or join a cluster.
   case forming(BootstrapFile)
 }
 
+// Turns an empty directory into the data directory of a cluster member.
+//
+// Invariant: the bootstrap file exists before the log is created, and an initial member keeps it
+// until its first snapshot is durable. The bootstrap can therefore resume after a crash at any
+// step.
 extension NodeOpener {
-  /// Looks whose a directory is; an empty one gets a name of its own, which is durable when this returns.
+  /// Returns the bootstrap state of a directory. An empty directory is durably assigned an
+  /// incarnation.
   ///
-  /// - Throws: `LogError`: `foreign` for a log that belongs to no group, and what `LogOpener.open` throws
-  ///   for one that does not open.
+  /// - Throws: `LogError` with the code `foreign` for a standalone log, or the error that
+  ///   `LogOpener.open` would throw if the directory cannot be opened.
   package static func belonging(
     of directory: any StorageDirectory, using random: inout some RandomNumberGenerator
   ) throws(LogError) -> BootstrapState {
@@ -30,11 +30,12 @@ extension NodeOpener {
       let evidence = try DirectoryEvidence.gather(directory)
       if let file = try BootstrapFile.read(in: directory) {
         guard evidence.hasSnapshot, let state = evidence.manifest?.state else {
-          // Whoever wrote it may have been killed before it was durable, and others are about to count on it.
+          // Rewrite the file before peers rely on it. The previous process may have crashed before
+          // the file was durable.
           try file.write(in: directory)
           return .forming(file)
         }
-        // The same holds for the snapshot's name.
+        // The snapshot's directory entry may not be durable yet, so sync it first.
         try directory.sync(nil)
         try BootstrapFile.remove(in: directory)
         return .member(of: state.group)
@@ -47,11 +48,11 @@ extension NodeOpener {
       guard diagnosis.isUninitialized else {
         throw RecoveryError(refusing: diagnosis.refusals, path: directory.path)
       }
-      if let stranger = evidence.strangers.first {
+      if let unrecognized = evidence.strangers.first {
         throw LogError(
           .notALogDirectory,
-          "\(directory.path) holds no log, but other files (\(stranger.name)): choose another "
-            + "directory, or move them away")
+          "\(directory.path) contains no log but is not empty (found \(unrecognized.name)); "
+            + "choose another directory or move the files out")
       }
       let file = BootstrapFile(incarnation: UID(using: &random))
       try file.write(in: directory)
@@ -63,40 +64,41 @@ extension NodeOpener {
     } catch let error as StorageError {
       throw LogError(error)
     } catch let error as FormatError {
-      let place = "\(directory.path)/\(DirectoryEvidence.Names.forming)"
+      let path = "\(directory.path)/\(DirectoryEvidence.Names.forming)"
       throw error.code == .unsupported
         ? LogError(
-          .unsupported, "\(place) was written by a newer program (\(error.message)): use that one")
+          .unsupported, "\(path) was written by a newer version (\(error.message)); upgrade to open it")
         : LogError(
           .damaged,
-          "\(place) is damaged: \(error.message). Its node may have agreed to found a group: if none was "
-            + "formed, delete the directories of all its nodes")
+          "\(path) is corrupt: \(error.message). This node may have agreed to bootstrap a cluster. "
+            + "If no node completed the bootstrap, delete the data directories of all nodes")
     } catch {
-      preconditionFailure("an error of another kind: \(error)")
+      preconditionFailure("unexpected error type: \(error)")
     }
   }
 
   private static func notOfMember(_ directory: any StorageDirectory) -> LogError {
     LogError(
       .foreign,
-      "\(directory.path) holds the log of one machine, and no member's of a group: choose another "
-        + "directory")
+      "\(directory.path) contains a standalone log, which a cluster member cannot use; choose "
+        + "another directory")
   }
 
-  /// Makes the directory that of a founder: its log, and the first snapshot, which says of what group.
+  /// Creates the log of an initial member, and the snapshot that records the initial configuration.
   package static func form(
-    _ founders: Configuration, _ file: BootstrapFile, in directory: any StorageDirectory,
+    _ configuration: Configuration, _ file: BootstrapFile, in directory: any StorageDirectory,
     options: NodeOptions, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
-    let group = UID(ofGroupOf: founders)
+    let group = UID(ofGroupOf: configuration)
     try begin(file, of: group, in: directory, options, seed, reporter: reporter)
     var random = SplitMix64(seed: ~seed)
-    try found(founders, group: group, uid: UID(using: &random), in: directory)
+    try found(configuration, group: group, uid: UID(using: &random), in: directory)
     try end(directory)
   }
 
-  /// Makes the directory that of a node which is to join this group. It knows none of the members, and votes for
-  /// nobody, until one of them tells it who they are.
+  /// Creates the log of a node that will join an existing cluster.
+  ///
+  /// The node has an empty configuration and does not vote until it receives one from the leader.
   package static func join(
     _ group: UID, _ file: BootstrapFile, in directory: any StorageDirectory, options: NodeOptions,
     seed: UInt64, reporter: StorageReporter

@@ -1,9 +1,3 @@
-// QuorumRecovery: what is left of a group that has lost its majority for good, and a group of one that goes on from there.
-//
-// What must always hold: the old directory is read, and nothing in it changes; the new group has a name of its own, so that
-// members of the old one who come back after all take no part in it; all that this member has is handed on, whether it was
-// committed or not, for nobody can ask the others.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
@@ -11,47 +5,58 @@ import LogRecovery
 package import LogStorage
 package import Raft
 
+/// Creates a single-node cluster from one surviving member after a permanent loss of quorum.
+///
+/// Invariants:
+/// - The survivor's directory is never modified.
+/// - The new cluster has a new group ID, so returning members of the old cluster cannot take part.
+/// - All of the survivor's entries are preserved, because without a quorum there is no way to
+///   determine which of them were committed.
 package struct QuorumRecovery: Sendable {
+  /// The group ID of the old cluster.
   package let group: UID
-  /// The directory's name.
+  /// The identity of the survivor's data directory.
   package let incarnation: UID
-  /// The last entry that there is: what the others had behind it is lost.
+  /// The position of the survivor's last entry. Any later entries on other members are lost.
   package let last: LogPosition
-  /// The members as this log knows them.
+  /// The latest configuration known to the survivor.
   package let members: Configuration
-  /// The state that the log goes on from.
+  /// The position of the newest valid snapshot, or zero if there is no snapshot.
   package let snapshot: LogPosition
-  /// The latest term that the directory knows of. It says nothing about the entries: any candidate brings one along.
+  /// The highest term known to the survivor. Any candidate can raise it, so it does not indicate
+  /// how recent the log is.
   private let term: Term
 
   private let log: LogView
-  /// Nil where the whole log is there.
+  /// The newest valid snapshot, or `nil` if the log starts at index 1 without one.
   private let state: SnapshotFile?
-  /// Where entries begin that go on from the snapshot; behind the last one where none does.
+  /// The index of the first entry to copy, or `.max` if the snapshot supersedes the entire log.
   private let first: LogIndex
 
-  /// Looks at the directory of a member that does not run.
+  /// Reads the directory of a stopped member.
   ///
-  /// - Throws: `LogError`: `foreign` for one that is no member's, `damaged` where nothing can go on from it.
+  /// - Throws: `LogError` with the code `foreign` if the directory does not belong to a cluster
+  ///   member, or `corrupt` if its state cannot be reconstructed.
   package init(from directory: any StorageDirectory) throws(LogError) {
     do {
       let diagnosis = Diagnosis(try DirectoryEvidence.gather(directory))
       guard diagnosis.evidence.isClusterMember, let log = LogView(diagnosis, in: directory) else {
-        throw LogError(.foreign, "\(directory.path) holds no log of a member of a group")
+        throw LogError(.foreign, "\(directory.path) does not contain the log of a cluster member")
       }
-      let state = try Self.newestSnapshot(log.state.group, in: directory)
-      let snapshot = state?.info.position ?? LogPosition()
+      let snapshotFile = try Self.newestSnapshot(log.state.group, in: directory)
+      let snapshot = snapshotFile?.info.position ?? LogPosition()
       guard snapshot.index + 1 >= log.firstIndex else {
         throw LogError(
           .damaged,
-          "\(directory.path): the log begins with \(log.firstIndex), and the newest sound snapshot ends with "
-            + "\(snapshot.index): take another member's directory; `walinspect salvage` saves what is left of this one"
+          "\(directory.path): the log starts at index \(log.firstIndex), but the newest valid "
+            + "snapshot ends at index \(snapshot.index); recover from another member, or run "
+            + "`walinspect salvage` to extract the remaining entries"
         )
       }
       var last = snapshot
-      var members = state?.info.configuration.configuration ?? Configuration()
-      let goesOn = try Self.goesOn(log, from: snapshot)
-      first = goesOn ? snapshot.index + 1 : .max
+      var members = snapshotFile?.info.configuration.configuration ?? Configuration()
+      let isContinuous = try Self.goesOn(log, from: snapshot)
+      first = isContinuous ? snapshot.index + 1 : .max
       try log.replay(from: first) { entries in
         for entry in entries {
           last = LogPosition(term: entry.term, index: entry.index)
@@ -61,7 +66,7 @@ package struct QuorumRecovery: Sendable {
         return true
       }
       self.log = log
-      self.state = state
+      self.state = snapshotFile
       self.last = last
       self.members = members
       group = log.state.group
@@ -74,8 +79,9 @@ package struct QuorumRecovery: Sendable {
     }
   }
 
-  /// False for a log that has another entry where the snapshot ends: that came from a leader, and a crash before the log
-  /// began behind it.
+  /// Returns whether the log continues from the snapshot's last entry.
+  ///
+  /// It does not if the node crashed between publishing a leader's snapshot and resetting its log.
   private static func goesOn(_ log: LogView, from snapshot: LogPosition) throws -> Bool {
     guard snapshot.index >= log.firstIndex else { return true }
     var term: Term?
@@ -86,7 +92,9 @@ package struct QuorumRecovery: Sendable {
     return term == snapshot.term
   }
 
-  /// - Returns: nil where there never was one: the member has joined, and has the log from its beginning.
+  /// Returns the newest valid snapshot, or `nil` if the directory has no snapshots.
+  ///
+  /// A member that joined the cluster later may have received the entire log instead of a snapshot.
   private static func newestSnapshot(
     _ group: UID, in directory: any StorageDirectory
   ) throws -> SnapshotFile? {
@@ -102,7 +110,7 @@ package struct QuorumRecovery: Sendable {
         reason = "\(name): \(error)"
       }
     }
-    throw LogError(.damaged, "\(directory.path) has no sound snapshot: \(reason)")
+    throw LogError(.damaged, "\(directory.path) has no valid snapshot: \(reason)")
   }
 
   private static func logError(_ error: any Error) -> LogError {
@@ -111,24 +119,26 @@ package struct QuorumRecovery: Sendable {
     case let error as RecoveryError: LogError(error)
     case let error as StorageError: LogError(error)
     case let error as FormatError: LogError(.damaged, error.message)
-    default: preconditionFailure("an error of another kind: \(error)")
+    default: preconditionFailure("unexpected error type: \(error)")
     }
   }
 
-  // MARK: The new group
+  // MARK: Creating the new cluster
 
-  /// Makes an empty directory that of the only member of a new group. Whoever asks for it has locked that directory, and
-  /// deletes it where this does not come to its end.
+  /// Copies the survivor's log and snapshot into the data directory of a new single-node cluster.
+  ///
+  /// The caller must hold the lock on `target`, and must delete it if this method does not
+  /// complete.
   ///
   /// - Parameters:
-  ///   - id: the member's.
-  ///   - address: where others reach it.
-  ///   - target: the empty directory.
-  ///   - options: of the log that begins there.
-  ///   - seed: what names are drawn from.
+  ///   - id: The node ID of the only member.
+  ///   - address: The address at which future peers can reach that member.
+  ///   - target: An empty directory.
+  ///   - options: The options for the new log.
+  ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings and tolerated I/O errors.
-  ///   - progress: is told how far it has come.
-  /// - Returns: the new group.
+  ///   - progress: Called with the last copied index after each batch.
+  /// - Returns: The group ID of the new cluster.
   package func found(
     _ id: NodeID, at address: String, in target: any StorageDirectory, options: NodeOptions,
     seed: UInt64, reporter: StorageReporter, progress: (LogIndex) -> Void = { _ in }
@@ -156,7 +166,7 @@ package struct QuorumRecovery: Sendable {
         progress(entries[entries.count - 1].index)
         return true
       }
-      // Alone it decides, and so all that is before this is decided.
+      // As the only voter, the node will commit this entry and with it all earlier entries.
       try writer.append([
         Entry(
           index: last.index + 1, term: term + 1, kind: .configuration,
@@ -170,28 +180,29 @@ package struct QuorumRecovery: Sendable {
     }
   }
 
-  /// The state goes on; who the members were, and where, would only lead those astray that join.
+  /// Copies the snapshot and replaces its configuration, so that joining nodes do not try to
+  /// contact the old members.
   private func copyState(
     to group: UID, of members: Configuration, in target: any StorageDirectory, uid: UID
   ) throws {
-    guard let state else { return }
-    let info = state.info
+    guard let source = state else { return }
+    let info = source.info
     let header = SnapshotHeader(
       group: group, uid: uid, name: info.name, configurationIndex: info.configuration.index,
       configuration: members.encoded)
-    var scribe = SnapshotWriter()
+    var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: target)
-    try executor.run(scribe.begin(header))
-    var blocks = state.state
-    while let block = try blocks.next() { try executor.run(scribe.add(block)) }
+    try executor.run(writer.begin(header))
+    var blocks = source.state
+    while let block = try blocks.next() { try executor.run(writer.add(block)) }
     try executor.run(
-      scribe.finish() + [
+      writer.finish() + [
         .rename(SnapshotWriter.file, to: info.name.description), .syncDirectory(nil),
       ])
   }
 }
 
-/// The log of the new group while it is written, with nothing else going on.
+/// Writes the log of the new cluster synchronously.
 private struct QuorumRecoveryWriter: ~Copyable {
   private var engine: LogEngine
   private var driver: SynchronousDriver
@@ -209,7 +220,7 @@ private struct QuorumRecoveryWriter: ~Copyable {
     for warning in engine.drainWarnings() { reporter.report(warning: warning) }
   }
 
-  /// Puts entries behind the last one: as many batches as they came in, or one.
+  /// Appends the entries as one batch.
   mutating func append(_ entries: [Entry]) throws {
     var builder = BatchBuilder(group: engine.group, firstIndex: entries[0].index)
     for entry in entries { builder.append(entry.payload.span, kind: entry.kind, term: entry.term) }
@@ -217,7 +228,7 @@ private struct QuorumRecoveryWriter: ~Copyable {
     try request { (engine) throws(LogError) in try engine.append(batch, from: entries[0].index) }
   }
 
-  /// Asks for something, and has it done.
+  /// Submits a request to the engine and blocks until it is durable.
   mutating func request(_ body: (inout LogEngine) throws(LogError) -> Ticket) throws {
     let ticket = try body(&engine)
     try driver.run(&engine, untilDurable: ticket)

@@ -1,25 +1,28 @@
-// DurabilityTracker: which request of the engine each write of the core became, and what waits for it.
-//
-// What must always hold: writes end in the order in which they began; nothing leaves before the write
-// that it waits for.
-
 import LogStorage
 import Raft
 
+/// Maps the core's writes to engine tickets, and holds messages until their writes are durable.
+///
+/// Invariants:
+/// - Writes complete in the order in which they were issued.
+/// - No message is released before the write that it depends on is durable.
 struct DurabilityTracker {
-  /// Without a ticket what the disk had no room for, until it is asked again.
+  /// The writes in issue order. The ticket is `nil` while a write is waiting for disk space.
   private var writes: [(id: WriteID, ticket: Ticket?)] = []
+  /// The position in `writes` of the first write that is not durable.
   private var head = 0
   private var held: [(after: WriteID, effect: NodeEffect)] = []
-  /// The rest is lost, as messages may be: a disk may hang or have no room for hours, and is not to fill the
-  /// memory too. What waits is small: no entries are sent before the term is durable.
+  /// The maximum number of held messages. Further messages are dropped, which Raft tolerates.
+  ///
+  /// The limit bounds memory use if the disk is stalled or full for hours. Held messages are small,
+  /// because no entries are sent before the term is durable.
   private static let heldMax = 4096
-  /// Every write up to here is durable.
+  /// All writes through this ID are durable.
   private var durable = WriteID(rawValue: 0)
 
   mutating func begin(_ id: WriteID, _ ticket: Ticket?) { writes.append((id, ticket)) }
 
-  /// The engine has refused these requests.
+  /// Clears the tickets of failed requests, so that their writes wait for a retry.
   mutating func refused(_ tickets: [ClosedRange<Ticket>]) {
     for i in head..<writes.count {
       if let ticket = writes[i].ticket, tickets.contains(where: { $0.contains(ticket) }) {
@@ -28,28 +31,28 @@ struct DurabilityTracker {
     }
   }
 
-  /// Everything that was refused is done with this request.
+  /// Assigns the last ticket of a retry to all writes that were waiting for disk space.
   mutating func renew(_ ticket: Ticket) {
     for i in head..<writes.count where writes[i].ticket == nil { writes[i].ticket = ticket }
   }
 
-  /// Keeps a message back until `write` is durable; false if it is.
+  /// Holds a message until `write` is durable. Returns `false` if the message can be sent now.
   mutating func hold(_ effect: NodeEffect, after write: WriteID) -> Bool {
     guard write > durable else { return false }
     if held.count < Self.heldMax { held.append((write, effect)) }
     return true
   }
 
-  /// Ends the writes up to a ticket.
+  /// Completes the writes whose tickets are at most `ticket`.
   ///
-  /// - Returns: the last write that ended; nil if none did.
+  /// - Returns: The last newly completed write, or `nil` if there is none.
   mutating func finish(through ticket: Ticket) -> WriteID? {
     var last: WriteID?
-    while head < writes.count, let own = writes[head].ticket, own <= ticket {
+    while head < writes.count, let writeTicket = writes[head].ticket, writeTicket <= ticket {
       last = writes[head].id
       head += 1
     }
-    // Under load there is always a write that is not done.
+    // Under load the queue never drains, so also remove the completed prefix when it grows long.
     if head == writes.count || head > 64 {
       writes.removeFirst(head)
       head = 0
@@ -58,7 +61,7 @@ struct DurabilityTracker {
     return last
   }
 
-  /// What waited for writes that are durable now, in order.
+  /// Removes and returns the held messages whose writes are durable, in their original order.
   mutating func release() -> [NodeEffect] {
     var released: [NodeEffect] = []
     held.removeAll { after, effect in
@@ -69,6 +72,6 @@ struct DurabilityTracker {
     return released
   }
 
-  /// What waits will wait for ever.
+  /// Drops all held messages.
   mutating func giveUp() { held = [] }
 }

@@ -1,17 +1,17 @@
-// EntryCache: the newest batches of the log, in memory: for followers, and for what is applied at once.
-//
-// What must always hold: the batches follow each other without a gap up to the last entry of the log;
-// whatever is not on the disk yet is here.
-
 import DequeModule
 import LogBuffers
 import LogFormat
 import LogRecovery
 import LogStorage
 
+/// The newest batches of the log, kept in memory to replicate and apply them without disk reads.
+///
+/// Invariants:
+/// - The batches are contiguous and end at the last entry of the log.
+/// - Every entry that has not been written to disk is in the cache.
 struct EntryCache {
   private var items = Deque<StoredBatch>()
-  /// The first entry that is here; behind the last one when there is none.
+  /// The index of the first cached entry, or of the next entry to append if the cache is empty.
   private(set) var firstIndex: LogIndex
 
   init(after index: LogIndex) { firstIndex = index + 1 }
@@ -19,7 +19,7 @@ struct EntryCache {
   mutating func append(_ batch: StoredBatch) {
     precondition(
       batch.indices.lowerBound == (items.last?.indices.upperBound).map { $0 + 1 } ?? firstIndex,
-      "a gap in the tail")
+      "cached batches must be contiguous")
     items.append(batch)
   }
 
@@ -34,7 +34,7 @@ struct EntryCache {
     if items.isEmpty { firstIndex = min(firstIndex, index + 1) }
   }
 
-  /// Gives up what lies before `index`, as far as whole batches do.
+  /// Evicts the batches that end before `index`.
   mutating func trim(before index: LogIndex) {
     while let first = items.first, first.indices.upperBound < index {
       firstIndex = first.indices.upperBound + 1
@@ -42,10 +42,10 @@ struct EntryCache {
     }
   }
 
-  /// The log begins behind `index` now, and holds nothing.
+  /// Empties the cache. The next batch must start at `index + 1`.
   mutating func restart(after index: LogIndex) { self = EntryCache(after: index) }
 
-  /// The batches that hold `indices`, and what else is in them; nil if some are not here.
+  /// Returns the batches that overlap `indices`, or `nil` unless the entire range is cached.
   func batches(holding indices: ClosedRange<LogIndex>) -> Deque<StoredBatch>.SubSequence? {
     guard indices.lowerBound >= firstIndex, let last = items.last,
       indices.upperBound <= last.indices.upperBound
@@ -54,20 +54,21 @@ struct EntryCache {
       .prefix { $0.indices.lowerBound <= indices.upperBound }
   }
 
-  /// Batches from `index` on, one at least and more while they fit into `bytesMax`; nil if the first is
-  /// not here.
+  /// Returns the entries from `index` through `end`, or `nil` if `index` is not cached.
+  ///
+  /// The result is limited to `bytesMax` bytes, but always includes the first batch.
   func batches(from index: LogIndex, through end: LogIndex, bytesMax: Int) -> [StoredBatch]? {
     guard index >= firstIndex, let last = items.last, index <= last.indices.upperBound else {
       return nil
     }
-    var found: [StoredBatch] = []
+    var result: [StoredBatch] = []
     var bytes = 0
     for item in items[position(of: index)...] where item.indices.lowerBound <= end {
       bytes += item.batch.bytes.count
-      if bytes > bytesMax, !found.isEmpty { break }
-      found.append(item.cut(to: index...end))
+      if bytes > bytesMax, !result.isEmpty { break }
+      result.append(item.cut(to: index...end))
     }
-    return found
+    return result
   }
 
   private func position(of index: LogIndex) -> Int {
@@ -76,12 +77,14 @@ struct EntryCache {
 }
 
 extension StoredBatch {
-  /// The part of it that lies in `range`; there must be one.
+  /// Returns the batch with its indices limited to `range`, which must overlap them.
   func cut(to range: ClosedRange<LogIndex>) -> StoredBatch {
     StoredBatch(batch, indices.clamped(to: range))
   }
 
-  /// The batch as it travels. What the log has cut off at its end does not: it is encoded anew.
+  /// Returns a batch that ends at the last of `indices`, for sending or writing.
+  ///
+  /// If the stored batch contains later entries, it is re-encoded without them.
   func whole() throws(FormatError) -> Batch {
     guard indices.upperBound < batch.header.lastIndex else { return batch }
     let entries = try batch.entries(in: batch.header.firstIndex...indices.upperBound)

@@ -1,26 +1,26 @@
-// EntrySource: entries that somebody wants, from memory or from where they lie on the disk.
-
 package import LogIO
 package import LogStorage
 
+/// The location of a range of entries, which any thread can use to read them.
 package enum EntrySource: Sendable {
   case memory([StoredBatch])
   case disk(SegmentReadRequest)
 
-  /// The batches, from the first entry that was asked for on. Their `indices` say what is meant: a batch may hold
-  /// more.
+  /// Reads batches, starting with the one that contains the first requested entry.
+  ///
+  /// A batch may also contain other entries. Its `indices` select the requested ones.
   ///
   /// - Parameters:
-  ///   - bytesMax: the size of a piece.
-  ///   - directory: where the log is.
-  ///   - index: of whoever reads one piece after the other.
-  /// - Throws: `LogError`: `compacted` if they are gone by now.
+  ///   - bytesMax: The approximate limit for a read from disk, in bytes.
+  ///   - directory: The directory of the log.
+  ///   - index: A cache of batch offsets. Reuse it for consecutive reads.
+  /// - Throws: `LogError`, with the code `compacted` if the entries have since been deleted.
   package func read(
     bytesMax: Int, in directory: any StorageDirectory, _ index: BatchIndex = BatchIndex()
   ) throws(LogError) -> [StoredBatch] {
     switch self {
     case .memory(let batches): batches
-    case .disk(let place): try place.read(bytesMax: bytesMax, in: directory, index)
+    case .disk(let request): try request.read(bytesMax: bytesMax, in: directory, index)
     }
   }
 

@@ -1,10 +1,9 @@
-// The disk's answers, and what follows from them.
-
 import LogFormat
 import LogIO
 import LogStorage
 import Raft
 
+// Handles the completion and failure of storage operations.
 extension Node {
   mutating func finished(_ job: JobID, _ failure: StepFailure?) {
     guard SnapshotLane.owns(job) else {
@@ -49,8 +48,8 @@ extension Node {
   }
 
   private mutating func hadTrouble(_ error: any Error) {
-    // One descriptor stands for the directory, and the kernel tells it of a failure once: nothing that
-    // another lane syncs there is believed after it.
+    // All lanes share one directory descriptor, and the kernel reports a sync failure only once per
+    // descriptor. After a failure, a successful sync on another lane cannot be trusted.
     if let error = error as? StorageError, error.isSyncFailure {
       refused = refused ?? LogError(error)
       isInDoubt = true
@@ -72,7 +71,7 @@ extension Node {
     if watch.isLooking(at: uid) { return lookedAtSnapshot(isSound: isSound) }
     if !isSound {
       schedule.failed(at: now)
-      report(.snapshotFailed("its file does not hold what was written to it"))
+      report(.snapshotFailed("the snapshot file failed verification after it was written"))
     }
     guard let staged = snapshotLane.finishVerification(of: uid, isValid: isSound) else { return }
     if !isSound { discard(staged) }
@@ -108,15 +107,15 @@ extension Node {
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }
 
-  /// Tells the core what has become durable, or has failed.
+  /// Notifies the core of writes that have become durable or have failed.
   ///
-  /// - Returns: true if there was anything.
+  /// - Returns: Whether any progress was made, in which case the caller should poll again.
   mutating func pollStorage() -> Bool {
-    var isNew = false
+    var madeProgress = false
     for failure in engine.takeFailures() {
       if engine.poison == nil, failure.error.isAllocationFailure {
         ranOutOfSpace(failure)
-        isNew = true
+        madeProgress = true
       } else {
         refused = refused ?? failure.error
       }
@@ -131,27 +130,27 @@ extension Node {
     if let write = writes.finish(through: engine.durableTicket) {
       effects += writes.release()
       step(.durable(write))
-      isNew = true
+      madeProgress = true
     }
     endAdoptionIfDone()
     endShortageIfOver()
     if receiver.isInstalling, let info = receiver.beginRestore(durableTicket: engine.durableTicket)
     {
-      // What follows an entry that the log had stays.
+      // If the log contains the snapshot's last entry, the entries after it remain valid.
       if core.terms.term(at: info.position.index) == info.position.term {
         tail.trim(before: info.position.index + 1)
       } else {
         tail.restart(after: info.position.index)
       }
       effects.append(.restore(info.name, info.uid))
-      isNew = true
+      madeProgress = true
     }
-    return isNew
+    return madeProgress
   }
 }
 
 extension LogError {
-  /// There is no room, or no name, for a new file: nothing is lost, and it may be different later.
+  /// Whether space or a new file could not be allocated. No data is lost, and a retry may succeed.
   fileprivate var isAllocationFailure: Bool {
     code == .diskFull || code == .quotaExceeded || code == .storage
   }

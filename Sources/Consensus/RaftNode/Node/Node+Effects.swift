@@ -1,11 +1,11 @@
-// What the core asks for, carried out: entries get their bytes, messages their batches.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import LogStorage
 import Raft
 
+// Executes the effects of the Raft core. The core handles only metadata, so this extension adds the
+// payloads to its appends and messages.
 extension Node {
   mutating func execute(_ effect: Effect, with attachment: Attachment) {
     switch effect {
@@ -15,12 +15,12 @@ extension Node {
         writes.begin(write, $0)
       }
     case .send(let envelope, let write): send(envelope, after: write, with: attachment)
-    case .fetch(let fetch, _, let after, let bytesMax, let orSegment):
-      self.fetch(fetch, after, bytesMax, orSegment: orSegment)
+    case .fetch(let fetch, _, let after, let bytesMax, let allowsSegment):
+      self.fetch(fetch, after, bytesMax, orSegment: allowsSegment)
     case .apply(let index): effects.append(.apply(through: index))
     case .resolve(let id, let outcome): effects.append(.resolve(id, outcome))
     case .readReady(let id, let index): effects.append(.readReady(id, at: index))
-    case .readFailed(let id, let refusal): effects.append(.readFailed(id, refusal))
+    case .readFailed(let id, let reason): effects.append(.readFailed(id, reason))
     case .store(let chunk): store(chunk, with: attachment)
     case .install(let info): receiver.stageSnapshot(info, on: &snapshotLane)
     case .inspect(let info):
@@ -30,8 +30,8 @@ extension Node {
       snapshots.removeObsolete(logStart: index + 1, on: &snapshotLane)
     case .role(let role, let term, let leader): effects.append(.role(role, term, leader: leader))
     case .resigned(let reason): report(.resigned(reason))
-    case .mark(let mark):
-      request { (engine) throws(LogError) in try engine.save(mark: mark) }
+    case .mark(let record):
+      request { (engine) throws(LogError) in try engine.save(mark: record) }
     case .misbehaved(let peer, let violation): effects.append(.misbehaved(peer, violation))
     case .halt(let reason):
       writes.giveUp()
@@ -42,8 +42,10 @@ extension Node {
 
   mutating func report(_ report: NodeReport) { effects.append(.report(report)) }
 
-  /// Asks something of the engine that the core has made sure of. What is refused all the same is told
-  /// to the core like a failed write: once the log has stopped it refuses everything.
+  /// Submits a request to the engine and returns its ticket, or `nil` if the engine rejects it.
+  ///
+  /// The core has already validated the request, so a rejection is treated as a storage failure.
+  /// For example, a poisoned log rejects every request.
   @discardableResult
   mutating func request(
     _ body: (inout LogEngine) throws(LogError) -> Ticket
@@ -67,26 +69,26 @@ extension Node {
         request { (engine) throws(LogError) in try engine.truncate(after: slice.first - 1) }
       }
     }
-    var last: Ticket?
+    var lastTicket: Ticket?
     for stored in batches(of: append, with: attachment) {
-      // It is asked for once there is room.
+      // While the disk is full, only cache the batch. `retryWritesIfDue` submits it later.
       guard !isWaitingForSpace else {
         tail.append(stored)
         continue
       }
       schedule.appended(batch: stored.batch.bytes.count)
-      last = request { (engine) throws(LogError) in
+      lastTicket = request { (engine) throws(LogError) in
         try engine.append(stored.batch, from: stored.indices.lowerBound)
       }
-      guard last != nil else { return }
+      guard lastTicket != nil else { return }
       tail.append(stored)
     }
-    if last != nil || isWaitingForSpace { writes.begin(write, last) }
+    if lastTicket != nil || isWaitingForSpace { writes.begin(write, lastTicket) }
   }
 
   var isWaitingForSpace: Bool { shortage?.isWaiting ?? false }
 
-  /// The batches that hold the entries of `append`, each cut to what the log takes of it.
+  /// Returns the batches that contain the entries of `append`, limited to those entries.
   private mutating func batches(
     of append: Append, with attachment: Attachment
   ) -> [StoredBatch] {
@@ -94,7 +96,7 @@ extension Node {
     switch (append.origin, attachment) {
     case (.proposal, .entries(let entries)): return [encoded(entries, slice)]
     case (.forwarded, .packet(let packet)):
-      // Decoded and checked when it arrived; it gets its place in the log here, and its bytes anew.
+      // The batch was validated on arrival. Re-encode it now that its index and term are known.
       let entries = checked { () throws(FormatError) in try PayloadBatch(packet.batches[0]) }
       return entries.map { [encoded($0, slice)] } ?? []
     case (.noop, _): return [encoded(PayloadBatch([Bytes()], kind: .noop), slice)]
@@ -102,19 +104,21 @@ extension Node {
       return [encoded(PayloadBatch([configuration.encoded], kind: .configuration), slice)]
     case (.received, .packet(let packet)):
       return checked { () throws(FormatError) in
-        var taken: [StoredBatch] = []
+        var accepted: [StoredBatch] = []
         for batch in packet.batches where batch.header.indices.overlaps(slice.indices) {
           let stored = StoredBatch(batch, slice.indices.clamped(to: batch.header.indices))
-          taken.append(StoredBatch(try stored.whole(), stored.indices))
+          accepted.append(StoredBatch(try stored.whole(), stored.indices))
         }
-        return taken
+        return accepted
       } ?? []
-    default: preconditionFailure("entries that the event of this step has not brought")
+    default: preconditionFailure("the current event does not carry the entries to append")
     }
   }
 
-  /// What is made of batches in memory. One that is not any more what it was when it was checked is a
-  /// fault of the memory: this node stops, like for one of the disk.
+  /// Runs `body`, which decodes batches that have already been validated.
+  ///
+  /// A decoding error can only mean memory corruption. In that case the result is `nil`, and the
+  /// node halts as it does after a storage failure.
   mutating func checked<T>(_ body: () throws(FormatError) -> T) -> T? {
     do throws(FormatError) {
       return try body()
@@ -123,8 +127,7 @@ extension Node {
         refused
         ?? LogError(
           .damaged,
-          "a batch in memory is not what it was when it was checked (\(error.message)): test this "
-            + "machine's memory")
+          "a validated batch was corrupted in memory (\(error.message)); test this host's memory")
       return nil
     }
   }
@@ -140,7 +143,7 @@ extension Node {
   private mutating func send(
     _ envelope: Envelope, after write: WriteID?, with attachment: Attachment
   ) {
-    // What this step should have appended may be missing: the node is about to stop.
+    // The node is about to halt, and the entries of this step may not have been appended.
     guard refused == nil else { return }
     let effect: NodeEffect
     switch envelope.message {
@@ -150,7 +153,7 @@ extension Node {
       effect = .send(Packet(envelope, batches: batches))
     case .propose:
       guard case .entries(let entries) = attachment else {
-        preconditionFailure("a proposal is passed on, and its entries are not at hand")
+        preconditionFailure("the current event does not carry the proposal to forward")
       }
       let batch = entries.encoded(at: 1, term: 0, group: group, engine.options.compression)
       effect = .send(Packet(envelope, batches: [batch]))
@@ -180,13 +183,13 @@ extension Node {
     }
   }
 
-  /// - Returns: nil if they cannot be had any more.
+  /// Returns the batches to attach to an AppendEntries request, or `nil` if one is corrupt.
   private mutating func attached(
     _ indices: ClosedRange<LogIndex>, with attachment: Attachment
   ) -> [Batch]? {
     if let batches = tail.batches(holding: indices) { return whole(batches, cutTo: indices) }
     guard case .fetched(let fetched) = attachment else {
-      preconditionFailure("entries \(indices) are sent, and are not at hand")
+      preconditionFailure("entries \(indices) to send are neither cached nor fetched")
     }
     return whole(fetched.filter { $0.indices.overlaps(indices) }, cutTo: indices)
   }
@@ -195,10 +198,10 @@ extension Node {
     _ batches: some Collection<StoredBatch>, cutTo indices: ClosedRange<LogIndex>
   ) -> [Batch]? {
     checked { () throws(FormatError) in
-      var whole: [Batch] = []
-      whole.reserveCapacity(batches.count)
-      for batch in batches { whole.append(try batch.cut(to: indices).whole()) }
-      return whole
+      var result: [Batch] = []
+      result.reserveCapacity(batches.count)
+      for batch in batches { result.append(try batch.cut(to: indices).whole()) }
+      return result
     }
   }
 
@@ -212,9 +215,9 @@ extension Node {
     }
     guard let source = entries(from: first, through: core.lastPosition.index, bytesMax: bytesMax)
     else {
-      // It is in a segment that is not part of the log yet: whoever lacks it asks again.
+      // The entry is in a received segment that the log has not adopted yet. The core will retry.
       if receiver.adopting != nil { return reactions.append(.fetched(fetch, last: 0, bytes: 0)) }
-      preconditionFailure("entry \(first) is wanted: it is neither in memory nor on the disk")
+      preconditionFailure("entry \(first) to fetch is neither in memory nor on disk")
     }
     fetches.begin(fetch, from: first)
     effects.append(.fetch(fetch, source, bytesMax: bytesMax))
@@ -224,12 +227,12 @@ extension Node {
 
   private mutating func store(_ chunk: FileChunk, with attachment: Attachment) {
     guard case .packet(let packet) = attachment else {
-      preconditionFailure("a part of a file that no message has brought")
+      preconditionFailure("the current event does not carry the chunk to store")
     }
     receiver.write(packet.chunk, at: chunk.offset, of: chunk.shipment.uid, on: &snapshotLane)
   }
 
-  /// Has the state machine captured, if the log has grown enough since the last snapshot.
+  /// Requests a snapshot if the log has grown enough since the previous one.
   mutating func takeSnapshotIfDue() {
     let newest = snapshots.newest
     let last = newest?.position.index ?? 0
@@ -243,21 +246,24 @@ extension Node {
     effects.append(.capture)
   }
 
-  /// What the state machine's own snapshot holds may leave the log. What is behind the one before it stays, as that
-  /// stands in for one that goes bad; and some more for followers that lag.
+  /// Compacts the log after a local snapshot has been published.
+  ///
+  /// The log keeps the entries after the previous snapshot, which is the fallback if the new one
+  /// becomes corrupt. It also keeps recent entries for lagging followers, as the policy specifies.
   mutating func kept(_ info: SnapshotInfo) {
     schedule.kept()
     healer.didVerifySnapshot(info.uid)
     let policy = schedule.policy
     let index = info.position.index
-    let wanted = max(
+    let policyLimit = max(
       index - min(index, policy.entriesKept), engine.start(ofLast: policy.bytesKept) - 1)
     let fallback = snapshots.fallback(logStart: core.terms.firstIndex)?.index ?? index
-    step(.tookSnapshot(info, compact: min(wanted, fallback)))
+    step(.tookSnapshot(info, compact: min(policyLimit, fallback)))
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }
 
-  /// The state machine's state goes to the disk, with what has to be said of it.
+  /// Starts to write the state captured at `index`, if it is more recent than the newest snapshot
+  /// or replaces a corrupt one.
   mutating func captured(at index: LogIndex) {
     let newest = snapshots.newest
     guard let (position, configuration) = core.basis(ofSnapshotAt: index), !snapshots.isTaking,

@@ -1,23 +1,24 @@
-// What a full disk has refused is asked again until there is room.
-//
-// What must always hold: what the engine lacks of the core's log is in the tail, in memory, and no message
-// that waits for it has left; an entry that may be on the disk is never cut to be written anew.
-//
-// Meanwhile this node acknowledges nothing new and gives no vote, takes no proposals and does not campaign;
-// the others do without it, and it still hears, applies and answers what it can.
-
 import LogFormat
 import LogStorage
 import Raft
 
-/// How it stands with the room on the disk.
+/// The retry state of a node whose disk is full.
+///
+/// The node retries its failed writes until they succeed. In the meantime it does not acknowledge
+/// new entries, vote, campaign or accept proposals. It continues to handle messages and to apply
+/// entries that are already durable.
+///
+/// Invariants:
+/// - Entries that the engine could not write stay in the entry cache, and messages that depend on
+///   them are not sent.
+/// - A retry never truncates a matching entry that may be on disk in order to write it again.
 enum DiskFullState {
-  /// Nothing more is asked until then.
+  /// No entries are submitted to the engine until the given time.
   case waiting(until: Duration)
-  /// Everything was asked anew: when this is done there is room again.
+  /// The failed writes have been resubmitted. The disk has space again if this request succeeds.
   case asking(Ticket)
 
-  /// How long the disk is left alone.
+  /// The delay between a failed write and its retry.
   static let pause = Duration.milliseconds(200)
 
   var retry: Duration? { if case .waiting(let time) = self { time } else { nil } }
@@ -25,7 +26,7 @@ enum DiskFullState {
 }
 
 extension Node {
-  /// Requests failed, and the log goes on: they had no room.
+  /// Schedules a retry of requests that failed for lack of space. The log remains usable.
   mutating func ranOutOfSpace(_ failure: FailedRequests) {
     writes.refused(failure.tickets)
     if shortage == nil {
@@ -40,47 +41,49 @@ extension Node {
     }
   }
 
-  /// Asks for everything that the disk lacks, if it is time.
+  /// Resubmits all unwritten entries if the retry interval has passed.
   mutating func askAgainIfDue() {
     guard let retry = shortage?.retry, retry <= now else { return }
     takeSnapshotIfDue()
-    // The log is beginning behind a snapshot: what follows that is asked for when it has.
+    // A snapshot installation resets the log. Later entries can be written only when it is done.
     guard !receiver.isInstalling else {
       shortage = .waiting(until: now + DiskFullState.pause)
       return
     }
-    let common = commonIndex
-    var last: Ticket?
-    if engine.lastIndex > common {
-      last = request { (engine) throws(LogError) in try engine.truncate(after: common) }
+    let matchIndex = commonIndex
+    var lastTicket: Ticket?
+    if engine.lastIndex > matchIndex {
+      lastTicket = request { (engine) throws(LogError) in try engine.truncate(after: matchIndex) }
     }
-    last = adoptAgain(behind: common) ?? last
+    lastTicket = adoptAgain(behind: matchIndex) ?? lastTicket
     for stored in tail.batches(from: engine.lastIndex + 1, through: .max, bytesMax: .max) ?? [] {
-      guard let whole = checked({ () throws(FormatError) in try stored.whole() }) else { return }
-      last = request { (engine) throws(LogError) in
-        try engine.append(whole, from: stored.indices.lowerBound)
+      guard let batch = checked({ () throws(FormatError) in try stored.whole() }) else { return }
+      lastTicket = request { (engine) throws(LogError) in
+        try engine.append(batch, from: stored.indices.lowerBound)
       }
     }
-    // Where nothing is lacking it is enough that what was written is on the disk.
-    if last == nil { last = request { (engine) throws(LogError) in try engine.sync() } }
-    guard let last else { return }
-    writes.renew(last)
-    shortage = .asking(last)
+    // There was nothing to resubmit, so a sync of the earlier writes is sufficient.
+    if lastTicket == nil { lastTicket = request { (engine) throws(LogError) in try engine.sync() } }
+    guard let lastTicket else { return }
+    writes.renew(lastTicket)
+    shortage = .asking(lastTicket)
   }
 
-  /// The last entry up to which the engine has the core's log: entries of one index and term are the same.
+  /// The last index at which the engine's log matches the core's log.
+  ///
+  /// Comparing terms is sufficient, by the Log Matching property (Raft paper 5.3).
   private var commonIndex: LogIndex {
-    let (ours, written) = (core.terms, engine.terms)
+    let (expected, written) = (core.terms, engine.terms)
     var index = core.durableIndex
-    while index < min(ours.lastIndex, written.lastIndex),
-      ours.term(at: index + 1) == written.term(at: index + 1)
+    while index < min(expected.lastIndex, written.lastIndex),
+      expected.term(at: index + 1) == written.term(at: index + 1)
     {
       index += 1
     }
     return index
   }
 
-  /// Sees whether everything that was asked anew is done.
+  /// Resumes normal operation if all resubmitted writes are durable.
   mutating func endShortageIfOver() {
     guard case .asking(let ticket)? = shortage, ticket <= engine.durableTicket else { return }
     shortage = nil

@@ -1,18 +1,20 @@
-// Node: a member of a group with its log, as a value: the protocol's core joined to the log's engine.
-// Events go in, effects come out; there is no I/O, no clock and no randomness of its own in it.
-//
-// What must always hold: entries reach the engine in the step in which the core takes them; a message that
-// waits for a write leaves when the engine says that it is durable, and never if it failed; the state
-// machine is told of nothing that is not committed and durable here.
-
 package import LogBuffers
 package import LogFormat
 import LogIO
 import LogStorage
 package import Raft
 
-/// One member of one group. The same value runs in production, under threads and sockets, and in the
-/// simulator.
+/// One member of a cluster, which connects the Raft core to the log storage engine.
+///
+/// A node is a deterministic state machine with no I/O, no clock and only seeded randomness. Its
+/// driver passes each event to `step(_:at:into:)` and executes the resulting effects. Production
+/// and the simulator run the same node with different drivers.
+///
+/// Invariants:
+/// - Entries are submitted to the engine in the step in which the core appends them, unless the
+///   disk is full.
+/// - A message that depends on a write is sent only after that write is durable.
+/// - The state machine receives only entries that are both committed and durable on this node.
 package struct Node: ~Copyable {
   private(set) var core: RaftCore
   var engine: LogEngine
@@ -22,24 +24,25 @@ package struct Node: ~Copyable {
   var receiver = FileReceiver()
   var snapshotLane = SnapshotLane()
   var schedule: SnapshotSchedule
-  /// Up to where the state machine has the log.
+  /// The index of the last entry that the state machine has applied.
   package internal(set) var applied: LogIndex
-  /// The last entry that this life of the node has found in its log.
+  /// The last index of the log when the node started.
   let foundIndex: LogIndex
-  /// True once a sync has failed: the next one may succeed and mean nothing, so the log is not closed.
+  /// Whether a sync of a snapshot or received file has failed. A later sync could succeed without
+  /// persisting the data, so the log must not record a clean shutdown.
   var isInDoubt = false
-  /// Set while the disk is full.
+  /// The retry state while the disk is full, and `nil` otherwise.
   var shortage: DiskFullState?
-  /// What the core is told as soon as it is done with its step.
+  /// Events to pass to the core after the effects of its current step have been executed.
   var reactions: [Event] = []
-  /// Segments that are smaller go entry by entry.
+  /// The size of the smallest segment that is sent as a file instead of as entries.
   let shippedBytesMin: Int
   var healer: SegmentScrubber
   var watch: SnapshotScrubber
   var fetches = PendingFetches()
-  /// True from the request to close until the log is closed.
+  /// Whether the engine has started to close the log and has not finished.
   private var isClosing = false
-  /// What the engine has refused in this step.
+  /// The first fatal storage error of this step. `pollStorage` passes it to the core.
   var refused: LogError?
   var random: SplitMix64
   var effects: [NodeEffect] = []
@@ -60,9 +63,9 @@ package struct Node: ~Copyable {
     options: NodeOptions, applied: LogIndex, seed: UInt64
   ) {
     let policy = options.snapshots ?? SnapshotPolicy()
-    let behind = snapshots.newest?.position.index ?? 0
+    let snapshotIndex = snapshots.newest?.position.index ?? 0
     schedule = SnapshotSchedule(
-      policy.fitting(engine.options.bytesMax), grown: engine.bytes(behind: behind))
+      policy.fitting(engine.options.bytesMax), grown: engine.bytes(behind: snapshotIndex))
     tail = EntryCache(after: engine.lastIndex)
     foundIndex = engine.lastIndex
     self.core = core
@@ -75,27 +78,28 @@ package struct Node: ~Copyable {
     random = SplitMix64(seed: seed)
   }
 
-  // MARK: How it stands
+  // MARK: State
 
   package var id: NodeID { core.id }
   package var group: UID { engine.group }
-  /// The name of its directory.
+  /// The identity of this node's data directory.
   package var incarnation: UID { engine.manifest.incarnation }
   package var status: Status { core.status }
   package var boot: Boot { engine.boot }
-  /// The last lives of its directory, this one last.
+  /// The most recent boots of the data directory, ending with the current boot.
   package var boots: [Boot] { engine.manifest.boots }
-  /// When the next `NodeEvent.deadline` is due; nil for never.
+  /// The time at which the next `NodeEvent.deadline` is due, or `nil` if no timer is running.
   package var deadline: Duration? {
     var time = Duration.earlier(core.deadline, engine.deadline)
     time = .earlier(time, shortage?.retry)
-    // A node that has halted heals nothing.
+    // A halted node does not scrub or repair.
     if core.roleKind == .halted { return time }
     return .earlier(time, .earlier(healer.deadline, watch.deadline))
   }
 
-  /// Entries from `index` through `last`: from memory, or where they lie on the disk. Nil for what the log does not
-  /// hold any more.
+  /// Locates the entries from `index` through `last`, in the cache or on disk.
+  ///
+  /// - Returns: A source to read them from, or `nil` if the log does not contain `index`.
   package func entries(
     from index: LogIndex, through last: LogIndex, bytesMax: Int
   ) -> EntrySource? {
@@ -107,12 +111,12 @@ package struct Node: ~Copyable {
 
   // MARK: Stepping
 
-  /// Takes an event, and says what to do about it.
+  /// Handles one event.
   ///
   /// - Parameters:
-  ///   - event: what has happened.
-  ///   - now: a monotonic time, on any scale that begins at 0 or above.
-  ///   - effects: what is to be done is added here.
+  ///   - event: The event to handle.
+  ///   - now: The current monotonic time, which must not be negative.
+  ///   - effects: The array to which the resulting effects are appended.
   package mutating func step(
     _ event: consuming NodeEvent, at now: Duration, into effects: inout [NodeEffect]
   ) {
@@ -135,7 +139,7 @@ package struct Node: ~Copyable {
     case .transfer(let id, let target): step(.transfer(id, to: target))
     case .finished(let job, let error): finished(job, error)
     case .fetched(let fetch, let result): fetched(fetch, result)
-    case .unreadable(let index, let isVital): unreadable(index, isVital: isVital)
+    case .unreadable(let index, let isRequired): unreadable(index, isVital: isRequired)
     case .examined(let uid, let result): examined(uid, result)
     case .scrub: scrub()
     case .applied(let index):
@@ -145,7 +149,7 @@ package struct Node: ~Copyable {
     case .captured(let index): captured(at: index)
     case .saved(let uid, let result): saved(uid, result)
     case .inspected(let uid, let result): inspected(uid, result)
-    case .verified(let uid, let isSound): verified(uid, isSound: isSound)
+    case .verified(let uid, let isValid): verified(uid, isSound: isValid)
     case .restored(let uid): restored(uid)
     case .fileGone(let uid): step(.fileGone(uid))
     case .notSent(let envelope):
@@ -175,36 +179,34 @@ package struct Node: ~Copyable {
     swap(&effects, &coreEffects)
   }
 
-  /// Looks at what has come about on the disk, and gives its lanes more to do.
+  /// Ends a step by advancing repairs, handling storage completions and starting new disk jobs.
   private mutating func settle() {
     heal()
     var job = engine.nextJob(.writer, now: now)
-    // Looking for a job may have failed a request, or done one.
+    // `nextJob` can itself complete or fail a request, so poll after every call.
     while react() || pollStorage() { job = job ?? engine.nextJob(.writer, now: now) }
     if let job { effects.append(.execute(.writer, job)) }
     if let job = engine.nextJob(.background, now: now) {
       effects.append(.execute(.background, job))
     }
     if let job = snapshotLane.nextJob() { effects.append(.execute(.snapshots, job)) }
-    // One that stops while it is being closed is as closed as it gets.
+    // A storage failure also ends the shutdown, because a clean close is no longer possible.
     if isClosing, engine.isClosed || engine.poison != nil || isInDoubt {
       isClosing = false
       effects.append(.closed)
     }
-    // What a truncation on its way takes back is not durable for the core any more, and stays here.
+    // Keep every entry after the core's durable index, which accounts for truncations in flight.
     tail.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
   }
 
-  /// Tells the core what came of its last steps.
-  ///
-  /// - Returns: true if there was anything.
+  /// Passes the oldest deferred event to the core. Returns `false` if there is none.
   private mutating func react() -> Bool {
     guard !reactions.isEmpty else { return false }
     step(reactions.removeFirst())
     return true
   }
 
-  /// Takes no further part, and closes the log once all is written that was asked for.
+  /// Halts the core, and closes the log after all pending writes have completed.
   private mutating func close() {
     step(.stop(.closed))
     shortage = nil
@@ -217,8 +219,11 @@ package struct Node: ~Copyable {
     }
   }
 
-  /// Takes a message. What another directory than the group's says is heard, for it may be right where
-  /// this node lags behind; but what it answers does not count (`isAnswer`): a wiped disk never votes twice.
+  /// Handles a message from a peer.
+  ///
+  /// If the sender's incarnation differs from the configured one, its votes and acknowledgements
+  /// are dropped, so that a node with a wiped disk cannot vote twice. Its requests are still
+  /// handled, because this node's configuration may be out of date.
   private mutating func receive(_ packet: Packet, from incarnation: UID) {
     let peer = packet.envelope.from
     if packet.envelope.message.isAnswer, let known = core.incarnation(of: peer),
@@ -236,13 +241,13 @@ package struct Node: ~Copyable {
     }
   }
 
-  /// Why no log takes these entries together; nil if one may.
+  /// Returns the reason to reject an empty or oversized proposal, or `nil` if it is acceptable.
   package static func refusal(of payloads: [Bytes], entryBytesMax: Int) -> RejectionReason? {
     if payloads.isEmpty { return .malformed }
-    if let large = payloads.first(where: { $0.count > entryBytesMax }) {
-      return .tooLarge(bytes: large.count, limit: entryBytesMax)
+    if let oversized = payloads.first(where: { $0.count > entryBytesMax }) {
+      return .tooLarge(bytes: oversized.count, limit: entryBytesMax)
     }
-    // All of them are one batch, and on the way to the leader one message.
+    // A proposal must fit in one batch, and in one message if it is forwarded to the leader.
     guard payloads.count <= Layout.batchEntriesMax else {
       return .tooMany(entries: payloads.count, limit: Layout.batchEntriesMax)
     }
@@ -254,8 +259,8 @@ package struct Node: ~Copyable {
     _ id: RequestID, _ payloads: [Bytes], _ fence: Term?
   ) {
     let entries = PayloadBatch(payloads, kind: .data)
-    if let refusal = Self.refusal(of: payloads, entryBytesMax: engine.options.entryBytesMax) {
-      effects.append(.resolve(id, .rejected(refusal)))
+    if let reason = Self.refusal(of: payloads, entryBytesMax: engine.options.entryBytesMax) {
+      effects.append(.resolve(id, .rejected(reason)))
       return
     }
     step(
@@ -264,16 +269,17 @@ package struct Node: ~Copyable {
   }
 
   private mutating func fetched(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>) {
-    guard let reading = fetches.finish(fetch) else { return }
+    guard let pending = fetches.finish(fetch) else { return }
     if case .failure(let error) = result, !error.isTransient {
-      unreadable(reading.first, isVital: false)
+      unreadable(pending.first, isVital: false)
     }
     let batches = (try? result.get()) ?? []
-    if let peer = reading.peer {
-      // Whoever cannot read it now has not said that it does not have it.
-      return batches.isEmpty ? () : answer(reading.first, with: batches, to: peer)
+    if let peer = pending.peer {
+      // Do not reply after a failed read. An empty reply would claim that the entries are absent.
+      return batches.isEmpty ? () : answer(pending.first, with: batches, to: peer)
     }
-    // Of what it does not get it looks for the rest elsewhere, or asks again with the next answer of that follower.
+    // After a short or failed read, the core gets the remaining entries from another source or
+    // retries on the follower's next reply.
     step(
       .fetched(
         fetch, last: batches.last?.indices.upperBound ?? 0,
@@ -285,47 +291,49 @@ package struct Node: ~Copyable {
 extension Node {
   package var term: Term { core.term }
   package var roleKind: RoleKind { core.roleKind }
-  /// Set while the node may have forgotten something that it acknowledged.
+  /// The loss record, which is set while this node may have lost acknowledged entries.
   package var mark: LossRecord? { core.mark }
   package var commitIndex: LogIndex { core.commitIndex }
   package var lastPosition: LogPosition { core.lastPosition }
   package var firstIndex: LogIndex { engine.firstIndex }
-  /// The last entry of the newest snapshot that is kept; nil if there is none.
+  /// The last index covered by the newest snapshot, or `nil` if there is no snapshot.
   package var snapshotIndex: LogIndex? { snapshots.newest?.position.index }
   /// The storage failure that left the state of the disk unknown, if there was one.
   package var diskFault: HaltReason? {
     if let poison = engine.poison { return .storage(poison.message) }
-    return isInDoubt ? .storage("a sync of a snapshot failed") : nil
+    return isInDoubt ? .storage("failed to sync a snapshot") : nil
   }
-  /// True once the log has taken much of the room that it may, or all that there is.
+  /// Whether the disk is full or the log uses more than three quarters of its quota.
   package var isLowOnSpace: Bool {
     shortage != nil || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
   }
-  /// True while the state machine's own state is on its way to the disk.
+  /// Whether a snapshot of the local state machine is in progress.
   package var isTakingSnapshot: Bool { snapshots.isTaking }
-  /// True if this node belongs to the group, and is not only about to.
+  /// Whether this node is a member of the cluster and has finished joining.
   package var isActiveMember: Bool { core.isActiveMember }
-  /// The directory that the configuration in force has under this id; nil if it has none.
+  /// Returns the incarnation of a member in the active configuration, or `nil` for a non-member.
   package func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
-  /// Where the configuration in force stands.
+  /// The log index of the active configuration.
   package var configurationIndex: LogIndex { core.configurationIndex }
-  /// The last entry that is on the disk, and that no truncation on its way there takes back, nor a
-  /// snapshot in whose place the log is beginning anew.
+  /// The last durable index, excluding entries that a pending truncation or snapshot installation
+  /// will remove.
   package var durableIndex: LogIndex { min(core.durableIndex, engine.lastIndex) }
-  /// Term and vote as they are on the disk.
+  /// The term and vote that are stored on disk.
   package var durableState: HardState { engine.hardState }
-  /// The mark as it is on the disk.
+  /// The loss record that is stored on disk.
   package var durableMark: LossRecord? { engine.mark }
-  /// The terms of all entries of the protocol's log.
+  /// The terms of the entries in the core's log.
   package var logTerms: TermTable { core.terms }
-  /// The terms of all entries that the disk has, or is about to.
+  /// The terms of the entries in the engine's log, including entries that are not yet durable.
   package var terms: TermTable { engine.terms }
 }
 
 extension Message {
-  /// True for what only a member's own directory can say: what a quorum is counted of, and that a proposal was not taken,
-  /// for it may have been before the member was wiped. Who leads knows what it has committed, whether or not this node has
-  /// heard yet that it is a member.
+  /// Whether the message is valid only if it comes from the member's configured incarnation.
+  ///
+  /// This applies to replies that count toward a quorum. It also applies to the rejection of a
+  /// proposal, which the member may have accepted before its disk was wiped. A successful proposal
+  /// reply is always valid, even from a leader that this node's configuration does not list yet.
   fileprivate var isAnswer: Bool {
     switch self {
     case .proposeReply(let reply): if case .done = reply.outcome { false } else { true }

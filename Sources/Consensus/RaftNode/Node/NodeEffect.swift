@@ -1,60 +1,62 @@
-// NodeEffect: what whoever runs a node has to do about an event, in order; what takes its time is begun,
-// and its end is an event of its own.
-
 package import LogFormat
 package import LogIO
 package import LogStorage
 package import Raft
 
-/// Who carries a job of the disk out. Each lane has one job out at most; lanes run beside each other.
+/// A serial queue for disk jobs. Different lanes run concurrently.
 package enum NodeLane: Int, Sendable, CaseIterable {
-  /// Batches, manifest edits, votes.
+  /// Writes batches, manifest edits and votes.
   case writer
-  /// Spares, seals, removals.
+  /// Preallocates, seals and deletes segments.
   case background
-  /// Snapshots.
+  /// Writes incoming files, and publishes and deletes snapshots.
   case snapshots
-  /// The state of this node's own machine, while that is written (`SnapshotWriter`).
+  /// Writes a snapshot of the local state machine (see `SnapshotWriter`).
   case capture
 }
 
+/// An action that a node requests from its driver.
+///
+/// The driver executes effects in order. It does not wait for slow operations, but starts them and
+/// later reports their completion with a `NodeEvent`.
 package enum NodeEffect: Sendable {
-  /// Send a message, now.
+  /// Send a message immediately.
   case send(Packet)
-  /// Send a message with a part of this file, read as the message says; if that is not there any more, tell with
-  /// `fileGone`.
+  /// Read the chunk that the message describes from the named file, and send it with the message.
+  /// Report `fileUnavailable` if the file cannot be read.
   indirect case sendChunk(Envelope, of: String)
-  /// Carry a job out, and tell with `finished`.
+  /// Run a disk job on a lane, then report `jobCompleted`.
   case execute(NodeLane, DiskJob)
-  /// Read batches, mostly from the disk, and tell with `fetched`.
+  /// Read batches from the source, then report `fetched`.
   indirect case fetch(FetchID, EntrySource, bytesMax: Int)
-  /// Read a segment that another node has sent, and tell with `inspected`.
+  /// Verify a segment received from a peer, then report `segmentVerified`.
   indirect case inspect(IncomingSegment)
-  /// Look at a segment, for as long as that takes, and tell with `examined`.
+  /// Verify or rebuild a local segment, then report `segmentScrubbed`. There is no time limit.
   indirect case examine(UID, SegmentScrub)
-  /// What became of a proposal, a change of members or a transfer.
+  /// Complete a proposal, membership change or leadership transfer.
   case resolve(RequestID, RequestOutcome)
-  /// A read is linearizable as soon as the state machine has applied this index.
+  /// Serve a linearizable read once the state machine has applied this index.
   case readReady(RequestID, at: LogIndex)
+  /// Fail a linearizable read.
   case readFailed(RequestID, RejectionReason)
-  /// Entries up to here may be applied: `Node.entries(from:)` has them, or says where they lie.
+  /// Apply the entries through this index. `Node.entries(from:through:bytesMax:)` locates them.
   case apply(through: LogIndex)
-  /// A snapshot is due: capture the state machine's state, and tell with `captured`.
+  /// Capture the state of the state machine, then report `snapshotCaptured`.
   case capture
-  /// Write the state that was captured just now behind this header, as `SnapshotWriter` says, and tell with `saved`.
+  /// Write this header and the captured state using `SnapshotWriter`, then report `snapshotSaved`.
   indirect case save(SnapshotHeader)
-  /// Read a snapshot's file, all of it, and tell with `verified` whether it is the one that is named.
+  /// Check that the file is an intact copy of the given snapshot, then report `snapshotVerified`.
   indirect case verify(file: String, SnapshotInfo)
-  /// Give the state machine the state of this snapshot, and tell with `restored`.
+  /// Restore the state machine from this snapshot, then report `snapshotRestored`.
   case restore(SnapshotName, UID)
-  /// This node plays another part from now on.
+  /// The node's role, term or known leader changed.
   case role(RoleKind, Term, leader: NodeID?)
-  /// A peer broke the protocol; the connection to it should end.
+  /// A peer violated the protocol. Close the connection to it.
   case misbehaved(NodeID, ProtocolViolation)
   /// Log or count a notification.
   indirect case report(NodeReport)
-  /// This node takes no further part.
+  /// The node has stopped participating in the cluster.
   case halt(HaltReason)
-  /// The log is closed: nothing more will come of this node.
+  /// The log is closed. The node has no further work for its driver.
   case closed
 }

@@ -1,56 +1,63 @@
-// NodeEvent: what happens to a node. One at a time goes into `Node.step`.
-
 package import LogBuffers
 package import LogFormat
 package import LogIO
 package import LogStorage
 package import Raft
 
+/// An input to `Node.step`.
 package enum NodeEvent: Sendable {
-  /// A message arrived, decoded and checked, from the directory of this incarnation.
+  /// A decoded and validated message arrived from the peer with the given incarnation.
   case received(Packet, from: UID)
-  /// The time of `Node.deadline` has come, or more.
+  /// `Node.deadline` has passed.
   case deadline
-  /// Entries that somebody wants in the log, all of them or none.
+  /// A client proposes entries, which are appended atomically.
   case propose(RequestID, [Bytes], fence: Term?)
+  /// A client requests a linearizable read.
   case read(RequestID)
+  /// A client requests a membership change.
   case changeMembers(RequestID, MembershipChange)
+  /// A client requests a leadership transfer.
   case transfer(RequestID, to: NodeID)
-  /// A job of the disk was carried out, or failed.
+  /// The disk job of an `execute` effect finished. The failure is `nil` on success.
   case finished(JobID, StepFailure?)
-  /// A `fetch` has ended.
+  /// A `fetch` effect finished.
   case fetched(FetchID, Result<[StoredBatch], LogError>)
-  /// An entry of the log could not be read. It is looked at; a node that is alone ends if it is damaged, and vital: the
-  /// state machine cannot go on without it.
+  /// An entry could not be read, so the node should scrub its segment.
+  ///
+  /// `isRequired` means that the state machine cannot continue without the entry. A node without
+  /// peers halts if a required entry is corrupt.
   case unreadable(LogIndex, isVital: Bool)
-  /// An `examine` has ended.
+  /// A `scrubSegment` effect finished.
   indirect case examined(UID, Result<SegmentHealth, LogError>)
-  /// All of the log shall be read, and the newest snapshot, to find what is damaged.
+  /// A client requests a scrub of the entire log and the newest snapshot.
   case scrub
-  /// The state machine has everything up to here.
+  /// The state machine has applied all entries through this index.
   case applied(LogIndex)
-  /// The state machine could not apply an entry, or take a snapshot's state.
+  /// The state machine failed to apply an entry or to restore a snapshot.
   case stateMachineFailed(String)
-  /// The state machine's state as of this entry can be written, if `save` asks for that now.
+  /// The state machine captured its state at this index. If the node needs the snapshot, it emits
+  /// `saveSnapshot` in the same step.
   case captured(LogIndex)
-  /// What `save` asked for is synced, in so many bytes; or failed.
+  /// A `saveSnapshot` effect finished. The result is the size of the synced file in bytes.
   case saved(UID, Result<Int, any Error>)
-  /// A snapshot's file was read back: is it what it should be?
+  /// A `verifySnapshot` effect finished.
   case verified(UID, isSound: Bool)
-  /// An `inspect` has ended: with nothing for what is not the segment that it was said to be.
+  /// A `verifySegment` effect finished. The segment is `nil` if the file does not match the
+  /// sender's description.
   indirect case inspected(UID, Result<VerifiedSegment?, LogError>)
-  /// The state machine has the state of the snapshot of this name.
+  /// A `restoreSnapshot` effect finished.
   case restored(UID)
-  /// The file of a snapshot or of a segment cannot be read any more.
+  /// The snapshot or segment file of a `sendChunk` effect can no longer be read.
   case fileGone(UID)
-  /// A message never left: there is no connection to whom it was for.
+  /// A message was not sent because there is no connection to its recipient.
   indirect case notSent(Envelope)
-  /// A peer has heard this directory speak in this term, now or in an earlier life.
+  /// A peer reports that it has received a message with this term from this incarnation, possibly
+  /// during an earlier boot.
   case wasHeard(Term)
-  /// Something long that a directory says in the name of a peer is arriving.
+  /// Part of a large message arrived from the peer with the given ID and incarnation.
   case hears(NodeID, from: UID)
-  /// The connection to a peer broke.
+  /// The connection to a peer was lost.
   case unreachable(NodeID)
-  /// This node shall stop: what it was asked to write is finished, and the log closed.
+  /// The node should halt, finish its pending writes and close the log.
   case close
 }

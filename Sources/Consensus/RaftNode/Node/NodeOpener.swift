@@ -1,9 +1,3 @@
-// NodeOpener: from a directory to a node: the log is recovered, a snapshot that it is behind is installed,
-// and what the core has to know is read.
-//
-// What must always hold: whoever opens holds the directory's lock; nothing that a power cut can take away
-// counts as recovered.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
@@ -11,50 +5,61 @@ import LogRecovery
 public import LogStorage
 public import Raft
 
-/// What a node is opened with.
+/// The protocol, storage and maintenance options of a node.
 public struct NodeOptions: Sendable {
+  /// The Raft options. The defaults are those of `RaftOptions`, with a commit delay of 3 ms.
   public var raft = RaftOptions()
+  /// The storage options. The sync mode must be `always`.
+  ///
+  /// The defaults are those of `EngineOptions`, except that small writes zero-fill only 64 KiB.
   public var engine = EngineOptions()
-  /// Nil for what suits the state machine.
+  /// The policy for automatic snapshots. The default, `nil`, uses the state machine's policy.
   public var snapshots: SnapshotPolicy?
-  /// In this time every byte of the log and of the newest snapshot is read once, so that what rots is found while others
-  /// still have it; nil for never.
+  /// The period in which the entire log and the newest snapshot are verified once.
+  ///
+  /// Scrubbing finds corruption while peers still have the entries to repair it. The default is 24
+  /// hours, and `nil` disables background scrubbing.
   public var scrubCycle: Duration? = .seconds(24 * 3600)
-  /// A follower that lacks a sealed segment is sent the file, if that has so many bytes, and else its entries.
+  /// The minimum size, in bytes, of a sealed segment that is sent to a lagging follower as a file.
+  ///
+  /// Smaller segments are replicated with AppendEntries. The default is 4 MiB.
   public var shippedBytesMin = 4 << 20
 
+  /// Creates the default options.
   public init() {
-    // All members come to such a write at the same time, and whoever has asked for something waits for most of them.
+    // Keep zero fills short. All members perform them at the same point in the log, so the quorum
+    // cannot hide their latency from clients.
     engine.zerosAheadBytes = 64 << 10
-    // Each message wakes a thread there, and its answer one here.
+    // Avoid separate commit messages. Each wakes a thread on the follower, and its reply wakes a
+    // thread on the leader.
     raft.commitDelay = .milliseconds(3)
   }
 }
 
-/// A node that was opened, before its state machine has anything.
+/// A recovered node that can start once its state machine has been restored.
 package struct OpenedNode: ~Copyable {
   package let id: NodeID
   package let incarnation: UID
   package let options: NodeOptions
-  /// The snapshot that the state machine begins with; nil for an empty one.
+  /// The snapshot from which to restore the state machine, or `nil` to start with an empty state.
   package let snapshot: SnapshotFile?
   var engine: LogEngine
   let base: ConfigurationEntry
   let configurations: [ConfigurationEntry]
   let older: [SnapshotName]
-  /// Those that were passed over.
+  /// The corrupt snapshots that recovery skipped and quarantined.
   package let damagedSnapshots: [DamagedSnapshot]
 
-  /// The last entry that the snapshot holds.
+  /// The last index covered by `snapshot`, or 0 if there is no snapshot.
   package var snapshotIndex: LogIndex { snapshot?.info.position.index ?? 0 }
 
-  /// The node, once its state machine stands at `applied`: at the snapshot's index, or behind it if it
-  /// keeps its state.
+  /// Starts the node.
   ///
   /// - Parameters:
-  ///   - applied: the last entry that the state machine's state has in it.
-  ///   - seed: what names and election timeouts are drawn from.
-  ///   - now: a monotonic time, on the scale of `Node.step`.
+  ///   - applied: The last index that the state machine has applied. This is `snapshotIndex`, or a
+  ///     later index if the state machine persists its own state.
+  ///   - seed: The random seed for UIDs and election timeouts.
+  ///   - now: The current time, on the monotonic clock used for `Node.step`.
   package consuming func start(applied: LogIndex, seed: UInt64, at now: Duration) -> Node {
     let info = snapshotIndex > 0 ? snapshot?.info : nil
     let recovered = RecoveredState(
@@ -62,30 +67,37 @@ package struct OpenedNode: ~Copyable {
       terms: engine.terms, snapshot: info, base: base, configurations: configurations,
       applied: applied, mark: engine.mark)
     var raft = options.raft
-    // Beside a longer one the log could keep nothing that it needs.
-    if let cap = engine.options.bytesMax {
-      raft.segmentBytesMax = min(raft.segmentBytesMax, cap / 4)
+    // Limit the size of received segments, so that the rest of the log still fits in the quota.
+    if let quota = engine.options.bytesMax {
+      raft.segmentBytesMax = min(raft.segmentBytesMax, quota / 4)
     }
     let core = RaftCore(recovered, options: raft, seed: seed, at: now)
-    let shelf = SnapshotStore(newest: snapshot?.info, older: older)
+    let store = SnapshotStore(newest: snapshot?.info, older: older)
     return Node(
-      core: core, engine: engine, snapshots: shelf, options: options, applied: applied,
+      core: core, engine: engine, snapshots: store, options: options, applied: applied,
       seed: seed ^ 0x9E37_79B9_7F4A_7C15)
   }
 }
 
+/// Initializes and recovers the data directory of a node.
+///
+/// The caller must hold the directory's lock. All recovered state is durable before it is returned,
+/// so a later power failure cannot undo it.
 package enum NodeOpener {
-  /// Opens the node in `directory`; a directory without a log becomes that of a node that knows nobody.
+  /// Recovers the log, completes any interrupted snapshot installation and loads the
+  /// configurations.
+  ///
+  /// If the directory has no log, this creates one for a node with an empty configuration.
   ///
   /// - Parameters:
-  ///   - id: which node it is.
-  ///   - directory: where its log and its snapshots are.
-  ///   - group: the group that the directory must belong to.
-  ///   - options: sizes, modes and timeouts.
-  ///   - seed: what names are drawn from.
+  ///   - id: The ID of the node.
+  ///   - directory: The directory that contains the log and the snapshots.
+  ///   - group: The group ID that the directory must have.
+  ///   - options: The options of the node.
+  ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings and tolerated I/O errors.
-  /// - Throws: `LogError`: what `LogOpener.open` throws, `damaged` or `storage` for a snapshot, and
-  ///   `invalidOptions` for a sync mode that acknowledges what a power cut may take back.
+  /// - Throws: Any `LogError` from `LogOpener.open`, `corrupt` or `storage` if no snapshot can be
+  ///   loaded, or `invalidOptions` if the sync mode is not `always`.
   package static func open(
     _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64,
     reporter: StorageReporter
@@ -93,8 +105,8 @@ package enum NodeOpener {
     guard options.engine.syncMode == .always else {
       throw LogError(
         .invalidOptions,
-        "a member of a group syncs before it answers: others count on what it says. Leave the sync "
-          + "mode at `always`")
+        "a cluster member must sync entries before acknowledging them; set the sync mode to "
+          + "`always`")
     }
     let snapshots = try SnapshotSelector(group: group, in: directory)
     let plan = try LogOpener.open(
@@ -111,11 +123,12 @@ package enum NodeOpener {
       damagedSnapshots: snapshots.damaged)
   }
 
-  /// Makes the directory's node a member: its first snapshot, of no entry, says of what group. It was
-  /// opened before as that of a node that knows nobody, so that it has an incarnation.
+  /// Makes the node a member by writing a snapshot at index 0 with the initial configuration.
   ///
-  /// - Throws: `LogError`: `foreign` for a directory of another group, `unexpectedIndex` for one that
-  ///   belongs to a group already, `storage` if it cannot be written.
+  /// The directory must already contain an empty log, which records the node's incarnation.
+  ///
+  /// - Throws: `LogError` with the code `foreign` if the directory has no log with this group ID,
+  ///   `unexpectedIndex` if it already has entries or a snapshot, or `storage` if the write fails.
   package static func found(
     _ configuration: Configuration, group: UID, uid: UID, in directory: any StorageDirectory
   ) throws(LogError) {
@@ -124,11 +137,11 @@ package enum NodeOpener {
     let header = SnapshotHeader(
       group: group, uid: uid, name: name, configurationIndex: 0,
       configuration: configuration.encoded)
-    var scribe = SnapshotWriter()
+    var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: directory)
     do throws(StorageError) {
       try executor.run(
-        scribe.begin(header) + scribe.finish() + [
+        writer.begin(header) + writer.finish() + [
           .rename(SnapshotWriter.file, to: name.description), .syncDirectory(nil),
         ])
     } catch {
@@ -136,7 +149,9 @@ package enum NodeOpener {
     }
   }
 
-  /// Who has members already does not get others: it would count other majorities than they do.
+  /// Throws unless the directory contains an empty log and no snapshot.
+  ///
+  /// Replacing an existing configuration would make this node disagree with its peers on quorums.
   private static func requireUnfounded(
     _ directory: any StorageDirectory, _ group: UID
   ) throws(LogError) {
@@ -147,18 +162,20 @@ package enum NodeOpener {
       throw LogError(error)
     }
     guard let state = evidence.manifest?.state, state.group == group else {
-      throw LogError(.foreign, "\(directory.path) holds no log of group \(group)")
+      throw LogError(.foreign, "\(directory.path) does not contain a log of cluster \(group)")
     }
     let isEmpty = state.firstIndex == 1 && evidence.segments.allSatisfy(\.isEmpty)
     guard isEmpty, !evidence.hasSnapshot else {
       throw LogError(
         .unexpectedIndex,
-        "\(directory.path) belongs to a group already: one that is to join another is begun anew")
+        "\(directory.path) already belongs to a cluster; use an empty directory for a new cluster")
     }
   }
 
-  /// A snapshot that the log ends before, or contradicts, came from the leader, and a crash came before
-  /// the log began behind it: that is done now.
+  /// Resets the log to the snapshot if the log ends before it or conflicts with it.
+  ///
+  /// This happens after a crash between publishing a snapshot from the leader and resetting the
+  /// log.
   private static func install(
     _ info: SnapshotInfo, _ engine: inout LogEngine, _ directory: any StorageDirectory
   ) throws(LogError) {
@@ -171,46 +188,46 @@ package enum NodeOpener {
     try driver.run(&engine, untilDurable: ticket)
   }
 
-  /// The configuration before the log's first entry, and those in the log.
+  /// Returns the configuration that precedes the log, and the configuration entries in the log.
   private static func configurations(
     _ engine: borrowing LogEngine, _ info: SnapshotInfo?, _ directory: any StorageDirectory
   ) throws(LogError) -> (ConfigurationEntry, [ConfigurationEntry]) {
-    let known = info?.configuration ?? ConfigurationEntry(index: 0, configuration: Configuration())
+    let committed = info?.configuration ?? ConfigurationEntry(index: 0, configuration: Configuration())
     let compacted = engine.firstIndex - 1
-    // What was in force before a configuration that is committed is never in force again: the snapshot's
-    // stands in for it.
+    // The snapshot's configuration is committed, so no earlier one can become active again. It can
+    // therefore serve as the base even if its own entry is still in the log.
     let base = ConfigurationEntry(
-      index: min(known.index, compacted), configuration: known.configuration)
-    var found = known.index > compacted ? [known] : []
-    // Up to the snapshot's last entry the one that it names is the newest.
+      index: min(committed.index, compacted), configuration: committed.configuration)
+    var entries = committed.index > compacted ? [committed] : []
+    // The snapshot records the latest configuration up to its index, so scan only later entries.
     var next = max(engine.firstIndex, (info?.position.index ?? 0) + 1)
     let index = BatchIndex()
-    while next <= engine.lastIndex, let place = engine.place(of: next) {
-      for stored in try place.read(bytesMax: 1 << 20, in: directory, index) {
-        found += try configurations(in: stored)
+    while next <= engine.lastIndex, let request = engine.place(of: next) {
+      for stored in try request.read(bytesMax: 1 << 20, in: directory, index) {
+        entries += try configurations(in: stored)
         next = stored.indices.upperBound + 1
       }
     }
-    return (base, found)
+    return (base, entries)
   }
 
   private static func configurations(
     in stored: StoredBatch
   ) throws(LogError) -> [ConfigurationEntry] {
     do throws(FormatError) {
-      var found: [ConfigurationEntry] = []
+      var entries: [ConfigurationEntry] = []
       for (i, row) in try stored.batch.rows().enumerated() where row.kind == .configuration {
         let index = stored.batch.header.firstIndex + LogIndex(i)
         guard stored.indices.contains(index) else { continue }
         let entry = try stored.batch.entries(in: index...index)[0]
-        found.append(
+        entries.append(
           ConfigurationEntry(
             index: index, configuration: try Configuration(decoding: entry.payload.span)))
       }
-      return found
+      return entries
     } catch {
       throw LogError(
-        .damaged, "a configuration in entries \(stored.indices) does not decode: \(error.message)")
+        .damaged, "cannot decode a configuration in entries \(stored.indices): \(error.message)")
     }
   }
 }

@@ -5,8 +5,8 @@ package import Raft
 
 /// A notification for logs and metrics. The node needs no action or reply from its driver.
 package enum NodeReport: Sendable {
-  /// A file is corrupt, for the given reason. The node requests the unreadable entries, `lacking`,
-  /// from its peers if it has any.
+  /// A file is corrupt, for the given reason. `missing` lists the unreadable entries, which the
+  /// node requests from its peers.
   case damaged(file: String, String, lacking: [ClosedRange<LogIndex>])
   /// A corrupt file has been replaced or is no longer needed.
   case healed(file: String)

@@ -1,23 +1,25 @@
-// StorageStatus: what a node's log takes on its disk, for people.
-
 public import LogFormat
 import LogStorage
 
+/// The disk usage of a node's log, for diagnostics.
 public struct StorageStatus: Hashable, Sendable {
+  /// The index range and size of one segment file.
   public struct Segment: Hashable, Sendable {
-    /// The first entry in it.
+    /// The index of the first entry in the segment.
     public var first: LogIndex
-    /// The last one; one less than `first` where there is none yet.
+    /// The index of the last entry, or `firstIndex - 1` if the segment is empty.
     public var last: LogIndex
+    /// The size of the file in bytes. For an unsealed segment, this includes preallocated space.
     public var bytes: Int
+    /// Whether the segment is complete and its footer has been written.
     public var isSealed: Bool
   }
 
-  /// In the order of their entries.
+  /// The segments of the log, in index order.
   public var segments: [Segment]
-  /// Bytes of all files of the log, prepared space included; snapshots aside.
+  /// The total size of the log's files in bytes, including preallocated space but not snapshots.
   public var bytes: Int
-  /// How often the writer has synced since the node started.
+  /// The number of syncs that the log writer has performed since the node started.
   public var syncs: Int
 }
 

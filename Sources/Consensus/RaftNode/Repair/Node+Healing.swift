@@ -1,25 +1,29 @@
-// What a disk has lost of the log, others still have: they are asked, and the segment is made anew.
-//
-// What must always hold: an entry is taken from another member only if its index and term are those that this log has
-// there (Log Matching, Raft section 5.3); until a damaged segment is replaced nobody is given what it lacks; what the
-// others have in snapshots alone goes only if this node has a whole one, too.
-
 import LogBuffers
 package import LogFormat
 import LogRecovery
 import LogStorage
 import Raft
 
+// Repairs a corrupt segment by fetching the unreadable entries from peers and rebuilding the file.
+//
+// Invariants:
+// - An entry from a peer is accepted only if its index and term match the local log (Log Matching,
+//   Raft paper 5.3).
+// - Corrupt entries are not served to any reader until the segment has been replaced.
+// - If the peers have compacted the corrupt entries, this node compacts them too, but only when it
+//   has an intact snapshot that covers them.
 extension Node {
-  /// An entry could not be read. What is the matter with it a look at its segment shows: the log may have let go of it, or
-  /// have put another file in its place, while it was read.
+  /// Queues a scrub of the segment that contains an unreadable entry.
+  ///
+  /// A failed read does not prove corruption. The segment may have been compacted or replaced
+  /// during the read.
   mutating func unreadable(_ index: LogIndex, isVital: Bool) {
     guard let segment = engine.segment(with: index) else { return }
     healer.doubt(segment, wanted: isVital ? index : nil)
     if isVital, isAlone, isKnownToLack(index) { endWithout(index) }
   }
 
-  /// True for an entry that was looked for, and that a damaged file does not have any more.
+  /// Whether a scrub has found the entry to be corrupt and it has not been repaired yet.
   package func isKnownToLack(_ index: LogIndex) -> Bool {
     healer.doubts.contains { $0.lacks(index) }
   }
@@ -29,25 +33,27 @@ extension Node {
     step(
       .stop(
         .damaged(
-          "entry \(index) cannot be read from \(file), and there is no other member that may have it"
+          "entry \(index) cannot be read from \(file), and there is no peer to repair it from"
         )))
   }
 
-  /// Has all of the log read, one segment after the other, and the newest snapshot.
+  /// Scrubs every segment, one at a time, and the newest snapshot.
   mutating func scrub() {
     healer.wake()
     for segment in engine.manifest.segments { healer.doubt(segment) }
     lookAtSnapshot()
   }
 
-  /// True while something is looked at, or mended. What nobody can help with now is tried again later, and does not count.
+  /// Whether a scrub or repair is in progress, excluding retries of repairs that have failed.
   package var isHealing: Bool { watch.isBusy || healer.doubts.contains { !$0.wasTried } }
 
-  /// True for the only member of a group.
+  /// Whether this node has no peers.
   package var isAlone: Bool { others.isEmpty }
 
-  /// Those that may have what this one lacks, and may lack what this one has. A leader that leaves the group leads on until its
-  /// going is committed, and may need an entry back for just that.
+  /// The nodes with which this node exchanges repair requests.
+  ///
+  /// The leader is included even if it is no longer in the configuration. It stays leader until its
+  /// removal commits, and may have to repair an entry in order to commit it.
   private var others: [NodeID] {
     let members = core.status.configuration.configuration.members.map(\.id).filter { $0 != id }
     guard let leader = core.leaderHint, leader != id, !members.contains(leader) else {
@@ -56,76 +62,79 @@ extension Node {
     return members + [leader]
   }
 
-  /// Goes on with whatever is in doubt.
+  /// Starts the scrubs that are due and advances the current repair.
   mutating func heal() {
     guard core.roleKind != .halted else { return }
     watchSnapshot()
     healer.takeTurn(of: engine.manifest.segments, at: now)
     guard !healer.doubts.isEmpty else { return }
     dismissOthers()
-    guard let doubt = healer.current else { return begin() }
-    switch doubt.work {
+    guard let suspect = healer.current else { return begin() }
+    switch suspect.work {
     case .resting, .waiting, .reading, .making, .readingBack: break
-    case .searching(let search): if search.deadline <= now { ask(search) }
+    case .searching(let fetch): if fetch.deadline <= now { ask(fetch) }
     case .replacing:
-      if let look = engine.secondLook {
+      if let verification = engine.secondLook {
         healer.advance(to: .readingBack)
-        effects.append(.examine(doubt.segment, look))
+        effects.append(.examine(suspect.segment, verification))
       } else if !engine.isReplacing {
-        // It could not be written, or the log has changed since.
+        // The replacement could not be written, or the log has changed since it was built.
         rest()
       }
     }
   }
 
-  /// Segments that hold nothing of the log are nobody's concern: others have their place, or they were compacted.
+  /// Removes the suspect segments that have been replaced or compacted.
   private mutating func dismissOthers() {
     let manifest = engine.manifest
-    let concerns = Set(manifest.segments.filter(manifest.needs).map(\.uid))
-    while let i = healer.doubts.firstIndex(where: { !concerns.contains($0.segment) }) {
+    let needed = Set(manifest.segments.filter(manifest.needs).map(\.uid))
+    while let i = healer.doubts.firstIndex(where: { !needed.contains($0.segment) }) {
       dismiss(i)
     }
   }
 
   private mutating func dismiss(_ i: Int) {
-    let doubt = healer.dismiss(i)
-    switch doubt.work {
+    let suspect = healer.dismiss(i)
+    switch suspect.work {
     case .replacing, .readingBack: engine.discard()
     default: break
     }
-    if doubt.lacking != nil { report(.healed(file: doubt.file)) }
+    if suspect.lacking != nil { report(.healed(file: suspect.file)) }
   }
 
-  /// Looks at the first one that can be read now. One that was left waits for its footer.
+  /// Starts to scrub the first suspect segment that is ready.
+  ///
+  /// A segment is not ready during its backoff, or while it is waiting for a sync or its footer.
   private mutating func begin() {
-    for (i, doubt) in healer.doubts.enumerated() {
-      if case .resting(let until) = doubt.work, until > now { continue }
-      guard let examination = engine.examination(of: doubt.segment) else {
+    for (i, suspect) in healer.doubts.enumerated() {
+      if case .resting(let until) = suspect.work, until > now { continue }
+      guard let job = engine.examination(of: suspect.segment) else {
         healer.hold(i, at: now)
         continue
       }
       healer.begin(with: i)
-      effects.append(.examine(doubt.segment, examination))
+      effects.append(.examine(suspect.segment, job))
       return
     }
   }
 
+  /// Schedules a retry for the current segment and moves on to the next one.
   private mutating func rest() {
     healer.rest(at: now)
     begin()
   }
 
   mutating func examined(_ uid: UID, _ result: Result<SegmentHealth, LogError>) {
-    guard let doubt = healer.current, doubt.segment == uid else { return }
-    switch (doubt.work, result) {
-    case (.reading, .success(.damaged(let fault, let lacking))):
-      tell(fault.description, lacking)
+    guard let suspect = healer.current, suspect.segment == uid else { return }
+    switch (suspect.work, result) {
+    case (.reading, .success(.damaged(let fault, let missing))):
+      tell(fault.description, missing)
       if uid == engine.active.record.uid {
-        // It is looked at again once the log has left it.
+        // The active segment cannot be rebuilt. Roll over to a new one, then scrub this one again.
         engine.leaveActive()
         healer.advance(to: .waiting(until: nil))
       } else {
-        seek(lacking)
+        seek(missing)
       }
     case (.reading, .success), (.making, .success(.sound)): dismiss(0)
     case (.making, .success(.remade(let segment))):
@@ -145,64 +154,69 @@ extension Node {
     }
   }
 
-  private mutating func tell(_ fault: String, _ lacking: [ClosedRange<LogIndex>]) {
-    guard let doubt = healer.recordCorruption(missing: lacking) else { return }
-    report(.damaged(file: doubt.file, fault, lacking: lacking))
+  private mutating func tell(_ fault: String, _ missing: [ClosedRange<LogIndex>]) {
+    guard let suspect = healer.recordCorruption(missing: missing) else { return }
+    report(.damaged(file: suspect.file, fault, lacking: missing))
   }
 
-  // MARK: Asking
+  // MARK: Fetching entries from peers
 
-  /// Looks for what is lacking. Where nobody else can have it, this node goes on as long as it does not need it.
-  private mutating func seek(_ lacking: [ClosedRange<LogIndex>]) {
-    guard isAlone, !lacking.isEmpty else { return ask(RepairFetch(lacking: lacking)) }
-    if let doubt = healer.current, let wanted = doubt.wanted, doubt.lacks(wanted) {
-      return endWithout(wanted)
+  /// Starts to fetch the missing entries. A node without peers keeps running unless its state
+  /// machine needs one of them.
+  private mutating func seek(_ missing: [ClosedRange<LogIndex>]) {
+    guard isAlone, !missing.isEmpty else { return ask(RepairFetch(lacking: missing)) }
+    if let suspect = healer.current, let requiredIndex = suspect.wanted, suspect.lacks(requiredIndex) {
+      return endWithout(requiredIndex)
     }
     rest()
   }
 
-  /// There is no connection to whom was asked.
+  /// Tries the next peer after a repair request could not be sent.
   mutating func lookUpNotSent() {
-    if case .searching(let search)? = healer.current?.work { ask(search) }
+    if case .searching(let fetch)? = healer.current?.work { ask(fetch) }
   }
 
-  /// Asks the next one who may have what is lacking, and has the segment made anew once nothing is.
-  private mutating func ask(_ search: RepairFetch) {
-    var search = search
-    while let range = search.lacking.first, let known = tail.batches(holding: range) {
-      for batch in known { search.add(batch.cut(to: range)) }
+  /// Takes missing entries from the cache, or requests them from the next peer. Rebuilds the
+  /// segment once all entries are available.
+  private mutating func ask(_ fetch: RepairFetch) {
+    var fetch = fetch
+    while let range = fetch.lacking.first, let cached = tail.batches(holding: range) {
+      for batch in cached { fetch.add(batch.cut(to: range)) }
     }
-    guard let range = search.lacking.first else { return make(with: search.found) }
-    // The log has let go of it meanwhile, and needs less.
+    guard let range = fetch.lacking.first else { return make(with: fetch.found) }
+    // The start of the range has been compacted. The next scrub determines what is still missing.
     guard range.lowerBound >= engine.firstIndex else { return rest() }
-    guard let doubt = healer.current, let peer = search.next(of: others) else {
-      return nobodyHas(range, search)
+    guard let suspect = healer.current, let peer = fetch.next(of: others) else {
+      return nobodyHas(range, fetch)
     }
-    search.ask(peer, until: now + doubt.patience)
-    healer.advance(to: .searching(search))
+    fetch.ask(peer, until: now + suspect.patience)
+    healer.advance(to: .searching(fetch))
     send(.lookUp(RepairRequest(first: range.lowerBound, last: range.upperBound)), to: peer)
   }
 
-  private mutating func make(with spares: [StoredBatch]) {
-    guard let doubt = healer.current,
-      let examination = engine.remaking(doubt.segment, with: spares)
+  private mutating func make(with batches: [StoredBatch]) {
+    guard let suspect = healer.current,
+      let job = engine.remaking(suspect.segment, with: batches)
     else { return rest() }
     healer.advance(to: .making)
-    effects.append(.examine(doubt.segment, examination))
+    effects.append(.examine(suspect.segment, job))
   }
 
-  private mutating func nobodyHas(_ range: ClosedRange<LogIndex>, _ search: RepairFetch) {
-    if let compacted = search.compactions.values.min() {
+  /// Handles a range of corrupt entries that no peer has supplied.
+  private mutating func nobodyHas(_ range: ClosedRange<LogIndex>, _ fetch: RepairFetch) {
+    if let compacted = fetch.compactions.values.min() {
       let last = min(compacted, range.upperBound)
-      if applied >= last { letGo(through: last) } else { needSnapshot(for: range, search) }
+      if applied >= last { letGo(through: last) } else { needSnapshot(for: range, fetch) }
     } else if core.roleKind == .leader, range.lowerBound > commitIndex,
-      isMajority(search.denials)
+      isMajority(fetch.denials)
     {
-      // As long as this node leads, nothing more is committed; the others can go on without it.
+      // This leader cannot replicate the entries, so it can never commit again. Halt so that the
+      // other members can elect a new leader.
       return step(
         .stop(
           .damaged(
-            "entries from \(range.lowerBound) on are damaged here, and no majority has them")))
+            "uncommitted entries from index \(range.lowerBound) are corrupt on this leader, and a "
+              + "majority of the cluster does not have them")))
     }
     rest()
   }
@@ -212,8 +226,10 @@ extension Node {
     return quorum.result { members.contains($0) ? true : nil } == .won
   }
 
-  /// Entries that the others have in snapshots alone are in the state that they have led to, here as there: the log need
-  /// not have them either, not even behind the snapshot before the newest.
+  /// Compacts corrupt entries that this node has applied and its peers have already compacted.
+  ///
+  /// This may make the fallback snapshot unusable, so it requires a verified snapshot that covers
+  /// the entries. If there is none, this method starts to take or verify one, and a retry compacts.
   private mutating func letGo(through last: LogIndex) {
     guard let newest = snapshots.newest, newest.position.index >= last else {
       if !snapshots.isTaking { effects.append(.capture) }
@@ -222,44 +238,47 @@ extension Node {
     if healer.assured == newest.uid { step(.compact(through: last)) } else { lookAtSnapshot() }
   }
 
-  /// Entries that this node has not applied yet, and that are in snapshots alone: it takes the leader's, as if it had never
-  /// had them. If it leads itself, somebody else has to.
-  private mutating func needSnapshot(for range: ClosedRange<LogIndex>, _ search: RepairFetch) {
+  /// Requests the leader's snapshot to replace corrupt entries that this node has not applied and
+  /// its peers have already compacted.
+  ///
+  /// If this node is the leader, it must first hand over to another voter.
+  private mutating func needSnapshot(for range: ClosedRange<LogIndex>, _ fetch: RepairFetch) {
     let index = max(range.lowerBound, applied + 1)
     guard index <= commitIndex else { return }
-    let leads = core.roleKind == .leader
-    guard leads || core.leaderHint.flatMap({ search.compactions[$0] }) ?? 0 >= index else { return }
+    let wasLeader = core.roleKind == .leader
+    guard wasLeader || core.leaderHint.flatMap({ fetch.compactions[$0] }) ?? 0 >= index else { return }
     step(.lacks(index))
-    // Nobody took over; who has not answered may still have it.
-    guard leads, core.roleKind == .leader, search.compactions.count == others.count else { return }
+    // Halt if no voter can take over, unless a peer that has not replied may still have the entry.
+    guard wasLeader, core.roleKind == .leader, fetch.compactions.count == others.count else { return }
     step(
       .stop(
         .damaged(
-          "entry \(index) is damaged here and not applied yet, and no other voter is there to lead, and to send a snapshot"
+          "entry \(index) is corrupt and has not been applied, and no other voter is available to "
+            + "become leader and send a snapshot"
         )))
   }
 
   mutating func receive(_ reply: RepairReply, _ batches: [Batch], from peer: NodeID) {
-    guard case .searching(var search)? = healer.current?.work, search.asked.contains(peer),
-      let range = search.lacking.first, range.lowerBound == reply.first
+    guard case .searching(var fetch)? = healer.current?.work, fetch.asked.contains(peer),
+      let range = fetch.lacking.first, range.lowerBound == reply.first
     else { return }
     var next = range.lowerBound
     for batch in batches where next <= range.upperBound {
-      guard let found = engine.terms.entries(of: batch, from: next, through: range.upperBound)
+      guard let matching = engine.terms.entries(of: batch, from: next, through: range.upperBound)
       else { break }
-      search.add(found, from: peer)
-      next = found.indices.upperBound + 1
+      fetch.add(matching, from: peer)
+      next = matching.indices.upperBound + 1
     }
-    let isLast = search.asked.last == peer
-    if next == range.lowerBound { search.deny(peer, compacted: reply.compacted) }
-    healer.advance(to: .searching(search))
-    // Another one was asked in the meantime, and may still answer.
-    if next > range.lowerBound || isLast { ask(search) }
+    let isLatestPeer = fetch.asked.last == peer
+    if next == range.lowerBound { fetch.deny(peer, compacted: reply.compacted) }
+    healer.advance(to: .searching(fetch))
+    // After a late, empty reply from an earlier peer, keep waiting for the latest peer.
+    if next > range.lowerBound || isLatestPeer { ask(fetch) }
   }
 
-  // MARK: Answering
+  // MARK: Serving repair requests
 
-  /// Another member's disk has lost entries.
+  /// Sends a peer the entries that it needs for a repair, or an empty reply if they are absent.
   mutating func answer(_ request: RepairRequest, to peer: NodeID) {
     guard others.contains(peer) else { return }
     let last = min(request.last, engine.writtenIndex)
@@ -275,22 +294,22 @@ extension Node {
   }
 
   mutating func answer(_ first: LogIndex, with batches: [StoredBatch], to peer: NodeID) {
-    let whole = checked { () throws(FormatError) in
-      var whole: [Batch] = []
-      for batch in batches { whole.append(try batch.whole()) }
-      return whole
+    let outgoing = checked { () throws(FormatError) in
+      var result: [Batch] = []
+      for batch in batches { result.append(try batch.whole()) }
+      return result
     }
-    guard let whole else { return }
+    guard let outgoing else { return }
     let reply = RepairReply(first: first, compacted: engine.firstIndex - 1)
-    send(.lookUpReply(reply), whole, to: peer)
+    send(.lookUpReply(reply), outgoing, to: peer)
   }
 
-  /// Says something that is no part of the protocol; in a term that this node will not forget, like all that it says.
+  /// Sends a repair message, bypassing the core. Like every message, it must carry a durable term.
   private mutating func send(_ message: Message, _ batches: [Batch] = [], to peer: NodeID) {
     let envelope = Envelope(from: id, to: peer, term: durableState.term, message)
     effects.append(.send(Packet(envelope, batches: batches)))
   }
 
-  /// Bytes of entries in an answer.
+  /// The size limit for the entries in one repair reply, in bytes.
   private static var lookUpBytesMax: Int { 1 << 20 }
 }

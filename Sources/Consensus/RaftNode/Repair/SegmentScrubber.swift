@@ -1,22 +1,25 @@
-// SegmentScrubber: the segments of a node's log that may be damaged. Each has its turn now and then, for what nobody reads rots
-// unseen.
-//
-// What must always hold: one segment at a time is looked at or mended; what others have kept of it is in memory until it
-// is made anew, and is no more than the segment.
-
 import LogFormat
 import LogStorage
 import Raft
 
+/// Schedules the scrubbing and repair of a node's segments.
+///
+/// A segment is queued after a failed read, on request, and once per scrub cycle. The periodic
+/// scrub finds corruption in data that is otherwise never read.
+///
+/// Invariant: only one segment is scrubbed or repaired at a time. The entries fetched for a repair
+/// therefore occupy at most one segment's worth of memory.
 struct SegmentScrubber {
+  /// The queued segments. If a segment is being processed, it is the first element.
   private(set) var doubts: [SuspectSegment] = []
-  /// The snapshot that was found whole since the last damage was: entries that it holds may go.
+  /// A snapshot that has been verified since the latest corruption was found.
   private(set) var assured: UID?
-  /// In this time each segment has its turn; nil for never.
+  /// The period in which every segment is scrubbed once, or `nil` to disable periodic scrubs.
   private let cycle: Duration?
   private var nextTurn: Duration?
-  /// Whose turn it was last; a node that is restarted every day begins somewhere else each time.
+  /// The segment that the periodic scrub queued most recently.
   private var lastInTurn: (firstIndex: LogIndex, sequence: UInt64)?
+  /// Selects a random first segment, so that frequent restarts do not leave some never scrubbed.
   private let start: UInt64
 
   init(cycle: Duration?, start: UInt64) {
@@ -24,12 +27,12 @@ struct SegmentScrubber {
     self.start = start
   }
 
-  /// What is being done now; nil if there is nothing to do, or all of it rests.
+  /// The segment that is being scrubbed or repaired, if any.
   var current: SuspectSegment? { doubts.first.flatMap { $0.isIdle ? nil : $0 } }
 
   /// Moves the current segment, if there is one, to another stage of its repair.
-  mutating func advance(to work: SuspectSegment.Work) {
-    if current != nil { doubts[0].work = work }
+  mutating func advance(to stage: SuspectSegment.Work) {
+    if current != nil { doubts[0].work = stage }
   }
 
   /// Records which entries of the current segment are unreadable.
@@ -46,7 +49,9 @@ struct SegmentScrubber {
   /// Records that a snapshot is intact, so that corrupt entries which it covers may be compacted.
   mutating func didVerifySnapshot(_ uid: UID) { assured = uid }
 
-  /// - Parameter wanted: an entry that this node cannot go on without.
+  /// Queues a segment for a scrub, unless it is already queued.
+  ///
+  /// `requiredIndex` identifies an entry that the state machine cannot continue without.
   mutating func doubt(_ segment: SegmentRecord, wanted: LogIndex? = nil) {
     if let i = doubts.firstIndex(where: { $0.segment == segment.uid }) {
       doubts[i].wanted = wanted ?? doubts[i].wanted
@@ -55,7 +60,7 @@ struct SegmentScrubber {
     }
   }
 
-  /// Somebody wants to know now: what rests is tried again at once.
+  /// Resets the backoff of all idle segments, so that they are retried immediately.
   mutating func wake() {
     for i in doubts.indices where doubts[i].isIdle {
       doubts[i].work = .waiting(until: nil)
@@ -64,13 +69,15 @@ struct SegmentScrubber {
     }
   }
 
-  /// Begins with one that was idle.
+  /// Makes the idle segment at position `i` the current segment.
   mutating func begin(with i: Int) {
     doubts.insert(doubts.remove(at: i), at: 0)
     doubts[0].work = .reading
   }
 
-  /// It cannot be read yet: something will happen when it can.
+  /// Records that the segment at position `i` is not ready to be read.
+  ///
+  /// After a timeout the segment counts as attempted, so that a requested scrub can finish.
   mutating func hold(_ i: Int, at now: Duration) {
     switch doubts[i].work {
     case .waiting(let time?) where time <= now:
@@ -85,23 +92,23 @@ struct SegmentScrubber {
 
   mutating func dismiss(_ i: Int) -> SuspectSegment { doubts.remove(at: i) }
 
-  /// What did not succeed is tried again later, and others have their turn.
+  /// Moves the current segment to the end of the queue, to be retried with exponential backoff.
   mutating func rest(at now: Duration) {
-    var doubt = doubts.removeFirst()
-    doubt.work = .resting(until: now + doubt.patience)
-    doubt.wasTried = true
-    doubt.patience = min(doubt.patience * 2, SuspectSegment.patienceMax)
-    doubts.append(doubt)
+    var suspect = doubts.removeFirst()
+    suspect.work = .resting(until: now + suspect.patience)
+    suspect.wasTried = true
+    suspect.patience = min(suspect.patience * 2, SuspectSegment.patienceMax)
+    doubts.append(suspect)
   }
 
-  /// When there is something to do even if nothing happens; nil for never.
+  /// The time of the next periodic scrub, retry or timeout, if any.
   var deadline: Duration? {
-    // The others have to wait for this one anyway.
+    // Ignore the other segments, which cannot start before the current one has finished.
     if let current { return .earlier(nextTurn, current.deadline) }
     return doubts.reduce(nextTurn) { Duration.earlier($0, $1.deadline) }
   }
 
-  /// Whose turn it is comes last.
+  /// Queues the next segment in round-robin order if its periodic scrub is due.
   mutating func takeTurn(of segments: [SegmentRecord], at now: Duration) {
     guard let cycle, nextTurn.map({ $0 <= now }) ?? true else { return }
     defer { nextTurn = now + cycle / segments.count }
@@ -118,30 +125,30 @@ struct SegmentScrubber {
 }
 
 extension Duration {
-  /// The earlier one of two points in time, either of which may be never.
+  /// Returns the earlier of two deadlines, where `nil` means no deadline.
   static func earlier(_ a: Duration?, _ b: Duration?) -> Duration? {
     guard let a, let b else { return a ?? b }
     return min(a, b)
   }
 }
 
-/// A segment that may be damaged, and what is being done about it.
+/// A segment that may be corrupt, and the progress of its scrub or repair.
 struct SuspectSegment {
   enum Work {
-    /// It did not succeed, and is begun anew.
+    /// An attempt failed. The next one starts at the given time.
     case resting(until: Duration)
-    /// It is read as soon as that can be done: it may be written to, or get its footer. Nobody waits for it longer than
-    /// this.
+    /// The segment is queued, or is waiting for a sync or its footer. A requested scrub stops
+    /// waiting for it at the given time.
     case waiting(until: Duration?)
-    /// Each byte is read.
+    /// The entire segment is being read and verified.
     case reading
-    /// Others are asked for entries that it lacks.
+    /// The unreadable entries are being fetched from peers.
     case searching(RepairFetch)
-    /// It is put together anew.
+    /// A replacement segment is being built.
     case making
-    /// That is on its way to the disk, or into the manifest.
+    /// The replacement is being written to disk or recorded in the manifest.
     case replacing
-    /// What has arrived on the disk is read back.
+    /// The replacement is being read back from disk and verified.
     case readingBack
   }
 
@@ -149,19 +156,19 @@ struct SuspectSegment {
   static let patienceMax = Duration.seconds(64)
 
   let segment: UID
-  /// For people.
+  /// The file name, for diagnostics.
   let file: String
-  /// An entry that this node cannot go on without.
+  /// The index of an entry that the state machine cannot continue without.
   var wanted: LogIndex?
   var work = Work.waiting(until: nil)
-  /// The entries that cannot be read; nil as long as nobody was told that it is damaged.
+  /// The unreadable entries, or `nil` if the segment has not been reported as corrupt.
   var lacking: [ClosedRange<LogIndex>]?
-  /// True once there was an attempt to mend it, or to read it at least.
+  /// Whether an attempt to scrub or repair the segment has failed or timed out.
   var wasTried = false
-  /// How long a member has to answer, and what did not succeed rests.
+  /// The timeout for a peer's reply, which is also the delay before a retry.
   var patience = Self.patienceMin
 
-  /// True while nothing is done about it.
+  /// Whether no operation on the segment is in flight.
   var isIdle: Bool {
     switch work {
     case .resting, .waiting: true
@@ -175,32 +182,32 @@ struct SuspectSegment {
     switch work {
     case .resting(let time): time
     case .waiting(let time): time
-    case .searching(let search): search.deadline
+    case .searching(let fetch): fetch.deadline
     case .reading, .making, .replacing, .readingBack: nil
     }
   }
 }
 
-/// Entries that are lacking, and who was asked for them.
+/// The progress of fetching a corrupt segment's unreadable entries from peers.
 struct RepairFetch {
-  /// What is still lacking.
+  /// The ranges that have not been fetched yet.
   private(set) var lacking: [ClosedRange<LogIndex>]
   private(set) var found: [StoredBatch] = []
-  /// Members that were asked for the first of these ranges.
+  /// The peers that were sent a request for the first missing range, in order.
   private(set) var asked: [NodeID] = []
-  /// Those of them that do not have it, and never had.
+  /// The queried peers that neither have the entries nor have compacted them.
   private(set) var denials: Set<NodeID> = []
-  /// Those that have it in snapshots alone, and up to where.
+  /// The queried peers that have compacted the entries, with their last compacted index.
   private(set) var compactions: [NodeID: LogIndex] = [:]
   private(set) var deadline = Duration.zero
-  /// Who had the last ones.
+  /// The peer that most recently supplied entries. It is queried first for the next range.
   private var giver: NodeID?
 
   init(lacking: [ClosedRange<LogIndex>]) { self.lacking = lacking }
 
-  /// Whom to ask next; nil if there is nobody left.
+  /// Returns the next peer to query, or `nil` if all have been queried.
   func next(of members: [NodeID]) -> NodeID? {
-    if let giver, members.contains(giver), !asked.contains(giver) { return giver }
+    if let peer = giver, members.contains(peer), !asked.contains(peer) { return peer }
     return members.first { !asked.contains($0) }
   }
 
@@ -209,7 +216,7 @@ struct RepairFetch {
     self.deadline = deadline
   }
 
-  /// Takes in what holds the first entries that are lacking.
+  /// Adds a batch that starts at the first missing index.
   mutating func add(_ batch: StoredBatch, from peer: NodeID? = nil) {
     found.append(batch)
     let range = lacking.removeFirst()
@@ -220,7 +227,7 @@ struct RepairFetch {
     (asked, denials, compactions) = ([], [], [:])
   }
 
-  /// A member has nothing to give.
+  /// Records that a peer replied without usable entries.
   mutating func deny(_ peer: NodeID, compacted index: LogIndex) {
     if index >= lacking[0].lowerBound { compactions[peer] = index } else { denials.insert(peer) }
   }

@@ -1,32 +1,33 @@
-// SnapshotScrubber: the newest snapshot is read now and then, and gives way to another one if it has rotted.
-//
-// What must always hold: a damaged one stays until another one has its place, stands in for none, and is sent to nobody. Nobody
-// else is asked for it: this node's state machine has all that was in it.
-
 import LogFormat
 import Raft
 
+/// Periodically verifies the newest snapshot, and requests a new snapshot if it is corrupt.
+///
+/// The repair needs no peer, because the local state machine already contains the snapshot's state.
+///
+/// Invariant: a corrupt snapshot is kept until it has been replaced, but is never used as the
+/// fallback or sent to a peer.
 struct SnapshotScrubber {
   private enum State {
-    /// Until its turn comes.
+    /// The next scrub is not due yet.
     case resting
-    /// It is being read.
+    /// The snapshot is being read and verified.
     case looking(SnapshotInfo)
-    /// It is not what was written. The state machine was asked for its state so many times, and will be again then.
+    /// The snapshot is corrupt. A replacement has been requested `attempts` times.
     case damaged(SnapshotInfo, asked: Int, again: Duration)
   }
 
-  /// How long a state machine may take until its state is being written.
+  /// The time that the state machine has to start a snapshot before the request is repeated.
   private static let patience = Duration.seconds(10)
 
   private var state = State.resting
-  /// In this time it has its turn; nil for never.
+  /// The interval between scrubs, or `nil` to disable periodic scrubs.
   private let cycle: Duration?
   private var nextTurn: Duration?
 
   init(cycle: Duration?) { self.cycle = cycle }
 
-  /// When there is something to do even if nothing happens; nil for never.
+  /// The time of the next scrub or retry, if any.
   var deadline: Duration? {
     switch state {
     case .resting: nextTurn
@@ -35,24 +36,25 @@ struct SnapshotScrubber {
     }
   }
 
-  /// True while it is read, or another one is to be expected. A state machine that has none to give is asked again now and
-  /// then, and nobody waits for that.
+  /// Whether a verification or the first attempt to replace a corrupt snapshot is in progress.
+  ///
+  /// Later attempts do not count, because the state machine may never provide a snapshot.
   var isBusy: Bool {
     switch state {
     case .resting: false
     case .looking: true
-    case .damaged(_, let asked, _): asked < 2
+    case .damaged(_, let attempts, _): attempts < 2
     }
   }
 
   func isLooking(at uid: UID) -> Bool { looked?.uid == uid }
 
-  /// The one that is being read.
+  /// The snapshot that is being verified, if any.
   var looked: SnapshotInfo? { if case .looking(let info) = state { info } else { nil } }
 
   var damaged: SnapshotInfo? { if case .damaged(let info, _, _) = state { info } else { nil } }
 
-  /// - Returns: true if its turn has come.
+  /// Returns whether a periodic scrub is due. The first call starts the timer.
   mutating func isDue(at now: Duration) -> Bool {
     guard case .resting = state, let cycle else { return false }
     guard let nextTurn else {
@@ -73,16 +75,16 @@ struct SnapshotScrubber {
     state = .damaged(info, asked: 0, again: now)
   }
 
-  /// - Returns: true if it is time to ask for another one.
+  /// Returns whether to request a replacement snapshot now, and schedules the next attempt.
   mutating func asks(at now: Duration, isTaking: Bool) -> Bool {
-    guard case .damaged(let info, let asked, let time) = state, time <= now else { return false }
-    state = .damaged(info, asked: isTaking ? asked : asked + 1, again: now + Self.patience)
+    guard case .damaged(let info, let attempts, let time) = state, time <= now else { return false }
+    state = .damaged(info, asked: isTaking ? attempts : attempts + 1, again: now + Self.patience)
     return !isTaking
   }
 }
 
 extension Node {
-  /// Has the newest snapshot read, unless that is being done, or it is known to be damaged.
+  /// Starts to verify the newest snapshot, unless it is being verified or is known to be corrupt.
   mutating func lookAtSnapshot() {
     guard !watch.isBusy, watch.damaged == nil else { return }
     guard let newest = snapshots.newest else { return watch.rest(at: now) }
@@ -91,10 +93,10 @@ extension Node {
   }
 
   mutating func lookedAtSnapshot(isSound: Bool) {
-    guard let looked = watch.looked else { return }
-    if !isSound { snapshots.markCorrupt(looked, on: &snapshotLane) }
-    // Another one may have its place by now.
-    guard let newest = snapshots.newest, newest.uid == looked.uid else {
+    guard let scrubbed = watch.looked else { return }
+    if !isSound { snapshots.markCorrupt(scrubbed, on: &snapshotLane) }
+    // A newer snapshot may have been published during the scrub.
+    guard let newest = snapshots.newest, newest.uid == scrubbed.uid else {
       return watch.rest(at: now)
     }
     if isSound {
@@ -105,19 +107,19 @@ extension Node {
       step(.snapshotCorrupt(newest.uid))
       report(
         .damaged(
-          file: newest.name.description, "it does not hold what was written to it", lacking: []))
+          file: newest.name.description, "the snapshot failed verification", lacking: []))
     }
   }
 
-  /// Goes on with a damaged one, and begins when its turn has come.
+  /// Starts a periodic scrub if one is due, and advances the replacement of a corrupt snapshot.
   mutating func watchSnapshot() {
     if watch.isDue(at: now) { lookAtSnapshot() }
-    guard let damaged = watch.damaged else { return }
-    if snapshots.newest?.uid != damaged.uid {
+    guard let corrupt = watch.damaged else { return }
+    if snapshots.newest?.uid != corrupt.uid {
       watch.rest(at: now)
-      report(.healed(file: damaged.name.description))
-      // Whoever was being sent it begins with the other one.
-      step(.fileGone(damaged.uid))
+      report(.healed(file: corrupt.name.description))
+      // Restart any transfers of the corrupt snapshot with its replacement.
+      step(.fileGone(corrupt.uid))
     } else if watch.asks(at: now, isTaking: snapshots.isTaking) {
       effects.append(.capture)
     }

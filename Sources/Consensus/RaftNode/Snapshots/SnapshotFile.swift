@@ -1,7 +1,3 @@
-// SnapshotFile: a snapshot on the disk, and its state, block by block.
-//
-// What must always hold: it is this group's, and its configuration is one.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
@@ -11,9 +7,9 @@ package import Raft
 extension SnapshotInfo {
   package var name: SnapshotName { SnapshotName(index: position.index, term: position.term) }
 
-  /// What the header of a file of so many bytes says.
+  /// Describes a snapshot, given its header and its file size in bytes.
   ///
-  /// - Throws: `FormatError` if its configuration is none.
+  /// - Throws: `FormatError` if the configuration in the header is invalid.
   package init(_ header: SnapshotHeader, bytes: Int) throws(FormatError) {
     self.init(
       position: LogPosition(term: header.name.term, index: header.name.index),
@@ -24,30 +20,32 @@ extension SnapshotInfo {
   }
 }
 
-/// A snapshot of a group.
+/// An open snapshot file whose group ID and configuration have been validated.
 package struct SnapshotFile: Sendable {
   package let info: SnapshotInfo
   private let content: SnapshotContent
 
-  /// - Throws: `FormatError` if the file does not begin and end as a snapshot of this group; `StorageError` if it
-  ///   cannot be read.
+  /// Opens a snapshot and validates its header and footer.
+  ///
+  /// - Throws: `FormatError` if either is invalid or the snapshot belongs to another cluster, or
+  ///   `StorageError` if the file cannot be read.
   package init(_ name: String, group: UID, in directory: any StorageDirectory) throws {
     content = try SnapshotContent(name, group: group, in: directory)
     info = try SnapshotInfo(content.header, bytes: content.bytes)
   }
 
-  /// The state, from its beginning.
+  /// A new reader for the serialized state, positioned at the first block.
   package var state: SnapshotState { content.state }
 
-  /// Reads all of it.
+  /// Reads every block to verify its checksum.
   ///
-  /// - Throws: what `SnapshotState.next` throws.
+  /// - Throws: Any error from `SnapshotStateReader.next`.
   package func check() throws {
-    var state = state
-    while try state.next() != nil {}
+    var reader = state
+    while try reader.next() != nil {}
   }
 
-  /// True if the file of this name is whole, and the snapshot that is named.
+  /// Returns whether the named file is readable, is intact on disk and matches `info`.
   package static func holds(
     _ info: SnapshotInfo, _ name: String, group: UID, in directory: any StorageDirectory
   ) -> Bool {

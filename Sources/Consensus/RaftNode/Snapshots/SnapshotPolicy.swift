@@ -1,66 +1,84 @@
-// SnapshotPolicy: when a node takes snapshots without being asked, and what its log keeps behind them.
-//
-// What must always hold: snapshots write no more than the log does, however large the state is, unless the log has a cap;
-// what is let go is in a snapshot that is kept, and in the log behind an older one, in case the newest goes bad.
-
 import LogFormat
 
+/// Determines when a node takes automatic snapshots and how much of the log it keeps afterwards.
+///
+/// A snapshot is due when either `logBytes` or `entries` is reached. In addition to the entries for
+/// lagging followers, the log keeps all entries after the previous snapshot. The node can then fall
+/// back to that snapshot if the newest one becomes corrupt.
 public struct SnapshotPolicy: Hashable, Sendable {
-  /// One is due when the log has grown by so many bytes since the last one, and by as many as that has. Nil: never.
+  /// The log growth, in bytes, that triggers a snapshot. The default is 64 MiB, and `nil` disables
+  /// this trigger.
+  ///
+  /// The log must also have grown by the size of the previous snapshot, which bounds write
+  /// amplification for a large state. If the log has a quota, a snapshot is due at the latest when
+  /// the log has grown by a quarter of the quota.
   public var logBytes: Int? = 64 << 20
-  /// One is due when the log has grown by so many entries, too: each start applies what no snapshot has. Nil: never.
+  /// The number of applied entries that triggers a snapshot. The default, `nil`, disables this
+  /// trigger.
+  ///
+  /// Set this to limit the number of entries that a node replays when it restarts.
   public var entries: UInt64?
-  /// Time that passes before another one is tried, after one that failed.
+  /// The delay before a failed snapshot is retried. The default is 10 seconds.
+  ///
+  /// The delay doubles with each consecutive failure, up to 10 minutes.
   public var pause = Duration.seconds(10)
-  /// The most entries that stay for followers that lag a little, and get a snapshot otherwise.
+  /// The number of entries to keep before a snapshot, so that a lagging follower can catch up
+  /// without a snapshot transfer. The default is 10,000.
   public var entriesKept: UInt64 = 10_000
-  /// The most bytes of them, to the next segment.
+  /// The size limit, in bytes, of the log that is kept for lagging followers. The default is 256
+  /// MiB.
+  ///
+  /// The limit is rounded down to a segment boundary, but always includes the newest segment.
   public var bytesKept = 256 << 20
 
-  /// How long a log may become that has a cap, even if the snapshot is larger.
+  /// The upper bound that the log's quota imposes on the growth between snapshots, in bytes.
   private(set) var logBytesMax = Int.max
 
+  /// Creates the default policy.
   public init() {}
 
-  /// None but those that somebody asks for.
+  /// A policy that disables automatic snapshots.
   public static var onRequest: SnapshotPolicy {
     var policy = SnapshotPolicy()
     policy.logBytes = nil
     return policy
   }
 
-  /// With a log that takes no more than `cap` bytes. Two snapshots' entries are in it at worst, what has come while the
-  /// second one was written, and segments that are not needed any more but in part.
-  func fitting(_ cap: Int?) -> SnapshotPolicy {
-    guard let cap else { return self }
+  /// Returns the policy adjusted for a log of at most `quota` bytes.
+  ///
+  /// Each limit is a quarter of the quota. In the worst case, the log holds two snapshot intervals,
+  /// the entries appended while the second snapshot is written, and partly compacted segments.
+  func fitting(_ quota: Int?) -> SnapshotPolicy {
+    guard let quota else { return self }
     var policy = self
-    policy.logBytesMax = cap / 4
-    policy.bytesKept = min(bytesKept, cap / 4)
+    policy.logBytesMax = quota / 4
+    policy.bytesKept = min(bytesKept, quota / 4)
     return policy
   }
 }
 
-/// How much has come since the last snapshot.
+/// Tracks the growth of the log and decides when a `SnapshotPolicy` calls for a snapshot.
 struct SnapshotSchedule {
   let policy: SnapshotPolicy
-  /// Bytes that the log has taken since the last snapshot that is kept, and since the state was captured for the next.
+  /// The growth of the log since the newest published snapshot.
   private var grown: Int
+  /// The growth of the log since the state was captured for the next snapshot.
   private var grownSinceCapture = 0
   private var notBefore = Duration.zero
-  /// How long the next failure keeps others away.
+  /// The backoff to apply after the next failure.
   private var pause: Duration
   private static let pauseMax = Duration.seconds(600)
-  /// True while the log has reached its cap: nothing more comes in before something goes.
+  /// Whether the log has reached its quota, so that appends fail until it is compacted.
   var isFull = false
 
-  /// - Parameter grown: bytes of the log behind the newest snapshot.
   init(_ policy: SnapshotPolicy, grown: Int) {
     self.policy = policy
     self.grown = grown
     pause = policy.pause
   }
 
-  /// A batch takes whole pages, and another one with a marker behind it where the log is idle then.
+  /// Adds the worst-case disk usage of a batch: its size rounded up to pages, plus one page for the
+  /// sync marker that follows if the log becomes idle.
   mutating func appended(batch: Int) {
     let bytes = Layout.pages(Layout.frame + batch) + Layout.page
     grown += bytes
@@ -75,30 +93,35 @@ struct SnapshotSchedule {
     pause = policy.pause
   }
 
-  /// One that takes long to fail, on a disk that is almost full, is not begun again at once.
+  /// Backs off exponentially, because on a nearly full disk each attempt writes a lot of data
+  /// before it fails.
   mutating func failed(at now: Duration) {
     notBefore = now + pause
     pause = min(pause * 2, Self.pauseMax)
   }
 
-  /// Whether it is time for one; asked again only after a pause: the state machine may not want one.
+  /// Returns whether to request a snapshot now.
+  ///
+  /// The state machine may decline, so a request is repeated only after the retry interval.
   ///
   /// - Parameters:
-  ///   - entries: those that were applied since the last snapshot.
-  ///   - bytes: what they take, of a node that was just started and is not done with its log: a snapshot of the first of
-  ///     them would leave the others to the next start, and the one after that. Nil for what the log has grown by.
-  ///   - lastBytes: the size of the last snapshot.
+  ///   - entries: The number of entries applied since the last snapshot.
+  ///   - bytes: The size of those entries while the node replays its log at startup, or `nil` to
+  ///     use the total growth. During replay, the total would trigger a snapshot too early and
+  ///     leave most entries to be replayed again at the next start.
+  ///   - lastSnapshotBytes: The size of the last snapshot.
+  ///   - now: The current monotonic time.
   mutating func isDue(
     entries: UInt64, bytes: Int? = nil, lastBytes: Int, at now: Duration
   ) -> Bool {
     guard entries > 0, now >= notBefore else { return false }
-    let isLong =
+    let reachedByteLimit =
       policy.logBytes.map {
         isFull || (bytes ?? grown) >= min(max($0, lastBytes), policy.logBytesMax)
       }
       ?? false
-    let isMany = policy.entries.map { entries >= $0 } ?? false
-    guard isLong || isMany else { return false }
+    let reachedEntryLimit = policy.entries.map { entries >= $0 } ?? false
+    guard reachedByteLimit || reachedEntryLimit else { return false }
     notBefore = now + policy.pause
     return true
   }

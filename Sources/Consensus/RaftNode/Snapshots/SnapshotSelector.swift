@@ -1,18 +1,17 @@
-// SnapshotSelector: which of the snapshots in a directory its node begins with.
-//
-// What must always hold: one that is damaged is passed over, kept in quarantine/, and said; one of a newer
-// program or of another group is refused, and so is a directory of which no snapshot is sound, for nothing
-// else says who the members are: then nothing was touched.
-
 package import LogFormat
 import LogIO
 import LogRecovery
 import LogStorage
 
+/// Selects the newest valid snapshot in a directory when a node starts.
+///
+/// Corrupt snapshots are skipped and moved to `quarantine/`. Selection fails, without changing the
+/// directory, if it encounters a snapshot in a newer format or from another cluster. It also fails
+/// if all snapshots are corrupt, because the cluster membership is then unknown.
 struct SnapshotSelector {
-  /// The newest one that is sound; nil if there is none.
+  /// The newest valid snapshot, or `nil` if the directory has no snapshots.
   private(set) var newest: SnapshotFile?
-  /// Those before it, which may go.
+  /// The snapshots before `newest`, which have not been verified.
   private(set) var older: [SnapshotName] = []
   private(set) var damaged: [DamagedSnapshot] = []
 
@@ -26,11 +25,11 @@ struct SnapshotSelector {
     for name in names.sorted(by: >) {
       if newest == nil { try look(at: name, group, directory) } else { older.append(name) }
     }
-    if newest == nil, let worst = damaged.first {
+    if newest == nil, let snapshot = damaged.first {
       throw LogError(
         .damaged,
-        "\(directory.path)/\(worst.name) is damaged (\(worst.reason)), and no other snapshot says who the "
-          + "members of the group are. Replace this member")
+        "\(directory.path)/\(snapshot.name) is corrupt (\(snapshot.reason)), and no other snapshot "
+          + "records the cluster membership; replace this member")
     }
     try setAside(in: directory)
   }
@@ -41,24 +40,26 @@ struct SnapshotSelector {
     do {
       let file = try SnapshotFile(name.description, group: group, in: directory)
       guard file.info.name == name else {
-        throw FormatError(.inconsistent, "it says that it is \(file.info.name)")
+        throw FormatError(.inconsistent, "the header identifies the file as \(file.info.name)")
       }
       try file.check()
       newest = file
     } catch let error as FormatError {
-      let place = "\(directory.path)/\(name)"
+      let path = "\(directory.path)/\(name)"
       switch error.code {
       case .unsupported:
         throw LogError(
-          .unsupported, "\(place) was written by a newer program (\(error.message)): use that one")
-      case .foreign: throw LogError(.foreign, "\(place): \(error.message); move it away")
+          .unsupported,
+          "\(path) was written by a newer version (\(error.message)); upgrade to open it")
+      case .foreign:
+        throw LogError(.foreign, "\(path): \(error.message); move it out of the data directory")
       default: damaged.append(DamagedSnapshot(name: name, reason: error.message))
       }
     } catch let error as StorageError {
       guard error.isReadFailure else { throw LogError(error) }
       damaged.append(DamagedSnapshot(name: name, reason: "\(error)"))
     } catch {
-      preconditionFailure("an error of another kind: \(error)")
+      preconditionFailure("unexpected error type: \(error)")
     }
   }
 
@@ -78,12 +79,12 @@ struct SnapshotSelector {
     } catch let error as StorageError {
       throw LogError(error)
     } catch {
-      preconditionFailure("an error of another kind: \(error)")
+      preconditionFailure("unexpected error type: \(error)")
     }
   }
 }
 
-/// A snapshot that is not what it should be. It is kept in quarantine/.
+/// A snapshot that failed verification at startup and was moved to `quarantine/`.
 package struct DamagedSnapshot: Hashable, Sendable {
   package var name: SnapshotName
   package var reason: String

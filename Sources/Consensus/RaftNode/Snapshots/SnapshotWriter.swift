@@ -1,22 +1,23 @@
-// SnapshotWriter: how the state of this node's own machine becomes a file, as steps for its disk.
-//
-// What must always hold: the machine goes on meanwhile, and no more than a piece of its state is in memory for this; the
-// file is synced before anybody hears of it.
-
 package import LogBuffers
 package import LogFormat
 package import LogIO
 
-/// Whoever runs a node has these steps carried out, in their order, on the lane `capture`.
+/// Produces the disk steps that write a snapshot of the local state machine.
+///
+/// The driver executes the steps in order on `NodeLane.capture`, while the state machine continues
+/// to apply entries. The writer streams the state and buffers only one chunk at a time. Its last
+/// steps sync the file, which must happen before the snapshot is reported as saved.
 package struct SnapshotWriter: Sendable {
   package static let file = "snapshot.taken.tmp"
 
-  /// Whole pages of so much go to the disk at a time, and around the page cache: what gathers there has a sync of the log
-  /// wait for all of it.
+  /// The number of buffered bytes that triggers a write.
+  ///
+  /// Writes are page-aligned so that they can bypass the page cache. Otherwise a sync of the log
+  /// would have to wait for the snapshot's dirty pages.
   private static let pieceBytes = 256 << 10
 
   private var encoder = SnapshotEncoder()
-  /// What is encoded, and not given to the disk yet.
+  /// Encoded data that has not been written yet.
   private var gathered: [Bytes] = []
   private var gatheredBytes = 0
   private var offset = 0
@@ -27,37 +28,38 @@ package struct SnapshotWriter: Sendable {
     [.create(Self.file, zeros: 0)] + write(encoder.begin(header))
   }
 
-  /// - Parameter state: what follows of it: a byte at least, and `SnapshotEncoder.blockBytes` at most.
+  /// Adds the next block of state, which must have between 1 and `SnapshotEncoder.blockBytes`
+  /// bytes.
   package mutating func add(_ state: Bytes) -> [DiskStep] { write(encoder.block(state)) }
 
   package mutating func finish() -> [DiskStep] {
     gathered.append(encoder.finish())
-    // What fills no page goes another way.
-    let rest = joined()
-    let whole = rest.count / Layout.page * Layout.page
-    let parts = [0..<whole, whole..<rest.count].filter { !$0.isEmpty }
-    return parts.map { .write(Self.file, rest[$0], at: offset + $0.lowerBound) }
+    // Write the final partial page separately, because it cannot use direct I/O.
+    let remaining = joined()
+    let alignedCount = remaining.count / Layout.page * Layout.page
+    let ranges = [0..<alignedCount, alignedCount..<remaining.count].filter { !$0.isEmpty }
+    return ranges.map { .write(Self.file, remaining[$0], at: offset + $0.lowerBound) }
       + [.sync(Self.file), .close(Self.file)]
   }
 
-  /// Lets go of a file that nothing comes of; the node removes it.
+  /// The step that closes an abandoned snapshot. The node removes the file.
   package var abandon: DiskStep { .close(Self.file) }
 
-  /// Bytes of the file, as soon as it is finished.
+  /// The size of the file in bytes, which is valid after `finish()`.
   package var bytes: Int { encoder.count + SnapshotFooter.bytes }
 
   private mutating func write(_ bytes: Bytes) -> [DiskStep] {
     gathered.append(bytes)
     gatheredBytes += bytes.count
     guard gatheredBytes >= Self.pieceBytes else { return [] }
-    let all = joined()
-    let whole = all.count / Layout.page * Layout.page
+    let data = joined()
+    let alignedCount = data.count / Layout.page * Layout.page
     defer {
-      gathered = [all[whole..<all.count]]
-      gatheredBytes = all.count - whole
-      offset += whole
+      gathered = [data[alignedCount..<data.count]]
+      gatheredBytes = data.count - alignedCount
+      offset += alignedCount
     }
-    return [.write(Self.file, all[0..<whole], at: offset)]
+    return [.write(Self.file, data[0..<alignedCount], at: offset)]
   }
 
   private func joined() -> Bytes {

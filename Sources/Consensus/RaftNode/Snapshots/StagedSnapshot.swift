@@ -1,6 +1,6 @@
 import Raft
 
-/// A complete snapshot in a temporary file, on its way to being verified and published.
+/// A complete snapshot in a temporary file, which has yet to be verified and published.
 struct StagedSnapshot {
   enum Origin {
     /// Taken of this node's state machine.

@@ -6,7 +6,7 @@ import Raft
 
 /// Tracks a snapshot or segment from its first chunk until it is part of this node's state.
 ///
-/// One file arrives at a time. A complete segment is staged, inspected and adopted by the log. A
+/// One file arrives at a time. A complete segment is staged, verified and adopted by the log. A
 /// complete snapshot is staged, verified, published and installed. The next file may start to
 /// arrive during these stages, so each stage has its own state.
 ///
@@ -41,7 +41,7 @@ struct FileReceiver {
   /// The written prefix of the most recent file.
   private var written: (uid: UID, bytes: Int)?
   private var heldReply: Reply?
-  /// A complete segment that has not been inspected yet.
+  /// A complete segment that has not been verified yet.
   private var staged: IncomingSegment?
   /// A segment that the core has accepted and the log does not yet contain. Its entries are not in
   /// the entry cache either.
@@ -104,7 +104,7 @@ struct FileReceiver {
 
   // MARK: Segments
 
-  /// Syncs a complete segment and renames it, so that the next file can arrive during inspection.
+  /// Syncs a complete segment and renames it, so that the next file can arrive during verification.
   mutating func stageSegment(_ segment: IncomingSegment, on lane: inout SnapshotLane) {
     staged = segment
     lane.append(
@@ -112,15 +112,15 @@ struct FileReceiver {
       for: .stageSegment(segment.info.uid))
   }
 
-  /// The segment to inspect, or `nil` if it has been discarded or superseded.
+  /// The segment to verify, or `nil` if it has been discarded or superseded.
   func stagedSegment(_ uid: UID) -> IncomingSegment? { staged?.info.uid == uid ? staged : nil }
 
-  /// Returns the inspected segment, or `nil` if it has been discarded or superseded.
+  /// Ends a segment's verification. Returns the segment, unless it was discarded or superseded.
   mutating func finishInspection(of uid: UID) -> IncomingSegment? {
     staged?.info.uid == uid ? staged.take() : nil
   }
 
-  /// Removes the file of an inspected segment, unless the core has accepted it.
+  /// Removes a segment's file after verification, unless the core has accepted the segment.
   func removeUnlessAdopting(_ segment: IncomingSegment, on lane: inout SnapshotLane) {
     if adopting?.info.uid != segment.info.uid { lane.remove(segment.fileName) }
   }

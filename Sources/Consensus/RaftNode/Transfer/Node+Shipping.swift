@@ -1,16 +1,15 @@
-// Sealed segments on their way: a follower that lacks much of the log is sent the files that hold it, and takes each into its
-// own log as it lies.
-//
-// What must always hold: a segment is read, all of it, before its entries count; its file stays until the log has it, or goes.
-
 import LogBuffers
 import LogFormat
 import LogRecovery
 import LogStorage
 import Raft
 
+// Transfers sealed segments as files. A follower that lags far behind receives the leader's segment
+// files and adopts them into its own log unchanged. It verifies each file in full before the core
+// accepts the entries.
 extension Node {
-  /// A sealed segment that begins behind an entry, where it saves something to send it whole.
+  /// Returns the sealed segment that starts at `index + 1`, if it is large enough to send as a file
+  /// and is not queued for a scrub or repair.
   func shippedSegment(behind index: LogIndex) -> SegmentInfo? {
     guard let segment = engine.sealedSegment(behind: index), segment.bytes >= shippedBytesMin,
       !healer.doubts.contains(where: { $0.segment == segment.uid })
@@ -18,24 +17,25 @@ extension Node {
     return segment
   }
 
-  /// The file that a chunk comes from; nil if it is gone, or has rotted.
-  func fileName(of shipment: TransferFile) -> String? {
-    switch shipment {
+  /// Returns the name of a file to send, or `nil` for a corrupt snapshot or a deleted segment.
+  func fileName(of file: TransferFile) -> String? {
+    switch file {
     case .snapshot(let info): watch.damaged?.uid == info.uid ? nil : info.name.description
     case .segment(let info): engine.fileName(of: info.uid)
     }
   }
 
-  /// A member could not make use of what it was sent. Where that is a snapshot this node looks whether it is whole.
+  /// Scrubs the newest snapshot if a follower has declined it, because the file may be corrupt.
   mutating func wasDeclined(_ reply: FileChunkReply) {
     if reply.received == nil, reply.uid == snapshots.newest?.uid { lookAtSnapshot() }
   }
 
-  // MARK: Taking one
+  // MARK: Receiving segments
 
   mutating func inspected(_ uid: UID, _ result: Result<VerifiedSegment?, LogError>) {
     guard let incoming = receiver.finishInspection(of: uid) else { return }
-    // One that the log has under other entries was cut back, or is not what it says.
+    // Reject a segment whose UID is already in the log. Either the local copy has been truncated or
+    // the received file is mislabeled.
     if case .success(let segment?) = result, let entries = segment.slice,
       engine.fileName(of: uid) == nil
     {
@@ -46,14 +46,14 @@ extension Node {
     receiver.removeUnlessAdopting(incoming, on: &snapshotLane)
   }
 
-  /// The core takes the segment that was inspected in this step.
+  /// Adds a verified segment to the log after the core has accepted its entries.
   mutating func adopt(_ write: WriteID, _ append: Append, with attachment: Attachment) {
     guard case .segment(let segment) = attachment else {
-      preconditionFailure("a segment is taken that was not inspected")
+      preconditionFailure("the current event does not carry the segment to adopt")
     }
-    let before = append.entries.first - 1
+    let previousIndex = append.entries.first - 1
     if append.truncates, !isWaitingForSpace {
-      request { (engine) throws(LogError) in try engine.truncate(after: before) }
+      request { (engine) throws(LogError) in try engine.truncate(after: previousIndex) }
     }
     receiver.beginAdoption(of: segment)
     tail.restart(after: append.entries.last)
@@ -63,7 +63,7 @@ extension Node {
     if ticket != nil || isWaitingForSpace { writes.begin(write, ticket) }
   }
 
-  /// The log has it, or begins behind it: a snapshot has come in its place.
+  /// Ends the adoption once the log contains the segment or a snapshot has superseded it.
   mutating func endAdoptionIfDone() {
     guard let segment = receiver.adopting else { return }
     if engine.fileName(of: segment.info.uid) != nil {
@@ -73,25 +73,25 @@ extension Node {
     }
   }
 
-  /// Asks for it once more, if the disk had no room.
+  /// Resubmits an adoption that was waiting for disk space.
   ///
-  /// - Parameter common: the last entry that the engine has of the core's log.
-  mutating func adoptAgain(behind common: LogIndex) -> Ticket? {
-    guard let segment = receiver.adopting, segment.info.previous.index == common else { return nil }
+  /// - Parameter matchIndex: The last index at which the engine's log matches the core's log.
+  mutating func adoptAgain(behind matchIndex: LogIndex) -> Ticket? {
+    guard let segment = receiver.adopting, segment.info.previous.index == matchIndex else { return nil }
     return request { (engine) throws(LogError) in try engine.adopt(segment) }
   }
 }
 
 extension VerifiedSegment {
-  /// Its entries, as the core sees them; nil if no log holds them.
+  /// The metadata of the segment's entries, or `nil` if their terms or configurations are invalid.
   fileprivate var slice: LogSlice? {
-    var found: [ConfigurationEntry] = []
+    var decoded: [ConfigurationEntry] = []
     for entry in configurations {
       guard let configuration = try? Configuration(decoding: entry.payload.span) else { return nil }
-      found.append(ConfigurationEntry(index: entry.index, configuration: configuration))
+      decoded.append(ConfigurationEntry(index: entry.index, configuration: configuration))
     }
     return LogSlice(
       info.previous.index + 1...info.last.index, runs: termRuns, bytes: info.bytes,
-      configurations: found)
+      configurations: decoded)
   }
 }

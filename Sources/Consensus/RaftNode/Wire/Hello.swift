@@ -1,54 +1,54 @@
-// Hello: the first thing that a node says on a connection, and says again when it has changed.
-//
-//   offset size
-//        0    4  CRC32C of everything behind it
-//        4    4  magic "RLHI"
-//        8    2  the oldest version of the protocol that it speaks
-//       10    2  the newest
-//       12    1  0 knows no group, 1 has agreed to found one, 2 belongs to one
-//       13    3  zero
-//       16    8  id
-//       24   16  incarnation
-//       40   16  group; zero if there is none
-//       56    8  the latest term in which whoever is greeted has spoken to it; 0 if it does not know
-//       64    4  b: how many boots follow, 16 at most
-//       68 16*b  its last lives, oldest first: counter, random (u64 each)
-//             2  a: bytes of its address
-//             a  where it is reached, UTF-8; whoever does not know it calls back there
-//
-// What must always hold: it fits into a small frame, for nothing of a stranger is believed before it was
-// read.
-
 package import LogBuffers
 package import LogFormat
 
+/// The handshake that a node sends first on every connection, and again when its contents change.
+///
+/// The encoding fits in a small frame, because the receiver must read it before it can validate the
+/// sender.
+///
+///     offset size
+///          0    4  CRC32C of all following bytes
+///          4    4  magic "RLHI"
+///          8    2  oldest supported protocol version
+///         10    2  newest supported protocol version
+///         12    1  bootstrap state: 0 no cluster, 1 agreed to bootstrap, 2 bootstrapped
+///         13    3  reserved, zero
+///         16    8  node ID
+///         24   16  incarnation
+///         40   16  group ID, or zero
+///         56    8  highest term received from the recipient, or 0 if unknown
+///         64    4  b: number of boots, at most 16
+///         68 16*b  recent boots, oldest first: counter, random value (u64 each)
+///               2  a: length of the address
+///               a  sender's address, UTF-8
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
-  /// Lives that are told.
+  /// The maximum number of boots in a handshake.
   package static let bootsMax = 16
-  /// Bytes of the longest one.
+  /// The maximum encoded size in bytes.
   package static let bytesMax = fixedBytes + 16 * bootsMax + 2 + addressBytesMax
-  /// A longer address is not told: those who have to know it have it from the configuration.
+  /// A longer address is omitted. Members can still find it in the configuration.
   private static let addressBytesMax = 512
-  /// The versions of the protocol that this program speaks.
+  /// The protocol versions that this build supports.
   package static let versionsSpoken: ClosedRange<UInt16> = 1...1
 
   package var versions: ClosedRange<UInt16>
   package var announcement: PeerIdentity
-  /// The last lives of the directory, this one last; empty while it belongs to no group.
+  /// The sender's recent boots, ending with the current one. Empty until it belongs to a cluster.
   package var boots: [Boot]
-  /// The latest term in which whoever is greeted has spoken to this node; 0 if it does not know. A
-  /// directory that knows only earlier ones has forgotten its vote.
+  /// The highest term that the sender has received from the recipient, or 0 if unknown.
+  ///
+  /// A recipient whose stored term is lower has lost its hard state, including its vote.
   package var heard: Term
-  /// Where it is reached; empty if it does not say.
+  /// The sender's address, which lets a recipient that does not know it connect back. May be empty.
   package var address: String
 
   package init(
-    _ announcement: PeerIdentity, boots: [Boot] = [], heard: Term = 0, address: String = "",
+    _ identity: PeerIdentity, boots: [Boot] = [], heard: Term = 0, address: String = "",
     versions: ClosedRange<UInt16> = Hello.versionsSpoken
   ) {
-    self.announcement = announcement
+    self.announcement = identity
     self.heard = heard
     self.address = address.utf8.count <= Self.addressBytesMax ? address : ""
     self.boots = boots.suffix(Self.bootsMax)
@@ -83,24 +83,27 @@ package struct Hello: Hashable, Sendable {
     var reader = ByteReader(bytes)
     let checksum = try reader.u32()
     guard try reader.u32() == Self.magic else {
-      throw FormatError(.badMagic, "whoever speaks there is no node", at: 4)
+      throw FormatError(.badMagic, "the peer is not a raftlog node", at: 4)
     }
     guard CRC32C.checksum(bytes.extracting(4..<bytes.byteCount)) == checksum else {
-      throw FormatError(.badChecksum, "the greeting's checksum is wrong")
+      throw FormatError(.badChecksum, "handshake checksum mismatch")
     }
     let (oldest, newest) = (try reader.u16(), try reader.u16())
-    let standing = try reader.u8()
+    let state = try reader.u8()
     try reader.skip(3)
     let id = try reader.u64()
     let incarnation = try reader.uid()
     let group = try reader.uid()
     heard = try reader.counter()
     let count = Int(try reader.u32())
-    guard oldest <= newest, standing <= 2, count <= Self.bootsMax
-    else { throw FormatError(.inconsistent, "a greeting that contradicts itself", at: 8) }
+    guard oldest <= newest, state <= 2, count <= Self.bootsMax
+    else {
+      throw FormatError(
+        .inconsistent, "handshake has an invalid version range, state or boot count", at: 8)
+    }
     versions = oldest...newest
     announcement = PeerIdentity(
-      id: id, incarnation: incarnation, group: standing == 0 ? nil : group, isFormed: standing == 2)
+      id: id, incarnation: incarnation, group: state == 0 ? nil : group, isFormed: state == 2)
     boots = []
     for _ in 0..<count {
       boots.append(Boot(counter: try reader.counter(), random: try reader.u64()))
@@ -109,7 +112,7 @@ package struct Hello: Hashable, Sendable {
     let text = Bytes(copying: try reader.span(length))
     guard reader.remaining == 0, length <= Self.addressBytesMax,
       let address = String(validating: text.array, as: UTF8.self)
-    else { throw FormatError(.inconsistent, "a greeting from no address", at: reader.offset) }
+    else { throw FormatError(.inconsistent, "handshake has an invalid address", at: reader.offset) }
     self.address = address
   }
 }

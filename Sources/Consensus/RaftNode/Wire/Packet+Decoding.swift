@@ -1,28 +1,27 @@
-// Bytes to packets. Nothing that a peer sends is believed before it was checked.
-
 package import LogBuffers
 package import LogFormat
 import Raft
 
+// Decodes packets. Input from peers is untrusted and is validated before use.
 extension Packet {
-  /// Decodes all of `bytes`.
+  /// Decodes and validates a packet.
   ///
   /// - Parameters:
-  ///   - bytes: a frame, without its length and checksum.
-  ///   - group: batches of another group are refused.
+  ///   - bytes: The body of one transport frame, without the frame's length and checksum.
+  ///   - group: The group ID that all attached batches must have.
   package init(decoding bytes: Bytes, group: UID) throws(FormatError) {
     guard bytes.count >= Self.headerBytes else {
-      throw FormatError(.truncated, "a message of \(bytes.count) bytes")
+      throw FormatError(.truncated, "message of \(bytes.count) bytes is shorter than its header")
     }
     let header = try PacketHeader(bytes.span)
     let end = Self.headerBytes + header.fieldBytes
     guard bytes.count == end + header.attachedBytes else {
       throw FormatError(
-        .truncated, "a message of \(end + header.attachedBytes) bytes, \(bytes.count) present",
+        .truncated, "message has \(bytes.count) bytes, expected \(end + header.attachedBytes)",
         at: 32)
     }
     guard CRC32C.checksum(bytes[4..<end].span) == header.checksum else {
-      throw FormatError(.badChecksum, "the message's checksum is wrong")
+      throw FormatError(.badChecksum, "message checksum mismatch")
     }
     let attachment = bytes[end..<bytes.count]
     var reader = PacketReader(bytes[Self.headerBytes..<end].span)
@@ -56,10 +55,10 @@ extension Packet {
       message = .lookUpReply(try reader.lookUpReply())
     }
     guard reader.remaining == 0 else {
-      throw FormatError(.inconsistent, "bytes behind the fields of a message", at: end)
+      throw FormatError(.inconsistent, "trailing bytes after the message fields", at: end)
     }
     if !attachment.isEmpty, !header.kind.hasAttachment {
-      throw FormatError(.inconsistent, "a message with an attachment that it cannot have", at: 36)
+      throw FormatError(.inconsistent, "this message kind does not allow an attachment", at: 36)
     }
     self.init(
       Envelope(from: header.from, to: header.to, term: header.term, message), batches: batches,
@@ -74,9 +73,9 @@ extension Packet {
     while !rest.isEmpty {
       let batch = try Batch(rest)
       guard batch.header.group == group else {
-        throw FormatError(.inconsistent, "a batch of group \(batch.header.group)")
+        throw FormatError(.inconsistent, "batch belongs to another cluster (\(batch.header.group))")
       }
-      // Down to the payloads: what is wrong in here would be found where nobody can refuse it any more.
+      // Verify the payloads too. Once the batch is in the log, it is too late to reject it.
       try batch.verify()
       batches.append(batch)
       rest = rest[batch.bytes.count..<rest.count]
@@ -86,22 +85,22 @@ extension Packet {
 }
 
 extension AppendRequest {
-  /// The request with the entries up to `last` that `batches` hold.
+  /// Returns the request with the metadata of the entries through `last`, read from `batches`.
   fileprivate func with(
     _ batches: [Batch], through last: LogIndex
   ) throws(FormatError) -> AppendRequest {
     guard last > 0 else {
       guard batches.isEmpty else {
-        throw FormatError(.inconsistent, "a heartbeat with batches")
+        throw FormatError(.inconsistent, "heartbeat has attached batches")
       }
       return self
     }
     let first = previous.index + 1
-    guard last >= first, let front = batches.first, front.header.firstIndex <= first,
-      front.header.lastIndex >= first, batches.last!.header.lastIndex >= last,
+    guard last >= first, let firstBatch = batches.first, firstBatch.header.firstIndex <= first,
+      firstBatch.header.lastIndex >= first, batches.last!.header.lastIndex >= last,
       batches.last!.header.firstIndex <= last
     else {
-      throw FormatError(.inconsistent, "entries \(first) to \(last), and batches of others")
+      throw FormatError(.inconsistent, "attached batches do not match entries \(first) to \(last)")
     }
     var request = self
     request.entries = try Self.slice(of: batches, first...last)
@@ -117,7 +116,7 @@ extension AppendRequest {
     var next = batches[0].header.firstIndex
     for batch in batches {
       guard batch.header.firstIndex == next else {
-        throw FormatError(.inconsistent, "batches with a gap before entry \(next)")
+        throw FormatError(.inconsistent, "attached batches are not contiguous at entry \(next)")
       }
       next = batch.header.lastIndex + 1
       bytes += batch.bytes.count
@@ -134,7 +133,7 @@ extension AppendRequest {
     }
     guard
       let slice = LogSlice(indices, runs: runs, bytes: bytes, configurations: configurations)
-    else { throw FormatError(.inconsistent, "entries that no log has: their terms fall") }
+    else { throw FormatError(.inconsistent, "attached entries have invalid or decreasing terms") }
     return slice
   }
 }
@@ -169,10 +168,12 @@ private struct PacketHeader {
     fieldBytes = Int(try reader.u32())
     attachedBytes = Int(try reader.u32())
     guard version == Packet.version, let kind = PacketKind(rawValue: raw), reserved == 0 else {
-      throw FormatError(.unsupported, "a message of version \(version), kind \(raw)", at: 4)
+      throw FormatError(
+        .unsupported, "unsupported message header (version \(version), kind \(raw))", at: 4)
     }
     guard fieldBytes <= Packet.fieldBytesMax else {
-      throw FormatError(.outOfRange, "\(fieldBytes) bytes of fields", at: 32)
+      throw FormatError(
+        .outOfRange, "message fields have \(fieldBytes) bytes (limit \(Packet.fieldBytesMax))", at: 32)
     }
     self.kind = kind
   }

@@ -1,18 +1,16 @@
-// Packets to bytes.
-
 package import LogBuffers
 import LogFormat
 import Raft
 
 extension Packet {
-  /// The packet as one run of bytes.
+  /// The packet in the wire format documented on `Packet`.
   package var encoded: Bytes {
     let attached = batches.reduce(chunk.count) { $0 + $1.bytes.count }
     var writer = ByteWriter(capacity: Self.headerBytes + 256 + attached)
     writer.fill(0, count: Self.headerBytes)
     let kind = writer.message(envelope.message, chunk)
     let fields = writer.count - Self.headerBytes
-    precondition(fields <= Self.fieldBytesMax, "a message with \(fields) bytes of fields")
+    precondition(fields <= Self.fieldBytesMax, "message fields are too large: \(fields) bytes")
     writer.replace(at: 4, with: Self.version)
     writer.replace(at: 5, with: kind.rawValue)
     writer.replace(at: 8, with: envelope.from)
@@ -49,12 +47,12 @@ extension ByteWriter {
     case .appendReply(let reply):
       appendReply(reply)
       return .appendReply
-    case .chunk(let part):
-      precondition(part.bytes == chunk.count, "a chunk of \(chunk.count) bytes, not \(part.bytes)")
-      let kind = shipment(part.shipment)
-      u64(UInt64(part.offset))
-      session(part.session)
-      u64(part.contact)
+    case .chunk(let request):
+      precondition(request.bytes == chunk.count, "chunk has \(chunk.count) bytes, expected \(request.bytes)")
+      let kind = shipment(request.shipment)
+      u64(UInt64(request.offset))
+      session(request.session)
+      u64(request.contact)
       u32(CRC32C.checksum(chunk.span))
       return kind
     case .chunkReply(let reply):
@@ -102,13 +100,13 @@ extension ByteWriter {
       switch outcome {
       case .done(let position): (.done, position.term, position.index)
       case .unknown: (.unknown, 0, 0)
-      case .rejected(.overloaded(let waiting, let limit, _)):
-        (.overloaded, UInt64(waiting), UInt64(limit))
+      case .rejected(.overloaded(let pending, let limit, _)):
+        (.overloaded, UInt64(pending), UInt64(limit))
       case .rejected(.fenced(let current)): (.fenced, current, 0)
       case .rejected(.transferring(let target)): (.transferring, target, 0)
       case .rejected(.malformed): (.malformed, 0, 0)
       case .rejected(.noSpace): (.noSpace, 0, 0)
-      // Whatever else a node refuses for: this one does not take it, and another may.
+      // All other reasons are specific to this node. `notLeader` lets the sender try another node.
       case .rejected: (.notLeader, 0, 0)
       }
     u8(kind.rawValue)
@@ -126,10 +124,10 @@ extension ByteWriter {
     u64(boot.random)
   }
 
-  private mutating func session(_ session: ReplicationEpoch) {
-    u64(session.addedAt)
-    u8(session.boot == nil ? 0 : 1)
-    boot(session.boot ?? Boot(counter: 0, random: 0))
+  private mutating func session(_ epoch: ReplicationEpoch) {
+    u64(epoch.addedAt)
+    u8(epoch.boot == nil ? 0 : 1)
+    boot(epoch.boot ?? Boot(counter: 0, random: 0))
   }
 
   private mutating func vote(_ request: VoteRequest) {
@@ -177,8 +175,8 @@ extension ByteWriter {
     u64(UInt64(clamping: seconds * 1_000_000_000 + attoseconds / 1_000_000_000))
   }
 
-  private mutating func shipment(_ shipment: TransferFile) -> PacketKind {
-    switch shipment {
+  private mutating func shipment(_ file: TransferFile) -> PacketKind {
+    switch file {
     case .snapshot(let info):
       snapshot(info)
       return .snapshot

@@ -1,59 +1,65 @@
-// Packet: a message as it travels, with what its sender attaches.
-//
-//   offset size
-//        0    4  CRC32C of bytes 4 ..< 40 + n
-//        4    1  version: 1
-//        5    1  kind (see below)
-//        6    2  zero
-//        8    8  from
-//       16    8  to
-//       24    8  the sender's term
-//       32    4  n: bytes of the fields
-//       36    4  bytes of the attachment
-//       40    n  fields
-//   40 + n       attachment
-//
-//   kind                 fields                                                     attachment
-//    1 pre-vote,
-//    3 vote              term, last position, voter's incarnation, u8 transfer
-//    2 pre-vote reply,
-//    4 vote reply        term, u8 granted
-//    5 append            previous position, commit, session, contact, position?     batches, one
-//                        acknowledged, round, last index or 0                       behind the other
-//    6 append reply      u8 result, its fields, session, round, u64 nanoseconds of promise
-//    7 snapshot          snapshot, u64 offset, session, contact, u32 CRC32C         the chunk
-//    8 chunk reply       uid, u8 of use, u64 received, session
-//    9 timeout now
-//   10 read              request, boot
-//   11 read reply        request, boot, u8 known, index
-//   12 propose           request, boot, number, u8 fenced, term                     one batch of the
-//                                                                                   entries, from 1 on
-//   13 propose reply     request, boot, u8 outcome, two numbers that belong to it
-//   14 look up           first, last entry
-//   15 look-up reply     first entry that was asked for, last compacted one         batches, one
-//                                                                                   behind the other
-//   16 segment           segment, u64 offset, session, contact, u32 CRC32C          the chunk
-//
-//   position: term, index · boot: counter, random · session: added at, u8 known, boot ·
-//   position?: u8 known, position · snapshot: position, configuration's index, u32 bytes of the
-//   configuration, the configuration, uid, u64 bytes · segment: uid, position before its first entry, of
-//   its last, u64 bytes, u32 digest. All numbers u64 where nothing else is said,
-//   little-endian.
-//
-// What must always hold: a batch travels as it lies on the sender's disk, and what is said of its entries
-// is read from it; each byte is covered by a checksum; a length is bounded before memory is taken.
-
 package import LogBuffers
 package import LogFormat
 package import Raft
 
+/// A Raft message together with its attached batches or file chunk.
+///
+/// Batches are sent in their on-disk encoding, and the receiver derives the entry metadata from
+/// them. Every byte is covered by a checksum, and every length is checked before memory is
+/// allocated.
+///
+/// Integers are little-endian, and are u64 unless noted otherwise.
+///
+///     offset size
+///          0    4  CRC32C of bytes 4 ..< 40 + n
+///          4    1  version: 1
+///          5    1  kind (see below)
+///          6    2  reserved, zero
+///          8    8  sender ID
+///         16    8  recipient ID
+///         24    8  sender's term
+///         32    4  n: length of the fields
+///         36    4  length of the attachment
+///         40    n  fields
+///     40 + n       attachment
+///
+///     kind               fields                                                    attachment
+///      1 pre-vote        term, last position, voter incarnation, u8 is transfer
+///      2 pre-vote reply  term, u8 granted
+///      3 vote            same as pre-vote
+///      4 vote reply      same as pre-vote reply
+///      5 append          previous position, commit index, epoch,                   batches
+///                        first contact index, acknowledged position?,
+///                        read round, last index or 0
+///      6 append reply    u8 result, result fields, epoch, read round,
+///                        vote lease in nanoseconds
+///      7 snapshot        snapshot, offset, epoch, first contact index, u32 CRC32C  chunk
+///      8 chunk reply     UID, bytes received?, epoch
+///      9 timeout now
+///     10 read            request ID, boot
+///     11 read reply      request ID, boot, index?
+///     12 propose         request ID, boot, sequence, fence term?                   one batch
+///     13 propose reply   request ID, boot, u8 outcome, two outcome arguments
+///     14 repair          first index, last index
+///     15 repair reply    first requested index, last compacted index               batches
+///     16 segment         segment, offset, epoch, first contact index, u32 CRC32C   chunk
+///
+/// The compound fields are:
+///
+///     value?    u8 present, then the value (zero if absent)
+///     position  term, index
+///     boot      counter, random value
+///     epoch     index at which the member was added, boot?
+///     snapshot  position, configuration index, u32 configuration length, configuration, UID,
+///               file size
+///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
   static let version: UInt8 = 1
   static let headerBytes = 40
-  /// Bytes of the fields at most: a configuration is the largest of them.
+  /// The size limit for the fields of a message. The largest field is a configuration.
   static let fieldBytesMax = 2 << 20
 
-  /// A packet goes through many hands, and is large.
+  /// Boxes the contents, because they are large and packets are copied often.
   private final class Contents: Sendable {
     let envelope: Envelope
     let batches: [Batch]
@@ -67,11 +73,12 @@ package struct Packet: Sendable {
   private let contents: Contents
 
   package var envelope: Envelope { contents.envelope }
-  /// What holds the entries of an AppendEntries, in order and without a gap. The first may begin before
-  /// them, and the last may end behind; the same of entries that were looked up. Of a proposal that is passed on: its
-  /// entries, which have no place in the log yet and are counted from 1.
+  /// The contiguous batches that contain the entries of the message.
+  ///
+  /// In an AppendEntries request or a repair reply, the first and last batch may extend beyond the
+  /// message's index range. A forwarded proposal has no log indices yet, so its batch starts at 1.
   package var batches: [Batch] { contents.batches }
-  /// What a message with a part of a file brings.
+  /// The file data of a chunk message. It is empty for other messages.
   package var chunk: Bytes { contents.chunk }
 
   package init(_ envelope: Envelope, batches: [Batch] = [], chunk: Bytes = Bytes()) {
@@ -79,7 +86,7 @@ package struct Packet: Sendable {
   }
 }
 
-/// The numbers of messages on the wire.
+/// The wire codes for message kinds.
 enum PacketKind: UInt8 {
   case preVote = 1
   case preVoteReply = 2
@@ -99,7 +106,7 @@ enum PacketKind: UInt8 {
   case segment = 16
 }
 
-/// The numbers of what becomes of a proposal that was passed on.
+/// The wire codes for the outcome of a forwarded proposal.
 enum OutcomeKind: UInt8 {
   case done = 1
   case unknown = 2
@@ -111,7 +118,7 @@ enum OutcomeKind: UInt8 {
   case noSpace = 8
 }
 
-/// The numbers of answers to an AppendEntries.
+/// The wire codes for the result of an AppendEntries request.
 enum AppendResultKind: UInt8 {
   case matched = 1
   case rejected = 2

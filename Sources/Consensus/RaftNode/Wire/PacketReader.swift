@@ -1,11 +1,10 @@
-// PacketReader: the fields of a message, read one after the other.
-//
-// What must always hold: flags are 0 or 1, counters are bounded, so that sums of them never overflow.
-
 import LogBuffers
 import LogFormat
 import Raft
 
+/// Decodes the fields of a message sequentially.
+///
+/// The reader rejects flags other than 0 and 1, and counters so large that sums could overflow.
 struct PacketReader: ~Escapable {
   private var reader: ByteReader
 
@@ -16,9 +15,9 @@ struct PacketReader: ~Escapable {
 
   @_lifetime(self: copy self)
   private mutating func flag() throws(FormatError) -> Bool {
-    let at = reader.offset
+    let offset = reader.offset
     let value = try reader.u8()
-    guard value <= 1 else { throw FormatError(.inconsistent, "a flag of \(value)", at: at) }
+    guard value <= 1 else { throw FormatError(.inconsistent, "invalid flag \(value)", at: offset) }
     return value == 1
   }
 
@@ -55,7 +54,7 @@ struct PacketReader: ~Escapable {
     VoteReply(term: try reader.counter(), isGranted: try flag())
   }
 
-  /// The request without its entries, and the last of them; 0 without any.
+  /// Returns the request without its entries, and the index of its last entry (0 for a heartbeat).
   @_lifetime(self: copy self)
   mutating func append() throws(FormatError) -> (request: AppendRequest, last: LogIndex) {
     var request = AppendRequest(
@@ -72,7 +71,7 @@ struct PacketReader: ~Escapable {
   mutating func appendReply() throws(FormatError) -> AppendReply {
     let raw = try reader.u8()
     guard let kind = AppendResultKind(rawValue: raw) else {
-      throw FormatError(.unsupported, "an answer of kind \(raw)")
+      throw FormatError(.unsupported, "unknown append result \(raw)")
     }
     let result: AppendReply.Result
     switch kind {
@@ -97,7 +96,7 @@ struct PacketReader: ~Escapable {
       bytes: bytes.count, session: try session(),
       contact: try reader.counter())
     guard try reader.u32() == CRC32C.checksum(bytes.span) else {
-      throw FormatError(.badChecksum, "the chunk's checksum is wrong")
+      throw FormatError(.badChecksum, "chunk checksum mismatch")
     }
     return chunk
   }
@@ -124,9 +123,9 @@ struct PacketReader: ~Escapable {
   @_lifetime(self: copy self)
   mutating func chunkReply() throws(FormatError) -> FileChunkReply {
     let uid = try reader.uid()
-    let isOfUse = try flag()
+    let isAccepted = try flag()
     let received = try size()
-    return FileChunkReply(uid: uid, received: isOfUse ? received : nil, session: try session())
+    return FileChunkReply(uid: uid, received: isAccepted ? received : nil, session: try session())
   }
 
   @_lifetime(self: copy self)
@@ -143,25 +142,26 @@ struct PacketReader: ~Escapable {
     return ReadReply(id: id, boot: boot, index: isKnown ? index : nil)
   }
 
-  /// - Parameter batches: the entries: how many and how large they are is read from them.
+  /// Decodes a forwarded proposal. Its entry count and size come from the attached `batches`.
   @_lifetime(self: copy self)
   mutating func propose(_ batches: [Batch]) throws(FormatError) -> ProposeRequest {
     let id = RequestID(rawValue: try reader.u64())
     let boot = try boot()
-    let number = try reader.counter()
+    let sequence = try reader.counter()
     let isFenced = try flag()
     let fence = try reader.counter()
     guard batches.count == 1, let batch = batches.first, batch.header.firstIndex == 1 else {
-      throw FormatError(.inconsistent, "a proposal is one batch, which begins at 1")
+      throw FormatError(.inconsistent, "a proposal must be one batch that starts at index 1")
     }
-    // The leader may store them raw, and has to be able to send that.
+    // Limit the uncompressed size, because the leader may store and replicate the batch
+    // uncompressed.
     let bytes = PayloadBatch.bytes(of: batch)
     guard bytes <= Layout.entryBytesMax else {
-      throw FormatError(.inconsistent, "a proposal of \(bytes) bytes")
+      throw FormatError(.inconsistent, "proposal has \(bytes) bytes (limit \(Layout.entryBytesMax))")
     }
     let proposal = Proposal(
       id: id, count: batch.header.count, bytes: bytes, fence: isFenced ? fence : nil)
-    return ProposeRequest(proposal: proposal, boot: boot, number: number)
+    return ProposeRequest(proposal: proposal, boot: boot, number: sequence)
   }
 
   @_lifetime(self: copy self)
@@ -184,9 +184,9 @@ struct PacketReader: ~Escapable {
   private mutating func outcome() throws(FormatError) -> RequestOutcome {
     let raw = try reader.u8()
     guard let kind = OutcomeKind(rawValue: raw) else {
-      throw FormatError(.unsupported, "an outcome of kind \(raw)")
+      throw FormatError(.unsupported, "unknown proposal outcome \(raw)")
     }
-    // Ids of nodes are any number; the rest are counts.
+    // A node ID can be any 64-bit value. All other arguments are bounded counters.
     let a = kind == .transferring ? try reader.u64() : try reader.counter()
     let b = try reader.counter()
     return switch kind {
