@@ -1,48 +1,48 @@
-// raftlog-sim cores: random histories of groups of bare cores.
-
 import ArgumentParser
 import CLogPOSIX
 import RaftSimulation
 
+/// The `raftlog-sim cores` command, which runs `CoreExplorer` for each seed.
 struct Cores: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Runs groups of bare protocol cores through random histories, and heals them.",
+    commandName: "cores",
+    abstract: "Tests the Raft core under random faults, without the storage engine.",
     discussion: """
-      Messages are lost, repeated and reordered, writes are slow, nodes crash, members come and go. \
-      After each step the promises of Raft have to hold, and in the end the group has to serve. Seeds \
-      1-1000 are run unless others are named; a finding prints its seed and the fewest steps that lead \
-      to it.
+      Drops, duplicates and reorders messages, delays writes, crashes nodes and changes the \
+      membership. Raft's safety properties are checked after every step. Each run ends with a \
+      liveness phase, in which faults stop and the cluster must become available. A failing run \
+      prints its seed and a reduced list of steps that still fails. The default seeds are 1-1000.
       """)
 
   @OptionGroup var chosen: SeedOptions
 
-  @Option(help: "Steps of a history, before everything is healed.")
+  @Option(help: "The number of steps per run, before the liveness phase.")
   var steps = 1000
 
-  @Flag(inversion: .prefixedNo, help: "Look for the fewest steps that lead to a finding.")
+  @Flag(inversion: .prefixedNo, help: "Reduce each failing run to a shorter list of steps.")
   var shrink = true
 
   func validate() throws {
-    guard steps >= 1 else { throw ValidationError("--steps takes 1 or more.") }
+    guard steps >= 1 else { throw ValidationError("--steps must be at least 1.") }
   }
 
   func run() throws {
     raftlog_tell_seed_on_trap()
     let seeds = chosen.range(upTo: 1000)
-    var findings = 0
-    for seed in seeds where findings < 5 {
+    var failures = 0
+    for seed in seeds where failures < 5 {
       raftlog_note_seed(seed)
       let explorer = CoreExplorer(seed: seed, steps: steps)
-      guard let finding = explorer.run() else { continue }
-      findings += 1
-      print("FOUND seed \(seed): \(finding)")
+      guard let violation = explorer.run() else { continue }
+      failures += 1
+      print("FOUND seed \(seed): \(violation)")
       guard shrink else { continue }
       let shrunk = explorer.shrunk()
-      print("  \(shrunk.count) of \(steps) steps are enough: \(explorer.run(shrunk) ?? "")")
+      print("  reduced from \(steps) to \(shrunk.count) steps: \(explorer.run(shrunk) ?? "")")
       for action in shrunk { print("    \(action)") }
     }
     print("seeds               \(seeds.count)")
-    print("findings            \(findings)")
-    guard findings == 0 else { throw ExitCode(1) }
+    print("failures            \(failures)")
+    guard failures == 0 else { throw ExitCode(1) }
   }
 }

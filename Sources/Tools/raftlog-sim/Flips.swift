@@ -1,15 +1,15 @@
-// raftlog-sim flips: one flipped bit at every byte of a small log, and pages in the wrong place.
-
 import ArgumentParser
 import RaftSimulation
 
+/// The `raftlog-sim flips` command, which runs `FlipExplorer` for each seed.
 struct Flips: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract:
-      "Flips a bit at every byte of a small log, and cuts its last segment to every length.",
+    commandName: "flips",
+    abstract: "Tests recovery from bit flips, truncated files and misdirected writes.",
     discussion: """
-      Then it puts every page of a segment in the place of every other one. Seed 1 is run unless \
-      others are named.
+      Flips one bit in each byte of a small log, truncates its last segment to every possible \
+      length, and overwrites each page of a segment with every other page. Each fault is tested \
+      separately. The default seed is 1.
       """)
 
   @OptionGroup var chosen: SeedOptions
@@ -25,22 +25,22 @@ struct Flips: ParsableCommand {
         failures += show(
           flips,
           "seed \(seed), \(stop.rawValue) stop: \(flips.bytes) bytes flipped, "
-            + "\(flips.lengths) lengths")
+            + "\(flips.lengths) truncations")
         explorer = try FlipExplorer(misdirecting: stop, seed: seed)
         explorer.misdirectAll()
         let pages = explorer.report
         failures += show(
-          pages, "seed \(seed), \(stop.rawValue) stop: \(pages.pages) pages in a wrong place")
+          pages, "seed \(seed), \(stop.rawValue) stop: \(pages.pages) misdirected pages")
       }
     }
     if failures > 0 { throw ExitCode(1) }
   }
 
-  /// Prints a report and returns its failures.
-  private func show(_ report: FlipReport, _ tried: String) -> Int {
-    let rows = report.verdicts.sorted { $0.key < $1.key }.map { "@\($0.key) \($0.value)" }
+  /// Prints a report and returns the number of failures.
+  private func show(_ report: FlipReport, _ title: String) -> Int {
+    let verdicts = report.verdicts.sorted { $0.key < $1.key }.map { "@\($0.key) \($0.value)" }
     print(
-      "\(tried), \(report.failures.count) findings; " + rows.joined(separator: ", "))
+      "\(title), \(report.failures.count) failures; verdicts: " + verdicts.joined(separator: ", "))
     for failure in report.failures { print("FOUND \(failure)") }
     return report.failures.count
   }

@@ -1,27 +1,28 @@
-// raftlog-sim repairs: damages logs, and crashes their repair at every change of the disk.
-
 import ArgumentParser
 import RaftSimulation
 
+/// The `raftlog-sim repairs` command, which runs `RepairExplorer` for each seed.
 struct Repairs: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Damages logs until they refuse to open, and crashes their repair at every step.",
+    commandName: "repairs",
+    abstract: "Tests that offline repair is crash-safe.",
     discussion: """
-      What each crash leaves is repaired again with the same loss accepted, opened, and held against \
-      what the first repair promised to keep. Seeds 1-20 are run unless others are named.
+      Corrupts a log so that it refuses to open, then simulates a crash at every step of its \
+      repair. Each crash state is repaired again, accepting the same data loss. The log must then \
+      open and contain every entry that an uninterrupted repair keeps. The default seeds are 1-20.
       """)
 
   @OptionGroup var chosen: SeedOptions
 
-  @Option(help: "Ways in which the log of a seed is damaged.")
+  @Option(help: "The number of corruptions to test per seed.")
   var injuries = 6
 
-  @Option(help: "Images tried at one crash point at most.")
+  @Option(help: "The maximum number of disk images to test per crash point.")
   var images = 8
 
   func validate() throws {
     guard injuries >= 1, images >= 1 else {
-      throw ValidationError("--injuries and --images take 1 or more.")
+      throw ValidationError("--corruptions and --images must be at least 1.")
     }
   }
 
@@ -34,15 +35,15 @@ struct Repairs: ParsableCommand {
     }
     for failure in total.failures { print("FOUND \(failure)") }
     print("repairs             \(total.repairs)")
-    print("  with a loss       \(total.repairsWithLoss)")
+    print("  with data loss    \(total.repairsWithLoss)")
     print("torn tails          \(total.tornTails)")
-    print("  injured before    \(total.injuriesBeforeTails)")
+    print("  ranges zeroed     \(total.injuriesBeforeTails)")
     print("crash points        \(total.crashPoints)")
-    print("states              \(total.states)")
-    print("  repaired anew     \(total.statesRepeated)")
-    print("findings            \(total.failures.count)")
-    for (row, count) in total.verdicts.sorted(by: { $0.key < $1.key }) {
-      print("  row @\(row)           \(count)")
+    print("crash states        \(total.states)")
+    print("  needing repair    \(total.statesRepeated)")
+    print("failures            \(total.failures.count)")
+    for (verdict, count) in total.verdicts.sorted(by: { $0.key < $1.key }) {
+      print("verdict @\(verdict)          \(count)")
     }
     guard total.failures.isEmpty else { throw ExitCode(1) }
   }

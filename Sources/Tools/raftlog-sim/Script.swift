@@ -1,5 +1,3 @@
-// raftlog-sim scenario: a script for a group of bare cores, and what happens.
-
 import ArgumentParser
 import LogBuffers
 import LogIO
@@ -7,28 +5,30 @@ import RaftLogToolSupport
 import RaftSimulation
 import SystemPackage
 
+/// The `raftlog-sim scenario` command, which runs a `Scenario` script from a file.
 struct Script: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "scenario",
-    abstract: "Plays a script of events to a group of protocol cores, and prints what happens.",
+    abstract: "Runs a scenario script on a cluster of Raft cores and prints the transcript.",
     discussion: """
-      The language is described in Sources/Simulation/Core/Scenario/Scenario.swift; there are examples \
-      in Tests/RaftTests/Scenarios. An expectation that is not met ends it with status 1.
+      Exits with status 1 if an expectation in the script fails. For the syntax, see \
+      Sources/Testing/RaftSimulation/Core/Scenario/Scenario.swift. For examples, see \
+      Tests/RaftTests/Scenarios.
       """)
 
-  @Argument(help: "The script.")
+  @Argument(help: "The path of the scenario script.")
   var file: String
 
   func run() throws {
     let path = FilePath(file)
     guard let name = path.lastComponent else {
-      throw ValidationError("“\(file)” is not the path of a file.")
+      throw ValidationError("'\(file)' is not a file path.")
     }
     let folder = path.removingLastComponent().string
     let script = try POSIXDirectory(path: folder.isEmpty ? "." : folder).open(name.string, .read)
     let text = try script.read(try script.size(), at: 0).text
     let scenario = Scenario()
-    // What happened up to a failure is what explains it.
+    // Print the transcript even if the script fails, because it shows what led to the failure.
     defer { print(scenario.transcript, terminator: "") }
     try scenario.run(text)
   }

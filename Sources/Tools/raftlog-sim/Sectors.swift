@@ -1,14 +1,15 @@
-// raftlog-sim sectors: every sector of a small log that cannot be read, one after the other.
-
 import ArgumentParser
 import RaftSimulation
 
+/// The `raftlog-sim sectors` command, which runs `SectorExplorer` for each seed.
 struct Sectors: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Makes every sector of a small log unreadable in turn, and every file unopenable.",
+    commandName: "sectors",
+    abstract: "Tests recovery from unreadable sectors and files.",
     discussion: """
-      Then it hides each pair of sectors in the two copies of manifest and votes, and lets every read \
-      of an opening fail once. Seed 1 is run unless others are named.
+      Injects an I/O error for each sector of a small log, each file that is opened, and each read \
+      during recovery. For the manifest and the vote file, it also tests every combination of one \
+      unreadable sector in each of the two copies. The default seed is 1.
       """)
 
   @OptionGroup var chosen: SeedOptions
@@ -30,13 +31,13 @@ struct Sectors: ParsableCommand {
     if failures > 0 { throw ExitCode(1) }
   }
 
-  /// Prints a report and returns its failures.
+  /// Prints a report and returns the number of failures.
   private func show(_ report: SectorReport, _ title: String) -> Int {
-    let rows = report.verdicts.sorted { $0.key < $1.key }.map { "@\($0.key) \($0.value)" }
+    let verdicts = report.verdicts.sorted { $0.key < $1.key }.map { "@\($0.key) \($0.value)" }
     print(
       "\(title): \(report.sectors) sectors, \(report.files) files, \(report.reads) reads, "
-        + "\(report.openings) openings, \(report.refusals) refusals, "
-        + "\(report.failures.count) findings; " + rows.joined(separator: ", "))
+        + "\(report.openings) opens succeeded, \(report.refusals) opens refused, "
+        + "\(report.failures.count) failures; verdicts: " + verdicts.joined(separator: ", "))
     for failure in report.failures { print("FOUND \(failure)") }
     return report.failures.count
   }

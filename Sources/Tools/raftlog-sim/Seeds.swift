@@ -1,29 +1,27 @@
-// Seeds: which seeds a command runs, the same for all of them.
-
 import ArgumentParser
 
-/// The options that choose seeds.
+/// The seed selection options shared by the subcommands.
 struct SeedOptions: ParsableArguments {
-  @Option(help: "Seeds to run: FIRST-LAST, or a number N for 1-N.")
+  @Option(help: "The seeds to run: FIRST-LAST, or N as shorthand for 1-N.")
   var seeds: SeedRange?
 
-  @Option(help: "Run this seed alone.")
+  @Option(help: "Run only this seed.")
   var seed: UInt64?
 
   func validate() throws {
     if seeds != nil, seed != nil {
-      throw ValidationError("--seed and --seeds exclude each other.")
+      throw ValidationError("--seed and --seeds are mutually exclusive.")
     }
   }
 
-  /// What was asked for, or else the seeds from 1 to `last`.
+  /// Returns the selected seeds, or `1...last` if neither option was given.
   func range(upTo last: UInt64) -> ClosedRange<UInt64> {
     if let seed { return seed...seed }
     return seeds?.range ?? 1...last
   }
 }
 
-/// A range of seeds on the command line.
+/// A range of seeds, parsed from `FIRST-LAST` or `N`.
 struct SeedRange: ExpressibleByArgument {
   let range: ClosedRange<UInt64>
 

@@ -1,5 +1,3 @@
-// raftlog-sim storage: crashes a log at every change of its disk, and recovers what is left.
-
 import ArgumentParser
 import RaftLogToolSupport
 import RaftSimulation
@@ -14,56 +12,53 @@ import Synchronization
   import Glibc
 #endif
 
+/// The `raftlog-sim storage` command, which runs `StorageExplorer` for each seed.
 struct Storage: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Explores what crashes leave of a log, and recovers all of it.",
+    commandName: "storage",
+    abstract: "Tests crash recovery of the write-ahead log.",
     discussion: """
-      Seed by seed, sequences of operations run on a simulated disk. Before every change of the disk \
-      a crash is tried, with every (or, if they are many, a sample of every) combination of what \
-      was not synced; what is left is recovered and held against a model. With --exhaustive every \
-      sequence of three operations is run; otherwise sequences are drawn from the seed. What a \
-      seed finds does not depend on the number of threads. Seeds 1-20 are run unless others are \
-      named.
+      Runs random operation sequences on a simulated disk and simulates a crash before every disk \
+      mutation. Each combination of surviving unsynced writes is a crash state, which is recovered \
+      and checked against a model of the log. States are sampled if there are too many to test. \
+      The results for a seed do not depend on the number of threads. The default seeds are 1-20.
       """)
 
   @OptionGroup var chosen: SeedOptions
 
-  @Flag(help: "Run every sequence of three operations under each seed.")
+  @Flag(help: "Run every sequence of three operations instead of random sequences.")
   var exhaustive = false
 
-  @Option(
-    help: "With --exhaustive: only part K of N of the sequences; all of them are in some part.")
+  @Option(help: "K/N: split the sequences into N parts and run only part K. Requires --exhaustive.")
   var part: Part?
 
-  @Flag(
-    help: "Fail every call to the disk, one after the other, and fill it up, in place of crashes.")
+  @Flag(help: "Instead of crashes, test a full disk and an I/O error at each disk call.")
   var faults = false
 
-  @Option(help: "Sequences drawn a seed.")
+  @Option(help: "The number of random sequences per seed.")
   var sequences = 40
 
-  @Option(
-    help: "Begin no further seed once this many states, distinct over all seeds, were recovered.")
+  @Option(help: "Stop starting new seeds after testing this many distinct crash states in total.")
   var states: Int?
 
-  @Option(help: "Fail below this many states, distinct over all seeds.")
+  @Option(help: "Fail if fewer than this many distinct crash states were tested in total.")
   var atLeast = 0
 
-  @Option(help: "Threads to run on.")
+  @Option(help: "The number of worker threads.")
   var threads = 2
 
   func validate() throws {
     guard threads >= 1, threads <= 64 else {
-      throw ValidationError("--threads takes 1 to 64, not \(threads).")
+      throw ValidationError("--threads must be between 1 and 64, got \(threads).")
     }
     guard !exhaustive || !faults else {
-      throw ValidationError("--exhaustive and --faults are two explorations: run one of them.")
+      throw ValidationError("--exhaustive and --faults are mutually exclusive.")
     }
     guard part == nil || exhaustive else {
-      throw ValidationError("--part is for --exhaustive.")
+      throw ValidationError("--part requires --exhaustive.")
     }
     guard sequences >= 1 else {
-      throw ValidationError("--sequences takes 1 or more, not \(sequences).")
+      throw ValidationError("--sequences must be at least 1, got \(sequences).")
     }
   }
 
@@ -75,8 +70,8 @@ struct Storage: ParsableCommand {
     let start = clock.now
     let progress = Progress(seeds: seeds)
     try runThreads(threads) { _ in
-      while let piece = next.withLock({ next in takePiece(&next, seeds, total) }) {
-        let report = explore(piece, progress)
+      while let item = next.withLock({ next in takePiece(&next, seeds, total) }) {
+        let report = explore(item, progress)
         total.withLock { sum in
           sum.add(report)
           progress.count(states: sum.states)
@@ -88,51 +83,52 @@ struct Storage: ParsableCommand {
     show(report, took: clock.now - start)
     guard report.failures.isEmpty else { throw ExitCode(1) }
     guard faults ? report.faults > 0 : report.sequences > 0 else {
-      print("nothing was explored")
+      print("no sequences or faults were tested")
       throw ExitCode(1)
     }
     guard report.states >= atLeast else {
-      print("only \(report.states) distinct states, \(atLeast) were asked for")
+      print("tested only \(report.states) distinct states; --at-least requires \(atLeast)")
       throw ExitCode(1)
     }
   }
 
-  /// A part of a seed's sequences, with an explorer of its own.
+  /// A subset of one seed's sequences, run by its own explorer.
   private struct Piece {
     var seed: UInt64
     var number: Int
   }
 
-  /// Into how many pieces a seed is cut, however many threads there are: what a piece finds depends
-  /// on nothing but the seed and the piece.
+  /// The number of work items per seed. It is independent of the thread count to keep results
+  /// reproducible.
   private var piecesPerSeed: Int { exhaustive ? 16 : 1 }
 
-  /// The next piece to explore; nil when there is none, or enough was seen. What was begun of a seed
-  /// is finished, unless something was found.
+  /// Returns the next work item, or `nil` if the worker should stop.
+  ///
+  /// The `--states` limit takes effect between seeds. The failure limit takes effect between items.
   private func takePiece(
     _ next: inout Piece?, _ seeds: ClosedRange<UInt64>, _ total: borrowing Mutex<StorageReport>
   ) -> Piece? {
-    guard let piece = next else { return nil }
-    let (seen, failures) = total.withLock { ($0.states, $0.failures.count) }
+    guard let item = next else { return nil }
+    let (statesTested, failures) = total.withLock { ($0.states, $0.failures.count) }
     if failures >= 5 { return nil }
-    if piece.number == 0, let states, seen >= states { return nil }
-    if piece.number + 1 < piecesPerSeed {
-      next = Piece(seed: piece.seed, number: piece.number + 1)
+    if item.number == 0, let states, statesTested >= states { return nil }
+    if item.number + 1 < piecesPerSeed {
+      next = Piece(seed: item.seed, number: item.number + 1)
     } else {
-      next = piece.seed < seeds.upperBound ? Piece(seed: piece.seed + 1, number: 0) : nil
+      next = item.seed < seeds.upperBound ? Piece(seed: item.seed + 1, number: 0) : nil
     }
-    return piece
+    return item
   }
 
-  private func explore(_ piece: Piece, _ progress: Progress) -> StorageReport {
-    let explorer = StorageExplorer(seed: piece.seed)
+  private func explore(_ item: Piece, _ progress: Progress) -> StorageReport {
+    let explorer = StorageExplorer(seed: item.seed)
     if exhaustive {
       let part = part ?? Part.whole
       let count = StorageExplorer.sequencesOfThree
-      for number in stride(from: piece.number, to: count, by: piecesPerSeed)
+      for number in stride(from: item.number, to: count, by: piecesPerSeed)
       where part.holds(number / piecesPerSeed) {
         explorer.explore(StorageExplorer.sequence(number))
-        progress.count(sequenceOf: piece.seed)
+        progress.count(sequenceOf: item.seed)
         if explorer.report.failures.count >= 5 { break }
       }
     } else if faults {
@@ -140,13 +136,13 @@ struct Storage: ParsableCommand {
         explorer.exploreFaults(explorer.randomSequence())
         explorer.exploreFaults(explorer.randomSequence(), finishesEach: false)
         explorer.exploreSpace(explorer.spaceSequence())
-        progress.count(sequenceOf: piece.seed)
+        progress.count(sequenceOf: item.seed)
         if explorer.report.failures.count >= 5 { break }
       }
     } else {
       for _ in 0..<sequences {
         explorer.explore(explorer.randomSequence())
-        progress.count(sequenceOf: piece.seed)
+        progress.count(sequenceOf: item.seed)
         if explorer.report.failures.count >= 5 { break }
       }
     }
@@ -160,24 +156,24 @@ struct Storage: ParsableCommand {
     print("crash points        \(report.crashPoints)")
     print("distinct states     \(report.states)")
     print("  during recovery   \(report.statesInRecovery)")
-    for fate in CrashOutcome.allCases {
-      let name = "  \(fate)" + String(repeating: " ", count: max(0, 18 - fate.rawValue.count))
-      print("\(name)\(report.fates[fate] ?? 0)")
+    for outcome in CrashOutcome.allCases {
+      let name = "  \(outcome)" + String(repeating: " ", count: max(0, 18 - outcome.rawValue.count))
+      print("\(name)\(report.fates[outcome] ?? 0)")
     }
     print("racing compactions  \(report.compactionsBehindTruncation)")
-    print("failed calls        \(report.faults)")
-    print("  power cuts after  \(report.faultStates)")
-    print("failures for space  \(report.failuresForSpace)")
-    print("  appends after     \(report.appendsResumed)")
-    print("findings            \(report.failures.count)")
-    print("states a second     \(Int(Double(report.states) / max(seconds, 0.001)))")
-    for (row, count) in report.verdicts.sorted(by: { $0.key < $1.key }) {
-      print("  row @\(row)           \(count)")
+    print("injected I/O errors \(report.faults)")
+    print("  power-loss states \(report.faultStates)")
+    print("out-of-space errors \(report.failuresForSpace)")
+    print("  appends resumed   \(report.appendsResumed)")
+    print("failures            \(report.failures.count)")
+    print("states per second   \(Int(Double(report.states) / max(seconds, 0.001)))")
+    for (verdict, count) in report.verdicts.sorted(by: { $0.key < $1.key }) {
+      print("verdict @\(verdict)          \(count)")
     }
   }
 }
 
-/// K/N on the command line: part K of N, from 1 on.
+/// One of N disjoint subsets of the exhaustive sequences, parsed from `K/N`. K starts at 1.
 struct Part: ExpressibleByArgument {
   var number: Int
   var count: Int
@@ -190,8 +186,8 @@ struct Part: ExpressibleByArgument {
   }
 
   init?(argument: String) {
-    let words = argument.split(separator: "/", omittingEmptySubsequences: false)
-    guard words.count == 2, let number = Int(words[0]), let count = Int(words[1]),
+    let fields = argument.split(separator: "/", omittingEmptySubsequences: false)
+    guard fields.count == 2, let number = Int(fields[0]), let count = Int(fields[1]),
       number >= 1, number <= count
     else { return nil }
     self.init(number: number, count: count)
@@ -200,7 +196,7 @@ struct Part: ExpressibleByArgument {
   func holds(_ i: Int) -> Bool { i % count == number - 1 }
 }
 
-/// A line on a terminal that says how far a run has come; nothing anywhere else.
+/// Shows a progress line on standard error if that is a terminal.
 private final class Progress: Sendable {
   private struct Counts {
     var sequences = 0
@@ -213,7 +209,6 @@ private final class Progress: Sendable {
 
   init(seeds: ClosedRange<UInt64>) { self.seeds = seeds }
 
-  /// One more sequence was run.
   func count(sequenceOf seed: UInt64) {
     counts.withLock { counts in
       counts.sequences += 1
@@ -224,7 +219,7 @@ private final class Progress: Sendable {
     }
   }
 
-  /// So many distinct states there are; known when a piece is finished.
+  /// Updates the total number of distinct states after a work item finishes.
   func count(states: Int) { counts.withLock { $0.states = states } }
 
   func clear() {

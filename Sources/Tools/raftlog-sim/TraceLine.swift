@@ -1,19 +1,21 @@
-// TraceLine: an event of a simulated group as one JSON object on one line.
-//
-//   {"format":"raftlog-sim.event/1","time":..., "node":1, "event":"receive",
-//    "term":3, "vote":2, "role":"follower", "leader":2, "commit":7, "lastIndex":9, "lastTerm":3, ...
-//    "members":[{"id":1,"suffrage":"voter"},...], "joint":null,
-//    "receivedFrom":"...", "received":{"from":2,"to":1,"term":3,"type":"append",...}, "sent":[{...}]}
-//
-// What must always hold: every field of a message is there, under the name that it has in `Message`, but for
-// the term of a vote, which is `electionTerm` beside the message's own; where a value is none it is null.
-
 import LogFormat
 import Raft
 import RaftLogToolSupport
 import RaftSimulation
 
 extension ClusterTraceEvent {
+  /// The event encoded as a single line of JSON.
+  ///
+  /// The following example is abbreviated and wrapped:
+  ///
+  ///     {"format":"raftlog-sim.event/1", "time":..., "node":1, "event":"receive",
+  ///      "term":3, "vote":2, "role":"follower", "leader":2, "commit":7, "lastIndex":9, ...
+  ///      "members":[{"id":1,"suffrage":"voter"},...], "joint":null, "receivedFrom":"...",
+  ///      "received":{"from":2,"to":1,"term":3,"type":"append",...}, "sent":[{...}]}
+  ///
+  /// Messages include all their fields, with `null` for absent values. Keys generally follow the
+  /// property names in `Message`. A vote's term is named `electionTerm` to distinguish it from the
+  /// envelope's term.
   var line: [UInt8] {
     var json = JSONWriter(format: "raftlog-sim.event/1")
     json.field("time", time)
@@ -88,7 +90,7 @@ extension JSONWriter {
       field("type", "propose")
       field("id", request.proposal.id.rawValue)
       boot(request.boot)
-      field("number", request.number)
+      field("sequence", request.number)
       field("count", request.proposal.count)
       field("bytes", request.proposal.bytes)
       field("fence", request.proposal.fence)
@@ -98,11 +100,11 @@ extension JSONWriter {
       boot(reply.boot)
       outcome(reply.outcome)
     case .lookUp(let request):
-      field("type", "lookUp")
+      field("type", "repair")
       field("first", request.first)
       field("last", request.last)
     case .lookUpReply(let reply):
-      field("type", "lookUpReply")
+      field("type", "repairReply")
       field("first", reply.first)
       field("compacted", reply.compacted)
     }
@@ -112,7 +114,7 @@ extension JSONWriter {
     field("type", type)
     field("electionTerm", request.term)
     position("last", request.last)
-    field("voter", request.voter.description)
+    field("voterIncarnation", request.voter.description)
     field("isTransfer", request.isTransfer)
   }
 
@@ -144,7 +146,7 @@ extension JSONWriter {
     }
     field("commit", request.commit)
     session(request.session)
-    field("contact", request.contact)
+    field("firstContactIndex", request.contact)
     position("acknowledged", request.acknowledged)
     field("round", request.round)
   }
@@ -160,15 +162,15 @@ extension JSONWriter {
       field("previousIndex", previous)
       position("hint", hint)
     case .bootMismatch: field("result", "bootMismatch")
-    case .earlierTerm: field("result", "earlierTerm")
+    case .earlierTerm: field("result", "staleTerm")
     case .busy: field("result", "busy")
     case .lacks(let index):
-      field("result", "lacks")
+      field("result", "entryLost")
       field("index", index)
     }
     session(reply.session)
     field("round", reply.round)
-    field("promise", "\(reply.promise)")
+    field("voteLease", "\(reply.promise)")
   }
 
   private mutating func chunk(_ chunk: FileChunk) {
@@ -188,7 +190,7 @@ extension JSONWriter {
     field("offset", chunk.offset)
     field("bytes", chunk.bytes)
     session(chunk.session)
-    field("contact", chunk.contact)
+    field("firstContactIndex", chunk.contact)
   }
 
   private mutating func outcome(_ outcome: RequestOutcome) {
@@ -196,7 +198,7 @@ extension JSONWriter {
     case .done(let position):
       field("outcome", "done")
       self.position("position", position)
-    case .rejected(let refusal): field("outcome", "refused: \(refusal)")
+    case .rejected(let reason): field("outcome", "rejected: \(reason)")
     case .unknown: field("outcome", "unknown")
     }
   }
@@ -209,10 +211,10 @@ extension JSONWriter {
     }
   }
 
-  private mutating func session(_ session: ReplicationEpoch) {
-    object("session") {
-      $0.field("addedAt", session.addedAt)
-      if let boot = session.boot { $0.boot(boot) } else { $0.field("boot", String?.none) }
+  private mutating func session(_ epoch: ReplicationEpoch) {
+    object("epoch") {
+      $0.field("addedAt", epoch.addedAt)
+      if let boot = epoch.boot { $0.boot(boot) } else { $0.field("boot", String?.none) }
     }
   }
 

@@ -1,111 +1,108 @@
-// Actions: what a history does to a group, one thing after the other.
-//
-// What must always hold: numbers are taken modulo what there is to choose from, so that every action can be
-// done at any time; what would leave an entry without a copy is left out.
-
 import LogFormat
 import LogStorage
 import Raft
 import RaftNode
 import SimulatedIO
 
+// Executes `ClusterAction` values. Parameters named `bits` hold random bits from which a method
+// derives its choices.
 extension Cluster {
-  /// Everything happens that is due before `end`.
+  /// Processes all events due by `end`. Stops early on a violation or after `stepsMax` total steps.
   func advance(to end: UInt64, stepsMax: Int) {
     while let next = nextTime, next <= end, steps < stepsMax, oracle.finding == nil { advance() }
     if steps < stepsMax { pass(to: end) }
   }
 
-  /// - Returns: the node that it was done to; nil where it concerns several.
+  /// Performs an action and returns its target, or `nil` if it affects several nodes.
   @discardableResult
   func perform(_ action: ClusterAction) -> SimulatedMember? {
-    let (a, b) = (action.a, action.b)
-    let anybody = members[Int(a % UInt64(members.count))]
-    let target = target(a >> 32, or: anybody)
+    let (targetBits, bits) = (action.a, action.b)
+    let randomMember = members[Int(targetBits % UInt64(members.count))]
+    let target = target(targetBits >> 32, or: randomMember)
     defer { restartHalted() }
     switch action.kind {
-    case .propose: propose(to: target, b)
-    case .change: change(change(b), by: target)
-    case .transfer: transfer(to: NodeID(1 + b % UInt64(members.count)), from: target)
+    case .propose: propose(to: target, bits)
+    case .change: change(change(bits), by: target)
+    case .transfer: transfer(to: NodeID(1 + bits % UInt64(members.count)), from: target)
     case .read:
-      read(from: anybody)
-      return anybody
+      read(from: randomMember)
+      return randomMember
     case .snapshot:
-      takeSnapshot(of: anybody, padding: Int(b % 3000))
-      return anybody
+      takeSnapshot(of: randomMember, padding: Int(bits % 3000))
+      return randomMember
     case .wipe:
-      wipeIfPossible(anybody)
-      return anybody
+      wipeIfPossible(randomMember)
+      return randomMember
     case .rot:
-      rotIfPossible(anybody, b)
-      return anybody
+      rotIfPossible(randomMember, bits)
+      return randomMember
     case .jump:
-      trouble(anybody, .jump, b)
-      return anybody
+      trouble(randomMember, .jump, bits)
+      return randomMember
     case .isolate:
-      let member = a >> 33 & 1 == 0 ? leader ?? anybody : anybody
-      trouble(member, .isolate, b)
+      let member = targetBits >> 33 & 1 == 0 ? leader ?? randomMember : randomMember
+      trouble(member, .isolate, bits)
       return member
     case .partition, .clog, .heal, .blackout:
-      disturb(action.kind, anybody, b)
+      disturb(action.kind, randomMember, bits)
       return nil
     case .close: if target.isUp, !target.isHalted { close(target) }
     case .pause, .crash, .powerCut, .slowDisk, .failWrite, .failSync, .failRead, .cutWrite,
       .fillDisk:
-      trouble(target, action.kind, b)
+      trouble(target, action.kind, bits)
     }
     return target
   }
 
-  private func propose(to member: SimulatedMember, _ number: UInt64) {
-    let count = 1 + Int(number >> 32 & 3 == 0 ? number >> 40 & 3 : 0)
-    // Now and then it is wanted in this term alone, or in one that is over.
-    let isFenced = number >> 48 & 15 == 0
+  private func propose(to member: SimulatedMember, _ bits: UInt64) {
+    let count = 1 + Int(bits >> 32 & 3 == 0 ? bits >> 40 & 3 : 0)
+    // Fence one proposal in 16 to either the current or the previous term.
+    let isFenced = bits >> 48 & 15 == 0
     let term = member.glance.term
     propose(
-      to: member, count: count, bytes: Int(number % 20 == 0 ? 4000 : 8 + number % 300),
-      fence: isFenced ? term - min(term, number >> 52 & 1) : nil)
+      to: member, count: count, bytes: Int(bits % 20 == 0 ? 4000 : 8 + bits % 300),
+      fence: isFenced ? term - min(term, bits >> 52 & 1) : nil)
   }
 
-  /// What happens to several nodes at once.
-  private func disturb(_ kind: ClusterAction.Kind, _ member: SimulatedMember, _ number: UInt64) {
+  /// Performs an action that affects several nodes.
+  private func disturb(_ kind: ClusterAction.Kind, _ member: SimulatedMember, _ bits: UInt64) {
     switch kind {
-    case .partition: partition(number)
+    case .partition: partition(bits)
     case .clog:
-      let other = members[Int(number % UInt64(members.count))]
-      network.clog(member.id, other.id, until: time + number % 500_000_000)
+      let other = members[Int(bits % UInt64(members.count))]
+      network.clog(member.id, other.id, until: time + bits % 500_000_000)
     case .heal: network.heal()
-    default: blackout(weakDirectory: number & 1 == 0)
+    default: blackout(weakDirectory: bits & 1 == 0)
     }
   }
 
-  /// A fault of one node (`ClusterAction.Kind.isOfOneNode`).
-  func trouble(_ member: SimulatedMember, _ kind: ClusterAction.Kind, _ number: UInt64) {
+  /// Injects a fault for which `ClusterAction.Kind.isSingleNodeFault` is true.
+  func trouble(_ member: SimulatedMember, _ kind: ClusterAction.Kind, _ bits: UInt64) {
     let disk = member.disk
     switch kind {
-    case .isolate where number >> 3 & 1 == 0: isolate(member, oneWay: number & 3)
-    case .isolate: network.silence(member.id, after: Int(number >> 4) % 8)
-    case .pause: member.pausedUntil = time + number % 400_000_000
-    case .slowDisk: member.slowUntil = time + number % 600_000_000
-    case .jump: jump(member, number)
+    case .isolate where bits >> 3 & 1 == 0: isolate(member, oneWay: bits & 3)
+    case .isolate: network.silence(member.id, after: Int(bits >> 4) % 8)
+    case .pause: member.pausedUntil = time + bits % 400_000_000
+    case .slowDisk: member.slowUntil = time + bits % 600_000_000
+    case .jump: jump(member, bits)
     case .crash: crash(member) { kill($0) }
     case .powerCut:
-      crash(member) { cutPower($0, weakDirectory: number & 1 == 0, withGarbage: number & 6 == 0) }
+      crash(member) { cutPower($0, weakDirectory: bits & 1 == 0, withGarbage: bits & 6 == 0) }
     case _ where !member.isUp: break
-    case .failWrite: disk.faults.append(.fail(call: disk.changes + 1 + Int(number % 20), errno: 5))
+    case .failWrite: disk.faults.append(.fail(call: disk.changes + 1 + Int(bits % 20), errno: 5))
     case .failSync: disk.failNextSync()
-    case .failRead: disk.faults.append(.failRead(call: disk.reads + 1 + Int(number % 5), errno: 5))
-    case .cutWrite: disk.faults.append(.shortWrite(call: disk.writes + 1 + Int(number % 5)))
-    case .fillDisk: fillDisk(of: member, number)
-    default: preconditionFailure("\(kind) is no fault of one node")
+    case .failRead: disk.faults.append(.failRead(call: disk.reads + 1 + Int(bits % 5), errno: 5))
+    case .cutWrite: disk.faults.append(.shortWrite(call: disk.writes + 1 + Int(bits % 5)))
+    case .fillDisk: fillDisk(of: member, bits)
+    default: preconditionFailure("\(kind) is not a single-node fault")
     }
   }
 
-  /// Its clock goes forward, or now and then back.
-  private func jump(_ member: SimulatedMember, _ number: UInt64) {
-    let distance = number % 1_000_000_000
+  /// Moves the member's clock by up to 1 second. One jump in four goes backward.
+  private func jump(_ member: SimulatedMember, _ bits: UInt64) {
+    let distance = bits % 1_000_000_000
     let due = member.wakeAt
-    if number >> 40 & 3 == 0 {
+    if bits >> 40 & 3 == 0 {
       if member.jumpBack(distance) > 0, due != nil { report.count(.jump) }
     } else {
       member.jump(distance)
@@ -113,16 +110,19 @@ extension Cluster {
     }
   }
 
-  /// Mostly the leader, sometimes one that does not know yet that it was replaced, or anybody; or one that
-  /// clients and mishaps stay with for a second, so that it is asked again as soon as it is back.
-  private func target(_ number: UInt64, or anybody: SimulatedMember) -> SimulatedMember {
-    switch number & 7 {
-    case 0: return anybody
+  /// Chooses the target of an action.
+  ///
+  /// Half of the actions go to the current leader. A quarter go to a node that rotates about once
+  /// per second, so that a crashed node receives requests right after it restarts. The rest go to a
+  /// possibly stale leader or to `randomMember`.
+  private func target(_ bits: UInt64, or randomMember: SimulatedMember) -> SimulatedMember {
+    switch bits & 7 {
+    case 0: return randomMember
     case 2, 3: return members[Int(time >> 30) % members.count]
     case 1:
       let leaders = members.filter { $0.isUp && $0.glance.role == .leader }
-      return leaders.isEmpty ? anybody : leaders[Int(number >> 3) % leaders.count]
-    default: return leader ?? anybody
+      return leaders.isEmpty ? randomMember : leaders[Int(bits >> 3) % leaders.count]
+    default: return leader ?? randomMember
     }
   }
 
@@ -132,7 +132,8 @@ extension Cluster {
     start(member, after: restartDelay())
   }
 
-  /// Somebody looks after nodes that have stopped; in peace none has.
+  /// Restarts halted nodes, as a process supervisor would. In the liveness phase, only flaky
+  /// members are restarted, because the others must not halt.
   func restartHalted() {
     for member in members
     where member.isUp && member.isHalted && !member.isClosing && isHostile(to: member) {
@@ -141,17 +142,20 @@ extension Cluster {
     }
   }
 
-  /// Two halves, or a ring in which everybody hears the one before alone.
-  private func partition(_ number: UInt64) {
-    for x in members {
-      for y in members where x.id != y.id {
-        let isApart = number >> x.id & 1 != number >> y.id & 1
-        let isNeighbour = y.id == x.id % UInt64(members.count) + 1
-        if number >> 40 & 3 == 0 ? !isNeighbour : isApart { network.cut(x.id, y.id) }
+  /// Splits the network in two, or reduces it to a ring in which each node can send only to the
+  /// next.
+  private func partition(_ bits: UInt64) {
+    for sender in members {
+      for receiver in members where sender.id != receiver.id {
+        let crossesPartition = bits >> sender.id & 1 != bits >> receiver.id & 1
+        let isNextInRing = receiver.id == sender.id % UInt64(members.count) + 1
+        if bits >> 40 & 3 == 0 ? !isNextInRing : crossesPartition { network.cut(sender.id, receiver.id) }
       }
     }
   }
 
+  /// Blocks the member's links: inbound if `direction` is 1, outbound if it is 2, and otherwise
+  /// both.
   private func isolate(_ member: SimulatedMember, oneWay: UInt64) {
     for other in members where other.id != member.id {
       if oneWay != 1 { network.cut(member.id, other.id) }
@@ -159,8 +163,10 @@ extension Cluster {
     }
   }
 
-  /// One disk is lost in a history, and never so that an entry is left without a copy. Who the members are is
-  /// what is committed: a third voter that only a leader's log has does not make up for the loss of one of two.
+  /// Whether a node can lose data without destroying the last copy of a committed entry.
+  ///
+  /// Only one node may lose data in a run, and the configuration must have at least three voters.
+  /// That configuration must be committed, because an uncommitted third voter adds no redundancy.
   private var mayLoseDisk: Bool {
     guard let status = mostComplete, status.configuration.index <= status.commit,
       status.configuration.configuration.joint == nil
@@ -176,43 +182,43 @@ extension Cluster {
     start(member, after: restartDelay())
   }
 
-  /// A sector that was on the disk is not what it was: after a power cut, or while nobody looks.
-  private func rotIfPossible(_ member: SimulatedMember, _ number: UInt64) {
+  /// Corrupts a durable sector, either after a power loss or while the node is running.
+  private func rotIfPossible(_ member: SimulatedMember, _ bits: UInt64) {
     guard mayLoseDisk, member.isUp else { return }
-    if number >> 50 & 1 == 0 { cutPower(member, weakDirectory: false, withGarbage: false) }
-    if member.rot(number) {
+    if bits >> 50 & 1 == 0 { cutPower(member, weakDirectory: false, withGarbage: false) }
+    if member.rot(bits) {
       member.hasLossRecord = true
       member.hasRotted = true
     }
     start(member, after: restartDelay())
   }
 
-  /// The configuration of whoever has most.
+  /// The configuration of the running node with the most up-to-date log.
   var latest: ConfigurationEntry? { mostComplete?.configuration }
 
   private var mostComplete: Status? {
     members.filter(\.isUp).map(\.status).max { $0.last < $1.last }
   }
 
-  private func change(_ number: UInt64) -> MembershipChange {
-    func one(_ number: UInt64) -> MemberChange {
-      let member = members[Int((number >> 4) % UInt64(members.count))]
-      let named = Member(id: member.id, incarnation: member.incarnation)
-      let other = (number >> 7) % UInt64(members.count + 1)
-      var joining = named
-      if other > 0, other != member.id { joining.replaced = other }
-      return switch number % 5 {
+  private func change(_ bits: UInt64) -> MembershipChange {
+    func memberChange(_ bits: UInt64) -> MemberChange {
+      let member = members[Int((bits >> 4) % UInt64(members.count))]
+      let configured = Member(id: member.id, incarnation: member.incarnation)
+      let replacedID = (bits >> 7) % UInt64(members.count + 1)
+      var joining = configured
+      if replacedID > 0, replacedID != member.id { joining.replaced = replacedID }
+      return switch bits % 5 {
       case 0: .remove(member.id)
-      case 1: .learner(named)
+      case 1: .learner(configured)
       case 2: .joining(joining)
-      default: .voter(named)
+      default: .voter(configured)
       }
     }
-    return switch number >> 24 & 7 {
+    return switch bits >> 24 & 7 {
     case 0: .leaveJoint
-    case 1: .joint([one(number), one(number >> 8)], .explicit)
-    case 2, 3: .change([one(number), one(number >> 8)])
-    default: .change([one(number)])
+    case 1: .joint([memberChange(bits), memberChange(bits >> 8)], .explicit)
+    case 2, 3: .change([memberChange(bits), memberChange(bits >> 8)])
+    default: .change([memberChange(bits)])
     }
   }
 }

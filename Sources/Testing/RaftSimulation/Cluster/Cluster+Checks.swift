@@ -1,16 +1,12 @@
-// Checks: what a node is asked after a step, beside the oracle's questions, and the rare things that a step
-// may have brought about.
-//
-// What must always hold: nothing that happens to a node depends on whether it was looked at, but for which
-// disks may still be lost.
-
 import LogFormat
 import LogStorage
 import Raft
 import RaftNode
 
+// Per-node checks and coverage tracking. These never modify a node. They affect the run only by
+// clearing a member's corruption flags, which allows the next data loss to be injected.
 extension Cluster {
-  /// Rare things that a step may have brought about.
+  /// Validates the member's loss record and counts the coverage points reached by its last step.
   func lookForMarks(_ member: SimulatedMember) {
     if member.hasLossRecord {
       if member.glance.mark == nil, !member.glance.isMarkedOnDisk, !member.hasBadSector {
@@ -18,11 +14,11 @@ extension Cluster {
         member.hasRotted = false
         if member.lost != nil { report.reach(.markLifted) }
       }
-    } else if let mark = member.glance.mark {
-      oracle.find("node \(member.id) is marked (\(mark)), and nothing that it had went bad")
+    } else if let record = member.glance.mark {
+      oracle.find("node \(member.id) has a loss record without injected corruption: \(record)")
     }
     if member.openedMark != nil, !member.glance.isMarkedOnDisk {
-      oracle.find("node \(member.id) may have forgotten something, and its disk says so no longer")
+      oracle.find("node \(member.id) has a loss record in memory but no longer on disk")
     }
     if member.glance.last != member.seen.last { lookForCut(member) }
     member.seen.durable = member.glance.durable
@@ -56,59 +52,65 @@ extension Cluster {
     }
   }
 
-  /// The first entry that this step has cut off the log, if any: a majority may have had it (figure 8).
+  /// Detects whether the last step truncated the log, and whether a majority had stored the first
+  /// removed entry (Raft paper, figure 8).
   private func lookForCut(_ member: SimulatedMember) {
-    let (terms, seen) = (member.node.logTerms, member.seen)
-    member.seen = (member.glance.last, terms, seen.durable)
-    guard seen.last.index >= terms.firstIndex, terms.term(at: seen.last.index) != seen.last.term
+    let (terms, previous) = (member.node.logTerms, member.seen)
+    member.seen = (member.glance.last, terms, previous.durable)
+    guard previous.last.index >= terms.firstIndex, terms.term(at: previous.last.index) != previous.last.term
     else { return }
     report.reach(.truncatedSuffix)
     oracle.forgetConfiguration(of: member.id)
-    var cut = seen.last
-    while let term = seen.terms.term(at: cut.index - 1), cut.index > terms.firstIndex,
-      terms.term(at: cut.index - 1) != term
+    var firstRemoved = previous.last
+    while let term = previous.terms.term(at: firstRemoved.index - 1), firstRemoved.index > terms.firstIndex,
+      terms.term(at: firstRemoved.index - 1) != term
     {
-      cut = LogPosition(term: term, index: cut.index - 1)
+      firstRemoved = LogPosition(term: term, index: firstRemoved.index - 1)
     }
-    if cut.index <= seen.durable, isOnMajority(cut, with: member) { report.reach(.figure8) }
+    if firstRemoved.index <= previous.durable, isOnMajority(firstRemoved, with: member) { report.reach(.figure8) }
   }
 
-  /// True if an entry was on the disks of a quorum, together with that of `member`, which has just let go of it.
+  /// Returns whether an entry was durable on a quorum before `member` truncated it.
   private func isOnMajority(_ position: LogPosition, with member: SimulatedMember) -> Bool {
     member.node.status.configuration.configuration.quorum.result { id in
       let log = self.member(id).durable
-      let hasIt =
+      let hasEntry =
         position.index <= log.durable && log.terms.term(at: position.index) == position.term
-      return hasIt || id == member.id ? true : nil
+      return hasEntry || id == member.id ? true : nil
     } == .won
   }
 
-  /// True if whoever was elected last could not go on: it is down, stands still, writes slowly, or hears no quorum.
+  /// Whether a fault explains the latest election: the previous leader crashed, is paused, has a
+  /// slow disk or cannot reach a quorum.
   var isElectionForced: Bool {
-    guard let (member, life) = elected else { return false }
-    guard member.isUp, member.life == life else { return true }
+    guard let (member, boot) = elected else { return false }
+    guard member.isUp, member.life == boot else { return true }
     if max(member.pausedUntil, member.slowUntil) > time || network.isSilent(member.id) {
       return true
     }
     return member.node.status.configuration.configuration.quorum.result { id in
-      let isHeard =
+      let isReachable =
         self.member(id).isUp && !network.isCut(id, member.id) && !network.isCut(member.id, id)
-      return isHeard || id == member.id ? true : nil
+      return isReachable || id == member.id ? true : nil
     } != .won
   }
 
-  /// A member of its group whose log begins no later than that of `member`, and has its last entry (Log Matching).
+  /// Returns a running peer that has every entry in the log of `member`, if there is one.
+  ///
+  /// By the Log Matching property, it is enough that the peer's log starts no later and contains
+  /// the member's last entry.
   func whoHasAll(of member: SimulatedMember) -> NodeID? {
     let last = member.node.lastPosition
-    return member.node.status.configuration.configuration.members.first { named in
-      let other = self.member(named.id)
-      return other.id != member.id && other.isUp && other.incarnation == named.incarnation
+    return member.node.status.configuration.configuration.members.first { configured in
+      let other = self.member(configured.id)
+      return other.id != member.id && other.isUp && other.incarnation == configured.incarnation
         && other.node.firstIndex <= member.node.firstIndex
         && other.node.terms.term(at: last.index) == last.term && last.index > 0
     }?.id
   }
 
-  /// What a node says is durable is there if the power fails now, and nothing arrives that was not synced.
+  /// Checks that everything the node reports as durable would survive a power loss, by recovering a
+  /// copy of its disk without the unsynced writes.
   func pollStorage(of member: SimulatedMember) {
     guard !member.isHalted else { return }
     do {
@@ -116,16 +118,16 @@ extension Cluster {
         member.id, member.diskAfterPowerCut(), group: group, options: plan.options(of: member.id),
         seed: UInt64(steps), reporter: .silent)
       let applied = opened.snapshotIndex
-      let found = SimulatedMember.DurableLog(of: opened.start(applied: applied, seed: 1, at: .zero))
-      let said = member.durable
-      guard let loss = said.stateLoss(in: found) ?? said.loss(in: found) else { return }
-      oracle.find("node \(member.id) says more than its disk holds: \(loss)")
+      let recovered = SimulatedMember.DurableLog(of: opened.start(applied: applied, seed: 1, at: .zero))
+      let reported = member.durable
+      guard let loss = reported.stateLoss(in: recovered) ?? reported.loss(in: recovered) else { return }
+      oracle.find("node \(member.id) reports unsynced state as durable: \(loss)")
     } catch {
-      oracle.find("node \(member.id) would not open after a power cut: \(error)")
+      oracle.find("node \(member.id) would fail to open after a power loss: \(error)")
     }
   }
 
-  /// True for what a directory is refused for that lacks something.
+  /// Returns whether the error reports corrupt or missing data.
   static func isDamage(_ error: any Error) -> Bool {
     let code = (error as? LogError)?.code
     return code == .damaged || code == .lost

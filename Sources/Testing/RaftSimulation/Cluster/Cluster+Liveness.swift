@@ -1,26 +1,26 @@
-// Peace: with faults at an end among as many as are needed, the group has to serve again.
-//
-// What must always hold: where it cannot, because a quorum needs a member that has lost its disk, that is
-// counted and is no finding.
-
 import LogFormat
 import LogStorage
 import Raft
 import RaftNode
 import SimulatedIO
 
+// The liveness phase, which ends each run.
 extension Cluster {
-  /// With faults at an end for as many as are needed, a leader is found, commits, and they have it all.
+  /// Removes the faults from at least a quorum and checks that the cluster becomes available.
+  ///
+  /// Within three simulated minutes, the cluster must elect a leader, commit a proposal and apply
+  /// it on every healthy member. If data loss prevents an election, the run is counted in the
+  /// report but does not fail.
   func converge() {
     isHostile = false
     network.heal()
     for member in members {
       member.pausedUntil = 0
       member.slowUntil = 0
-      // A node that is about to hear that its disk failed halts in peace, and rightly: it starts anew.
-      let isToHalt = member.disk.failures > 0 || (member.isHalted && !member.isClosing)
+      // A node will halt on an I/O error that was already injected, so restart it now.
+      let needsRestart = member.disk.failures > 0 || (member.isHalted && !member.isClosing)
       healDisk(of: member)
-      if isToHalt { kill(member) }
+      if needsRestart { kill(member) }
       if !member.isUp { start(member, after: 1000) }
     }
     if plan.leavesMinorityAway {
@@ -32,7 +32,7 @@ extension Cluster {
       guard oracle.finding == nil else { return }
       troubleRestless()
       guard let leader else { continue }
-      // Nobody ends an explicit joint configuration by itself.
+      // An explicit joint configuration ends only on request.
       if leader.node.status.configuration.configuration.joint == .explicit {
         change(.leaveJoint, by: leader)
       }
@@ -41,47 +41,50 @@ extension Cluster {
         member.hasRead = false
         read(from: member)
       }
-      let wanted = leader.node.lastPosition.index
+      let targetIndex = leader.node.lastPosition.index
       advance(to: time + 1_000_000_000, stepsMax: .max)
       guard oracle.finding == nil else { return }
-      if isOfOneMind(leader, through: wanted) { return }
+      if isOfOneMind(leader, through: targetIndex) { return }
     }
     if needsWhoMayHaveForgotten {
       report.undecidable += 1
       return
     }
-    oracle.find("three minutes after all was healed, the group does not serve: \(summary)")
+    oracle.find("cluster did not converge within the 3-minute liveness phase: \(summary)")
   }
 
-  /// As many as can be done without never come back, or speak for ever and hear nobody, or have no peace. Where
-  /// nodes differ on who the members are nobody can say who that is.
+  /// Gives permanent faults to as many voters as possible while keeping a healthy quorum.
+  ///
+  /// Does nothing during joint consensus or if nodes disagree on the configuration, because the
+  /// quorum could still change.
   private func sendMinorityAway() {
     guard oracle.finding == nil, let latest, latest.configuration.joint == nil else { return }
     let configuration = latest.configuration
-    let present = configuration.members.map(\.id).filter { id in
+    let healthy = configuration.members.map(\.id).filter { id in
       configuration.members.contains {
         $0.id == id && $0.incarnation == member(id).incarnation && member(id).isUp
           && !member(id).hasLossRecord
       }
     }
-    guard present.allSatisfy({ member($0).node.configurationIndex == latest.index }) else {
+    guard healthy.allSatisfy({ member($0).node.configurationIndex == latest.index }) else {
       return
     }
-    var left = present
-    for id in present where configuration.isVoter(id) {
-      let fewer = left.filter { $0 != id }
-      guard configuration.quorum.result({ fewer.contains($0) ? true : nil }) == .won else {
+    var remaining = healthy
+    for id in healthy where configuration.isVoter(id) {
+      let others = remaining.filter { $0 != id }
+      guard configuration.quorum.result({ others.contains($0) ? true : nil }) == .won else {
         continue
       }
-      left = fewer
+      remaining = others
       leave(member(id))
     }
   }
 
   private func leave(_ member: SimulatedMember) {
-    // Without check-quorum a leader that hears nobody leads for ever (dissertation 6.2).
-    let ways: UInt64 = plan.options(of: member.id).raft.checkQuorum ? 3 : 1
-    switch random.next() % ways {
+    // Without check-quorum, a leader that receives nothing never steps down (Raft dissertation
+    // 6.2). The only tolerable fault is then a stopped node.
+    let choiceCount: UInt64 = plan.options(of: member.id).raft.checkQuorum ? 3 : 1
+    switch random.next() % choiceCount {
     case 0:
       member.absence = .down
       kill(member)
@@ -96,7 +99,8 @@ extension Cluster {
     }
   }
 
-  /// What happened to nodes in this history goes on happening to those for whom there is no peace.
+  /// Reconnects each flaky member, then injects one of the single-node faults that the plan
+  /// enables.
   private func troubleRestless() {
     let kinds = zip(ClusterAction.Kind.allCases, plan.weights).filter { $0.isOfOneNode && $1 > 0 }
     for member in members where member.absence == .restless {
@@ -104,14 +108,16 @@ extension Cluster {
         network.join(member.id, other.id)
       }
       guard !kinds.isEmpty else { continue }
-      let number = random.next()
-      trouble(member, kinds[Int(number >> 56) % kinds.count].0, number)
+      let bits = random.next()
+      trouble(member, kinds[Int(bits >> 56) % kinds.count].0, bits)
     }
     restartHalted()
   }
 
-  /// Every member has read and applied what the leader has, who is one of them, no change is half done, and
-  /// every request has its answer.
+  /// Returns whether every healthy member has served a read and reached the leader's state.
+  ///
+  /// The leader must be a voter in a non-joint configuration and must have applied `index`. Only
+  /// flaky members may still have pending requests.
   private func isOfOneMind(_ leader: SimulatedMember, through index: LogIndex) -> Bool {
     guard leader.isUp else { return false }
     let status = leader.node.status
@@ -119,57 +125,60 @@ extension Cluster {
     guard configuration.isVoter(leader.id), configuration.joint == nil, status.commit >= index,
       leader.machine.applied >= index
     else { return false }
-    let present = members.filter { member in
+    let healthy = members.filter { member in
       member.absence == nil
         && configuration.members.contains {
           $0.id == member.id && $0.incarnation == member.incarnation
         }
     }
-    return present.allSatisfy {
+    return healthy.allSatisfy {
       $0.isUp && $0.hasRead && $0.machine.applied == leader.machine.applied
         && $0.machine.chain == leader.machine.chain
         && (plan.leavesMinorityAway || $0.node.mark == nil)
     } && members.allSatisfy { $0.openRequests.isEmpty || $0.absence == .restless }
   }
 
-  /// True if somebody could be elected only with the votes of those who may have forgotten something, or have lost their
-  /// disk.
+  /// Whether winning an election would require a vote from a node that was wiped or has a loss
+  /// record.
   private var needsWhoMayHaveForgotten: Bool {
     !isAnybodyElectable(byLost: false) && isAnybodyElectable(byLost: true)
   }
 
-  /// True if a voter has a quorum of its own configuration whose logs are no longer than its own (section 5.4.1).
+  /// Returns whether some voter's log is at least as up to date as the logs of a quorum in that
+  /// voter's configuration (Raft paper, section 5.4.1).
   private func isAnybodyElectable(byLost: Bool) -> Bool {
-    let present = members.filter { $0.isUp && $0.absence == nil }
-    return present.contains { candidate in
+    let healthy = members.filter { $0.isUp && $0.absence == nil }
+    return healthy.contains { candidate in
       let status = candidate.status
       let configuration = status.configuration.configuration
-      func votes(_ id: NodeID) -> Bool {
+      func wouldVote(_ id: NodeID) -> Bool {
         let member = member(id)
-        guard present.contains(where: { $0 === member }) else { return false }
-        let isItself = configuration.members.contains {
+        guard healthy.contains(where: { $0 === member }) else { return false }
+        let incarnationMatches = configuration.members.contains {
           $0.id == id && $0.incarnation == member.incarnation
         }
-        return (byLost || isItself && member.node.mark == nil) && member.status.last <= status.last
+        return (byLost || incarnationMatches && member.node.mark == nil) && member.status.last <= status.last
       }
-      return configuration.isVoter(candidate.id) && votes(candidate.id)
-        && configuration.quorum.result { votes($0) ? true : nil } == .won
+      return configuration.isVoter(candidate.id) && wouldVote(candidate.id)
+        && configuration.quorum.result { wouldVote($0) ? true : nil } == .won
     }
   }
 
   private var summary: String {
     members.map { member in
       guard member.isUp else { return "\(member.id): down" }
-      let s = member.node.status
-      let names = s.configuration.configuration.members.map { other in
-        let isThis = other.incarnation == self.member(other.id).incarnation
-        return "\(other.id) \(other.suffrage)\(isThis ? "" : " (another)")"
+      let status = member.node.status
+      let names = status.configuration.configuration.members.map { other in
+        let incarnationMatches = other.incarnation == self.member(other.id).incarnation
+        return "\(other.id) \(other.suffrage)\(incarnationMatches ? "" : " (old incarnation)")"
       }
       return
-        "\(member.id)\(member.lost == nil ? "" : " (lost its disk)"): \(s.role) term \(s.hardState.term) commit \(s.commit) last \(s.last) durable "
-        + "\(s.durable) applied \(s.applied)/\(member.machine.applied) compacted \(s.compacted) open "
-        + "\(member.openRequests.count) mark \(s.mark.map { "\($0)" } ?? "none") members \(names) "
-        + s.peers.map { "[\($0.id) \($0.state) match \($0.match) next \($0.next)]" }.joined()
+        "\(member.id)\(member.lost == nil ? "" : " (lost data)"): \(status.role) "
+        + "term \(status.hardState.term) commit \(status.commit) last \(status.last) "
+        + "durable \(status.durable) applied \(status.applied)/\(member.machine.applied) "
+        + "compacted \(status.compacted) pending \(member.openRequests.count) "
+        + "loss record \(status.mark.map { "\($0)" } ?? "none") members \(names) "
+        + status.peers.map { "[\($0.id) \($0.state) match \($0.match) next \($0.next)]" }.joined()
     }.joined(separator: "; ")
   }
 }

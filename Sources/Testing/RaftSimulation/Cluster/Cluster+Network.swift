@@ -1,38 +1,36 @@
-// The network between nodes: what becomes of a message on its way.
-//
-// What must always hold: a message arrives as it left, or not at all; what is lost, late or twice is counted.
-
 import LogBuffers
 import LogFormat
 import Raft
 import RaftNode
 import SimulatedIO
 
+// Message delivery. Messages may be lost, delayed, reordered or duplicated, but a node never
+// receives an altered message.
 extension Cluster {
   func send(_ packet: Packet) {
     let (from, to) = (packet.envelope.from, packet.envelope.to)
     guard to >= 1, to <= NodeID(members.count) else { return }
-    // Whoever knows that nobody is there says so; mostly nobody knows.
+    // The transport only occasionally detects that the recipient is down.
     if !member(to).isUp, random.next() % 4 == 0 {
       if steps % 2 == 0 { later(member(from), .unreachable(to), after: 1000) }
       return later(member(from), .notSent(packet.envelope), after: 1000)
     }
     guard network.mayLeave(from) else { return count(.partition, of: packet) }
-    let isHostile = isHostile(to: member(from)) || isHostile(to: member(to))
-    if isHostile {
+    let injectsFaults = isHostile(to: member(from)) || isHostile(to: member(to))
+    if injectsFaults {
       if random.next() % 1000 < plan.losses { return count(.loss, of: packet) }
       if random.next() % 1000 < plan.corruptions { return corrupt(packet) }
     }
-    let copies = isHostile && random.next() % 1000 < plan.duplicates ? 2 : 1
+    let copies = injectsFaults && random.next() % 1000 < plan.duplicates ? 2 : 1
     if copies == 2 { report.count(.duplication) }
     for _ in 0..<copies {
-      var at = time + 50_000 + random.next() % (plan.delayMax * 1000)
-      if let until = network.clogged(from, to), until > at {
-        at = until
+      var arrival = time + 50_000 + random.next() % (plan.delayMax * 1000)
+      if let until = network.clogged(from, to), until > arrival {
+        arrival = until
         count(.clog, of: packet)
       }
-      if network.sent(from, to, arriving: at) { report.count(.reordering) }
-      queue.add(.deliver(packet, from: member(from).incarnation), at: at)
+      if network.sent(from, to, arriving: arrival) { report.count(.reordering) }
+      queue.add(.deliver(packet, from: member(from).incarnation), at: arrival)
     }
   }
 
@@ -44,12 +42,12 @@ extension Cluster {
     }
   }
 
-  /// A damaged message is refused by whoever decodes it, and is lost.
+  /// Flips one bit in the encoded packet, checks that decoding fails, and drops the packet.
   private func corrupt(_ packet: Packet) {
     var bytes = packet.encoded.array
     bytes[Int(random.next() % UInt64(bytes.count))] ^= UInt8(1 << (random.next() % 8))
     if (try? Packet(decoding: Bytes(bytes), group: group)) != nil {
-      oracle.find("a message with a flipped bit was taken for whole: \(packet.envelope)")
+      oracle.find("a message with a flipped bit decoded successfully: \(packet.envelope)")
     }
     count(.corruption, of: packet)
   }
@@ -63,13 +61,13 @@ extension Cluster {
       sender.heardTerm = max(sender.heardTerm, packet.envelope.term)
     }
     if steps % 8 == 5 { step(member, .hears(packet.envelope.from, from: incarnation)) }
-    // What arrives is bytes.
+    // Pass about one packet in four through the wire encoding.
     guard steps % 4 == 0 else { return step(member, .received(packet, from: incarnation)) }
     do throws(FormatError) {
       let decoded = try Packet(decoding: packet.encoded, group: group)
       step(member, .received(decoded, from: incarnation))
     } catch {
-      oracle.find("a message does not decode: \(error.message); \(packet.envelope)")
+      oracle.find("cannot decode message \(packet.envelope): \(error.message)")
     }
   }
 }

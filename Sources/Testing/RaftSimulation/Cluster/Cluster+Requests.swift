@@ -1,14 +1,10 @@
-// Requests: what clients and operators ask of nodes, and what they are told.
-//
-// What must always hold: every request is answered once; what the answer says goes to the oracle.
-
 import LogBuffers
 import LogFormat
 import Raft
 import RaftNode
 import SimulatedIO
 
-/// A request of one life of a node.
+/// Identifies a request across nodes and boots.
 struct RequestKey: Hashable {
   var node: NodeID
   var life: Int
@@ -21,24 +17,25 @@ struct RequestKey: Hashable {
   }
 }
 
-/// What a node was asked for; reads are the oracle's.
+/// A pending request. Reads are tracked separately, by `ClusterOracle`.
 enum ClusterRequest {
-  /// In one term alone, if there is a fence.
+  /// A proposal. If `fence` is set, the entries may be appended only in that term.
   case proposal([ProposedEntry], fence: Term?)
   case change
   case transfer
 }
 
+// Submits client and operator requests, and passes their outcomes to the oracle.
 extension Cluster {
   func resolve(_ id: RequestID, _ outcome: RequestOutcome, _ member: SimulatedMember) {
     guard member.openRequests.remove(id.rawValue) != nil,
       let request = requests.removeValue(forKey: RequestKey(member, id))
-    else { return oracle.find("request \(id.rawValue) of node \(member.id) was answered twice") }
+    else { return oracle.find("node \(member.id) completed request \(id.rawValue) twice") }
     switch outcome {
     case .done(let position): isDone(request, at: position)
     case .unknown: report.reach(.unknownOutcome)
-    case .rejected(let refusal):
-      if case .overloaded = refusal { report.reach(.overloaded) }
+    case .rejected(let reason):
+      if case .overloaded = reason { report.reach(.overloaded) }
       if case .proposal(let entries, _) = request { oracle.refused(entries) }
     }
   }
@@ -47,7 +44,7 @@ extension Cluster {
     switch request {
     case .proposal(let entries, let fence):
       if let fence, position.term != fence {
-        oracle.find("\(position) was wanted in term \(fence) alone")
+        oracle.find("a proposal fenced to term \(fence) was committed at \(position)")
       }
       oracle.acknowledged(entries, through: position.index)
       oracle.isDone(position)
@@ -58,18 +55,20 @@ extension Cluster {
     }
   }
 
-  /// Gives a request a number, and remembers it.
+  /// Assigns an ID to a request and records it as pending.
   private func number(_ request: ClusterRequest, of member: SimulatedMember) -> RequestID {
     let id = member.newRequest()
     requests[RequestKey(member, id)] = request
     return id
   }
 
+  /// Proposes entries with random payloads, unless the node is down or halted.
+  ///
   /// - Parameters:
-  ///   - member: who is asked.
-  ///   - count: how many entries.
-  ///   - bytes: of each entry, in words.
-  ///   - fence: the only term in which they are wanted; nil for any.
+  ///   - member: The member that receives the proposal.
+  ///   - count: The number of entries.
+  ///   - bytes: The size of each payload, which is rounded up to a multiple of 8.
+  ///   - fence: The only term in which the entries may be appended, or `nil` for any term.
   func propose(to member: SimulatedMember, count: Int = 1, bytes: Int, fence: Term? = nil) {
     guard member.isUp, !member.isHalted else { return }
     let tags = ProposalTag.row(of: count, using: &random)
@@ -107,9 +106,9 @@ extension Cluster {
   func takeSnapshot(of member: SimulatedMember, padding: Int) {
     guard member.isUp, !member.isHalted, member.machine.applied > 0 else { return }
     if latest?.configuration.joint != nil { report.reach(.snapshotDuringJoint) }
-    // Entries go on being applied while the state is written out.
+    // Deliver the captured state after a delay, during which the node keeps applying entries.
     let state = member.machine.state(padding: padding)
-    let at = time + 1000 + random.next() % 3_000_000
-    queue.add(.captured(member.id, member.life, member.machine.applied, state), at: at)
+    let dueTime = time + 1000 + random.next() % 3_000_000
+    queue.add(.captured(member.id, member.life, member.machine.applied, state), at: dueTime)
   }
 }

@@ -1,8 +1,3 @@
-// Cluster: a group of real nodes on simulated disks, clocks and links, under the control of a seed.
-//
-// What must always hold: one thread, no clock but its own, no randomness but the seed's; of two things
-// that happen at the same time the one comes first that was said first.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -11,7 +6,16 @@ import Raft
 import RaftNode
 import SimulatedIO
 
+/// A discrete-event simulation of production nodes with simulated disks, clocks and network links.
+///
+/// The simulation is deterministic. It runs on one thread, derives all randomness from the seed,
+/// and processes simultaneous events in the order they were scheduled. Times and delays are in
+/// virtual nanoseconds.
 final class Cluster {
+  /// A future event for one node.
+  ///
+  /// The `Int` is the member's `boot` at the time of scheduling, or its `timerGeneration` for a
+  /// timer. The event is dropped if that value has since changed.
   enum ScheduledEvent {
     case deliver(Packet, from: UID)
     case wake(NodeID, Int)
@@ -34,18 +38,17 @@ final class Cluster {
   var oracle = ClusterOracle()
   var report = ClusterReport()
   var random: SplitMix64
-  /// False once faults come to an end, but for those whom nobody needs.
+  /// Whether faults are injected cluster-wide. This becomes `false` in the liveness phase.
   var isHostile = true
   private(set) var steps = 0
   private(set) var traceHash: UInt64 = 0
   private var effects: [NodeEffect] = []
-  /// Is told of all that happens to nodes.
   let observer: ClusterObserver?
-  /// What was asked, and is not answered yet.
+  /// Pending requests other than reads.
   var requests: [RequestKey: ClusterRequest] = [:]
-  /// Whoever was elected last, and in which life.
-  var elected: (member: SimulatedMember, life: Int)?
-  /// Who campaigns because a leader told it to, and for which term.
+  /// The most recently elected leader, and the boot in which it was elected.
+  var elected: (member: SimulatedMember, boot: Int)?
+  /// The node that is campaigning because of a leadership transfer, and its campaign term.
   private var successor: (node: NodeID, term: Term)?
 
   init(_ plan: ClusterPlan, seed: UInt64, observer: ClusterObserver? = nil) {
@@ -65,35 +68,36 @@ final class Cluster {
 
   func isHostile(to member: SimulatedMember) -> Bool { isHostile || member.absence == .restless }
 
-  /// The node that leads the latest term that anybody leads.
+  /// The running leader with the highest term, ignoring members with a `sendOnly` fault.
   var leader: SimulatedMember? {
     members.filter { $0.isUp && $0.absence != .deaf && $0.node.roleKind == .leader }
       .max { $0.node.term < $1.node.term }
   }
 
-  // MARK: Beginning
+  // MARK: Startup
 
-  /// The first `plan.nodes` nodes know each other; spares know nobody.
+  /// Creates a cluster of the first `plan.nodes` members. The remaining members start without a
+  /// configuration.
   private func found() {
-    var founders: [Member] = []
+    var initialMembers: [Member] = []
     for member in members {
       reopen(member)
       if member.id <= NodeID(plan.nodes) {
-        founders.append(Member(id: member.id, incarnation: member.incarnation))
+        initialMembers.append(Member(id: member.id, incarnation: member.incarnation))
       }
     }
-    guard let configuration = try? Configuration(founders) else {
-      preconditionFailure("a group that cannot be")
+    guard let configuration = try? Configuration(initialMembers) else {
+      preconditionFailure("invalid initial configuration")
     }
     for member in members.prefix(plan.nodes) {
       do {
         try NodeOpener.found(
           configuration, group: group, uid: UID(using: &random), in: member.disk)
-      } catch { preconditionFailure("a group could not be formed: \(error)") }
+      } catch { preconditionFailure("cluster bootstrap failed: \(error)") }
     }
   }
 
-  /// Opens the directory once, so that it has an incarnation.
+  /// Opens the member's empty data directory once to assign its incarnation.
   private func reopen(_ member: SimulatedMember) {
     do {
       member.incarnation = try NodeOpener.open(
@@ -101,10 +105,11 @@ final class Cluster {
         seed: random.next(), reporter: .silent
       ).incarnation
     } catch {
-      oracle.find("node \(member.id) does not open: \(error)")
+      oracle.find("node \(member.id) failed to open: \(error)")
     }
   }
 
+  /// Recovers a stopped node from its disk and checks that its durable state survived.
   func start(_ member: SimulatedMember) {
     guard !member.isUp, member.absence != .down, !cutsOpening(of: member) else { return }
     do {
@@ -118,35 +123,35 @@ final class Cluster {
         member.machine = try SimulatedMachine(snapshot.state)
         oracle.restored(member.machine, by: member.id)
       }
-      let lacksSnapshot = !opened.damagedSnapshots.isEmpty
-      if lacksSnapshot { report.reach(.olderSnapshot) }
+      let hasCorruptSnapshot = !opened.damagedSnapshots.isEmpty
+      if hasCorruptSnapshot { report.reach(.olderSnapshot) }
       let node = opened.start(
         applied: member.machine.applied, seed: random.next(), at: member.local(time))
       member.begin(node)
       if member.node.mark != nil { report.reach(.marked) }
-      if let reason = member.status.halt { return refuse("it halts: \(reason)", member) }
+      if let reason = member.status.halt { return refuse("halted at startup: \(reason)", member) }
       if let loss = member.lastDurable.stateLoss(in: member.durable) {
         oracle.find("node \(member.id): \(loss)")
       }
       if let loss = member.lastDurable.loss(in: member.durable) { forgot(member, loss) }
       report.starts += 1
-      if lacksSnapshot || member.node.mark != nil { noticeRot(of: member) }
-      // Its peers tell it how late they have heard it: it has to know that term.
+      if hasCorruptSnapshot || member.node.mark != nil { noticeRot(of: member) }
+      // Peers report the highest term they have seen from this node, so it can detect a lost vote.
       later(member, .wasHeard(member.heardTerm), after: 1_000_000)
       trace(member, "start")
       settle(member)
     } catch {
       guard Self.isDamage(error) else {
-        return oracle.find("node \(member.id) does not open: \(error)")
+        return oracle.find("node \(member.id) failed to open: \(error)")
       }
       refuse("\(error)", member)
     }
   }
 
-  /// Others fill the disk of a node, and clean up later.
-  func fillDisk(of member: SimulatedMember, _ number: UInt64) {
-    member.disk.capacity = member.disk.usedBytes + Int(number % 30_000)
-    queue.add(.freeDisk(member.id, member.life), at: time + number >> 20 % 2_000_000_000)
+  /// Simulates another process that fills the disk and frees the space within 2 seconds.
+  func fillDisk(of member: SimulatedMember, _ bits: UInt64) {
+    member.disk.capacity = member.disk.usedBytes + Int(bits % 30_000)
+    queue.add(.freeDisk(member.id, member.life), at: time + bits >> 20 % 2_000_000_000)
   }
 
   private func freeDisk(of member: SimulatedMember) {
@@ -161,51 +166,51 @@ final class Cluster {
 
   // MARK: Time
 
-  /// Has the next thing happen.
+  /// Processes the next scheduled event.
   func advance() {
-    guard let (at, happening) = queue.removeFirst() else { return }
-    time = max(time, at)
-    switch happening {
+    guard let (dueTime, scheduled) = queue.removeFirst() else { return }
+    time = max(time, dueTime)
+    switch scheduled {
     case .deliver(let packet, let incarnation): deliver(packet, from: incarnation)
-    case .start(let id, let life): if member(id).life == life { start(member(id)) }
-    case .freeDisk(let id, let life): if let member = alive(id, life) { freeDisk(of: member) }
-    case .exit(let id, let life): if let member = alive(id, life) { exited(member) }
-    case .replace(let id, let life): if let member = alive(id, life) { replace(member) }
-    case .wake(let id, let number):
+    case .start(let id, let boot): if member(id).life == boot { start(member(id)) }
+    case .freeDisk(let id, let boot): if let member = alive(id, boot) { freeDisk(of: member) }
+    case .exit(let id, let boot): if let member = alive(id, boot) { exited(member) }
+    case .replace(let id, let boot): if let member = alive(id, boot) { replace(member) }
+    case .wake(let id, let generation):
       let member = member(id)
-      guard member.isUp, member.wakeNumber == number, !postpone(happening, for: member) else {
+      guard member.isUp, member.wakeNumber == generation, !postpone(scheduled, for: member) else {
         return
       }
       member.wakeAt = nil
       if member.isWakeMoved { report.count(.clockRate) }
       step(member, .deadline)
-    case .stepDisk(let id, let life, let lane):
-      if let member = alive(id, life), !postpone(happening, for: member) { stepDisk(member, lane) }
-    case .apply(let id, let life):
-      if let member = alive(id, life), !postpone(happening, for: member) { apply(member) }
-    case .tell(let id, let life, let event):
-      if let member = alive(id, life), !postpone(happening, for: member) { step(member, event) }
-    case .captured(let id, let life, let index, let state):
-      guard let member = alive(id, life), !postpone(happening, for: member) else { return }
+    case .stepDisk(let id, let boot, let lane):
+      if let member = alive(id, boot), !postpone(scheduled, for: member) { stepDisk(member, lane) }
+    case .apply(let id, let boot):
+      if let member = alive(id, boot), !postpone(scheduled, for: member) { apply(member) }
+    case .tell(let id, let boot, let event):
+      if let member = alive(id, boot), !postpone(scheduled, for: member) { step(member, event) }
+    case .captured(let id, let boot, let index, let state):
+      guard let member = alive(id, boot), !postpone(scheduled, for: member) else { return }
       member.captured = state
       step(member, .captured(index))
       member.captured = nil
     }
   }
 
-  /// Nothing happens until `time`.
+  /// Moves the clock forward to `time` without processing events.
   func pass(to time: UInt64) { self.time = max(self.time, time) }
 
-  private func alive(_ id: NodeID, _ life: Int) -> SimulatedMember? {
+  private func alive(_ id: NodeID, _ boot: Int) -> SimulatedMember? {
     let member = member(id)
-    return member.isUp && member.life == life ? member : nil
+    return member.isUp && member.life == boot ? member : nil
   }
 
-  /// What happens to a node that is paused happens later.
-  func postpone(_ happening: ScheduledEvent, for member: SimulatedMember) -> Bool {
+  /// If the member is paused, reschedules the event for the end of the pause and returns `true`.
+  func postpone(_ scheduled: ScheduledEvent, for member: SimulatedMember) -> Bool {
     guard member.pausedUntil > time else { return false }
     report.count(.pause)
-    queue.add(happening, at: member.pausedUntil)
+    queue.add(scheduled, at: member.pausedUntil)
     return true
   }
 
@@ -227,39 +232,40 @@ final class Cluster {
     settle(member)
   }
 
+  /// Checks invariants, executes the step's effects and rearms the node's timer.
   private func settle(_ member: SimulatedMember) {
     member.look()
-    // Effects first: what they lead to at once is an event of its own, later.
-    var done: [NodeEffect] = []
-    swap(&done, &effects)
+    // Executing an effect never steps the node. Even an immediate result is scheduled as an event.
+    var stepEffects: [NodeEffect] = []
+    swap(&stepEffects, &effects)
     oracle.look(at: member, in: self)
     lookForMarks(member)
     if steps % 500 == 0 { pollStorage(of: member) }
-    for effect in done { execute(effect, of: member) }
+    for effect in stepEffects { execute(effect, of: member) }
     // A storage warning only repeats the result of a disk job, so the trace hash leaves it out.
-    mix(member, done.count { if case .report(.storageWarning) = $0 { false } else { true } })
-    done.removeAll(keepingCapacity: true)
-    swap(&done, &effects)
+    mix(member, stepEffects.count { if case .report(.storageWarning) = $0 { false } else { true } })
+    stepEffects.removeAll(keepingCapacity: true)
+    swap(&stepEffects, &effects)
     scheduleWake(member)
   }
 
   private func scheduleWake(_ member: SimulatedMember) {
     guard let deadline = member.glance.deadline else { return }
-    let at = max(time + 1, member.world(deadline))
-    guard at != member.wakeAt else { return }
+    let dueTime = max(time + 1, member.world(deadline))
+    guard dueTime != member.wakeAt else { return }
     member.isWakeMoved = member.isMoved(deadline, from: time)
-    member.wakeAt = at
+    member.wakeAt = dueTime
     member.wakeNumber += 1
-    queue.add(.wake(member.id, member.wakeNumber), at: at)
+    queue.add(.wake(member.id, member.wakeNumber), at: dueTime)
   }
 
-  private func mix(_ member: SimulatedMember, _ count: Int) {
-    let glance = member.glance
-    for number in [
-      time, member.id, glance.term, glance.commit, glance.last.index, glance.last.term,
-      UInt64(count),
+  private func mix(_ member: SimulatedMember, _ effectCount: Int) {
+    let observation = member.glance
+    for value in [
+      time, member.id, observation.term, observation.commit, observation.last.index, observation.last.term,
+      UInt64(effectCount),
     ] {
-      var mixed = SplitMix64(seed: traceHash ^ number)
+      var mixed = SplitMix64(seed: traceHash ^ value)
       traceHash = mixed.next()
     }
   }
@@ -296,14 +302,14 @@ final class Cluster {
       }
       if !source.isInMemory { report.reach(.readForFollower) }
       later(member, .fetched(fetch, result), after: 20_000 + random.next() % 2_000_000)
-    case .examine(let uid, let examination):
-      let result = Result { () throws(LogError) in try examination.run(in: member.disk) }
+    case .examine(let uid, let scrub):
+      let result = Result { () throws(LogError) in try scrub.run(in: member.disk) }
       later(member, .examined(uid, result), after: 100_000 + random.next() % 5_000_000)
-    case .inspect(let arrival):
-      let result = Result { () throws(LogError) in try arrival.run(in: member.disk) }
+    case .inspect(let segment):
+      let result = Result { () throws(LogError) in try segment.run(in: member.disk) }
       if case .success(.some) = result { report.reach(.segmentReceived) }
       later(
-        member, .inspected(arrival.info.uid, result), after: 100_000 + random.next() % 5_000_000)
+        member, .inspected(segment.info.uid, result), after: 100_000 + random.next() % 5_000_000)
     case .report(.damaged):
       report.reach(.damageFound)
       member.hasReadRot = member.hasReadRot || member.hasBadSector
@@ -326,13 +332,13 @@ final class Cluster {
       member.save(header)
       schedule(.capture, of: member)
     case .verify(let file, let info):
-      let isSound = SnapshotFile.holds(info, file, group: group, in: member.disk)
-      later(member, .verified(info.uid, isSound: isSound), after: 50_000)
+      let isValid = SnapshotFile.holds(info, file, group: group, in: member.disk)
+      later(member, .verified(info.uid, isSound: isValid), after: 50_000)
     case .restore(let name, let uid): restore(name, uid, member)
     case .role(let role, let term, _): play(role, term, member)
     case .report(.stranger): report.reach(.stranger)
-    case .misbehaved(let peer, let what):
-      oracle.find("node \(member.id) says that node \(peer) misbehaved: \(what)")
+    case .misbehaved(let peer, let reason):
+      oracle.find("node \(member.id) reported a protocol violation by node \(peer): \(reason)")
     case .halt(let reason): halted(reason, member)
     case .report(.fullDisk): report.reach(.fullDisk)
     case .report(.snapshotFailed), .report(.resigned), .report(.storageWarning): break
@@ -360,19 +366,21 @@ final class Cluster {
     }
   }
 
+  /// Records a violation unless a shutdown, an injected I/O error or unrepairable corruption
+  /// explains the halt.
   private func halted(_ reason: HaltReason, _ member: SimulatedMember) {
     if case .closed = reason, member.isClosing { return }
     guard reason.isOfDisk else { return oracle.find("node \(member.id) halted: \(reason)") }
     if member.hasReadRot, member.disk.failures == 0 {
       if let other = whoHasAll(of: member) {
-        oracle.find("node \(member.id) halted, and node \(other) has all that it lacks: \(reason)")
+        oracle.find("node \(member.id) halted instead of repairing from node \(other): \(reason)")
       }
       noticeRot(of: member)
       queue.add(.replace(member.id, member.life), at: time + 1000)
       return
     }
     guard member.disk.failures > 0 else {
-      return oracle.find("node \(member.id) halted, and its disk is well: \(reason)")
+      return oracle.find("node \(member.id) halted without an injected disk fault: \(reason)")
     }
     let disk = member.disk
     if disk.failedSyncs > 0 {
@@ -417,7 +425,7 @@ final class Cluster {
     member.isApplying = false
     let first = member.machine.applied + 1
     guard first <= member.applyTarget else { return }
-    // Without a source a snapshot is taking their place.
+    // The entries are unavailable if a snapshot is replacing them.
     guard
       let source = member.node.entries(
         from: first, through: member.applyTarget, bytesMax: 64 << 10)
@@ -429,14 +437,14 @@ final class Cluster {
     } catch {
       member.hasReadRot = member.hasReadRot || member.hasBadSector
       step(member, .unreadable(first, isVital: true))
-      // It has taken nothing, and what is damaged comes back.
+      // Nothing was applied. Retry once the node has had time to repair the entries.
       member.isApplying = true
       return queue.add(.apply(member.id, member.life), at: time + 1_000_000_000)
     }
     do {
       try apply(batches, to: member)
     } catch {
-      return step(member, .stateMachineFailed("entry \(first) does not decode: \(error)"))
+      return step(member, .stateMachineFailed("cannot decode entry \(first): \(error)"))
     }
     step(member, .applied(member.machine.applied))
     beginApplying(member)
@@ -469,7 +477,7 @@ final class Cluster {
       report.reach(.snapshotInstalled)
       later(member, .restored(uid), after: 100_000)
     } catch {
-      step(member, .stateMachineFailed("\(name) cannot be restored: \(error)"))
+      step(member, .stateMachineFailed("cannot restore snapshot \(name): \(error)"))
     }
   }
 
@@ -488,7 +496,7 @@ final class Cluster {
       let bytes = try file.read(chunk.bytes, at: chunk.offset)
       if bytes.count == chunk.bytes { return send(Packet(envelope, chunk: bytes)) }
     } catch {
-      // Told below.
+      // Handled below, in the same way as a short read.
     }
     if case .snapshot = chunk.shipment { report.reach(.snapshotGone) }
     later(member, .fileGone(chunk.shipment.uid), after: 1000)
@@ -496,8 +504,8 @@ final class Cluster {
 }
 
 extension HaltReason {
-  /// True where a call that failed, or what was read, stopped a node. (State machines here fail for nothing
-  /// else.)
+  /// Whether an I/O error or corrupt data caused the halt. The simulated state machine has no other
+  /// reason to fail.
   fileprivate var isOfDisk: Bool {
     switch self {
     case .damaged, .storage, .stateMachine: true

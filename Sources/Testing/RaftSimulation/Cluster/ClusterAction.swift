@@ -1,10 +1,9 @@
-// ClusterAction: something that clients, operators or nature do to a group at a time.
-//
-// What must always hold: an action stands for itself. Numbers are taken modulo what there is to choose
-// from, so that a history without some of them is a history as well, and a finding can be shrunk.
-
 import LogFormat
 
+/// A client request, operator command or fault that occurs at a given time.
+///
+/// Operands are reduced modulo the number of candidates, so every action is valid in every state. A
+/// failing run can therefore be shrunk by removing actions.
 package struct ClusterAction: Hashable, Sendable {
   package enum Kind: String, Hashable, Sendable, CaseIterable {
     case propose, read, change, transfer, snapshot
@@ -18,7 +17,7 @@ package struct ClusterAction: Hashable, Sendable {
       }
     }
 
-    /// True for a fault of one node alone, which nobody else has to notice.
+    /// Whether this is a transient fault that affects only one node.
     var isOfOneNode: Bool {
       switch self {
       case .isolate, .pause, .crash, .powerCut, .jump, .slowDisk, .failWrite, .failSync, .failRead,
@@ -28,10 +27,10 @@ package struct ClusterAction: Hashable, Sendable {
       }
     }
 
-    /// True for what clients ask of the group.
+    /// Whether this is a client request.
     var isRequest: Bool { self == .propose || self == .read }
 
-    /// How often it happens at most, beside the others; small groups get more requests (`ClusterPlan`).
+    /// The maximum relative frequency. `ClusterPlan` scales up client requests in small clusters.
     var weight: UInt64 {
       switch self {
       case .propose: 300
@@ -51,17 +50,19 @@ package struct ClusterAction: Hashable, Sendable {
   }
 
   package var kind: Kind
+  /// Random bits that select the target node.
   package var a: UInt64
+  /// Random bits that select the action's parameters, such as a size or duration.
   package var b: UInt64
-  /// When, in nanoseconds.
+  /// The simulation time in nanoseconds.
   package var at: UInt64
 
-  init(_ plan: ClusterPlan, after time: UInt64, _ random: inout SplitMix64) {
-    at = time + 1 + random.next() % (2 * plan.actionEvery * 1000)
-    var left = random.next() % plan.weights.reduce(0, +)
+  init(_ plan: ClusterPlan, after previousTime: UInt64, _ random: inout SplitMix64) {
+    at = previousTime + 1 + random.next() % (2 * plan.actionEvery * 1000)
+    var remaining = random.next() % plan.weights.reduce(0, +)
     var kind = 0
-    while left >= plan.weights[kind] {
-      left -= plan.weights[kind]
+    while remaining >= plan.weights[kind] {
+      remaining -= plan.weights[kind]
       kind += 1
     }
     self.kind = Kind.allCases[kind]

@@ -1,33 +1,30 @@
-// ClusterExplorer: one history of a simulated group, from its seed: a while of faults and requests, and then
-// peace, in which the group has to serve again.
-//
-// What must always hold: a seed alone says what happens; a history without some of its actions is a history
-// as well, so that a finding can be shrunk.
-
 import LogFormat
 import LogStorage
 import Raft
 import RaftNode
 
-/// What became of a history.
+/// The result of one simulation run.
 package struct ClusterHistory: Sendable {
-  /// What was wrong, and when; nil if nothing was.
+  /// The time and description of the first violation, or `nil` if the run passed.
   package var finding: String?
   package var report: ClusterReport
-  /// A number of everything that happened: the same for the same seed, on every machine.
+  /// A hash of every step. The same seed and step count produce the same hash on every platform.
   package var traceHash: UInt64
-  /// What was done to the group.
   package var actions: [ClusterAction]
-  /// The same in words, where a history is told: a line each.
+  /// One line of text per performed action. Only `ClusterExplorer.run(_:)` fills this in.
   package var story: [String] = []
 }
 
+/// Runs random requests and faults on a `Cluster` and checks safety and liveness.
+///
+/// The seed determines the entire run.
 package struct ClusterExplorer {
   package let seed: UInt64
   package let plan: ClusterPlan
-  /// Protocol steps before peace comes.
+  /// The number of node steps before the liveness phase starts.
   package let steps: Int
-  /// The seeds of what is done, and of what the world does.
+  // Actions have their own seed, so that replaying them leaves the cluster's random numbers
+  // unchanged.
   private let actionSeed: UInt64
   private let worldSeed: UInt64
 
@@ -40,7 +37,7 @@ package struct ClusterExplorer {
     worldSeed = random.next()
   }
 
-  /// - Parameter observer: is told of all that happens to nodes.
+  /// Generates and performs random actions, reporting every node event to `observer`.
   package func run(observer: ClusterObserver? = nil) -> ClusterHistory {
     var random = SplitMix64(seed: actionSeed)
     let cluster = Cluster(plan, seed: worldSeed, observer: observer)
@@ -54,19 +51,19 @@ package struct ClusterExplorer {
     return finish(cluster, actions)
   }
 
-  /// The same world, and only these actions, which are told.
+  /// Replays the given actions on a new cluster with the same plan and seed.
   package func run(_ actions: [ClusterAction]) -> ClusterHistory {
     let cluster = Cluster(plan, seed: worldSeed)
-    var story: [String] = []
+    var actionLog: [String] = []
     for action in actions where cluster.oracle.finding == nil && cluster.steps < steps {
       cluster.advance(to: action.at, stepsMax: steps)
       let member = cluster.perform(action)
-      let place = member.map { " node \($0.id)" } ?? ""
-      story.append("\(action.at / 1_000_000) ms: \(action.kind)\(place)")
+      let target = member.map { " node \($0.id)" } ?? ""
+      actionLog.append("\(action.at / 1_000_000) ms: \(action.kind)\(target)")
     }
-    var history = finish(cluster, actions)
-    history.story = story
-    return history
+    var result = finish(cluster, actions)
+    result.story = actionLog
+    return result
   }
 
   private func finish(_ cluster: Cluster, _ actions: [ClusterAction]) -> ClusterHistory {
@@ -76,14 +73,15 @@ package struct ClusterExplorer {
     report.steps = cluster.steps
     report.time = cluster.time
     report.acknowledgements = cluster.oracle.acknowledgements
-    let finding = cluster.oracle.finding.map {
+    let violation = cluster.oracle.finding.map {
       "at \(cluster.time / 1_000_000) ms, step \(cluster.steps): \($0)"
     }
     return ClusterHistory(
-      finding: finding, report: report, traceHash: cluster.traceHash, actions: actions)
+      finding: violation, report: report, traceHash: cluster.traceHash, actions: actions)
   }
 
-  /// The fewest actions that this way of removing them finds to fail still.
+  /// Shrinks a failing run by removing ever smaller ranges of actions for as long as it still
+  /// fails. The result is not necessarily minimal.
   package func shrunk(_ actions: [ClusterAction]) -> [ClusterAction] {
     var kept = actions
     guard run(kept).finding != nil else { return kept }
@@ -91,9 +89,9 @@ package struct ClusterExplorer {
     while size >= 1 {
       var start = 0
       while start < kept.count {
-        var fewer = kept
-        fewer.removeSubrange(start..<min(start + size, kept.count))
-        if run(fewer).finding != nil { kept = fewer } else { start += size }
+        var candidate = kept
+        candidate.removeSubrange(start..<min(start + size, kept.count))
+        if run(candidate).finding != nil { kept = candidate } else { start += size }
       }
       size /= 2
     }

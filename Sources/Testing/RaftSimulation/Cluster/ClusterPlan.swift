@@ -1,67 +1,68 @@
-// ClusterPlan: how the group of a seed is made, and what goes wrong in its world, how often (swarm testing,
-// Groce et al.): each seed leaves some faults out, so that others are met alone and often.
-//
-// What must always hold: the seed alone decides.
-
 import LogFormat
 import LogStorage
 import Raft
 import RaftNode
 
-/// A kind of fault. What is counted of each is what it did, not how often it was tried.
+/// An effect of an injected fault. Reports count effects rather than injection attempts, and use
+/// the raw value as the label.
 package enum ClusterFault: String, Sendable, CaseIterable {
   case loss = "messages lost"
-  case duplication = "messages delivered twice"
-  case reordering = "messages overtaken"
-  case corruption = "messages damaged, and refused"
+  case duplication = "messages duplicated"
+  case reordering = "messages reordered"
+  case corruption = "corrupt messages rejected"
   case partition = "messages lost to partitions"
-  case lateVote = "votes late or lost"
-  case forcedElection = "elections forced"
-  case clog = "messages late by clogged links"
-  case pause = "events late by pauses"
-  case crash = "processes killed with writes under way"
-  case powerCut = "sectors lost to power cuts"
-  case garbage = "power cuts that left garbage"
+  case lateVote = "election messages delayed or lost"
+  case forcedElection = "elections caused by faults"
+  case clog = "messages delayed by stalled links"
+  case pause = "events delayed by process pauses"
+  case crash = "process crashes during a write"
+  case powerCut = "sectors lost to power failures"
+  case garbage = "power failures that left garbage"
   case wipe = "entries lost to wiped disks"
-  case clockRate = "deadlines moved by clocks"
-  case jump = "deadlines that clocks jumped over, or back from"
-  case slowDisk = "writes late by slow disks"
-  case failedWrite = "nodes stopped by failed writes"
-  case failedSync = "nodes stopped by failed syncs"
-  case failedRead = "reads that failed"
-  case cutWrite = "writes cut short"
-  case cutOpening = "openings cut short"
-  case fullDisk = "calls that failed on full disks"
-  case rot = "sectors that went bad, and were missed"
+  case clockRate = "timers shifted by clock drift"
+  case jump = "timers affected by clock jumps"
+  case slowDisk = "I/O operations delayed by slow disks"
+  case failedWrite = "nodes halted by failed writes"
+  case failedSync = "nodes halted by failed syncs"
+  case failedRead = "failed disk reads"
+  case cutWrite = "short writes"
+  case cutOpening = "interrupted recoveries"
+  case fullDisk = "disk-full errors"
+  case rot = "corrupt sectors detected"
 }
 
+/// The cluster size, node options and fault rates derived from a seed.
+///
+/// Each seed disables a random subset of faults so that the others are tested more intensively
+/// (Groce et al., "Swarm Testing").
 package struct ClusterPlan: Sendable {
+  /// The number of initial members.
   package let nodes: Int
+  /// The number of nodes that start outside the cluster and may be added later.
   package let spares: Int
   private let options: NodeOptions
-  /// Two bits a node where some ask before they campaign, or step down without a majority, and others do not; nil where all
-  /// are alike.
+  /// Two bits per node that disable pre-vote and check-quorum, or `nil` if all nodes use the same
+  /// options.
   private let mixture: UInt64?
-  /// Of a thousand messages.
   let losses: UInt64
   let duplicates: UInt64
   let corruptions: UInt64
-  /// The longest way of a message, in microseconds.
+  /// The maximum random message delay, in microseconds.
   let delayMax: UInt64
-  /// How fast the clocks of the nodes go, in thousandths.
+  /// Each node's clock speed in thousandths, where 1000 means no drift.
   let clockRates: [UInt64]
-  /// Relative frequencies, in the order of `ClusterAction.Kind`.
+  /// The relative frequency of each `ClusterAction.Kind`, in declaration order.
   let weights: [UInt64]
   /// The mean time between actions, in microseconds.
   let actionEvery: UInt64
-  /// True if only a quorum is healed in the end, and the rest stays away.
+  /// Whether a minority of the voters stays faulty during the liveness phase.
   let leavesMinorityAway: Bool
-  /// True if no leader is heard for long: each new one falls silent soon, and the last one is back. This way
-  /// entries get around that are replaced later (figure 8).
+  /// Whether each election heals the network and then silences the new leader after a few messages.
+  /// This produces partially replicated entries that are later overwritten (Raft paper, figure 8).
   let silencesLeaders: Bool
-  /// True if nodes die while they open their directories.
+  /// Whether nodes may crash during recovery.
   let cutsOpenings: Bool
-  /// Each node takes a snapshot after so many entries, at the same ones as the others; 0 for never.
+  /// Every node takes a snapshot at each multiple of this index. Zero disables these snapshots.
   let snapshotEvery: UInt64
 
   init(_ random: inout SplitMix64) {
@@ -75,26 +76,26 @@ package struct ClusterPlan: Sendable {
     options.snapshots = Self.snapshots(&random)
     silencesLeaders = random.next() % 8 == 0
     if silencesLeaders {
-      // An entry of an earlier term comes alone, not together with one of its leader's own.
+      // Replicate entries from earlier terms separately from the new leader's own entries.
       options.raft.messageBytesMax = 1
       options.raft.inflightMessagesMax = 1
     }
     mixture = random.next() % 4 == 0 ? random.next() : nil
-    func sometimes(_ most: UInt64, _ random: inout SplitMix64) -> UInt64 {
-      random.next() % 2 == 0 ? 0 : 1 + random.next() % most
+    func randomRate(_ limit: UInt64, _ random: inout SplitMix64) -> UInt64 {
+      random.next() % 2 == 0 ? 0 : 1 + random.next() % limit
     }
-    losses = sometimes(100, &random)
-    duplicates = sometimes(100, &random)
-    corruptions = sometimes(20, &random)
+    losses = randomRate(100, &random)
+    duplicates = randomRate(100, &random)
+    corruptions = randomRate(20, &random)
     delayMax = [500, 5000, 40_000][Int(random.next() % 3)]
-    let drifts = random.next() % 3 == 0
-    clockRates = (0..<nodes + spares).map { _ in drifts ? 700 + random.next() % 600 : 1000 }
-    // A small group takes fewer steps for a request. With as few requests as the others it would spend its
-    // history on starting anew.
-    let requests: UInt64 = nodes == 1 ? 6 : nodes == 2 ? 2 : 1
+    let hasDrift = random.next() % 3 == 0
+    clockRates = (0..<nodes + spares).map { _ in hasDrift ? 700 + random.next() % 600 : 1000 }
+    // Requests take fewer steps in a small cluster. Send more of them, or restarts would dominate
+    // the run.
+    let requestFactor: UInt64 = nodes == 1 ? 6 : nodes == 2 ? 2 : 1
     weights = ClusterAction.Kind.allCases.map { kind in
-      if kind.isFault { return sometimes(kind.weight, &random) }
-      return (1 + random.next() % kind.weight) * (kind.isRequest ? requests : 1)
+      if kind.isFault { return randomRate(kind.weight, &random) }
+      return (1 + random.next() % kind.weight) * (kind.isRequest ? requestFactor : 1)
     }
     actionEvery = [2000, 8000, 20_000][Int(random.next() % 3)]
     leavesMinorityAway = random.next() % 3 == 0
@@ -102,12 +103,13 @@ package struct ClusterPlan: Sendable {
     snapshotEvery = random.next() % 2 == 0 ? 0 : 5 + random.next() % 40
     options.scrubCycle = [nil, .seconds(1), .seconds(60)][Int(random.next() % 3)]
     options.shippedBytesMin = [0, 20_000, .max][Int(random.next() % 3)]
-    // Chunks overtake each other here, and each time the rest begins anew: a whole log is sent in fewer of them.
+    // Each reordered chunk causes a retransmission, so use fewer, larger chunks for segment
+    // transfers.
     if options.shippedBytesMin < .max { options.raft.chunkBytes = 9000 }
-    // Leases hold where clocks keep to what was said of them.
-    let jumps = weights[ClusterAction.Kind.allCases.firstIndex(of: .jump)!] > 0
-    if !jumps, random.next() % 2 == 0, options.raft.checkQuorum {
-      options.raft.clockDriftMax = drifts ? 900 : 0
+    // Leases are safe only if clocks never jump and their drift stays within the configured bound.
+    let hasClockJumps = weights[ClusterAction.Kind.allCases.firstIndex(of: .jump)!] > 0
+    if !hasClockJumps, random.next() % 2 == 0, options.raft.checkQuorum {
+      options.raft.clockDriftMax = hasDrift ? 900 : 0
     }
     self.options = options
   }
@@ -149,18 +151,19 @@ package struct ClusterPlan: Sendable {
     return options
   }
 
-  /// The kinds that a shrunk history names.
+  /// A one-line description for failure reports.
   package var words: String {
     let actions = zip(ClusterAction.Kind.allCases, weights).filter { $0.1 > 0 }.map {
       "\($0.0) \($0.1)"
     }
     return
-      "\(nodes) nodes, \(spares) spares; of 1000 messages \(losses) lost, \(duplicates) twice, "
-      + "\(corruptions) damaged; delays up to \(delayMax) us; clocks \(clockRates); "
-      + "\(mixture == nil ? "" : "each with its own pre-vote and check-quorum; ")"
-      + "\(cutsOpenings ? "openings cut short; " : "")"
-      + "\(silencesLeaders ? "leaders that fall silent; " : "")"
-      + "\(leavesMinorityAway ? "a minority without peace; " : "")"
+      "\(nodes) nodes, \(spares) standby; per 1000 messages: \(losses) lost, "
+      + "\(duplicates) duplicated, \(corruptions) corrupted; "
+      + "delays up to \(delayMax) us; clock rates \(clockRates); "
+      + "\(mixture == nil ? "" : "mixed pre-vote and check-quorum settings; ")"
+      + "\(cutsOpenings ? "crashes during recovery; " : "")"
+      + "\(silencesLeaders ? "new leaders silenced; " : "")"
+      + "\(leavesMinorityAway ? "permanently faulty minority; " : "")action weights: "
       + actions.joined(separator: ", ")
   }
 }

@@ -1,71 +1,71 @@
-// ClusterReport: what happened in histories of clusters: what faults did, and which rare things were met.
-
-/// Something that does not happen in every history, and has to happen in some.
+/// A situation that at least one run in a large set should reach. Reports use the raw value as the
+/// label.
 package enum CoveragePoint: String, Sendable, CaseIterable {
-  case readOnLeader = "a read on the leader"
-  case readUnderLease = "a read on a leader that asked nobody"
-  case readOnFollower = "a read on a follower"
-  case readForFollower = "entries read from the disk for a follower"
-  case appliedFromDisk = "entries applied from the disk"
-  case snapshotInstalled = "a snapshot installed"
-  case snapshotGone = "a snapshot replaced while it was sent"
-  case transferResumed = "a file whose transfer went on where it had broken off"
-  case segmentReceived = "a sealed segment received as it lies"
-  case olderSnapshot = "a damaged snapshot, and the one before it stood in"
-  case unknownOutcome = "a proposal whose outcome is unknown"
-  case overloaded = "a proposal refused for load"
-  case truncatedSuffix = "a conflicting suffix truncated"
-  case figure8 = "an entry that a majority had, and that was replaced"
-  case earlierTermCommitted = "an entry of an earlier term committed by one of a later"
-  case jointConfiguration = "a joint configuration"
-  case jointOutlived = "a joint configuration that was left under a later leader"
-  case snapshotDuringJoint = "a snapshot during a joint configuration"
-  case leaderRemoved = "a leader that is no voter any more"
-  case transferred = "leadership handed over"
-  case learner = "a learner"
-  case joined = "a member that votes since it has the log"
-  case spareJoined = "a spare that came to vote"
-  case wipedJoined = "a wiped member that came back as another"
-  case marked = "a start of a member that may have forgotten"
-  case forgot = "a member that lacked what it had acknowledged"
-  case markLifted = "a member that got back what it may have forgotten"
-  case damageFound = "a damaged segment, found by a running node"
-  case healed = "a damaged segment that was made anew"
-  case lookedUp = "entries that another member had kept"
-  case snapshotForLost = "a snapshot asked for, of entries that were lost before they were applied"
-  case refusedDamage = "a damaged member that was replaced"
-  case fullDisk = "a node that waited for room on its disk"
-  case spaceReturned = "a node that had room again, and went on"
-  case closed = "a node that was stopped, and closed its log"
-  case minorityAway = "a member that stayed away for ever"
-  case minorityDeaf = "a member that spoke for ever, and heard nobody"
-  case minorityRestless = "a member for which faults never ended"
-  case stranger = "an answer of a wiped member, which did not count"
+  case readOnLeader = "leader read"
+  case readUnderLease = "lease read"
+  case readOnFollower = "follower read"
+  case readForFollower = "entries replicated from disk"
+  case appliedFromDisk = "entries applied from disk"
+  case snapshotInstalled = "snapshot installed"
+  case snapshotGone = "snapshot unavailable during transfer"
+  case transferResumed = "file transfer resumed"
+  case segmentReceived = "sealed segment received"
+  case olderSnapshot = "corrupt snapshot skipped at startup"
+  case unknownOutcome = "request ended with unknown outcome"
+  case overloaded = "proposal rejected due to overload"
+  case truncatedSuffix = "conflicting suffix truncated"
+  case figure8 = "entry on a majority overwritten (figure 8)"
+  case earlierTermCommitted = "entry from an earlier term committed"
+  case jointConfiguration = "joint consensus entered"
+  case jointOutlived = "joint consensus left in a later term"
+  case snapshotDuringJoint = "snapshot during joint consensus"
+  case leaderRemoved = "leader removed from the voters"
+  case transferred = "leadership transferred"
+  case learner = "configuration with a learner"
+  case joined = "joining member promoted"
+  case spareJoined = "standby node became a voter"
+  case wipedJoined = "wiped node rejoined as a voter"
+  case marked = "node started with a loss record"
+  case forgot = "durable entries lost to corruption"
+  case markLifted = "loss record cleared"
+  case damageFound = "corruption detected by a running node"
+  case healed = "corrupt segment repaired"
+  case lookedUp = "entries sent to repair a peer"
+  case snapshotForLost = "snapshot requested to replace lost entries"
+  case refusedDamage = "corrupt disk replaced"
+  case fullDisk = "node waited for disk space"
+  case spaceReturned = "node survived a full disk"
+  case closed = "clean shutdown"
+  case minorityAway = "member permanently down"
+  case minorityDeaf = "member permanently unable to receive"
+  case minorityRestless = "member permanently flaky"
+  case stranger = "incarnation mismatch detected"
 
-  /// In so many histories it is met.
+  /// The minimum number of seeds at which `--require-coverage` enforces this point.
   package var seeds: Int { self == .snapshotForLost ? 50_000 : 1 }
 }
 
+/// The statistics and coverage counters of one or more `ClusterExplorer` runs.
 package struct ClusterReport: Sendable {
   package var seeds = 0
-  /// Protocol steps.
+  /// The number of calls to `Node.step`.
   package var steps = 0
-  /// Virtual nanoseconds.
+  /// The total simulated time in nanoseconds.
   package var time: UInt64 = 0
   package var starts = 0
   package var elections = 0
   package var acknowledgements = 0
-  /// Changes of members and transfers that were done.
+  /// The number of completed membership changes and leadership transfers.
   package var changes = 0
-  /// Histories in which a quorum needs a member that has lost its disk: then an operator has to decide.
+  /// The number of runs in which data loss prevented an election. Such a cluster needs an operator.
   package var undecidable = 0
   package private(set) var effects: [ClusterFault: Int] = [:]
   package private(set) var marks: [CoveragePoint: Int] = [:]
 
   package init() {}
 
-  mutating func count(_ fault: ClusterFault, _ more: Int = 1) { effects[fault, default: 0] += more }
-  mutating func reach(_ mark: CoveragePoint) { marks[mark, default: 0] += 1 }
+  mutating func count(_ fault: ClusterFault, _ amount: Int = 1) { effects[fault, default: 0] += amount }
+  mutating func reach(_ point: CoveragePoint) { marks[point, default: 0] += 1 }
 
   package mutating func add(_ other: ClusterReport) {
     seeds += other.seeds

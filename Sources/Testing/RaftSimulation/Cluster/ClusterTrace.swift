@@ -1,26 +1,25 @@
-// ClusterTrace: what happens in a history, event by event, for those who hold it against a specification.
-//
-// What must always hold: each step of a node is one event, with all that it says when it leaves; crashes
-// and starts are events as well, so that nothing of a node's state changes between two of its events.
-
 package import LogFormat
 package import Raft
 import RaftNode
 
-/// Something that happened to a node, and how it stands since.
+/// An event on one node and the resulting state, for checking a run against a specification.
+///
+/// Every step, start and crash produces one event, so a node's state never changes between its
+/// events.
 package struct ClusterTraceEvent: Sendable {
-  /// Virtual nanoseconds.
+  /// The simulation time in nanoseconds.
   package var time: UInt64
   package var node: NodeID
-  /// What happened: `receive`, `timeout`, `propose`, `crash`, ...
+  /// The kind of event, such as `receive`, `timeout`, `propose` or `crash`.
   package var name: String
-  /// The message that came, and the directory that it came from.
+  /// The received message, if any, and its sender's incarnation.
   package var received: (envelope: Envelope, incarnation: UID)?
-  /// Messages that left, in order: those of this step, and those that waited for what it made durable.
+  /// The messages sent in this step, in order, including any that were held until a write became
+  /// durable.
   package var sent: [Envelope] = []
-  /// Term and vote, as the disk has them where the node is down.
+  /// The current term and vote, or the durable ones if the node is down.
   package var hardState: HardState
-  /// nil for a node that is down.
+  /// The node's status, or `nil` if the node is down.
   package var status: Status?
 }
 
@@ -34,23 +33,23 @@ extension NodeEvent {
     case .propose: "propose"
     case .read: "read"
     case .changeMembers: "changeMembers"
-    case .transfer: "transfer"
-    case .finished: "written"
+    case .transfer: "transferLeadership"
+    case .finished: "jobCompleted"
     case .fetched: "fetched"
-    case .unreadable: "unreadable"
-    case .examined: "examined"
-    case .inspected: "inspected"
+    case .unreadable: "entryUnreadable"
+    case .examined: "segmentScrubbed"
+    case .inspected: "segmentVerified"
     case .scrub: "scrub"
     case .applied: "applied"
     case .stateMachineFailed: "stateMachineFailed"
-    case .wasHeard: "wasHeard"
-    case .captured: "captured"
-    case .saved: "saved"
-    case .verified: "verified"
-    case .restored: "restored"
-    case .fileGone: "fileGone"
+    case .wasHeard: "peerObservedTerm"
+    case .captured: "snapshotCaptured"
+    case .saved: "snapshotSaved"
+    case .verified: "snapshotVerified"
+    case .restored: "snapshotRestored"
+    case .fileGone: "fileUnavailable"
     case .notSent: "notSent"
-    case .hears: "hears"
+    case .hears: "receivedPartialMessage"
     case .unreachable: "unreachable"
     case .close: "close"
     }
@@ -66,7 +65,7 @@ extension NodeEvent {
 }
 
 extension Cluster {
-  /// Tells the observer of a step that was taken.
+  /// Reports an event to the observer, if there is one.
   func trace(
     _ member: SimulatedMember, _ name: String,
     received: (envelope: Envelope, incarnation: UID)? = nil, _ effects: [NodeEffect] = []

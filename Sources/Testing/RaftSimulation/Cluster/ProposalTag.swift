@@ -1,21 +1,21 @@
-// ProposalTag: how the payload of a simulated proposal begins.
-//
-// What must always hold: no two begin alike, and each says what follows it: a proposal is in the log whole,
-// or not at all.
-
 import LogBuffers
 import LogFormat
 
+/// A unique ID stored in the first 8 bytes of each proposed entry.
+///
+/// The oracle uses tags to detect duplicated and partially committed proposals. Bits 0-1 hold the
+/// proposal's entry count minus one, bits 2-3 hold the entry's position in the proposal, and the
+/// remaining bits are a random proposal ID.
 struct ProposalTag: Hashable {
   static let countMax = 4
 
   let rawValue: UInt64
 
-  /// Those of the entries of one proposal.
+  /// Returns the tags for a new proposal of `count` entries.
   static func row(of count: Int, using random: inout SplitMix64) -> [ProposalTag] {
     precondition(1...countMax ~= count)
-    let name = random.next() & ~0xF
-    return (0..<UInt64(count)).map { ProposalTag(rawValue: name | $0 << 2 | UInt64(count - 1)) }
+    let proposalID = random.next() & ~0xF
+    return (0..<UInt64(count)).map { ProposalTag(rawValue: proposalID | $0 << 2 | UInt64(count - 1)) }
   }
 
   private init(rawValue: UInt64) { self.rawValue = rawValue }
@@ -25,7 +25,7 @@ struct ProposalTag: Hashable {
     rawValue = try reader.u64()
   }
 
-  /// The entry that has to follow; nil after the last one of a proposal.
+  /// The tag of the proposal's next entry, or `nil` if this is its last entry.
   var next: ProposalTag? {
     rawValue >> 2 & 3 == rawValue & 3 ? nil : ProposalTag(rawValue: rawValue + 4)
   }
@@ -33,9 +33,9 @@ struct ProposalTag: Hashable {
   var isFirst: Bool { rawValue >> 2 & 3 == 0 }
 }
 
-/// An entry that somebody was asked to take.
+/// An entry that a simulated client has proposed.
 struct ProposedEntry {
   var tag: ProposalTag
-  /// Of its payload.
+  /// The CRC32C of the payload.
   var checksum: UInt32
 }

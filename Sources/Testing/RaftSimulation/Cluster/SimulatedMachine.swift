@@ -1,28 +1,27 @@
-// SimulatedMachine: a state machine that is everything it applied, as one number.
-
 import LogBuffers
 import LogFormat
 import LogRecovery
 import RaftNode
 
+/// A state machine whose state is a running hash of all applied entries.
 struct SimulatedMachine: Hashable, Sendable {
   var applied: LogIndex = 0
   var chain: UInt64 = 0
 
   mutating func apply(_ entry: Entry) {
-    precondition(entry.index == applied + 1, "applied out of order")
+    precondition(entry.index == applied + 1, "entry applied out of order")
     applied = entry.index
     var mixed = SplitMix64(
       seed: chain ^ UInt64(entry.checksum) ^ entry.term << 32 ^ UInt64(entry.kind.rawValue) << 56)
     chain = mixed.next()
   }
 
-  /// The state, with as much behind it as a snapshot shall have.
+  /// Encodes the state, followed by up to `padding` bytes that vary the snapshot size.
   func state(padding: Int) -> Bytes {
     var writer = ByteWriter(capacity: 16 + padding)
     writer.u64(applied)
     writer.u64(chain)
-    // What no compression makes smaller.
+    // Use random padding so that compression cannot shrink it.
     var random = SplitMix64(seed: chain)
     for _ in 0..<padding / 8 { writer.u64(random.next()) }
     return writer.finish()

@@ -1,8 +1,3 @@
-// SimulatedMember: a node of a simulated group: the real node on a simulated disk, with a clock of its own.
-//
-// What must always hold: what a crash takes is the process, or the process and what was not synced, and
-// nothing else; a life of the process has a number, and nothing of an earlier one reaches it.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -11,64 +6,69 @@ import Raft
 import RaftNode
 import SimulatedIO
 
+/// A simulated host with its own disk, clock and state machine, running one production `Node`.
+///
+/// The member outlives its node, so it can compare the node's state before and after a crash. A
+/// process crash loses only memory. A power loss may also lose unsynced writes.
 final class SimulatedMember {
   let id: NodeID
   var incarnation = UID(high: 0, low: 0)
   var disk = SimulatedDisk()
   var machine = SimulatedMachine()
   private(set) var lanes = MemberLanes()
-  /// A state that is written if its node says so in this step.
+  /// The encoded state machine. It is set only during the step in which the node may request a
+  /// snapshot of it.
   var captured: Bytes?
-  /// What is being written, and its bytes on the disk.
+  /// The ID and file size of the snapshot being written.
   private var saving: (uid: UID, bytes: Int)?
   private var box: NodeBox?
-  /// Counts the lives of the process.
+  /// Incremented whenever the process stops, which invalidates its scheduled events.
   private(set) var life = 0
-  /// What it had on its disk when it was last seen.
+  /// The durable state when the process last stopped.
   private(set) var lastDurable = DurableLog()
-  /// What was on the disk before it was wiped, or went bad: it counted when it was counted.
+  /// The durable state before the first data loss. A leader may have legitimately counted these
+  /// entries toward a quorum.
   private(set) var lost: DurableLog?
   var isHalted = false
-  /// True while it closes its log.
+  /// Whether a clean shutdown is in progress.
   var isClosing = false
-  /// True from a durable sector that went bad until it is read no more, and its node knows that it lacks
-  /// nothing.
+  /// Whether a durable sector was corrupted and the node has not yet fully recovered.
   var hasRotted = false
   private var badSector: BadSector?
-  /// True once this life of its node has read that.
+  /// Whether the node has encountered the corrupt sector during this boot.
   var hasReadRot = false
-  /// True once it got a new disk.
+  /// Whether the disk has ever been replaced.
   private(set) var wasWiped = false
-  /// Those that were joining when it looked last.
+  /// The members that this node has seen joining but not yet seen promoted.
   var joining: Set<NodeID> = []
-  /// The term of the joint configuration that it saw last, until it was left.
+  /// The term of the last joint configuration, or `nil` once the node has left it.
   var jointTerm: Term?
-  /// How far it has sent a file to each of the others.
+  /// The file ID and end offset of the last chunk sent to each peer.
   var sentFiles: [NodeID: (uid: UID, end: Int)] = [:]
-  /// True from a crash that left garbage until its node knows that it lacks nothing.
+  /// Whether injected corruption or garbage from a power loss justifies a loss record. Cleared once
+  /// the node has fully recovered.
   var hasLossRecord = false
-  /// How it is of no use to the others any more; nil while they count on it.
+  /// The fault that persists through the liveness phase, if any.
   var absence: Absence?
-  /// True once a read was answered since it was set to false.
+  /// Whether a read has completed since the liveness check last reset this flag.
   var hasRead = false
   var pausedUntil: UInt64 = 0
   var slowUntil: UInt64 = 0
-  /// The time that its next wake-up is set to.
+  /// The simulation time at which the node's timer fires.
   var wakeAt: UInt64?
   var wakeNumber = 0
-  /// True if a clock that drifts has moved it.
+  /// Whether clock drift has shifted the pending timer by at least 1 ms.
   var isWakeMoved = false
   var applyTarget: LogIndex = 0
   var isApplying = false
-  /// Its last entry, the terms of all, the last one on its disk, and the entry of its configuration, when it was last
-  /// looked at.
+  /// The log's last position, term table and durable index as of the previous step.
   var seen = SimulatedMember.unseen
   var configurationSeen: LogIndex = 0
-  /// The latest term in which others have heard this directory.
+  /// The highest term in any message that a peer has received from this incarnation.
   var heardTerm: Term = 0
   private var lastRequest: UInt64 = 0
   var openRequests: Set<UInt64> = []
-  // Its clock.
+  /// The clock speed in thousandths, where 1000 means no drift.
   let rate: UInt64
   private var offset: UInt64 = 0
 
@@ -76,7 +76,7 @@ final class SimulatedMember {
     var name: String
     var range: Range<Int>
     var bytes: [UInt8]
-    /// What was there before.
+    /// The contents before the corruption.
     var original: [UInt8]
     var wasNoticed = false
   }
@@ -86,14 +86,15 @@ final class SimulatedMember {
   )
 
   enum Absence {
-    /// It never comes back.
+    /// The node stops and never restarts.
     case down
-    /// It speaks, and hears nobody.
+    /// The node sends messages but receives none.
     case deaf
-    /// Faults never end for it.
+    /// The node continues to suffer random faults.
     case restless
   }
 
+  /// The state that a node reports as durable.
   struct DurableLog {
     var terms = TermTable(firstIndex: 1, previousTerm: 0)
     var durable: LogIndex = 0
@@ -106,35 +107,37 @@ final class SimulatedMember {
       terms = node.terms
       durable = node.durableIndex
       hardState = node.durableState
-      // One that is being lifted may be gone already.
+      // Ignore a loss record that is being cleared, because it may already be gone from the disk.
       mark = node.mark == nil ? nil : node.durableMark
     }
 
-    /// What no disk may do to term and vote; nil if `other`, which a crash left of this, has them.
-    func stateLoss(in other: DurableLog) -> String? {
-      let (before, after) = (hardState, other.hardState)
+    /// Describes the term, vote or loss record missing from `recovered`, or returns `nil` if all of
+    /// them survived.
+    func stateLoss(in recovered: DurableLog) -> String? {
+      let (before, after) = (hardState, recovered.hardState)
       if after.term < before.term
         || (after.term == before.term && before.vote != nil && after != before)
       {
-        return "\(before) was durable, and it comes back with \(after)"
+        return "hard state \(before) was durable, but \(after) was recovered"
       }
-      if mark != nil, other.mark == nil {
-        return "it may have forgotten something, and does not know that any more"
+      if mark != nil, recovered.mark == nil {
+        return "a durable loss record is missing after recovery"
       }
       return nil
     }
 
-    /// What `other`, which a crash left of this, lacks of the entries; nil if nothing.
-    func loss(in other: DurableLog) -> String? {
-      // A snapshot that had arrived may take the place of a log that contradicts it.
-      let start = other.terms.firstIndex - 1
-      if let term = terms.term(at: start), term != other.terms.previousTerm { return nil }
-      if other.durable < durable {
-        return "entry \(durable) was durable, and it comes back with \(other.durable)"
+    /// Describes the durable entries missing from `recovered`, or returns `nil` if all of them
+    /// survived.
+    func loss(in recovered: DurableLog) -> String? {
+      // Recovery may replace the log with a received snapshot that conflicts with it.
+      let start = recovered.terms.firstIndex - 1
+      if let term = terms.term(at: start), term != recovered.terms.previousTerm { return nil }
+      if recovered.durable < durable {
+        return "entry \(durable) was durable, but the recovered log ends at \(recovered.durable)"
       }
-      if durable > start, let term = terms.term(at: durable), other.terms.term(at: durable) != term
+      if durable > start, let term = terms.term(at: durable), recovered.terms.term(at: durable) != term
       {
-        return "entry \(durable) was durable in term \(term), and it comes back with another"
+        return "entry \(durable) was durable with term \(term), but its recovered term differs"
       }
       return nil
     }
@@ -150,7 +153,7 @@ final class SimulatedMember {
   }
 
   var isUp: Bool { box != nil }
-  /// The node; there must be one.
+  /// The running node. Accessing it while the member is down traps.
   var node: Node {
     _read { yield box!.node }
     _modify { yield &box!.node }
@@ -158,10 +161,10 @@ final class SimulatedMember {
 
   var status: Status { node.status }
 
-  /// How its node stood after its last step. The node itself is large, and looking at it costs.
+  /// The node's state after its last step, cached because `Node` is large and costly to access.
   private(set) var glance = NodeObservation()
 
-  /// The mark with which its node was opened, for as long as it has that.
+  /// The loss record that the node started with, or `nil` once the node has changed or cleared it.
   private(set) var openedMark: LossRecord?
 
   func look() {
@@ -173,34 +176,34 @@ final class SimulatedMember {
 
   func local(_ time: UInt64) -> Duration { .nanoseconds(Int64(offset + time * rate / 1000)) }
 
-  /// The time of the world at which its clock shows `deadline`.
+  /// Returns the simulation time at which the local clock reaches `deadline`.
   func world(_ deadline: Duration) -> UInt64 {
     let (seconds, attoseconds) = deadline.components
     let local = UInt64(seconds) * 1_000_000_000 + UInt64(attoseconds) / 1_000_000_000
     return local <= offset ? 0 : ((local - offset) * 1000 + rate - 1) / rate + 1
   }
 
-  /// True if its clock, which drifts, shows `deadline` a millisecond or more early or late.
+  /// Returns whether clock drift makes `deadline` expire at least 1 ms early or late.
   func isMoved(_ deadline: Duration, from time: UInt64) -> Bool {
     guard rate != 1000 else { return false }
     let (seconds, attoseconds) = (deadline - local(time)).components
-    let straight = time + UInt64(clamping: seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
-    let moved = world(deadline)
-    return max(moved, straight) - min(moved, straight) >= 1_000_000
+    let withoutDrift = time + UInt64(clamping: seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
+    let withDrift = world(deadline)
+    return max(withDrift, withoutDrift) - min(withDrift, withoutDrift) >= 1_000_000
   }
 
-  func jump(_ time: UInt64) { offset += time }
+  func jump(_ nanoseconds: UInt64) { offset += nanoseconds }
 
-  /// Its clock goes back, as far as it can.
+  /// Sets the clock back, by no more than it has previously jumped forward.
   ///
-  /// - Returns: how far that was.
-  func jumpBack(_ time: UInt64) -> UInt64 {
-    let distance = min(offset, time)
+  /// - Returns: The size of the jump in nanoseconds.
+  func jumpBack(_ nanoseconds: UInt64) -> UInt64 {
+    let distance = min(offset, nanoseconds)
     offset -= distance
     return distance
   }
 
-  // MARK: Life
+  // MARK: Lifecycle
 
   func newRequest() -> RequestID {
     lastRequest += 1
@@ -208,7 +211,7 @@ final class SimulatedMember {
     return RequestID(rawValue: lastRequest)
   }
 
-  /// What it has on its disk now.
+  /// The current durable state, or the last known one if the node is down.
   var durable: DurableLog {
     guard let box else { return lastDurable }
     return DurableLog(of: box.node)
@@ -223,14 +226,14 @@ final class SimulatedMember {
     isClosing = false
   }
 
-  /// The process is gone.
+  /// Terminates the process, abandoning its pending requests and disk jobs.
   func stop() {
     lastDurable = durable
     box = nil
     life += 1
     wakeAt = nil
-    // In production the next life counts from 1 again. At worst its first requests are named like those that
-    // the last one left without an answer, and answers to those are still on their way.
+    // In production, request IDs restart at 1 on each boot. Simulate the worst case by reusing the
+    // IDs of pending requests, whose replies may still be in flight.
     lastRequest = (openRequests.min() ?? 1) - 1
     openRequests = []
     isApplying = false
@@ -239,22 +242,23 @@ final class SimulatedMember {
     lanes = MemberLanes()
   }
 
-  /// What was on its disk is not all there any more.
+  /// Records that durable data was lost, so later recoveries are not expected to find it.
   func forget() {
     lost = lost ?? lastDurable
     lastDurable = DurableLog()
   }
 
-  /// One sector reads differently: mostly where the log ends, or in the newest snapshot. Under a node that runs it is one
-  /// of the log, and not of the last page, which is still written to.
+  /// Corrupts one durable sector, usually at the end of the log or in the newest snapshot.
   ///
-  /// - Returns: false if there is none.
-  func rot(_ number: UInt64) -> Bool {
+  /// If the node is running, the file's last page is excluded because it may still be written to.
+  ///
+  /// - Returns: Whether a sector was changed.
+  func rot(_ bits: UInt64) -> Bool {
     let names = disk.state.entries.keys.filter { !$0.isInSubdirectory }.sorted()
     let segments = names.filter { $0.hasSuffix(".wal") }
     let name: String? =
-      switch number % 8 {
-      case 0: isUp ? segments.first : names[Int(number >> 8) % names.count]
+      switch bits % 8 {
+      case 0: isUp ? segments.first : names[Int(bits >> 8) % names.count]
       case 1 where isUp: segments.first
       case 1, 2: names.compactMap(SnapshotName.init).max()?.description
       default: segments.last
@@ -264,15 +268,16 @@ final class SimulatedMember {
     let sectorsInPage = Layout.page / DiskState.sector
     var candidates = DiskState.writtenSectors(content)[...]
     if isUp { candidates = candidates.dropLast(sectorsInPage) }
-    if number % 8 > 2 {
-      // Of the last page mostly the sector in which its frame begins: most of the others are filler.
+    if bits % 8 > 2 {
+      // Prefer the first sector of the last page. The frame starts there, and the other sectors are
+      // mostly padding.
       candidates = candidates.dropFirst().suffix(sectorsInPage)
-      if number >> 24 & 3 > 0 { candidates = candidates.prefix(1) }
+      if bits >> 24 & 3 > 0 { candidates = candidates.prefix(1) }
     }
     guard !candidates.isEmpty else { return false }
-    let sector = candidates[candidates.startIndex + Int(number >> 16) % candidates.count]
+    let sector = candidates[candidates.startIndex + Int(bits >> 16) % candidates.count]
     let range = DiskState.range(sector, content.count)
-    let bytes = wrongBytes(range.count, number)
+    let bytes = wrongBytes(range.count, bits)
     guard !content[range].elementsEqual(bytes) else { return false }
     disk.state.inodes[inode].content.replaceSubrange(range, with: bytes)
     disk.state.inodes[inode].durable.replaceSubrange(range, with: bytes)
@@ -281,9 +286,10 @@ final class SimulatedMember {
     return true
   }
 
-  /// What nobody wrote; or, now and then, what belongs elsewhere: a write that went astray.
-  private func wrongBytes(_ count: Int, _ number: UInt64) -> [UInt8] {
-    var random = SplitMix64(seed: number)
+  /// Returns random bytes, or occasionally a copy of a written sector to simulate a misdirected
+  /// write.
+  private func wrongBytes(_ count: Int, _ bits: UInt64) -> [UInt8] {
+    var random = SplitMix64(seed: bits)
     if random.next() % 3 == 0 {
       let names = disk.state.entries.keys.sorted()
       let name = names[Int(random.next() % UInt64(names.count))]
@@ -298,15 +304,16 @@ final class SimulatedMember {
     return (0..<count).map { _ in UInt8(truncatingIfNeeded: random.next()) | 1 }
   }
 
-  /// - Returns: true if its bad sector was missed for the first time.
+  /// Marks the corrupt sector as detected, and returns `true` on the first detection.
   func noticeRot() -> Bool {
     guard badSector?.wasNoticed == false else { return false }
     badSector?.wasNoticed = true
     return true
   }
 
-  /// Its disk if the power failed now and nothing arrived that was not synced; with what a bad sector held before, so that
-  /// nothing else hides behind that.
+  /// Returns a copy of the disk without its unsynced writes.
+  ///
+  /// Injected corruption is undone in the copy so that it cannot mask a durability bug.
   func diskAfterPowerCut() -> SimulatedDisk {
     let copy = disk.afterPowerCut()
     guard hasBadSector, let badSector, let inode = copy.state.entries[badSector.name],
@@ -317,7 +324,7 @@ final class SimulatedMember {
     return copy
   }
 
-  /// True while a file of the log has the sector that went bad: whoever reads it finds out.
+  /// Whether the injected corruption is still present in its file.
   var hasBadSector: Bool {
     guard let badSector, let inode = disk.state.entries[badSector.name] else { return false }
     let content = disk.state.inodes[inode].content
@@ -325,7 +332,7 @@ final class SimulatedMember {
       && content[badSector.range].elementsEqual(badSector.bytes)
   }
 
-  /// The disk is a new one.
+  /// Stops the node and replaces its disk with an empty one.
   func wipe() {
     stop()
     forget()
@@ -338,32 +345,32 @@ final class SimulatedMember {
 
   func beginJob(_ lane: NodeLane, _ job: DiskJob) { lanes.begin(lane, job, disk) }
 
-  /// Begins to write the state that was captured just now.
+  /// Starts writing `capturedState` to a snapshot file.
   func save(_ header: SnapshotHeader) {
     guard let state = captured.take() else { preconditionFailure("no state was captured") }
-    var scribe = SnapshotWriter()
-    var steps = scribe.begin(header)
+    var writer = SnapshotWriter()
+    var steps = writer.begin(header)
     for start in stride(from: 0, to: state.count, by: 1000) {
-      steps += scribe.add(state[start..<min(start + 1000, state.count)])
+      steps += writer.add(state[start..<min(start + 1000, state.count)])
     }
-    steps += scribe.finish()
-    saving = (header.uid, scribe.bytes)
+    steps += writer.finish()
+    saving = (header.uid, writer.bytes)
     beginJob(.capture, DiskJob(id: JobID(0), steps: steps))
   }
 
-  /// What its node is told once that is over.
+  /// Returns the event that reports the result of the snapshot write to the node.
   func saved(_ error: StorageError?) -> NodeEvent {
-    guard let (uid, bytes) = saving.take() else { preconditionFailure("nothing was written") }
+    guard let (uid, bytes) = saving.take() else { preconditionFailure("no pending snapshot") }
     return .saved(uid, error.map { .failure($0) } ?? .success(bytes))
   }
 
-  /// Carries out one step of a lane's job.
+  /// Executes the next step of the lane's job.
   ///
-  /// - Returns: the job and its error once it is over; nil while it is not.
+  /// - Returns: The job's ID and any failure if the job has ended, or `nil` otherwise.
   func stepDisk(_ lane: NodeLane) -> (JobID, StepFailure?)? { lanes.step(lane) }
 }
 
-/// What is looked at after each step.
+/// The node state that the simulator samples after each step.
 struct NodeObservation {
   var role = RoleKind.follower
   var term: Term = 0
@@ -372,7 +379,7 @@ struct NodeObservation {
   var durable: LogIndex = 0
   var configurationIndex: LogIndex = 0
   var mark: LossRecord?
-  /// False once the mark is lifted on the disk, too.
+  /// Whether the disk holds a loss record. This stays `true` until the record's removal is durable.
   var isMarkedOnDisk = false
   var deadline: Duration?
 
@@ -391,13 +398,13 @@ struct NodeObservation {
   }
 }
 
-/// Holds a node, which is not copyable, so that it can be there or not.
+/// Boxes the noncopyable `Node` so that it is easy to store in an optional.
 private final class NodeBox {
   var node: Node
   init(_ node: consuming Node) { self.node = node }
 }
 
-/// The jobs of a node that are out, and how far they are.
+/// Runs a node's disk jobs one step at a time, so that a crash can occur between any two steps.
 struct MemberLanes {
   private final class Lane {
     var job: DiskJob?
@@ -423,12 +430,12 @@ struct MemberLanes {
 
   private var lanes = [Lane?](repeating: nil, count: NodeLane.allCases.count)
 
-  /// True while a batch, an edit or a vote is being written.
+  /// Whether a batch, manifest edit or vote is being written.
   var isWriting: Bool { isBusy(.writer) }
 
   mutating func begin(_ lane: NodeLane, _ job: DiskJob, _ disk: SimulatedDisk) {
     let state = lanes[lane.rawValue] ?? Lane(disk)
-    precondition(state.job == nil, "two jobs of a lane at once")
+    precondition(state.job == nil, "the lane already has a running job")
     state.job = job
     state.next = 0
     lanes[lane.rawValue] = state
@@ -438,7 +445,7 @@ struct MemberLanes {
 
   func step(_ lane: NodeLane) -> (JobID, StepFailure?)? { lanes[lane.rawValue]?.step() }
 
-  /// What the next step of a lane does; nil if there is none.
+  /// Returns the lane's next step without executing it, or `nil` if there is none.
   func next(_ lane: NodeLane) -> DiskStep? {
     guard let state = lanes[lane.rawValue], let job = state.job, state.next < job.steps.count
     else { return nil }

@@ -1,7 +1,6 @@
-// SimulatedNetwork: which links are cut or clogged, in each direction by itself.
-
 import LogFormat
 
+/// Tracks which network links are blocked or stalled. Each link carries one direction only.
 struct SimulatedNetwork {
   struct Link: Hashable {
     var from: NodeID
@@ -10,9 +9,9 @@ struct SimulatedNetwork {
 
   private var cut: Set<Link> = []
   private var clogs: [Link: UInt64] = [:]
-  /// How many messages of a node still leave.
+  /// The number of messages that each node may still send. Nodes without a value are unlimited.
   private var allowances: [NodeID: Int] = [:]
-  /// When the last message of a link arrives.
+  /// The latest scheduled arrival time on each link.
   private var arrivals: [Link: UInt64] = [:]
 
   func isCut(_ from: NodeID, _ to: NodeID) -> Bool {
@@ -21,26 +20,27 @@ struct SimulatedNetwork {
 
   mutating func cut(_ from: NodeID, _ to: NodeID) { cut.insert(Link(from: from, to: to)) }
 
-  /// Nothing more leaves a node once it has sent `count` messages: others have a part of what it had to say.
+  /// Drops all messages from a node after the next `count`, which can interrupt a broadcast
+  /// partway.
   mutating func silence(_ id: NodeID, after count: Int) { allowances[id] = count }
 
   func isSilent(_ id: NodeID) -> Bool { allowances[id] == 0 }
 
-  /// - Returns: false if the message is lost.
+  /// Charges one message to the node's send budget. Returns `false` if the message must be dropped.
   mutating func mayLeave(_ id: NodeID) -> Bool {
-    guard let left = allowances[id] else { return true }
-    allowances[id] = max(0, left - 1)
-    return left > 0
+    guard let remaining = allowances[id] else { return true }
+    allowances[id] = max(0, remaining - 1)
+    return remaining > 0
   }
 
-  /// Both hear each other again.
+  /// Unblocks both directions between two nodes and removes the send limit of `a`.
   mutating func join(_ a: NodeID, _ b: NodeID) {
     allowances[a] = nil
     cut.remove(Link(from: a, to: b))
     cut.remove(Link(from: b, to: a))
   }
 
-  /// Until when nothing arrives on a link.
+  /// Returns the time until which the link delays all messages, or `nil` if no stall is set.
   func clogged(_ from: NodeID, _ to: NodeID) -> UInt64? {
     clogs.isEmpty ? nil : clogs[Link(from: from, to: to)]
   }
@@ -55,9 +55,7 @@ struct SimulatedNetwork {
     allowances = [:]
   }
 
-  /// Notes a message that is on its way.
-  ///
-  /// - Returns: true if it overtakes another one.
+  /// Records a message's arrival time and returns whether it overtakes an earlier message.
   mutating func sent(_ from: NodeID, _ to: NodeID, arriving time: UInt64) -> Bool {
     let link = Link(from: from, to: to)
     let last = arrivals[link] ?? 0
