@@ -105,7 +105,7 @@ struct DecisionTableTests {
     VoteFacts(first: first, second: second, order: order).verdict
   }
 
-  /// @A "zeros after the last valid batch, to the end": clean, open.
+  /// Verdict A: "zeros after the last valid batch, to the end": clean, open.
   @Test func zerosBehindTheLastBatchAreClean() {
     for stop in BreakFacts.Stop.allCases { #expect(tail(.zeros, stop: stop) == .clean) }
     #expect(!Verdict.clean.refusesOpening)
@@ -113,21 +113,21 @@ struct DecisionTableTests {
     #expect(tail(.zeros, mark: .atOrBelow) == .corruptBatch)
   }
 
-  /// @B "frame valid, body invalid, more zero sectors than its frame counts, nothing valid later":
+  /// Verdict B: "frame valid, body invalid, more zero sectors than its frame counts, nothing valid later":
   /// torn, cut.
   @Test func aBodyCutByZerosIsTorn() {
     #expect(tail(.bodyCutByZeros) == .tornBody)
     #expect(tail(.bodyDamaged) != .tornBody)
   }
 
-  /// @C "bytes after the last valid batch, frame unreadable, its first sector zero or cut short by
+  /// Verdict C: "bytes after the last valid batch, frame unreadable, its first sector zero or cut short by
   /// zeros; nothing valid later": torn, cut.
   @Test func aMissingFrameIsTorn() {
     #expect(tail(.frameMissing) == .tornFrame)
     #expect(tail(.frameDamaged) != .tornFrame)
   }
 
-  /// @D "invalid X that a torn write explains, later valid batches, none vouching for X": torn, several
+  /// Verdict D: "invalid X that a torn write explains, later valid batches, none vouching for X": torn, several
   /// were in flight, cut at X.
   @Test func laterBatchesThatDoNotVouchAreTornWithIt() {
     for shape in [BreakShape.bodyCutByZeros, .frameMissing] {
@@ -135,7 +135,7 @@ struct DecisionTableTests {
     }
   }
 
-  /// @E "invalid X of any other look, nothing later vouching for it": ambiguous; cut, saved aside, and
+  /// Verdict E: "invalid X of any other look, nothing later vouching for it": ambiguous; cut, saved aside, and
   /// the range that may have been acknowledged is reported.
   @Test func anyOtherLookAtTheEndIsAmbiguous() {
     for shape in [BreakShape.bodyDamaged, .frameDamaged, .fileEnds] {
@@ -147,7 +147,7 @@ struct DecisionTableTests {
     #expect(Verdict.ambiguousTail.severity == .damaged)
   }
 
-  /// @F "invalid X at or below the durable mark": corrupt, never cut.
+  /// Verdict F: "invalid X at or below the durable mark": corrupt, never cut.
   @Test func whatWasDurableIsCorruptAndNeverCut() {
     for shape in BreakShape.allCases where shape != .outOfOrder {
       #expect(tail(shape, mark: .atOrBelow) == .corruptBatch)
@@ -157,14 +157,14 @@ struct DecisionTableTests {
     #expect(Verdict.corruptBatch.refusesOpening)
   }
 
-  /// @G "index goes back without truncateAfter, or a gap": corrupt, as above.
+  /// Verdict G: "index goes back without truncateAfter, or a gap": corrupt, as above.
   @Test func aValidFrameInTheWrongPlaceIsCorrupt() {
     for later in LaterFrames.allCases { #expect(tail(.outOfOrder, later) == .corruptOrder) }
     #expect(tail(.outOfOrder, mark: .atOrBelow) == .corruptOrder)
     #expect(Verdict.corruptOrder.refusesOpening)
   }
 
-  /// @H "a bad trailing marker beyond 'closed'": healed.
+  /// Verdict H: "a bad trailing marker beyond 'closed'": healed.
   @Test func whatLiesBehindACloseIsNobodysData() {
     for shape in BreakShape.allCases where shape != .zeros {
       #expect(tail(shape, stop: .clean) == .dataAfterClose)
@@ -172,21 +172,21 @@ struct DecisionTableTests {
     }
   }
 
-  /// @I "footer bad, body and chain good": healed, rebuilt.
+  /// Verdict I: "footer bad, body and chain good": healed, rebuilt.
   @Test func aBadFooterIsRebuilt() {
     #expect(Verdict.decide(.footer(.damaged)) == .badFooter)
     #expect(Verdict.decide(.footer(.undelivered)) == .badFooter)
     #expect(Verdict.decide(.footer(.valid)) == .clean)
   }
 
-  /// @J "header bad, batches with its salt found": healed, rebuilt.
+  /// Verdict J: "header bad, batches with its salt found": healed, rebuilt.
   @Test func aBadHeaderIsRestored() {
     #expect(Verdict.decide(.header(.damaged)) == .badHeader)
     #expect(Verdict.decide(.header(.undelivered)) == .badHeader)
     #expect(Verdict.decide(.header(.valid)) == .clean)
   }
 
-  /// @K "one vote file bad or older": healed, rebuilt from the other.
+  /// Verdict K: "one vote file bad or older": healed, rebuilt from the other.
   @Test func oneVoteFileIsEnough() {
     for bad in [VoteFacts.Copy.missing, .unusable, .undelivered] {
       #expect(votes(.usable, bad) == .badVoteCopy && votes(bad, .usable) == .badVoteCopy)
@@ -195,7 +195,7 @@ struct DecisionTableTests {
     #expect(votes(.usable, .usable) == .clean)
   }
 
-  /// @L "one manifest copy bad, shorter or torn": healed, rebuilt from the other.
+  /// Verdict L: "one manifest copy bad, shorter or torn": healed, rebuilt from the other.
   @Test func oneManifestIsEnough() {
     for bad in [ManifestFacts.Copy.missing, .unusable, .undelivered, .undeliveredTail] {
       #expect(
@@ -207,12 +207,12 @@ struct DecisionTableTests {
     #expect(manifest(.clean, .clean) == .clean)
   }
 
-  /// @M The order "seal": "a crash between rebuilds the footer".
+  /// Verdict M: The order "seal": "a crash between rebuilds the footer".
   @Test func aSegmentThatEndedIsSealed() {
     #expect(Verdict.decide(.unsealed) == .unsealed)
   }
 
-  /// @N "both manifests invalid at edit n, and no frame, footer or vote file carries n or more":
+  /// Verdict N: "both manifests invalid at edit n, and no frame, footer or vote file carries n or more":
   /// torn, cut the edit.
   @Test func anEditThatNothingCarriesIsTorn() {
     #expect(manifest(.damagedTail, .damagedTail) == .tornEdit)
@@ -222,7 +222,7 @@ struct DecisionTableTests {
     #expect(!Verdict.tornEdit.refusesOpening)
   }
 
-  /// @O "both manifests invalid at edit n, and something carries n or more": corrupt; one machine
+  /// Verdict O: "both manifests invalid at edit n, and something carries n or more": corrupt; one machine
   /// refuses.
   @Test func anEditThatSomethingCarriesIsCorrupt() {
     #expect(manifest(.damagedTail, .damagedTail, isCarriedBeyond: true) == .corruptManifest)
@@ -231,7 +231,7 @@ struct DecisionTableTests {
     #expect(Verdict.corruptManifest.refusesOpening)
   }
 
-  /// @P The order "first start": "no manifest but any of these: manifest lost".
+  /// Verdict P: The order "first start": "no manifest but any of these: manifest lost".
   @Test func aLogWithoutAManifestHasLostIt() {
     #expect(manifest(.missing, .missing) == .manifestLost)
     #expect(manifest(.unusable, .missing) == .manifestLost)
@@ -239,7 +239,7 @@ struct DecisionTableTests {
     #expect(Verdict.manifestLost.refusesOpening && Verdict.manifestLost.severity == .lost)
   }
 
-  /// @Q "both vote files bad": vote lost; a sole voter with its log intact starts again at last
+  /// Verdict Q: "both vote files bad": vote lost; a sole voter with its log intact starts again at last
   /// term + 1.
   @Test func withoutAVoteFileTheVoteIsLost() {
     for first in [VoteFacts.Copy.missing, .unusable] {
@@ -253,14 +253,14 @@ struct DecisionTableTests {
     #expect(Verdict.voteLost.severity == .damaged)
   }
 
-  /// @R "manifest names a file that is not there": lost, report the exact index range.
+  /// Verdict R: "manifest names a file that is not there": lost, report the exact index range.
   @Test func aFileThatIsNotThereIsLost() {
     #expect(Verdict.decide(.missing(holdsEntries: true)) == .lostFile)
     #expect(Verdict.decide(.header(.otherSegment)) == .lostFile)
     #expect(Verdict.lostFile.refusesOpening && Verdict.lostFile.severity == .lost)
   }
 
-  /// @S "a file that the manifest does not know, with frames, that continues the log": ambiguous.
+  /// Verdict S: "a file that the manifest does not know, with frames, that continues the log": ambiguous.
   @Test func aSegmentThatContinuesTheLogIsNotPassedOver() {
     #expect(Verdict.decide(.unknown(.continues, isLive: false)) == .unknownContinues)
     #expect(Verdict.unknownContinues.severity == .damaged)
@@ -269,7 +269,7 @@ struct DecisionTableTests {
     #expect(Verdict.decide(.unknown(.copy, isLive: false)) == .leftover)
   }
 
-  /// @T "any other file that the manifest does not know": orphan, quarantine, never replay.
+  /// Verdict T: "any other file that the manifest does not know": orphan, quarantine, never replay.
   @Test func anyOtherSegmentIsAnOrphan() {
     #expect(Verdict.decide(.unknown(.stray, isLive: false)) == .orphan)
     #expect(Verdict.decide(.unknown(.unreadable, isLive: false)) == .orphan)
@@ -285,7 +285,7 @@ struct DecisionTableTests {
     #expect(Verdict.decide(.unknown(.newer, isLive: true)) == .unsupported)
   }
 
-  /// @U The order "cut and copy-forward": "an unreferenced copy-forward file whose source is whole is
+  /// Verdict U: The order "cut and copy-forward": "an unreferenced copy-forward file whose source is whole is
   /// deleted"; and what other orders leave half done.
   @Test func unfinishedWorkIsRemoved() {
     for file in [UnknownFile.empty, .copy, .unfinished] {
@@ -294,13 +294,13 @@ struct DecisionTableTests {
     #expect(Verdict.decide(.missing(holdsEntries: false)) == .leftover)
   }
 
-  /// @V The order "first start": "no manifest, no batch and no vote generation above 0: start over".
+  /// Verdict V: The order "first start": "no manifest, no batch and no vote generation above 0: start over".
   @Test func aDirectoryWithoutALogMayBecomeOne() {
     #expect(manifest(.missing, .missing, isBorn: false) == .uninitialized)
     #expect(!Verdict.uninitialized.refusesOpening && Verdict.uninitialized.severity == .clean)
   }
 
-  /// @W "unknown incompatible bit or newer major": unsupported, refuse, touch nothing.
+  /// Verdict W: "unknown incompatible bit or newer major": unsupported, refuse, touch nothing.
   @Test func aNewerFormatIsUnsupported() {
     #expect(Verdict.decide(.header(.newer)) == .unsupported)
     #expect(Verdict.decide(.unknown(.newer, isLive: false)) == .unsupported)
@@ -310,14 +310,14 @@ struct DecisionTableTests {
     #expect(Verdict.unsupported.refusesOpening && Verdict.unsupported.severity == .refused)
   }
 
-  /// @X "another group's UUID": foreign, refuse, touch nothing.
+  /// Verdict X: "another group's UUID": foreign, refuse, touch nothing.
   @Test func anotherGroupIsForeign() {
     #expect(Verdict.decide(.header(.otherGroup)) == .foreign)
     #expect(Verdict.decide(.unknown(.otherGroup, isLive: false)) == .foreign)
     #expect(Verdict.foreign.refusesOpening && Verdict.foreign.severity == .refused)
   }
 
-  /// @Y What was not delivered is neither lost nor rot: no manifest is made anew for it, no vote
+  /// Verdict Y: What was not delivered is neither lost nor rot: no manifest is made anew for it, no vote
   /// forgotten, no tail cut, no file moved aside.
   @Test func whatIsNotDeliveredIsAnInputOutputError() {
     for other in [ManifestFacts.Copy.missing, .unusable, .damagedTail, .undelivered] {
@@ -344,7 +344,7 @@ struct DecisionTableTests {
     #expect(Verdict.inputOutput.refusesOpening && Verdict.inputOutput.severity == .inputOutput)
   }
 
-  /// @Z Padding, or space behind the end: told, and no reason to refuse.
+  /// Verdict Z: Padding, or space behind the end: told, and no reason to refuse.
   @Test func unusedSpaceThatIsNotDeliveredIsToldAndNoMore() {
     #expect(Verdict.decide(.unusedSpace) == .unusedSpace)
     #expect(!Verdict.unusedSpace.refusesOpening)

@@ -1,12 +1,12 @@
-// Words: counts and ranges of indices as people read them, for findings, errors and plans.
-
 package import LogFormat
 
+/// Formats counts and index ranges for findings, errors and repair plans.
 package enum RangeFormat {
-  /// `entry 5`, `entries 5-9`, `no entry`; a `last` of nil means that nobody knows where it ends.
+  /// Returns text such as `entry 5`, `entries 5-9` or `no entries`. Pass `nil` for `last` if the
+  /// end of the range is unknown.
   package static func entries(_ first: LogIndex, _ last: LogIndex?) -> String {
-    guard let last else { return "entries from \(first) on" }
-    if last < first { return "no entry" }
+    guard let last else { return "entries from \(first) onward" }
+    if last < first { return "no entries" }
     return first == last ? "entry \(first)" : "entries \(first)-\(last)"
   }
 
@@ -14,8 +14,8 @@ package enum RangeFormat {
     entries(range.lowerBound, range.upperBound)
   }
 
-  /// A number of things: 1 batch, 3 batches.
-  package static func count(_ value: Int, _ one: String, _ many: String) -> String {
-    "\(value) \(value == 1 ? one : many)"
+  /// Returns a count with its noun, such as `1 batch` or `3 batches`.
+  package static func count(_ value: Int, _ singular: String, _ plural: String) -> String {
+    "\(value) \(value == 1 ? singular : plural)"
   }
 }

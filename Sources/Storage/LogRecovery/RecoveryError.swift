@@ -1,40 +1,41 @@
-// RecoveryError: why a log was not opened, or not read; what, where, and what now.
-
 import LogFormat
 public import LogIO
 
-/// A log that cannot be opened or read as asked.
+/// An error that prevents a log from being opened, read or repaired.
 public struct RecoveryError: Error, Sendable {
-  /// The kinds of failure; more may come, so a switch over them needs a default.
+  /// The kind of failure. Future versions may add codes.
   public struct Code: Hashable, Sendable, CustomStringConvertible {
+    /// The name of the code, such as `corrupt`.
     public let description: String
 
-    /// Something that was acknowledged is damaged.
-    public static let damaged = Code(description: "damaged")
-    /// A file that the log needs is gone.
+    /// Data that may have been acknowledged is corrupt or inconsistent.
+    public static let damaged = Code(description: "corrupt")
+    /// A file that the log needs is missing.
     public static let lost = Code(description: "lost")
-    /// Written by a newer program.
+    /// A file requires a newer version of raftlog.
     public static let unsupported = Code(description: "unsupported")
-    /// A file belongs to another group.
+    /// A file belongs to another cluster.
     public static let foreign = Code(description: "foreign")
-    /// There is no log in this directory.
+    /// The directory contains no log.
     public static let noLog = Code(description: "noLog")
-    /// The directory holds other people's files, and no log.
+    /// The directory contains unrecognized files and no log, so a log cannot be created in it.
     public static let notALogDirectory = Code(description: "notALogDirectory")
-    /// The index was compacted away.
+    /// The requested entry was removed by compaction.
     public static let compacted = Code(description: "compacted")
-    /// The device or the file system failed.
+    /// The device or the file system reported an I/O error.
     public static let storage = Code(description: "storage")
   }
 
+  /// The kind of failure.
   public let code: Code
-  /// What happened, where, and what can be done about it.
+  /// A human-readable description of the failure, with its location and any remedy.
   public let message: String
-  /// The findings behind it, if the directory was diagnosed.
+  /// The findings that caused the error. Empty if the error did not come from a diagnosis.
   public let findings: [Finding]
-  /// The failed system call behind it, if there is one.
+  /// The failed system call that caused the error, if any.
   public let storageError: StorageError?
 
+  /// Creates an error with a code, a message and optional causes.
   public init(
     _ code: Code, _ message: String, findings: [Finding] = [], storageError: StorageError? = nil
   ) {
@@ -44,17 +45,18 @@ public struct RecoveryError: Error, Sendable {
     self.storageError = storageError
   }
 
+  /// Wraps an I/O error, using the code `storage`.
   public init(_ error: StorageError) {
     self.init(.storage, "\(error)", storageError: error)
   }
 
-  /// The refusal that these findings ask for, the gravest first.
+  /// Creates an error that describes the most severe of `findings`, which must not be empty.
   package init(refusing findings: [Finding], path: String) {
-    let gravest = findings.max { $0.severity < $1.severity }!
+    let mostSevere = findings.max { $0.severity < $1.severity }!
     let code: Code =
-      switch gravest.verdict {
-      // Whatever it looks like: the device or the file system did not deliver it.
-      case _ where gravest.failure != nil: .storage
+      switch mostSevere.verdict {
+      // A read error takes precedence over the verdict, because the data may still be intact.
+      case _ where mostSevere.failure != nil: .storage
       case .unsupported: .unsupported
       case .foreign: .foreign
       case .lostFile, .manifestLost: .lost
@@ -63,12 +65,13 @@ public struct RecoveryError: Error, Sendable {
     let more = findings.count > 1 ? " (and \(findings.count - 1) more)" : ""
     self.init(
       code,
-      "\(path) was not opened: \(gravest)\(more); \(gravest.verdict.action); "
-        + "`walinspect explain \(path)` says more", findings: findings,
-      storageError: gravest.failure?.error)
+      "cannot open \(path): \(mostSevere)\(more); \(mostSevere.verdict.action); "
+        + "run `walinspect explain \(path)` for details", findings: findings,
+      storageError: mostSevere.failure?.error)
   }
 }
 
 extension RecoveryError: CustomStringConvertible {
+  /// The error's message.
   public var description: String { message }
 }

@@ -1,50 +1,48 @@
-// Decision: the table as one pure function, from evidence to a row.
-//
-// What must always hold: every combination of evidence has exactly one row; the compiler checks that
-// the switches are exhaustive, and a test walks through all of them.
-
-/// The facts about one thing in a directory, reduced to what the decision depends on.
+/// An observation about a log directory, reduced to the facts that determine its `Verdict`.
 package enum Evidence: Hashable, Sendable {
-  /// A place where a valid frame was expected.
+  /// A position where a valid frame was expected but not found.
   case segmentBreak(BreakFacts)
-  /// The header of a segment that the manifest names.
+  /// The header of a segment listed in the manifest.
   case header(HeaderFacts)
   /// The footer of a sealed segment.
   case footer(FooterFacts)
-  /// A segment that ended without a seal.
+  /// A segment that has ended but is not sealed.
   case unsealed
   case manifest(ManifestFacts)
   case votes(VoteFacts)
-  /// A segment that the manifest names is not there.
+  /// A segment listed in the manifest is missing.
   case missing(holdsEntries: Bool)
-  /// A file that the manifest does not name; `isLive` while a writer is at work.
+  /// A file is not listed in the manifest. `isLive` is true if a writer has the directory locked.
   case unknown(UnknownFile, isLive: Bool)
-  /// A frame or change of a kind that this program does not know and may not ignore.
+  /// A frame uses a kind or feature that this version does not support and must not ignore.
   case unknownKind
-  /// A segment that the manifest names is there, and nothing of it can be read.
+  /// A segment listed in the manifest exists but cannot be read at all.
   case unopenable(UnopenableFile)
-  /// Bytes were not delivered that hold no entry, and that nothing else here depends on.
+  /// A read error affects only bytes that the log does not need.
   case unusedSpace
 }
 
+/// The facts that determine the verdict for a `SegmentBreak`.
 package struct BreakFacts: Hashable, Sendable {
+  /// The broken frame's position relative to the durable watermark, which is the highest ordinal
+  /// known to have been synced.
   package enum WatermarkPosition: Hashable, Sendable, CaseIterable {
-    /// Nothing outside later frames says that the batch was ever durable.
+    /// Only a later frame could prove that the broken frame was durable.
     case above
-    /// The manifest, a digest or an earlier sync vouches for it.
+    /// The broken frame is known to have been durable.
     case atOrBelow
   }
   package enum Place: Hashable, Sendable, CaseIterable {
-    /// In the segment that was being written.
+    /// The break is in the active segment.
     case active
-    /// In a segment that an edit ended, before that end.
+    /// The break is in an earlier segment, before the end recorded in the manifest.
     case ended
   }
   package enum Stop: Hashable, Sendable, CaseIterable {
-    /// The last edit is "closed".
+    /// The manifest records that the log was closed.
     case clean
     case unclean
-    /// A writer is at work right now.
+    /// A writer still has the log open.
     case live
   }
 
@@ -53,7 +51,7 @@ package struct BreakFacts: Hashable, Sendable {
   package var mark: WatermarkPosition
   package var place: Place
   package var stop: Stop
-  /// True when a frame behind this may not have been delivered: it might vouch for this one.
+  /// Whether unreadable bytes may contain a later frame that proves the broken frame durable.
   package var hidesLater: Bool
 
   package init(
@@ -69,64 +67,68 @@ package struct BreakFacts: Hashable, Sendable {
   }
 }
 
+/// The condition of a listed segment's header.
 package enum HeaderFacts: Hashable, Sendable, CaseIterable {
   case valid
-  /// Not readable; the manifest knows what it said.
+  /// The header is invalid. The manifest has the fields needed to restore it.
   case damaged
-  /// Not delivered; the manifest knows what it said.
+  /// An I/O error prevented reading the header. The manifest has the fields needed to restore it.
   case undelivered
-  /// Valid, but of another segment: the file that the manifest names is gone.
+  /// The header is valid but belongs to another segment, so the listed segment is missing.
   case otherSegment
   case otherGroup
   case newer
 }
 
+/// The condition of the footer of a sealed segment whose batches are all intact.
 package enum FooterFacts: Hashable, Sendable, CaseIterable {
   case valid
-  /// The footer or the file's size is wrong; the batches are all there.
+  /// The footer or the file size is wrong.
   case damaged
-  /// The footer was not delivered; the batches are all there.
+  /// An I/O error prevented reading the footer.
   case undelivered
 }
 
-/// Why nothing can be read of a file that is there.
+/// The reason that an existing file cannot be opened.
 package enum UnopenableFile: Hashable, Sendable, CaseIterable {
-  /// This user may not.
+  /// Permission was denied.
   case denied
-  /// A symbolic link: what it leads to is not this directory's.
+  /// The path is a symbolic link. Links are not followed, because the target may belong to another
+  /// directory.
   case symbolicLink
-  /// A directory, a pipe, a socket, a device.
+  /// The path is a directory, pipe, socket or device.
   case notAFile
-  /// Any other error of the file system.
+  /// Another file system error occurred.
   case failed
 }
 
+/// The facts that determine the verdict for the two manifest copies.
 package struct ManifestFacts: Hashable, Sendable {
   package enum Copy: Hashable, Sendable, CaseIterable {
     case missing, unusable, newerFormat
-    /// Not delivered, in whole or in the part that everything else depends on.
+    /// An I/O error prevented reading the header or the first edit.
     case undelivered
-    /// Valid to its end.
+    /// The entire copy is valid.
     case clean
-    /// Valid up to an edit, with bytes behind it that are none.
+    /// Invalid bytes follow the last valid edit.
     case damagedTail
-    /// Valid up to an edit; behind it something was not delivered.
+    /// Unreadable bytes follow the last valid edit.
     case undeliveredTail
   }
   package enum Order: Hashable, Sendable, CaseIterable {
-    /// Both end with the same edit.
+    /// Both copies end with the same edit, or fewer than two are usable.
     case same
     case firstIsLonger, secondIsLonger
-    /// They contradict each other about an edit that both have.
+    /// The copies differ in an edit that both contain.
     case conflict
   }
 
   package var first: Copy
   package var second: Copy
   package var order: Order
-  /// True when a frame names an edit behind the last one that either copy has.
+  /// Whether a frame references an edit that is newer than both copies.
   package var isCarriedBeyond: Bool
-  /// True when there is a batch, or a vote was ever written.
+  /// Whether the directory shows any sign of a previously initialized log.
   package var isBorn: Bool
 
   package init(first: Copy, second: Copy, order: Order, isCarriedBeyond: Bool, isBorn: Bool) {
@@ -138,15 +140,16 @@ package struct ManifestFacts: Hashable, Sendable {
   }
 }
 
+/// The facts that determine the verdict for the two vote files.
 package struct VoteFacts: Hashable, Sendable {
   package enum Copy: Hashable, Sendable, CaseIterable {
     case missing, unusable, newerFormat, usable
-    /// Not delivered.
+    /// An I/O error prevented reading the file.
     case undelivered
   }
   package enum Order: Hashable, Sendable, CaseIterable {
     case same, different
-    /// The same generation says two things.
+    /// The copies have the same generation but different contents.
     case conflict
   }
 
@@ -161,28 +164,31 @@ package struct VoteFacts: Hashable, Sendable {
   }
 }
 
-/// What a file is that the manifest does not name.
+/// The classification of a log file that the manifest does not list.
 package enum UnknownFile: Hashable, Sendable, CaseIterable {
-  /// Looks like a segment, and its header is not readable.
+  /// A file with a segment name and an invalid header, followed by nonzero bytes.
   case unreadable
   case newer
   case otherGroup
-  /// A segment of this log without a frame.
+  /// A segment of this log that has no frames.
   case empty
-  /// A segment with frames that goes on where the log ends.
+  /// A nonempty segment that starts exactly where the log ends.
   case continues
-  /// A copy that was never part of the log, and holds nothing that the named segments do not.
+  /// A copy that was never appended to and whose entries are all in listed segments.
   case copy
   /// Any other segment with frames.
   case stray
-  /// A spare, a temporary file, or one that was dropped.
+  /// A preallocated, temporary or dropped file, or a segment whose header was never completed.
   case unfinished
-  /// A segment by its name, and what says which was not delivered.
+  /// A file that cannot be classified because of an I/O error.
   case undelivered
 }
 
 extension Verdict {
-  /// The table.
+  /// Looks up the verdict for `evidence` in the recovery decision table.
+  ///
+  /// Every combination of facts has exactly one verdict. The switches are exhaustive, and a test
+  /// enumerates all combinations.
   package static func decide(_ evidence: Evidence) -> Verdict {
     switch evidence {
     case .segmentBreak(let facts): decide(facts)
@@ -202,22 +208,23 @@ extension Verdict {
   }
 
   private static func decide(_ facts: BreakFacts) -> Verdict {
-    // What was durable once is never cut, whatever it looks like now.
+    // Never discard a frame that is known to have been durable, even if it now looks torn.
     if facts.place == .ended || facts.mark == .atOrBelow || facts.later == .vouching {
       return facts.shape == .outOfOrder ? .corruptOrder : .corruptBatch
     }
     switch (facts.shape, facts.later, facts.stop) {
     case (.zeros, _, _): return .clean
-    // No writer does this, and no power cut that anybody could tell from a failing device.
+    // A writer cannot cause a read error. A power failure can, but that is indistinguishable from a
+    // failing device.
     case (.unreadable, _, .live), (.unreadable, _, .unclean): return .inputOutput
     case (.outOfOrder, _, .unclean): return .corruptOrder
-    // What cannot be seen may be what says that this was synced.
+    // The unreadable bytes may prove that this frame was synced.
     case (_, _, .live) where facts.hidesLater, (_, _, .unclean) where facts.hidesLater:
       return .inputOutput
-    // A writer is at work: this is the batch that it is writing.
+    // The writer is still writing this batch.
     case (_, _, .live): return .clean
     case (_, _, .clean): return .dataAfterClose
-    // No write leaves this behind, whatever was in flight with it.
+    // A torn write cannot produce these shapes, even with other writes in flight.
     case (.bodyDamaged, _, .unclean), (.frameDamaged, _, .unclean), (.fileEnds, _, .unclean):
       return .ambiguousTail
     case (.bodyCutByZeros, .none, .unclean): return .tornBody
@@ -245,8 +252,9 @@ extension Verdict {
     case (.missing, .unusable), (.unusable, .missing), (.unusable, .unusable):
       return .manifestLost
     case (.undelivered, let other), (let other, .undelivered):
-      // An edit is in both copies before anything relies on it: one that is whole is enough. What
-      // the other one lacks may be in this one, and so is nothing to rebuild from segments.
+      // An edit reaches both copies before anything depends on it, so one intact copy suffices.
+      // Without an intact copy, report an I/O error instead of suggesting a rebuild, because the
+      // unreadable copy may contain the missing edits.
       return other == .clean && !facts.isCarriedBeyond ? .badManifestCopy : .inputOutput
     case (.undeliveredTail, let other), (let other, .undeliveredTail):
       if facts.order == .conflict { return .corruptManifest }
@@ -283,7 +291,7 @@ extension Verdict {
       case .different: return .badVoteCopy
       case .conflict: return .voteLost
       }
-    // A vote is in both copies before it is answered: one is enough.
+    // A vote reaches both copies before it is acknowledged, so one copy suffices.
     case (.usable, _), (_, .usable): return .badVoteCopy
     case (.undelivered, _), (_, .undelivered): return .inputOutput
     case (.missing, .missing), (.missing, .unusable), (.unusable, .missing), (.unusable, .unusable):
@@ -297,7 +305,7 @@ extension Verdict {
     case (.otherGroup, _): .foreign
     case (.unreadable, _): .orphan
     case (.undelivered, _): .inputOutput
-    // A writer prepares files, and the manifest that names them was read before it did.
+    // The writer may have created the file after the scan read the manifest.
     case (.empty, true), (.copy, true), (.unfinished, true), (.stray, true), (.continues, true):
       .clean
     case (.empty, false), (.copy, false), (.unfinished, false): .leftover

@@ -1,23 +1,24 @@
-// Diagnosis: evidence put through the table. Pure.
-
 import LogBuffers
 import LogFormat
 import LogIO
 
-/// What a directory's evidence adds up to.
+/// The findings that result from applying the decision table to a directory's evidence.
+///
+/// Creating a diagnosis performs no I/O.
 package struct Diagnosis: Sendable {
   package let evidence: DirectoryEvidence
-  /// The rows that fired, in the order of the log; `clean` rows are left out.
+  /// The findings for the manifests, vote files, listed segments and unlisted files, in that order.
+  /// Findings with the verdict `clean` are omitted.
   package let findings: [Finding]
-  /// True when edits of the manifest were not delivered: what there is of it is no log to go by.
+  /// Whether read errors may conceal manifest edits, so that the log's segments are unknown.
   package let hidesManifest: Bool
 
   package var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
-  /// The findings for which a log on one machine does not open.
+  /// The findings that prevent a standalone log from opening.
   package var refusals: [Finding] { findings.filter(\.verdict.refusesOpening) }
 
-  /// True when there is no log here, and one may be started.
+  /// Whether no log has been created in the directory yet.
   package var isUninitialized: Bool { findings.contains { $0.verdict == .uninitialized } }
 
   package init(_ evidence: DirectoryEvidence) {
@@ -28,7 +29,7 @@ package struct Diagnosis: Sendable {
     for segment in evidence.segments { findings += Self.findings(segment, in: evidence) }
     findings += evidence.unknown.compactMap { Self.finding($0, in: evidence) }
     if hidesManifest {
-      // What the log is made of is not known: only what was not delivered either is certain.
+      // Without a reliable manifest, only read errors and unsupported or foreign files are certain.
       findings.removeAll { $0.failure == nil && $0.verdict.severity != .refused }
     }
     self.findings = (manifests + findings).filter { $0.verdict != .clean }
@@ -37,9 +38,10 @@ package struct Diagnosis: Sendable {
   private static func finding(
     _ file: UnknownEvidence, in evidence: DirectoryEvidence
   ) -> Finding? {
-    // Without a manifest every segment is unknown: that is row P, and none of them an orphan.
-    let isOfLog = file.scan != nil && file.content != .newer && file.content != .undelivered
-    if evidence.manifest == nil, isOfLog { return nil }
+    // Without a manifest, every segment is unlisted. Verdict P covers them, so do not report them
+    // as orphans.
+    let isLogSegment = file.scan != nil && file.content != .newer && file.content != .undelivered
+    if evidence.manifest == nil, isLogSegment { return nil }
     let continues = file.content == .continues
     return Finding(
       deciding: .unknown(file.content, isLive: evidence.isLive), file: file.file.name,
@@ -48,8 +50,8 @@ package struct Diagnosis: Sendable {
       failure: file.failure)
   }
 
-  /// A finding for each of two copies of which something was not delivered; `finding` if that is
-  /// neither.
+  /// Returns one finding for each copy with a read error, or only `finding` if neither copy has
+  /// one.
   private static func perCopy(
     _ finding: Finding, _ copies: [(name: String, failure: ReadFailure?)]
   ) -> [Finding] {
@@ -57,7 +59,7 @@ package struct Diagnosis: Sendable {
       guard let failure else { return nil }
       var finding = finding
       if finding.verdict == .clean {
-        finding = Finding(deciding: .unusedSpace, file: name, detail: "the copy is valid")
+        finding = Finding(deciding: .unusedSpace, file: name, detail: "file contents are valid")
       }
       finding.file = name
       finding.offset = failure.unreadable.first?.lowerBound
@@ -67,9 +69,11 @@ package struct Diagnosis: Sendable {
     return failed.isEmpty ? [finding] : failed
   }
 
-  /// The highest edit that a frame names. A segment that the manifest does not know counts too: if
-  /// both copies were replaced by older ones, it was an edit that took it into the log. Beside a
-  /// writer it does not: the edit may have been made since the manifest was read.
+  /// Returns the highest manifest edit number that any frame references.
+  ///
+  /// Unlisted segments are included to detect that both manifests were replaced by older versions.
+  /// They are excluded if a writer is running, because it may have added them after the manifest
+  /// was read.
   private static func carriedEdit(_ evidence: DirectoryEvidence) -> UInt64 {
     let unknown = evidence.isLive ? [] : evidence.unknown.compactMap(\.scan)
     let scans = evidence.segments.compactMap(\.scan) + unknown
@@ -78,28 +82,30 @@ package struct Diagnosis: Sendable {
 
   private static func manifestFindings(_ evidence: DirectoryEvidence) -> [Finding] {
     let (first, second) = (evidence.manifests[0], evidence.manifests[1])
-    let best = evidence.manifest?.number ?? 0
-    let carried = carriedEdit(evidence)
+    let latestEdit = evidence.manifest?.number ?? 0
+    let referencedEdit = carriedEdit(evidence)
     let facts = ManifestFacts(
       first: fact(first), second: fact(second), order: order(first.scan, second.scan),
-      isCarriedBeyond: carried > best, isBorn: evidence.isBorn)
+      isCarriedBeyond: referencedEdit > latestEdit, isBorn: evidence.isBorn)
     let details = zip(ManifestHeader.names, evidence.manifests).compactMap { name, copy in
-      detail(copy, name: name, best: best)
+      detail(copy, name: name, best: latestEdit)
     }
-    let conflict = facts.order == .conflict ? ["the copies contradict each other"] : []
-    let carriedDetail = carried > best ? ["a frame names edit \(carried)"] : []
-    let named = namedCopy(first, second, best: best)
+    let conflict = facts.order == .conflict ? ["the manifest copies contradict each other"] : []
+    let missingEdit =
+      referencedEdit > latestEdit ? ["a frame references edit \(referencedEdit), which was found in neither copy"] : []
+    let reported = namedCopy(first, second, best: latestEdit)
     let finding = Finding(
-      deciding: .manifest(facts), file: ManifestHeader.names[named],
+      deciding: .manifest(facts), file: ManifestHeader.names[reported],
       offset: facts.order == .conflict
-        ? conflictOffset(evidence.manifests[named].scan, evidence.manifests[1 - named].scan)
-        : offset(evidence.manifests[named]),
-      detail: (details + conflict + carriedDetail).joined(separator: "; "))
+        ? conflictOffset(evidence.manifests[reported].scan, evidence.manifests[1 - reported].scan)
+        : offset(evidence.manifests[reported]),
+      detail: (details + conflict + missingEdit).joined(separator: "; "))
     let failures = [first.failure, second.failure]
     return perCopy(finding, Array(zip(ManifestHeader.names, failures)))
   }
 
-  /// The copy that is newer than this program, or has to be mended; not always the first.
+  /// Returns the index of the copy to name in the finding, preferring an unsupported copy over a
+  /// copy that needs repair.
   private static func namedCopy(
     _ first: ManifestCopy, _ second: ManifestCopy, best: UInt64
   ) -> Int {
@@ -109,7 +115,7 @@ package struct Diagnosis: Sendable {
     return 0
   }
 
-  /// Where a copy is not what it should be: the header that is wrong, or the place behind the last
+  /// Returns the byte offset to report, which is that of the decoding error or the end of the last
   /// valid edit.
   private static func offset(_ copy: ManifestCopy) -> Int {
     switch copy {
@@ -119,8 +125,8 @@ package struct Diagnosis: Sendable {
     }
   }
 
-  /// Where the first edit of `scan` begins that `other` contradicts; the first one, which says
-  /// everything anew, if it is none in particular.
+  /// Returns the byte offset of the first edit in `scan` that differs from `other`. If no
+  /// incremental edit differs, returns the offset of the initial full-state edit.
   private static func conflictOffset(_ scan: ManifestScan?, _ other: ManifestScan?) -> Int {
     let numbered = (other?.edits ?? []).dropFirst().map { ($0.number, $0) }
     let others = Dictionary(numbered, uniquingKeysWith: { $1 })
@@ -145,12 +151,13 @@ package struct Diagnosis: Sendable {
 
   private static func order(_ a: ManifestScan?, _ b: ManifestScan?) -> ManifestFacts.Order {
     guard let a, let b else { return .same }
-    // The copies may have been rewritten at different times; the edits that both have must agree.
+    // The copies may have been rewritten at different times, so compare only their common edits.
     let bByNumber = Dictionary(b.edits.map { ($0.number, $0) }, uniquingKeysWith: { $1 })
     let firstA = a.edits.first?.number
     let firstB = b.edits.first?.number
     for edit in a.edits {
-      // A file's first edit says everything anew, so it is no copy of the other's.
+      // A file's first edit contains the full state, so it may differ from the other copy's edit
+      // with the same number.
       guard let other = bByNumber[edit.number], edit.number != firstA, edit.number != firstB
       else { continue }
       if other != edit { return .conflict }
@@ -166,9 +173,9 @@ package struct Diagnosis: Sendable {
     case .unreadable: "\(name) cannot be read"
     case .usable(let scan):
       if case .damaged(let error) = scan.tail {
-        "\(name): \(error.message) at byte \(error.offset), behind edit \(scan.number)"
+        "\(name): \(error.message) at byte \(error.offset), after edit \(scan.number)"
       } else if scan.number < best {
-        "\(name) ends with edit \(scan.number) of \(best)"
+        "\(name) ends at edit \(scan.number), but the latest edit is \(best)"
       } else {
         nil
       }
@@ -176,7 +183,8 @@ package struct Diagnosis: Sendable {
   }
 
   private static func voteFindings(_ evidence: DirectoryEvidence) -> [Finding] {
-    // Before there is a manifest, vote files are part of a start that did not finish.
+    // Without a manifest, the vote files may come from an interrupted initialization. Check only
+    // their format version.
     guard evidence.manifest != nil else {
       return zip(VoteFile.names, evidence.votes).compactMap { name, copy in
         guard case .unsupported(let error) = copy else { return nil }
@@ -203,15 +211,15 @@ package struct Diagnosis: Sendable {
       case .usable(let file): details.append("\(name) has generation \(file.generation)")
       }
     }
-    let isFirst =
+    let reportsFirst =
       first.file == nil || (first.file?.generation ?? 0) < (second.file?.generation ?? 0)
     let finding = Finding(
-      deciding: .votes(facts), file: VoteFile.names[isFirst ? 0 : 1],
-      offset: offset(isFirst ? first : second), detail: details.joined(separator: "; "))
+      deciding: .votes(facts), file: VoteFile.names[reportsFirst ? 0 : 1],
+      offset: offset(reportsFirst ? first : second), detail: details.joined(separator: "; "))
     return perCopy(finding, Array(zip(VoteFile.names, evidence.votes.map(\.failure))))
   }
 
-  /// Where a copy is not what it should be; one that is only older is that from its beginning.
+  /// Returns the byte offset of the decoding error, or 0 if there is none.
   private static func offset(_ copy: VoteCopy) -> Int {
     switch copy {
     case .missing, .unreadable, .usable: 0
@@ -237,13 +245,13 @@ package struct Diagnosis: Sendable {
     let lastIndex = record.end?.index
     guard segment.fileBytes != nil else {
       let holdsEntries = (lastIndex ?? .max) > record.previousIndex
-      // A writer drops such a segment, and removes its file, whenever it likes.
+      // A running writer may drop and delete an empty segment at any time.
       if evidence.isLive, !holdsEntries { return [] }
       return [
         Finding(
           deciding: .missing(holdsEntries: holdsEntries), file: name,
           firstIndex: record.firstIndex, lastIndex: lastIndex,
-          detail: "the manifest names it, and it is not there")
+          detail: "segment is listed in the manifest, but the file is missing")
       ]
     }
     if segment.isUnopenable, let failure = segment.failure {
@@ -251,18 +259,18 @@ package struct Diagnosis: Sendable {
         Finding(
           deciding: .unopenable(UnopenableFile(failure.error)), file: name,
           firstIndex: record.firstIndex, lastIndex: lastIndex,
-          detail: "the manifest names it, and nothing of it can be read", failure: failure)
+          detail: "segment is listed in the manifest, but the file cannot be read", failure: failure)
       ]
     }
-    let hidden = segment.failure?.within(0..<Layout.segmentHeader)
+    let headerFailure = segment.failure?.within(0..<Layout.segmentHeader)
     let header: HeaderFacts =
-      segment.header == .damaged && hidden != nil ? .undelivered : segment.header
+      segment.header == .damaged && headerFailure != nil ? .undelivered : segment.header
     var findings = [
       Finding(
         deciding: .header(header), file: name, offset: 0,
         firstIndex: segment.header == .otherSegment ? record.firstIndex : nil,
         lastIndex: segment.header == .otherSegment ? lastIndex : nil,
-        detail: segment.headerDetail, failure: header == .valid ? nil : hidden)
+        detail: segment.headerDetail, failure: header == .valid ? nil : headerFailure)
     ]
     if let error = segment.scan?.unsupported {
       findings.append(
@@ -272,33 +280,33 @@ package struct Diagnosis: Sendable {
     let breaks = Self.breaks(segment, in: evidence)
     findings += breaks
     if record.seal != nil, breaks.isEmpty, segment.header == .valid || segment.header == .damaged {
-      let hidden = segment.failure?.within(Layout.segmentHeader..<Int.max)
+      let footerFailure = segment.failure?.within(Layout.segmentHeader..<Int.max)
       let facts: FooterFacts =
-        segment.footer != nil ? .valid : hidden == nil ? .damaged : .undelivered
+        segment.footer != nil ? .valid : footerFailure == nil ? .damaged : .undelivered
       findings.append(
         Finding(
           deciding: .footer(facts), file: name, offset: record.end?.offset,
-          detail: segment.footerDetail, failure: facts == .valid ? nil : hidden))
+          detail: segment.footerDetail, failure: facts == .valid ? nil : footerFailure))
     }
     if record.end != nil, record.seal == nil, !record.isCut, !evidence.isLive {
       findings.append(
         Finding(
           deciding: .unsealed, file: name, offset: record.end?.offset,
-          detail: "ended at entry \(record.end!.index), without a seal"))
+          detail: "segment ended at entry \(record.end!.index) but was not sealed"))
     }
     return findings + unused(segment, told: findings)
   }
 
-  /// What was not delivered of a segment, and no finding that counts has told.
+  /// Returns a finding for any read errors in the segment that `findings` do not already report.
   private static func unused(_ segment: SegmentEvidence, told findings: [Finding]) -> [Finding] {
     let all = ReadFailure.joining(segment.failure, segment.scan?.failure)
-    let told = findings.filter { $0.verdict != .clean }.compactMap(\.failure)
-    guard let left = all?.without(told) else { return [] }
+    let reported = findings.filter { $0.verdict != .clean }.compactMap(\.failure)
+    guard let unreported = all?.without(reported) else { return [] }
     return [
       Finding(
         deciding: .unusedSpace, file: segment.record.fileName,
-        offset: left.unreadable.first?.lowerBound, detail: "no entry of the log is there",
-        failure: left)
+        offset: unreported.unreadable.first?.lowerBound, detail: "the unreadable bytes contain no entries",
+        failure: unreported)
     ]
   }
 
@@ -307,54 +315,56 @@ package struct Diagnosis: Sendable {
   ) -> [Finding] {
     guard let scan = segment.scan else { return [] }
     let record = segment.record
-    let ended = record.end?.ordinal
-    let mark = max(record.durableThrough, scan.durableOrdinal)
+    let lastOrdinal = record.end?.ordinal
+    let watermark = max(record.durableThrough, scan.durableOrdinal)
     var findings: [Finding] = []
-    // What is cut takes nothing back from the breaks before it.
-    let counted = segment.counted?.breaks ?? []
-    for found in counted + scan.breaks.dropFirst(counted.count) {
-      // Behind the end that the manifest gives, the file is not part of the log.
-      if let ended, found.ordinal > ended { continue }
-      let facts = segment.facts(of: found, evidence.stop)
-      // A cut takes along everything behind it; damage that is kept ends where frames go on.
-      let isCut = !Verdict.decide(.segmentBreak(facts)).refusesOpening
+    // Prefer the retained scan's breaks, whose ranges ignore truncations in the discarded tail.
+    let retained = segment.counted?.breaks ?? []
+    for segmentBreak in retained + scan.breaks.dropFirst(retained.count) {
+      // Frames after the end recorded in the manifest are not part of the log.
+      if let lastOrdinal, segmentBreak.ordinal > lastOrdinal { continue }
+      let facts = segment.facts(of: segmentBreak, evidence.stop)
+      // Discarding the tail loses all later entries. Otherwise, the loss ends at the next valid
+      // frame.
+      let discardsTail = !Verdict.decide(.segmentBreak(facts)).refusesOpening
       let loss =
-        isCut
-        ? scan.lossOfCut(at: found, durableThrough: mark)
-        : scan.loss(at: found, durableThrough: mark)
+        discardsTail
+        ? scan.lossOfCut(at: segmentBreak, durableThrough: watermark)
+        : scan.loss(at: segmentBreak, durableThrough: watermark)
       findings.append(
         Finding(
-          deciding: .segmentBreak(facts), file: record.fileName, offset: found.offset,
-          firstIndex: found.firstIndex, lastIndex: loss.last ?? record.end?.index,
-          detail: "frame \(found.ordinal): \(found.detail)"))
-      if segment.isActive, !isCut {
+          deciding: .segmentBreak(facts), file: record.fileName, offset: segmentBreak.offset,
+          firstIndex: segmentBreak.firstIndex, lastIndex: loss.last ?? record.end?.index,
+          detail: "frame \(segmentBreak.ordinal): \(segmentBreak.detail)"))
+      if segment.isActive, !discardsTail {
         let first = max(record.firstIndex, evidence.manifest?.state.firstIndex ?? 1)
-        findings[findings.count - 1].add(found.uncertain(durableThrough: mark, from: first))
+        findings[findings.count - 1].add(segmentBreak.uncertain(durableThrough: watermark, from: first))
       }
-      if findings.last?.verdict == .ambiguousTail, let back = scan.restoredByCut(at: found) {
-        // The cut may take what was acknowledged, and the log goes on with what that took the place of.
-        findings[findings.count - 1].add(back)
-        findings[findings.count - 1].firstIndex = min(found.firstIndex, back.lowerBound)
-        if let named = findings.last?.lastIndex {
-          findings[findings.count - 1].lastIndex = max(named, back.upperBound)
+      if findings.last?.verdict == .ambiguousTail, let restored = scan.restoredByCut(at: segmentBreak) {
+        // Discarding a truncation restores the entries that it removed. The truncation may have
+        // been acknowledged, so report those entries too.
+        findings[findings.count - 1].add(restored)
+        findings[findings.count - 1].firstIndex = min(segmentBreak.firstIndex, restored.lowerBound)
+        if let lastIndex = findings.last?.lastIndex {
+          findings[findings.count - 1].lastIndex = max(lastIndex, restored.upperBound)
         }
       }
-      let end = isCut ? Int.max : found.resumesAt ?? .max
+      let end = discardsTail ? Int.max : segmentBreak.resumesAt ?? .max
       findings[findings.count - 1].failure = scan.failure?.within(
-        found.offset..<max(end, found.offset))
-      // Where the chain is cut, nothing behind counts.
-      if isCut { break }
+        segmentBreak.offset..<max(end, segmentBreak.offset))
+      // Later breaks are in the discarded tail.
+      if discardsTail { break }
     }
     return findings
   }
 }
 
 extension Finding {
-  /// Takes in entries that may have been taken back.
-  fileprivate mutating func add(_ uncertain: ClosedRange<LogIndex>?) {
-    guard let uncertain else { return }
-    self.uncertain = uncertain
-    detail += "; " + Self.warning(uncertain)
+  /// Records the range of possibly truncated entries and adds a warning to `detail`.
+  fileprivate mutating func add(_ range: ClosedRange<LogIndex>?) {
+    guard let range else { return }
+    self.uncertain = range
+    detail += "; " + Self.warning(range)
   }
 }
 

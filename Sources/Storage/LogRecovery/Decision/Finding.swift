@@ -1,29 +1,30 @@
-// Finding: one row of the table that fired, with its evidence and its place.
-
 public import LogFormat
 
-/// What was found in a place, and what is done about it.
+/// A condition found in a log directory, with its location and verdict.
 public struct Finding: Hashable, Sendable {
+  /// The classification, which determines how recovery handles the condition.
   public var verdict: Verdict
   package var evidence: Evidence
-  /// The file it was found in.
+  /// The name of the affected file, relative to the log directory.
   public var file: String
-  /// Byte offset in that file.
+  /// The byte offset in the file, if the finding has a specific position.
   public var offset: Int?
-  /// The first index that is concerned.
+  /// The index of the first affected entry, or `nil` if the finding is not about entries.
   public var firstIndex: LogIndex?
-  /// The last one; nil with a first index means that nobody can know.
+  /// The index of the last affected entry. If this is `nil` and `firstIndex` is set, the end of the
+  /// range is unknown.
   public var lastIndex: LogIndex?
-  /// Entries before those that can be read, and that may have been taken back by what is damaged.
+  /// Readable entries that may be stale because a damaged or discarded frame may have truncated
+  /// them.
   public var uncertain: ClosedRange<LogIndex>?
-  /// What exactly disagreed.
+  /// A human-readable description of the check that failed.
   public var detail: String
-  /// What the device or the file system did not deliver of it.
+  /// The read errors associated with the finding, if any.
   public var failure: ReadFailure?
 
-  /// That, as byte ranges of the file.
+  /// The byte ranges that could not be read because of I/O errors.
   public var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
-  /// How bad it is. What was not delivered is worse than what it looks like.
+  /// The verdict's severity, or `inputOutput` if the finding involves a read error.
   public var severity: Verdict.Severity { failure == nil ? verdict.severity : .inputOutput }
 
   package init(
@@ -51,7 +52,7 @@ public struct Finding: Hashable, Sendable {
       firstIndex: firstIndex, lastIndex: lastIndex, detail: detail, failure: failure)
   }
 
-  /// The concerned indices in words, or nil.
+  /// The affected range as text, such as `entries 5-9`, or `nil` if there is no such range.
   public var indices: String? {
     guard let firstIndex else { return nil }
     if let lastIndex, lastIndex < firstIndex { return nil }
@@ -60,14 +61,14 @@ public struct Finding: Hashable, Sendable {
 }
 
 extension Finding {
-  /// That in words.
-  static func warning(_ uncertain: ClosedRange<LogIndex>) -> String {
-    "\(RangeFormat.entries(uncertain)) may have been taken back by a frame that cannot be read"
+  /// Returns the warning for a range of possibly truncated entries.
+  static func warning(_ range: ClosedRange<LogIndex>) -> String {
+    "\(RangeFormat.entries(range)) may be stale (possibly truncated by a lost frame)"
   }
 }
 
 extension Finding: CustomStringConvertible {
-  /// One line: verdict, place, indices, detail, what was not delivered.
+  /// A one-line summary with the verdict, location, affected entries, detail and read errors.
   public var description: String {
     var line = "\(verdict.title) [\(verdict.rawValue)] \(file)"
     if let offset { line += " at byte \(offset)" }

@@ -1,91 +1,97 @@
-// Verdict: the rows of the decision table. Recovery.md shows it; comments elsewhere cite the letters.
-//
-// What must always hold: each row says what opening does, and how bad it is. A row that can mean
-// the loss of something acknowledged is never one that opening passes over in silence.
-
-/// A row of the table: what was found, and so what is done.
+/// A row of the recovery decision table, which classifies a finding and determines how recovery
+/// handles it.
+///
+/// The raw value is the row's letter in `Docs/Recovery.md` and in the output of `walinspect`.
+/// Recovery always reports a verdict that can mean the loss of acknowledged data.
 public enum Verdict: String, Hashable, Sendable, CaseIterable {
-  /// @A Zeros behind the last valid batch.
+  /// Verdict A: Nothing is wrong. For example, only zeros follow the last valid batch.
   case clean = "A"
-  /// @B A body cut by zeros in the last batch: the write did not finish.
+  /// Verdict B: An interrupted write left zero sectors in the body of the last batch.
   case tornBody = "B"
-  /// @C A frame that is zeros or behind the file's end, with bytes following it.
+  /// Verdict C: An interrupted write left a frame's first sector zero, with nonzero bytes after it.
   case tornFrame = "C"
-  /// @D As B or C, with later batches, none of which says that it was synced.
+  /// Verdict D: A torn write as in B or C is followed by valid frames, none of which proves that the write
+  /// was synced.
   case tornSeveral = "D"
-  /// @E An invalid batch that no torn write explains, and that nothing says was synced: it may have been
-  /// acknowledged, and what lies behind it.
+  /// Verdict E: A batch is invalid in a way that a torn write cannot explain, but nothing proves that it
+  /// was synced. This batch and any later batches may have been acknowledged.
   case ambiguousTail = "E"
-  /// @F An invalid batch that was durable once.
+  /// Verdict F: A batch that is known to have been durable is invalid.
   case corruptBatch = "F"
-  /// @G A valid frame in the wrong place.
+  /// Verdict G: A frame has a valid checksum but is out of sequence.
   case corruptOrder = "G"
-  /// @H Bytes behind the point at which the log was closed: nobody acknowledged them.
+  /// Verdict H: Data follows the position at which the log was cleanly closed. This data was never
+  /// acknowledged.
   case dataAfterClose = "H"
-  /// @I A footer that its segment contradicts.
+  /// Verdict I: A sealed segment's footer is invalid or does not match the file. The batches are intact.
   case badFooter = "I"
-  /// @J A header that the manifest can restore.
+  /// Verdict J: A segment header is corrupt or unreadable and can be restored from the manifest.
   case badHeader = "J"
-  /// @K One vote file is bad or older.
+  /// Verdict K: One of the two vote files is missing, corrupt, unreadable or outdated.
   case badVoteCopy = "K"
-  /// @L One manifest is bad or shorter.
+  /// Verdict L: One of the two manifest copies is missing, corrupt, unreadable or outdated.
   case badManifestCopy = "L"
-  /// @M A segment that ended and was not sealed yet.
+  /// Verdict M: A segment has ended but was not sealed yet.
   case unsealed = "M"
-  /// @N The last edit is in neither manifest, and nothing relies on it.
+  /// Verdict N: A manifest ends with an incomplete edit that no frame references.
   case tornEdit = "N"
-  /// @O An edit that something relies on is in neither manifest.
+  /// Verdict O: A frame references an edit that is in neither manifest copy, or the copies contradict each
+  /// other.
   case corruptManifest = "O"
-  /// @P There is a log here, and no manifest.
+  /// Verdict P: The directory contains a log but no usable manifest.
   case manifestLost = "P"
-  /// @Q Both vote files are bad.
+  /// Verdict Q: Neither vote file is usable, or the two files contradict each other.
   case voteLost = "Q"
-  /// @R A file that the manifest names is not there.
+  /// Verdict R: A segment listed in the manifest is missing or was overwritten by another segment.
   case lostFile = "R"
-  /// @S A segment that the manifest does not know continues the log.
+  /// Verdict S: A segment that the manifest does not list starts exactly where the log ends.
   case unknownContinues = "S"
-  /// @T A file that the manifest does not know, and that holds, or may hold, what nothing else does.
+  /// Verdict T: A file that the manifest does not list may contain data that exists nowhere else.
   case orphan = "T"
-  /// @U Work that did not get finished: a spare, a temporary file, a copy whose source holds it all.
+  /// Verdict U: A file is no longer needed, such as a preallocated segment, a temporary file or a redundant
+  /// copy.
   case leftover = "U"
-  /// @V No log was started here, or its start did not get finished.
+  /// Verdict V: The directory has no log, or the log's initialization was interrupted.
   case uninitialized = "V"
-  /// @W Written by a newer program.
+  /// Verdict W: A file requires a newer version of raftlog.
   case unsupported = "W"
-  /// @X Of another group.
+  /// Verdict X: A segment belongs to another cluster.
   case foreign = "X"
-  /// @Y Something that decides was not delivered by the device or the file system.
+  /// Verdict Y: An I/O error prevented reading data that recovery may need.
   case inputOutput = "Y"
-  /// @Z What was not delivered holds no entry, and decides nothing.
+  /// Verdict Z: An I/O error affects only bytes that the log does not need.
   case unusedSpace = "Z"
 
-  /// How bad a row is; each level includes what the lower ones allow.
+  /// The seriousness of a finding, in increasing order.
   public enum Severity: Int, Sendable, Comparable, CaseIterable {
-    /// Nothing to do.
+    /// No action is needed.
     case clean = 0
-    /// Opening mends it, or for a footer that it does not read in full a repair; nothing acknowledged
-    /// is touched.
+    /// Recovery fixes the problem without losing synced entries. Footer corruption that only a full
+    /// scan detects requires `walinspect repair`.
     case recoverable = 1
-    /// Something acknowledged is, or may be, unreadable.
+    /// Acknowledged data is or may be corrupt.
     case damaged = 2
-    /// A file is gone.
+    /// A required segment or the manifest is lost.
     case lost = 3
-    /// Hands off.
+    /// A file has an unsupported format or belongs to another cluster, so the directory must not be
+    /// modified.
     case refused = 4
-    /// The device or the file system does not deliver what it holds: no row of a lower level is
-    /// certain. A finding of any row is of this level if something of it was not delivered.
+    /// An I/O error occurred, so less severe findings may be inaccurate. Any finding with a read
+    /// error has this severity, regardless of its verdict.
     case inputOutput = 5
 
+    /// Returns whether `a` is less severe than `b`.
     public static func < (a: Severity, b: Severity) -> Bool { a.rawValue < b.rawValue }
   }
 
+  /// The severity of a finding with this verdict, unless the finding involves a read error.
   public var severity: Severity {
     switch self {
     case .clean, .uninitialized, .unusedSpace: .clean
     case .tornBody, .tornFrame, .tornSeveral, .dataAfterClose, .badFooter, .badHeader,
       .badVoteCopy, .badManifestCopy, .unsealed, .tornEdit, .orphan, .leftover:
       .recoverable
-    // A lost vote too: opening mends it, but a term that was acknowledged may be forgotten.
+    // A standalone log opens after `voteLost`, but an acknowledged term and vote may be lost.
     case .ambiguousTail, .corruptBatch, .corruptOrder, .corruptManifest, .unknownContinues,
       .voteLost:
       .damaged
@@ -95,7 +101,9 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     }
   }
 
-  /// True when a log on one machine does not open until somebody accepts the loss by name.
+  /// Whether a standalone log refuses to open until the problem is resolved.
+  ///
+  /// A cluster member also refuses to open after `voteLost`.
   public var refusesOpening: Bool {
     switch self {
     case .corruptBatch, .corruptOrder, .corruptManifest, .manifestLost, .lostFile,
@@ -105,19 +113,20 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     }
   }
 
-  /// The row's name in a word or two.
+  /// A short label for reports. Related verdicts may share a label.
   public var title: String {
     switch self {
     case .clean: "clean"
-    case .tornBody, .tornFrame, .tornSeveral: "torn"
-    case .ambiguousTail, .unknownContinues: "ambiguous"
+    case .tornBody, .tornFrame, .tornSeveral: "torn write"
+    case .ambiguousTail: "ambiguous tail"
+    case .unknownContinues: "unlisted segment"
     case .corruptBatch, .corruptOrder, .corruptManifest: "corrupt"
-    case .dataAfterClose, .badFooter, .badHeader, .badVoteCopy, .badManifestCopy: "healed"
-    case .unsealed: "seal adopted"
+    case .dataAfterClose, .badFooter, .badHeader, .badVoteCopy, .badManifestCopy: "recoverable"
+    case .unsealed: "unsealed"
     case .tornEdit: "torn edit"
     case .manifestLost: "manifest lost"
     case .voteLost: "vote lost"
-    case .lostFile: "lost"
+    case .lostFile: "segment lost"
     case .orphan: "orphan"
     case .leftover: "leftover"
     case .uninitialized: "no log"
@@ -127,39 +136,53 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     }
   }
 
-  /// What opening does about it.
+  /// A description for operators of how recovery handles this verdict, including any manual step.
   public var action: String {
     switch self {
-    case .clean: "nothing to do"
+    case .clean: "no action is needed"
     case .tornBody, .tornFrame, .tornSeveral:
-      "cut before it: it was never synced"
+      "recovery discards the incomplete write and everything after it; there is no record that "
+        + "this data was synced"
     case .ambiguousTail:
-      "cut before it, after saving its bytes in quarantine/: it may have been acknowledged"
+      "recovery copies the data from this offset onward to quarantine/ and removes it from the "
+        + "log; the removed entries may have been acknowledged"
     case .corruptBatch, .corruptOrder:
-      "never cut: the log does not open until the range is repaired or its loss is accepted"
-    case .dataAfterClose: "cut before it: the log was closed there"
+      "the log refuses to open until the segment is restored or the loss is accepted with "
+        + "`walinspect repair`"
+    case .dataAfterClose:
+      "recovery discards the data from this offset onward; the log was closed cleanly before "
+        + "this offset, so the data was never acknowledged"
     case .badFooter:
-      "the footer is rebuilt from the batches, by opening if it reads what is wrong; where only a "
-        + "look at every byte shows it, `walinspect repair` does, and no entry is concerned"
-    case .badHeader: "the header is restored from the manifest"
-    case .badVoteCopy: "the bad or older copy is rewritten from the other"
-    case .badManifestCopy: "the bad or shorter copy is rewritten from the other"
-    case .unsealed: "the footer is written and the file sealed"
-    case .tornEdit: "the edit is dropped: nothing relied on it"
+      "no entries are affected; recovery rebuilds the footer if it detects the problem; if the "
+        + "finding remains after the log is opened, run `walinspect repair`"
+    case .badHeader: "recovery restores the header from the manifest"
+    case .badVoteCopy: "recovery rewrites both vote files from the newest valid copy"
+    case .badManifestCopy: "recovery rewrites both manifests from the newest valid copy"
+    case .unsealed: "recovery writes the footer and seals the segment"
+    case .tornEdit: "recovery discards the incomplete manifest edit, which no frame references"
     case .corruptManifest, .manifestLost:
-      "the log does not open: the manifest can be rebuilt from the segments"
-    case .voteLost: "the term goes up by one: the last term and vote may be forgotten"
-    case .lostFile: "the log does not open until the file is back or its loss is accepted"
+      "the log refuses to open; `walinspect repair` can rebuild the manifest from the segments"
+    case .voteLost:
+      "the last saved term and vote may be lost; a standalone log opens with no vote, one term "
+        + "above the highest known term; a cluster member refuses to open"
+    case .lostFile:
+      "the log refuses to open until the file is restored or the loss is accepted with "
+        + "`walinspect repair`"
     case .unknownContinues:
-      "the log does not open: the manifest may have lost the edit that names this file"
-    case .orphan: "moved to quarantine/, never replayed"
-    case .leftover: "removed: nothing refers to it"
-    case .uninitialized: "a log is started here"
-    case .unsupported: "refused, nothing is touched: use the program that wrote it"
-    case .foreign: "refused, nothing is touched: this file belongs to another group"
+      "the log refuses to open because the manifest may have lost the edit that added this "
+        + "segment; `walinspect repair` can add the segment to the log"
+    case .orphan: "recovery moves the file to quarantine/ and does not replay its entries"
+    case .leftover: "the log does not need this file; recovery deletes it if it exists"
+    case .uninitialized: "opening the directory for writing creates a new log"
+    case .unsupported:
+      "the log refuses to open and is not modified; use the raftlog version that wrote this file"
+    case .foreign:
+      "the log refuses to open and is not modified; this file belongs to another cluster"
     case .inputOutput:
-      "refused, nothing is touched: it may be what the log needs, and be readable the next time"
-    case .unusedSpace: "nothing to do: no entry is there; copy the log to a device that is sound"
+      "the log refuses to open and is not modified, because it may need the unreadable data; "
+        + "resolve the I/O error and retry"
+    case .unusedSpace:
+      "no entries are affected, but the device may be failing; copy the log to a healthy device"
     }
   }
 }

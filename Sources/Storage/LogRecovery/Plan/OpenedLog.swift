@@ -1,16 +1,14 @@
-// OpenedLog: what an engine starts from, and the sizes that opening depends on. Values.
-
 package import LogFormat
 
-/// The segment that is being written.
+/// The state of the segment that receives appends.
 package struct ActiveSegment: Sendable {
   package var record: SegmentRecord
-  /// The end of the last frame; `index` and `term` are the log's last.
+  /// The end of the last frame, including the log's last index and term.
   package var end: SegmentEnd
-  /// Every frame up to here is durable.
+  /// The ordinal through which all frames are durable.
   package var durableOrdinal: UInt32
   package var batches: [BatchLocation]
-  /// CRC32C of the file up to `end`.
+  /// The CRC32C of the file up to `end`.
   package var digest: UInt32
 
   package init(
@@ -25,15 +23,15 @@ package struct ActiveSegment: Sendable {
   }
 }
 
-/// Where the manifest's next edit goes.
+/// The position at which the next manifest edit is appended.
 package struct ManifestPosition: Hashable, Sendable {
   /// The number of the last edit.
   package var number: UInt64
-  /// Its checksum.
+  /// The checksum of the last edit.
   package var checksum: UInt32
-  /// The byte behind it.
+  /// The byte offset just past the last edit.
   package var end: Int
-  /// Bytes of the file, zeros included.
+  /// The file size, including the zero-filled space for future edits.
   package var fileBytes: Int
 
   package init(number: UInt64, checksum: UInt32, end: Int, fileBytes: Int) {
@@ -44,41 +42,46 @@ package struct ManifestPosition: Hashable, Sendable {
   }
 }
 
-/// A log that is ready to be appended to, once the plan's steps are done.
+/// The state of a log after its recovery plan has run. The log engine starts from this state.
 package struct OpenedLog: Sendable {
   package var manifest: ManifestState
   package var manifestPosition: ManifestPosition
   package var hardState: HardState
-  /// Set if the directory may have lost something that it acknowledged.
+  /// Set if this node may have lost acknowledged entries.
   package var mark: LossRecord?
   package var voteGeneration: UInt64
   package var active: ActiveSegment
-  /// No file of the log was ever numbered higher.
+  /// The highest segment sequence number in use.
   package var lastSequence: UInt64
   package var boot: Boot
-  /// Bytes that the file has that keeps space in reserve; nil if it is not there.
+  /// The size of the reserve file, or `nil` if it does not exist.
   package var reserveBytes: Int?
-  /// Dropped files that the plan removes.
+  /// The dropped segments whose files the plan deletes.
   package var removed: [SegmentName] = []
-  /// True for the directory of a node of a group.
   package var isClusterMember = false
 }
 
-/// Sizes that opening depends on, in bytes.
+/// Options for recovering or creating a log.
 package struct RecoveryOptions: Sendable {
-  /// The group that the log must belong to; nil takes whichever it is, or a random new one.
+  /// The required group ID. If `nil`, an existing log may have any ID and a new log gets a random
+  /// ID.
   package var group: UID?
-  /// The name that a directory gets which becomes a log; nil for a random one.
+  /// The incarnation for a new log, or `nil` to choose it at random.
   package var incarnation: UID?
-  /// True for the log of a member of a group: what it may have forgotten is noted with its vote before
-  /// anything is cut, and one that has lost its vote is not opened.
+  /// Whether the log belongs to a cluster member.
+  ///
+  /// A member writes a loss record before discarding entries that it may have acknowledged, and
+  /// refuses to open if its vote is lost.
   package var isMember = false
-  /// Zeros of the segment that opening starts, and at least the room behind what it copies.
+  /// The minimum size of a segment that recovery creates. At least a quarter of this size is left
+  /// free after any copied batches.
   package var segmentBytes: Int
-  /// A segment that has at most this much to keep is copied whole, so that a crash loop leaves one
-  /// small segment and not one a crash.
+  /// The largest durable prefix that recovery copies along with the tail of the active segment.
+  ///
+  /// Copying the prefix lets the old segment be dropped, so a crash loop does not add one small
+  /// segment per crash.
   package var copyWholeBytesMax: Int
-  /// Room for edits behind a rewritten manifest.
+  /// The space reserved for future edits in a rewritten manifest.
   package var manifestRoom: Int
 
   package init(

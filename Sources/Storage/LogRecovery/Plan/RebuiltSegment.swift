@@ -1,38 +1,38 @@
-// RebuiltSegment: a segment that is made of what is known, and not by appending to it.
-//
-// What must always hold: its file is whole and durable before it has its name. A crash leaves no half of a segment,
-// which without a manifest would have to be taken for damage.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 
-/// What the log will say of a segment, and what makes its file.
+/// A segment assembled in memory, with its manifest record and the steps that create its file.
+///
+/// The file is complete and durable before it gets its final name. A crash therefore never leaves a
+/// partial segment, which would look corrupt if the manifest were lost.
 package struct RebuiltSegment: Sendable {
   package let record: SegmentRecord
   private let header: SegmentHeader
   private let pieces: [(offset: Int, bytes: Bytes)]
 
-  /// - Parameter pieces: what lies behind the header.
+  /// Creates a segment from its header and the `chunks` of data that follow the header.
   init(
-    _ record: SegmentRecord, _ header: SegmentHeader, _ pieces: [(offset: Int, bytes: Bytes)]
+    _ record: SegmentRecord, _ header: SegmentHeader, _ chunks: [(offset: Int, bytes: Bytes)]
   ) {
     self.record = record
     self.header = header
-    self.pieces = pieces
+    self.pieces = chunks
   }
 
-  /// The name of the file until it is part of the log.
+  /// The name of the file until `renameSteps` have run.
   package var temporaryName: String { DirectoryEvidence.Names.unfinished(record.fileName) }
 
+  /// The steps that write and sync the file under its temporary name.
   package var writing: [DiskStep] {
-    // One that is sealed has no room behind what is written.
+    // A sealed segment needs no space for appends.
     [.create(temporaryName, zeros: record.seal == nil ? record.capacity : 0)]
       + [.write(temporaryName, header.encoded(), at: 0)]
       + pieces.map { .write(temporaryName, $0.bytes, at: $0.offset) }
       + [.sync(temporaryName), .close(temporaryName)]
   }
 
+  /// The steps that durably give the file its final name.
   package var naming: [DiskStep] {
     [.rename(temporaryName, to: record.fileName), .syncDirectory(nil)]
   }

@@ -1,26 +1,28 @@
-// RecoveryPlan: what has to happen on the disk before a log may answer, and what it is then.
-//
-// What must always hold: a crash between any two steps leaves a directory from which the same log is
-// recovered again; no byte is discarded before it is either known never to have been acknowledged
-// or saved aside; nothing that only the page cache may hold is trusted.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 
-/// Steps to carry out in order, and the log that stands when they are done.
+/// The disk steps that must run, in order, before a log accepts requests.
+///
+/// Invariants:
+/// - After a crash between any two steps, the next recovery produces the same log.
+/// - Data is discarded only if it was never acknowledged as durable or has been copied to
+///   `quarantine/`.
+/// - Data that may exist only in the page cache is rewritten before the log depends on it.
 package struct RecoveryPlan: Sendable {
   package let steps: [DiskStep]
+  /// The state of the log after all steps have run.
   package let opened: OpenedLog
-  /// Why the steps are what they are.
+  /// The findings that the plan addresses.
   package let findings: [Finding]
 }
 
 extension RecoveryPlan {
-  /// Plans the opening of a directory.
+  /// Plans the recovery of an existing log or the creation of a new log.
   ///
-  /// - Throws: `RecoveryError` if the table refuses, if there is no log to open and the directory
-  ///   is somebody else's, or if a batch that must be copied cannot be read.
+  /// - Throws: `RecoveryError` if a finding prevents opening, the log's state is inconsistent, the
+  ///   directory contains unrecognized files and no log, or a batch that must be copied cannot be
+  ///   read.
   package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory, options: RecoveryOptions,
     using generator: inout some RandomNumberGenerator
@@ -38,16 +40,18 @@ extension RecoveryPlan {
     if let group = options.group, group != manifest.state.group {
       throw RecoveryError(
         .foreign,
-        "\(diagnosis.evidence.path) belongs to group \(manifest.state.group), not \(group)")
+        "\(diagnosis.evidence.path) belongs to another cluster "
+          + "(group ID \(manifest.state.group), expected \(group))")
     }
     if options.isMember || diagnosis.evidence.isClusterMember,
       diagnosis.findings.contains(where: { $0.verdict == .voteLost })
     {
       throw RecoveryError(
         .damaged,
-        "\(diagnosis.evidence.path) was not touched: both copies of its vote are lost, and nobody can say "
-          + "for whom it voted; a member that votes twice loses entries. Replace this member; where it is the only "
-          + "one of its group, `raftlog recover-quorum` has another group go on with all that is here",
+        "\(diagnosis.evidence.path) was not modified: its vote is lost because the two vote files "
+          + "are unusable or contradict each other; opening it could let this member vote twice "
+          + "in a term and lose committed entries; replace this member or, if it is the cluster's "
+          + "only member, run `raftlog recover-quorum` to create a new cluster from its data",
         findings: diagnosis.findings)
     }
     var planner = RecoveryPlanner(diagnosis, manifest, directory, options)
@@ -57,17 +61,18 @@ extension RecoveryPlan {
       steps: planner.steps, opened: planner.opened!, findings: diagnosis.findings)
   }
 
-  /// The first start: votes and first segment are durable before the manifest makes it a log.
+  /// Plans the creation of a new log. The first manifest rename is the commit point, so the vote
+  /// files and the first segment are made durable before it.
   private static func genesis(
     _ diagnosis: Diagnosis, options: RecoveryOptions,
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> RecoveryPlan {
     let evidence = diagnosis.evidence
-    if let stranger = evidence.strangers.first {
+    if let file = evidence.strangers.first {
       throw RecoveryError(
         .notALogDirectory,
-        "\(evidence.path) holds no log, but other files (\(stranger.name)): choose another "
-          + "directory, or move them away")
+        "\(evidence.path) contains no log but is not empty (found \(file.name)); choose "
+          + "another directory or move the existing files")
     }
     let group = options.group ?? UID(using: &generator)
     var state = ManifestState(
@@ -107,8 +112,10 @@ extension RecoveryPlan {
       findings: diagnosis.findings)
   }
 
-  /// What must be left of the numbers when a log is opened. No log counts so far; a directory may
-  /// claim to have, and then counting on would end in numbers that no program reads.
+  /// The number of values that each counter must have left when a log opens.
+  ///
+  /// A real log never approaches the limits. A corrupt directory might, and incrementing its
+  /// counters would then produce values that cannot be decoded.
   static let headroom: UInt64 = 1 << 32
 
   private static func requireSound(
@@ -119,14 +126,14 @@ extension RecoveryPlan {
     try requireHeadroom(
       state, sequence: opened.lastSequence, edit: opened.manifestPosition.number,
       term: opened.hardState.term, path: path)
-    // What the active segment says is in no manifest yet, so reading that back does not cover it.
+    // The manifest does not record the active segment's end, so check that separately.
     let end = opened.active.end
     try requireHeadroom(last: max(end.index, state.previousIndex), of: end.term, path: path)
     try requireTerms(state, end, path: path)
   }
 
-  /// Refuses a log whose manifest, entries and last segment differ on a term: what is appended next
-  /// would be of a term that no reader lets follow.
+  /// Throws if the manifest, the entries and the last segment disagree about a term. Readers would
+  /// reject entries appended to such a log.
   private static func requireTerms(
     _ state: ManifestState, _ end: SegmentEnd, path: String
   ) throws(RecoveryError) {
@@ -135,21 +142,21 @@ extension RecoveryPlan {
     guard end.term <= lastTerm else {
       throw RecoveryError(
         .damaged,
-        "\(path) was not touched: its last segment says that it follows term \(end.term), and the log's "
-          + "last entry is of term \(lastTerm)")
+        "\(path) was not modified: the last segment records previous term \(end.term), but the "
+          + "log's last entry has term \(lastTerm)")
     }
-    // The last entry that was compacted may still lie in the first segment.
+    // The last compacted entry may still be stored in the first segment.
     let previous =
       end.index < state.previousIndex
       ? nil : runs.last { $0.firstIndex <= state.previousIndex }
     guard let previous, previous.term != state.previousTerm else { return }
     throw RecoveryError(
       .damaged,
-      "\(path) was not touched: the manifest says term \(state.previousTerm) before entry "
-        + "\(state.firstIndex), and the entry there is of term \(previous.term)")
+      "\(path) was not modified: the manifest records term \(state.previousTerm) for entry "
+        + "\(state.previousIndex), but that entry has term \(previous.term)")
   }
 
-  /// Refuses numbers of files, edits, boots or terms that leave no room to go on.
+  /// Throws if the segment sequence, edit number, boot counter or term is too close to its limit.
   static func requireHeadroom(
     _ state: ManifestState, sequence: UInt64, edit: UInt64, term: Term, path: String
   ) throws(RecoveryError) {
@@ -159,25 +166,25 @@ extension RecoveryPlan {
     else {
       throw RecoveryError(
         .damaged,
-        "\(path) was not touched: its segments, edits, boots or terms are numbered up to "
-          + "\(sequence), \(edit), \(boot) and \(term), which leaves no room to go on")
+        "\(path) was not modified: a counter is too close to its limit (segment sequence "
+          + "\(sequence), manifest edit \(edit), boot \(boot), term \(term))")
     }
   }
 
-  /// Refuses a last entry behind which there is no room to go on.
+  /// Throws if the last entry's index or term is too close to its limit.
   static func requireHeadroom(
     last index: LogIndex, of term: Term, path: String
   ) throws(RecoveryError) {
     guard index <= Layout.indexMax - headroom, term <= Layout.indexMax else {
       throw RecoveryError(
         .damaged,
-        "\(path) was not touched: its last entry is \(index), of term \(term), which leaves no room "
-          + "to go on")
+        "\(path) was not modified: the last entry's index or term is too close to its limit "
+          + "(index \(index), term \(term))")
     }
   }
 
-  /// Refuses a state that could not be read back: a directory may hold numbers that leave no room
-  /// for the next one.
+  /// Throws unless `state` can be encoded and decoded unchanged. A state derived from a corrupt
+  /// directory may contain out-of-range values.
   static func requireReadable(
     _ state: ManifestState, number: UInt64, path: String
   ) throws(RecoveryError) {
@@ -186,12 +193,12 @@ extension RecoveryPlan {
       let image = ManifestImage(state: state, number: number, room: 0)
       let read = try ManifestCopy.scan(image.bytes)
       guard read.state == state, read.isClean else {
-        throw FormatError(.inconsistent, "it reads back as another")
+        throw FormatError(.inconsistent, "decoding it yields a different state")
       }
     } catch {
       throw RecoveryError(
         .damaged,
-        "\(path) was not touched: the manifest that it needs cannot be written: \(error.message)")
+        "\(path) was not modified: the new manifest would be invalid: \(error.message)")
     }
   }
 
@@ -199,7 +206,7 @@ extension RecoveryPlan {
     [.create(name, zeros: 0), .write(name, bytes, at: 0), .sync(name)]
   }
 
-  /// A manifest of the whole state, and where the next edit goes.
+  /// Encodes `state` as a new manifest file and returns it with the position for the next edit.
   package static func manifestImage(
     _ state: ManifestState, number: UInt64, _ options: RecoveryOptions
   ) -> (image: ManifestImage, position: ManifestPosition) {
@@ -211,8 +218,10 @@ extension RecoveryPlan {
     )
   }
 
-  /// Replaces both votes, the newest one last. None is written over: a process that was killed while it
-  /// wrote one may have left it in the page cache alone, and then the other is all that the disk has.
+  /// Returns the steps that replace both vote files by rename, the newest file last.
+  ///
+  /// Overwriting in place would be unsafe. A killed process may have left one copy only in the page
+  /// cache, making the other the only durable copy.
   static func replaceVotes(_ copies: [VoteCopy], by vote: VoteFile) -> [DiskStep] {
     let names = zip(VoteFile.names, copies).sorted { a, b in
       (a.1.file?.generation ?? 0, a.1.file == nil ? 0 : 1)
@@ -224,7 +233,8 @@ extension RecoveryPlan {
     }
   }
 
-  /// Replaces one copy after the other; at any moment one of them is whole and durable.
+  /// Returns the steps that replace the manifests one at a time, so that one copy is always intact
+  /// and durable.
   package static func replaceManifests(_ image: ManifestImage) -> [DiskStep] {
     let temporary = ManifestHeader.temporaryName
     return ManifestHeader.names.flatMap { name in
@@ -234,27 +244,29 @@ extension RecoveryPlan {
 }
 
 extension StorageDirectory {
-  /// A name in quarantine/ that no file has: what was saved there is never written over.
+  /// Returns an unused path for `name` in `quarantine/`, adding a numeric suffix if necessary.
   package func quarantineName(_ name: String) throws(RecoveryError) -> String {
-    let wanted = "\(DirectoryEvidence.Names.quarantine)/\(name)"
-    var free = wanted
-    for copy in 2... {
+    let base = "\(DirectoryEvidence.Names.quarantine)/\(name)"
+    var candidate = base
+    for suffix in 2... {
       do throws(StorageError) {
-        _ = try open(free, .read)
+        _ = try open(candidate, .read)
       } catch {
-        if error.isNotFound { return free }
-        // A directory or a link has that name: it is taken all the same.
+        if error.isNotFound { return candidate }
+        // A directory or symbolic link also occupies the name.
         guard error.isNoRegularFile else { throw RecoveryError(error) }
       }
-      free = "\(wanted).\(copy)"
+      candidate = "\(base).\(suffix)"
     }
-    preconditionFailure("counting never ends")
+    preconditionFailure("unreachable: the loop returns at the first unused name")
   }
 }
 
 extension DirectoryEvidence {
-  /// Moves into quarantine/ what has the name of a manifest or a vote and is no regular file: nothing
-  /// can be written there, and no rename replaces a directory. The other copy stands in for it.
+  /// Returns the steps that quarantine any manifest or vote path that is not a regular file.
+  ///
+  /// Such a path cannot be written, and renaming a file cannot replace a directory. The other copy
+  /// provides the contents.
   func clearingCopies(in directory: any StorageDirectory) throws(RecoveryError) -> [DiskStep] {
     let copies =
       Array(zip(ManifestHeader.names, manifests.map(\.failure)))
@@ -269,11 +281,12 @@ extension DirectoryEvidence {
       + [.syncDirectory(quarantine), .syncDirectory(nil)]
   }
 
-  /// Refuses to change what a newer program allows to be read only.
+  /// Throws if any file uses a newer feature that this version can read but not write.
   func requireWritable() throws(RecoveryError) {
     guard let name = readOnlyFiles.first else { return }
     throw RecoveryError(
       .unsupported,
-      "\(path)/\(name) was written by a newer program: this one may read it, but not write it")
+      "\(path)/\(name) was written by a newer version of raftlog and is read-only for this "
+        + "version; upgrade to write to this log")
   }
 }

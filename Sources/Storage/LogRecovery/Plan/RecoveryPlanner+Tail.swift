@@ -1,45 +1,44 @@
-// RecoveryPlanner, the tail: what nothing vouches for is written again before it is relied on.
-//
-// What must always hold: the segment that the log leaves keeps its bytes, as evidence.
-
 import LogBuffers
 import LogFormat
 import LogIO
 
+// Recovery of the active segment. Frames above the durable watermark may exist only in the page
+// cache, so they are rewritten before the log depends on them.
 extension RecoveryPlanner {
-  /// Goes on in the active segment if all of it is known durable, else starts a new one with a copy
-  /// of what is not.
+  /// Reuses the active segment if it is intact and all its entries are known to be durable.
+  /// Otherwise, copies its tail to a new segment.
   mutating func settleTail(
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> ActiveSegment {
     guard let segment = evidence.segments.last, let scan = segment.scan else {
-      throw RecoveryError(.damaged, "\(evidence.path): the manifest names no active segment")
+      throw RecoveryError(.damaged, "\(evidence.path): the manifest lists no active segment")
     }
     let record = state.segments.last!
-    let mark = max(record.durableThrough, scan.durableOrdinal)
-    // A log that ends before it begins goes on in a segment that begins where it does; and one of
-    // which something was not delivered in another file: the digest of this one is not known, and its
-    // space is not to be relied on.
-    let isUntouched =
+    let watermark = max(record.durableThrough, scan.durableOrdinal)
+    // The segment cannot be reused if it ends before the compaction point. A read error also rules
+    // out reuse, because the digest is unknown and the file's sectors are unreliable.
+    let isReusable =
       scan.breaks.allSatisfy { $0.shape == .zeros } && scan.end.index >= state.previousIndex
       && scan.failure == nil
-    if isUntouched, mark >= scan.end.ordinal, scan.fileBytes == record.capacity {
+    if isReusable, watermark >= scan.end.ordinal, scan.fileBytes == record.capacity {
       var end = scan.end
       end.termRuns = scan.termRuns
       return ActiveSegment(
         record: record, end: end, durableOrdinal: scan.end.ordinal, batches: scan.batches,
         digest: scan.digest)
     }
-    if isUntouched, scan.fileBytes == record.capacity, scan.holdsOnlyMarkers(after: mark),
-      let active = try goOnBehindMarkers(scan, record, mark: mark)
+    if isReusable, scan.fileBytes == record.capacity, scan.holdsOnlyMarkers(after: watermark),
+      let active = try goOnBehindMarkers(scan, record, mark: watermark)
     {
       return active
     }
-    return try copyForward(scan, record, mark: min(mark, scan.end.ordinal), using: &generator)
+    return try copyForward(scan, record, mark: min(watermark, scan.end.ordinal), using: &generator)
   }
 
-  /// Writes the markers behind `mark` once more, so that they are on the disk and not only in the
-  /// page cache, and goes on behind them. They carry nothing that a torn write could take away.
+  /// Rewrites the sync markers above `watermark` in place to make them durable. Markers contain no
+  /// entries, so a torn rewrite loses nothing.
+  ///
+  /// Returns `nil` if the markers cannot be read.
   private mutating func goOnBehindMarkers(
     _ scan: SegmentScan, _ record: SegmentRecord, mark: UInt32
   ) throws(RecoveryError) -> ActiveSegment? {
@@ -48,7 +47,7 @@ extension RecoveryPlanner {
     do {
       bytes = try directory.open(record.fileName, .read).read(scan.end.offset - start, at: start)
     } catch {
-      // Their padding does not come: the log goes on in another place.
+      // The markers' padding is unreadable. Fall back to a new segment.
       if error.isReadFailure { return nil }
       throw RecoveryError(error)
     }
@@ -61,14 +60,17 @@ extension RecoveryPlanner {
       digest: scan.digest)
   }
 
+  /// Copies the valid batches above `watermark` to a new active segment, along with the durable
+  /// prefix if that is small. The old file is left unchanged for later inspection.
   private mutating func copyForward(
     _ scan: SegmentScan, _ record: SegmentRecord, mark: UInt32,
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> ActiveSegment {
-    let kept = scan.end(at: mark).offset - Layout.segmentHeader
-    let keep = kept <= options.copyWholeBytesMax ? 0 : mark
-    let end = scan.end(at: keep)
-    // What was compacted may have been cut with the tail: the log then begins anew where it did.
+    let durableBytes = scan.end(at: mark).offset - Layout.segmentHeader
+    let lastKeptOrdinal = durableBytes <= options.copyWholeBytesMax ? 0 : mark
+    let end = scan.end(at: lastKeptOrdinal)
+    // If the surviving entries end before the compaction point, start an empty segment at the log's
+    // first index.
     let isCompactedAway = scan.end.index < state.firstIndex - 1
     lastSequence += 1
     let header = SegmentHeader(
@@ -77,12 +79,12 @@ extension RecoveryPlanner {
       firstIndex: isCompactedAway ? state.firstIndex : end.index + 1,
       previousTerm: isCompactedAway ? state.previousTerm : end.term)
     let copy = try copied(
-      scan, record, after: isCompactedAway ? scan.end.ordinal : keep, to: header)
-    let room = max(options.segmentBytes, Layout.pages(copy.end.offset + options.segmentBytes / 4))
-    let next = SegmentRecord(header: header, capacity: room, durableThrough: copy.end.ordinal)
-    steps.append(.create(next.fileName, zeros: room))
+      scan, record, after: isCompactedAway ? scan.end.ordinal : lastKeptOrdinal, to: header)
+    let capacity = max(options.segmentBytes, Layout.pages(copy.end.offset + options.segmentBytes / 4))
+    let next = SegmentRecord(header: header, capacity: capacity, durableThrough: copy.end.ordinal)
+    steps.append(.create(next.fileName, zeros: capacity))
     steps.append(.write(next.fileName, header.encoded(), at: 0))
-    for piece in copy.pieces { steps.append(.write(next.fileName, piece.bytes, at: piece.offset)) }
+    for chunk in copy.pieces { steps.append(.write(next.fileName, chunk.bytes, at: chunk.offset)) }
     steps += [.sync(next.fileName), .syncDirectory(nil)]
     if isCompactedAway {
       for segment in state.segments { require(.dropped(segment.uid)) }
@@ -95,7 +97,7 @@ extension RecoveryPlanner {
       digest: copy.digest)
   }
 
-  /// The batches behind the frame `ordinal`, framed for the segment with `header`.
+  /// Copies the batches after frame `ordinal` into new frames for the segment with `header`.
   private func copied(
     _ scan: SegmentScan, _ record: SegmentRecord, after ordinal: UInt32, to header: SegmentHeader
   ) throws(RecoveryError) -> SegmentCopy {
@@ -110,11 +112,11 @@ extension RecoveryPlanner {
       do throws(FormatError) {
         try copy.append(location, from: file, seed: scan.header.seed)
       } catch {
-        // It was valid when it was scanned: the device changed its mind.
+        // The batch was valid during the scan, so the device returned inconsistent data.
         throw RecoveryError(
           .storage,
           "\(evidence.path)/\(record.fileName) at byte \(location.offset): \(error.message); the "
-            + "same bytes were valid a moment ago, so the device cannot be relied on")
+            + "same bytes were valid when first read, so the device may be failing")
       }
     }
     copy.finish()

@@ -1,12 +1,11 @@
-// RecoveryPlanner: the plan of an opening in the making.
-//
-// What must always hold: what the manifest said stays true until it is replaced, and what replaces it
-// names nothing that is not durable by then.
-
 import LogBuffers
 import LogFormat
 import LogIO
 
+/// Builds the `RecoveryPlan` for an existing log.
+///
+/// The steps are ordered so that the old manifest stays valid until it is replaced, and the new
+/// manifest refers only to durable data.
 struct RecoveryPlanner {
   var steps: [DiskStep] = []
   var opened: OpenedLog?
@@ -29,12 +28,13 @@ struct RecoveryPlanner {
     evidence = diagnosis.evidence
     state = manifest.state
     number = manifest.number
-    // Numbers of files in quarantine/ may come again. They only order files that lie side by side; a
-    // segment is told by its UID, and `quarantineName` keeps the files themselves apart.
-    let unknown = evidence.unknown.compactMap { SegmentName($0.file.name)?.sequence }
+    // Reusing the sequence number of a quarantined file is harmless. Sequence numbers only order
+    // the files in the log directory, UIDs identify segments, and `quarantineName` avoids name
+    // collisions.
+    let unlisted = evidence.unknown.compactMap { SegmentName($0.file.name)?.sequence }
     let dropped = manifest.state.dropped.map(\.sequence)
     lastSequence =
-      (manifest.state.segments.map(\.sequence) + unknown + dropped).max() ?? 0
+      (manifest.state.segments.map(\.sequence) + unlisted + dropped).max() ?? 0
   }
 
   mutating func plan(using generator: inout some RandomNumberGenerator) throws(RecoveryError) {
@@ -47,12 +47,12 @@ struct RecoveryPlanner {
     let active = try settleTail(using: &generator)
     dropSuperseded()
     require(.opened(boot))
-    // A cut is done with the manifest that says so: by then the mark is durable.
+    // The new manifest commits the removal of the tail, so any loss record must be durable first.
     let votes = rewriteVotes(active, wasClosed: wasClosed)
-    // A new number, even if the last edit is in neither copy: what follows must not look like it.
+    // Use a new edit number to distinguish the new manifest from the manifest it replaces.
     var position = rewriteManifests(number: number + 1)
-    // Only now is it certain that the segments have ended: the edit may have been in the page cache
-    // alone, and a footer behind frames that nobody ended looks like rot.
+    // Seal only after the manifest is durable. The edit that ended a segment may have been only in
+    // the page cache, and a footer in a segment that has not ended looks like corruption.
     if seal() { position = rewriteManifests(number: number + 2) }
     try tidyUp()
     opened = OpenedLog(
@@ -64,17 +64,20 @@ struct RecoveryPlanner {
       }?.size, removed: removable, isClusterMember: isMember)
   }
 
-  /// Changes the state; a change that the evidence led to always fits.
+  /// Applies a change to the planned manifest state. An invalid change is a bug in the planner and
+  /// traps.
   mutating func require(_ change: ManifestChange) {
     do {
       try state.apply(change)
     } catch {
-      preconditionFailure("recovery planned an edit that its manifest refuses: \(error)")
+      preconditionFailure("recovery planned an invalid manifest change: \(error)")
     }
   }
 
-  /// Removes what an opening left behind that was cut short, for want of space maybe, before anything
-  /// is made. Files that the manifest dropped wait until it is certain to be on the disk.
+  /// Deletes leftover files before any new file is created, because an earlier recovery may have
+  /// run out of disk space.
+  ///
+  /// Dropped segments are deleted later, once the manifest that drops them is known to be durable.
   private mutating func makeRoom() {
     let dropped = Set(state.dropped.map(\.description))
     for file in evidence.unknown where !dropped.contains(file.file.name) {
@@ -83,7 +86,8 @@ struct RecoveryPlanner {
     }
   }
 
-  /// Saves what is about to be cut and may have been acknowledged.
+  /// Copies a tail that may have been acknowledged (verdict E) to `quarantine/` before it is
+  /// discarded.
   private mutating func saveAside(_ boot: Boot) throws(RecoveryError) {
     let quarantine = DirectoryEvidence.Names.quarantine
     let ambiguous = diagnosis.findings.filter { $0.verdict == .ambiguousTail }
@@ -106,17 +110,18 @@ struct RecoveryPlanner {
   private mutating func restoreHeaders() {
     for segment in evidence.segments where segment.header == .damaged {
       let name = segment.record.fileName
-      let known = segment.record.header(group: state.group)
-      let header = known.encoded()
-      // A later minor version said more in it than the manifest knows: no header is better than one
-      // that looks like another segment's.
+      let expected = segment.record.header(group: state.group)
+      let header = expected.encoded()
+      // A newer minor version may have written header fields that the manifest does not store. Keep
+      // the corrupt header in that case, because a header with a different checksum would appear to
+      // belong to another segment.
       let written = try? SegmentHeader(decoding: header.span)
-      guard written?.checksum == known.checksum else { continue }
+      guard written?.checksum == expected.checksum else { continue }
       steps += [.write(name, header, at: 0), .sync(name), .close(name)]
     }
   }
 
-  /// Restores footers, and seals what ended without a seal; true if there was anything.
+  /// Rebuilds bad footers and seals ended segments. Returns whether any footer will be written.
   private mutating func seal() -> Bool {
     var sealed = false
     let kept = Set(state.segments.map(\.uid))
@@ -124,7 +129,7 @@ struct RecoveryPlanner {
       let record = segment.record
       let name = record.fileName
       let header = record.header(group: state.group)
-      // A seal is the digest of every byte: of one that was not delivered there is none.
+      // The seal's digest covers every byte, so a segment with a read error cannot be sealed.
       guard let end = record.end, !record.isCut, let scan = segment.scan, segment.footer == nil,
         scan.end.ordinal >= end.ordinal, scan.failure == nil
       else { continue }
@@ -140,8 +145,8 @@ struct RecoveryPlanner {
     return sealed
   }
 
-  /// Lets go of segments that a copy replaced, all but the last one: that is kept as evidence until
-  /// the copy has been vouched for.
+  /// Drops segments that were entirely replaced by a copy. The most recent such segment is kept for
+  /// later inspection.
   private mutating func dropSuperseded() {
     let empty = state.segments.dropLast().filter { $0.end?.index == $0.previousIndex }
     for record in empty.dropLast() { require(.dropped(record.uid)) }
@@ -159,52 +164,53 @@ struct RecoveryPlanner {
       return file
     }
     var hardState = HardState(term: active.end.term + 1)
-    var mark: LossRecord?
+    var lossRecord: LossRecord?
     if verdict != .voteLost, let newest = files.max(by: { $0.generation < $1.generation }) {
       hardState = newest.state
-      mark = newest.mark
+      lossRecord = newest.mark
     } else if let highest = files.map(\.state.term).max() {
       hardState.term = max(hardState.term, highest + 1)
     }
-    // No entry was of a later term than the stored one, which was durable before it. How many there were
-    // nobody can say: what is damaged may be more than the one batch.
-    if hasLossRecord { mark = LossRecord(term: hardState.term, mayHaveHeld: nil) }
-    // No log counts that far; a directory may say so, and counting has to begin anew. Until both
-    // copies are rewritten the old one counts.
+    // The stored term bounds the terms of the lost entries, because a term is durable before its
+    // entries are. The last lost index is unknown, because the damage may span several batches.
+    if hasLossRecord { lossRecord = LossRecord(term: hardState.term, mayHaveHeld: nil) }
+    // Restart the generation if it is near its limit, which no real log reaches. The old vote then
+    // takes precedence until both copies are rewritten.
     let highest = files.map(\.generation).max() ?? 0
     let generation = highest < generationMax ? highest + 1 : 1
     let vote = VoteFile(
       generation: generation, state: hardState, incarnation: state.incarnation,
-      group: state.group, mark: mark, isClusterMember: isMember)
+      group: state.group, mark: lossRecord, isClusterMember: isMember)
     steps += RecoveryPlan.replaceVotes(evidence.votes, by: vote)
     return vote
   }
 
   private var isMember: Bool { options.isMember || evidence.isClusterMember }
 
-  /// True for a member that cuts what it may have acknowledged.
+  /// Whether a cluster member is about to discard entries that it may have acknowledged.
   private var hasLossRecord: Bool {
     isMember
       && diagnosis.findings.contains { $0.verdict == .ambiguousTail }
   }
 
-  /// Dropped files, but what has the name of one and is no file: that is somebody else's.
+  /// The dropped segments to delete. Paths that are not regular files are excluded, because the log
+  /// did not create them.
   private var removable: [SegmentName] {
-    let strangers = Set(evidence.strangers.map(\.name))
-    return state.dropped.filter { !strangers.contains($0.description) }
+    let unrecognized = Set(evidence.strangers.map(\.name))
+    return state.dropped.filter { !unrecognized.contains($0.description) }
   }
 
-  /// Removes what nothing refers to, and moves what nobody knows out of the way.
+  /// Deletes dropped segments and moves orphans to `quarantine/`.
   private mutating func tidyUp() throws(RecoveryError) {
-    var removed = false
+    var needsSync = false
     for name in removable {
       steps.append(.remove(name.description))
-      removed = true
+      needsSync = true
     }
     for file in evidence.unknown {
       switch Verdict.decide(.unknown(file.content, isLive: false)) {
-      // Removed before anything was made, or just now.
-      case .leftover: removed = true
+      // The file is deleted above or by `removeLeftovers`, but the directory still needs a sync.
+      case .leftover: needsSync = true
       case .orphan:
         let quarantine = DirectoryEvidence.Names.quarantine
         steps += [
@@ -212,10 +218,10 @@ struct RecoveryPlanner {
           .rename(file.file.name, to: try directory.quarantineName(file.file.name)),
           .syncDirectory(quarantine),
         ]
-        removed = true
+        needsSync = true
       default: break
       }
     }
-    if removed { steps.append(.syncDirectory(nil)) }
+    if needsSync { steps.append(.syncDirectory(nil)) }
   }
 }

@@ -1,22 +1,21 @@
-// SegmentCopy: batches of one segment, framed anew for another. The bodies stay as they are.
-//
-// What must always hold: the copy holds exactly the entries that the log holds of these batches: one
-// that was cut at its front gets a skip, one that was cut at its end a truncation behind it.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 
+/// Builds a new segment in memory by wrapping existing batch bodies, unchanged, in new frames.
+///
+/// The log may contain only part of a batch. The frame's `skip` count then excludes leading
+/// entries, and a truncation in the next frame excludes trailing entries.
 package struct SegmentCopy {
   private let header: SegmentHeader
   private let seed: FrameSeed
-  /// Framed bytes and where they go.
+  /// The encoded frames and their file offsets.
   private(set) var pieces: [(offset: Int, bytes: Bytes)] = []
   private(set) var batches: [BatchLocation] = []
   private(set) var end: SegmentEnd
-  /// CRC32C of the copy up to `end`.
+  /// The CRC32C of the copy up to `end`.
   private(set) var digest: UInt32
-  /// True when the last batch reaches further than the log.
+  /// Whether the last batch has trailing entries that the next frame must truncate.
   private var isOverhanging = false
 
   package init(header: SegmentHeader) {
@@ -28,8 +27,7 @@ package struct SegmentCopy {
       term: header.previousTerm, checksum: header.checksum, termRuns: [])
   }
 
-  /// Adds the batch at `location`, which a scan found valid: read again, and so checked again, down to
-  /// the payloads.
+  /// Reads the batch at `location`, verifies all its checksums again and appends it.
   mutating func append(
     _ location: BatchLocation, from file: any StorageFile, seed source: FrameSeed
   ) throws(FormatError) {
@@ -37,7 +35,7 @@ package struct SegmentCopy {
       try file.batch(at: location, seed: source), location.firstIndex...location.lastIndex)
   }
 
-  /// Adds entries of a batch that was checked; all that `indices` names are in it.
+  /// Appends the entries at `indices` from a verified batch, which must contain all of them.
   package mutating func append(
     _ batch: Batch, _ indices: ClosedRange<LogIndex>
   ) throws(FormatError) {
@@ -63,7 +61,7 @@ package struct SegmentCopy {
     isOverhanging = indices.upperBound < batch.header.lastIndex
   }
 
-  /// Closes the copy: what hangs over is truncated.
+  /// Appends a truncation frame if the last batch has trailing entries to exclude.
   mutating func finish() {
     guard isOverhanging else { return }
     let frame = nextFrame(.truncation, skip: 0, truncateAfter: end.index)
@@ -72,7 +70,7 @@ package struct SegmentCopy {
     isOverhanging = false
   }
 
-  /// The copy as a file of its own, closed and sealed.
+  /// Finishes the copy and returns it as a sealed segment.
   package consuming func sealed() -> RebuiltSegment {
     finish()
     let footer = footer.encoded(header: header)
@@ -83,7 +81,6 @@ package struct SegmentCopy {
     return RebuiltSegment(record, header, pieces + [(offset: end.offset, bytes: footer)])
   }
 
-  /// What seals the copy at its end.
   private var footer: SegmentFooter {
     SegmentFooter(
       offset: end.offset, lastOrdinal: end.ordinal, lastChecksum: end.checksum,
@@ -91,9 +88,11 @@ package struct SegmentCopy {
       batches: batches)
   }
 
-  /// A frame of a copy names no edit and vouches for nothing: when it is written nobody knows whether
-  /// the last edit that was read is on the disk. A frame that a writer appends names the edit that
-  /// took the segment into the log, or a later one. So the two are told apart if that edit is lost.
+  /// Returns the next frame, with `manifestEdit` and `durableOrdinal` set to zero.
+  ///
+  /// A copied frame cannot reference the latest edit, because that edit may not be durable yet. In
+  /// contrast, a writer's frames reference at least the edit that added the segment. If that edit
+  /// is lost, this difference distinguishes a copy from a segment that was appended to.
   private func nextFrame(_ kind: FrameKind, skip: Int, truncateAfter: LogIndex?) -> Frame {
     Frame(
       kind: kind, ordinal: end.ordinal + 1, durableOrdinal: 0, manifestEdit: 0,
@@ -110,29 +109,32 @@ package struct SegmentCopy {
 }
 
 extension StorageFile {
-  /// The batch at `location`, frame, body and payloads checked against each other.
+  /// Reads the batch at `location` and verifies its frame, header and payloads.
   package func batch(
     at location: BatchLocation, seed: FrameSeed
   ) throws(FormatError) -> Batch {
     let offset = location.offset
     do {
-      // Of padding that does not come nothing is copied.
+      // Tolerate read errors, because they may affect only padding.
       let page = try readTolerantly(Layout.page, at: offset).bytes
       let frame = try Frame(decoding: page.span, seed: seed)
       let bytes =
         frame.extent > page.count ? try readTolerantly(frame.extent, at: offset).bytes : page
       guard bytes.count >= Layout.frame + frame.bodyBytes else {
-        throw FormatError(.truncated, "the file ends within a batch", at: offset)
+        throw FormatError(.truncated, "file ends in the middle of a batch", at: offset)
       }
       let batch = try Batch(bytes[Layout.frame..<Layout.frame + frame.bodyBytes])
       guard batch.header.checksum == frame.bodyChecksum else {
-        throw FormatError(.inconsistent, "the body is not the one that the frame names", at: offset)
+        throw FormatError(.inconsistent, "batch header does not match its frame", at: offset)
       }
       guard frame.ordinal == location.ordinal, batch.header.firstIndex <= location.firstIndex,
         location.lastIndex <= batch.header.lastIndex
       else {
         throw FormatError(
-          .inconsistent, "frame \(frame.ordinal) where frame \(location.ordinal) was", at: offset)
+          .inconsistent,
+          "found frame \(frame.ordinal) with \(RangeFormat.entries(batch.header.indices)), "
+            + "expected frame \(location.ordinal) with "
+            + RangeFormat.entries(location.firstIndex, location.lastIndex), at: offset)
       }
       try batch.verifyChecksums()
       return batch

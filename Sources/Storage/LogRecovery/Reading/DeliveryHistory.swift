@@ -1,25 +1,25 @@
-// DeliveryHistory: what a follower has passed on, kept small, to be held against the log as it is now.
-//
-// What must always hold: an entry that was passed on and is not in the log any more is never taken
-// for one that is. The other way round may happen: what a crash made the writer copy is known by its
-// contents, as far back as they are remembered, and counts as taken back beyond.
-
 import LogFormat
 import LogIO
 
+/// A compact record of the entries that a `LogTailer` has delivered, used to detect truncation.
+///
+/// Truncation of a delivered, uncompacted entry is always detected, but false positives are
+/// possible. If recovery copies entries to a new segment, they are recognized by their
+/// fingerprints. Copied entries older than the retained fingerprints are reported as truncated.
 struct DeliveryHistory {
-  /// How far entries were passed on out of one segment. Frames are never written over, and a
-  /// truncation takes whole frames' entries from the end: what is left of the frames up to `ordinal`
-  /// is what was passed on.
+  /// The range of entries delivered from one segment.
+  ///
+  /// Frames are immutable and a truncation removes only a suffix of the log. Any entries of this
+  /// range that remain in the frames through `ordinal` are therefore the delivered entries.
   private struct SegmentCursor {
     let uid: UID
     let firstIndex: LogIndex
     var lastIndex: LogIndex
-    /// The last frame that was read; the highest number for a segment that had ended.
+    /// The ordinal of the last frame read, or `UInt32.max` if the segment had already ended.
     var ordinal: UInt32
   }
 
-  /// What tells an entry from another one with its index.
+  /// The fields that distinguish two entries with the same index.
   private struct Content: Equatable {
     let term: Term
     let kind: EntryKind
@@ -35,13 +35,13 @@ struct DeliveryHistory {
   private static let contentsMax = 1 << 14
 
   private var marks: [SegmentCursor] = []
-  /// The entries that were passed on last, `contents.last` being the last one.
+  /// The fingerprints of the most recently delivered entries, oldest first.
   private var contents: [Content] = []
 
-  /// The last entry that was passed on; nil if there is none to compare with.
+  /// The index of the last delivered entry, or `nil` if the history is empty.
   private var lastIndex: LogIndex? { marks.last?.lastIndex }
 
-  /// Takes in entries that follow those before, of one batch.
+  /// Records delivered entries from one batch. A gap in the indexes resets the history.
   mutating func note(_ entries: [Entry], in view: LogView) {
     guard let first = entries.first, let last = entries.last else { return }
     if let lastIndex, first.index != lastIndex + 1 { self = DeliveryHistory() }
@@ -53,84 +53,85 @@ struct DeliveryHistory {
   }
 
   private mutating func mark(_ range: ClosedRange<LogIndex>, in view: LogView) {
-    let part = view.part(of: range.upperBound)
-    let ordinal = part.ordinal(of: range.upperBound)
-    if let last = marks.indices.last, marks[last].uid == part.record.uid {
+    let segment = view.part(of: range.upperBound)
+    let ordinal = segment.ordinal(of: range.upperBound)
+    if let last = marks.indices.last, marks[last].uid == segment.record.uid {
       marks[last].lastIndex = range.upperBound
       marks[last].ordinal = ordinal
     } else {
       marks.append(
         SegmentCursor(
-          uid: part.record.uid, firstIndex: range.lowerBound, lastIndex: range.upperBound,
+          uid: segment.record.uid, firstIndex: range.lowerBound, lastIndex: range.upperBound,
           ordinal: ordinal))
     }
   }
 
-  /// The last entry of those that were passed on which the log in `view` still holds; nil if there
-  /// is nothing to compare with.
+  /// Removes truncated entries from the history and returns the last delivered index that is still
+  /// valid in `view`. Returns `nil` if there is no history to compare.
   mutating func settle(
     with view: LogView, in directory: any StorageDirectory
   ) throws -> LogIndex? {
-    // What was compacted away was passed on, and nobody can say more.
+    // Compacted entries can no longer be compared.
     marks.removeAll { $0.lastIndex < view.firstIndex }
     guard let last = lastIndex, let first = marks.first?.firstIndex else {
       self = DeliveryHistory()
       return nil
     }
-    var held = max(first, view.firstIndex) - 1
-    for mark in marks.reversed() {
-      if let end = try self.held(mark, in: view, directory) {
-        held = max(held, end)
+    var retained = max(first, view.firstIndex) - 1
+    for cursor in marks.reversed() {
+      if let end = try self.held(cursor, in: view, directory) {
+        retained = max(retained, end)
         break
       }
     }
-    guard held < last else { return last }
-    let same = try sameContents(behind: held, through: min(last, view.lastIndex), in: view)
-    forget(after: held)
-    if same > held { remark(held + 1...same, in: view) }
-    contents.removeLast(min(contents.count, Int(last - same)))
-    return same
+    guard retained < last else { return last }
+    let lastMatch = try sameContents(behind: retained, through: min(last, view.lastIndex), in: view)
+    forget(after: retained)
+    if lastMatch > retained { remark(retained + 1...lastMatch, in: view) }
+    contents.removeLast(min(contents.count, Int(last - lastMatch)))
+    return lastMatch
   }
 
-  /// The last entry of a mark that its segment still holds; nil if it holds none.
+  /// Returns the last index in the cursor's range that its segment still contains, if any.
   private mutating func held(
-    _ mark: SegmentCursor, in view: LogView, _ directory: any StorageDirectory
+    _ cursor: SegmentCursor, in view: LogView, _ directory: any StorageDirectory
   ) throws -> LogIndex? {
-    guard let part = view.parts.first(where: { $0.record.uid == mark.uid }) else { return nil }
-    var held = min(part.last, mark.lastIndex)
-    if mark.ordinal < .max {
-      let batches = try part.batches(in: directory)
-      let behind = batches.partitioningIndex { $0.ordinal > mark.ordinal }
-      guard behind > batches.startIndex else { return nil }
-      held = min(held, batches[behind - 1].lastIndex)
-      // An ended segment gets no more frames: the next time its end alone tells.
-      if part.record.end != nil, held == mark.lastIndex,
-        let i = marks.firstIndex(where: { $0.uid == mark.uid })
+    guard let segment = view.parts.first(where: { $0.record.uid == cursor.uid }) else { return nil }
+    var retained = min(segment.last, cursor.lastIndex)
+    if cursor.ordinal < .max {
+      let batches = try segment.batches(in: directory)
+      let firstUnread = batches.partitioningIndex { $0.ordinal > cursor.ordinal }
+      guard firstUnread > batches.startIndex else { return nil }
+      retained = min(retained, batches[firstUnread - 1].lastIndex)
+      // An ended segment receives no more frames, so future checks need only its last index.
+      if segment.record.end != nil, retained == cursor.lastIndex,
+        let i = marks.firstIndex(where: { $0.uid == cursor.uid })
       {
         marks[i].ordinal = .max
       }
     }
-    return held < mark.firstIndex ? nil : held
+    return retained < cursor.firstIndex ? nil : retained
   }
 
-  /// How far the entries behind `held` are what was passed on, though they lie elsewhere.
+  /// Compares the entries after `retained` with their fingerprints and returns the last index that
+  /// matches. This recognizes entries that moved to another segment.
   private func sameContents(
-    behind held: LogIndex, through last: LogIndex, in view: LogView
+    behind retained: LogIndex, through last: LogIndex, in view: LogView
   ) throws -> LogIndex {
-    guard let end = lastIndex else { return held }
-    let known = end + 1 - LogIndex(contents.count)
-    guard held < last, held + 1 >= known else { return held }
-    var same = held
-    try view.replay(from: held + 1, to: last) { entries in
+    guard let end = lastIndex else { return retained }
+    let firstRecorded = end + 1 - LogIndex(contents.count)
+    guard retained < last, retained + 1 >= firstRecorded else { return retained }
+    var lastMatch = retained
+    try view.replay(from: retained + 1, to: last) { entries in
       for entry in entries {
-        guard entry.index == same + 1, Content(entry) == contents[Int(entry.index - known)] else {
+        guard entry.index == lastMatch + 1, Content(entry) == contents[Int(entry.index - firstRecorded)] else {
           return false
         }
-        same = entry.index
+        lastMatch = entry.index
       }
       return true
     }
-    return same
+    return lastMatch
   }
 
   private mutating func forget(after index: LogIndex) {
@@ -138,7 +139,7 @@ struct DeliveryHistory {
     if let last = marks.indices.last { marks[last].lastIndex = min(marks[last].lastIndex, index) }
   }
 
-  /// Marks entries that lie elsewhere now, segment by segment.
+  /// Adds cursors for delivered entries that have moved to other segments.
   private mutating func remark(_ range: ClosedRange<LogIndex>, in view: LogView) {
     var next = range.lowerBound
     while next <= range.upperBound {
@@ -150,14 +151,15 @@ struct DeliveryHistory {
 }
 
 extension LogView {
-  /// The part that holds an entry of the log.
+  /// Returns the segment that contains `index`, which must be in the log.
   fileprivate func part(of index: LogIndex) -> Part {
     parts[parts.partitioningIndex { $0.last >= index }]
   }
 }
 
 extension LogView.Part {
-  /// The frame of an entry; the highest number in a segment that ended.
+  /// Returns the ordinal of the frame that contains `index`, or `UInt32.max` if the segment has
+  /// ended.
   fileprivate func ordinal(of index: LogIndex) -> UInt32 {
     guard record.end == nil, let batches else { return .max }
     return batches[batches.partitioningIndex { $0.lastIndex >= index }].ordinal

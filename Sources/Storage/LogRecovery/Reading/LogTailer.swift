@@ -1,25 +1,27 @@
-// LogTailer: reads a log beside its writer, and goes on as it grows.
-//
-// What must always hold: an entry is passed on once, in order; work grows with what is new, not with
-// the log. A truncation that takes back what was passed on is reported, never hidden, also when the
-// log has outgrown it since; what took the place of the entries is passed on.
-
 public import LogFormat
 public import LogIO
 
+/// Reads new entries from a log while another process writes it.
+///
+/// The tailer delivers each entry once, in order. If delivered entries are truncated, it reports
+/// the truncation and delivers their replacements, even if the log has since grown past its old
+/// end. While the manifest is unchanged, a poll scans only newly appended frames.
 public struct LogTailer {
   private let directory: any StorageDirectory
   private let pause: () -> Void
   private var view: LogView?
   private var manifestNumber: UInt64 = 0
   private var passed = DeliveryHistory()
-  /// The index that comes next.
+  /// The index of the next entry to deliver.
   public private(set) var next: LogIndex
 
+  /// Creates a tailer. Nothing is read until the first poll.
+  ///
   /// - Parameters:
-  ///   - directory: where the log is.
-  ///   - from: the first entry that is passed on.
-  ///   - pause: called before looking again at what a writer may just be changing.
+  ///   - directory: The log directory.
+  ///   - from: The index of the first entry to deliver.
+  ///   - pause: Called before rescanning files that the writer may be changing. Does nothing by
+  ///     default.
   public init(
     _ directory: any StorageDirectory, from: LogIndex, pause: @escaping () -> Void = {}
   ) {
@@ -28,36 +30,39 @@ public struct LogTailer {
     next = from
   }
 
-  /// Passes on what has become readable since the last call.
+  /// Delivers the entries that have become readable since the last call.
   ///
-  /// Entries that were replaced between two calls are passed on again, as they are now, behind a call
-  /// of `onTruncation`. Entries that were replaced and compacted away as well are only gone.
+  /// If delivered entries were replaced, this method calls `onTruncation` and then delivers the
+  /// replacements. Entries that were both replaced and compacted between two calls are not
+  /// reported.
   ///
   /// - Parameters:
-  ///   - onTruncation: told of the last entry that still stands when passed ones were taken back.
-  ///   - visit: gets entries in their order; false ends the call.
-  /// - Returns: true if there was anything.
-  /// - Throws: `RecoveryError` when what comes next is damaged or lost, `StorageError`, and what
-  ///   `visit` throws.
+  ///   - onTruncation: Called with the last index that is still valid if delivered entries were
+  ///     truncated.
+  ///   - visit: Called with each batch of entries, in order. Return `false` to stop.
+  /// - Returns: `true` if entries were delivered, or if the log changed but has no entries to
+  ///   deliver.
+  /// - Throws: `RecoveryError` if the next entries are corrupt, missing or unreadable,
+  ///   `StorageError` for other I/O errors, or any error that `visit` throws.
   public mutating func poll(
     onTruncation: (LogIndex) -> Void, into visit: ([Entry]) throws -> Bool
   ) throws -> Bool {
-    let isNew = try refresh()
+    let didChange = try refresh()
     guard let view else { return false }
     do {
-      if isNew { try settle(with: view, onTruncation) }
-      guard view.lastIndex >= next || view.endsInDamage else { return isNew }
-      var isAny = false
+      if didChange { try settle(with: view, onTruncation) }
+      guard view.lastIndex >= next || view.endsInDamage else { return didChange }
+      var didDeliver = false
       try view.replay(from: next) { entries in
-        let goesOn = try visit(entries)
-        isAny = true
+        let shouldContinue = try visit(entries)
+        didDeliver = true
         passed.note(entries, in: view)
         next = entries.last!.index + 1
-        return goesOn
+        return shouldContinue
       }
-      return isAny
+      return didDeliver
     } catch let error as RecoveryError where error.storageError?.isNotFound == true {
-      // A segment left the log while it was read: the next call sees the new manifest.
+      // The writer deleted a segment during the read. The next poll loads the new manifest.
       self.view = nil
     } catch let error as StorageError where error.isNotFound {
       self.view = nil
@@ -65,34 +70,36 @@ public struct LogTailer {
     return false
   }
 
-  /// Goes back to where the log and what was passed on part, if they do.
+  /// Reports a truncation and rewinds `nextIndex` if the log has diverged from the delivered
+  /// entries.
   private mutating func settle(with view: LogView, _ onTruncation: (LogIndex) -> Void) throws {
-    let stands = try passed.settle(with: view, in: directory) ?? next - 1
-    let held = min(stands, view.lastIndex)
-    guard held + 1 < next else { return }
-    onTruncation(held)
-    next = held + 1
+    let lastMatch = try passed.settle(with: view, in: directory) ?? next - 1
+    let lastValid = min(lastMatch, view.lastIndex)
+    guard lastValid + 1 < next else { return }
+    onTruncation(lastValid)
+    next = lastValid + 1
   }
 
-  /// Brings the view up to date; true if it changed.
+  /// Updates the view and returns whether it changed.
   private mutating func refresh() throws -> Bool {
     let number = try ManifestHeader.names.compactMap { name in
       try ManifestCopy.read(name, in: directory).scan?.number
     }.max()
     if view != nil, number == manifestNumber { return try extend() }
-    let look = try StableScan(directory, pause: pause)
-    if let lost = look.findings.first(where: { $0.verdict == .lostFile && concerns($0) }) {
+    let scan = try StableScan(directory, pause: pause)
+    if let lost = scan.findings.first(where: { $0.verdict == .lostFile && concerns($0) }) {
       throw RecoveryError(.lost, "\(directory.path): \(lost)", findings: [lost])
     }
-    view = LogView(look, in: directory)
-    if view == nil, let hidden = look.findings.first(where: { $0.verdict == .inputOutput }) {
-      throw RecoveryError(refusing: [hidden], path: directory.path)
+    view = LogView(scan, in: directory)
+    if view == nil, let readError = scan.findings.first(where: { $0.verdict == .inputOutput }) {
+      throw RecoveryError(refusing: [readError], path: directory.path)
     }
-    manifestNumber = look.diagnosis.evidence.manifest?.number ?? 0
+    manifestNumber = scan.diagnosis.evidence.manifest?.number ?? 0
     return true
   }
 
-  /// Takes in what is new; after a failure the next call begins anew.
+  /// Adds new frames to the view. On failure, discards the view so that the next poll rescans the
+  /// directory.
   private mutating func extend() throws(StorageError) -> Bool {
     do {
       return try view!.extend()
@@ -102,6 +109,6 @@ public struct LogTailer {
     }
   }
 
-  /// Whether entries that are still to come are missing.
+  /// Returns whether `finding` affects entries that have not been delivered yet.
   private func concerns(_ finding: Finding) -> Bool { finding.lastIndex ?? .max >= next }
 }

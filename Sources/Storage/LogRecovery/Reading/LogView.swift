@@ -1,32 +1,30 @@
-// LogView: a log as it can be read from its directory, without opening it for writing.
-//
-// What must always hold: entries come in order and verified, each index once; where one cannot be
-// read the view says which and why, and goes on only if it is told to. A batch is taken only if it is
-// the one that its place in the index names: a page that a device put elsewhere is sound, and wrong.
-
 import LogBuffers
 public import LogFormat
 public import LogIO
 
-/// Reads the entries of a log from evidence that was gathered.
+/// A read-only view of a log that requires neither a lock nor recovery.
+///
+/// The view delivers verified entries in order, each index once. It reports the range and cause of
+/// any entries that it cannot read, and skips them only at the caller's request. Each batch is also
+/// checked against its expected position, because a misdirected write can have valid checksums.
 public struct LogView: Sendable {
-  /// A segment's part of the log.
+  /// The part of the log that one segment stores.
   struct Part: Sendable {
     var record: SegmentRecord
     var header: SegmentHeader
     var last: LogIndex
-    /// Known from a scan; otherwise the footer says it.
+    /// The batch locations, or `nil` if the segment was not scanned and they must be loaded from
+    /// the file.
     var batches: [BatchLocation]?
-    /// True when entries behind `last` are damaged or gone, and nobody knows how many.
+    /// Whether an unknown number of entries after `lastIndex` are damaged or missing.
     var endsInDamage = false
-    /// Entries that may have been taken back by a frame that cannot be read.
+    /// Readable entries that a lost frame may have truncated.
     var uncertain: ClosedRange<LogIndex>?
-    /// True when there is no file, or another one has its name.
+    /// Whether the file is missing or contains a different segment.
     var isMissing = false
-    /// What was not delivered of the file.
     var failure: ReadFailure?
 
-    /// The batches, from the file if nobody has looked yet; notes what is not delivered.
+    /// Returns the batch locations, loading them if necessary. Adds any read errors to `failure`.
     fileprivate mutating func findBatches(
       in file: any StorageFile
     ) throws(StorageError) -> [BatchLocation] {
@@ -38,28 +36,35 @@ public struct LogView: Sendable {
   }
 
   package let state: ManifestState
+  /// The index of the first entry that has not been compacted.
   public let firstIndex: LogIndex
-  /// The last index that opening this directory would keep.
+  /// The last index that recovery would keep, or `firstIndex - 1` if the log is empty.
   public private(set) var lastIndex: LogIndex
-  /// True when the log ends in damage, and nobody knows how far it went.
+  /// Whether the log ends in damage of unknown extent.
   var endsInDamage: Bool { parts.last?.endsInDamage == true }
   private(set) var parts: [Part]
-  /// The frames of the segment that is being written.
+  /// The scan of the active segment.
   private var active: SegmentScan?
-  /// True when the last part's batches are those of `active`, and not what damage left of them.
+  /// False if the last segment's batch list accounts for frames after a break, and so differs from
+  /// `active.batches`.
   private var isActiveWhole = true
   private let directory: any StorageDirectory
 
-  /// The log that `diagnosis` leaves; nil if there is no manifest to go by, or one of which edits
-  /// were not delivered: they may have taken back what the others say.
+  /// Creates a view from a diagnosis.
+  ///
+  /// Returns `nil` if there is no usable manifest or if read errors may conceal newer manifest
+  /// edits.
   package init?(_ diagnosis: Diagnosis, in directory: any StorageDirectory) {
     self.init(diagnosis, refusals: diagnosis.refusals, in: directory)
   }
 
-  /// The log that a look beside a writer leaves: what a second look did not confirm is no damage.
-  public init?(_ look: StableScan, in directory: any StorageDirectory) {
+  /// Creates a view from a scan, treating only its confirmed findings as damage.
+  ///
+  /// Returns `nil` if there is no usable manifest or if read errors may conceal newer manifest
+  /// edits.
+  public init?(_ scan: StableScan, in directory: any StorageDirectory) {
     self.init(
-      look.diagnosis, refusals: look.findings.filter(\.verdict.refusesOpening), in: directory)
+      scan.diagnosis, refusals: scan.findings.filter(\.verdict.refusesOpening), in: directory)
   }
 
   private init?(
@@ -71,12 +76,12 @@ public struct LogView: Sendable {
     self.state = state
     self.directory = directory
     firstIndex = state.firstIndex
-    var parts: [Part] = []
+    var segments: [Part] = []
     for segment in diagnosis.evidence.segments {
       let record = segment.record
       let scan = segment.counted
       var batches = scan.map(\.batches)
-      // What is reported without an end has none here either; nor has a file that cannot be read.
+      // The end is unknown if the active segment cannot be opened or a finding is open-ended.
       let endsInDamage =
         segment.isUnopenable && record.end == nil
         || refusals.contains {
@@ -86,16 +91,16 @@ public struct LogView: Sendable {
       if let scan, !scan.breaks.isEmpty,
         refusals.contains(where: { $0.file == record.fileName })
       {
-        // Damage is not cut: what lies behind it belongs to the log.
+        // Recovery would not discard this damage, so the batches after it still belong to the log.
         batches = scan.readableBatches
         if segment.isActive { isActiveWhole = false }
-        let known = scan.breaks.filter { $0.shape != .zeros }
-        let behind = max(
-          scan.batchesBehindBreak.last?.lastIndex ?? 0, known.compactMap(\.lastIndex).max() ?? 0)
-        let chained = min(last, scan.truncatedBehindBreak ?? .max)
-        last = record.end?.index ?? max(chained, behind)
+        let breaks = scan.breaks.filter { $0.shape != .zeros }
+        let lastAfterBreak = max(
+          scan.batchesBehindBreak.last?.lastIndex ?? 0, breaks.compactMap(\.lastIndex).max() ?? 0)
+        let prefixEnd = min(last, scan.truncatedBehindBreak ?? .max)
+        last = record.end?.index ?? max(prefixEnd, lastAfterBreak)
       }
-      parts.append(
+      segments.append(
         Part(
           record: record, header: record.header(group: state.group), last: last, batches: batches,
           endsInDamage: endsInDamage,
@@ -103,12 +108,12 @@ public struct LogView: Sendable {
           isMissing: segment.fileBytes == nil || segment.header == .otherSegment,
           failure: ReadFailure.joining(segment.failure, scan?.failure)))
     }
-    self.parts = parts
+    self.parts = segments
     active = diagnosis.evidence.segments.last?.counted
-    lastIndex = max(parts.last?.last ?? 0, state.firstIndex - 1)
+    lastIndex = max(segments.last?.last ?? 0, state.firstIndex - 1)
   }
 
-  /// What the findings of a file hold to be uncertain, all of it.
+  /// Returns the smallest range that covers all possibly truncated entries in the file `name`.
   private static func uncertain(_ findings: [Finding], in name: String) -> ClosedRange<LogIndex>? {
     let ranges = findings.filter { $0.file == name }.compactMap(\.uncertain)
     guard let lower = ranges.map(\.lowerBound).min(), let upper = ranges.map(\.upperBound).max()
@@ -116,47 +121,52 @@ public struct LogView: Sendable {
     return lower...upper
   }
 
-  /// Feeds the entries from `from` to `to` to `visit`, a batch at a time, in bounded memory.
+  /// Reads a range of entries in order, one batch at a time, using bounded memory.
   ///
-  /// Entries that a frame may have taken back which cannot be read are delivered like others, and
-  /// named behind the last one that comes of their file, as damage is.
+  /// Entries that a lost frame may have truncated are delivered normally. They are then reported as
+  /// damage after the last delivered entry of their segment.
   ///
   /// - Parameters:
-  ///   - from: the first entry.
-  ///   - to: the last one; entries that are not there yet are no error.
-  ///   - onDamage: told of ranges that cannot be read; nil throws instead.
-  ///   - visit: gets the entries of one batch; false ends the replay.
+  ///   - from: The first index to read. Defaults to the start of the log. Compacted entries are
+  ///     skipped.
+  ///   - to: The last index to read, which may be past the end of the log. By default, there is no
+  ///     limit.
+  ///   - onDamage: Called for each range that cannot be read, after which the replay continues. If
+  ///     `nil` (the default), the error is thrown instead.
+  ///   - visit: Called with the entries of each batch. Return `false` to stop.
+  /// - Throws: `RecoveryError` for damage if `onDamage` is `nil`, or any error that `visit` throws.
   public func replay(
     from: LogIndex = 1, to: LogIndex = .max, onDamage: ((RecoveryError) -> Void)? = nil,
     into visit: ([Entry]) throws -> Bool
   ) throws {
     var next = max(from, firstIndex)
     let end = min(to, lastIndex)
-    for var part in parts where part.last >= next && part.record.firstIndex <= end {
+    for var segment in parts where segment.last >= next && segment.record.firstIndex <= end {
       let batches: [BatchLocation]
       var reader: BatchReader
       do throws(StorageError) {
-        let file = try directory.open(part.record.fileName, .read)
-        batches = try part.findBatches(in: file)
+        let file = try directory.open(segment.record.fileName, .read)
+        batches = try segment.findBatches(in: file)
         reader = try BatchReader(
-          file, header: part.header, path: part.record.fileName, windowBytes: 2 << 20)
+          file, header: segment.header, path: segment.record.fileName, windowBytes: 2 << 20)
       } catch {
         let damage = RecoveryError(
           error.isNotFound ? .lost : .storage,
-          "\(RangeFormat.entries(max(next, part.record.firstIndex), part.last)) cannot be read: \(error)",
+          "\(RangeFormat.entries(max(next, segment.record.firstIndex), segment.last)) "
+            + "cannot be read: \(error)",
           storageError: error)
         guard let onDamage else { throw damage }
         onDamage(damage)
-        next = part.last + 1
+        next = segment.last + 1
         continue
       }
       let start = batches.partitioningIndex { $0.lastIndex >= next }
       for location in batches[start...] {
         if next > end { break }
         let first = max(next, location.firstIndex)
-        let last = min(end, location.lastIndex, part.last)
+        let last = min(end, location.lastIndex, segment.last)
         if first > last { continue }
-        if first > next { try report(next, first - 1, part, onDamage) }
+        if first > next { try report(next, first - 1, segment, onDamage) }
         next = last + 1
         let entries: [Entry]
         do throws(RecoveryError) {
@@ -168,52 +178,52 @@ public struct LogView: Sendable {
         }
         guard try visit(entries) else { return }
       }
-      // Damage without an end is one, from its first entry on.
-      if part.endsInDamage, to > lastIndex {
+      // Report damage of unknown extent as a single open-ended range.
+      if segment.endsInDamage, to > lastIndex {
         return try report(
-          next, nil, part, onDamage, warning: warning(part, from: from, to: end))
+          next, nil, segment, onDamage, warning: warning(segment, from: from, to: end))
       }
-      if next <= min(end, part.last) { try report(next, min(end, part.last), part, onDamage) }
-      if let warning = warning(part, from: from, to: end) { try warn(warning, part, onDamage) }
-      next = max(next, min(end, part.last) + 1)
+      if next <= min(end, segment.last) { try report(next, min(end, segment.last), segment, onDamage) }
+      if let warning = warning(segment, from: from, to: end) { try warn(warning, segment, onDamage) }
+      next = max(next, min(end, segment.last) + 1)
     }
     if let last = parts.last, last.endsInDamage, to > lastIndex, next > lastIndex {
       try report(next, nil, last, onDamage, warning: warning(last, from: from, to: end))
     }
   }
 
-  /// Takes in what the active segment has got since; true if there was anything. A view that this
-  /// failed for is not to be used any more.
+  /// Adds frames newly appended to the active segment and returns whether there were any. If this
+  /// method throws, discard the view.
   mutating func extend() throws(StorageError) -> Bool {
     guard active != nil, let last = parts.indices.last else { return false }
     let file = try directory.open(parts[last].record.fileName, .read)
-    // Let go of while the scan adds to them: an array with two owners is copied first.
+    // Release this reference to avoid copy-on-write while the scan appends to the array.
     if isActiveWhole { parts[last].batches = nil }
-    let isNew = try active!.extend(file)
-    if isNew {
+    let didGrow = try active!.extend(file)
+    if didGrow {
       isActiveWhole = true
       parts[last].endsInDamage = false
       parts[last].last = active!.end.index
       lastIndex = max(active!.end.index, firstIndex - 1)
     }
     if isActiveWhole { parts[last].batches = active!.batches }
-    return isNew
+    return didGrow
   }
 
-  /// What is uncertain of the entries from `first` to `last` of a part, in words.
-  private func warning(_ part: Part, from first: LogIndex, to last: LogIndex) -> String? {
-    guard let uncertain = part.uncertain, uncertain.upperBound >= first,
+  /// Returns a warning if any of the segment's entries in `first...last` may have been truncated.
+  private func warning(_ segment: Part, from first: LogIndex, to last: LogIndex) -> String? {
+    guard let uncertain = segment.uncertain, uncertain.upperBound >= first,
       uncertain.lowerBound <= last
     else { return nil }
     return Finding.warning(uncertain)
   }
 
   private func warn(
-    _ warning: String, _ part: Part, _ onDamage: ((RecoveryError) -> Void)?
+    _ warning: String, _ segment: Part, _ onDamage: ((RecoveryError) -> Void)?
   ) throws(RecoveryError) {
-    let name = part.record.fileName
+    let name = segment.record.fileName
     let damage =
-      if let failure = part.failure {
+      if let failure = segment.failure {
         RecoveryError(.storage, "\(name): \(warning): \(failure)", storageError: failure.error)
       } else {
         RecoveryError(.damaged, "\(name): \(warning)")
@@ -222,40 +232,39 @@ public struct LogView: Sendable {
     onDamage(damage)
   }
 
-  /// - Parameters:
-  ///   - last: nil when nobody knows where the damage ends.
-  ///   - warning: what else there is to know of it.
+  /// Reports entries that cannot be read to `onDamage`, or throws if there is no handler. `last` is
+  /// `nil` if the end of the range is unknown.
   private func report(
-    _ first: LogIndex, _ last: LogIndex?, _ part: Part, _ onDamage: ((RecoveryError) -> Void)?,
+    _ first: LogIndex, _ last: LogIndex?, _ segment: Part, _ onDamage: ((RecoveryError) -> Void)?,
     warning: String? = nil
   ) throws(RecoveryError) {
-    let name = part.record.fileName
+    let name = segment.record.fileName
     let entries = RangeFormat.entries(first, last)
     let verb = first == last ? "is" : "are"
-    let more = warning.map { "; \($0)" } ?? ""
+    let suffix = warning.map { "; \($0)" } ?? ""
     let damage =
-      if let failure = part.failure {
+      if let failure = segment.failure {
         RecoveryError(
-          .storage, "\(name): \(entries) cannot be read: \(failure)\(more)",
+          .storage, "\(name): \(entries) cannot be read: \(failure)\(suffix)",
           storageError: failure.error)
-      } else if part.isMissing {
-        RecoveryError(.lost, "\(name): \(entries) \(verb) lost with the file")
+      } else if segment.isMissing {
+        RecoveryError(.lost, "\(name): \(entries) \(verb) lost because the segment is missing")
       } else {
-        RecoveryError(.damaged, "\(name): \(entries) \(verb) damaged\(more)")
+        RecoveryError(.damaged, "\(name): \(entries) \(verb) corrupt\(suffix)")
       }
     guard let onDamage else { throw damage }
     onDamage(damage)
   }
 }
 
-/// The batches of a segment that nobody has looked at yet.
+/// The batch locations of a segment, loaded on demand.
 package struct SegmentIndex {
   package let batches: [BatchLocation]
-  /// What was not delivered while they were looked for: some may be missing because of it.
+  /// The read errors encountered while loading. If set, `batches` may be incomplete.
   package let failure: ReadFailure?
 
-  /// The batches that the log has in a segment: from its footer or, without one, from its frames. A
-  /// footer that is sound and not the one that the manifest sealed the segment with counts for none.
+  /// Loads the batch locations from the footer. Scans the frames instead if the footer is missing,
+  /// invalid or has a different digest than the manifest records.
   package static func load(
     _ record: SegmentRecord, header: SegmentHeader, from file: any StorageFile
   ) throws(StorageError) -> SegmentIndex {
@@ -269,21 +278,22 @@ package struct SegmentIndex {
     return SegmentIndex(batches: scan.readableBatches, failure: scan.failure)
   }
 
-  /// The batches, all of them.
+  /// Returns the batch locations, or throws if a read error may have left them incomplete.
   package func complete() throws(StorageError) -> [BatchLocation] {
     if let failure { throw failure.error }
     return batches
   }
 }
 
-/// Reads single batches of one segment, checked.
+/// Reads and verifies individual batches of one segment.
 package struct BatchReader {
   private var window: FileWindow
   private let header: SegmentHeader
   private let seed: FrameSeed
   private let path: String
 
-  /// - Parameter windowBytes: read at once; more than a batch when batches are read in order.
+  /// Creates a reader that buffers `windowBytes` at a time. For sequential reads, choose a window
+  /// that spans several batches.
   package init(
     _ file: any StorageFile, header: SegmentHeader, path: String, windowBytes: Int
   ) throws(StorageError) {
@@ -293,8 +303,7 @@ package struct BatchReader {
     seed = header.seed
   }
 
-  /// The entries of the batch at `location` that lie in `range`, which the location must cover: all
-  /// of them, or an error.
+  /// Returns all entries in `range` from the batch at `location`, which must cover that range.
   package mutating func entries(
     at location: BatchLocation, in range: ClosedRange<LogIndex>
   ) throws(RecoveryError) -> [Entry] {
@@ -304,13 +313,14 @@ package struct BatchReader {
       guard entries.count == Int(range.upperBound - range.lowerBound) + 1 else {
         throw FormatError(
           .inconsistent,
-          "the batch holds \(RangeFormat.entries(batch.header.indices))")
+          "batch contains only \(RangeFormat.entries(batch.header.indices))")
       }
       return entries
     }
   }
 
-  /// The batch at `location` as it lies, of which the log may hold a part; checked like its entries.
+  /// Returns the verified batch at `location` as stored, including any entries that are not part of
+  /// the log.
   package mutating func whole(at location: BatchLocation) throws(RecoveryError) -> Batch {
     try reporting(location.firstIndex...location.lastIndex, at: location) { reader in
       let batch = try reader.batch(at: location)
@@ -319,7 +329,8 @@ package struct BatchReader {
     }
   }
 
-  /// Says of an error which entries cannot be read because of it.
+  /// Runs `body` and converts its errors to `RecoveryError`, adding the affected range to decoding
+  /// errors.
   private mutating func reporting<T>(
     _ range: ClosedRange<LogIndex>, at location: BatchLocation,
     _ body: (inout BatchReader) throws -> T
@@ -342,38 +353,39 @@ package struct BatchReader {
     }
   }
 
-  /// What was not delivered of the batch at `offset`, as far as its frame says where that ends.
+  /// Returns the read errors within the frame at `offset`, or within its first sector if the frame
+  /// is invalid.
   private mutating func withheld(at offset: Int) -> ReadFailure? {
     let page = try? window.bytes(offset..<offset + Layout.page)
     let frame = page.flatMap { try? Frame(decoding: $0.span, seed: seed) }
     return window.failure?.within(offset..<offset + (frame?.extent ?? Layout.sector))
   }
 
-  /// The batch that the frame at `location` holds, if it is the frame that belongs there.
+  /// Reads the batch at `location` and checks that it belongs at that position.
   ///
-  /// - Throws: `StorageError`, or a `FormatError` that says what disagrees.
+  /// - Throws: `StorageError` if the read fails, or `FormatError` if a check fails.
   private mutating func batch(at location: BatchLocation) throws -> Batch {
     let page = try window.bytes(location.offset..<location.offset + Layout.page)
     let frame = try Frame(decoding: page.span, seed: seed)
     guard frame.ordinal == location.ordinal else {
       throw FormatError(
-        .inconsistent, "frame \(frame.ordinal) where frame \(location.ordinal) belongs")
+        .inconsistent, "found frame \(frame.ordinal), expected frame \(location.ordinal)")
     }
     let bytes = try window.bytes(location.offset..<location.offset + frame.extent)
-    // The padding behind the body may be cut off: it holds nothing.
+    // Only the body must be complete. Missing padding is harmless.
     guard bytes.count >= Layout.frame + frame.bodyBytes else {
-      throw FormatError(.truncated, "the file ends within the batch")
+      throw FormatError(.truncated, "file ends in the middle of a batch")
     }
     let batch = try Batch(bytes[Layout.frame..<Layout.frame + frame.bodyBytes])
     guard batch.header.checksum == frame.bodyChecksum, batch.header.group == header.group else {
-      throw FormatError(.inconsistent, "the body is not the one that the frame names")
+      throw FormatError(.inconsistent, "batch header does not match its frame or segment")
     }
-    // The log may hold less of a batch than was written, and never more.
+    // The stored batch must cover the expected range, but may contain additional entries.
     let first = batch.header.firstIndex + LogIndex(frame.skip)
     guard first <= location.firstIndex, batch.header.lastIndex >= location.lastIndex else {
       throw FormatError(
         .inconsistent,
-        "the batch holds \(RangeFormat.entries(first, batch.header.lastIndex)), not "
+        "batch contains \(RangeFormat.entries(first, batch.header.lastIndex)), expected "
           + "\(RangeFormat.entries(location.firstIndex, location.lastIndex))")
     }
     return batch
@@ -381,15 +393,18 @@ package struct BatchReader {
 }
 
 extension RandomAccessCollection {
-  /// The first position at which `isBehind` holds; it must hold from there on. Inlinable: where it is not made for a type it
-  /// allocates memory for each element that it looks at.
-  @inlinable package func partitioningIndex(where isBehind: (Element) -> Bool) -> Index {
+  /// Returns the index of the first element that satisfies `predicate`, or `endIndex`, using binary
+  /// search. All later elements must also satisfy `predicate`.
+  ///
+  /// This method is inlinable because the unspecialized version allocates for each element that it
+  /// visits.
+  @inlinable package func partitioningIndex(where predicate: (Element) -> Bool) -> Index {
     var low = startIndex
     var count = distance(from: startIndex, to: endIndex)
     while count > 0 {
       let half = count / 2
       let middle = index(low, offsetBy: half)
-      if isBehind(self[middle]) {
+      if predicate(self[middle]) {
         count = half
       } else {
         low = index(after: middle)

@@ -1,54 +1,56 @@
-// SnapshotContent: what a snapshot's file holds, whoever wants to know.
-//
-// What must always hold: nothing of the state is given to anybody before its block was found to be what was written.
-
 public import LogBuffers
 public import LogFormat
 public import LogIO
 
-/// A snapshot's file, of which the beginning and the end were read.
+/// An open snapshot file with a validated header and footer.
 public struct SnapshotContent: Sendable {
+  /// The snapshot's header.
   public let header: SnapshotHeader
-  /// Bytes of the file.
+  /// The file size in bytes.
   public let bytes: Int
   private let file: any StorageFile
   private let decoder: SnapshotDecoder
 
+  /// Opens a snapshot file and validates its header and footer.
+  ///
   /// - Parameters:
-  ///   - name: of the file.
-  ///   - group: whose it must be; nil for any.
-  ///   - directory: where it lies.
-  /// - Throws: `FormatError` if the file does not begin and end as a snapshot of this group; `StorageError` if it
-  ///   cannot be read.
+  ///   - name: The file name.
+  ///   - group: The required group ID, or `nil` (the default) to accept any.
+  ///   - directory: The directory that contains the file.
+  /// - Throws: `FormatError` if the header or footer is invalid or the group ID differs, or
+  ///   `StorageError` if the file cannot be read.
   public init(_ name: String, group: UID? = nil, in directory: any StorageDirectory) throws {
     file = try directory.open(name, .read)
     bytes = try file.size()
-    let front = try file.read(min(bytes, SnapshotHeader.bytesMax), at: 0)
-    header = try SnapshotHeader(decoding: front.span)
+    let prefix = try file.read(min(bytes, SnapshotHeader.bytesMax), at: 0)
+    header = try SnapshotHeader(decoding: prefix.span)
     if let group, header.group != group {
-      throw FormatError(.foreign, "\(name) is of group \(header.group), and this is \(group)")
+      throw FormatError(
+        .foreign, "\(name) belongs to another cluster (group ID \(header.group), expected \(group))")
     }
-    let endOffset = max(header.bytes, bytes - SnapshotFooter.bytes)
-    let back = try file.read(SnapshotFooter.bytes, at: endOffset)
-    let end = try SnapshotFooter(decoding: back.span, at: endOffset)
-    let own = front[0..<header.bytes]
-    decoder = SnapshotDecoder(header: own.span, end: end)
+    let footerOffset = max(header.bytes, bytes - SnapshotFooter.bytes)
+    let footerBytes = try file.read(SnapshotFooter.bytes, at: footerOffset)
+    let footer = try SnapshotFooter(decoding: footerBytes.span, at: footerOffset)
+    let headerBytes = prefix[0..<header.bytes]
+    decoder = SnapshotDecoder(header: headerBytes.span, end: footer)
   }
 
-  /// From now on what the disk has is read, and not what the memory remembers of it.
+  /// Evicts the file from the page cache so that later reads come from the disk.
   public func forgetCached() { file.forgetCached() }
 
-  /// The state, from its beginning.
+  /// A new reader positioned at the start of the state machine data.
   public var state: SnapshotState { SnapshotState(file, decoder) }
 }
 
-/// The state in a snapshot's file, as far as it was not read yet.
+/// Reads the state machine data in a snapshot file sequentially.
+///
+/// Each block's checksum is verified before the block is returned.
 public struct SnapshotState: Sendable {
   private static let windowBytes = 1 << 20
 
   private let file: any StorageFile
   private var decoder: SnapshotDecoder
-  /// Bytes of the file, and where they stand there.
+  /// The buffered file contents, starting at `windowOffset`.
   private var window = Bytes()
   private var windowOffset = 0
 
@@ -57,19 +59,18 @@ public struct SnapshotState: Sendable {
     self.decoder = decoder
   }
 
-  /// Bytes that are still to come.
+  /// The number of bytes of state machine data left to read.
   public var remaining: Int { decoder.remaining }
 
-  /// What comes next, 256 KiB at most; nil behind the last of it.
+  /// Returns the next block of at most 256 KiB, or `nil` after the last block.
   ///
-  /// - Throws: `FormatError` for a file that is not what its checksums say, `StorageError` for one that cannot be
-  ///   read.
+  /// - Throws: `FormatError` if the file is corrupt, or `StorageError` if it cannot be read.
   public mutating func next() throws -> Bytes? {
     if remaining > 0, windowOffset + window.count < decoder.offset + SnapshotDecoder.blockBytesMax {
       windowOffset = decoder.offset
       window = try file.read(Self.windowBytes, at: windowOffset)
     }
-    // An empty state takes no window.
+    // The window is never filled if the snapshot's state is empty, so clamp the offset.
     let rest = window[min(decoder.offset - windowOffset, window.count)..<window.count]
     return try decoder.block(rest.span)
   }

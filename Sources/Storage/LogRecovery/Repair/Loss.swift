@@ -1,14 +1,12 @@
-// Loss: entries that a repair gives up, by name.
-//
-// What must always hold: a loss whose end nobody knows is open. It is covered by an open one alone:
-// who accepts a range up to an index does not accept what may have lain behind it.
-
 package import LogFormat
 
-/// A range of entries; both ends belong to it.
+/// An inclusive range of entries that a repair loses, or that an operator agrees to lose.
+///
+/// A loss with an unknown end is *open-ended*. Only another open-ended range covers it, because
+/// accepting a bounded range does not imply accepting the loss of later entries.
 package struct Loss: Hashable, Sendable {
   package var first: LogIndex
-  /// Nil where nobody can know how far it went.
+  /// The last lost index, or `nil` if it is unknown.
   package var last: LogIndex?
 
   package init(first: LogIndex, last: LogIndex? = nil) {
@@ -26,27 +24,27 @@ package struct Loss: Hashable, Sendable {
     index >= first && index <= last ?? .max
   }
 
-  /// True when every entry of `other`, known or not, is one of these.
+  /// Returns whether this range contains every entry that `other` may contain.
   package func covers(_ other: Loss) -> Bool {
     guard first <= other.first else { return false }
     guard let last else { return true }
     return other.last.map { $0 <= last } ?? false
   }
 
-  /// True where it is known that no entry was there.
+  /// Whether the range is known to contain no entries.
   var isEmpty: Bool { last.map { $0 < first } ?? false }
 
-  /// As few losses as name the same entries, in order.
+  /// Sorts `losses` and merges ranges that overlap or are adjacent.
   static func merged(_ losses: [Loss]) -> [Loss] {
     var merged: [Loss] = []
     for loss in losses.sorted(by: { $0.first < $1.first }) {
-      let isNext = merged.last.map { loss.first <= $0.last ?? .max || loss.first - 1 == $0.last }
-      guard isNext == true else {
+      let canMerge = merged.last.map { loss.first <= $0.last ?? .max || loss.first - 1 == $0.last }
+      guard canMerge == true else {
         merged.append(loss)
         continue
       }
-      if let a = merged[merged.count - 1].last {
-        merged[merged.count - 1].last = loss.last.map { max(a, $0) }
+      if let previousLast = merged[merged.count - 1].last {
+        merged[merged.count - 1].last = loss.last.map { max(previousLast, $0) }
       }
     }
     return merged
@@ -54,7 +52,7 @@ package struct Loss: Hashable, Sendable {
 }
 
 extension [Loss] {
-  /// True when every entry of `losses`, known or not, is one of these.
+  /// Returns whether these ranges together contain every entry that `losses` may contain.
   package func cover(_ losses: [Loss]) -> Bool {
     let merged = Loss.merged(self)
     return losses.allSatisfy { loss in merged.contains { $0.covers(loss) } }
@@ -62,10 +60,11 @@ extension [Loss] {
 }
 
 extension Loss: CustomStringConvertible {
-  /// In words: entry 3, entries 3-7, entries from 3 on.
+  /// The range as text, such as `entry 3`, `entries 3-7` or `entries from 3 onward`.
   package var description: String { RangeFormat.entries(first, last) }
 
-  /// As `walinspect repair` prints and takes it: 3, 3-7, or 3- without an end.
+  /// The range in the syntax of `walinspect repair --accept-loss`: `3`, `3-7` or the open-ended
+  /// `3-`.
   package var range: String {
     guard let last else { return "\(first)-" }
     return first == last ? "\(first)" : "\(first)-\(last)"

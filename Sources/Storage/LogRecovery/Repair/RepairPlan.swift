@@ -1,43 +1,43 @@
-// RepairPlan: how a directory that opening refuses is made to open again, and what that costs.
-//
-// What must always hold: nothing is planned that loses entries unless their range was named; every
-// file that is changed or leaves the log is kept in quarantine/; the manifest is replaced last, so
-// that a crash in the middle leaves the directory as it was. What is planned can be read back, and
-// opens: ended segments first, and one to go on in behind them.
-
 import LogBuffers
 import LogFormat
 package import LogIO
 
+/// The steps that repair a damaged log directory, and the entries that the repair loses.
+///
+/// Invariants:
+/// - A plan has no steps unless the caller has accepted all its losses.
+/// - Files with log data that the repair changes or removes are preserved in `quarantine/`.
+/// - Replacing the manifest commits the repair. A crash before that step leaves the log as it was.
+/// - The repaired log can be opened. It consists of ended segments followed by one active segment.
 package struct RepairPlan: Sendable {
-  /// What of a log with a damaged middle goes on as the log.
+  /// The entries to keep if the damage is in the middle of the log.
   package enum Keep: String, Sendable, CaseIterable {
     /// The entries before the damage.
     case before
-    /// The entries behind it.
+    /// The entries after the damage.
     case after
   }
 
-  /// To be carried out in order; empty while a loss is not accepted.
+  /// The steps to run in order. Empty if any loss has not been accepted.
   package let steps: [DiskStep]
-  /// Why, a line each.
+  /// One-line explanations of the planned changes.
   package let reasons: [String]
-  /// What else there is to know before it is carried out, a line each.
+  /// One-line warnings for the operator to read before applying the plan.
   package let notes: [String]
-  /// Entries that will be gone.
+  /// The entries that the repaired log will not contain.
   package let losses: [Loss]
-  /// What each side of the damage would cost; empty where there is no side to choose.
+  /// The losses for each side that could be kept. Empty if the choice makes no difference.
   package let choices: [Choice]
-  /// True when `losses` were named by the caller, or there are none.
+  /// Whether the caller accepted all of `losses`. True if there are no losses.
   package let isAccepted: Bool
 
-  /// A side of the damage to keep, and what that gives up.
+  /// A side of the damage to keep, and the resulting losses.
   package struct Choice: Hashable, Sendable {
     package let keep: Keep
     package let losses: [Loss]
   }
 
-  /// True when there is nothing to repair.
+  /// Whether the directory needs no repair.
   package var isNothing: Bool { steps.isEmpty && isAccepted }
 }
 
@@ -45,27 +45,27 @@ extension RepairPlan {
   /// Plans the repair of a directory.
   ///
   /// - Parameters:
-  ///   - diagnosis: what is wrong with the directory.
-  ///   - directory: where the log is.
-  ///   - accepting: the entries that may be lost; the plan has no steps unless these cover them. A
-  ///     loss without an end is covered only by one that has none either.
-  ///   - keep: which side of damage goes on.
-  ///   - options: the sizes of what is made anew.
-  ///   - generator: what names and salts are drawn from.
-  /// - Throws: `RecoveryError` for what no repair here can mend; with the code `storage` where the
-  ///   device did not deliver what the repair would give up.
+  ///   - diagnosis: The diagnosis of the directory.
+  ///   - directory: The log directory. Planning only reads it.
+  ///   - accepting: The entries that the caller agrees to lose. The plan has no steps unless these
+  ///     ranges cover all its losses.
+  ///   - keep: The side of the damage to keep.
+  ///   - options: The sizes of new files.
+  ///   - generator: The source of UIDs and salts.
+  /// - Throws: `RecoveryError` if the directory cannot be repaired. The code is `storage` if an I/O
+  ///   error prevented reading data that the repair would discard.
   package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory,
     accepting: [Loss], keep: Keep, options: RecoveryOptions = RecoveryOptions(),
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> RepairPlan {
     let path = diagnosis.evidence.path
-    if diagnosis.isUninitialized { throw RecoveryError(.noLog, "\(path) holds no log") }
-    let refused = diagnosis.findings.filter { $0.verdict.severity == .refused }
-    if !refused.isEmpty { throw RecoveryError(refusing: refused, path: path) }
-    // What was not delivered may be what the repair would make anew, or give up.
-    let withheld = diagnosis.withheld
-    if !withheld.isEmpty { throw RecoveryError(refusing: withheld, path: path) }
+    if diagnosis.isUninitialized { throw RecoveryError(.noLog, "\(path) contains no log") }
+    let rejected = diagnosis.findings.filter { $0.verdict.severity == .refused }
+    if !rejected.isEmpty { throw RecoveryError(refusing: rejected, path: path) }
+    // Do not rebuild or discard data that may be intact but is currently unreadable.
+    let readErrors = diagnosis.withheld
+    if !readErrors.isEmpty { throw RecoveryError(refusing: readErrors, path: path) }
     if diagnosis.findings.isEmpty {
       return RepairPlan(
         steps: [], reasons: [], notes: [], losses: [], choices: [], isAccepted: true)
@@ -79,11 +79,11 @@ extension RepairPlan {
     try planner.plan(keep, using: &generator)
     let isAccepted = accepting.cover(planner.losses)
     let steps = isAccepted ? try planner.allSteps() : []
-    let left = diagnosis.findings.filter {
+    let deferred = diagnosis.findings.filter {
       !$0.verdict.refusesOpening && $0.verdict.severity >= .damaged
     }
     let notes =
-      planner.notes + left.map { "left to the next opening: \($0): \($0.verdict.action)" }
+      planner.notes + deferred.map { "deferred until the log is next opened: \($0); \($0.verdict.action)" }
       + diagnosis.findings.compactMap(\.uncertain).map(Finding.warning)
       + voteNotes(diagnosis)
     return RepairPlan(
@@ -91,25 +91,27 @@ extension RepairPlan {
       choices: planner.choices, isAccepted: isAccepted)
   }
 
-  /// What to do about a lost vote, which no entry depends on and no step here brings back.
+  /// Returns advice for the operator if the vote is lost, which a repair cannot fix.
   private static func voteNotes(_ diagnosis: Diagnosis) -> [String] {
     let evidence = diagnosis.evidence
-    // Without a manifest the vote files are not judged, and the next opening will have to.
+    // Without a manifest, the diagnosis does not evaluate the vote files, so check them here.
     let isLost =
       evidence.manifest == nil
       ? evidence.votes.allSatisfy { $0.file == nil }
       : diagnosis.findings.contains { $0.verdict == .voteLost }
     guard isLost else { return [] }
     return [
-      "no entry is concerned by the lost vote; the term and vote that were saved last cannot be "
-        + "read. If a copy of \(VoteFile.names[0]) or \(VoteFile.names[1]) exists, put it back "
-        + "before anything else. Else the log goes on in a term above every one that can still be "
-        + "read, without a vote: opening it does the same as a repair"
+      "the last saved term and vote are lost, and a repair cannot restore them; no entries are "
+        + "affected. If you have an up-to-date copy of \(VoteFile.names[0]) or "
+        + "\(VoteFile.names[1]), restore it first. Otherwise, a standalone log continues with no "
+        + "vote in a term above every known term, and a cluster member refuses to open"
     ]
   }
 
-  /// What opening would do by itself, behind copies of everything that it changes. What may have been
-  /// acknowledged is cut here only when that was accepted: opening cuts it unasked.
+  /// Plans a normal recovery, preceded by backups of the files that it changes.
+  ///
+  /// Unlike normal recovery, this plan discards an ambiguous tail only if the caller accepts the
+  /// loss.
   private static func mending(
     _ diagnosis: Diagnosis, in directory: any StorageDirectory, accepting: [Loss],
     _ options: RecoveryOptions, using generator: inout some RandomNumberGenerator
@@ -117,44 +119,44 @@ extension RepairPlan {
     let evidence = diagnosis.evidence
     let plan = try RecoveryPlan.make(
       for: diagnosis, in: directory, options: options, using: &generator)
-    // Space that was prepared holds nothing, and neither does a file that did not get finished.
-    let blank = Set(
+    // Leftover files and empty segments contain no log data and need no backup.
+    let disposable = Set(
       evidence.unknown.filter { $0.content == .unfinished || $0.content == .empty }
         .map(\.file.name))
-    let changed = Set(plan.steps.compactMap(\.changedFile)).subtracting(blank)
+    let changed = Set(plan.steps.compactMap(\.changedFile)).subtracting(disposable)
     let names = evidence.files.filter { $0.isRegular && changed.contains($0.name) }.map(\.name)
-    let saving = try Self.saving(
+    let backups = try Self.saving(
       names, before: (evidence.manifest?.number ?? 0) + 1, in: directory)
     let losses = Loss.merged(diagnosis.ambiguousLosses)
     let isAccepted = accepting.cover(losses)
-    let cut = losses.map(\.description).joined(separator: ", ")
-    let cutNotes =
+    let discarded = losses.map(\.description).joined(separator: ", ")
+    let lossNotes =
       losses.isEmpty
       ? []
       : [
-        "\(cut) may have been acknowledged: opening the log gives up the same, saved in quarantine/ "
-          + "as here, and does not ask"
+        "\(discarded) may have been acknowledged; opening the log for writing causes the same loss "
+          + "without confirmation; in both cases the discarded data is saved in quarantine/"
       ]
     return RepairPlan(
-      steps: isAccepted ? saving + plan.steps : [],
-      reasons: diagnosis.findings.map { "\($0): \($0.verdict.action)" },
-      notes: cutNotes + voteNotes(diagnosis), losses: losses, choices: [], isAccepted: isAccepted)
+      steps: isAccepted ? backups + plan.steps : [],
+      reasons: diagnosis.findings.map { "\($0); \($0.verdict.action)" },
+      notes: lossNotes + voteNotes(diagnosis), losses: losses, choices: [], isAccepted: isAccepted)
   }
 
-  /// What is said where the device failed: nothing is given up that may still be there, unless it was
-  /// named.
+  /// Returns the error for a repair that would discard unreadable data without the caller's
+  /// consent.
   static func undelivered(
-    _ sector: Range<Int>, of name: String, path: String, _ what: String, named loss: Loss? = nil
+    _ sector: Range<Int>, of name: String, path: String, _ affectedData: String, named loss: Loss? = nil
   ) -> RecoveryError {
-    let acceptance = loss.map { "; or accept the loss of \($0.range) by name" } ?? ""
+    let alternative = loss.map { ", or discard the data with `--accept-loss \($0.range)`" } ?? ""
     return RecoveryError(
       .storage,
-      "\(path)/\(name): the device did not deliver the \(sector.count) bytes at byte "
-        + "\(sector.lowerBound): \(what) may still be there, and nothing is given up for that; copy "
-        + "the directory to a device that works, and repair the copy\(acceptance)")
+      "\(path)/\(name): read error at byte \(sector.lowerBound) (\(sector.count) bytes); the log "
+        + "was not modified because \(affectedData) may still be intact; copy the directory to "
+        + "a healthy device and repair the copy\(alternative)")
   }
 
-  /// Copies files into quarantine/, and makes the copies and their names durable.
+  /// Returns the steps that durably copy the named files to `quarantine/`.
   static func saving(
     _ names: [String], before edit: UInt64, in directory: any StorageDirectory
   ) throws(RecoveryError) -> [DiskStep] {
@@ -169,7 +171,7 @@ extension RepairPlan {
 }
 
 extension DiskStep {
-  /// The file whose bytes are other ones, or gone, once this step is done.
+  /// The file that this step modifies, replaces or deletes, if any.
   fileprivate var changedFile: String? {
     switch self {
     case .create(let name, zeros: _), .write(let name, _, at: _, trailingZeros: _),
@@ -182,32 +184,34 @@ extension DiskStep {
 }
 
 extension Diagnosis {
-  /// What the cut of an ambiguous tail takes (row E).
+  /// The entries lost by discarding an ambiguous tail (verdict E).
   fileprivate var ambiguousLosses: [Loss] { ambiguousLosses(in: nil) }
 
-  /// The same, of one file.
+  /// Returns the entries lost by discarding an ambiguous tail in `file`, or in any file if `file`
+  /// is `nil`.
   func ambiguousLosses(in file: String?) -> [Loss] {
     findings.compactMap { finding in
       guard finding.verdict == .ambiguousTail, file == nil || finding.file == file,
         let first = finding.firstIndex
       else { return nil }
-      // A damaged frame that is known to have held none.
+      // The damaged frame is known to have contained no entries.
       if let last = finding.lastIndex, last < first { return nil }
       return Loss(first: first, last: finding.lastIndex)
     }
   }
 
-  /// Findings of row Y that no accepted loss covers: nobody knows what the files say that decide.
+  /// The read errors (verdict Y) that prevent a repair regardless of which losses are accepted.
   fileprivate var withheld: [Finding] {
     findings.filter { finding in
       guard finding.verdict == .inputOutput else { return false }
       switch finding.evidence {
-      // Entries in frames that cannot be read: they may be given up by name.
+      // The operator can accept the loss of entries in unreadable frames.
       case .segmentBreak: return false
       case .unknown:
-        // Without a manifest its frames are looked at like those of the others.
-        let isRead = evidence.unknown.contains { $0.file.name == finding.file && $0.scan != nil }
-        return evidence.manifest != nil || !isRead
+        // Without a manifest, the planner handles unreadable frames in unlisted segments the same
+        // way.
+        let wasScanned = evidence.unknown.contains { $0.file.name == finding.file && $0.scan != nil }
+        return evidence.manifest != nil || !wasScanned
       default: return true
       }
     }

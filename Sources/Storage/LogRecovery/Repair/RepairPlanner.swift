@@ -1,44 +1,42 @@
-// RepairPlanner: the plan in the making. Here: whose log it is, which segments it is made of, and what
-// of them goes on.
-//
-// What must always hold: it only reads. Every entry that is not kept is named in `losses`.
-
 import LogBuffers
 import LogFormat
 import LogIO
 
+/// Builds the `RepairPlan` for a log that refuses to open.
+///
+/// The planner determines the log's identity, arranges its segments in order and selects the
+/// entries to keep. It reports all other entries in `losses` and never writes to the directory.
 struct RepairPlanner {
   var reasons: [String] = []
   var notes: [String] = []
   var losses: [Loss] = []
-  /// What each side would cost, if there is one to choose.
+  /// The losses for each side that could be kept. Empty if the choice makes no difference.
   var choices: [RepairPlan.Choice] = []
 
   let diagnosis: Diagnosis
   let evidence: DirectoryEvidence
   let directory: any StorageDirectory
   let options: RecoveryOptions
-  /// What may be given up.
+  /// The entries that the caller agrees to lose.
   let accepted: [Loss]
-  /// True when the manifest is not to be believed, or there is none.
+  /// Whether the manifest is missing or corrupt and must be rebuilt from the segments.
   let isRebuilt: Bool
   var state = ManifestState(group: UID(high: 0, low: 0), incarnation: UID(high: 0, low: 0))
   var number: UInt64 = 0
   var lastSequence: UInt64 = 0
-  /// New files, made before the manifest is replaced.
+  /// The steps that create and sync segments before the manifest is replaced.
   var making: [DiskStep] = []
-  /// Files that are copied aside before anything is changed.
+  /// The files to copy to `quarantine/` before anything changes.
   var copied: [String] = []
-  /// The UIDs of segments that are made.
   var made: [UID] = []
-  /// Files that leave the log, moved aside once the manifest does not name them.
+  /// The files to move to `quarantine/` after the new manifest has stopped listing them.
   var leaving: [String] = []
 
   init(
     _ diagnosis: Diagnosis, _ directory: any StorageDirectory, _ options: RecoveryOptions,
-    accepting accepted: [Loss]
+    accepting acceptedLosses: [Loss]
   ) {
-    self.accepted = accepted
+    self.accepted = acceptedLosses
     self.diagnosis = diagnosis
     self.options = options
     self.directory = directory
@@ -46,14 +44,14 @@ struct RepairPlanner {
     isRebuilt = diagnosis.refusals.contains {
       $0.verdict == .manifestLost || $0.verdict == .corruptManifest
     }
-    // A name that a missing file had is not given to another one: it may come back.
+    // Do not reuse the name of a missing file, because an operator may restore that file.
     let states = evidence.manifests.compactMap(\.scan?.state)
-    let named = states.flatMap { $0.segments.map(\.sequence) + $0.dropped.map(\.sequence) }
+    let listed = states.flatMap { $0.segments.map(\.sequence) + $0.dropped.map(\.sequence) }
     let present = evidence.files.compactMap { SegmentName($0.name)?.sequence }
-    lastSequence = (named + present).max() ?? 0
-    let carried = evidence.segments.compactMap(\.scan?.manifestEdit).max() ?? 0
-    let unknown = evidence.unknown.compactMap(\.scan?.manifestEdit).max() ?? 0
-    number = max(evidence.manifests.compactMap(\.scan?.number).max() ?? 0, carried, unknown)
+    lastSequence = (listed + present).max() ?? 0
+    let listedEdit = evidence.segments.compactMap(\.scan?.manifestEdit).max() ?? 0
+    let unlistedEdit = evidence.unknown.compactMap(\.scan?.manifestEdit).max() ?? 0
+    number = max(evidence.manifests.compactMap(\.scan?.number).max() ?? 0, listedEdit, unlistedEdit)
   }
 
   mutating func plan(
@@ -66,20 +64,20 @@ struct RepairPlanner {
       !manifests.isEmpty || chain.links.contains(where: { $0.scan != nil })
     else {
       throw RecoveryError(
-        .lost, "\(evidence.path) holds no readable segment: there is nothing to rebuild from")
+        .lost, "\(evidence.path) contains no readable segment to rebuild the log from")
     }
-    // Of two manifests that contradict each other the one that was compacted less is believed.
-    let compacted = manifests.map(\.firstIndex).min()
-    let begin = isRebuilt ? compacted ?? first.firstIndex : state.firstIndex
-    let kept = chain.select(keep, from: begin, isCompacted: compacted != nil)
-    // What the next opening cuts of the last segment is given up as well. Without a manifest to
-    // believe the chain has named it already.
+    // If the manifests disagree, use the lower first index, which keeps more entries.
+    let recordedStart = manifests.map(\.firstIndex).min()
+    let start = isRebuilt ? recordedStart ?? first.firstIndex : state.firstIndex
+    let kept = chain.select(keep, from: start, isCompacted: recordedStart != nil)
+    // Include the ambiguous tail that the next recovery will discard. If the manifest is being
+    // rebuilt, the chain's losses already include that tail.
     let tail = chain.links.last.map { diagnosis.ambiguousLosses(in: $0.fileName) } ?? []
-    let cut = isRebuilt ? [] : tail
-    losses = Loss.merged(kept.losses + cut)
+    let tailLosses = isRebuilt ? [] : tail
+    losses = Loss.merged(kept.losses + tailLosses)
     let choices = RepairPlan.Keep.allCases.map { side in
-      let selection = chain.select(side, from: begin, isCompacted: compacted != nil)
-      return RepairPlan.Choice(keep: side, losses: Loss.merged(selection.losses + cut))
+      let selection = chain.select(side, from: start, isCompacted: recordedStart != nil)
+      return RepairPlan.Choice(keep: side, losses: Loss.merged(selection.losses + tailLosses))
     }
     if Set(choices.map(\.losses)).count > 1 { self.choices = choices }
     explain(chain, kept)
@@ -89,44 +87,47 @@ struct RepairPlanner {
     try requireTerms(through: kept.last)
   }
 
-  /// What is repaired has to open, with one more file and boot.
+  /// Throws unless the counters allow the repaired log to open, which may add a segment and a boot.
   private func requireHeadroom(
     _ chain: SegmentChain, through index: LogIndex
   ) throws(RecoveryError) {
     var opened = state
     let boot = (state.boots.last?.counter ?? 0).addingReportingOverflow(1)
     opened.boots.append(Boot(counter: boot.overflow ? .max : boot.partialValue, random: 0))
-    let ends = state.segments.map { $0.end?.term ?? $0.previousTerm }
-    let last = (ends + [chain.links.last?.scan?.end.term ?? 0]).max() ?? 0
+    let endTerms = state.segments.map { $0.end?.term ?? $0.previousTerm }
+    let lastTerm = (endTerms + [chain.links.last?.scan?.end.term ?? 0]).max() ?? 0
     let votes = evidence.votes.compactMap(\.file?.state.term)
-    // Where votes are lost, opening goes on one term above every one that can be read.
-    let isVoteSure =
+    // If the vote is lost, recovery continues one term above the highest known term.
+    let isVoteKnown =
       evidence.manifest != nil && !diagnosis.findings.contains { $0.verdict == .voteLost }
-    let term = max(votes.max() ?? 0, last) + (isVoteSure ? 0 : 1)
-    // The repair writes one edit, its opening another, and a third where it seals what has ended.
+    let term = max(votes.max() ?? 0, lastTerm) + (isVoteKnown ? 0 : 1)
+    // The repair writes one edit. The next recovery writes a second, and a third if it seals
+    // segments.
     try RecoveryPlan.requireHeadroom(
       opened, sequence: lastSequence + 1, edit: number + 3, term: term, path: evidence.path)
-    try RecoveryPlan.requireHeadroom(last: index, of: last, path: evidence.path)
+    try RecoveryPlan.requireHeadroom(last: index, of: lastTerm, path: evidence.path)
   }
 
-  /// What follows the last entry may not say that it follows a higher term: it would not open.
+  /// Throws if an empty last segment records a previous term above the last entry's term. Recovery
+  /// would refuse to open such a log.
   private func requireTerms(through index: LogIndex) throws(RecoveryError) {
     guard let last = state.segments.last, index < last.firstIndex else { return }
     let term = state.segments.compactMap(\.end?.termRuns.last?.term).last ?? state.previousTerm
     guard last.previousTerm <= term else {
       throw RecoveryError(
         .damaged,
-        "\(evidence.path) was not touched: \(last.fileName) says that it follows term "
-          + "\(last.previousTerm), and entry \(index) is of term \(term): keep the other side of the "
-          + "damage, or move that file away")
+        "\(evidence.path) was not modified: \(last.fileName) records previous term "
+          + "\(last.previousTerm), but entry \(index) has term \(term); use `--keep` to keep the "
+          + "other side of the damage, or move that file out of the directory")
     }
   }
 
-  /// Everything in order: save, make, replace the manifest, move aside.
+  /// Returns the steps that back up files, create segments, write any loss record, replace the
+  /// manifests and quarantine removed segments, in that order.
   func allSteps() throws(RecoveryError) -> [DiskStep] {
     let quarantine = DirectoryEvidence.Names.quarantine
-    let wanted = Set(ManifestHeader.names + copied)
-    let names = evidence.files.filter { $0.isRegular && wanted.contains($0.name) }.map(\.name)
+    let backupNames = Set(ManifestHeader.names + copied)
+    let names = evidence.files.filter { $0.isRegular && backupNames.contains($0.name) }.map(\.name)
     var steps = try RepairPlan.saving(names, before: number + 1, in: directory)
     steps += try evidence.clearingCopies(in: directory)
     steps += making
@@ -138,8 +139,10 @@ struct RepairPlanner {
     return steps
   }
 
-  /// A member that gives something up is marked, with its vote, before the manifest says what is left:
-  /// others counted on what it held. Where its vote is lost it is not opened, and stays so.
+  /// The steps that write a loss record if a cluster member may lose entries in this repair.
+  ///
+  /// The entries may have counted toward a quorum, so the record must be durable before the new
+  /// manifest is. If the vote is lost, nothing is written and the member still refuses to open.
   private var markingSteps: [DiskStep] {
     let files = evidence.votes.compactMap(\.file)
     guard evidence.isClusterMember, isRebuilt || !losses.isEmpty,
@@ -154,14 +157,15 @@ struct RepairPlanner {
 
   func isThere(_ name: String) -> Bool { evidence.files.contains { $0.name == name } }
 
-  /// What the readable manifests say, the one that counts first.
+  /// The distinct states of the usable manifests, with the authoritative state first.
   var manifests: [ManifestState] {
     let best = evidence.manifest?.state
     let others = evidence.manifests.compactMap(\.scan?.state).filter { $0 != best }
     return (best.map { [$0] } ?? []) + others
   }
 
-  /// Whose log this is.
+  /// Initializes `state` with the log's group ID and incarnation, using the manifest if there is
+  /// one.
   private mutating func identify(
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) {
@@ -171,8 +175,8 @@ struct RepairPlanner {
     if groups.count > 1 {
       throw RecoveryError(
         .foreign,
-        "\(evidence.path) holds segments or manifests of \(groups.count) groups: move away those "
-          + "that do not belong here")
+        "\(evidence.path) contains segments or manifests from \(groups.count) clusters; move the "
+          + "files of the other clusters out of the directory")
     }
     if let known = evidence.manifest?.state {
       state = known
@@ -181,7 +185,8 @@ struct RepairPlanner {
       let vote = votes.max { $0.generation < $1.generation }
       state = ManifestState(
         group: group, incarnation: vote?.incarnation ?? UID(using: &generator))
-      // Peers know its lives by number: one of before must not come again.
+      // Peers remember this node's boot counter, which was lost with the manifest. Choose a large
+      // random value to avoid reusing an earlier one.
       if evidence.isClusterMember {
         state.boots = [
           Boot(counter: 1 << 40 | generator.next() >> 24, random: generator.next())
@@ -190,59 +195,59 @@ struct RepairPlanner {
     }
   }
 
-  // MARK: Laying out
+  // MARK: Ordering segments
 
-  /// How the log was stopped, as far as there is a manifest to say it.
+  /// The kind of shutdown, which is assumed to be unclean without a trusted manifest.
   private var stop: BreakFacts.Stop { !isRebuilt && state.isClosed ? .clean : .unclean }
 
-  /// The segments of the log, end to end.
+  /// Arranges the listed and unlisted segments in log order.
   private func layOut() throws(RecoveryError) -> SegmentChain {
     var chain = SegmentChain(stop: stop)
-    let named = try namedLinks()
-    let (unknown, strays) = try unknownLinks(behind: named)
-    for link in strays { chain.leaveOut(link) }
+    let listed = try namedLinks()
+    let (unlisted, orphans) = try unknownLinks(behind: listed)
+    for link in orphans { chain.leaveOut(link) }
     if isRebuilt {
-      let all = (named + unknown).sorted {
+      let all = (listed + unlisted).sorted {
         ($0.sequence, $0.firstIndex) < ($1.sequence, $1.firstIndex)
       }
       for link in all { chain.join(link) }
     } else {
-      for link in named + unknown { chain.join(link) }
+      for link in listed + unlisted { chain.join(link) }
     }
     return chain
   }
 
-  /// The segments that the manifest names.
+  /// Reads the segments that the manifest lists.
   private func namedLinks() throws(RecoveryError) -> [ChainLink] {
     var links: [ChainLink] = []
     for segment in evidence.segments {
-      let isItself = segment.header == .valid || segment.header == .damaged
+      let isExpectedSegment = segment.header == .valid || segment.header == .damaged
       var link = ChainLink(
         header: segment.record.header(group: state.group), fileName: segment.record.fileName)
       link.record = segment.record
       link.isVouched = !isRebuilt
-      links.append(segment.fileBytes != nil && isItself ? try read(link) : link)
+      links.append(segment.fileBytes != nil && isExpectedSegment ? try read(link) : link)
     }
     return links
   }
 
-  /// The segments that no manifest names, in the order in which they were made: those that may be
-  /// part of the log, and those that are not.
+  /// Reads the unlisted segments. `links` may belong to the log and are sorted by creation order.
+  /// `orphans` do not belong to the log.
   private func unknownLinks(
-    behind named: [ChainLink]
-  ) throws(RecoveryError) -> (links: [ChainLink], strays: [ChainLink]) {
-    // A manifest knew every segment that was made before its last one.
-    let known = named.map(\.sequence).max() ?? 0
-    let continued = evidence.unknown.filter { $0.content == .continues }
+    behind listed: [ChainLink]
+  ) throws(RecoveryError) -> (links: [ChainLink], orphans: [ChainLink]) {
+    // An unlisted segment can belong to the log only if it is newer than every listed segment.
+    let lastListedSequence = listed.map(\.sequence).max() ?? 0
+    let continuationIndex = evidence.unknown.filter { $0.content == .continues }
       .compactMap(\.scan?.header.firstIndex).min()
     var links: [ChainLink] = []
-    var strays: [ChainLink] = []
+    var orphans: [ChainLink] = []
     for file in evidence.unknown {
       guard let header = file.scan?.header else {
-        // Its name says where it began, and that is all that is left of it. One without a byte that
-        // is not zero, too: a writer's segment has its header before it has its name.
+        // Only the file name shows where this segment started. Even an all-zero file may have
+        // contained entries, because a writer writes the header before giving a segment its name.
         if isRebuilt, file.content == .unreadable || file.content == .unfinished,
-          let name = SegmentName(file.file.name), name.sequence > known,
+          let name = SegmentName(file.file.name), name.sequence > lastListedSequence,
           !manifests.contains(where: { $0.dropped.contains(name) })
         {
           try requireDelivered(file.file.name)
@@ -251,19 +256,20 @@ struct RepairPlanner {
         continue
       }
       let link = try read(ChainLink(header: header, fileName: file.file.name))
-      let isNewer = link.sequence > known && link.hasItsName
+      let isNewer = link.sequence > lastListedSequence && link.hasItsName
       if isRebuilt {
-        if isNewer { links.append(link) } else { strays.append(link) }
-      } else if isNewer, let continued, header.firstIndex >= continued {
+        if isNewer { links.append(link) } else { orphans.append(link) }
+      } else if isNewer, let continuationIndex, header.firstIndex >= continuationIndex {
         links.append(link)
       }
     }
     return (
-      links.sorted { ($0.sequence, $0.firstIndex) < ($1.sequence, $1.firstIndex) }, strays
+      links.sorted { ($0.sequence, $0.firstIndex) < ($1.sequence, $1.firstIndex) }, orphans
     )
   }
 
-  /// Refuses to give up a file of which the device did not deliver the header.
+  /// Throws if reading the file's header fails with an I/O error, because the segment may still be
+  /// intact.
   private func requireDelivered(_ name: String) throws(RecoveryError) {
     let header: TolerantRead
     do throws(StorageError) {
@@ -272,11 +278,11 @@ struct RepairPlanner {
       throw RecoveryError(error)
     }
     if let sector = header.unreadable.first {
-      throw RepairPlan.undelivered(sector, of: name, path: evidence.path, "what it holds")
+      throw RepairPlan.undelivered(sector, of: name, path: evidence.path, "the segment's entries")
     }
   }
 
-  /// Reads footer and frames of a segment, all of them.
+  /// Reads a segment's footer and all its frames.
   private func read(_ unread: ChainLink) throws(RecoveryError) -> ChainLink {
     var link = unread
     do throws(StorageError) {
@@ -299,8 +305,8 @@ struct RepairPlanner {
       if link.footer == nil, !link.isVouched {
         link.isShortened = try scan.isCutOff(file)
       }
-      if link.isVouched, record?.end == nil, let cut = link.cut(stop) {
-        link.scan = try scan.counted(upTo: cut, of: file)
+      if link.isVouched, record?.end == nil, let discardPoint = link.cut(stop) {
+        link.scan = try scan.counted(upTo: discardPoint, of: file)
         link.isCutByOpening = true
       }
     } catch {
@@ -311,7 +317,7 @@ struct RepairPlanner {
       throw RecoveryError(
         .unsupported,
         "\(evidence.path)/\(link.fileName) at byte \(error.offset): \(error.message); use the "
-          + "program that wrote it")
+          + "raftlog version that wrote this file")
     }
     return link
   }
@@ -320,36 +326,37 @@ struct RepairPlanner {
     if isRebuilt {
       let extent =
         kept.first > kept.last
-        ? "holds no entry" : "begins at entry \(kept.first) and ends at entry \(kept.last)"
+        ? "will contain no entries" : "will contain \(RangeFormat.entries(kept.first, kept.last))"
       let readable = chain.links.count { $0.scan != nil }
       let segments = RangeFormat.count(readable, "segment", "segments")
       reasons.append(
-        "the manifest is rebuilt from \(segments): the log \(extent)")
+        "the manifest is rebuilt from \(segments); the log \(extent)")
       if manifests.isEmpty {
         notes.append(
-          "no manifest says where the log began or ended: what lay before entry \(kept.first) was "
-            + "compacted, or is gone with its files, and so may be segments behind entry \(kept.last)"
+          "without a manifest, the log's original range is unknown: any entries before index "
+            + "\(kept.first) were either compacted or lost, and segments after index "
+            + "\(kept.last) may be missing"
         )
       }
     } else {
       for link in chain.links where link.record == nil {
         reasons.append(
           "\(link.fileName) continues the log with "
-            + "\(RangeFormat.entries(link.firstIndex, link.known.readable)): it becomes part of it")
+            + "\(RangeFormat.entries(link.firstIndex, link.known.readable)) and will be added to "
+            + "the manifest")
       }
     }
     for loss in kept.losses {
-      let verb = loss.first == loss.last ? "is" : "are"
       var reason =
-        "\(loss) \(verb) given up: not readable, or cut off from the rest by what is not"
-      if loss.isOpenEnded { reason += "; nobody can know how many they are" }
+        "\(loss) will be lost (damaged, missing, or separated from the kept entries by a gap)"
+      if loss.isOpenEnded { reason += "; the number of lost entries is unknown" }
       reasons.append(reason)
     }
   }
 }
 
 extension SegmentFooter {
-  /// True for the footer of a file of `size` bytes with this header: nothing lies in between.
+  /// Returns whether the footer is consistent with `header` and ends exactly at byte `size`.
   fileprivate func isOf(_ size: Int, _ header: SegmentHeader) -> Bool {
     offset >= Layout.segmentHeader && lastIndex >= header.previousIndex
       && offset + Self.size(termRuns: termRuns.count, batches: batches.count) == size

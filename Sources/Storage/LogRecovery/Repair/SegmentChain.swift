@@ -1,47 +1,45 @@
-// SegmentChain: segments laid end to end as one log, and what of it can be kept.
-//
-// What must always hold: it is pure. Every entry that the evidence shows, or that was there once and
-// is not readable, is either between `first` and `last` of a selection or named in its losses,
-// unless a later segment took its place: that is what a truncation is.
-
 import LogFormat
 
-/// A segment as a piece of a log that is being put together.
+/// A segment that a repair considers for inclusion in the log.
 struct ChainLink {
   var header: SegmentHeader
-  /// The name that its file has.
+  /// The actual file name, which may differ from the name that the header implies.
   var fileName: String
-  /// What a manifest says of it.
+  /// The segment's manifest record, if it is listed.
   var record: SegmentRecord?
-  /// True when that manifest is to be believed.
+  /// Whether `record` comes from a manifest that is not being rebuilt.
   var isVouched = false
-  /// What its file shows; nil when there is none. Of the segment that was written last, if a manifest
-  /// that is to be believed names it, only what counts: what opening cuts by itself is left out.
+  /// The segment's frames, or `nil` if the file is missing or unusable.
+  ///
+  /// For an active segment with a trusted record, this excludes the tail that recovery would
+  /// discard.
   var scan: SegmentScan?
-  /// True when something was left out of `scan`.
+  /// Whether `scan` excludes a tail that recovery would discard.
   var isCutByOpening = false
-  /// The footer, if it is a valid one of this segment, whether or not the frames agree with it.
+  /// The segment's footer if it is valid, even if it does not match the frames.
   var footer: SegmentFooter?
-  /// True for a file without one that ends nearer behind its last frame than it was made: what lay
-  /// there is cut off. Where a manifest says how large the file was made, that is asked instead.
+  /// Whether the file is shorter than any writer would have left it. Set only if there is no footer
+  /// and no trusted record of the file size.
   var isShortened = false
 
   var firstIndex: LogIndex { header.firstIndex }
 
-  /// Its place in the order in which this directory's files came about. One that another member has made has another number
-  /// in its header.
+  /// The segment's position in this directory's creation order. It comes from the file name,
+  /// because the header of a transferred segment has the peer's sequence number.
   var sequence: UInt64 { SegmentName(fileName)?.sequence ?? header.sequence }
 
-  /// True for a part of the log that a writer began, here or elsewhere, and not for a copy.
+  /// Whether the segment was started by the local writer or received from a peer, rather than
+  /// copied by recovery or repair.
   var isRolled: Bool { header.purpose == .roll || sequence != header.sequence }
 
-  /// True if its file is called as it should. What comes from another member has a number of this directory's, and is whole.
+  /// Whether the file name matches the header. A segment received from a peer may have a different
+  /// sequence number, but must have a footer.
   var hasItsName: Bool {
     header.fileName == fileName
       || SegmentName(fileName)?.firstIndex == header.firstIndex && footer != nil
   }
 
-  /// A file of which nothing is known but what its name says: its header cannot be read.
+  /// Creates a placeholder from the name of a segment whose header is invalid.
   static func unreadable(_ name: SegmentName, group: UID) -> ChainLink {
     let header = SegmentHeader(
       purpose: .roll, group: group, uid: UID(high: 0, low: 0), salt: 0, sequence: name.sequence,
@@ -49,10 +47,10 @@ struct ChainLink {
     return ChainLink(header: header, fileName: name.description)
   }
 
-  /// True for such a file.
+  /// Whether only the segment's file name is known.
   var isUnreadable: Bool { scan == nil && record == nil }
 
-  /// True when the file is sealed, and every byte in front of the footer is what it says.
+  /// Whether the file has a footer that matches its frames and digest.
   var isSealed: Bool {
     guard let scan, let footer else { return false }
     return scan.breaks.isEmpty && scan.end.offset == footer.offset
@@ -60,103 +58,113 @@ struct ChainLink {
       && scan.end.index == footer.lastIndex && scan.digest == footer.digest
   }
 
-  /// True for a file without a frame, or a missing one that held no entry.
+  /// Whether the file has no frames, or is missing and is recorded as having no entries.
   var isEmpty: Bool {
     guard let scan else { return record?.end.map { $0.index < firstIndex } ?? false }
     return scan.end.ordinal == 0 && scan.breaks.allSatisfy { $0.shape == .zeros }
       && known.last < firstIndex
   }
 
-  /// The place behind which opening cuts the segment that was written last.
-  func cut(_ stop: BreakFacts.Stop) -> SegmentBreak? {
-    scan?.breaks.first { !refuses($0, stop) && $0.shape != .zeros }
+  /// Returns the break at which recovery would discard the tail if this were the active segment.
+  func cut(_ shutdown: BreakFacts.Stop) -> SegmentBreak? {
+    scan?.breaks.first { !refuses($0, shutdown) && $0.shape != .zeros }
   }
 
-  /// The last frame that something vouches for.
+  /// The highest ordinal known to have been synced.
   private var mark: UInt32 { max(record?.durableThrough ?? 0, scan?.durableOrdinal ?? 0) }
 
-  private func refuses(_ found: SegmentBreak, _ stop: BreakFacts.Stop) -> Bool {
+  private func refuses(_ segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Stop) -> Bool {
     let facts = BreakFacts(
-      shape: found.shape, later: found.later, mark: found.ordinal <= mark ? .atOrBelow : .above,
-      place: .active, stop: stop, hidesLater: scan?.mayHideWitness(of: found) == true)
+      shape: segmentBreak.shape, later: segmentBreak.later, mark: segmentBreak.ordinal <= mark ? .atOrBelow : .above,
+      place: .active, stop: shutdown, hidesLater: scan?.mayHideWitness(of: segmentBreak) == true)
     return Verdict.decide(.segmentBreak(facts)).refusesOpening
   }
 
-  /// The last entry of the unbroken chain that is still the log's: up to here the file can stay.
-  func chainEnd(isLast: Bool, _ stop: BreakFacts.Stop) -> LogIndex {
+  /// Returns the last index in the valid prefix that was not truncated later. The file can be kept
+  /// through this index without being rebuilt.
+  func chainEnd(isLast: Bool, _ shutdown: BreakFacts.Stop) -> LogIndex {
     guard let scan else { return header.previousIndex }
-    // Frames behind a torn one do not count, so they take nothing back either.
-    if isLast, let first = scan.breaks.first, !refuses(first, stop) { return scan.end.index }
+    // Recovery discards the frames after a torn write, so their truncations do not apply.
+    if isLast, let first = scan.breaks.first, !refuses(first, shutdown) { return scan.end.index }
     return max(header.previousIndex, min(scan.end.index, scan.truncatedBehindBreak ?? .max))
   }
 
-  /// True when the entries up to `last` are on the disk, and not in the page cache alone. A sync is no
-  /// way to find out: after one that failed the next one answers yes.
+  /// Returns whether the entries through `last` are known to be on disk and not only in the page
+  /// cache.
+  ///
+  /// Syncing again would prove nothing, because a sync can report success after an earlier failed
+  /// sync lost the data.
   func isDurable(through last: LogIndex, next: ChainLink?) -> Bool {
     guard let scan else { return false }
     if record?.end != nil && isVouched || isSealed { return true }
-    // Whoever went on in another segment synced this one first. A repair that did not get finished
-    // makes one, too, and did not.
+    // A segment is synced before its successor is created, unless an interrupted repair created the
+    // successor.
     if let next, next.header.purpose != .rebuilt { return true }
     return scan.end(before: last + 1).ordinal <= max(mark, scan.durableOrdinalAnywhere)
   }
 
-  /// True when a writer can go on in this file, or opening will see to it.
-  func canGoOn(_ stop: BreakFacts.Stop) -> Bool {
+  /// Returns whether this can be the active segment, either as it is or after normal recovery.
+  func canGoOn(_ shutdown: BreakFacts.Stop) -> Bool {
     guard let scan, footer == nil else { return false }
     guard let first = scan.breaks.first else { return true }
-    return !refuses(first, stop) && (isVouched || first.shape == .zeros)
+    return !refuses(first, shutdown) && (isVouched || first.shape == .zeros)
   }
 
-  /// The last entry that it held at the least, as far as anybody knows, and the last readable one.
+  /// The last index that the segment is known to have contained, and the last index that is still
+  /// readable.
   var known: (last: LogIndex, readable: LogIndex) {
     let previous = header.previousIndex
     guard let scan else { return (record?.end?.index ?? previous, previous) }
-    let chained = min(scan.end.index, scan.truncatedBehindBreak ?? .max)
-    let readable = max(previous, chained, scan.batchesBehindBreak.last?.lastIndex ?? 0)
+    let prefixEnd = min(scan.end.index, scan.truncatedBehindBreak ?? .max)
+    let readable = max(previous, prefixEnd, scan.batchesBehindBreak.last?.lastIndex ?? 0)
     if isVouched, let end = record?.end { return (end.index, min(readable, end.index)) }
     if let footer { return (max(footer.lastIndex, previous), readable) }
-    // Where nothing valid follows, nobody knows whether what a broken frame took back stands again.
-    let torn = scan.breaks.filter { $0.shape != .zeros }.map {
+    // If no valid frame follows a broken truncation, the truncated entries may still belong to the
+    // log.
+    let breakEnds = scan.breaks.filter { $0.shape != .zeros }.map {
       max($0.lastIndex ?? $0.firstIndex - 1, $0.resumesAt == nil ? $0.takenBackThrough ?? 0 : 0)
     }
-    return (max(readable, torn.max() ?? 0, record?.end?.index ?? 0), readable)
+    return (max(readable, breakEnds.max() ?? 0, record?.end?.index ?? 0), readable)
   }
 
-  /// True when nobody knows how much further than that it went: the file is gone, or its frames end
-  /// in damage that neither a later one nor a manifest or footer puts an end to.
-  func isOpenEnded(_ stop: BreakFacts.Stop) -> Bool {
+  /// Returns whether the segment may have contained entries after `extent.last`.
+  ///
+  /// This is the case if the file is missing or ends in damage, and no later frame, footer or
+  /// manifest record bounds the loss.
+  func isOpenEnded(_ shutdown: BreakFacts.Stop) -> Bool {
     guard record?.end == nil, footer == nil else { return false }
     guard let scan else { return true }
     if isShortened { return true }
-    let losing =
+    let lossyBreaks =
       isVouched
-      ? Array(scan.breaks.prefix { refuses($0, stop) })
-      : scan.breaks.filter { $0.shape != .zeros || refuses($0, stop) }
-    return losing.contains { scan.loss(at: $0, durableThrough: mark).isOpenEnded }
+      ? Array(scan.breaks.prefix { refuses($0, shutdown) })
+      : scan.breaks.filter { $0.shape != .zeros || refuses($0, shutdown) }
+    return lossyBreaks.contains { scan.loss(at: $0, durableThrough: mark).isOpenEnded }
   }
 
-  /// Refuses to give up what the device did not deliver, and nobody gave up by name: it may still be
-  /// there. Neither free space holds anything to give up, nor what opening cuts by itself.
+  /// Throws if a read error affects entries that `accepted` does not cover, because those entries
+  /// may still be intact.
+  ///
+  /// Read errors in free space or in a tail that recovery would discard are ignored.
   func requireDelivered(path: String, unless accepted: [Loss]) throws(RecoveryError) {
-    for found in scan?.breaks ?? [] where found.shape != .zeros {
-      guard let scan, let sector = scan.withheld(from: found) else { continue }
-      let loss = scan.loss(at: found, durableThrough: mark)
+    for segmentBreak in scan?.breaks ?? [] where segmentBreak.shape != .zeros {
+      guard let scan, let sector = scan.withheld(from: segmentBreak) else { continue }
+      let loss = scan.loss(at: segmentBreak, durableThrough: mark)
       if loss.isEmpty || accepted.cover([loss]) { continue }
       throw RepairPlan.undelivered(
         sector, of: fileName, path: path, loss.description, named: loss)
     }
   }
 
-  /// The entries in `range` that cannot be read.
+  /// Returns the subranges of `range` that cannot be read from this segment.
   func missing(
-    in range: ClosedRange<LogIndex>, isLast: Bool, _ stop: BreakFacts.Stop
+    in range: ClosedRange<LogIndex>, isLast: Bool, _ shutdown: BreakFacts.Stop
   ) -> [ClosedRange<LogIndex>] {
     guard let scan else { return [range] }
     var batches = scan.readableBatches
-    if isLast, let cut = cut(stop) {
-      if scan.breaks.first == cut { batches = scan.batches }
-      batches = batches.clamped(to: cut.firstIndex - 1)
+    if isLast, let tailStart = cut(shutdown) {
+      if scan.breaks.first == tailStart { batches = scan.batches }
+      batches = batches.clamped(to: tailStart.firstIndex - 1)
     }
     var missing: [ClosedRange<LogIndex>] = []
     var next = range.lowerBound
@@ -170,54 +178,62 @@ struct ChainLink {
   }
 }
 
+/// Arranges segments into one log and selects the contiguous range of entries that a repair can
+/// keep.
+///
+/// Every entry known to have existed is either in the selected range or reported as lost, unless it
+/// was compacted or a later segment truncated it. This type performs no I/O.
 struct SegmentChain {
-  /// What of a chain goes on as the log.
+  /// The range of entries that the repaired log keeps.
   struct Selection: Equatable {
     var first: LogIndex
-    /// `first` - 1 if nothing is left.
+    /// The last index to keep, or `first - 1` if no entries remain.
     var last: LogIndex
-    /// Entries that are given up.
     var losses: [Loss]
   }
 
-  /// The log's segments, each up to where the next one begins.
+  /// The segments in log order. Each provides the entries up to the start of the next segment.
   private(set) var links: [ChainLink] = []
-  /// Segments that have no place in the log, or whose place others have taken.
+  /// Segments that do not belong to the log or were replaced by later segments.
   private(set) var setAside: [ChainLink] = []
   private(set) var reasons: [String] = []
-  /// How the log was left: it decides what its last segment ends with.
+  /// The kind of shutdown, which determines how a break in the last segment is interpreted.
   let stop: BreakFacts.Stop
-  /// Entries that a segment holds behind the end of the copy that took its place.
+  /// Entries that exist in a replaced segment but are missing from its copy.
   private var uncopied: [ClosedRange<LogIndex>] = []
-  /// Segments that were never laid out, and whose entries may be nowhere else.
+  /// Segments that were never added to the chain and may contain the only copy of some entries.
   private var strays: [ChainLink] = []
-  /// Where segments began that cannot be read, and that others overlap.
+  /// The first indexes of segments that have an invalid header and overlap the chain.
   private var hidden: [LogIndex] = []
 
   init(stop: BreakFacts.Stop) { self.stop = stop }
 
-  /// Lays out the segment that was made next. One that begins earlier takes the place of what it
-  /// overlaps: it was made by a truncation, or copied after a crash.
+  /// Adds the next segment in creation order.
+  ///
+  /// A segment normally replaces the entries that it overlaps, because an overlap results from a
+  /// truncation or from a copy made by recovery.
   mutating func join(_ link: ChainLink) {
-    let reach = links.last?.known.last
-    if link.isUnreadable, let reach, link.firstIndex <= reach {
-      // Nobody knows whether it took the place of entries that can be read, so these stay.
-      reasons.append("\(link.fileName) cannot be read, and what it would take the place of stays")
+    let lastIndex = links.last?.known.last
+    if link.isUnreadable, let lastIndex, link.firstIndex <= lastIndex {
+      // There is no proof that this segment replaced the readable entries, so keep them.
+      reasons.append(
+        "\(link.fileName) has an invalid header, so it does not replace the entries it overlaps")
       setAside.append(link)
       hidden.append(link.firstIndex)
       return
     }
-    if link.isEmpty, let reach, link.firstIndex <= reach, !link.isVouched {
-      // It may have been made by a truncation. Nobody relied on that yet, so nothing is taken back.
-      reasons.append("\(link.fileName) holds nothing, and what it would take the place of stays")
+    if link.isEmpty, let lastIndex, link.firstIndex <= lastIndex, !link.isVouched {
+      // A truncation may have created this segment. Nothing was appended afterward, so the
+      // truncation can be undone.
+      reasons.append("\(link.fileName) is empty, so it does not replace the entries it overlaps")
       setAside.append(link)
       return
     }
     if link.record == nil, !link.isRolled, let scan = link.scan, !scan.holdsAppended,
       scan.isHeld(by: links.compactMap(\.scan), behindBreaks: true), !links.isEmpty
     {
-      // What a repair made anew that did not get finished is one, too.
-      reasons.append("\(link.fileName) is a copy of what other segments hold")
+      // This includes segments created by an interrupted repair.
+      reasons.append("\(link.fileName) is a redundant copy of entries in other segments")
       setAside.append(link)
       return
     }
@@ -232,61 +248,68 @@ struct SegmentChain {
     links.append(link)
   }
 
-  /// Lays out a segment that was made anew for a damaged one, in the middle of the log: what lies behind it stays.
+  /// Inserts the replacement for a corrupt segment in the middle of the log, keeping the later
+  /// segments.
   private mutating func insert(_ link: ChainLink, through last: LogIndex) {
-    let begin = links.partitioningIndex { $0.firstIndex >= link.firstIndex }
+    let start = links.partitioningIndex { $0.firstIndex >= link.firstIndex }
     let end = links.partitioningIndex { $0.firstIndex > max(last, link.firstIndex) }
-    setAside += links[begin..<end]
-    links.replaceSubrange(begin..<end, with: [link])
+    setAside += links[start..<end]
+    links.replaceSubrange(start..<end, with: [link])
   }
 
-  /// Keeps a segment out of the log.
+  /// Excludes a segment from the log but still considers its entries when computing losses.
   mutating func leaveOut(_ link: ChainLink) {
     setAside.append(link)
     strays.append(link)
   }
 
-  /// A segment that a writer began takes back what it overlaps. A copy does so only if it says so;
-  /// else it held all of it, and if it does not now, entries are missing.
+  /// Records the entries of `old` that are missing from its replacement `new`.
+  ///
+  /// Nothing is missing if a writer started `new` or if `new` contains a truncation, because the
+  /// entries were then removed deliberately. Any other copy should contain all of them.
   private mutating func takeOver(_ old: ChainLink, by new: ChainLink) {
     guard !new.isVouched, !new.isRolled else { return }
     if let scan = new.scan, scan.holdsTruncation { return }
     let isAppendedTo = new.scan?.holdsAppended == true
-    // What a copy left out on purpose lay behind the end of the chain.
+    // A copy that was appended to is complete, and deliberately omits the entries after the
+    // source's valid prefix.
     let end = isAppendedTo ? old.scan?.end.index ?? 0 : old.known.readable
     if end > new.known.last { uncopied.append(new.known.last + 1...end) }
   }
 
-  /// The entries of a link that count, up to where the next one begins.
-  private func span(_ i: Int, from begin: LogIndex) -> ClosedRange<LogIndex>? {
-    let lower = max(links[i].firstIndex, begin)
+  /// Returns the indexes, from `start` onward, that `links[i]` should provide.
+  private func span(_ i: Int, from start: LogIndex) -> ClosedRange<LogIndex>? {
+    let lower = max(links[i].firstIndex, start)
     let upper = i + 1 < links.count ? links[i + 1].firstIndex - 1 : links[i].known.last
     return lower <= upper ? lower...upper : nil
   }
 
-  /// What of the entries from `begin` on cannot be read; and the last entry there ever was.
+  /// Returns the missing or damaged ranges from `start` onward, and the last index known to have
+  /// existed.
   private func damage(
-    from begin: LogIndex
+    from start: LogIndex
   ) -> (ranges: [ClosedRange<LogIndex>], last: LogIndex) {
     var ranges: [ClosedRange<LogIndex>] = []
-    if let first = links.first?.firstIndex, first > begin { ranges.append(begin...first - 1) }
+    if let first = links.first?.firstIndex, first > start { ranges.append(start...first - 1) }
     for (i, link) in links.enumerated() {
-      if i > 0, let index = Self.staleEnd(links[i - 1], before: link), index >= begin {
+      if i > 0, let index = Self.staleEnd(links[i - 1], before: link), index >= start {
         ranges.append(index...index)
       }
-      guard let span = span(i, from: begin) else { continue }
+      guard let span = span(i, from: start) else { continue }
       ranges += link.missing(in: span, isLast: i == links.count - 1, stop)
     }
-    var last = max(begin - 1, links.last.map { max($0.known.last, $0.firstIndex - 1) } ?? 0)
-    if let further = uncopied.map(\.upperBound).max(), further > last {
-      ranges.append(last + 1...further)
-      last = further
+    var last = max(start - 1, links.last.map { max($0.known.last, $0.firstIndex - 1) } ?? 0)
+    if let lastUncopied = uncopied.map(\.upperBound).max(), lastUncopied > last {
+      ranges.append(last + 1...lastUncopied)
+      last = lastUncopied
     }
     return (Self.merged(ranges), last)
   }
 
-  /// The last entry of a segment, where the next one was begun behind one of a higher term: the frame
-  /// that brought that one, and took this one back, is gone without a trace.
+  /// Returns the index just before `next` if `link` contains a stale entry at that index.
+  ///
+  /// The entry is stale if its term is lower than the previous term in the header of `next`. A
+  /// frame that is now lost must have replaced it.
   private static func staleEnd(_ link: ChainLink, before next: ChainLink) -> LogIndex? {
     let index = next.firstIndex - 1
     guard !link.isVouched, let scan = link.scan,
@@ -296,26 +319,29 @@ struct SegmentChain {
     return index
   }
 
-  /// True when there may have been entries behind the last one that anybody knows of.
+  /// Whether the log may have contained entries after the last known index.
   private var isOpenEnded: Bool {
     guard let link = links.last else { return false }
     if link.isOpenEnded(stop) { return true }
-    // A segment gets its footer once another one goes on behind it.
+    // A segment is sealed only after its successor exists, so a footer on the last segment implies
+    // a missing segment.
     return link.footer != nil && !link.isVouched
       && !setAside.contains { $0.sequence > link.sequence }
   }
 
-  /// What goes on as the log from `begin` on, and what that costs. Where nothing is readable before
-  /// damage, or nothing behind it, there is no side to choose.
+  /// Selects the entries to keep from `start` onward and computes the losses.
+  ///
+  /// Damage at either end of the log is always trimmed. `keep` applies only to damage with readable
+  /// entries on both sides.
   func select(
-    _ keep: RepairPlan.Keep, from begin: LogIndex, isCompacted: Bool
+    _ keep: RepairPlan.Keep, from start: LogIndex, isCompacted: Bool
   ) -> Selection {
-    var (damage, last) = damage(from: begin)
-    var losses = strays.flatMap { unplaced($0, begin, last, isCompacted: isCompacted) }
+    var (damage, last) = damage(from: start)
+    var losses = strays.flatMap { unplaced($0, start, last, isCompacted: isCompacted) }
       .map(Loss.init)
-    var first = begin
+    var first = start
     if isOpenEnded { losses.append(Loss(first: last + 1)) }
-    losses += hidden.map { Loss(first: isCompacted ? max($0, begin) : $0) }
+    losses += hidden.map { Loss(first: isCompacted ? max($0, start) : $0) }
     if let range = damage.first, range.lowerBound <= first {
       losses.append(Loss(range))
       first = range.upperBound + 1
@@ -341,15 +367,16 @@ struct SegmentChain {
     return Selection(first: first, last: last, losses: Loss.merged(losses))
   }
 
-  /// The entries of a stray that lie outside of the log, and that no later segment took back.
+  /// Returns the entries of an orphan that are outside the log's range and were neither compacted
+  /// nor truncated by a later segment.
   private func unplaced(
-    _ link: ChainLink, _ begin: LogIndex, _ last: LogIndex, isCompacted: Bool
+    _ link: ChainLink, _ start: LogIndex, _ last: LogIndex, isCompacted: Bool
   ) -> [ClosedRange<LogIndex>] {
     let later = links.filter { $0.sequence > link.sequence }.map(\.firstIndex)
     let (lower, upper) = (link.firstIndex, min(link.known.readable, (later.min() ?? .max) - 1))
     guard lower <= upper else { return [] }
     var ranges: [ClosedRange<LogIndex>] = []
-    if !isCompacted, lower < begin { ranges.append(lower...min(upper, begin - 1)) }
+    if !isCompacted, lower < start { ranges.append(lower...min(upper, start - 1)) }
     if upper > last { ranges.append(max(lower, last + 1)...upper) }
     return ranges
   }

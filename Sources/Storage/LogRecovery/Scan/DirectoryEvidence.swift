@@ -1,55 +1,50 @@
-// DirectoryEvidence: everything that a directory says about itself, gathered without a write.
-//
-// What must always hold: gathering only reads. At the depth of an opening it costs the manifest, the
-// unsealed segments, and two pages of each sealed one, however many batches that holds.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 
-/// A segment that the manifest names, and what its file shows.
+/// The result of reading a segment that is listed in the manifest.
 package struct SegmentEvidence: Sendable {
   package var record: SegmentRecord
-  /// Bytes of the file; nil when there is none.
+  /// The file size, or `nil` if the file is missing.
   package var fileBytes: Int?
   package var header: HeaderFacts = .valid
   package var headerDetail = ""
-  /// The footer of a sealed segment, if it is what the manifest says; at the depth of an opening
-  /// without its batches.
+  /// The footer of a sealed segment, if it matches the manifest. At `ScanDepth.recovery`, the
+  /// footer's batch index is not loaded.
   package var footer: SegmentFooter?
   package var footerDetail = ""
-  /// The frames, where they were looked at.
+  /// The segment's frames, or `nil` if they were not scanned.
   package var scan: SegmentScan?
-  /// The frames that count: those before the first place that opening cuts. What lies behind a cut takes
-  /// nothing back, either.
+  /// The part of `scan` that recovery retains. Truncations in the discarded tail are not applied.
   package internal(set) var counted: SegmentScan?
-  /// True for the last segment, the one being written.
+  /// Whether this is the last segment, which receives appends.
   package var isActive: Bool
-  /// True when a newer program wrote the header, and this one may read the file but not write it.
+  /// Whether the header uses a newer feature that this version can read but not write.
   package var isReadOnly = false
-  /// What was not delivered of header and footer, or of the whole file; `scan` has its own.
+  /// A failure to open the file or to read its header or footer. Read errors in frames are recorded
+  /// in `scan`.
   package var failure: ReadFailure?
 
-  /// What was not delivered of header and footer, as byte ranges of the file.
+  /// The unreadable byte ranges of the header and footer.
   package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
-  /// True for a file that is there, and of which nothing can be read.
+  /// Whether the file exists but cannot be read at all.
   package var isUnopenable: Bool { failure?.isWhole == true }
 }
 
-/// A file that the manifest does not name.
+/// The result of reading a log file that is not listed in the manifest.
 package struct UnknownEvidence: Sendable {
   package var file: FileInfo
   package var content: UnknownFile
-  /// Its header and frames, where it has any.
+  /// The header and frames, if the file is a segment of this log with a valid header.
   package var scan: SegmentScan?
   package var detail: String
-  /// What was not delivered of it.
   package var failure: ReadFailure?
 
-  /// That, as byte ranges of the file.
+  /// The unreadable byte ranges of the file.
   package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
-  /// False for a segment that is not a log's first, by its name or by its header.
+  /// False if the name or header shows that the file is a segment other than the first of a new
+  /// log.
   fileprivate var mayBeFirst: Bool {
     guard let name = SegmentName(file.name) else { return true }
     let header = scan?.header
@@ -58,17 +53,22 @@ package struct UnknownEvidence: Sendable {
   }
 }
 
-/// How much is read.
+/// How much of a log directory a scan reads.
 public enum ScanDepth: Sendable {
-  /// What opening needs: of a footer the fixed part and the terms.
+  /// Reads only the data that recovery needs. For an intact sealed segment, that is the header and
+  /// the footer without its batch index.
   case opening
-  /// The batch index of every sealed segment as well.
+  /// Also reads the batch index of every sealed segment.
   case batchIndexes
-  /// Every byte.
+  /// Reads and verifies every frame of the log.
   case everything
 }
 
-/// Everything that was gathered.
+/// The observed state of a log directory, which is the input to `Diagnosis`.
+///
+/// Collecting evidence never writes. At `ScanDepth.recovery`, it reads the manifests, the vote
+/// files, the unsealed segments and about two pages of each sealed segment, regardless of how many
+/// batches that segment contains.
 package struct DirectoryEvidence: Sendable {
   package var path: String
   package var files: [FileInfo]
@@ -78,32 +78,35 @@ package struct DirectoryEvidence: Sendable {
   package var votes: [VoteCopy]
   package var segments: [SegmentEvidence] = []
   package var unknown: [UnknownEvidence] = []
-  /// Files that are none of the log's.
+  /// Files that do not belong to the log.
   package var strangers: [FileInfo] = []
-  /// True when a writer holds the directory.
+  /// Whether a writer has the directory locked.
   package var isLive: Bool
 
-  /// The copy that counts: the one with the higher number, a clean one if they are equal.
+  /// The authoritative manifest, which is the copy with the higher edit number. In a tie, a copy
+  /// with a clean tail is preferred.
   package var manifest: ManifestScan? {
     let usable = manifests.compactMap(\.scan)
     return usable.max { ($0.number, $0.isClean ? 1 : 0) < ($1.number, $1.isClean ? 1 : 0) }
   }
 
-  /// True for a node of a group: its vote says so, or a snapshot lies there, which only members have.
-  /// Whoever opens or repairs the directory, also without knowing of a group, must not make it forget.
+  /// Whether the directory belongs to a cluster member, as shown by a vote file or by the presence
+  /// of a snapshot.
+  ///
+  /// Recovery and repair check this so that a member never loses data without a loss record, even
+  /// if the caller treats the directory as a standalone log.
   package var isClusterMember: Bool {
     hasSnapshot || votes.contains { $0.file?.isClusterMember == true }
   }
-  /// True also while that node's group is being formed.
+  /// Whether the directory belongs to a cluster member or to a node that is still bootstrapping.
   package var isOfNode: Bool { isClusterMember || files.contains { $0.name == Names.forming } }
   package var hasSnapshot: Bool { files.contains { SnapshotName($0.name) != nil } }
 
-  /// How the log was stopped, if it was.
   var stop: BreakFacts.Stop {
     isLive ? .live : manifest?.state.isClosed == true ? .clean : .unclean
   }
 
-  /// The names of what this program may read and not write; empty for nearly every directory.
+  /// The names of files that this version can read but not write. Usually empty.
   var readOnlyFiles: [String] {
     var names = zip(ManifestHeader.names, manifests)
       .filter { $0.1.scan?.isWritable == false }.map(\.0)
@@ -111,9 +114,11 @@ package struct DirectoryEvidence: Sendable {
     return names + unknown.filter { $0.scan?.header.isReadOnly == true }.map(\.file.name)
   }
 
-  /// True when there is a batch, or a vote was ever written; or may be, where nobody can tell. A
-  /// start that did not get finished leaves votes of generation 0 and the first segment, and nothing
-  /// that only a log makes.
+  /// Whether the directory shows any sign of a previously initialized log, such as a batch or a
+  /// saved vote. Unreadable segments and vote files count as such a sign.
+  ///
+  /// An interrupted initialization leaves only vote files of generation 0 and an empty first
+  /// segment.
   var isBorn: Bool {
     segments.contains { ($0.scan?.end.ordinal ?? 1) > 0 }
       || unknown.contains {
@@ -125,29 +130,30 @@ package struct DirectoryEvidence: Sendable {
   }
 }
 
-/// Told how far a long reading has come: bytes done, bytes in all.
+/// Receives the progress of a scan as the number of bytes processed and the total number of bytes.
 public typealias ProgressHandler = (_ done: Int, _ total: Int) -> Void
 
 extension DirectoryEvidence {
-  /// Names that a log gives to its files, apart from segments.
+  /// The names of auxiliary files in a log directory.
   package enum Names {
     package static let lock = "LOCK"
     package static let quarantine = "quarantine"
     package static let reserve = "reserve"
-    /// What a node has agreed to while its group is being formed.
+    /// The file that stores a node's state during cluster bootstrap.
     package static let forming = "forming"
     package static let formingTemporary = "forming.tmp"
     package static func spare(_ number: UInt64) -> String { "spare-\(number)" }
 
-    /// What a log leaves behind where it is stopped, by exactly the names that it gives: what only
-    /// looks like them may be somebody's work.
+    /// Returns whether `name` is a temporary or preallocated file of the log. The match is exact
+    /// because recovery deletes these files, and a similar name may belong to a user's file.
     static func isUnfinished(_ name: String) -> Bool {
       name == ManifestHeader.temporaryName || name == VoteFile.temporaryName
         || name == formingTemporary || isSpare(name) || isUnfinishedSegment(name)
     }
-    /// The name of a segment that is being made, or received.
+    /// Returns the temporary name of a segment that is being built or received.
     package static func unfinished(_ segment: String) -> String { segment + temporarySuffix }
-    /// True for what the log does without, where something else has its name.
+    /// Returns whether the log can run without this file if, for example, a directory occupies its
+    /// name.
     static func isDispensable(_ name: String) -> Bool {
       name == reserve || isSpare(name) || isUnfinishedSegment(name)
     }
@@ -155,8 +161,7 @@ extension DirectoryEvidence {
       name == lock || name == reserve || name == forming || ManifestHeader.names.contains(name)
         || VoteFile.names.contains(name)
     }
-    /// True for a directory that may lie beside a log, or where one is begun: the log's own, and the
-    /// one that file systems put into their root.
+    /// Returns whether `name` is a subdirectory that is allowed in a new or existing log directory.
     static func isDirectory(_ name: String) -> Bool { name == quarantine || name == "lost+found" }
 
     private static let temporarySuffix = ".tmp"
@@ -175,13 +180,14 @@ extension DirectoryEvidence {
     }
   }
 
-  /// Reads what the directory says about itself.
+  /// Reads the state of a log directory without modifying it.
   ///
   /// - Parameters:
-  ///   - directory: where the log is.
-  ///   - depth: how much is read.
-  ///   - isLive: true when a writer holds the directory, so that a half-written end is no damage.
-  ///   - progress: told how far it has come.
+  ///   - directory: The log directory.
+  ///   - depth: How much to read.
+  ///   - isLive: Whether a writer has the directory locked. If so, a partially written tail is
+  ///     expected.
+  ///   - progress: Called after each segment that the manifest lists.
   package static func gather(
     _ directory: any StorageDirectory, depth: ScanDepth = .opening, isLive: Bool = false,
     progress: ProgressHandler? = nil
@@ -217,20 +223,22 @@ extension DirectoryEvidence {
     return evidence
   }
 
-  /// Of bytes, for people; files may claim any size.
+  /// Adds file sizes for progress reporting. Saturates because a file can report any size.
   private static func sum(_ a: Int, _ b: Int) -> Int {
-    let (sum, isOver) = a.addingReportingOverflow(b)
-    return isOver ? .max : sum
+    let (sum, overflow) = a.addingReportingOverflow(b)
+    return overflow ? .max : sum
   }
 
-  /// A vote file of another directory is no copy of this one's.
+  /// Treats vote files that came from another data directory as unusable.
   private mutating func checkVotes(against state: ManifestState) {
     for (i, copy) in votes.enumerated() {
       guard let file = copy.file,
         file.group != state.group || file.incarnation != state.incarnation
       else { continue }
       votes[i] = .unusable(
-        FormatError(.inconsistent, "it belongs to incarnation \(file.incarnation)", at: 48))
+        FormatError(
+          .inconsistent,
+          "vote file belongs to another data directory (incarnation \(file.incarnation))", at: 48))
     }
   }
 
@@ -246,7 +254,7 @@ extension DirectoryEvidence {
     } catch {
       if error.isNotFound { return evidence }
       guard error.concernsFile else { throw error }
-      // There is something of that name, so it is not missing; and the other files still count.
+      // Record the file as unreadable rather than missing, and continue with the other files.
       evidence = SegmentEvidence(record: record, isActive: isActive)
       evidence.fileBytes = listedBytes ?? 0
       evidence.failure = ReadFailure(error)
@@ -254,7 +262,7 @@ extension DirectoryEvidence {
     return evidence
   }
 
-  /// Looks at every file that the manifest does not name.
+  /// Classifies every file that the manifest does not list.
   private mutating func gatherUnknown(
     _ directory: any StorageDirectory, state: ManifestState?
   ) throws(StorageError) {
@@ -265,21 +273,24 @@ extension DirectoryEvidence {
         strangers.append(file)
         continue
       }
-      // Neither removed nor moved: whoever put it there has to say what it is.
+      // The log did not create this entry, so report it and let the operator remove it. Manifest
+      // and vote copies have their own findings.
       if !file.isRegular, Names.isOurs(file.name) || Names.isUnfinished(file.name) {
-        let isCopy = ManifestHeader.names + VoteFile.names
-        if !isCopy.contains(file.name) { unknown.append(unopenable(file)) }
+        let copyNames = ManifestHeader.names + VoteFile.names
+        if !copyNames.contains(file.name) { unknown.append(unopenable(file)) }
         continue
       }
       if Names.isOurs(file.name) { continue }
       if SegmentName(file.name) != nil, !file.isRegular {
         unknown.append(unopenable(file))
       } else if dropped.contains(file.name) || Names.isUnfinished(file.name) {
-        let detail = dropped.contains(file.name) ? "dropped from the log" : "unfinished work"
+        let detail =
+          dropped.contains(file.name)
+          ? "segment was dropped from the log" : "temporary or preallocated file"
         unknown.append(UnknownEvidence(file: file, content: .unfinished, detail: detail))
       } else if SegmentName(file.name) != nil {
-        if let found = try examineUnknown(file, in: directory, state: state) {
-          unknown.append(found)
+        if let unlisted = try examineUnknown(file, in: directory, state: state) {
+          unknown.append(unlisted)
         }
       } else {
         strangers.append(file)
@@ -287,7 +298,8 @@ extension DirectoryEvidence {
     }
   }
 
-  /// What has the name of one of the log's files, and is no file.
+  /// Returns the evidence for a directory entry that has a log file's name but is not a regular
+  /// file.
   private func unopenable(_ file: FileInfo) -> UnknownEvidence {
     let isSegment = SegmentName(file.name) != nil
     var error = StorageError(opening: file, in: path)
@@ -296,7 +308,7 @@ extension DirectoryEvidence {
     }
     return UnknownEvidence(
       file: file, content: .undelivered,
-      detail: isSegment ? "a segment, by its name" : "one of the log's files, by its name",
+      detail: isSegment ? "name is reserved for a segment" : "name is reserved for a log file",
       failure: ReadFailure(error))
   }
 
@@ -306,11 +318,11 @@ extension DirectoryEvidence {
     do {
       return try examineUnknown(try directory.open(info.name, .read), info, state: state)
     } catch {
-      // A live writer removed it in the meantime.
+      // A live writer removed the file after the directory was listed.
       if error.isNotFound { return nil }
       guard error.concernsFile else { throw error }
       return UnknownEvidence(
-        file: info, content: .undelivered, detail: "a segment, by its name",
+        file: info, content: .undelivered, detail: "unreadable file with a segment name",
         failure: ReadFailure(error))
     }
   }
@@ -318,19 +330,19 @@ extension DirectoryEvidence {
   private func examineUnknown(
     _ file: any StorageFile, _ info: FileInfo, state: ManifestState?
   ) throws(StorageError) -> UnknownEvidence {
-    let front = try file.readTolerantly(Layout.segmentHeader, at: 0)
+    let headerRead = try file.readTolerantly(Layout.segmentHeader, at: 0)
     var failure: ReadFailure?
-    failure.note(front)
+    failure.note(headerRead)
     let header: SegmentHeader
     do throws(FormatError) {
-      header = try SegmentHeader(decoding: front.bytes.span)
+      header = try SegmentHeader(decoding: headerRead.bytes.span)
     } catch {
-      let newer = error.code == .unsupported
-      var content: UnknownFile = newer ? .newer : .unreadable
-      if !newer {
+      let isNewerFormat = error.code == .unsupported
+      var content: UnknownFile = isNewerFormat ? .newer : .unreadable
+      if !isNewerFormat {
         var window = try FileWindow(file)
-        // A header that was being written when the machine stopped, and no frame behind it. What was
-        // not delivered may be one.
+        // If only zeros follow, the host crashed while writing the header. Unreadable sectors do
+        // not count as zeros, because they may contain a frame.
         let isBlank = try window.isZero(from: Layout.segmentHeader)
         failure = ReadFailure.joining(failure, window.failure)
         content = isBlank ? .unfinished : failure == nil ? .unreadable : .undelivered
@@ -339,30 +351,33 @@ extension DirectoryEvidence {
         file: info, content: content, detail: error.message, failure: failure)
     }
     if let state, header.group != state.group {
-      return UnknownEvidence(file: info, content: .otherGroup, detail: "group \(header.group)")
+      return UnknownEvidence(
+        file: info, content: .otherGroup, detail: "segment has group ID \(header.group)")
     }
     var scan = try SegmentScan.scan(file, header: header)
-    // One that another member has made, and that had its name here before the manifest knew of it.
-    let isShipped = SegmentName(info.name).map { $0.sequence != header.sequence } ?? false
-    if isShipped { scan.manifestEdit = 0 }
+    // A segment received from a peer gets a local name before it is added to the manifest. Its
+    // frames refer to the peer's manifest edits.
+    let isFromPeer = SegmentName(info.name).map { $0.sequence != header.sequence } ?? false
+    if isFromPeer { scan.manifestEdit = 0 }
     failure = ReadFailure.joining(failure, scan.failure)
     let isEmpty = scan.end.ordinal == 0 && scan.breaks.allSatisfy { $0.shape == .zeros }
     let last = segments.last?.scan
     let content: UnknownFile
     let batches = RangeFormat.count(scan.readableBatches.count, "batch", "batches")
-    var detail = "a segment of \(batches), not in the manifest"
+    var detail = "segment with \(batches) is not listed in the manifest"
     if let error = scan.unsupported {
       content = .newer
       detail = error.message
     } else if isEmpty {
       content = .empty
-      detail = "an empty segment"
+      detail = "empty segment"
     } else if scan.failure != nil {
-      // What was not delivered may be what tells a copy from a part of the log.
+      // Without the unreadable bytes, a redundant copy cannot be distinguished from part of the
+      // log.
       content = .undelivered
     } else if header.purpose != .roll {
       content = isUnfinishedCopy(scan) ? .copy : .stray
-    } else if !isShipped, let last, header.previousIndex == last.end.index,
+    } else if !isFromPeer, let last, header.previousIndex == last.end.index,
       header.sequence > last.header.sequence
     {
       content = .continues
@@ -373,61 +388,63 @@ extension DirectoryEvidence {
       file: info, content: content, scan: scan, detail: detail, failure: failure)
   }
 
-  /// True for a copy that never became part of the log, or whose removal loses nothing.
+  /// Returns whether an unlisted segment is a copy that can be deleted without losing entries.
   ///
-  /// An opening that was cut short leaves a file with frames that name no edit (`SegmentCopy`), and
-  /// all of them, body for body, are still in the segment that they were copied from: that file may
-  /// be deleted. What a writer appended names an edit, and is no copy; if the manifests do not have
-  /// that edit it is row O. In between lies a copy of entries that the source does not hold: the
-  /// source's were in the page cache alone when they were copied, and a power cut took them before
-  /// the manifest named the copy; or the manifest that named it was replaced by an older one. Nobody
-  /// can tell the two apart, the first is an ordinary crash, and so the log opens and the file is
-  /// kept in quarantine/.
+  /// There are three cases:
+  ///
+  /// - No frame references a manifest edit (see `SegmentCopy`), and listed segments contain every
+  ///   batch. An interrupted recovery left this copy, and it is redundant.
+  /// - A frame references a manifest edit, so a writer appended to the segment. If the manifests
+  ///   are missing that edit, the verdict is O.
+  /// - The copy contains entries that its source does not. Either a power failure during recovery
+  ///   lost source entries that were only in the page cache, or the manifest was replaced by an
+  ///   older version. The two causes are indistinguishable and the first is an ordinary crash, so
+  ///   the log opens and the copy is quarantined.
   private func isUnfinishedCopy(_ scan: SegmentScan) -> Bool {
     !scan.holdsAppended && scan.isHeld(by: segments.compactMap(\.scan))
   }
 }
 
 extension SegmentEvidence {
-  /// True when it was read, and holds no entry.
+  /// Whether the segment was scanned and has no readable entries.
   package var isEmpty: Bool { scan?.readableBatches.isEmpty ?? false }
 }
 
 extension SegmentEvidence {
-  /// What is to be decided about a break.
-  func facts(of found: SegmentBreak, _ stop: BreakFacts.Stop) -> BreakFacts {
-    let mark = max(record.durableThrough, scan?.durableOrdinal ?? 0)
+  /// Returns the decision table's inputs for a break in this segment.
+  func facts(of segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Stop) -> BreakFacts {
+    let watermark = max(record.durableThrough, scan?.durableOrdinal ?? 0)
     return BreakFacts(
-      shape: found.shape, later: found.later, mark: found.ordinal <= mark ? .atOrBelow : .above,
-      place: isActive ? .active : .ended, stop: stop,
-      hidesLater: scan?.mayHideWitness(of: found) == true)
+      shape: segmentBreak.shape, later: segmentBreak.later, mark: segmentBreak.ordinal <= watermark ? .atOrBelow : .above,
+      place: isActive ? .active : .ended, stop: shutdown,
+      hidesLater: scan?.mayHideWitness(of: segmentBreak) == true)
   }
 
-  /// Finds out which frames count.
+  /// Sets `retainedScan` by excluding the tail that recovery would discard.
   fileprivate mutating func count(
     stop: BreakFacts.Stop, group: UID, in directory: any StorageDirectory
   ) throws(StorageError) {
     counted = scan
-    let cut = scan?.breaks.first {
+    let discardPoint = scan?.breaks.first {
       $0.shape != .zeros && !Verdict.decide(.segmentBreak(facts(of: $0, stop))).refusesOpening
     }
-    guard let scan, let cut, isActive else { return }
+    guard let scan, let discardPoint, isActive else { return }
     do {
-      counted = try scan.counted(upTo: cut, of: directory.open(record.fileName, .read))
+      counted = try scan.counted(upTo: discardPoint, of: directory.open(record.fileName, .read))
     } catch {
-      // A live writer removed it in the meantime.
+      // A live writer removed the file after it was scanned.
       guard error.isNotFound else { throw error }
     }
   }
 
-  /// Looks at header, footer and frames, as far as `depth` goes.
+  /// Reads the header, and the footer and frames if `depth` or the segment's state requires them.
   fileprivate mutating func examine(
     _ file: any StorageFile, header expected: SegmentHeader, depth: ScanDepth
   ) throws(StorageError) {
     fileBytes = try file.size()
-    let front = try file.readTolerantly(Layout.segmentHeader, at: 0)
-    failure.note(front)
-    examineHeader(front.bytes, expected: expected)
+    let headerRead = try file.readTolerantly(Layout.segmentHeader, at: 0)
+    failure.note(headerRead)
+    examineHeader(headerRead.bytes, expected: expected)
     guard header == .valid || header == .damaged else { return }
     if isActive {
       scan = try SegmentScan.scan(file, header: expected, capacity: record.capacity)
@@ -441,21 +458,22 @@ extension SegmentEvidence {
     } else if let end = record.end, !record.isCut || depth == .everything {
       scan = try SegmentScan.scan(file, header: expected, limit: end.offset)
     }
-    // Its frames name edits of another directory's manifest.
+    // The frames of a segment written by a peer refer to that peer's manifest edits.
     if record.author != nil { scan?.manifestEdit = 0 }
   }
 
   fileprivate mutating func examineHeader(_ bytes: Bytes, expected: SegmentHeader) {
     do throws(FormatError) {
-      let found = try SegmentHeader(decoding: bytes.span)
-      if found.group != expected.group {
+      let actual = try SegmentHeader(decoding: bytes.span)
+      if actual.group != expected.group {
         header = .otherGroup
-        headerDetail = "group \(found.group), not \(expected.group)"
-      } else if found.checksum != expected.checksum {
+        headerDetail = "header has group ID \(actual.group), expected \(expected.group)"
+      } else if actual.checksum != expected.checksum {
         header = .otherSegment
-        headerDetail = "segment \(found.uid), not \(expected.uid)"
+        headerDetail =
+          "header does not match the manifest (segment UID \(actual.uid), expected \(expected.uid))"
       } else {
-        isReadOnly = found.isReadOnly
+        isReadOnly = actual.isReadOnly
       }
     } catch {
       header = error.code == .unsupported ? .newer : .damaged
@@ -463,22 +481,23 @@ extension SegmentEvidence {
     }
   }
 
-  /// Lets go of a footer whose digest the frames contradict, though they are all valid. Padding that
-  /// was not delivered is in the digest too: then nobody can tell.
+  /// Rejects the footer if all frames are valid but their digest differs from the footer's.
+  ///
+  /// The digest covers padding too, so the check is skipped after any read error.
   fileprivate mutating func compareDigest() {
-    guard let found = footer, let scan, scan.breaks.isEmpty, scan.end.offset == found.offset,
-      scan.failure == nil, scan.digest != found.digest
+    guard let stored = footer, let scan, scan.breaks.isEmpty, scan.end.offset == stored.offset,
+      scan.failure == nil, scan.digest != stored.digest
     else { return }
     footer = nil
-    footerDetail = "the digest of the file is not the footer's"
+    footerDetail = "file digest does not match the footer"
   }
 
-  /// Takes the footer if the file has the size that the manifest says, and the footer agrees.
+  /// Loads the footer if the file size and the footer's digest match the manifest.
   fileprivate mutating func examineFooter(
     _ file: any StorageFile, seal: SegmentSeal, header: SegmentHeader, batchIndex: Bool
   ) throws(StorageError) {
     guard fileBytes == seal.size else {
-      footerDetail = "\(fileBytes ?? 0) bytes where the manifest says \(seal.size)"
+      footerDetail = "file size is \(fileBytes ?? 0) bytes, but the manifest records \(seal.size)"
       return
     }
     do throws(FormatError) {
@@ -486,7 +505,7 @@ extension SegmentEvidence {
         file, size: seal.size, header: header, batchIndex: batchIndex, failure: &failure)
       if footer?.digest != seal.digest {
         footer = nil
-        footerDetail = "the footer's digest is not the manifest's"
+        footerDetail = "footer digest does not match the manifest"
       }
     } catch {
       footerDetail = error.message
@@ -495,7 +514,7 @@ extension SegmentEvidence {
 }
 
 extension SegmentFooter {
-  /// Reads the footer of a sealed file; an unreadable sector shows as a wrong checksum.
+  /// Reads the footer of a sealed segment. An unreadable sector causes a decoding error.
   package static func read(
     _ file: any StorageFile, size: Int, header: SegmentHeader, batchIndex: Bool = true
   ) throws(FormatError) -> SegmentFooter {
@@ -503,44 +522,46 @@ extension SegmentFooter {
     return try read(file, size: size, header: header, batchIndex: batchIndex, failure: &failure)
   }
 
-  /// Reads the footer of a sealed file; an unreadable sector shows as a wrong checksum.
+  /// Reads the footer of a sealed segment of `size` bytes and adds any read errors to `failure`.
   ///
-  /// - Parameters:
-  ///   - size: bytes of the file.
-  ///   - batchIndex: false leaves `batches` empty, and reads no more than a page unless the terms
-  ///     take more.
-  ///   - failure: takes in what the device did not deliver.
+  /// If `batchIndex` is false, `batches` is left empty. Only the footer's trailer and first page
+  /// are then read, unless the term runs extend past that page.
   static func read(
     _ file: any StorageFile, size: Int, header: SegmentHeader, batchIndex: Bool = true,
     failure: inout ReadFailure?
   ) throws(FormatError) -> SegmentFooter {
     do {
-      guard size >= 16 else { throw FormatError(.truncated, "a sealed file of \(size) bytes") }
+      guard size >= 16 else {
+        throw FormatError(.truncated, "file is too short for a footer (\(size) bytes)")
+      }
       let trailer = try file.readTolerantly(16, at: size - 16)
       failure.note(trailer)
       let offset = try SegmentFooter.offset(trailer: trailer.bytes.span)
-      guard offset < size else { throw FormatError(.outOfRange, "a footer behind the file's end") }
-      // A trailer alone says how far it is to the end of the file: no memory is taken on its word.
-      let front = try file.readTolerantly(min(Layout.page, size - offset), at: offset)
-      failure.note(front)
-      guard try SegmentFooter.size(front: front.bytes.span, at: offset) == size - offset else {
-        throw FormatError(.inconsistent, "the footer does not end where the file does")
+      guard offset < size else {
+        throw FormatError(.outOfRange, "footer offset is past the end of the file")
+      }
+      // The offset may be corrupt. Check it against the footer's own size before allocating a large
+      // buffer.
+      let firstPage = try file.readTolerantly(min(Layout.page, size - offset), at: offset)
+      failure.note(firstPage)
+      guard try SegmentFooter.size(front: firstPage.bytes.span, at: offset) == size - offset else {
+        throw FormatError(.inconsistent, "footer does not end at the end of the file")
       }
       if !batchIndex, size - offset > Layout.page {
         do throws(FormatError) {
-          return try SegmentFooter(decoding: front.bytes.span, header: header, batchIndex: false)
+          return try SegmentFooter(decoding: firstPage.bytes.span, header: header, batchIndex: false)
         } catch {
-          // More runs of terms than a page holds.
+          // If the term runs extend past the first page, read the entire footer below.
           guard error.code == .truncated else { throw error }
         }
       }
-      guard size - offset > front.bytes.count else {
+      guard size - offset > firstPage.bytes.count else {
         return try SegmentFooter(
-          decoding: front.bytes.span, header: header, batchIndex: batchIndex)
+          decoding: firstPage.bytes.span, header: header, batchIndex: batchIndex)
       }
-      let whole = try file.readTolerantly(size - offset, at: offset)
-      failure.note(whole)
-      return try SegmentFooter(decoding: whole.bytes.span, header: header, batchIndex: batchIndex)
+      let fullRead = try file.readTolerantly(size - offset, at: offset)
+      failure.note(fullRead)
+      return try SegmentFooter(decoding: fullRead.bytes.span, header: header, batchIndex: batchIndex)
     } catch let error as FormatError {
       throw error
     } catch {

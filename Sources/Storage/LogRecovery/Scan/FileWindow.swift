@@ -1,16 +1,15 @@
-// FileWindow: reads a file front to back through one bounded buffer, past sectors that fail.
-//
-// What must always hold: at most one window is in memory, whatever the file claims; a failed sector
-// is known as such and never looks like zeros.
-
 import LogBuffers
 import LogIO
 
+/// A buffered sequential reader that tolerates unreadable sectors.
+///
+/// The reader buffers one window at a time, regardless of the file size. Unreadable sectors are
+/// recorded in `failure` and are never returned as zeros.
 struct FileWindow {
   let file: any StorageFile
-  /// Bytes of the file when the window was opened; a live file may have grown since.
+  /// The file size in bytes when the reader was created. A live file may have grown since.
   let size: Int
-  /// What the device would not deliver so far.
+  /// The read errors encountered so far.
   private(set) var failure: ReadFailure?
 
   private var start = 0
@@ -23,7 +22,7 @@ struct FileWindow {
     size = try file.size()
   }
 
-  /// The bytes of `range`, fewer at the end of the file.
+  /// Returns the bytes in `range`, or fewer if the file ends first.
   mutating func bytes(_ range: Range<Int>) throws(StorageError) -> Bytes {
     let end = min(range.upperBound, size)
     guard range.lowerBound < end else { return Bytes() }
@@ -39,33 +38,33 @@ struct FileWindow {
     return buffer[range.lowerBound - start..<upper - start]
   }
 
-  /// Lets go of what was read: the next bytes are read from the file, as it is then.
+  /// Discards the buffer so that the next read sees the file's current contents.
   mutating func forget() {
     start = 0
     buffer = Bytes()
   }
 
-  /// True when a sector of `range` could not be read.
+  /// Returns whether an earlier read failed within `range`.
   func isUnreadable(_ range: Range<Int>) -> Bool { failure?.within(range) != nil }
 
-  /// True when nothing but zeros lies between `offset` and the end of the file.
+  /// Returns whether the file contains only zeros from `offset` to its end.
   ///
-  /// - Parameter passing: true passes over what was not delivered; else that is no zeros.
+  /// Unreadable sectors count as nonzero unless `skippingUnreadable` is true.
   mutating func isZero(
-    from offset: Int, passingUndelivered passing: Bool = false
+    from offset: Int, passingUndelivered skippingUnreadable: Bool = false
   ) throws(StorageError) -> Bool {
-    var at = offset
-    while at < size {
-      let piece = try bytes(at..<min(at + windowBytes, size))
-      if piece.isEmpty { return true }
-      var start = at
-      let hidden = passing ? failure?.within(at..<at + piece.count)?.unreadable ?? [] : []
-      for passed in hidden {
-        if !piece[start - at..<passed.lowerBound - at].span.isZero { return false }
-        start = passed.upperBound
+    var position = offset
+    while position < size {
+      let chunk = try bytes(position..<min(position + windowBytes, size))
+      if chunk.isEmpty { return true }
+      var start = position
+      let skipped = skippingUnreadable ? failure?.within(position..<position + chunk.count)?.unreadable ?? [] : []
+      for range in skipped {
+        if !chunk[start - position..<range.lowerBound - position].span.isZero { return false }
+        start = range.upperBound
       }
-      if !piece[start - at..<piece.count].span.isZero { return false }
-      at += piece.count
+      if !chunk[start - position..<chunk.count].span.isZero { return false }
+      position += chunk.count
     }
     return true
   }

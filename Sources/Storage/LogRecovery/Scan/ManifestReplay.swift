@@ -1,41 +1,40 @@
-// ManifestReplay: the edits of a manifest added up, in time that grows with their bytes alone.
-//
-// What must always hold: an edit is taken or refused as `ManifestState.apply` and `validate` would,
-// and the sum is theirs; but what an edit costs depends on the edit, and not on how many segments there
-// are. A file is read before anybody knows whether a writer made it.
-
 package import LogFormat
 
-/// Edits in the making of a state.
+/// Builds a `ManifestState` from a sequence of edits in linear time.
+///
+/// The replay accepts the same edits and produces the same state as `ManifestState.apply` followed
+/// by `validate`. However, the cost of an edit does not depend on the number of segments, so a
+/// crafted manifest cannot make recovery take quadratic time.
 package struct ManifestReplay {
-  /// All but the segments and the dropped names.
+  /// The state without its segments and dropped names.
   private var base: ManifestState
-  /// Every segment that was ever added; those that were dropped are linked past.
+  /// Every segment ever added. `next` and `previous` link the current segments into a list.
   private var records: [SegmentRecord] = []
   private var next: [Int] = []
   private var previous: [Int] = []
-  /// Where the segment of a UID is.
+  /// The position in `records` of each current segment.
   private var places: [UID: Int] = [:]
-  /// The names of segments.
+  /// The names of the current segments.
   private var names: Set<SegmentName> = []
-  /// The names that were dropped and not forgotten.
+  /// The names of dropped segments whose deletion has not been recorded yet.
   private var droppedNames: Set<SegmentName> = []
   private var first = -1
   private var last = -1
   private var dropped: [SegmentName] = []
-  /// How many names had been dropped when one of them was forgotten.
+  /// For each deleted file, the length of `dropped` when the deletion was recorded. Earlier
+  /// occurrences of that name in `dropped` are obsolete.
   private var forgotten: [SegmentName: Int] = [:]
-  /// Segments that the edit at hand added or ended, or that follow one it dropped.
+  /// The segments to revalidate because the current edit changed them or dropped their predecessor.
   private var touched: [Int] = []
 
-  /// No place.
+  /// The null link.
   private static let none = -1
 
   package init(group: UID, incarnation: UID) {
     base = ManifestState(group: group, incarnation: incarnation)
   }
 
-  /// The sum so far.
+  /// The state after all edits applied so far.
   package var state: ManifestState {
     var state = base
     var i = first
@@ -48,7 +47,7 @@ package struct ManifestReplay {
     return state
   }
 
-  /// Adds an edit. When this throws, the fold is of no use any more.
+  /// Applies and validates an edit. If this method throws, discard the replay.
   package mutating func apply(_ edit: ManifestEdit) throws(FormatError) {
     touched = []
     for change in edit.changes { try apply(change) }
@@ -58,11 +57,11 @@ package struct ManifestReplay {
   private mutating func apply(_ change: ManifestChange) throws(FormatError) {
     switch change {
     case .identity where first != Self.none:
-      throw FormatError(.inconsistent, "a manifest changes its group")
+      throw FormatError(.inconsistent, "manifest identity is set after initialization")
     case .identity, .opened, .first: try base.apply(change)
     case .closed(let uid, let ordinal):
       guard last != Self.none, records[last].uid == uid else {
-        throw FormatError(.inconsistent, "closed in a segment that is not the last")
+        throw FormatError(.inconsistent, "close record does not refer to the last segment")
       }
       records[last].durableThrough = max(records[last].durableThrough, ordinal)
       base.isClosed = true
@@ -77,7 +76,7 @@ package struct ManifestReplay {
     case .dropped(let uid): remove(try place(of: uid), uid)
     case .droppedName(let name):
       guard !names.contains(name) else {
-        throw FormatError(.inconsistent, "\(name) is a segment, and dropped")
+        throw FormatError(.inconsistent, "segment \(name) is listed as both current and dropped")
       }
       drop(name)
     case .forgotten(let name):
@@ -88,7 +87,8 @@ package struct ManifestReplay {
 
   private mutating func add(_ record: SegmentRecord) throws(FormatError) {
     guard last == Self.none || records[last].end?.index == record.previousIndex else {
-      throw FormatError(.inconsistent, "segment \(record.fileName) does not follow the last one")
+      throw FormatError(
+        .inconsistent, "segment \(record.fileName) is not contiguous with the previous segment")
     }
     try record.validate()
     guard places[record.uid] == nil, !droppedNames.contains(record.name),
@@ -125,7 +125,7 @@ package struct ManifestReplay {
     places[uid] = nil
     names.remove(records[i].name)
     drop(records[i].name)
-    // It is linked to nothing, and what follows it follows another one now.
+    // A link to itself identifies a removed record.
     previous[i] = i
     if after != Self.none { touched.append(after) }
   }
@@ -136,34 +136,36 @@ package struct ManifestReplay {
   }
 
   private func place(of uid: UID) throws(FormatError) -> Int {
-    guard let i = places[uid] else { throw FormatError(.inconsistent, "no segment \(uid)") }
+    guard let i = places[uid] else {
+      throw FormatError(.inconsistent, "segment \(uid) is not in the manifest")
+    }
     return i
   }
 
-  /// What `ManifestState.validate` asks, of the segments that the edit touched and of those that
-  /// follow them; the others were asked before.
+  /// Runs the checks of `ManifestState.validate` on the touched segments and their successors.
+  /// Earlier calls have validated the other segments.
   private func validate() throws(FormatError) {
     for i in touched where previous[i] != i {
       try validate(i)
       if next[i] != Self.none { try validateJoint(next[i]) }
     }
-    // The ends of the log, with one segment at each.
-    var ends = base
-    if first != Self.none { ends.segments = [records[first]] }
+    // Check the log-wide invariants on a reduced state that contains only the first segment.
+    var reduced = base
+    if first != Self.none { reduced.segments = [records[first]] }
     if first != last {
       guard records[first].end != nil else {
-        throw FormatError(.inconsistent, "the first segment has not ended, and another follows it")
+        throw FormatError(.inconsistent, "first segment has a successor but no recorded end")
       }
-      // The first one is asked as one that another follows.
-      ends.segments[0].end = nil
+      // The first segment is also the last in the reduced state, so it must appear active.
+      reduced.segments[0].end = nil
       guard records[last].end == nil else {
-        throw FormatError(.inconsistent, "the last segment has ended, and no other follows it")
+        throw FormatError(.inconsistent, "manifest has no active segment")
       }
     }
-    try ends.validate()
+    try reduced.validate()
   }
 
-  /// The segment itself, and how it follows the one before it.
+  /// Validates a segment's end and its continuity with the previous segment.
   private func validate(_ i: Int) throws(FormatError) {
     try validateJoint(i)
     guard let end = records[i].end else { return }
@@ -174,10 +176,11 @@ package struct ManifestReplay {
     guard previous[i] != Self.none else { return }
     let (before, segment) = (records[previous[i]], records[i])
     guard before.end?.index == segment.previousIndex else {
-      throw FormatError(.inconsistent, "segment \(segment.fileName) follows nothing")
+      throw FormatError(
+        .inconsistent, "segment \(segment.fileName) is not contiguous with the previous segment")
     }
     guard segment.previousTerm >= before.end?.term ?? before.previousTerm else {
-      throw FormatError(.inconsistent, "the term falls before segment \(segment.fileName)")
+      throw FormatError(.inconsistent, "term decreases at the start of segment \(segment.fileName)")
     }
   }
 }

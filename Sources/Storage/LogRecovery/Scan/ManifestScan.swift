@@ -1,54 +1,50 @@
-// ManifestScan: the evidence in one copy of the manifest. It decides nothing.
-
 package import LogBuffers
 package import LogFormat
 package import LogIO
 
-/// What one copy of the manifest holds.
+/// The decoded contents of one copy of the manifest.
 package struct ManifestScan: Sendable {
-  /// What lies behind the last valid edit.
+  /// The bytes after the last valid edit.
   package enum Tail: Hashable, Sendable {
-    /// Zeros, or the end of the file.
+    /// Only zeros follow, or the file ends.
     case clean
-    /// Bytes that are no valid edit.
+    /// Nonzero bytes follow that do not form a valid edit.
     case damaged(FormatError)
   }
 
   /// The number of the last valid edit.
   package var number: UInt64
-  /// What the valid edits add up to.
+  /// The state after applying all valid edits.
   package var state: ManifestState
   package var tail: Tail
-  /// The byte behind the last valid edit.
+  /// The byte offset just past the last valid edit.
   package var end: Int
-  /// The valid edits, for people.
+  /// The valid edits, kept for diagnostics and for comparing the two copies.
   package var edits: [ManifestEdit]
-  /// Bytes of the file.
   package var fileBytes: Int
-  /// False when this program may read, but not write, what this copy describes.
+  /// False if the log uses a newer feature that this version can read but not write.
   package var isWritable: Bool
-  /// What the device would not deliver of the file.
   package var failure: ReadFailure?
-  /// That, as byte ranges of the file.
+  /// The unreadable byte ranges of the file.
   package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
   package var isClean: Bool { tail == .clean }
-  /// True when the tail is not clean, and nobody can know what it holds: it was not delivered.
+  /// Whether unreadable bytes after the last valid edit may contain more edits.
   package var hidesTail: Bool { !isClean && unreadable.contains { $0.upperBound > end } }
 }
 
-/// What became of one copy.
+/// The result of reading one copy of the manifest.
 package enum ManifestCopy: Sendable {
   case missing
-  /// Header or first edit are not valid: this copy says nothing.
+  /// The header or the first edit is invalid, or the file is too large.
   case unusable(FormatError)
-  /// Header or first edit were not delivered: nobody knows what this copy says.
+  /// No edit could be decoded, and an I/O error occurred.
   case unreadable(ReadFailure)
-  /// Written by a newer program.
+  /// The file requires a newer version of raftlog.
   case unsupported(FormatError)
   case usable(ManifestScan)
 
-  /// What was not delivered of this copy.
+  /// The read errors in this copy, if any.
   package var failure: ReadFailure? {
     switch self {
     case .unreadable(let failure): failure
@@ -65,48 +61,48 @@ package enum ManifestCopy: Sendable {
 }
 
 extension ManifestCopy {
-  /// The largest manifest that is read into memory: one edit of the largest size, and as much again
-  /// of small ones behind it.
+  /// The size limit for reading a manifest into memory. It allows one edit of the maximum size,
+  /// followed by an equal volume of small edits.
   private static let bytesMax = 2 * Layout.editBytesMax
 
-  /// Reads a copy.
+  /// Reads and decodes the manifest file `name`.
   package static func read(
     _ name: String, in directory: any StorageDirectory
   ) throws(StorageError) -> ManifestCopy {
-    var other: Reading?
-    return try read(name, in: directory, besides: &other)
+    var cache: Reading?
+    return try read(name, in: directory, besides: &cache)
   }
 
-  /// A copy that was read, byte for byte.
+  /// The raw bytes of a copy and the result of decoding them.
   typealias Reading = (bytes: Bytes, scan: ManifestScan)
 
-  /// Reads a copy.
+  /// Reads the manifest file `name`, reusing the scan in `cache` if the bytes are identical.
   ///
-  /// - Parameter other: the one that was read before it, if any. Mostly they are the same: its edits are then not added up
-  ///   again, however many there are.
+  /// The two copies are usually identical, so this avoids replaying the edits twice.
   static func read(
-    _ name: String, in directory: any StorageDirectory, besides other: inout Reading?
+    _ name: String, in directory: any StorageDirectory, besides cache: inout Reading?
   ) throws(StorageError) -> ManifestCopy {
-    let found: TolerantRead
+    let contents: TolerantRead
     do {
       let file = try directory.open(name, .read)
       let size = try file.size()
       guard size <= bytesMax else {
-        return .unusable(FormatError(.outOfRange, "a manifest of \(size) bytes"))
+        return .unusable(
+          FormatError(.outOfRange, "manifest is too large (\(size) bytes, limit \(bytesMax))"))
       }
-      found = try file.readTolerantly(size, at: 0)
+      contents = try file.readTolerantly(size, at: 0)
     } catch {
       if error.isNotFound { return .missing }
       guard error.concernsFile else { throw error }
       return .unreadable(ReadFailure(error))
     }
     var failure: ReadFailure?
-    failure.note(found)
-    if failure == nil, let other, other.bytes == found.bytes { return .usable(other.scan) }
+    failure.note(contents)
+    if failure == nil, let cache, cache.bytes == contents.bytes { return .usable(cache.scan) }
     do throws(FormatError) {
-      var scan = try scan(found.bytes)
+      var scan = try scan(contents.bytes)
       scan.failure = failure
-      if failure == nil { other = (found.bytes, scan) }
+      if failure == nil { cache = (contents.bytes, scan) }
       return .usable(scan)
     } catch {
       if error.code == .unsupported { return .unsupported(error) }
@@ -114,12 +110,12 @@ extension ManifestCopy {
     }
   }
 
-  /// Adds up the edits in `bytes`, as far as they are valid.
+  /// Replays the edits in `bytes`, stopping at the first invalid edit.
   package static func scan(_ bytes: Bytes) throws(FormatError) -> ManifestScan {
     let header = try ManifestHeader(decoding: bytes.span)
-    var fold = ManifestReplay(group: header.group, incarnation: header.incarnation)
+    var replay = ManifestReplay(group: header.group, incarnation: header.incarnation)
     var edits: [ManifestEdit] = []
-    var chain = header.checksum
+    var previousChecksum = header.checksum
     var offset = Layout.manifestHeader
     var tail = ManifestScan.Tail.clean
     while offset < bytes.count {
@@ -128,20 +124,22 @@ extension ManifestCopy {
       do throws(FormatError) {
         let next = try ManifestEdit.decode(rest.span)
         guard next.edit.number == header.firstNumber + UInt64(edits.count),
-          next.previousChecksum == chain
+          next.previousChecksum == previousChecksum
         else {
-          throw FormatError(.inconsistent, "edit \(next.edit.number) is not chained to the last")
+          throw FormatError(
+            .inconsistent, "edit \(next.edit.number) is not chained to the previous edit")
         }
         do throws(FormatError) {
-          try fold.apply(next.edit)
+          try replay.apply(next.edit)
         } catch {
-          // Half of it is in the sum: add up those before it once more, which ends the reading.
-          fold = ManifestReplay(group: header.group, incarnation: header.incarnation)
-          for edit in edits { try fold.apply(edit) }
+          // Undo the partially applied edit by replaying the earlier edits. The scan stops here, so
+          // this happens at most once.
+          replay = ManifestReplay(group: header.group, incarnation: header.incarnation)
+          for edit in edits { try replay.apply(edit) }
           throw error
         }
         edits.append(next.edit)
-        chain = next.checksum
+        previousChecksum = next.checksum
         offset += min(next.extent, rest.count)
       } catch {
         if error.code == .unsupported { throw error }
@@ -152,25 +150,25 @@ extension ManifestCopy {
     }
     guard let last = edits.last else {
       if case .damaged(let error) = tail { throw error }
-      throw FormatError(.truncated, "a manifest without an edit", at: Layout.manifestHeader)
+      throw FormatError(.truncated, "manifest contains no edits", at: Layout.manifestHeader)
     }
     return ManifestScan(
-      number: last.number, state: fold.state, tail: tail, end: offset, edits: edits,
+      number: last.number, state: replay.state, tail: tail, end: offset, edits: edits,
       fileBytes: bytes.count,
       isWritable: header.features.access(major: header.major) == .readWrite)
   }
 }
 
-/// What became of one copy of the hard state.
+/// The result of reading one of the two vote files, which store the hard state.
 package enum VoteCopy: Hashable, Sendable {
   case missing
   case unusable(FormatError)
-  /// It was not delivered: nobody knows what this copy says.
+  /// An I/O error prevented reading the file.
   case unreadable(ReadFailure)
   case unsupported(FormatError)
   case usable(VoteFile)
 
-  /// What was not delivered of this copy.
+  /// The read errors in this copy, if any.
   package var failure: ReadFailure? {
     if case .unreadable(let failure) = self { return failure }
     return nil
@@ -182,25 +180,25 @@ package enum VoteCopy: Hashable, Sendable {
     return nil
   }
 
-  /// Reads a copy.
+  /// Reads and decodes the vote file `name`.
   package static func read(
     _ name: String, in directory: any StorageDirectory
   ) throws(StorageError) -> VoteCopy {
-    let found: TolerantRead
+    let contents: TolerantRead
     do {
       let file = try directory.open(name, .read)
-      // One byte more than there should be, so that a longer file is noticed.
-      found = try file.readTolerantly(Layout.voteFile + 1, at: 0)
+      // Read one extra byte to detect an oversized file.
+      contents = try file.readTolerantly(Layout.voteFile + 1, at: 0)
     } catch {
       if error.isNotFound { return .missing }
       guard error.concernsFile else { throw error }
       return .unreadable(ReadFailure(error))
     }
     do throws(FormatError) {
-      return .usable(try VoteFile(decoding: found.bytes.span))
+      return .usable(try VoteFile(decoding: contents.bytes.span))
     } catch {
       if error.code == .unsupported { return .unsupported(error) }
-      let failure = found.error.map { ReadFailure($0, unreadable: found.unreadable) }
+      let failure = contents.error.map { ReadFailure($0, unreadable: contents.unreadable) }
       return failure.map { .unreadable($0) } ?? .unusable(error)
     }
   }

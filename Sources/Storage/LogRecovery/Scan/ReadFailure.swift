@@ -1,28 +1,27 @@
-// ReadFailure: what a device or a file system did not deliver of one file, and why.
-//
-// What must always hold: what was not delivered is known as that. It is never taken for zeros, for
-// rot, or for a file that is not there: those are decided upon, and this may be read the next time.
-
 public import LogIO
 
-/// What was not delivered of a file.
+/// The parts of a file that could not be read because of an I/O error.
+///
+/// A read error may be transient. Recovery therefore distinguishes unreadable data from zeros,
+/// corruption and missing files.
 public struct ReadFailure: Hashable, Sendable {
-  /// Byte ranges of the file, in order and apart from each other; empty if the file cannot be read
-  /// at all, because it does not open or is no regular file.
+  /// The unreadable byte ranges, sorted and disjoint. Empty if the file cannot be opened or is not
+  /// a regular file.
   public private(set) var unreadable: [Range<Int>]
-  /// The first call that failed.
+  /// The error from the first system call that failed.
   public let error: StorageError
 
+  /// Creates a failure for the given byte ranges or, by default, for the entire file.
   public init(_ error: StorageError, unreadable: [Range<Int>] = []) {
     self.error = error
     self.unreadable = []
     add(unreadable)
   }
 
-  /// True when nothing of the file can be read.
+  /// Whether the file cannot be read at all.
   public var isWhole: Bool { unreadable.isEmpty }
 
-  /// Takes in more ranges of the same file.
+  /// Adds byte ranges, merging any that overlap or touch.
   mutating func add(_ ranges: [Range<Int>]) {
     let ordered = (unreadable + ranges).sorted { $0.lowerBound < $1.lowerBound }
     unreadable = []
@@ -36,28 +35,28 @@ public struct ReadFailure: Hashable, Sendable {
     }
   }
 
-  /// What of it lies in `place`; nil if nothing does.
-  func within(_ place: Range<Int>) -> ReadFailure? {
-    let ranges = unreadable.map { $0.clamped(to: place) }.filter { !$0.isEmpty }
+  /// Returns the part of this failure within `bounds`, or `nil` if that part is empty.
+  func within(_ bounds: Range<Int>) -> ReadFailure? {
+    let ranges = unreadable.map { $0.clamped(to: bounds) }.filter { !$0.isEmpty }
     return ranges.isEmpty ? nil : ReadFailure(error, unreadable: ranges)
   }
 
-  /// What of it none of `others` has; nil if nothing is left.
+  /// Returns the part of this failure that `others` do not cover, or `nil` if that part is empty.
   func without(_ others: [ReadFailure]) -> ReadFailure? {
-    var left = unreadable
-    for taken in others.flatMap(\.unreadable) {
-      left = left.flatMap { range in
+    var remaining = unreadable
+    for excluded in others.flatMap(\.unreadable) {
+      remaining = remaining.flatMap { range in
         [
-          range.lowerBound..<max(range.lowerBound, min(range.upperBound, taken.lowerBound)),
-          min(range.upperBound, max(range.lowerBound, taken.upperBound))..<range.upperBound,
+          range.lowerBound..<max(range.lowerBound, min(range.upperBound, excluded.lowerBound)),
+          min(range.upperBound, max(range.lowerBound, excluded.upperBound))..<range.upperBound,
         ]
       }
-      left.removeAll(where: \.isEmpty)
+      remaining.removeAll(where: \.isEmpty)
     }
-    return left.isEmpty ? nil : ReadFailure(error, unreadable: left)
+    return remaining.isEmpty ? nil : ReadFailure(error, unreadable: remaining)
   }
 
-  /// One failure of two, of the same file.
+  /// Combines two failures of the same file, keeping the first error.
   static func joining(_ a: ReadFailure?, _ b: ReadFailure?) -> ReadFailure? {
     guard var joined = a, let b else { return a ?? b }
     joined.add(b.unreadable)
@@ -66,20 +65,20 @@ public struct ReadFailure: Hashable, Sendable {
 }
 
 extension ReadFailure: CustomStringConvertible {
-  /// What was not delivered and why, and for what a person can mend what to do.
+  /// The unreadable ranges and the error, followed by a remedy if one is known.
   public var description: String {
     if isWhole { return "\(error)\(advice)" }
-    let places = unreadable.map { "\($0.lowerBound)-\($0.upperBound - 1)" }
-    return "bytes \(places.joined(separator: ", ")) were not delivered (\(error.errno))"
+    let ranges = unreadable.map { "\($0.lowerBound)-\($0.upperBound - 1)" }
+    return "read error at bytes \(ranges.joined(separator: ", ")) (\(error.errno))"
   }
 
   private var advice: String {
     if error.isSymbolicLink {
-      "; this is a symbolic link: replace the link by the file itself"
+      "; the path is a symbolic link; replace the link with the file it points to"
     } else if error.isNoRegularFile {
-      "; this is no regular file: put the log's own file back in its place"
+      "; the path is not a regular file; restore the original file"
     } else if error.isDenied {
-      "; let the user that runs this read the file, or run this as the user that owns the log"
+      "; grant the current user read access, or run as the user that owns the log"
     } else {
       ""
     }
@@ -87,7 +86,7 @@ extension ReadFailure: CustomStringConvertible {
 }
 
 extension ReadFailure? {
-  /// Takes in what a read did not deliver.
+  /// Adds the unreadable ranges of `read`, if any.
   mutating func note(_ read: TolerantRead) {
     guard let error = read.error else { return }
     self = ReadFailure.joining(self, ReadFailure(error, unreadable: read.unreadable))

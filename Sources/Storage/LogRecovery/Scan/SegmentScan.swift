@@ -1,190 +1,200 @@
-// SegmentScan: the evidence in one segment file, frame by frame. It decides nothing.
-//
-// What must always hold: `batches` and `end` describe an unbroken chain from the header; whatever is
-// found behind a break is reported apart, in `breaks`, and never mixed in.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
 
-/// What a place looks like where a valid frame was expected.
+/// The kind of data found where a valid frame was expected.
 package enum BreakShape: String, Hashable, Sendable, CaseIterable {
-  /// Nothing but zeros from here to the end of the file, or the end itself.
+  /// The rest of the file is zeros, or the file ends here as expected.
   case zeros
-  /// The frame is valid, its body is not, and more of it is zero than the frame counts as blank.
+  /// The frame is valid, but its body is invalid and has more zero sectors than the frame recorded.
+  /// This suggests a torn write.
   case bodyCutByZeros
-  /// The frame is valid, its body is not, and zeros do not explain it.
+  /// The frame is valid, but its body is invalid and has no unexpected zero sectors.
   case bodyDamaged
-  /// No valid frame; its sector is zero or behind the end, but something follows.
+  /// The frame's sector is zero, but nonzero bytes follow.
   case frameMissing
-  /// No valid frame, and bytes that are not zero.
+  /// The frame's sector is nonzero and does not contain a valid frame.
   case frameDamaged
-  /// A valid frame that does not belong here: ordinal, chain, index or truncation is out of order.
+  /// The frame is valid, but its ordinal, checksum chain, index, term, group ID or truncation point
+  /// is wrong for this position.
   case outOfOrder
-  /// The file ends before what was made of it: no crash does that.
+  /// The file is shorter than its allocated size, which a crash cannot cause.
   case fileEnds
-  /// The device would not deliver the frame, or a part of its body.
+  /// An I/O error prevented reading the frame or part of its body.
   case unreadable
 }
 
-/// What valid frames behind a break say about it.
+/// Whether valid frames after a break prove that the broken frame was durable.
 package enum LaterFrames: String, Hashable, Sendable, CaseIterable {
+  /// No valid frame follows.
   case none
-  /// There are some, and none says that the broken one was durable.
+  /// Valid frames follow, but none records that the broken frame was synced.
   case notVouching
-  /// One says that the broken one was synced before it was written.
+  /// A later frame records that the broken frame was synced.
   case vouching
 }
 
-/// A place in a segment where a valid frame was expected and none was found.
+/// A position in a segment where a valid frame was expected but not found.
 package struct SegmentBreak: Hashable, Sendable {
   package var shape: BreakShape
   package var offset: Int
-  /// The ordinal that the frame here has, or had.
+  /// The ordinal expected at this position.
   package var ordinal: UInt32
   package var later: LaterFrames
-  /// The first index that is not readable because of this.
+  /// The index of the first entry lost at this break.
   package var firstIndex: LogIndex
-  /// The last such index, if the batch's own header or a later batch tells; nil when nobody can know.
+  /// The index of the last entry lost at this break, or `nil` if neither the batch header nor a
+  /// later batch reveals it.
   package var lastIndex: LogIndex?
-  /// The lowest index that a frame which is lost here may have taken back: a frame that cannot be
-  /// read may have been a truncation. Nil where the frame can be read, where its body tells which
-  /// entries it brought, and where a later frame says at which index the log stood behind it.
+  /// The lowest index that a frame lost at this break may have truncated.
+  ///
+  /// Any lost frame may have been a truncation. The value is `nil` if the frame itself, its batch
+  /// header or a later frame shows where the log continued.
   package var uncertainFrom: LogIndex?
-  /// The last entry that the log had before the broken frame, where that took some of them back.
+  /// If the broken frame truncated the log, the log's last index before that truncation.
   package var takenBackThrough: LogIndex?
-  /// Where the next valid frame begins, if there is one.
+  /// The byte offset of the next valid frame, if any.
   package var resumesAt: Int?
-  /// What the broken frame says of the log before it, where it can be read though its body cannot.
+  /// The information in the broken frame, if only its body is invalid.
   var word: FrameClaim?
-  /// What exactly disagreed, for people.
+  /// A human-readable description of the check that failed.
   package var detail: String
 
-  /// The last index that is not readable because of this, in a segment that was durable up to the
-  /// frame with the ordinal `mark`; nil when nobody can know, because frames that followed are gone
-  /// as well.
-  func lastIndex(durableThrough mark: UInt32) -> LogIndex? {
-    hidesFrames(durableThrough: mark) ? nil : lastIndex
+  /// Returns the last index lost at this break, or `nil` if it is unknown or later frames are
+  /// missing too. `watermark` is the segment's durable watermark.
+  func lastIndex(durableThrough watermark: UInt32) -> LogIndex? {
+    hidesFrames(durableThrough: watermark) ? nil : lastIndex
   }
 
-  /// The entries before this that can be read, and that a frame which is gone may have taken back,
-  /// in a segment that begins at `first` and was durable up to the frame with the ordinal `mark`.
-  func uncertain(durableThrough mark: UInt32, from first: LogIndex) -> ClosedRange<LogIndex>? {
-    guard let lower = uncertainFrom ?? (hidesFrames(durableThrough: mark) ? first : nil),
+  /// Returns the readable entries before this break that a lost frame may have truncated. The range
+  /// starts no earlier than `first`.
+  func uncertain(durableThrough watermark: UInt32, from first: LogIndex) -> ClosedRange<LogIndex>? {
+    guard let lower = uncertainFrom ?? (hidesFrames(durableThrough: watermark) ? first : nil),
       max(lower, first) < firstIndex
     else { return nil }
     return max(lower, first)...firstIndex - 1
   }
 
-  /// True when frames that followed are gone as well, and none that is left tells of them.
-  private func hidesFrames(durableThrough mark: UInt32) -> Bool {
-    resumesAt == nil && (shape == .fileEnds || ordinal < mark)
+  /// Returns whether later frames are missing too, with no valid frame after them to bound the
+  /// loss.
+  private func hidesFrames(durableThrough watermark: UInt32) -> Bool {
+    resumesAt == nil && (shape == .fileEnds || ordinal < watermark)
   }
 }
 
-/// What a frame that can be read says of the log before it. That stays true where the frame itself
-/// does not count, because its body is torn.
+/// The information that a valid frame gives about the log before it.
+///
+/// The information remains true even if recovery discards the frame because its body is torn.
 struct FrameClaim: Hashable, Sendable {
-  /// Where it ends in the file.
+  /// The byte offset just past the frame.
   var end: Int
-  /// True when frames before it are gone without a trace.
+  /// Whether a gap in the ordinals shows that preceding frames are missing.
   var skipsFrames: Bool
-  /// The log held every entry up to this one, and the frame was to take back those behind it.
+  /// The index after which the frame truncates the log. The log contained every entry through this
+  /// index.
   var truncateAfter: LogIndex?
-  /// The first entry that it brings, if its body tells.
+  /// The index of the frame's first entry, if its batch header is valid.
   var firstIndex: LogIndex?
 }
 
 extension SegmentBreak {
-  /// Takes in what the frame says that the log is cut at: of the entries before this break, and of
-  /// where those end that are lost with it.
-  fileprivate mutating func settle(by word: FrameClaim) {
-    if let index = word.truncateAfter {
-      // It takes nothing back, and no frame before it had taken back what it was to keep.
+  /// Narrows the lost and possibly truncated ranges, using the first frame that recovery discards.
+  fileprivate mutating func settle(by claim: FrameClaim) {
+    if let index = claim.truncateAfter {
+      // The discarded truncation is not applied, but it proves that the entries through `index`
+      // were still in the log.
       uncertainFrom = uncertainFrom.map { max($0, index + 1) }
-    } else if let index = word.firstIndex {
+    } else if let index = claim.firstIndex {
       uncertainFrom = nil
       lastIndex = lastIndex ?? max(index, firstIndex) - 1
     }
   }
 }
 
-/// Where a frame ends, for cutting there.
+/// The location and checksum of a valid frame, kept so that the segment can be ended after that
+/// frame.
 struct FrameBoundary: Hashable, Sendable {
   var kind: FrameKind
   var offset: Int
   var end: Int
   var checksum: UInt32
-  /// What the batch behind it is told by; nil without one.
+  /// The identity of the frame's batch, or `nil` if the frame has no batch.
   var body: BatchIdentity?
 }
 
-/// What a scan of one segment file found.
+/// The frames, batches and breaks found in one segment file.
+///
+/// The *valid prefix* is the unbroken chain of frames that starts at the header. `batches` and
+/// `end` describe only this prefix. Frames after the first break are reported separately.
+///
+/// A segment's *durable watermark* is the highest ordinal that the manifest or a frame in the valid
+/// prefix records as synced. `Diagnosis` uses it to distinguish corruption from torn writes.
 package struct SegmentScan: Sendable {
   package let header: SegmentHeader
-  /// Bytes of the file.
   package internal(set) var fileBytes: Int
-  /// The end of the unbroken chain.
+  /// The end of the valid prefix.
   package internal(set) var end: SegmentEnd
-  /// The log's batches in the unbroken chain, in order.
+  /// The batches in the valid prefix, in order, excluding truncated entries.
   package internal(set) var batches: [BatchLocation] = []
   package internal(set) var termRuns: [TermRun] = []
-  /// The log's entries in the unbroken chain that say who the members are.
+  /// The indexes of the membership configuration entries in the valid prefix.
   package internal(set) var configurations: [LogIndex] = []
-  /// The highest ordinal that a frame of the unbroken chain vouches for.
+  /// The highest ordinal that a frame in the valid prefix records as synced.
   package internal(set) var durableOrdinal: UInt32 = 0
-  /// The highest ordinal that any valid frame vouches for, those behind a break included.
+  /// The highest ordinal that any valid frame records as synced, including frames after a break.
   package internal(set) var durableOrdinalAnywhere: UInt32 = 0
-  /// The highest manifest edit that any valid frame names.
+  /// The highest manifest edit number that any valid frame references.
   package internal(set) var manifestEdit: UInt64 = 0
-  /// Breaks in order; the first one ends the unbroken chain. Empty when the scan reached its limit.
+  /// The breaks in file order. Empty if the valid prefix extends to the scan's limit.
   package internal(set) var breaks: [SegmentBreak] = []
-  /// Batches found behind the first break, for reports and salvage.
+  /// The valid batches after the first break, used for reports, salvage and repair.
   package internal(set) var batchesBehindBreak: [BatchLocation] = []
-  /// The lowest index behind which a frame behind the first break cut the log off.
+  /// The lowest truncation point of any frame at or after the first break.
   package internal(set) var truncatedBehindBreak: LogIndex?
-  /// Every batch that can be read, in the chain or behind a break, as far as the log holds it.
+  /// All valid batches before and after breaks, excluding truncated entries.
   package var readableBatches: [BatchLocation] {
     batches.clamped(to: truncatedBehindBreak ?? .max) + batchesBehindBreak
   }
-  /// Set when a frame needs a newer program.
+  /// Set if a frame requires a newer version of raftlog.
   package internal(set) var unsupported: FormatError?
-  /// Offsets of frames whose padding is not what it should be: harmless, but worth a word.
+  /// The offsets of frames with corrupt padding, which affects no entries.
   package internal(set) var paddingDamage: [Int] = []
-  /// What the device would not deliver of the part that was looked at.
+  /// The read errors in the scanned part of the file.
   package internal(set) var failure: ReadFailure?
-  /// That, as byte ranges of the file.
+  /// The unreadable byte ranges in the scanned part of the file.
   package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
-  /// True when something was not delivered from `offset` on that may hold a frame: its sector is the
-  /// first one of a page.
+  /// Returns whether a frame could start in an unreadable sector at or after `offset`. Frames start
+  /// only in the first sector of a page.
   private func mayHideFrame(from offset: Int) -> Bool {
     unreadable.contains { range in
       Layout.pages(max(range.lowerBound - Layout.sector + 1, offset)) < range.upperBound
     }
   }
-  /// True when what was not delivered may change what is to be thought of a break: a frame behind it may
-  /// vouch for it. Where its own frame cannot be read nobody knows how far it reached, and anything
-  /// behind may be a part of it.
-  func mayHideWitness(of found: SegmentBreak) -> Bool {
-    switch found.shape {
-    case .frameDamaged, .fileEnds: unreadable.contains { $0.upperBound > found.offset }
+  /// Returns whether unreadable bytes could change the verdict for a break.
+  ///
+  /// They may contain a later frame that proves the broken frame durable. If the broken frame's
+  /// length is unknown, they may also be part of that frame.
+  func mayHideWitness(of segmentBreak: SegmentBreak) -> Bool {
+    switch segmentBreak.shape {
+    case .frameDamaged, .fileEnds: unreadable.contains { $0.upperBound > segmentBreak.offset }
     case .zeros, .bodyCutByZeros, .bodyDamaged, .frameMissing, .outOfOrder, .unreadable:
-      mayHideFrame(from: found.offset)
+      mayHideFrame(from: segmentBreak.offset)
     }
   }
-  /// What was not delivered of what lies at a break, or of frames that may follow it.
-  func withheld(from found: SegmentBreak) -> Range<Int>? {
-    // Its frame says how far it reached, unless a frame may follow that was not delivered.
-    let reach = mayHideWitness(of: found) ? nil : found.word?.end
-    let end = found.resumesAt ?? reach ?? .max
-    return unreadable.first { $0.overlaps(found.offset..<max(end, found.offset + 1)) }
+  /// Returns the first unreadable range in the broken frame or in lost frames that may follow it.
+  func withheld(from segmentBreak: SegmentBreak) -> Range<Int>? {
+    // Stop at the end of the broken frame, unless an unreadable frame may follow.
+    let frameEnd = mayHideWitness(of: segmentBreak) ? nil : segmentBreak.word?.end
+    let end = segmentBreak.resumesAt ?? frameEnd ?? .max
+    return unreadable.first { $0.overlaps(segmentBreak.offset..<max(end, segmentBreak.offset + 1)) }
   }
-  /// CRC32C of the file up to `end`, if the chain is unbroken up to there.
+  /// The CRC32C of the file up to `end`.
   package internal(set) var digest: UInt32
+  /// The frames in the valid prefix.
   var marks: [FrameBoundary] = []
-  /// Frames behind the first break.
+  /// The valid frames after the first break.
   var marksBehindBreak: [FrameBoundary] = []
-  /// True when a frame of the chain or behind it takes entries back.
+  /// Whether any frame, before or after a break, truncates the log.
   var holdsTruncation = false
 
   init(header: SegmentHeader, fileBytes: Int) {
@@ -196,94 +206,93 @@ package struct SegmentScan: Sendable {
     digest = 0
   }
 
-  /// The end that the chain had at the frame with `ordinal`, for the log as it stands now: entries
-  /// that a later frame truncated are gone there too.
+  /// Returns the segment end at frame `ordinal`, excluding entries that later frames truncated.
   package func end(at ordinal: UInt32) -> SegmentEnd {
-    precondition(ordinal <= end.ordinal, "an end behind the end")
+    precondition(ordinal <= end.ordinal, "ordinal is past the end of the valid prefix")
     var end = end
     end.termRuns = termRuns
     guard ordinal < end.ordinal else { return end }
-    let mark = ordinal == 0 ? nil : marks[Int(ordinal) - 1]
+    let frame = ordinal == 0 ? nil : marks[Int(ordinal) - 1]
     let last = batches.last { $0.ordinal <= ordinal }
     let index = last?.lastIndex ?? header.previousIndex
     return SegmentEnd(
-      ordinal: ordinal, offset: mark?.end ?? Layout.segmentHeader, index: index,
-      term: term(at: index), checksum: mark?.checksum ?? header.checksum,
+      ordinal: ordinal, offset: frame?.end ?? Layout.segmentHeader, index: index,
+      term: term(at: index), checksum: frame?.checksum ?? header.checksum,
       termRuns: termRuns.filter { $0.firstIndex <= index })
   }
 
-  /// The term of an index of this segment, or of the one before its first.
+  /// Returns the term of `index`, which must be in this segment or immediately before it.
   func term(at index: LogIndex) -> Term {
     termRuns.last { $0.firstIndex <= index }?.term ?? header.previousTerm
   }
 
-  /// True when no frame behind `ordinal` holds or removes an entry.
+  /// Returns whether the valid prefix contains only sync markers after frame `ordinal`.
   func holdsOnlyMarkers(after ordinal: UInt32) -> Bool {
     marks.dropFirst(Int(ordinal)).allSatisfy { $0.kind == .marker }
   }
 
-  /// True for a frame that was appended to the segment once it was part of the log: it names a
-  /// manifest edit, or something that had been synced. Frames of a copy do neither.
+  /// Whether a writer appended frames after the segment joined the log. Appended frames reference a
+  /// manifest edit or a synced ordinal, whereas copied frames reference neither.
   var holdsAppended: Bool { manifestEdit > 0 || durableOrdinalAnywhere > 0 }
 
-  /// The end that the chain has if the log leaves this segment before `index`, whole frames only.
+  /// Returns a segment end, on a frame boundary, that keeps only the entries before `index`.
   func end(before index: LogIndex) -> SegmentEnd {
     guard index <= end.index else { return end(at: end.ordinal) }
     let last = batches.last { $0.firstIndex < index }
     return end(at: last?.ordinal ?? 0).clamped(before: index, previousTerm: header.previousTerm)
   }
 
-  /// The entries that are lost with what lies at a break, in a segment that was durable up to the
-  /// frame `mark`: without an end where frames may follow that the device does not deliver.
-  func loss(at found: SegmentBreak, durableThrough mark: UInt32) -> Loss {
-    let hidesMore = found.resumesAt == nil && mayHideFrame(from: found.offset + Layout.page)
+  /// Returns the entries lost at a break. The loss is open-ended if unreadable frames may follow.
+  func loss(at segmentBreak: SegmentBreak, durableThrough watermark: UInt32) -> Loss {
+    let mayHideMore = segmentBreak.resumesAt == nil && mayHideFrame(from: segmentBreak.offset + Layout.page)
     return Loss(
-      first: found.firstIndex, last: hidesMore ? nil : found.lastIndex(durableThrough: mark))
+      first: segmentBreak.firstIndex, last: mayHideMore ? nil : segmentBreak.lastIndex(durableThrough: watermark))
   }
 
-  /// The entries that go where the log is cut at a break: those that lie there, and all behind them.
-  func lossOfCut(at found: SegmentBreak, durableThrough mark: UInt32) -> Loss {
-    let behind = breaks.filter { $0.offset > found.offset && $0.shape != .zeros }
-    var last = batchesBehindBreak.last { $0.offset > found.offset }?.lastIndex ?? 0
-    for gone in [found] + behind {
-      guard let end = loss(at: gone, durableThrough: mark).last else {
-        return Loss(first: found.firstIndex)
+  /// Returns the entries lost by discarding the rest of the segment, starting at a break.
+  func lossOfCut(at segmentBreak: SegmentBreak, durableThrough watermark: UInt32) -> Loss {
+    let laterBreaks = breaks.filter { $0.offset > segmentBreak.offset && $0.shape != .zeros }
+    var last = batchesBehindBreak.last { $0.offset > segmentBreak.offset }?.lastIndex ?? 0
+    for current in [segmentBreak] + laterBreaks {
+      guard let end = loss(at: current, durableThrough: watermark).last else {
+        return Loss(first: segmentBreak.firstIndex)
       }
       last = max(last, end)
     }
-    return Loss(first: found.firstIndex, last: last)
+    return Loss(first: segmentBreak.firstIndex, last: last)
   }
 
-  /// The entries that are the log's again where it is cut at a break: what lies there had taken them
-  /// back, or a frame behind it.
-  func restoredByCut(at found: SegmentBreak) -> ClosedRange<LogIndex>? {
-    if found == breaks.first, let index = truncatedBehindBreak, index < end.index {
+  /// Returns the truncated entries that reappear if the rest of the segment is discarded at a
+  /// break. They reappear because the frame that truncated them is discarded.
+  func restoredByCut(at segmentBreak: SegmentBreak) -> ClosedRange<LogIndex>? {
+    if segmentBreak == breaks.first, let index = truncatedBehindBreak, index < end.index {
       return index + 1...end.index
     }
-    return found.takenBackThrough.map { found.firstIndex...max(found.firstIndex, $0) }
+    return segmentBreak.takenBackThrough.map { segmentBreak.firstIndex...max(segmentBreak.firstIndex, $0) }
   }
 
-  /// True when each batch that can be read here lies in one of `others` as well, body for body and
-  /// as far as it is the log's; `behindBreaks` counts what lies behind a break there, too.
+  /// Returns whether `others` contain every readable entry of this segment in an identical batch.
+  ///
+  /// Only the valid prefixes of `others` are searched unless `includingAfterBreaks` is true.
   func isHeld(by others: [SegmentScan], behindBreaks: Bool = false) -> Bool {
-    var held: [BatchIdentity: [BatchLocation]] = [:]
+    var locations: [BatchIdentity: [BatchLocation]] = [:]
     for other in others {
       for batch in behindBreaks ? other.readableBatches : other.batches {
-        if let body = other.identity(of: batch) { held[body, default: []].append(batch) }
+        if let body = other.identity(of: batch) { locations[body, default: []].append(batch) }
       }
     }
     return readableBatches.allSatisfy { batch in
       guard let body = identity(of: batch) else { return false }
-      return held[body, default: []].contains {
+      return locations[body, default: []].contains {
         $0.firstIndex <= batch.firstIndex && $0.lastIndex >= batch.lastIndex
       }
     }
   }
 
   private func identity(of batch: BatchLocation) -> BatchIdentity? {
-    for marks in [marks, marksBehindBreak] {
-      let i = marks.partitioningIndex { $0.offset >= batch.offset }
-      if i < marks.count, marks[i].offset == batch.offset { return marks[i].body }
+    for boundaries in [marks, marksBehindBreak] {
+      let i = boundaries.partitioningIndex { $0.offset >= batch.offset }
+      if i < boundaries.count, boundaries[i].offset == batch.offset { return boundaries[i].body }
     }
     return nil
   }
@@ -300,7 +309,8 @@ package struct SegmentScan: Sendable {
 }
 
 extension SegmentEnd {
-  /// This end without the entries from `index` on; `previousTerm` is the segment's.
+  /// Returns this end restricted to the entries before `index`. `previousTerm` comes from the
+  /// segment header and is used if no entry remains.
   func clamped(before index: LogIndex, previousTerm: Term) -> SegmentEnd {
     guard self.index >= index else { return self }
     var clamped = self
@@ -312,13 +322,13 @@ extension SegmentEnd {
 }
 
 extension SegmentScan {
-  /// Reads a segment file from its first frame on.
+  /// Scans a segment file, starting at its first frame.
   ///
   /// - Parameters:
-  ///   - file: the segment.
-  ///   - header: its header, which was read before.
-  ///   - limit: where the log is known to leave this file; nothing behind is looked at.
-  ///   - capacity: bytes that the file must have, if that is known.
+  ///   - file: The segment file.
+  ///   - header: The segment's header.
+  ///   - limit: The byte offset at which to stop, if the segment's end is known.
+  ///   - capacity: The expected file size in bytes, if known.
   package static func scan(
     _ file: any StorageFile, header: SegmentHeader, limit: Int? = nil, capacity: Int? = nil
   ) throws(StorageError) -> SegmentScan {
@@ -330,68 +340,70 @@ extension SegmentScan {
 }
 
 extension SegmentScan {
-  /// The same without what lies from `cut` on, one of the breaks.
-  func counted(upTo cut: SegmentBreak, of file: any StorageFile) throws(StorageError) -> SegmentScan
+  /// Returns the scan that results from discarding the file's contents from `discardPoint` onward.
+  /// `discardPoint` must be an element of `breaks`.
+  func counted(upTo discardPoint: SegmentBreak, of file: any StorageFile) throws(StorageError) -> SegmentScan
   {
-    guard cut == breaks.first else {
-      var counted = try SegmentScan.scan(file, header: header, limit: cut.offset)
-      // Whatever lies from the cut on takes nothing back, and so it cannot say where a loss ends.
-      let alone = Dictionary(counted.breaks.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
-      counted.breaks = breaks.filter { $0.offset < cut.offset }
-      for i in counted.breaks.indices {
-        let found = alone[counted.breaks[i].offset]
-        counted.breaks[i].lastIndex = found?.lastIndex
-        counted.breaks[i].uncertainFrom = found == nil ? header.firstIndex : found?.uncertainFrom
+    guard discardPoint == breaks.first else {
+      var retained = try SegmentScan.scan(file, header: header, limit: discardPoint.offset)
+      // Truncations in the discarded tail do not apply, so take the extent of each loss from the
+      // shorter scan.
+      let rescannedBreaks = Dictionary(retained.breaks.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
+      retained.breaks = breaks.filter { $0.offset < discardPoint.offset }
+      for i in retained.breaks.indices {
+        let rescanned = rescannedBreaks[retained.breaks[i].offset]
+        retained.breaks[i].lastIndex = rescanned?.lastIndex
+        retained.breaks[i].uncertainFrom = rescanned == nil ? header.firstIndex : rescanned?.uncertainFrom
       }
-      if let word = cut.word {
-        if word.skipsFrames, let last = counted.breaks.indices.last {
-          counted.breaks[last].lastIndex = nil
-          counted.breaks[last].uncertainFrom = header.firstIndex
+      if let claim = discardPoint.word {
+        if claim.skipsFrames, let last = retained.breaks.indices.last {
+          retained.breaks[last].lastIndex = nil
+          retained.breaks[last].uncertainFrom = header.firstIndex
         }
-        for i in counted.breaks.indices { counted.breaks[i].settle(by: word) }
+        for i in retained.breaks.indices { retained.breaks[i].settle(by: claim) }
       }
-      counted.durableOrdinalAnywhere = durableOrdinalAnywhere
-      counted.manifestEdit = manifestEdit
-      return counted
+      retained.durableOrdinalAnywhere = durableOrdinalAnywhere
+      retained.manifestEdit = manifestEdit
+      return retained
     }
-    // The chain alone: no need to read it once more.
-    var counted = self
-    counted.breaks = []
-    counted.batchesBehindBreak = []
-    counted.marksBehindBreak = []
-    counted.truncatedBehindBreak = nil
-    return counted
+    // Only the valid prefix remains, so a rescan is unnecessary.
+    var retained = self
+    retained.breaks = []
+    retained.batchesBehindBreak = []
+    retained.marksBehindBreak = []
+    retained.truncatedBehindBreak = nil
+    return retained
   }
 
-  /// Reads on where the unbroken chain ended, for a file that has grown in the meantime.
+  /// Extends the valid prefix with frames appended since the last scan.
   ///
-  /// What lies behind the chain's new end is not looked at, and `breaks` is empty afterwards: the cost
-  /// grows with what is new, and neither with the segment nor with the room that is left in it. When
-  /// this throws, the frames that were read before stay taken in.
+  /// The scan stops at the first invalid frame and leaves `breaks` empty, so its cost is
+  /// proportional to the new data. If this method throws, the frames read before the error are
+  /// kept.
   ///
-  /// - Returns: true if there was anything new.
+  /// - Returns: Whether any new frames were found.
   package mutating func extend(_ file: any StorageFile) throws(StorageError) -> Bool {
-    let before = end.ordinal
+    let previousOrdinal = end.ordinal
     let window = try FileWindow(file, windowBytes: 64 << 10)
-    // Moved there and back: with a second owner each of the arrays would be copied to be added to.
-    let known = self
-    self = SegmentScan(header: known.header, fileBytes: window.size)
-    var scanner = SegmentScanner(window, resuming: consume known)
+    // Move the scan into the scanner and back to avoid copy-on-write of its arrays.
+    let previous = self
+    self = SegmentScan(header: previous.header, fileBytes: window.size)
+    var scanner = SegmentScanner(window, resuming: consume previous)
     defer { self = scanner.scan }
     try scanner.run()
-    return scanner.scan.end.ordinal > before
+    return scanner.scan.end.ordinal > previousOrdinal
   }
 }
 
 extension [BatchLocation] {
-  /// The batches without the entries behind `index`.
+  /// Returns the batches without the entries after `index`.
   func clamped(to index: LogIndex) -> [BatchLocation] {
     var kept = self
     kept.clamp(to: index)
     return kept
   }
 
-  /// Forgets the entries behind `index`.
+  /// Removes the entries after `index`.
   mutating func clamp(to index: LogIndex) {
     while let last, last.lastIndex > index {
       if last.firstIndex > index {

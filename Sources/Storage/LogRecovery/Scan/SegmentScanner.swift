@@ -1,34 +1,35 @@
-// SegmentScanner: a scan in progress, front to back, one bounded piece of the file at a time.
-//
-// What must always hold: `offset` only grows; what follows the first break never enters the chain
-// that `SegmentScan.end` ends; no sum on numbers from the file overflows, whatever they are.
-
 import LogBuffers
 import LogFormat
 import LogIO
 
+/// Reads a segment file sequentially through a bounded buffer and produces a `SegmentScan`.
+///
+/// Invariants:
+/// - `offset` never decreases.
+/// - Frames after the first break never become part of the valid prefix.
+/// - No value read from the file can cause an arithmetic overflow.
 struct SegmentScanner {
   private(set) var scan: SegmentScan
   private var window: FileWindow
   private let seed: FrameSeed
   private let limit: Int
-  /// True when the file is shorter than it was made.
+  /// Whether the file is shorter than its allocated size.
   private let isShort: Bool
-  /// False when only the chain is wanted, and nothing of what lies behind its end.
+  /// False if the scan stops at the end of the valid prefix.
   private let looksBehind: Bool
   private var offset = Layout.segmentHeader
-  /// True once a break was met: what follows is reported, and not part of the chain.
+  /// Whether the scanner has passed the first break.
   private var isBroken = false
   private var expectedOrdinal: UInt32 = 1
-  /// No frame of the file has a higher ordinal: each takes a page.
+  /// The highest possible ordinal, given that each frame occupies at least one page.
   private let ordinalMax: UInt32
-  /// Behind a break: the index that comes next, as far as anybody can know.
+  /// The best estimate of the next entry's index. Used only after a break.
   private var nextIndex: LogIndex = 0
-  /// Breaks of which nobody knows yet where their entries end.
+  /// The positions in `scan.breaks` of breaks whose last lost index is not known yet.
   private var unresolved: [Int] = []
-  /// Breaks whose frames may have taken back entries, as far as later frames have told.
+  /// The positions in `scan.breaks` of breaks that may still conceal a truncation.
   private var uncertain: [Int] = []
-  /// Every valid frame behind the first break; nil until there is one.
+  /// The valid frames after the first break, or `nil` before a break is found.
   private var witnesses: TrailingFrames?
 
   init(
@@ -41,11 +42,11 @@ struct SegmentScanner {
     isShort = window.size < capacity ?? 0
     self.limit = min(limit ?? Int.max, window.size)
     looksBehind = true
-    // Of the header as it should be: a damaged one is restored before the file is sealed.
+    // Use the expected header, because recovery restores a corrupt header before sealing the file.
     scan.digest = CRC32C.checksum(header.encoded().span)
   }
 
-  /// For a scan that goes on where `scan` ended, and ends where the chain does.
+  /// Creates a scanner that resumes at the end of `scan` and stops at the first invalid frame.
   init(_ window: FileWindow, resuming scan: consuming SegmentScan) {
     self.window = window
     ordinalMax = Self.ordinalMax(window.size)
@@ -63,18 +64,18 @@ struct SegmentScanner {
     looksBehind = false
   }
 
-  /// Counted over twice the largest segment at the most: a sum with the pages of a file then fits,
-  /// whatever size a file claims.
+  /// Returns the file's page count. The size is limited to twice the maximum segment size so that
+  /// ordinal arithmetic cannot overflow.
   private static func ordinalMax(_ size: Int) -> UInt32 {
     UInt32(min(size, 2 * Layout.segmentBytesMax) / Layout.page)
   }
 
   mutating func run() throws(StorageError) {
     defer {
-      let looked = window.failure?.within(Layout.segmentHeader..<max(limit, Layout.segmentHeader))
-      scan.failure = ReadFailure.joining(scan.failure, looked)
+      let failure = window.failure?.within(Layout.segmentHeader..<max(limit, Layout.segmentHeader))
+      scan.failure = ReadFailure.joining(scan.failure, failure)
     }
-    // At the end of the file too: that it ends there may be the finding.
+    // Also check the position at the end of the file, to detect a file that is too short.
     while offset < limit || limit == window.size {
       switch try examine(offset) {
       case .frame(let frame, let batch, let bytes):
@@ -94,7 +95,7 @@ struct SegmentScanner {
     case broken(BreakShape, Frame?, BatchHeader?, String)
   }
 
-  /// What lies at `offset`.
+  /// Reads and validates the frame at `offset`.
   private mutating func examine(_ offset: Int) throws(StorageError) -> Examination {
     let page = try window.bytes(offset..<offset + Layout.page)
     let frame: Frame
@@ -109,7 +110,7 @@ struct SegmentScanner {
     if let error = orderError(frame) { return .broken(.outOfOrder, frame, nil, error.description) }
     if !frame.kind.isKnown && !frame.kind.isIgnorable {
       return .unsupported(
-        FormatError(.unsupported, "a frame of kind \(frame.kind.rawValue)", at: offset))
+        FormatError(.unsupported, "unsupported frame kind \(frame.kind.rawValue)", at: offset))
     }
     let bytes = try window.bytes(offset..<offset + frame.extent)
     guard frame.kind == .batch else { return .frame(frame, nil, bytes) }
@@ -123,10 +124,11 @@ struct SegmentScanner {
     do throws(FormatError) {
       let decoded = try BatchHeader(decoding: body.span)
       guard decoded.checksum == frame.bodyChecksum, decoded.bodyBytes == frame.bodyBytes else {
-        throw FormatError(.inconsistent, "the body is not the one that the frame names")
+        throw FormatError(.inconsistent, "batch header does not match its frame")
       }
       header = decoded
-      // Before anything is summed up: what does not belong here may lie on every page.
+      // Check this before checksumming the body. A file could have a misplaced frame on every page,
+      // which would make the scan quadratic.
       if let error = orderError(frame, decoded) {
         return .broken(.outOfOrder, frame, decoded, error.description)
       }
@@ -137,11 +139,11 @@ struct SegmentScanner {
       }
       return .frame(frame, batch, bytes)
     } catch {
-      // These are the bytes that the frame names: they are sound, and this program is too old.
+      // If the body matches its frame, it uses a newer format and is not corrupt.
       if error.code == .unsupported, names(frame, body) {
         return .unsupported(FormatError(.unsupported, error.message, at: offset))
       }
-      // What lies behind the end of the file was never written: count it as zeros.
+      // Count sectors past the end of the file as unwritten zeros.
       let missing = (frame.extent - bytes.count) / Layout.sector
       let zeros = bytes.span.zeroPieces(of: Layout.sector) + missing
       let isUnreadable = window.isUnreadable(offset..<offset + frame.extent)
@@ -153,14 +155,15 @@ struct SegmentScanner {
     }
   }
 
-  /// True when the header at the front of `body` is the one whose checksum the frame has.
+  /// Returns whether the checksum field at the start of `body` equals the frame's body checksum.
   private func names(_ frame: Frame, _ body: Bytes) -> Bool {
     var reader = ByteReader(body.span)
     guard let checksum = try? reader.u32() else { return false }
     return checksum == frame.bodyChecksum
   }
 
-  /// The header of a body behind a frame that is not valid, if it is one of this log.
+  /// Returns the batch header that follows an invalid frame, if it is valid and has this log's
+  /// group ID.
   private func unframedBody(_ page: Bytes) -> BatchHeader? {
     guard page.count > Layout.frame else { return nil }
     let body = page[Layout.frame..<page.count]
@@ -174,15 +177,16 @@ struct SegmentScanner {
     let sector = page[0..<min(Layout.sector, page.count)]
     if window.isUnreadable(offset..<offset + Layout.sector) { return .unreadable }
     guard sector.span.isZero else { return .frameDamaged }
-    // A frame further on is not zero: no need to look, once for every frame that is gone.
+    // A later frame implies nonzero bytes. This shortcut avoids rereading the file for each missing
+    // frame.
     if let witnesses, witnesses.isAny(from: offset) { return .frameMissing }
-    // What was not delivered behind the place of the next frame is told, and holds nothing: a frame
-    // there would have followed one here.
+    // Unreadable sectors are reported separately. They are treated as free space here, because a
+    // later frame would have been preceded by a frame at this offset.
     guard try window.isZero(from: offset, passingUndelivered: true) else { return .frameMissing }
     return isShort ? .fileEnds : .zeros
   }
 
-  /// What is out of order about a frame whose own checksum is right, or nil.
+  /// Describes why a frame with a valid checksum does not belong here, or returns `nil` if it does.
   private func orderError(_ frame: Frame) -> FrameOrderError? {
     if frame.ordinal > ordinalMax {
       return .ordinalTooLarge(frame.ordinal, limit: ordinalMax)
@@ -197,10 +201,10 @@ struct SegmentScanner {
     if frame.previousChecksum != scan.end.checksum {
       return .brokenChain
     }
-    if let t = frame.truncateAfter,
-      t < scan.header.previousIndex || t > scan.end.index
+    if let index = frame.truncateAfter,
+      index < scan.header.previousIndex || index > scan.end.index
     {
-      return .truncationOutOfRange(after: t, lastIndex: scan.end.index)
+      return .truncationOutOfRange(after: index, lastIndex: scan.end.index)
     }
     return nil
   }
@@ -222,11 +226,11 @@ struct SegmentScanner {
     return nil
   }
 
-  /// Takes a valid frame into the evidence and moves behind it.
+  /// Records a valid frame and advances past it.
   private mutating func accept(_ frame: Frame, _ batch: Batch?, _ bytes: Bytes) {
     scan.manifestEdit = max(scan.manifestEdit, frame.manifestEdit)
     scan.durableOrdinalAnywhere = max(scan.durableOrdinalAnywhere, frame.durableOrdinal)
-    // What lies behind the end of the file is told as that.
+    // Check only the padding that exists. A short file is reported separately.
     let end = min(frame.extent, bytes.count)
     let padding = min(Layout.frame + frame.bodyBytes, end)..<end
     if !bytes[padding].span.isFilled(with: Layout.padding) {
@@ -286,7 +290,7 @@ struct SegmentScanner {
 
   private mutating func acceptBehindBreak(_ frame: Frame, _ batch: Batch?) {
     if frame.ordinal > expectedOrdinal, unresolved.isEmpty {
-      // Frames in between are gone without a trace, and nobody knows yet what they held.
+      // The ordinals skip frames whose entries are not known yet.
       scan.breaks[scan.breaks.count - 1].lastIndex = nil
       unresolved = [scan.breaks.count - 1]
     }
@@ -304,8 +308,8 @@ struct SegmentScanner {
         lastIndex: batch.header.lastIndex))
   }
 
-  /// What lies before `index` and was not known ends there. Frames that were lost without a trace
-  /// count for the break that came before them.
+  /// Ends the lost range of every unresolved break just before `index`. An unexplained gap in the
+  /// indexes is attributed to the most recent break.
   private mutating func resolve(before index: LogIndex) {
     if unresolved.isEmpty, index > nextIndex, !scan.breaks.isEmpty {
       unresolved = [scan.breaks.count - 1]
@@ -314,16 +318,17 @@ struct SegmentScanner {
     unresolved = []
   }
 
-  /// A valid frame goes on at `index`, so the log ended before it then: what lies further was taken
-  /// back, by this frame or by one that is gone, and what does not still stood.
+  /// Records that a valid frame continues the log at `index`.
+  ///
+  /// This resolves any possible truncation at earlier breaks. Entries before `index` remain in the
+  /// log. Any later entries were truncated, either by this frame or by a lost frame.
   private mutating func confirm(before index: LogIndex) {
     if index < nextIndex { truncateBehindBreak(after: index - 1) }
     for i in uncertain { scan.breaks[i].uncertainFrom = nil }
     uncertain = []
   }
 
-  /// Frames that followed the last break are gone without a trace: any of them may have taken back
-  /// entries.
+  /// Records that frames are missing after the last break. Any of them may have been a truncation.
   private mutating func loseFrames() {
     guard let last = scan.breaks.indices.last, scan.breaks[last].uncertainFrom == nil
     else { return }
@@ -331,58 +336,58 @@ struct SegmentScanner {
     uncertain.append(last)
   }
 
-  /// Entries that a frame behind the break took back are no part of the log.
+  /// Applies a truncation found at or after the first break, leaving the valid prefix unchanged.
   private mutating func truncateBehindBreak(after index: LogIndex) {
     scan.truncatedBehindBreak = min(scan.truncatedBehindBreak ?? .max, index)
     scan.batchesBehindBreak.clamp(to: index)
     nextIndex = min(nextIndex, index + 1)
   }
 
-  /// Records a break and moves to the next valid frame; false when there is none.
+  /// Records a break and advances to the next valid frame. Returns false if the scan should stop.
   private mutating func passBreak(
     _ shape: BreakShape, _ frame: Frame?, _ body: BatchHeader?, _ detail: String
   ) throws(StorageError) -> Bool {
     guard looksBehind else { return false }
-    // A frame that is valid says how far its body reaches; one that is not may be anywhere.
+    // A valid frame gives its own length. Otherwise, the next frame may start on any later page.
     let next = offset + (shape == .outOfOrder ? Layout.page : frame?.extent ?? Layout.page)
     if !isBroken, shape != .zeros, try hasCome(behind: next) { return true }
     if !isBroken { nextIndex = scan.end.index + 1 }
-    // The frame is valid though its body is not: what it took back is no more part of the log than
-    // if the body were whole, and is not to be read in place of what replaced it.
-    var takenBackThrough: LogIndex?
+    // Apply a valid frame's truncation even if its body is invalid. Otherwise, readers would see
+    // the truncated entries instead of their lost replacements.
+    var truncatedThrough: LogIndex?
     if let frame, shape != .outOfOrder {
       if frame.ordinal > expectedOrdinal { loseFrames() }
       if let index = frame.truncateAfter {
-        if index + 1 < nextIndex { takenBackThrough = nextIndex - 1 }
+        if index + 1 < nextIndex { truncatedThrough = nextIndex - 1 }
         confirm(before: index + 1)
         scan.holdsTruncation = true
       }
     }
-    var found = SegmentBreak(
+    var segmentBreak = SegmentBreak(
       shape: shape, offset: offset, ordinal: expectedOrdinal, later: .none, firstIndex: nextIndex,
-      lastIndex: nil, takenBackThrough: takenBackThrough, resumesAt: nil, detail: detail)
+      lastIndex: nil, takenBackThrough: truncatedThrough, resumesAt: nil, detail: detail)
     if let frame, shape != .outOfOrder {
-      found.word = FrameClaim(
+      segmentBreak.word = FrameClaim(
         end: next, skipsFrames: frame.ordinal > expectedOrdinal,
         truncateAfter: frame.truncateAfter)
     }
-    // The frame that belongs here may have taken back whatever this segment held.
-    if frame == nil || shape == .outOfOrder { found.uncertainFrom = scan.header.firstIndex }
+    // The lost frame may have truncated any entry in this segment.
+    if frame == nil || shape == .outOfOrder { segmentBreak.uncertainFrom = scan.header.firstIndex }
     if shape != .outOfOrder, let body, let frame, frame.skip < body.count {
-      // The body's header survived: it says which entries are gone.
+      // The batch header is intact and identifies the lost entries.
       confirm(before: body.firstIndex + LogIndex(frame.skip))
-      found.firstIndex = body.firstIndex + LogIndex(frame.skip)
-      found.lastIndex = body.lastIndex
-      found.word?.firstIndex = found.firstIndex
-      // Where it begins is where it took entries back to, if it did: not how far they went before.
-      if frame.truncateAfter == nil { resolve(before: found.firstIndex) }
+      segmentBreak.firstIndex = body.firstIndex + LogIndex(frame.skip)
+      segmentBreak.lastIndex = body.lastIndex
+      segmentBreak.word?.firstIndex = segmentBreak.firstIndex
+      // After a truncation, the batch's first index does not show where earlier losses ended.
+      if frame.truncateAfter == nil { resolve(before: segmentBreak.firstIndex) }
       nextIndex = body.lastIndex + 1
     } else if shape != .zeros {
       unresolved.append(scan.breaks.count)
     }
     defer {
-      if found.uncertainFrom != nil { uncertain.append(scan.breaks.count) }
-      scan.breaks.append(found)
+      if segmentBreak.uncertainFrom != nil { uncertain.append(scan.breaks.count) }
+      scan.breaks.append(segmentBreak)
     }
     guard shape != .zeros, offset < window.size else { return false }
     isBroken = true
@@ -393,51 +398,58 @@ struct SegmentScanner {
     let later = witnesses?.first(from: next, above: ordinal)
     if frame == nil, let body, let first = try firstIndex(of: body, before: later) {
       unresolved.removeLast()
-      found.uncertainFrom = nil
+      segmentBreak.uncertainFrom = nil
       if first < nextIndex {
-        found.takenBackThrough = nextIndex - 1
+        segmentBreak.takenBackThrough = nextIndex - 1
         truncateBehindBreak(after: first - 1)
       }
       resolve(before: first)
-      found.firstIndex = first
-      found.lastIndex = body.lastIndex
+      segmentBreak.firstIndex = first
+      segmentBreak.lastIndex = body.lastIndex
       nextIndex = body.lastIndex + 1
       expectedOrdinal += 1
     }
     guard let later else { return false }
-    found.resumesAt = later.offset
-    found.later = later.durableOrdinal >= ordinal ? .vouching : .notVouching
+    segmentBreak.resumesAt = later.offset
+    segmentBreak.later = later.durableOrdinal >= ordinal ? .vouching : .notVouching
     offset = later.offset
     return true
   }
 
-  /// True when what was not there at `offset` is there now. A write fills the file from front to
-  /// back; but this frame may have been read before that, and the next one behind it.
+  /// Returns whether a concurrent writer has completed the frame at `offset` since it was read. If
+  /// not, sets `trailingFrames`.
+  ///
+  /// The scanner may read this frame before a write and later frames after that write, which would
+  /// look like corruption. The frame is therefore read again if any valid frame follows it.
   private mutating func hasCome(behind next: Int) throws(StorageError) -> Bool {
-    let found = try gatherWitnesses(from: next)
-    if found.isAny(from: next) {
+    let frames = try gatherWitnesses(from: next)
+    if frames.isAny(from: next) {
       window.forget()
       if case .frame = try examine(offset) { return true }
     }
-    witnesses = found
+    witnesses = frames
     return false
   }
 
-  /// The first index that was lost with a frame that is not valid, if the body behind it tells.
+  /// Returns the first index lost with an invalid frame, if the batch header after the frame is
+  /// plausible.
   ///
-  /// Nothing chains such a body to the log, and a page that a device put elsewhere brings a sound one
-  /// along. So it counts only if its entries go on where the log ends, or take the place of some that
-  /// this segment holds, and if nothing but the next frame, or no byte at all, follows behind it. And
-  /// it counts for reports alone: nothing is read from it, and opening cuts nothing for its sake. What
-  /// it can do is to make more entries count as lost, which whoever gives them up has to name.
+  /// No checksum links this header to the log, so it could come from a misdirected write. It is
+  /// used only if both conditions hold:
+  ///
+  /// - Its entries continue the log or replace entries in this segment.
+  /// - The batch is followed directly by the next frame, or only by zeros.
+  ///
+  /// The result affects only the reported loss, which an operator must accept before a repair. No
+  /// entries are read from the batch, and recovery discards nothing because of it.
   private mutating func firstIndex(
     of body: BatchHeader, before later: TrailingFrames.Found?
   ) throws(StorageError) -> LogIndex? {
-    // The first batch of a copy may begin before the copy does.
+    // The first batch of a copied segment may start before the segment's first index.
     let isFirst = expectedOrdinal == 1
     let first = isFirst ? max(body.firstIndex, scan.header.firstIndex) : body.firstIndex
     guard first >= scan.header.firstIndex, first <= body.lastIndex else { return nil }
-    // Where other frames are gone before this one, nobody knows where the log ends.
+    // A gap is plausible only if an earlier break lost an unknown number of entries.
     guard first <= nextIndex || unresolved.count > 1 else { return nil }
     let end = offset + Layout.pages(Layout.frame + body.bodyBytes)
     if let later {
@@ -447,29 +459,31 @@ struct SegmentScanner {
     return try window.isZero(from: end) ? first : nil
   }
 
-  /// Looks once at every page from `start` on for a frame of this segment, or one that only a newer
-  /// program can read. It may lie in the middle of what another frame counts as its own: a frame that
-  /// is valid was written, wherever it is found.
+  /// Searches every page from `start` onward for frames of this segment, including frames in a
+  /// newer format.
+  ///
+  /// Pages within another frame's extent are searched too, because a valid frame is evidence of a
+  /// write wherever it appears.
   private mutating func gatherWitnesses(
     from start: Int
   ) throws(StorageError) -> TrailingFrames {
     var frames: [TrailingFrames.Found] = []
-    var at = start
-    while at < limit {
-      let page = try window.bytes(at..<at + Layout.frame)
+    var position = start
+    while position < limit {
+      let page = try window.bytes(position..<position + Layout.frame)
       do throws(FormatError) {
         let frame = try Frame(decoding: page.span, seed: seed)
-        // One that no writer wrote says nothing.
+        // Ignore ordinals that no writer could have produced.
         if frame.ordinal <= ordinalMax {
           frames.append(
-            .init(offset: at, ordinal: frame.ordinal, durableOrdinal: frame.durableOrdinal))
+            .init(offset: position, ordinal: frame.ordinal, durableOrdinal: frame.durableOrdinal))
         }
       } catch {
         if error.code == .unsupported {
-          frames.append(.init(offset: at, ordinal: .max, durableOrdinal: 0))
+          frames.append(.init(offset: position, ordinal: .max, durableOrdinal: 0))
         }
       }
-      at += Layout.page
+      position += Layout.page
     }
     return TrailingFrames(frames)
   }

@@ -1,40 +1,42 @@
-// StableScan: what a directory is like, looked at often enough to tell damage from a race.
-//
-// What must always hold: nothing is written. A directory that nobody writes is judged by one look
-// during which nothing changed. Beside a writer a finding counts only if two looks agree on it, and
-// an edit or a vote that is half done is none.
-
 import LogFormat
 public import LogIO
 
-/// A directory, gathered and judged beside whoever writes it.
+/// A read-only diagnosis of a log directory that is safe to run concurrently with a writer.
+///
+/// A race with a writer can look like damage, so the directory may be scanned several times.
+/// Without a writer, one scan suffices if the manifests and vote files did not change during it.
+/// With a writer, a finding must appear in repeated scans, and manifest or vote updates that have
+/// reached only one copy are ignored.
 public struct StableScan: Sendable {
-  /// The last look, with everything that it found.
+  /// The diagnosis from the last scan, including unconfirmed findings.
   package let diagnosis: Diagnosis
-  /// What of that holds.
+  /// The confirmed findings.
   public let findings: [Finding]
-  /// True when a writer held the directory at the end.
+  /// Whether a writer had the directory locked at the last check.
   public let isLive: Bool
 
+  /// The highest severity among the findings, or `clean` if there are none.
   public var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
-  /// What every look has found that many times was there each time.
+  /// The number of scans after which findings are accepted even if the directory keeps changing.
   private static let looksMax = 5
 
-  /// Looks at `directory`, without a lock.
+  /// Scans a log directory without locking it.
   ///
   /// - Parameters:
-  ///   - directory: where the log is.
-  ///   - depth: how much is read.
-  ///   - progress: told how far it has come.
-  ///   - pause: called before looking again, to let a writer get on.
+  ///   - directory: The log directory.
+  ///   - depth: How much to read. Defaults to the data that recovery needs.
+  ///   - progress: Called after each segment. Progress restarts with each scan.
+  ///   - pause: Called between scans to let a writer make progress. Does nothing by default.
+  /// - Throws: `StorageError` if an I/O error prevents the scan. Errors confined to one file are
+  ///   normally reported as findings.
   public init(
     _ directory: any StorageDirectory, depth: ScanDepth = .opening,
     progress: ProgressHandler? = nil, pause: () -> Void = {}
   ) throws(StorageError) {
-    // Beside a writer, what every look so far has found; nil before the first such look.
+    // The findings common to all scans that ran concurrently with a writer, or nil if no scan has.
     var confirmed: Set<FindingKey>?
-    for look in 1... {
+    for attempt in 1... {
       let wasLive = try directory.isLocked()
       let diagnosis = Diagnosis(
         try DirectoryEvidence.gather(
@@ -44,9 +46,9 @@ public struct StableScan: Sendable {
         return
       }
       let isLive = try directory.isLocked()
-      let hasMoved = try Self.hasMoved(diagnosis.evidence, directory)
-      let isStill = isLive == wasLive && !hasMoved
-      if isStill, !isLive {
+      let didChange = try Self.hasMoved(diagnosis.evidence, directory)
+      let isUnchanged = isLive == wasLive && !didChange
+      if isUnchanged, !isLive {
         self.init(diagnosis, diagnosis.findings, isLive: false)
         return
       }
@@ -55,19 +57,19 @@ public struct StableScan: Sendable {
         let seen = Set(Self.damage(diagnosis).map(FindingKey.init))
         confirmed = confirmed?.intersection(seen) ?? seen
       }
-      let isSettled = isStill && isLive && (isConfirmed || confirmed?.isEmpty == true)
-      guard isSettled || look == Self.looksMax else {
+      let isStable = isUnchanged && isLive && (isConfirmed || confirmed?.isEmpty == true)
+      guard isStable || attempt == Self.looksMax else {
         pause()
         continue
       }
-      // Without a look beside a writer, one was there at no time for long: the last look counts.
-      let held = confirmed.map { seen in
+      // If no scan started while a writer held the lock, use the last scan's findings.
+      let confirmedFindings = confirmed.map { seen in
         Self.damage(diagnosis).filter { seen.contains(FindingKey($0)) }
       }
-      self.init(diagnosis, held ?? diagnosis.findings, isLive: isLive)
+      self.init(diagnosis, confirmedFindings ?? diagnosis.findings, isLive: isLive)
       return
     }
-    preconditionFailure("looking never ends")
+    preconditionFailure("unreachable: the last scan attempt always returns")
   }
 
   private init(_ diagnosis: Diagnosis, _ findings: [Finding], isLive: Bool) {
@@ -76,7 +78,7 @@ public struct StableScan: Sendable {
     self.isLive = isLive
   }
 
-  /// True when the manifest or a vote is another one than what was gathered.
+  /// Returns whether a manifest or vote file has changed since `evidence` was collected.
   private static func hasMoved(
     _ evidence: DirectoryEvidence, _ directory: any StorageDirectory
   ) throws(StorageError) -> Bool {
@@ -91,8 +93,10 @@ public struct StableScan: Sendable {
     return false
   }
 
-  /// What a look beside a writer has found, without what the writer is just doing: of an edit or a
-  /// vote one copy is written first. A writer that stops in between leaves that to be found then.
+  /// Returns the findings that an update in progress does not explain.
+  ///
+  /// A writer updates the two manifest or vote copies one after the other. If it crashes in
+  /// between, a later scan without a writer reports the mismatch.
   private static func damage(_ diagnosis: Diagnosis) -> [Finding] {
     diagnosis.findings.filter { finding in
       switch finding.verdict {
@@ -115,8 +119,10 @@ public struct StableScan: Sendable {
   }
 }
 
-/// A finding as two looks can agree on it: the log grows between them, and with it what is said of
-/// damage in the segment that is being written, its row included.
+/// Identifies the same finding across scans.
+///
+/// The key for a segment break omits the verdict and detail, because both can change as the active
+/// segment grows.
 private struct FindingKey: Hashable {
   let verdict: Verdict?
   let refusesOpening: Bool

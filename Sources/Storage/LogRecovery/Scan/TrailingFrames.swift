@@ -1,24 +1,21 @@
-// TrailingFrames: the valid frames behind the first break of a segment, for every break to ask.
-//
-// What must always hold: they are asked in order of offset and of ordinal, and each answer is the one
-// that a look at every later page would give.
-
-/// Gathered in one pass and asked in order, so that a scan costs the same however many breaks there
-/// are.
+/// An index of the valid frames after a segment's first break.
+///
+/// The frames are collected in one pass and queried in order of offset and ordinal. This avoids
+/// searching the rest of the file again for each break.
 struct TrailingFrames {
   struct Found {
     var offset: Int
-    /// The highest there is for a frame that only a newer program can read.
+    /// The frame's ordinal, or `UInt32.max` if the frame uses a newer format.
     var ordinal: UInt32
-    /// The highest ordinal that this frame vouches for, or one behind it.
+    /// The highest ordinal that this frame or any later frame records as synced.
     var durableOrdinal: UInt32
   }
 
   private let frames: [Found]
-  /// What lies before was passed: breaks come in order of offset and of ordinal.
+  /// The position of the first frame that earlier queries have not skipped.
   private var next = 0
 
-  /// - Parameter frames: by offset, each with the ordinal that it vouches for itself.
+  /// Creates an index from frames sorted by offset, each with its own `durableOrdinal`.
   init(_ frames: [Found]) {
     var frames = frames
     var highest: UInt32 = 0
@@ -29,11 +26,12 @@ struct TrailingFrames {
     self.frames = frames
   }
 
-  /// True when a frame begins at `offset` or behind it.
+  /// Returns whether a frame starts at or after `offset`.
   func isAny(from offset: Int) -> Bool { frames.last.map { $0.offset >= offset } ?? false }
 
-  /// The first frame from `offset` on that was written behind the one with `ordinal`. Neither may
-  /// be lower than it was in the last call.
+  /// Returns the first frame at or after `offset` with an ordinal greater than `ordinal`.
+  ///
+  /// Neither argument may decrease between calls.
   mutating func first(from offset: Int, above ordinal: UInt32) -> Found? {
     while next < frames.count, frames[next].offset < offset || frames[next].ordinal <= ordinal {
       next += 1
