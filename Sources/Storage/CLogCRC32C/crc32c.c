@@ -1,21 +1,18 @@
-// The public functions: choosing an implementation and the inversions CRC32C begins and ends with.
-//
-// What must always hold: the choice depends on the processor alone, so it never changes and any
-// number of threads may make it at once.
+// The public CRC32C functions. They select an implementation and apply the initial and final bit
+// inversions. The selection depends only on the CPU, so concurrent threads reach the same result.
 
 #include "crc32c_internal.h"
 
 #include <stdatomic.h>
 
-// What this machine runs fastest; NULL until first asked. Relaxed order is enough: threads that
-// find NULL at the same time all store the same pointer, and what it points to is constant data
-// that was there before any thread.
+// The fastest supported kernel, or NULL before first use. Relaxed ordering is sufficient because
+// racing threads all store the same pointer to statically initialized constant data.
 static const struct raftlog_crc32c_kernel *_Atomic selected_kernel;
 
-// What runs each implementation, by its number: itself where this machine can, otherwise portable.
-// NULL until first asked. Asking the processor is slow in a virtual machine (the instruction traps
-// to the host, which takes microseconds), so it is done once for each.
-static const struct raftlog_crc32c_kernel *_Atomic known_kernels[4];
+// The kernel for each implementation, or NULL before first use. Unsupported implementations map to
+// the portable kernel. Results are cached because, in a virtual machine, CPUID traps to the
+// hypervisor and takes microseconds.
+static const struct raftlog_crc32c_kernel *_Atomic kernel_cache[4];
 
 static const struct raftlog_crc32c_kernel *
 find_kernel(raftlog_crc32c_implementation implementation) {
@@ -38,14 +35,14 @@ find_kernel(raftlog_crc32c_implementation implementation) {
 
 static const struct raftlog_crc32c_kernel *kernel_of(raftlog_crc32c_implementation implementation) {
     size_t index = (size_t)implementation;
-    if (index >= sizeof known_kernels / sizeof *known_kernels) {
+    if (index >= sizeof kernel_cache / sizeof *kernel_cache) {
         return &raftlog_crc32c_internal_portable;
     }
     const struct raftlog_crc32c_kernel *kernel =
-        atomic_load_explicit(&known_kernels[index], memory_order_relaxed);
+        atomic_load_explicit(&kernel_cache[index], memory_order_relaxed);
     if (kernel == NULL) {
         kernel = find_kernel(implementation);
-        atomic_store_explicit(&known_kernels[index], kernel, memory_order_relaxed);
+        atomic_store_explicit(&kernel_cache[index], kernel, memory_order_relaxed);
     }
     return kernel;
 }
@@ -66,18 +63,18 @@ static const struct raftlog_crc32c_kernel *select_kernel(void) {
     return kernel;
 }
 
-RAFTLOG_CRC32C_INLINE const struct raftlog_crc32c_kernel *the_kernel(void) {
+RAFTLOG_CRC32C_INLINE const struct raftlog_crc32c_kernel *active_kernel(void) {
     const struct raftlog_crc32c_kernel *kernel =
         atomic_load_explicit(&selected_kernel, memory_order_relaxed);
     return kernel != NULL ? kernel : select_kernel();
 }
 
 uint32_t raftlog_crc32c_extend(uint32_t crc, const void *bytes, size_t count) {
-    return ~the_kernel()->extend(~crc, bytes, count);
+    return ~active_kernel()->extend(~crc, bytes, count);
 }
 
 uint32_t raftlog_crc32c_combine(uint32_t crc_a, uint32_t crc_b, uint64_t count_b) {
-    return the_kernel()->combine(crc_a, crc_b, count_b);
+    return active_kernel()->combine(crc_a, crc_b, count_b);
 }
 
 bool raftlog_crc32c_available(raftlog_crc32c_implementation implementation) {
@@ -85,7 +82,7 @@ bool raftlog_crc32c_available(raftlog_crc32c_implementation implementation) {
 }
 
 raftlog_crc32c_implementation raftlog_crc32c_selected(void) {
-    return the_kernel()->implementation;
+    return active_kernel()->implementation;
 }
 
 uint32_t raftlog_crc32c_extend_with(raftlog_crc32c_implementation implementation, uint32_t crc,

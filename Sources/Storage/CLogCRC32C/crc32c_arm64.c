@@ -1,8 +1,7 @@
-// CRC32C on 64-bit Arm: with the CRC32 extension, and PMULL where there is that too.
+// CRC32C for little-endian 64-bit Arm, using the CRC32 extension and, if available, PMULL.
 //
-// What must always hold: nothing compiled for an extension runs before the system has said that
-// the processor has it. No compiler flag is needed, as each function names its extensions itself;
-// elsewhere than on little-endian 64-bit Arm this is just unavailable.
+// Functions enable extensions through target attributes, so no compiler flags are needed. They must
+// not be called until CPU support has been confirmed.
 
 #include "crc32c_internal.h"
 
@@ -16,7 +15,7 @@
 #include <sys/auxv.h>
 #endif
 
-// The compilers spell these differently, and gcc has no name for PMULL alone.
+// Clang and GCC use different feature names, and GCC cannot enable PMULL on its own.
 #if defined(__clang__)
 #define TARGET_CRC __attribute__((target("crc")))
 #define TARGET __attribute__((target("crc,aes")))
@@ -33,7 +32,7 @@ TARGET RAFTLOG_CRC32C_INLINE uint64_t carryless_product(uint32_t a, uint32_t b) 
     return vgetq_lane_u64(vreinterpretq_u64_p128(vmull_p64((poly64_t)a, (poly64_t)b)), 0);
 }
 
-// Not measured: chosen as on x86-64, where the instructions take about as long.
+// Not benchmarked on Arm. The value comes from x86-64, which has similar instruction latencies.
 #define STREAMS_MIN_WORDS 11
 #include "crc32c_streams.h"
 
@@ -41,7 +40,7 @@ TARGET static uint32_t extend_crc_and_pmull(uint32_t state, const uint8_t *bytes
     if (count < 8) {
         return extend_short(state, bytes, count);
     }
-    // The odd bytes first, where a whole word can be loaded, so that whole words are left.
+    // Process count % 8 bytes first, while an 8-byte load is in bounds. Only full words remain.
     state = extend_part(state, load_word(bytes), count & 7);
     return extend_words(state, bytes + (count & 7), count >> 3);
 }
@@ -63,7 +62,7 @@ const struct raftlog_crc32c_kernel *raftlog_crc32c_internal_arm64(void) {
 
 #else
 
-// For the few processors with the CRC instruction alone (the Cortex-A72 of the Raspberry Pi 4).
+// Fallback for CPUs with CRC32 but no PMULL, such as the Cortex-A72 in the Raspberry Pi 4.
 TARGET_CRC static uint32_t extend_crc(uint32_t state, const uint8_t *bytes, size_t count) {
     for (; count >= 8; count -= 8, bytes += 8) {
         state = crc_word(state, load_word(bytes));

@@ -1,13 +1,12 @@
-// What the files of this target share: the shape of an implementation, the table of powers, and
-// the arithmetic that is the same for all of them.
+// Declarations and arithmetic shared by the CRC32C implementations.
 //
-// What must always hold: a "state" is the bare shift register, already inverted; only the public
-// functions in crc32c.c invert. Every table is constant data, so there is nothing to initialise
-// and nothing for two threads to race on.
+// A "state" is the raw CRC shift register. Only the public functions in crc32c.c apply the initial
+// and final inversions. A "word" is 8 bytes of input. All tables are constant, so they need no
+// initialization or synchronization.
 //
-// Notation. Polynomials over GF(2) are held bit-reversed, as CRC32C defines them: in a 32-bit
-// value bit 31 is the coefficient of x^0 and bit 0 that of x^31. P is the Castagnoli polynomial
-// and ^ in formulas is a power. "Word" means 8 bytes of the message.
+// Polynomials over GF(2) are stored reflected, as CRC32C specifies: bit 31 is the coefficient of
+// x^0, and bit 0 is the coefficient of x^31. In comments, P is the Castagnoli polynomial and ^
+// denotes exponentiation.
 
 #ifndef RAFTLOG_CRC32C_INTERNAL_H
 #define RAFTLOG_CRC32C_INTERNAL_H
@@ -29,41 +28,42 @@
 #define RAFTLOG_CRC32C_INLINE static inline
 #endif
 
-// One implementation, as constant data, so that a single pointer selects all of it.
+// The function table of one implementation.
 struct raftlog_crc32c_kernel {
     raftlog_crc32c_implementation implementation;
-    // The state after `count` more bytes.
+    // Returns the state after processing `count` bytes.
     uint32_t (*extend)(uint32_t state, const uint8_t *bytes, size_t count);
-    // As raftlog_crc32c_combine. It works on finished values: the inversions cancel out.
+    // Implements raftlog_crc32c_combine. Takes final CRC values, because the inversions cancel out.
     uint32_t (*combine)(uint32_t crc_a, uint32_t crc_b, uint64_t count_b);
 };
 
-// Each gives NULL when this machine, or the machine compiled for, cannot run the implementation.
-// They ask the processor anew every time, so callers keep the answer.
+// Each function returns NULL if the CPU or build target does not support its kernel. Feature
+// detection runs on every call, so callers should cache the result.
 RAFTLOG_CRC32C_HIDDEN extern const struct raftlog_crc32c_kernel raftlog_crc32c_internal_portable;
 RAFTLOG_CRC32C_HIDDEN const struct raftlog_crc32c_kernel *raftlog_crc32c_internal_sse42(void);
 RAFTLOG_CRC32C_HIDDEN const struct raftlog_crc32c_kernel *raftlog_crc32c_internal_vpclmulqdq(void);
 RAFTLOG_CRC32C_HIDDEN const struct raftlog_crc32c_kernel *raftlog_crc32c_internal_arm64(void);
 
-// Powers of x modulo P, each short by x^33. The carry-less product of two reflected 32-bit values
-// lacks a factor x (63 bits in a 64-bit field), and taking it modulo P with a CRC step over one
-// word adds a factor x^32, so one multiplication by a value from this table makes up for both:
-// multiplying by the entry for e bytes moves a CRC over exactly e bytes of zeros.
+// Powers of x modulo P. Multiplying a CRC by the entry for n bytes advances it over n zero bytes.
+//
+// Each entry is divided by x^33 to cancel the factor that the multiplication introduces. Storing
+// the reflected 63-bit product in 64 bits contributes x, and reducing it with a CRC step
+// contributes x^32.
 struct raftlog_crc32c_powers {
-    // [r] = x^(8 r - 33): r bytes, less than a word.
+    // bytes[r] = x^(8 * r - 33), which advances by r bytes.
     uint32_t bytes[8];
-    // [k][d] = x^(64 d 64^k - 33): d words times 64^k. The last row stops at 15.
+    // words[k][d] = x^(64 * d * 64^k - 33), which advances by d * 64^k words. The last row is
+    // filled only through d = 15.
     uint32_t words[5][64];
 };
 RAFTLOG_CRC32C_HIDDEN extern const struct raftlog_crc32c_powers raftlog_crc32c_internal_powers;
 
-// Defines `name`, a combine function, from `multiply(a, b)`, which must give a b x^33 mod P: a
-// macro because each implementation's multiplication must be compiled, and inlined, for its own
-// instruction set.
+// Defines the combine function `name` using `multiply(a, b)`, which must return a * b * x^33 mod P.
+// This is a macro so that each multiplication is compiled and inlined for its own instruction set.
 //
-// The length is written in base 64 and the powers for its digits are multiplied as a tree, so
-// lengths below 32 KiB take two multiplications in sequence and all others at most four. x has
-// order 2^31 - 1 modulo P, which is why a length may first be reduced to 31 bits.
+// The word count is split into base-64 digits, whose powers are multiplied as a tree. The
+// dependency chain is two multiplications long below 32 KiB and at most four otherwise. The order
+// of x modulo P is 2^31 - 1, so the length can first be reduced to 31 bits.
 #define RAFTLOG_CRC32C_DEFINE_COMBINE(name, attributes, multiply)                                 \
     attributes static uint32_t name(uint32_t crc_a, uint32_t crc_b, uint64_t count_b) {           \
         const struct raftlog_crc32c_powers *powers = &raftlog_crc32c_internal_powers;             \
@@ -71,7 +71,7 @@ RAFTLOG_CRC32C_HIDDEN extern const struct raftlog_crc32c_powers raftlog_crc32c_i
             count_b %= 0x7fffffffu;                                                               \
         }                                                                                         \
         uint32_t words = (uint32_t)(count_b >> 3);                                                \
-        uint32_t moved = multiply(crc_a, powers->bytes[count_b & 7]);                             \
+        uint32_t shifted = multiply(crc_a, powers->bytes[count_b & 7]);                           \
         uint32_t power = multiply(powers->words[0][words & 63],                                   \
                                   powers->words[1][words >> 6 & 63]);                             \
         if (words >> 12 != 0) {                                                                   \
@@ -80,7 +80,7 @@ RAFTLOG_CRC32C_HIDDEN extern const struct raftlog_crc32c_powers raftlog_crc32c_i
             high = multiply(high, powers->words[4][words >> 24]);                                 \
             power = multiply(power, high);                                                        \
         }                                                                                         \
-        return multiply(moved, power) ^ crc_b;                                                    \
+        return multiply(shifted, power) ^ crc_b;                                                  \
     }
 
 #endif

@@ -1,13 +1,10 @@
-// CRC32C in plain C, eight bytes at a time ("slicing by 8"), for machines without the instructions
-// the other files use, and as what those files are tested against.
-//
-// What must always hold: it gives the right answer on any machine, whatever its byte order or
-// alignment rules, and its tables are constant data.
+// Portable CRC32C using the slicing-by-8 algorithm. It is the fallback for CPUs without CRC
+// instructions and the reference in tests. It makes no assumptions about byte order or alignment.
 
 #include "crc32c_internal.h"
 
-// A table entry is linear in its index: the exclusive or of one constant for each bit set. So the
-// 2048 entries follow from the 64 constants below, and the compiler does the work.
+// CRCs are linear, so a table entry is the XOR of one constant for each bit set in its index. These
+// macros expand the 64 constants below into 2048 entries at compile time.
 #define ENTRIES_2(v, a) (v), (v) ^ (a)
 #define ENTRIES_4(v, a, b) ENTRIES_2(v, a), ENTRIES_2((v) ^ (b), a)
 #define ENTRIES_8(v, a, b, c) ENTRIES_4(v, a, b), ENTRIES_4((v) ^ (c), a, b)
@@ -20,8 +17,8 @@
 #define ENTRIES_256(v, a, b, c, d, e, f, g, h)                                                    \
     ENTRIES_128(v, a, b, c, d, e, f, g), ENTRIES_128((v) ^ (h), a, b, c, d, e, f, g)
 
-// tables[k][i] is what a state whose low byte is i, and the rest 0, becomes after 1 + k bytes of
-// zeros. The constants, read backwards within each row, are x^32, x^33, ... x^95 modulo P.
+// tables[k][i] is the result of advancing state i over k + 1 zero bytes. The constants, read
+// backwards within each row, are x^32, x^33, ... x^95 modulo P.
 static const uint32_t tables[8][256] = {
     {ENTRIES_256(0u, 0xf26b8303, 0xe13b70f7, 0xc79a971f, 0x8ad958cf,
                  0x105ec76f, 0x20bd8ede, 0x417b1dbc, 0x82f63b78)},
@@ -41,8 +38,8 @@ static const uint32_t tables[8][256] = {
                  0x847609b4, 0x0d006599, 0x1a00cb32, 0x34019664)},
 };
 
-// The state after one word, given the exclusive or of the state and the word, whose first byte in
-// memory is the lowest. Also: `mixed` as a reflected polynomial times x^32, modulo P.
+// Returns the state after one word, where `mixed` is the XOR of the previous state and the
+// little-endian word. Equivalently, multiplies the reflected polynomial `mixed` by x^32 modulo P.
 RAFTLOG_CRC32C_INLINE uint32_t step(uint64_t mixed) {
     return tables[7][mixed & 0xff] ^ tables[6][mixed >> 8 & 0xff] ^
            tables[5][mixed >> 16 & 0xff] ^ tables[4][mixed >> 24 & 0xff] ^
@@ -50,7 +47,7 @@ RAFTLOG_CRC32C_INLINE uint32_t step(uint64_t mixed) {
            tables[1][mixed >> 48 & 0xff] ^ tables[0][mixed >> 56];
 }
 
-// Written byte by byte for the sake of big-endian machines; compilers make one load of it.
+// Loads a little-endian word on a host of any byte order. Compilers reduce this to a single load.
 RAFTLOG_CRC32C_INLINE uint64_t load_word(const uint8_t *bytes) {
     return (uint64_t)bytes[0] | (uint64_t)bytes[1] << 8 | (uint64_t)bytes[2] << 16 |
            (uint64_t)bytes[3] << 24 | (uint64_t)bytes[4] << 32 | (uint64_t)bytes[5] << 40 |
@@ -67,9 +64,9 @@ static uint32_t extend(uint32_t state, const uint8_t *bytes, size_t count) {
     return state;
 }
 
-// The carry-less product. Ordinary multiplication does it if each factor has only every fourth bit
-// set: at most 8 ones then meet in a column, which cannot carry as far as the next column of
-// interest, and the column's lowest bit is their exclusive or.
+// Emulates carry-less multiplication with integer multiplication. Each factor is split into four
+// parts that keep every fourth bit. A column of a partial product then sums at most 8 ones, so its
+// carries cannot reach the next column in use, and the low bit of the sum is the required XOR.
 RAFTLOG_CRC32C_INLINE uint64_t carryless_product(uint32_t a, uint32_t b) {
     const uint64_t every_fourth = 0x1111111111111111u;
     uint64_t a0 = a & every_fourth, a1 = a & every_fourth << 1;

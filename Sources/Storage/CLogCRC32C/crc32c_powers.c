@@ -1,7 +1,6 @@
-// The powers of x that move a CRC over a run of zero bytes.
+// The powers of x that advance a CRC over zero bytes. See crc32c_internal.h for the formulas.
 //
-// What must always hold: every entry equals the formula in crc32c_internal.h. They are written
-// out rather than computed at start so that they are constant data: no start-up cost, no race.
+// The values are precomputed to avoid startup cost and initialization races.
 
 #include "crc32c_internal.h"
 

@@ -1,8 +1,7 @@
-// CRC32C on x86-64: with SSE4.2 and PCLMULQDQ, and with AVX2 and VPCLMULQDQ besides.
+// CRC32C for x86-64. One kernel uses SSE4.2 and PCLMULQDQ; the other adds AVX2 and VPCLMULQDQ.
 //
-// What must always hold: nothing compiled for an extension runs before the processor, and for
-// AVX2 the operating system too, has said that it supports it. No compiler flag is needed, as
-// each function names its extensions itself; elsewhere than on x86-64 both are just unavailable.
+// Functions enable extensions through target attributes, so no compiler flags are needed. They must
+// not be called until CPU support, and for AVX2 also OS support, has been confirmed.
 
 #include "crc32c_internal.h"
 
@@ -29,17 +28,18 @@ TARGET static uint32_t extend_sse42(uint32_t state, const uint8_t *bytes, size_t
     if (count < 8) {
         return extend_short(state, bytes, count);
     }
-    // The odd bytes first, where a whole word can be loaded, so that whole words are left.
+    // Process count % 8 bytes first, while an 8-byte load is in bounds. Only full words remain.
     state = extend_part(state, load_word(bytes), count & 7);
     return extend_words(state, bytes + (count & 7), count >> 3);
 }
 
 RAFTLOG_CRC32C_DEFINE_COMBINE(combine, TARGET, multiply)
 
-// Folding: the vectors hold a remainder of the message so far that is congruent to it modulo P.
-// Both qwords of each 16-byte lane are multiplied by the power of x for the distance to where they
-// are to be added. The table's powers are short by the same x^33 here: the product is 127 bits in
-// a 128-bit lane (x^1), and the power sits in the low half of a qword (x^32).
+// The vectors hold a value that is congruent modulo P to the input processed so far. A fold
+// multiplies both qwords of each 16-byte lane by the power of x for the fold distance, then XORs
+// the products into later input. The table's factor of x^-33 cancels here too: a 127-bit product in
+// a 128-bit lane contributes x^1, and placing the power in the low half of a qword contributes
+// x^32.
 #define TARGET_AVX2 __attribute__((target("avx2,vpclmulqdq,sse4.2,pclmul")))
 
 TARGET_AVX2 RAFTLOG_CRC32C_INLINE __m128i fold_powers(size_t words) {
@@ -57,16 +57,16 @@ TARGET_AVX2 RAFTLOG_CRC32C_INLINE __m256i load_vector(const uint8_t *bytes) {
     return _mm256_loadu_si256((const __m256i *)(const void *)bytes);
 }
 
-// Each round folds two vectors (8 words) and takes four steps in each of three streams (12 words).
-// The two kinds of work go to different execution units, so one comes nearly free with the other.
-// This mix was the fastest of those tried on an AMD Zen 3; below the minimum, streams alone win.
+// Each round folds two vectors (8 words) and runs four CRC steps on each of three streams (12
+// words). Folding and CRC instructions use different execution units, so they run in parallel. This
+// ratio was the fastest tested on AMD Zen 3. Below HYBRID_MIN_WORDS, streams alone are faster.
 #define ROUND_WORDS ((size_t)20)
 #define HYBRID_MIN_WORDS ((size_t)64)
-// The longest distance a state is moved is three fifths of this, and must stay below 4096 words.
+// A state is shifted by up to three fifths of this length, which must be less than 4096 words.
 #define HYBRID_MAX_WORDS ((size_t)6000)
 
-// `words` words, from ROUND_WORDS to HYBRID_MAX_WORDS. The first two fifths, about, go to the
-// vectors and the rest to three streams.
+// Processes between ROUND_WORDS and HYBRID_MAX_WORDS words. About the first two fifths are folded,
+// and the rest is split into three CRC streams.
 TARGET_AVX2 RAFTLOG_CRC32C_INLINE uint32_t extend_hybrid(uint32_t state, const uint8_t *bytes,
                                                          size_t words) {
     size_t rounds = words / ROUND_WORDS;
@@ -74,22 +74,23 @@ TARGET_AVX2 RAFTLOG_CRC32C_INLINE uint32_t extend_hybrid(uint32_t state, const u
     __m256i v0 = _mm256_xor_si256(load_vector(v),
                                   _mm256_zextsi128_si256(_mm_cvtsi32_si128((int)state)));
     __m256i v1 = load_vector(v + 32);
-    __m256i far = _mm256_broadcastsi128_si256(fold_powers(8));
+    __m256i round_powers = _mm256_broadcastsi128_si256(fold_powers(8));
 
     size_t streamed = words - 8 * rounds;
-    size_t each = (streamed - 1) / 3;
-    const uint8_t *a = bytes + 64 * rounds, *b = a + 8 * each, *c = b + 8 * each;
-    uint32_t v_mover = mover(streamed);
-    uint32_t a_mover = mover(streamed - each), b_mover = mover(streamed - 2 * each);
+    size_t stride = (streamed - 1) / 3;
+    const uint8_t *a = bytes + 64 * rounds, *b = a + 8 * stride, *c = b + 8 * stride;
+    uint32_t v_shift = shift_factor(streamed);
+    uint32_t a_shift = shift_factor(streamed - stride);
+    uint32_t b_shift = shift_factor(streamed - 2 * stride);
     uint32_t a_state = 0, b_state = 0, c_state = 0;
 
-    // The first round's vectors are loaded already, and its steps are left for the end, where they
-    // overlap with bringing the vectors together.
+    // Start at round 1, because the vectors for round 0 are already loaded. Its CRC steps are
+    // deferred until after the loop, where they overlap with the vector reduction.
     for (size_t round = 1; round < rounds; round++) {
         v += 64;
-        v0 = fold(v0, far, load_vector(v));
-        v1 = fold(v1, far, load_vector(v + 32));
-        // Written out because gcc keeps a loop of four a loop, which costs a fifth of the speed.
+        v0 = fold(v0, round_powers, load_vector(v));
+        v1 = fold(v1, round_powers, load_vector(v + 32));
+        // Unrolled by hand. GCC does not unroll the equivalent loop, which costs 20% of throughput.
         a_state = crc_word(a_state, load_word(a));
         b_state = crc_word(b_state, load_word(b));
         c_state = crc_word(c_state, load_word(c));
@@ -108,17 +109,17 @@ TARGET_AVX2 RAFTLOG_CRC32C_INLINE uint32_t extend_hybrid(uint32_t state, const u
     }
 
     __m256i both = fold(v0, _mm256_broadcastsi128_si256(fold_powers(4)), v1);
-    __m128i near = fold_powers(2);
+    __m128i lane_powers = fold_powers(2);
     __m128i first = _mm256_castsi256_si128(both);
     __m128i last = _mm256_extracti128_si256(both, 1);
-    last = _mm_xor_si128(last, _mm_clmulepi64_si128(first, near, 0x00));
-    last = _mm_xor_si128(last, _mm_clmulepi64_si128(first, near, 0x11));
+    last = _mm_xor_si128(last, _mm_clmulepi64_si128(first, lane_powers, 0x00));
+    last = _mm_xor_si128(last, _mm_clmulepi64_si128(first, lane_powers, 0x11));
     uint32_t v_state = crc_word(0, (uint64_t)_mm_cvtsi128_si64(last));
     v_state = crc_word(v_state, (uint64_t)_mm_extract_epi64(last, 1));
 
-    return finish_streams(a_state, a, b_state, b, c_state, c, each - 4 * (rounds - 1),
-                          streamed - 3 * each, a_mover, b_mover,
-                          carryless_product(v_state, v_mover));
+    return finish_streams(a_state, a, b_state, b, c_state, c, stride - 4 * (rounds - 1),
+                          streamed - 3 * stride, a_shift, b_shift,
+                          carryless_product(v_state, v_shift));
 }
 
 TARGET_AVX2 static uint32_t extend_vpclmulqdq(uint32_t state, const uint8_t *bytes, size_t count) {
@@ -129,10 +130,10 @@ TARGET_AVX2 static uint32_t extend_vpclmulqdq(uint32_t state, const uint8_t *byt
     bytes += count & 7;
     size_t words = count >> 3;
     while (words >= HYBRID_MIN_WORDS) {
-        size_t now = words < HYBRID_MAX_WORDS ? words : HYBRID_MAX_WORDS;
-        state = extend_hybrid(state, bytes, now);
-        bytes += 8 * now;
-        words -= now;
+        size_t chunk = words < HYBRID_MAX_WORDS ? words : HYBRID_MAX_WORDS;
+        state = extend_hybrid(state, bytes, chunk);
+        bytes += 8 * chunk;
+        words -= chunk;
     }
     return extend_words(state, bytes, words);
 }
@@ -147,8 +148,8 @@ static bool has_vpclmulqdq(void) {
     if (!has_sse42() || __get_cpuid(1, &a, &b, &c, &d) == 0 || (c & bit_OSXSAVE) == 0) {
         return false;
     }
-    // Whether the operating system keeps the 256-bit registers across context switches. XGETBV has
-    // no intrinsic that works without a compiler flag.
+    // Check that the OS preserves the 256-bit registers across context switches. Inline assembly is
+    // used because the XGETBV intrinsic requires a compiler flag.
     unsigned enabled, enabled_high;
     __asm__ volatile("xgetbv" : "=a"(enabled), "=d"(enabled_high) : "c"(0));
     if ((enabled & 6) != 6) {

@@ -1,2 +1,2 @@
-// The block functions of liblz4; a batch is one block, so the frame format is not needed.
+// Imports the block API of liblz4. A batch is one LZ4 block, so the LZ4 frame API is not needed.
 #include <lz4.h>

@@ -56,9 +56,9 @@ void raftlog_begin_writeback(int fd, off_t offset, off_t length) {
 }
 
 #ifdef F_OFD_SETLK
-// Linux: locks of open file descriptions. Like flock(2) they end with the file, however the process
-// ends; unlike it they can be asked for without being taken, so that a reader who wants to know
-// whether a writer lives never stands in the way of one that starts.
+// Like flock(2) locks, open file description locks are released when the file is closed, even by a
+// crash. They can also be queried without being acquired, so a reader that checks for a writer
+// cannot prevent one from starting.
 int raftlog_try_lock(int fd) {
   struct flock lock = {.l_type = F_WRLCK, .l_whence = SEEK_SET};
   return fcntl(fd, F_OFD_SETLK, &lock);
@@ -108,9 +108,9 @@ int raftlog_mutex_init(pthread_mutex_t *mutex) {
   pthread_mutexattr_t attributes;
   pthread_mutexattr_init(&attributes);
   pthread_mutexattr_settype(&attributes, PTHREAD_MUTEX_ADAPTIVE_NP);
-  int reason = pthread_mutex_init(mutex, &attributes);
+  int error = pthread_mutex_init(mutex, &attributes);
   pthread_mutexattr_destroy(&attributes);
-  return reason;
+  return error;
 #else
   return pthread_mutex_init(mutex, NULL);
 #endif
@@ -160,7 +160,7 @@ uint64_t raftlog_raise_descriptor_limit(void) {
   if (limit.rlim_cur > OPEN_MAX) limit.rlim_cur = OPEN_MAX;
   if (limit.rlim_cur < before.rlim_cur) return before.rlim_cur;
 #endif
-  // A process that may not have more goes on with what it has.
+  // Keep the current limit if it cannot be raised.
   return setrlimit(RLIMIT_NOFILE, &limit) == 0 ? limit.rlim_cur : before.rlim_cur;
 }
 
@@ -177,9 +177,10 @@ uint64_t raftlog_peak_resident_bytes(void) {
 static _Thread_local volatile uint64_t current_seed;
 static struct sigaction previous[2];
 
-static void tell_seed(int number) {
-  char words[] = "trapped while seed                      was run\n";
-  // Only what is allowed in a handler: no library call but write(2) and sigaction(2).
+static void report_seed(int number) {
+  char message[] = "trapped while running seed                     \n";
+  const size_t seed_offset = sizeof "trapped while running seed " - 1;
+  // Format the seed by hand, because a signal handler may only call async-signal-safe functions.
   char digits[20];
   int count = 0;
   uint64_t rest = current_seed;
@@ -187,19 +188,19 @@ static void tell_seed(int number) {
     digits[count++] = (char)('0' + rest % 10);
     rest /= 10;
   } while (rest > 0);
-  for (int i = 0; i < count; i++) words[19 + i] = digits[count - 1 - i];
-  (void)!write(STDERR_FILENO, words, sizeof words - 1);
-  // The instruction is carried out again, and traps as it would have.
+  for (int i = 0; i < count; i++) message[seed_offset + i] = digits[count - 1 - i];
+  (void)!write(STDERR_FILENO, message, sizeof message - 1);
+  // Restore the previous handler. It runs when the faulting instruction is retried on return.
   sigaction(number, &previous[number == SIGILL ? 0 : 1], NULL);
 }
 
-void raftlog_tell_seed_on_trap(void) {
+void raftlog_report_seed_on_trap(void) {
   struct sigaction action;
   memset(&action, 0, sizeof action);
-  action.sa_handler = tell_seed;
+  action.sa_handler = report_seed;
   sigemptyset(&action.sa_mask);
   sigaction(SIGILL, &action, &previous[0]);
   sigaction(SIGTRAP, &action, &previous[1]);
 }
 
-void raftlog_note_seed(uint64_t seed) { current_seed = seed; }
+void raftlog_set_current_seed(uint64_t seed) { current_seed = seed; }

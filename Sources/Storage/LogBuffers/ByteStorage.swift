@@ -1,11 +1,12 @@
-// ByteStorage: memory of a fixed capacity, freed with its last reference.
-//
-// What must always hold: memory that is handed on from one storage to the next has exactly one owner
-// at any time. Memory of batch size is kept for the next one: fresh pages cost a fault each, which
-// for a large batch is as much as half of its write.
-
 import Synchronization
 
+/// A reference-counted buffer with a fixed capacity.
+///
+/// Buffers of at least 4 KiB are page-aligned, as `O_DIRECT` requires. Batch-sized buffers are
+/// recycled through `BufferPool`, because page faults on fresh memory can cost half as much time as
+/// writing a large batch.
+///
+/// Invariant: Each allocation is owned either by one `ByteStorage` or by the pool.
 @safe
 package final class ByteStorage: @unchecked Sendable {
   let base: UnsafeMutableRawPointer
@@ -13,15 +14,15 @@ package final class ByteStorage: @unchecked Sendable {
 
   private static let alignment = 4096
 
-  init(capacity wanted: Int) {
-    if let size = BufferPool.size(for: wanted) {
+  init(capacity requested: Int) {
+    if let size = BufferPool.size(for: requested) {
       capacity = size
-      if let kept = unsafe BufferPool.shared.take(size) {
-        unsafe base = kept
+      if let recycled = unsafe BufferPool.shared.take(size) {
+        unsafe base = recycled
         return
       }
     } else {
-      capacity = wanted
+      capacity = requested
     }
     unsafe base = UnsafeMutableRawPointer.allocate(
       byteCount: max(capacity, 1), alignment: capacity >= 4096 ? Self.alignment : 16)
@@ -35,20 +36,21 @@ package final class ByteStorage: @unchecked Sendable {
   }
 }
 
-/// A few pieces of memory of each size from a page to 2 MiB, for the next one who needs such a piece.
+/// A lock-free pool of unused buffers in power-of-two size classes from 4 KiB to 2 MiB.
 @safe
 private struct BufferPool: ~Copyable, @unchecked Sendable {
   static let shared = BufferPool()
 
   private static let smallest = 4 << 10
   private static let sizes = 10
-  /// How many pieces of each size are kept: 9 MiB altogether at most.
+  /// The maximum number of pooled buffers in each size class, about 9 MiB in total.
   private static let kept = [4, 4, 4, 4, 4, 4, 4, 2, 2, 2]
-  /// Below this only what has exactly one of the sizes is kept: to round up would cost more than it gains.
+  /// The smallest size class that requests are rounded up to. For smaller classes, rounding costs
+  /// more than it saves, so only exact matches use the pool.
   private static let roundedMin = 32 << 10
   private static let largest = smallest << (sizes - 1)
 
-  /// Addresses, four for each size; 0 where there is none.
+  /// The addresses of the pooled buffers, with four slots per size class. An empty slot is 0.
   private let slots: UnsafeMutablePointer<Atomic<UInt>>
 
   private init() {
@@ -56,7 +58,7 @@ private struct BufferPool: ~Copyable, @unchecked Sendable {
     for i in 0..<Self.sizes * 4 { unsafe (slots + i).initialize(to: Atomic(0)) }
   }
 
-  /// The size of the piece that holds `capacity` bytes; nil where none are kept.
+  /// Returns the buffer size to use for `capacity` bytes, or `nil` if that capacity is not pooled.
   static func size(for capacity: Int) -> Int? {
     guard capacity >= smallest, capacity <= largest else { return nil }
     let size = 1 << (Int.bitWidth - (capacity - 1).leadingZeroBitCount)
@@ -76,12 +78,13 @@ private struct BufferPool: ~Copyable, @unchecked Sendable {
     return nil
   }
 
-  /// Takes over a piece of memory; false when there are enough of its size.
+  /// Adds a buffer to the pool. If its size class is full, returns false and the caller must free
+  /// the buffer.
   func keep(_ base: UnsafeMutableRawPointer, _ size: Int) -> Bool {
     for i in Self.slots(of: size) {
-      let (done, _) = unsafe slots[i].compareExchange(
+      let (exchanged, _) = unsafe slots[i].compareExchange(
         expected: 0, desired: UInt(bitPattern: base), ordering: .releasing)
-      if done { return true }
+      if exchanged { return true }
     }
     return false
   }

@@ -1,13 +1,11 @@
-// ByteWriter: builds a run of bytes in page-aligned memory and hands it over as `Bytes`.
-//
-// What must always hold: it is the only owner of its memory until `finish()` gives it away, and it
-// is gone afterwards (the type is noncopyable), so nobody can write what somebody else reads.
-
-/// An append-only, growable buffer; integers are written little-endian.
+/// A growable buffer for building `Bytes`. Integers are written in little-endian order.
+///
+/// The writer is noncopyable and `finish()` consumes it, so its memory cannot be modified once it
+/// is shared.
 @safe
 package struct ByteWriter: ~Copyable {
   private var storage: ByteStorage
-  /// Bytes written so far.
+  /// The number of bytes written.
   package private(set) var count: Int
 
   package init(capacity: Int) {
@@ -17,10 +15,10 @@ package struct ByteWriter: ~Copyable {
 
   package var capacity: Int { storage.capacity }
 
-  /// Makes room for `more` bytes; doubles, so that appending costs a constant on average.
-  package mutating func reserve(_ more: Int) {
-    guard count + more > storage.capacity else { return }
-    let larger = ByteStorage(capacity: max(count + more, storage.capacity * 2))
+  /// Ensures capacity for `length` more bytes. Growth is geometric, so appends are amortized O(1).
+  package mutating func reserve(_ length: Int) {
+    guard count + length > storage.capacity else { return }
+    let larger = ByteStorage(capacity: max(count + length, storage.capacity * 2))
     unsafe larger.base.copyMemory(from: storage.base, byteCount: count)
     storage = larger
   }
@@ -46,20 +44,20 @@ package struct ByteWriter: ~Copyable {
     count += bytes.byteCount
   }
 
-  /// Appends what another writer holds.
+  /// Appends the contents of another writer.
   package mutating func bytes(of other: borrowing ByteWriter) { bytes(other.span) }
 
-  /// The checksum of `range`, or of what `crc` covers followed by it.
+  /// Returns the CRC32C of `range`, continuing from the checksum `crc` of any preceding data.
   package func crc32c(_ range: Range<Int>, extending crc: UInt32 = 0) -> UInt32 {
     CRC32C.extend(crc, with: span.extracting(range))
   }
 
-  /// Appends `more` bytes of `value`.
-  package mutating func fill(_ value: UInt8, count more: Int) {
-    guard more > 0 else { return }
-    reserve(more)
-    unsafe (storage.base + count).initializeMemory(as: UInt8.self, repeating: value, count: more)
-    count += more
+  /// Appends `length` copies of `value`.
+  package mutating func fill(_ value: UInt8, count length: Int) {
+    guard length > 0 else { return }
+    reserve(length)
+    unsafe (storage.base + count).initializeMemory(as: UInt8.self, repeating: value, count: length)
+    count += length
   }
 
   /// Fills with `value` up to the next multiple of `alignment`.
@@ -68,8 +66,10 @@ package struct ByteWriter: ~Copyable {
     if excess != 0 { fill(value, count: alignment - excess) }
   }
 
-  /// Overwrites an integer that was written before. One function a type: a generic one is looked up for each call from another
-  /// module, which takes longer than it does.
+  /// Overwrites previously written bytes at `offset` with `value`.
+  ///
+  /// There is one overload per type because an unspecialized generic call from another module costs
+  /// more than the store itself.
   package mutating func replace(at offset: Int, with value: UInt8) { overwrite(offset, value) }
   package mutating func replace(at offset: Int, with value: UInt16) { overwrite(offset, value) }
   package mutating func replace(at offset: Int, with value: UInt32) { overwrite(offset, value) }
@@ -78,12 +78,12 @@ package struct ByteWriter: ~Copyable {
   private mutating func overwrite<T: FixedWidthInteger & BitwiseCopyable>(
     _ offset: Int, _ value: T
   ) {
-    precondition(offset >= 0 && offset + MemoryLayout<T>.size <= count, "replace past the end")
+    precondition(offset >= 0 && offset + MemoryLayout<T>.size <= count, "offset out of bounds")
     unsafe storage.base.storeBytes(
       of: value.littleEndian, toByteOffset: offset, as: T.self)
   }
 
-  /// What was written so far, in place.
+  /// A borrowed view of the bytes written.
   package var span: RawSpan {
     @_lifetime(borrow self)
     get {
@@ -92,23 +92,24 @@ package struct ByteWriter: ~Copyable {
     }
   }
 
-  /// Lets `body` write up to `limit` bytes behind what is there; it returns how many it wrote.
+  /// Calls `body` with `limit` uninitialized bytes at the end of the buffer. `body` returns the
+  /// number of bytes that it initialized.
   package mutating func appendUninitialized<E: Error>(
     limit: Int, _ body: (UnsafeMutableRawBufferPointer) throws(E) -> Int
   ) throws(E) {
     reserve(limit)
-    let room = unsafe UnsafeMutableRawBufferPointer(start: storage.base + count, count: limit)
-    let written = try unsafe body(room)
-    precondition(written >= 0 && written <= limit, "more was written than there is room for")
+    let buffer = unsafe UnsafeMutableRawBufferPointer(start: storage.base + count, count: limit)
+    let written = try unsafe body(buffer)
+    precondition(written >= 0 && written <= limit, "initialized byte count out of range")
     count += written
   }
 
-  /// Forgets everything behind the first `count` bytes.
+  /// Discards all but the first `count` bytes.
   package mutating func truncate(to count: Int) {
-    precondition(count >= 0 && count <= self.count, "truncating to more than there is")
+    precondition(count >= 0 && count <= self.count, "truncation length out of range")
     self.count = count
   }
 
-  /// Gives the bytes away.
+  /// Returns the written bytes without copying them.
   package consuming func finish() -> Bytes { Bytes(storage: storage, start: 0, count: count) }
 }

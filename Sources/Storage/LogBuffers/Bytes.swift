@@ -1,15 +1,12 @@
-// Bytes: an immutable, shareable run of bytes, sliced without copying.
-//
-// What must always hold: once a `Bytes` exists nobody writes its storage again; a slice keeps the
-// whole storage alive. Storage is page-aligned, so that what was read or encoded into it can go to
-// the device as it lies (O_DIRECT asks for that).
-
-/// An immutable run of bytes. Copying or slicing one copies a reference, never the bytes.
+/// An immutable byte buffer that can be shared and sliced without copying.
+///
+/// A slice keeps the entire underlying storage alive. Storage of at least 4 KiB is page-aligned, so
+/// it can be written with `O_DIRECT`.
 @safe
 public struct Bytes: Sendable {
   private let storage: ByteStorage?
   private let start: Int
-  /// How many bytes there are.
+  /// The number of bytes.
   public let count: Int
 
   init(storage: ByteStorage?, start: Int, count: Int) {
@@ -18,10 +15,10 @@ public struct Bytes: Sendable {
     self.count = count
   }
 
-  /// No bytes.
+  /// Creates an empty buffer.
   public init() { self.init(storage: nil, start: 0, count: 0) }
 
-  /// A copy of `bytes`.
+  /// Creates a buffer by copying a span.
   public init(copying bytes: RawSpan) {
     guard !bytes.isEmpty else {
       self.init()
@@ -34,15 +31,16 @@ public struct Bytes: Sendable {
     self.init(storage: storage, start: 0, count: bytes.byteCount)
   }
 
-  /// A copy of `array`.
+  /// Creates a buffer by copying an array.
   public init(_ array: [UInt8]) { unsafe self.init(copying: array.span.bytes) }
 
-  /// A copy of the UTF-8 of `string`.
+  /// Creates a buffer that contains the UTF-8 encoding of `string`.
   public init(_ string: String) { self.init(Array(string.utf8)) }
 
+  /// Whether the buffer contains no bytes.
   public var isEmpty: Bool { count == 0 }
 
-  /// The bytes, to be read in place.
+  /// A borrowed view of the bytes.
   public var span: RawSpan {
     @_lifetime(borrow self)
     get {
@@ -53,33 +51,39 @@ public struct Bytes: Sendable {
     }
   }
 
-  /// The bytes from `range.lowerBound` up to `range.upperBound`, sharing this storage.
+  /// Returns a slice that shares this buffer's storage. Offsets in the slice start at 0.
+  ///
+  /// - Precondition: `range` is within `0..<count`.
   public subscript(range: Range<Int>) -> Bytes {
-    precondition(range.lowerBound >= 0 && range.upperBound <= count, "slice outside its bytes")
+    precondition(range.lowerBound >= 0 && range.upperBound <= count, "slice out of bounds")
     return Bytes(storage: storage, start: start + range.lowerBound, count: range.count)
   }
 
-  /// A copy as an array, for code that wants one.
+  /// A copy of the bytes as an array.
   public var array: [UInt8] { unsafe span.withUnsafeBytes { unsafe Array($0) } }
 
-  /// The bytes as text, malformed UTF-8 replaced.
+  /// The bytes decoded as UTF-8, with invalid sequences replaced by U+FFFD.
   public var text: String {
     unsafe span.withUnsafeBytes { unsafe String(decoding: $0, as: UTF8.self) }
   }
 }
 
 extension Bytes: Hashable {
+  /// Returns whether two buffers have the same contents.
   public static func == (a: Bytes, b: Bytes) -> Bool { a.span.isSame(as: b.span) }
 
+  /// Hashes the contents of the buffer.
   public func hash(into hasher: inout Hasher) {
     unsafe span.withUnsafeBytes { unsafe hasher.combine(bytes: $0) }
   }
 }
 
 extension Bytes: ExpressibleByArrayLiteral {
+  /// Creates a buffer from an array literal.
   public init(arrayLiteral elements: UInt8...) { self.init(elements) }
 }
 
 extension Bytes: CustomStringConvertible {
+  /// A description that shows only the size, such as `Bytes(16)`.
   public var description: String { "Bytes(\(count))" }
 }

@@ -1,5 +1,3 @@
-// Questions about the content of a span that the hot paths ask: equal, all zero, all one value.
-
 #if canImport(Darwin)
   import Darwin
 #elseif canImport(Musl)
@@ -8,8 +6,8 @@
   import Glibc
 #endif
 
+// Comparisons and scans used on hot paths.
 extension RawSpan {
-  /// True when both hold the same bytes.
   package func isSame(as other: RawSpan) -> Bool {
     guard byteCount == other.byteCount else { return false }
     guard byteCount > 0 else { return true }
@@ -20,11 +18,12 @@ extension RawSpan {
     }
   }
 
-  /// True when every byte is `value`; an empty span is filled with anything.
+  /// Returns whether every byte equals `value`. Returns true for an empty span.
   package func isFilled(with value: UInt8) -> Bool {
     guard byteCount > 0 else { return true }
     return unsafe withUnsafeBytes { bytes in
-      // A run is uniform when it equals itself shifted by one: one vectorized pass of memcmp.
+      // All bytes are equal if the span matches itself shifted by one byte. This lets the
+      // vectorized `memcmp` do the scan.
       unsafe bytes[0] == value
         && (memcmp(bytes.baseAddress!, bytes.baseAddress! + 1, bytes.count - 1) == 0)
     }
@@ -32,41 +31,41 @@ extension RawSpan {
 
   package var isZero: Bool { isFilled(with: 0) }
 
-  /// How many of the `unit`-sized pieces, the last one possibly shorter, hold nothing but zeros.
-  package func zeroPieces(of unit: Int) -> Int { pieces(of: unit, withAtMostBits: 0) }
+  /// Counts the all-zero blocks of `blockSize` bytes. The last block may be shorter.
+  package func zeroPieces(of blockSize: Int) -> Int { pieces(of: blockSize, withAtMostBits: 0) }
 
-  /// How many of the `unit`-sized pieces have at most `bits` bits set, for `bits` of 0 or 1.
-  package func pieces(of unit: Int, withAtMostBits bits: Int) -> Int {
-    var found = 0
+  /// Counts the blocks of `blockSize` bytes that have at most `bits` bits set. `bits` is 0 or 1.
+  package func pieces(of blockSize: Int, withAtMostBits bits: Int) -> Int {
+    var matches = 0
     var offset = 0
     while offset < byteCount {
-      let end = min(offset + unit, byteCount)
-      if hasAtMost(bits, bitsIn: offset..<end) { found += 1 }
+      let end = min(offset + blockSize, byteCount)
+      if hasAtMost(bits, bitsIn: offset..<end) { matches += 1 }
       offset = end
     }
-    return found
+    return matches
   }
 
   private func hasAtMost(_ bits: Int, bitsIn range: Range<Int>) -> Bool {
-    var seen = 0
+    var setBits = 0
     var i = range.lowerBound
-    // Content that is not blank gives itself away in its first words.
+    // Typical data exceeds the limit within the first few words, so the loop exits early.
     while i < range.upperBound {
       let step = min(8, range.upperBound - i)
       if step == 8 {
-        seen += unsafe unsafeLoadUnaligned(fromByteOffset: i, as: UInt64.self).nonzeroBitCount
+        setBits += unsafe unsafeLoadUnaligned(fromByteOffset: i, as: UInt64.self).nonzeroBitCount
       } else {
         for k in i..<i + step {
-          seen += unsafe unsafeLoad(fromByteOffset: k, as: UInt8.self).nonzeroBitCount
+          setBits += unsafe unsafeLoad(fromByteOffset: k, as: UInt8.self).nonzeroBitCount
         }
       }
-      if seen > bits { return false }
+      if setBits > bits { return false }
       i += step
     }
     return true
   }
 
-  /// The offset of the first byte that is not zero, or nil.
+  /// The offset of the first nonzero byte, or `nil` if all bytes are zero.
   package var firstNonZero: Int? {
     var offset = 0
     while offset < byteCount {
@@ -85,15 +84,14 @@ extension RawSpan {
 // MARK: Text
 
 extension RawSpan {
-  /// The byte at `offset`.
   package func byte(at offset: Int) -> UInt8 {
-    precondition(offset >= 0 && offset < byteCount, "a byte outside the span")
+    precondition(offset >= 0 && offset < byteCount, "offset out of bounds")
     return unsafe unsafeLoad(fromUncheckedByteOffset: offset, as: UInt8.self)
   }
 
-  /// Where `byte` comes first at `start` or behind it; nil if it does not.
+  /// Returns the offset of the first occurrence of `byte` at or after `start`, if any.
   package func firstOffset(of byte: UInt8, from start: Int = 0) -> Int? {
-    precondition(start >= 0, "a search before the span")
+    precondition(start >= 0, "start offset must not be negative")
     guard start < byteCount else { return nil }
     return unsafe withUnsafeBytes { bytes in
       guard
@@ -103,12 +101,12 @@ extension RawSpan {
     }
   }
 
-  /// A copy as an array.
+  /// A copy of the bytes as an array.
   package var array: [UInt8] { unsafe withUnsafeBytes { unsafe Array($0) } }
 }
 
 extension [UInt8] {
-  /// The bytes, to be read in place.
+  /// A borrowed view of the bytes.
   package var rawSpan: RawSpan {
     @_lifetime(borrow self)
     get {

@@ -1,58 +1,33 @@
-// Batch: the body that travels. The unit of group commit, of integrity, of replication, of repair.
-//
-// The same bytes everywhere: on the leader's disk, on the wire, on the follower's disk.
-//
-//   offset size
-//        0    4  CRC32C of bytes 4 ..< 64
-//        4    1  codec: 0 none, 1 LZ4 block
-//        5    3  zero
-//        8   16  group
-//       24    8  index of the first entry
-//       32    8  term of the first entry
-//       40    4  count of entries
-//       44    4  bytes of all payloads, raw
-//       48    4  bytes of all payloads, as stored
-//       52    4  CRC32C of the payloads as stored
-//       56    4  CRC32C of the table
-//       60    4  zero
-//       64    n  payloads as stored
-//     64+n 12*c  table, a row an entry: u8 kind, u24 term above the first's; u32 length of the raw
-//                payload; u32 its CRC32C
-//
-// What must always hold: the header's checksum covers group and first index, so a body never passes
-// for another's; table and payload have checksums of their own, so index, term and checksum of each
-// entry survive the rot of its payload. Terms never fall within a batch.
-
 package import LogBuffers
 
-/// How payloads are stored in a batch.
+/// The compression format of a batch's payloads.
 package enum Codec: UInt8, Sendable, CaseIterable {
   case none = 0
   case lz4 = 1
 }
 
-/// The fields in front of a batch, checked against their checksum and bounds.
+/// The decoded and validated header of a `Batch`.
 package struct BatchHeader: Hashable, Sendable {
   package var codec: Codec
   package var group: UID
   package var firstIndex: LogIndex
   package var firstTerm: Term
   package var count: Int
-  /// Bytes of all payloads, raw.
+  /// The total size of the uncompressed payloads.
   package var rawBytes: Int
-  /// Bytes of all payloads, as stored.
+  /// The total size of the payloads after any compression.
   package var storedBytes: Int
   package var payloadChecksum: UInt32
   package var tableChecksum: UInt32
-  /// The checksum of this header: with the two above it vouches for the whole body.
+  /// The CRC32C of the header, which includes the payload and table checksums.
   package var checksum: UInt32
 
   package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
   package var indices: ClosedRange<LogIndex> { firstIndex...lastIndex }
-  /// Bytes of the whole body.
+  /// The size of the encoded batch: header, payloads and entry table.
   package var bodyBytes: Int { Layout.bodyHeader + storedBytes + count * Layout.tableRow }
 
-  /// Decodes and checks the header at the front of `bytes`.
+  /// Decodes and validates the header at the start of `bytes`.
   package init(decoding bytes: RawSpan) throws(FormatError) {
     var reader = ByteReader(bytes)
     checksum = try reader.u32()
@@ -68,53 +43,55 @@ package struct BatchHeader: Hashable, Sendable {
     tableChecksum = try reader.u32()
     let reservedB = try reader.u32()
     guard CRC32C.checksum(bytes.extracting(4..<Layout.bodyHeader)) == checksum else {
-      throw FormatError(.badChecksum, "the batch header's checksum is wrong")
+      throw FormatError(.badChecksum, "batch header checksum mismatch")
     }
     guard let codec = Codec(rawValue: codecByte), reservedA == (0, 0), reservedB == 0 else {
-      throw FormatError(.unsupported, "a batch with codec \(codecByte)", at: 4)
+      throw FormatError(.unsupported, "batch has an unknown codec or nonzero reserved bytes (codec \(codecByte))", at: 4)
     }
     self.codec = codec
     guard count >= 1, count <= Layout.batchEntriesMax else {
-      throw FormatError(.outOfRange, "a batch of \(count) entries", at: 40)
+      throw FormatError(.outOfRange, "batch entry count \(count) is out of range", at: 40)
     }
     guard firstIndex >= 1 else {
-      throw FormatError(.outOfRange, "a batch at index \(firstIndex)", at: 24)
+      throw FormatError(.outOfRange, "batch has invalid first index \(firstIndex)", at: 24)
     }
     guard rawBytes <= Layout.entryBytesMax, storedBytes <= rawBytes,
       codec == .lz4 || storedBytes == rawBytes
     else {
       throw FormatError(
-        .outOfRange, "a batch with \(rawBytes) payload bytes stored as \(storedBytes)", at: 44)
+        .outOfRange, "invalid batch payload size: \(rawBytes) bytes uncompressed, \(storedBytes) bytes stored", at: 44)
     }
   }
 }
 
 extension BatchHeader {
-  /// What tells this batch from every other one of its group.
   package var identity: BatchIdentity {
     BatchIdentity(checksum: checksum, payloadChecksum: payloadChecksum)
   }
 }
 
-/// The header's own checksum is not enough. The table of a batch of one entry, stored as it is, ends with the checksum of
-/// all payloads, and a checksum over something and its checksum says nothing of it any more: the table's checksum cancels
-/// the payload's.
+/// A fingerprint that distinguishes the batches of a log by content.
+///
+/// The header checksum alone is not sufficient. In an uncompressed batch with one entry, the entry
+/// table ends with the payload checksum. CRCs are linear, so the adjacent payload and table
+/// checksums in the header then cancel out, and all payloads of the same length produce the same
+/// header checksum.
 package struct BatchIdentity: Hashable, Sendable {
   let checksum: UInt32
   let payloadChecksum: UInt32
 }
 
-/// One row of a batch's table.
+/// The metadata of one entry, as stored in a batch's entry table.
 package struct BatchRow: Hashable, Sendable {
   package var term: Term
   package var kind: EntryKind
-  /// Bytes of the raw payload.
+  /// The size of the uncompressed payload in bytes.
   package var length: Int
-  /// CRC32C of the raw payload.
+  /// The CRC32C of the uncompressed payload.
   package var checksum: UInt32
 }
 
-/// The table of a batch. Rows are read when they are asked for.
+/// The entry table of a batch. Rows are decoded on access.
 package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
   private let bytes: Bytes
   private let firstTerm: Term
@@ -138,22 +115,49 @@ package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
   }
 }
 
-/// A batch: its bytes, with the header already decoded and checked.
+/// An encoded sequence of entries: the unit of group commit, checksumming, replication and repair.
+///
+/// A batch has the same encoding on the leader's disk, on the wire and on a follower's disk. In a
+/// segment file, it is stored as the body of a `Frame`.
+///
+///     offset size
+///          0    4  CRC32C of bytes 4 ..< 64
+///          4    1  codec: 0 none, 1 LZ4 block
+///          5    3  zero
+///          8   16  group ID
+///         24    8  index of the first entry
+///         32    8  term of the first entry
+///         40    4  c: number of entries
+///         44    4  total size of the uncompressed payloads
+///         48    4  n: total size of the stored payloads
+///         52    4  CRC32C of the stored payloads
+///         56    4  CRC32C of the entry table
+///         60    4  zero
+///         64    n  stored payloads
+///       64+n 12*c  entry table, one row per entry:
+///                    u8 kind, u24 term relative to the first entry's term,
+///                    u32 size and u32 CRC32C of the uncompressed payload
+///
+/// The header checksum covers the group ID and first index, so a batch from another log or position
+/// is detectable. The entry table and the payloads have separate checksums, so an entry's index,
+/// term and checksum remain readable if its payload is corrupt.
+///
+/// Invariant: Terms never decrease within a batch.
 package struct Batch: Sendable {
   package let header: BatchHeader
-  /// The body, whole.
+  /// The encoded batch, including its header.
   package let bytes: Bytes
 
-  /// Takes the body at the front of `bytes`; only the header is checked.
+  /// Wraps the batch at the start of `bytes`, validating only its header and length.
   package init(_ bytes: Bytes) throws(FormatError) {
     header = try BatchHeader(decoding: bytes.span)
     guard bytes.count >= header.bodyBytes else {
-      throw FormatError(.truncated, "a batch of \(header.bodyBytes) bytes, \(bytes.count) present")
+      throw FormatError(.truncated, "batch is truncated: expected \(header.bodyBytes) bytes, found \(bytes.count)")
     }
     self.bytes = bytes[0..<header.bodyBytes]
   }
 
-  /// The payloads as they are stored.
+  /// The concatenated payloads, which may be compressed.
   package var storedPayload: Bytes {
     bytes[Layout.bodyHeader..<Layout.bodyHeader + header.storedBytes]
   }
@@ -162,10 +166,10 @@ package struct Batch: Sendable {
     Layout.bodyHeader + header.storedBytes..<header.bodyBytes
   }
 
-  /// Checks payload and table against their checksums without decoding them.
+  /// Verifies the checksums of the stored payloads and the entry table without decoding either.
   package func verifyChecksums() throws(FormatError) {
     guard CRC32C.checksum(storedPayload.span) == header.payloadChecksum else {
-      throw FormatError(.badChecksum, "the payload's checksum is wrong", at: Layout.bodyHeader)
+      throw FormatError(.badChecksum, "batch payload checksum mismatch", at: Layout.bodyHeader)
     }
     try verifyTable()
   }
@@ -173,12 +177,11 @@ package struct Batch: Sendable {
   private func verifyTable() throws(FormatError) {
     guard CRC32C.checksum(bytes[tableRange].span) == header.tableChecksum else {
       throw FormatError(
-        .badChecksum, "the table's checksum is wrong", at: tableRange.lowerBound)
+        .badChecksum, "entry table checksum mismatch", at: tableRange.lowerBound)
     }
   }
 
-  /// The table, checked: index, term and checksum of each entry, readable even where a payload
-  /// is not.
+  /// Validates and returns the entry table. Succeeds even if the payloads are corrupt.
   package func rows() throws(FormatError) -> BatchRows {
     try verifyTable()
     let rows = BatchRows(bytes[tableRange], above: header.firstTerm)
@@ -187,7 +190,7 @@ package struct Batch: Sendable {
     for (i, row) in rows.enumerated() {
       guard row.term >= term, i > 0 || row.term == header.firstTerm else {
         throw FormatError(
-          .inconsistent, "terms fall within a batch",
+          .inconsistent, "entry terms in the batch are out of order",
           at: tableRange.lowerBound + i * Layout.tableRow)
       }
       term = row.term
@@ -195,13 +198,13 @@ package struct Batch: Sendable {
     }
     guard total == header.rawBytes else {
       throw FormatError(
-        .inconsistent, "lengths in the table add up to \(total), not \(header.rawBytes)",
+        .inconsistent, "payload sizes in the entry table total \(total) bytes, expected \(header.rawBytes)",
         at: tableRange.lowerBound)
     }
     return rows
   }
 
-  /// The terms of its entries from `index` on, which is one of theirs.
+  /// Returns the terms of the entries starting at `index`, which must be in this batch.
   package func termRuns(from index: LogIndex) throws(FormatError) -> TermRuns {
     let rows = try rows()
     var runs = TermRuns()
@@ -209,16 +212,16 @@ package struct Batch: Sendable {
       let term = rows[i].term
       guard runs.last?.term != term else { continue }
       runs.append(TermRun(firstIndex: header.firstIndex + LogIndex(i), term: term))
-      // They never fall: most batches are of one term.
+      // Terms never decrease, so stop at the last entry's term. Most batches have only one term.
       if rows[rows.count - 1].term == term { break }
     }
     return runs
   }
 
-  /// The entries whose index lies in `range`, each checked against its checksum.
+  /// Returns the entries in `range`, verifying the checksum of each.
   ///
-  /// Payloads are slices: of this batch's bytes where it is stored raw, of one decompressed run
-  /// otherwise.
+  /// The payloads share storage with this batch or, if it is compressed, with a single decompressed
+  /// buffer.
   package func entries(
     in range: ClosedRange<LogIndex> = 1...LogIndex.max
   ) throws(FormatError) -> [Entry] {
@@ -229,27 +232,27 @@ package struct Batch: Sendable {
     return entries
   }
 
-  /// The same for who needs them one after the other, and no array of them.
+  /// Returns a reader that yields the entries in `range` without allocating an array.
   package func reader(
     in range: ClosedRange<LogIndex> = 1...LogIndex.max
   ) throws(FormatError) -> EntryReader {
     EntryReader(header, try rows(), raw: try rawPayload(), in: range)
   }
 
-  /// The payloads one behind the other, decompressed if need be.
+  /// Returns the concatenated payloads, decompressing them if necessary.
   private func rawPayload() throws(FormatError) -> Bytes {
     switch header.codec {
     case .none: return storedPayload
     case .lz4:
-      // Hostile input must not reach the decompressor's arithmetic: check first.
+      // Verify the checksum first so that corrupt data does not reach the decompressor.
       guard CRC32C.checksum(storedPayload.span) == header.payloadChecksum else {
-        throw FormatError(.badChecksum, "the payload's checksum is wrong", at: Layout.bodyHeader)
+        throw FormatError(.badChecksum, "batch payload checksum mismatch", at: Layout.bodyHeader)
       }
       return try LZ4.decompress(storedPayload.span, rawBytes: header.rawBytes)
     }
   }
 
-  /// Checks everything that can be checked: both checksums, the table, every payload.
+  /// Verifies the batch's checksums, the entry table and the checksum of every entry.
   package func verify() throws(FormatError) {
     try verifyChecksums()
     var reader = try reader()

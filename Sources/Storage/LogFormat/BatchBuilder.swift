@@ -1,20 +1,19 @@
-// BatchBuilder: gathers entries into one batch, each payload copied once, to where it stays.
-//
-// The builder leaves room for the frame in front, so that what it finishes is written as it lies.
-// What must always hold: entries follow each other without a gap, terms never fall, and nothing that
-// the format cannot hold is taken (`fits` says so before, `append` insists).
-
 package import LogBuffers
 
-/// Whether batches are compressed.
+/// The policy for compressing batches of entries.
 public enum Compression: Sendable, Hashable, CaseIterable {
-  /// LZ4 from 4 KiB up, where it saves at least an eighth.
+  /// Uses LZ4 if a batch has at least 4 KiB of payload and compression saves at least 12.5%.
   case automatic
+  /// Stores all batches uncompressed.
   case none
-  /// LZ4 wherever it saves anything.
+  /// Uses LZ4 whenever it makes the batch smaller.
   case lz4
 }
 
+/// Encodes consecutive entries into a `Batch`.
+///
+/// Each payload is copied once, directly to its final offset. The buffer starts with space for the
+/// `Frame`, so the finished batch can be written to disk without another copy.
 package struct BatchBuilder: ~Copyable {
   package let group: UID
   package let firstIndex: LogIndex
@@ -27,7 +26,7 @@ package struct BatchBuilder: ~Copyable {
 
   private static var front: Int { Layout.frame + Layout.bodyHeader }
 
-  /// Begins a batch whose first entry will have index `firstIndex`.
+  /// Creates an empty batch that starts at `firstIndex`.
   package init(group: UID, firstIndex: LogIndex, capacity: Int = 4096) {
     self.group = group
     self.firstIndex = firstIndex
@@ -38,35 +37,39 @@ package struct BatchBuilder: ~Copyable {
 
   package var isEmpty: Bool { count == 0 }
   package var nextIndex: LogIndex { firstIndex + LogIndex(count) }
-  /// Bytes of all payloads so far, raw.
+  /// The total uncompressed size of the payloads appended so far.
   package var rawBytes: Int { writer.count - Self.front }
-  /// Bytes that the batch takes in a file, padding included, if it is stored raw.
+  /// The size of the uncompressed batch on disk, including its frame and padding.
   package var framedBytes: Int { Layout.pages(writer.count + table.count) }
 
-  /// The same, and what its terms take in the segment's footer, two of which have room there anyway.
+  /// `framedBytes` plus the space that the batch's term runs need in the segment footer. The first
+  /// two runs are excluded because space for them is always reserved.
   package var segmentBytes: Int {
     framedBytes + Layout.pages(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
   }
 
-  /// Bytes that a batch takes in a file at most if it holds one entry of `payload` bytes.
+  /// Returns the maximum size on disk of a batch with a single entry of `payload` bytes.
   package static func framedBytes(payload: Int) -> Int {
     Layout.pages(front + payload + Layout.tableRow)
   }
 
-  /// True when an entry of this size and term can still join.
+  /// Returns whether an entry of `payload` bytes can be appended without exceeding `limit` bytes of
+  /// total payload or a limit of the format. The first entry always fits.
   package func fits(payload: Int, term: Term, limit: Int) -> Bool {
     guard count > 0 else { return true }
     return count < Layout.batchEntriesMax && rawBytes + payload <= min(limit, Layout.entryBytesMax)
       && term - firstTerm < 1 << 24
   }
 
-  /// Adds an entry behind the last one.
+  /// Appends an entry at `nextIndex`.
+  ///
+  /// - Precondition: The entry fits, and `term` is at least `lastTerm`.
   package mutating func append(_ payload: RawSpan, kind: EntryKind, term: Term) {
-    precondition(count == 0 || term >= lastTerm, "terms fall within a batch")
+    precondition(count == 0 || term >= lastTerm, "terms must not decrease within a batch")
     precondition(
       fits(payload: payload.byteCount, term: term, limit: Layout.entryBytesMax),
-      "an entry that the batch has no room for")
-    precondition(payload.byteCount <= Layout.entryBytesMax, "an entry larger than the format's")
+      "entry does not fit in the batch")
+    precondition(payload.byteCount <= Layout.entryBytesMax, "entry exceeds the format's size limit")
     if count == 0 { firstTerm = term }
     if count == 0 || term != lastTerm {
       termRuns.append(TermRun(firstIndex: nextIndex, term: term))
@@ -79,9 +82,9 @@ package struct BatchBuilder: ~Copyable {
     table.u32(CRC32C.checksum(payload))
   }
 
-  /// Closes the batch. The result's body begins at `Layout.frame`: the frame is still zeros.
+  /// Applies `compression` and writes the entry table and header. The frame is left zeroed.
   package consuming func finish(_ compression: Compression) -> FramedBatch {
-    precondition(count > 0, "a batch without entries")
+    precondition(count > 0, "cannot finish an empty batch")
     let raw = rawBytes
     var codec = Codec.none
     if let packed = compressed(compression) {
@@ -91,18 +94,18 @@ package struct BatchBuilder: ~Copyable {
     let payload = Self.front..<writer.count
     let payloadChecksum = writer.crc32c(payload)
     writer.bytes(of: table)
-    var at = Layout.frame + 4
-    writer.replace(at: at, with: codec.rawValue)
-    at += 4
-    writer.replace(at: at, with: group.high)
-    writer.replace(at: at + 8, with: group.low)
-    writer.replace(at: at + 16, with: firstIndex)
-    writer.replace(at: at + 24, with: firstTerm)
-    writer.replace(at: at + 32, with: UInt32(count))
-    writer.replace(at: at + 36, with: UInt32(raw))
-    writer.replace(at: at + 40, with: UInt32(payload.count))
-    writer.replace(at: at + 44, with: payloadChecksum)
-    writer.replace(at: at + 48, with: table.crc32c(0..<table.count))
+    var offset = Layout.frame + 4
+    writer.replace(at: offset, with: codec.rawValue)
+    offset += 4
+    writer.replace(at: offset, with: group.high)
+    writer.replace(at: offset + 8, with: group.low)
+    writer.replace(at: offset + 16, with: firstIndex)
+    writer.replace(at: offset + 24, with: firstTerm)
+    writer.replace(at: offset + 32, with: UInt32(count))
+    writer.replace(at: offset + 36, with: UInt32(raw))
+    writer.replace(at: offset + 40, with: UInt32(payload.count))
+    writer.replace(at: offset + 44, with: payloadChecksum)
+    writer.replace(at: offset + 48, with: table.crc32c(0..<table.count))
     let header = Layout.frame + 4..<Layout.frame + Layout.bodyHeader
     let checksum = writer.crc32c(header)
     writer.replace(at: Layout.frame, with: checksum)
@@ -111,7 +114,8 @@ package struct BatchBuilder: ~Copyable {
       termRuns: termRuns)
   }
 
-  /// The batch so far with its payloads compressed, or nil where that gains too little.
+  /// Returns a new buffer with the payloads compressed, or `nil` if compression is disabled or
+  /// saves too little.
   private func compressed(_ compression: Compression) -> ByteWriter? {
     let raw = rawBytes
     let limit: Int
@@ -130,45 +134,47 @@ package struct BatchBuilder: ~Copyable {
 }
 
 extension BatchBuilder {
-  /// False when samples of a large batch do not get smaller: trying it whole would cost as much time as
-  /// its write.
+  /// Whether any of up to three 4 KiB samples compresses well. Always true for a small batch.
+  ///
+  /// Sampling avoids running LZ4 over a large incompressible batch, which takes as long as writing
+  /// the batch.
   private var isWorthTrying: Bool {
     let raw = rawBytes
-    let sample = 4096
-    let samples = min(3, raw / (4 * sample))
-    guard samples > 0 else { return true }
-    for i in 0..<samples {
-      let start = Self.front + (raw - sample) * (2 * i + 1) / (2 * samples)
-      var packed = ByteWriter(capacity: sample)
-      let piece = writer.span.extracting(start..<start + sample)
-      if LZ4.compress(piece, into: &packed, limit: sample - sample / 8) { return true }
+    let sampleBytes = 4096
+    let sampleCount = min(3, raw / (4 * sampleBytes))
+    guard sampleCount > 0 else { return true }
+    for i in 0..<sampleCount {
+      let start = Self.front + (raw - sampleBytes) * (2 * i + 1) / (2 * sampleCount)
+      var packed = ByteWriter(capacity: sampleBytes)
+      let sample = writer.span.extracting(start..<start + sampleBytes)
+      if LZ4.compress(sample, into: &packed, limit: sampleBytes - sampleBytes / 8) { return true }
     }
     return false
   }
 }
 
-/// A finished body behind room for its frame, still owned, so that the frame can be filled in.
+/// A mutable buffer that contains space for a `Frame`, followed by an encoded batch.
 package struct FramedBatch: ~Copyable {
   var writer: ByteWriter
-  /// The body header's checksum: with those that the header has it vouches for the whole body.
+  /// The checksum of the batch header.
   package let bodyChecksum: UInt32
   package let firstIndex: LogIndex
   package let count: Int
-  /// The terms of its entries, or of those that are taken where these are not all.
+  /// The terms of the batch's entries, excluding any entries that the log skips.
   package let termRuns: TermRuns
 
   package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
   package var bodyBytes: Int { writer.count - Layout.frame }
 
-  /// A copy of the body: what travels.
+  /// A copy of the encoded batch without its frame, as sent to other nodes.
   package var body: Bytes { Bytes(copying: writer.span.extracting(Layout.frame..<writer.count)) }
 
-  /// A batch that came from elsewhere, to be framed here: a body read from another file.
+  /// Copies an existing batch, such as one read from another segment, to give it a new frame.
   package init(adopting batch: Batch) throws(FormatError) {
     self.init(adopting: batch, try batch.termRuns(from: batch.header.firstIndex))
   }
 
-  /// The same for who knows the terms already of the entries that are taken.
+  /// Copies an existing batch for which the caller has already computed `termRuns`.
   package init(adopting batch: Batch, _ termRuns: TermRuns) {
     writer = ByteWriter(capacity: Layout.pages(Layout.frame + batch.bytes.count))
     writer.fill(0, count: Layout.frame)

@@ -1,12 +1,10 @@
-// ByteReader: decodes little-endian integers and runs of bytes from a span, never past its end.
-//
-// What must always hold: each read either advances by exactly what it returned or fails and leaves
-// the reader where it was. Nothing is allocated on the word of a length that was read.
-
-/// A cursor over borrowed bytes.
+/// A bounds-checked cursor that decodes little-endian integers and byte ranges from a span.
+///
+/// A read past the end throws without advancing the cursor. The reader never allocates buffers, so
+/// a corrupt length field cannot exhaust memory.
 package struct ByteReader: ~Escapable {
   @usableFromInline let bytes: RawSpan
-  /// Bytes consumed so far.
+  /// The number of bytes consumed.
   package internal(set) var offset: Int
 
   @_lifetime(copy bytes)
@@ -18,7 +16,7 @@ package struct ByteReader: ~Escapable {
   package var remaining: Int { bytes.byteCount - offset }
 
   private func truncated() -> FormatError {
-    FormatError(.truncated, "the structure ends early", at: offset)
+    FormatError(.truncated, "unexpected end of data", at: offset)
   }
 
   @_lifetime(self: copy self)
@@ -40,18 +38,19 @@ package struct ByteReader: ~Escapable {
   @_lifetime(self: copy self)
   package mutating func u64() throws(FormatError) -> UInt64 { try integer() }
 
-  /// An index, a term, or another number that is counted up: bounded, so that sums never overflow.
+  /// Reads a 64-bit counter, such as an index or term. Rejects values above `Layout.indexMax` so
+  /// that later additions cannot overflow.
   @_lifetime(self: copy self)
   package mutating func counter() throws(FormatError) -> UInt64 {
-    let at = offset
+    let start = offset
     let value = try u64()
     guard value <= Layout.indexMax else {
-      throw FormatError(.outOfRange, "\(value) is more than any counter reaches", at: at)
+      throw FormatError(.outOfRange, "counter value \(value) exceeds the limit of \(Layout.indexMax)", at: start)
     }
     return value
   }
 
-  /// The next `count` bytes, in place.
+  /// Reads the next `count` bytes without copying them.
   @_lifetime(copy self)
   @_lifetime(self: copy self)
   package mutating func span(_ count: Int) throws(FormatError) -> RawSpan {

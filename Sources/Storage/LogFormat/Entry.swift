@@ -1,22 +1,25 @@
-// Entry: what the log holds. A payload with an index, a term and a kind.
-
 public import LogBuffers
 
-/// What an entry is for. Values below 128 belong to the format, the rest to the embedder.
+/// The type of a log entry.
+///
+/// Values below 128 are reserved for raftlog. Applications may define kinds from 128 through 255.
 public struct EntryKind: RawRepresentable, Hashable, Sendable {
+  /// The value stored on disk.
   public var rawValue: UInt8
 
+  /// Creates a kind from its stored value.
   public init(rawValue: UInt8) { self.rawValue = rawValue }
 
-  /// An embedder's data.
+  /// Application data.
   public static let data = EntryKind(rawValue: 1)
   /// The empty entry that a new leader appends (Raft section 8).
   public static let noop = EntryKind(rawValue: 2)
-  /// A cluster configuration (dissertation chapter 4).
+  /// A cluster configuration (Raft dissertation, chapter 4).
   public static let configuration = EntryKind(rawValue: 3)
 }
 
 extension EntryKind: CustomStringConvertible {
+  /// The name of a predefined kind, or `kind-<rawValue>` for any other kind.
   public var description: String {
     switch self {
     case .data: "data"
@@ -27,18 +30,20 @@ extension EntryKind: CustomStringConvertible {
   }
 }
 
-/// An entry as it stands in the log.
+/// A log entry.
 public struct Entry: Hashable, Sendable {
-  /// Its place, from 1.
+  /// The entry's index in the log, starting at 1.
   public var index: LogIndex
-  /// The term of the leader that appended it; never falls from one entry to the next.
+  /// The term of the leader that created the entry. Terms never decrease along the log.
   public var term: Term
+  /// The type of the entry, which determines how its payload is interpreted.
   public var kind: EntryKind
-  /// The embedder's bytes; may be empty.
+  /// The uncompressed contents of the entry, which may be empty.
   public var payload: Bytes
-  /// CRC32C of `payload`.
+  /// The CRC32C of `payload`.
   public var checksum: UInt32
 
+  /// Creates an entry with a precomputed checksum. The checksum is not verified.
   public init(index: LogIndex, term: Term, kind: EntryKind, payload: Bytes, checksum: UInt32) {
     self.index = index
     self.term = term
@@ -47,6 +52,7 @@ public struct Entry: Hashable, Sendable {
     self.checksum = checksum
   }
 
+  /// Creates an entry and computes the checksum of its payload.
   public init(index: LogIndex, term: Term, kind: EntryKind = .data, payload: Bytes) {
     self.init(
       index: index, term: term, kind: kind, payload: payload,

@@ -1,15 +1,12 @@
-// EntryReader: the entries of a batch, one after the other, without an array of them.
-//
-// What must always hold: what it gives was checked against its own checksum; behind a payload that is damaged it gives
-// nothing.
-
 import LogBuffers
 
-/// Reads entries of a batch in their order: `Batch.reader(in:)`.
+/// Iterates over the entries of a batch, verifying the checksum of each.
+///
+/// Create a reader with `Batch.reader(in:)`. After a checksum error, it returns no more entries.
 package struct EntryReader: ~Copyable {
   private let header: BatchHeader
   private let rows: BatchRows
-  /// The payloads, raw, one behind the other.
+  /// The concatenated, uncompressed payloads.
   private let raw: Bytes
   private let range: ClosedRange<LogIndex>
   private var row = 0
@@ -21,25 +18,25 @@ package struct EntryReader: ~Copyable {
     (self.header, self.rows, self.raw, self.range) = (header, rows, raw, range)
   }
 
-  /// The next entry of the range; nil behind the last one.
+  /// Returns the next entry, or `nil` at the end of the range.
   package mutating func next() throws(FormatError) -> Entry? {
     while row < rows.count {
-      let (index, found) = (header.firstIndex + LogIndex(row), rows[row])
+      let (index, metadata) = (header.firstIndex + LogIndex(row), rows[row])
       guard index <= range.upperBound else { return nil }
       let start = offset
-      offset += found.length
+      offset += metadata.length
       row += 1
       guard index >= range.lowerBound else { continue }
       let payload = raw[start..<offset]
-      guard CRC32C.checksum(payload.span) == found.checksum else {
+      guard CRC32C.checksum(payload.span) == metadata.checksum else {
         row = rows.count
         throw FormatError(
-          .badChecksum, "the payload of entry \(index) does not match its checksum",
+          .badChecksum, "payload checksum mismatch in entry \(index)",
           at: Layout.bodyHeader + (header.codec == .none ? start : 0))
       }
       return Entry(
-        index: index, term: found.term, kind: found.kind, payload: payload,
-        checksum: found.checksum)
+        index: index, term: metadata.term, kind: metadata.kind, payload: payload,
+        checksum: metadata.checksum)
     }
     return nil
   }

@@ -1,33 +1,34 @@
-// FormatError: why a run of bytes is not the structure that it was read as.
-
-/// What a decoder found wrong, and where in the bytes it was given.
+/// An error that indicates malformed, corrupt or unsupported encoded data.
 public struct FormatError: Error, Hashable, Sendable {
-  /// The kinds of wrong; more may come, so a switch over them needs a default.
+  /// The category of a format error. Future versions may add codes.
   public struct Code: Hashable, Sendable, CustomStringConvertible {
+    /// The name of the code, such as `badChecksum`.
     public let description: String
 
-    /// The bytes end before the structure does.
+    /// The input is too short for the structure being decoded.
     public static let truncated = Code(description: "truncated")
-    /// The magic number is not this structure's.
+    /// The input does not have the expected magic number.
     public static let badMagic = Code(description: "badMagic")
-    /// A checksum disagrees with the bytes it covers.
+    /// A stored checksum does not match the data.
     public static let badChecksum = Code(description: "badChecksum")
-    /// A length, count or offset is outside what the format allows.
+    /// A length, count or offset is outside the limits of the format.
     public static let outOfRange = Code(description: "outOfRange")
-    /// The checksums agree, but the fields contradict each other.
+    /// The checksums are valid, but the fields contradict each other.
     public static let inconsistent = Code(description: "inconsistent")
-    /// Written by a format that this program does not know.
+    /// The data uses a format version or feature that this version of raftlog does not support.
     public static let unsupported = Code(description: "unsupported")
-    /// It belongs to another group.
+    /// The data has the group ID of a different log or cluster.
     public static let foreign = Code(description: "foreign")
   }
 
+  /// The category of the error.
   public let code: Code
-  /// What was wrong, in words.
+  /// A human-readable explanation.
   public let message: String
-  /// Byte offset from the start of the structure.
+  /// The byte offset of the error from the start of the structure being decoded.
   public let offset: Int
 
+  /// Creates an error. Omit the offset if the error applies to the entire structure.
   public init(_ code: Code, _ message: String, at offset: Int = 0) {
     self.code = code
     self.message = message
@@ -36,5 +37,6 @@ public struct FormatError: Error, Hashable, Sendable {
 }
 
 extension FormatError: CustomStringConvertible {
-  public var description: String { "\(message) (byte \(offset) of the structure)" }
+  /// The message followed by the offset.
+  public var description: String { "\(message) (offset \(offset) in the structure)" }
 }

@@ -1,47 +1,23 @@
-// Frame: what one file says about one batch. It never travels.
-//
-//   offset size
-//        0    4  magic "RLF1"
-//        4    4  CRC32C of the segment's salt followed by bytes 8 ..< 64
-//        8    1  kind: 1 batch, 2 marker, 3 truncation; with the top bit set it may be ignored
-//        9    1  flags: bit 0, the log is truncated before the batch is added; any other bit, and
-//                anything but zero in the reserved bytes, is a newer program's
-//       10    2  zero
-//       12    4  bytes of the body, 0 without one
-//       16    4  ordinal: this is the n-th frame of its segment, from 1
-//       20    4  durable ordinal: every frame up to here was synced before this one was written
-//       24    8  number of the last manifest edit durable in both copies; 0 in a frame of a copy
-//       32    4  the previous frame's checksum; the segment header's for the first
-//       36    4  the body header's checksum, 0 without a body
-//       40    4  blank sectors: those of the padded frame and body with at most one bit set
-//       44    4  skip: entries at the front of the body that this log does not take
-//       48    8  truncateAfter: the log ends at this index before the batch is added
-//       56    8  zero
-//
-// What must always hold: the checksum is salted with the segment, so no frame of another file, or of
-// another life of this one, is ever taken for one of ours; the chain makes order, places and sizes of
-// all earlier frames part of each one; a frame is evidence even where its body is torn.
-
 package import LogBuffers
 
-/// What a frame carries.
+/// The type of record that a frame introduces.
 package struct FrameKind: RawRepresentable, Hashable, Sendable {
   package var rawValue: UInt8
   package init(rawValue: UInt8) { self.rawValue = rawValue }
 
   /// A batch of entries.
   package static let batch = FrameKind(rawValue: 1)
-  /// Nothing but a durable ordinal.
+  /// A sync marker, which has no body and only records that earlier frames are durable.
   package static let marker = FrameKind(rawValue: 2)
-  /// A truncation that no batch follows yet.
+  /// A log truncation without replacement entries.
   package static let truncation = FrameKind(rawValue: 3)
 
-  /// True for a kind that a reader who does not know it may pass over.
+  /// Whether a reader that does not recognize this kind may skip the frame.
   package var isIgnorable: Bool { rawValue & 0x80 != 0 }
   package var isKnown: Bool { self == .batch || self == .marker || self == .truncation }
 }
 
-/// The salt of a segment, folded once into the seed of all its frames' checksums.
+/// The CRC32C of a segment's salt, which is the initial value for each frame checksum.
 package struct FrameSeed: Hashable, Sendable {
   let crc: UInt32
 
@@ -52,25 +28,61 @@ package struct FrameSeed: Hashable, Sendable {
   }
 }
 
-/// The decoded frame of one batch, marker or truncation.
+/// The 64-byte header of a record in a segment file.
+///
+/// A record is a batch, a sync marker or a truncation. Only a batch has a body after its frame.
+/// Frames are specific to their segment, so replication sends batches without them.
+///
+///     offset size
+///          0    4  magic "RLF1"
+///          4    4  CRC32C of the segment's salt followed by bytes 8 ..< 64
+///          8    1  kind: 1 batch, 2 sync marker, 3 truncation; top bit set if ignorable
+///          9    1  flags: bit 0 is set if truncateAfter is present
+///         10    2  zero
+///         12    4  bodyBytes
+///         16    4  ordinal
+///         20    4  durableOrdinal
+///         24    8  manifestEdit
+///         32    4  previousChecksum
+///         36    4  bodyChecksum
+///         40    4  blankSectors
+///         44    4  skip
+///         48    8  truncateAfter
+///         56    8  zero
+///
+/// An unknown flag or a nonzero reserved byte indicates a newer format version.
+///
+/// The salt ensures that a frame from another file, or stale data in reused disk blocks, fails the
+/// checksum. Each frame also stores its predecessor's checksum, and this chain protects the order,
+/// offsets and sizes of all earlier frames. A frame is verified independently of its body, so
+/// recovery can use it even if the body is torn.
 package struct Frame: Hashable, Sendable {
   static let magic: UInt32 = 0x3146_4C52  // "RLF1"
 
   package var kind: FrameKind
-  /// Bytes of the body behind the frame.
+  /// The size of the body that follows the frame, or 0 if there is none.
   package var bodyBytes: Int
+  /// The frame's sequence number within its segment, starting at 1.
   package var ordinal: UInt32
+  /// All frames through this ordinal were synced before this frame was written.
   package var durableOrdinal: UInt32
+  /// The number of the last edit that was durable in both manifest copies when the frame was
+  /// written, or 0 if recovery or repair copied the record from another segment.
   package var manifestEdit: UInt64
+  /// The checksum of the previous frame, or of the segment header for the first frame.
   package var previousChecksum: UInt32
+  /// The checksum of the batch header, or 0 if there is no body.
   package var bodyChecksum: UInt32
-  /// Sectors, padding included, that were written with at most one bit set.
+  /// The number of sectors in the padded record that were written with at most one bit set.
+  ///
+  /// If recovery finds more all-zero sectors than this, the write was torn. Counting sectors with
+  /// one set bit prevents a single bit flip from looking like a torn write.
   package var blankSectors: Int
-  /// Entries at the front of the body that this log does not take.
+  /// The number of leading entries in the batch that are not part of this segment's log.
   package var skip: Int
-  /// Where the log ends before the body is added, if it is truncated.
+  /// If set, all entries after this index are removed before the batch is appended.
   package var truncateAfter: LogIndex?
-  /// This frame's own checksum; set by encoding or decoding.
+  /// The checksum of this frame. Set when the frame is encoded or decoded.
   package internal(set) var checksum: UInt32 = 0
 
   package init(
@@ -90,10 +102,10 @@ package struct Frame: Hashable, Sendable {
     self.truncateAfter = truncateAfter
   }
 
-  /// Bytes from this frame to where the next one begins.
+  /// The distance in bytes from the start of this frame to the start of the next.
   package var extent: Int { Layout.pages(Layout.frame + bodyBytes) }
 
-  /// Decodes and checks the frame at the front of `bytes`.
+  /// Decodes and validates the frame at the start of `bytes`.
   package init(decoding bytes: RawSpan, seed: FrameSeed) throws(FormatError) {
     var reader = ByteReader(bytes)
     let magic = try reader.u32()
@@ -112,18 +124,19 @@ package struct Frame: Hashable, Sendable {
     let truncation = try reader.counter()
     truncateAfter = flags & 1 != 0 ? truncation : nil
     let reservedB = try reader.u64()
-    guard magic == Self.magic else { throw FormatError(.badMagic, "no frame begins here") }
+    guard magic == Self.magic else { throw FormatError(.badMagic, "invalid frame magic number") }
     guard CRC32C.extend(seed.crc, with: bytes.extracting(8..<Layout.frame)) == checksum else {
-      throw FormatError(.badChecksum, "the frame's checksum is wrong", at: 4)
+      throw FormatError(.badChecksum, "frame checksum mismatch", at: 4)
     }
-    // The bytes are what was written. What a frame that may be ignored says there is its own business.
+    // The checksum is valid, so unexpected bits come from a newer version. Unknown frame kinds are
+    // exempt because they may define their own use for these fields.
     guard !kind.isKnown || (flags & ~1 == 0 && reservedA == 0 && reservedB == 0) else {
-      throw FormatError(.unsupported, "a frame with flags that this program does not know", at: 9)
+      throw FormatError(.unsupported, "frame has unknown flags or nonzero reserved bytes", at: 9)
     }
     guard bodyBytes <= Layout.bodyBytesMax, ordinal >= 1, ordinal < .max, durableOrdinal < ordinal,
       (kind == .batch) == (bodyBytes > 0) || !kind.isKnown,
       kind != .truncation || truncateAfter != nil
-    else { throw FormatError(.inconsistent, "the fields of a frame contradict each other") }
+    else { throw FormatError(.inconsistent, "frame fields are inconsistent") }
   }
 
   /// Writes this frame into the 64 bytes at `offset` and returns its checksum.
@@ -147,9 +160,9 @@ package struct Frame: Hashable, Sendable {
     return checksum
   }
 
-  /// The bytes of a frame without a body, padded to the page, and its checksum.
+  /// Encodes a frame that has no body as one padded page. The returned frame has its checksum set.
   package consuming func encoded(seed: FrameSeed) -> (bytes: Bytes, frame: Frame) {
-    precondition(bodyBytes == 0, "a frame with a body is encoded with it")
+    precondition(bodyBytes == 0, "use FramedBatch to encode a frame that has a body")
     var writer = ByteWriter(capacity: Layout.page)
     writer.fill(0, count: Layout.frame)
     writer.pad(to: Layout.page, with: Layout.padding)
@@ -160,14 +173,16 @@ package struct Frame: Hashable, Sendable {
 }
 
 extension FramedBatch {
-  /// Puts `frame` in front of the body and pads to the page. Body size, body checksum and the count
-  /// of blank sectors are filled in here.
+  /// Writes `frame` before the batch and pads the record to a page boundary.
+  ///
+  /// - Returns: The encoded record, and `frame` with its body size, blank sector count and
+  ///   checksums filled in.
   package consuming func framed(_ frame: Frame, seed: FrameSeed) -> (bytes: Bytes, frame: Frame) {
     var frame = frame
     frame.bodyBytes = bodyBytes
     frame.bodyChecksum = bodyChecksum
     writer.pad(to: Layout.page, with: Layout.padding)
-    // The first sector holds the magic, so the count does not depend on the frame's content.
+    // Skip the first sector. It will contain the magic number, so it is never blank.
     frame.blankSectors = writer.span
       .extracting(Layout.sector..<writer.count)
       .pieces(of: Layout.sector, withAtMostBits: 1)

@@ -1,74 +1,80 @@
-// HardState: what a node must never forget, in two vote files.
-//
-//   offset size
-//        0    8  magic "RLVOTE\0" 0x01
-//        8    4  CRC32C of bytes 12 ..< 512
-//       12    4  major, minor version (u16 each)
-//       16    8  generation: grows by one with each write, 0 before the first
-//       24    8  term
-//       32    8  the node voted for in that term
-//       40    1  1 if a vote was given, else 0
-//       41    7  zero
-//       48   16  incarnation of the directory
-//       64   16  group
-//       80    1  mark: 0 none, 1 nobody can say what was held, 2 the last entry is named
-//       81    1  1 if the directory is a member's of a group, else 0
-//       82    6  zero
-//       88    8  the mark's term
-//       96   16  the last entry that may have been held: term, index
-//      112       zero up to 512
-//
-// What must always hold: term and vote are written together, in one sector, to both files, one after
-// the other, each synced; the higher generation wins. One bad copy loses nothing.
-
 package import LogBuffers
 
-/// The name of a node within its group.
+/// The identifier of a node, unique within its cluster.
 public typealias NodeID = UInt64
 
-/// Term and vote (Raft figure 2, "persistent state on all servers").
+/// A node's persistent term and vote (Raft figure 2, "persistent state on all servers").
 public struct HardState: Hashable, Sendable {
+  /// The latest term that the node has seen.
   public var term: Term
-  /// The candidate that got this node's vote in `term`.
+  /// The candidate that the node voted for in `term`, or `nil` if it has not voted.
   public var vote: NodeID?
 
+  /// Creates a hard state. The defaults describe a new node.
   public init(term: Term = 0, vote: NodeID? = nil) {
     self.term = term
     self.vote = vote
   }
 }
 
-/// What a member that may have forgotten something holds itself to, until its log is whole again.
+/// A durable record that a node may have lost acknowledged entries.
+///
+/// Until it has caught up with a leader, the node does not campaign and votes only for candidates
+/// whose logs are at least as up-to-date as `upperBound`.
 public struct LossRecord: Hashable, Sendable {
-  /// No term that it held entries of was above this one.
+  /// The highest term that a lost entry can have.
   public var term: Term
-  /// The last entry that it may have held; nil if nobody can say.
+  /// The last position that the node may have stored. If this is `nil`, the extent of the loss is
+  /// unknown and the node grants no votes.
   public var mayHaveHeld: LogPosition?
 
+  /// Creates a loss record.
   public init(term: Term, mayHaveHeld: LogPosition?) {
     self.term = term
     self.mayHaveHeld = mayHaveHeld
   }
 }
 
-/// One of the two copies of the hard state.
+/// One of the two on-disk copies of a node's hard state.
+///
+/// The term and vote share a sector, so they are updated atomically. An update writes and syncs one
+/// copy before the other, and recovery uses the valid copy with the higher generation. The state
+/// therefore survives the loss of either copy.
+///
+///     offset size
+///          0    8  magic "RLVOTE\0" 0x01
+///          8    4  CRC32C of bytes 12 ..< 512
+///         12    4  major, minor version (u16 each)
+///         16    8  generation
+///         24    8  term
+///         32    8  ID of the node voted for in that term
+///         40    1  1 if a vote was cast, otherwise 0
+///         41    7  zero
+///         48   16  incarnation of the data directory
+///         64   16  group ID
+///         80    1  loss record: 0 none, 1 without an upper bound, 2 with an upper bound
+///         81    1  1 if the node is a cluster member, otherwise 0
+///         82    6  zero
+///         88    8  term of the loss record
+///         96   16  upper bound of the loss record: term, index
+///        112       zero up to 512
 package struct VoteFile: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_4554_4F56_4C52  // "RLVOTE\0\u{1}"
 
-  /// The names of the two copies.
+  /// The file names of the two copies.
   package static let names = ["vote-0", "vote-1"]
-  /// What a copy is called while it is made anew.
+  /// The name under which a replacement copy is written before it is renamed.
   package static let temporaryName = "vote.tmp"
 
-  /// Grows by one with each write; 0 is a directory that has never voted.
+  /// A counter that starts at 0 and increases with each update.
   package var generation: UInt64
   package var state: HardState
   package var incarnation: UID
   package var group: UID
-  /// Set while the directory may have lost something that it acknowledged.
+  /// Set while the node may be missing entries that it acknowledged.
   package var mark: LossRecord?
-  /// True for a node of a group: others count on what it holds, so that whoever opens or repairs the
-  /// directory has to note what it may have forgotten.
+  /// Whether the data directory belongs to a cluster member. Peers rely on a member's
+  /// acknowledgements, so recovery and repair must write a loss record if data may have been lost.
   package var isClusterMember: Bool
 
   package init(
@@ -111,41 +117,41 @@ package struct VoteFile: Hashable, Sendable {
   package init(decoding bytes: RawSpan) throws(FormatError) {
     guard bytes.byteCount == Layout.voteFile else {
       throw FormatError(
-        .truncated, "a vote file has \(Layout.voteFile) bytes, this one \(bytes.byteCount)")
+        .truncated, "vote file has \(bytes.byteCount) bytes, expected \(Layout.voteFile)")
     }
     let major: UInt16
-    let voted: UInt8
+    let voteFlag: UInt8
     let vote: NodeID
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "not a vote file") }
     let checksum = try reader.u32()
     guard CRC32C.checksum(bytes.extracting(12..<Layout.voteFile)) == checksum else {
-      throw FormatError(.badChecksum, "the vote file's checksum is wrong", at: 8)
+      throw FormatError(.badChecksum, "vote file checksum mismatch", at: 8)
     }
     major = try reader.u16()
     try reader.skip(2)
     generation = try reader.counter()
     state = HardState(term: try reader.counter())
     vote = try reader.u64()
-    voted = try reader.u8()
+    voteFlag = try reader.u8()
     try reader.skip(7)
     incarnation = try reader.uid()
     group = try reader.uid()
-    let marked = try reader.u8()
-    let membership = try reader.u8()
+    let lossTag = try reader.u8()
+    let memberFlag = try reader.u8()
     try reader.skip(6)
-    let markTerm = try reader.counter()
-    let held = LogPosition(term: try reader.counter(), index: try reader.counter())
+    let lossTerm = try reader.counter()
+    let lossBound = LogPosition(term: try reader.counter(), index: try reader.counter())
     guard major == FormatVersion.major else {
-      throw FormatError(.unsupported, "a vote file of format \(major)", at: 12)
+      throw FormatError(.unsupported, "unsupported vote file format version \(major)", at: 12)
     }
-    guard voted <= 1 else { throw FormatError(.inconsistent, "the vote flag is \(voted)", at: 40) }
-    guard marked <= 2 else { throw FormatError(.inconsistent, "the mark is \(marked)", at: 80) }
-    guard membership <= 1 else {
-      throw FormatError(.inconsistent, "the flag of a member is \(membership)", at: 81)
+    guard voteFlag <= 1 else { throw FormatError(.inconsistent, "invalid vote flag \(voteFlag)", at: 40) }
+    guard lossTag <= 2 else { throw FormatError(.inconsistent, "invalid loss record tag \(lossTag)", at: 80) }
+    guard memberFlag <= 1 else {
+      throw FormatError(.inconsistent, "invalid cluster member flag \(memberFlag)", at: 81)
     }
-    isClusterMember = membership == 1
-    if voted == 1 { state.vote = vote }
-    if marked > 0 { mark = LossRecord(term: markTerm, mayHaveHeld: marked == 2 ? held : nil) }
+    isClusterMember = memberFlag == 1
+    if voteFlag == 1 { state.vote = vote }
+    if lossTag > 0 { mark = LossRecord(term: lossTerm, mayHaveHeld: lossTag == 2 ? lossBound : nil) }
   }
 }

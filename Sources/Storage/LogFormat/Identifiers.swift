@@ -1,38 +1,40 @@
-// The names everything else is counted in: index, term, UID.
-
 package import LogBuffers
 
-/// The place of an entry in the log; the first entry has index 1, and 0 is "before the first".
+/// The index of a log entry. Entries are numbered from 1; index 0 precedes the first entry.
 public typealias LogIndex = UInt64
 
 /// A Raft term. A log that is not replicated stays in term 0.
 public typealias Term = UInt64
 
-/// A random 128-bit name: of a group, of a segment file, of a directory's incarnation.
+/// A random 128-bit identifier for a Raft group, segment, snapshot or data directory.
 public struct UID: Hashable, Sendable, Comparable {
+  /// The most significant 64 bits.
   public var high: UInt64
+  /// The least significant 64 bits.
   public var low: UInt64
 
+  /// Creates an identifier from its two halves.
   public init(high: UInt64, low: UInt64) {
     self.high = high
     self.low = low
   }
 
-  /// A name drawn from `generator`; production passes the system's, the simulator its own.
+  /// Creates a random identifier. Pass a seeded generator for reproducible results.
   public init(using generator: inout some RandomNumberGenerator) {
     self.init(high: generator.next(), low: generator.next())
   }
 
-  /// The first name that `generator` gives and that is not taken.
-  package init(using generator: inout some RandomNumberGenerator, unless isTaken: (UID) -> Bool) {
-    repeat { self.init(using: &generator) } while isTaken(self)
+  /// Draws random identifiers until it finds one for which `isInUse` returns false.
+  package init(using generator: inout some RandomNumberGenerator, unless isInUse: (UID) -> Bool) {
+    repeat { self.init(using: &generator) } while isInUse(self)
   }
 
+  /// Compares two identifiers as unsigned 128-bit integers.
   public static func < (a: UID, b: UID) -> Bool { (a.high, a.low) < (b.high, b.low) }
 }
 
 extension UID: CustomStringConvertible {
-  /// 32 lower-case hexadecimal digits in the groups of a UUID: 8-4-4-4-12.
+  /// The identifier as 32 lowercase hexadecimal digits, grouped 8-4-4-4-12 like a UUID.
   public var description: String {
     let digits = Hex.string(high) + Hex.string(low)
     var result = ""
@@ -43,10 +45,10 @@ extension UID: CustomStringConvertible {
     return result
   }
 
-  /// The name that `text` spells, with or without hyphens.
+  /// Parses 32 hexadecimal digits, ignoring hyphens. Returns `nil` for any other input.
   public init?(_ text: String) {
     let digits = text.filter { $0 != "-" }
-    // Digits alone: a number may have a sign, a name may not.
+    // Check the digits explicitly because the integer parser also accepts a leading sign.
     guard digits.count == 32, digits.allSatisfy(\.isHexDigit),
       let high = UInt64(digits.prefix(16), radix: 16),
       let low = UInt64(digits.suffix(16), radix: 16)
@@ -67,7 +69,7 @@ extension ByteReader {
   package mutating func uid() throws(FormatError) -> UID { UID(high: try u64(), low: try u64()) }
 }
 
-/// Fixed-width lower-case hexadecimal, as names and checksums are shown.
+/// Formats identifiers and checksums as zero-padded lowercase hexadecimal.
 package enum Hex {
   package static func string(_ value: some FixedWidthInteger & UnsignedInteger) -> String {
     let digits = String(value, radix: 16)

@@ -1,36 +1,37 @@
-// LZ4: the block codec of liblz4, bounded on both sides.
-
 private import CLogLZ4
 import LogBuffers
 
+/// A bounds-checked wrapper for the block API of liblz4.
 enum LZ4 {
-  /// Appends `bytes`, compressed, to `writer` if that takes at most `limit` bytes.
+  /// Compresses `bytes` and appends the result to `writer`.
+  ///
+  /// - Returns: `false`, with nothing appended, if the result would exceed `limit` bytes.
   static func compress(_ bytes: RawSpan, into writer: inout ByteWriter, limit: Int) -> Bool {
-    let before = writer.count
-    unsafe writer.appendUninitialized(limit: limit) { room in
+    let initialCount = writer.count
+    unsafe writer.appendUninitialized(limit: limit) { output in
       let written = unsafe bytes.withUnsafeBytes { source in
         unsafe LZ4_compress_default(
-          source.baseAddress, room.baseAddress, CInt(source.count), CInt(limit))
+          source.baseAddress, output.baseAddress, CInt(source.count), CInt(limit))
       }
       return Int(max(written, 0))
     }
-    return writer.count > before
+    return writer.count > initialCount
   }
 
-  /// The `rawBytes` bytes that `bytes` stand for.
+  /// Decompresses a block that must expand to exactly `rawBytes` bytes.
   static func decompress(_ bytes: RawSpan, rawBytes: Int) throws(FormatError) -> Bytes {
     guard rawBytes <= Layout.entryBytesMax else {
-      throw FormatError(.outOfRange, "\(rawBytes) bytes to decompress")
+      throw FormatError(.outOfRange, "uncompressed size of \(rawBytes) bytes exceeds the limit of \(Layout.entryBytesMax)")
     }
     var writer = ByteWriter(capacity: rawBytes)
     try unsafe writer.appendUninitialized(limit: rawBytes) {
-      (room: UnsafeMutableRawBufferPointer) throws(FormatError) -> Int in
+      (output: UnsafeMutableRawBufferPointer) throws(FormatError) -> Int in
       let written = unsafe bytes.withUnsafeBytes { source in
         unsafe LZ4_decompress_safe(
-          source.baseAddress, room.baseAddress, CInt(source.count), CInt(rawBytes))
+          source.baseAddress, output.baseAddress, CInt(source.count), CInt(rawBytes))
       }
       guard Int(written) == rawBytes else {
-        throw FormatError(.inconsistent, "the compressed payload does not decompress")
+        throw FormatError(.inconsistent, "LZ4 decompression failed")
       }
       return rawBytes
     }

@@ -1,59 +1,57 @@
-// Layout: the sizes and bounds of the format, in one place. Format.md draws them.
-
-/// Sizes and bounds that every reader and writer of the format agrees on, in bytes.
+/// The sizes and limits of the on-disk format. Sizes are in bytes. See `Docs/Format.md`.
 package enum Layout {
-  /// Frames begin at multiples of this, so that an append never rewrites a block that holds an
-  /// acknowledged one, and a search for lost frames knows where to look.
+  /// The alignment of frames. Alignment ensures that an append never rewrites a block containing
+  /// acknowledged data, and lets recovery locate frames after a corrupt region.
   package static let page = 4096
-  /// What a disk is assumed to write as a whole or not at all.
+  /// The unit that a disk is assumed to write atomically.
   package static let sector = 512
-  /// Fills a frame up to the page; never 0, so that padding does not look like unwritten space.
+  /// The padding byte. It is nonzero to distinguish padding from unwritten space.
   package static let padding: UInt8 = 0xA5
-  /// The header at the front of each segment.
+  /// The size of a `SegmentHeader`.
   package static let segmentHeader = 4096
-  /// A frame's own bytes, in front of the body.
+  /// The size of a `Frame`, excluding its body.
   package static let frame = 64
-  /// A body's own bytes, in front of the payload.
+  /// The size of a `BatchHeader`.
   package static let bodyHeader = 64
-  /// One entry in a body's table.
+  /// The size of one row in a batch's entry table.
   package static let tableRow = 12
-  /// A vote file, whole.
+  /// The size of a `VoteFile`.
   package static let voteFile = 512
-  /// The header of a manifest; edits follow.
+  /// The size of a `ManifestHeader`.
   package static let manifestHeader = 512
 
-  /// No index, term, sequence, generation or edit number is higher; decoders refuse it, so that sums
-  /// never overflow.
+  /// The maximum index, term, sequence number, generation or edit number. Decoders reject larger
+  /// values so that additions cannot overflow.
   package static let indexMax: UInt64 = 1 << 62
-  /// The highest number that a segment may have. A file that claims a higher one is no segment: a name
-  /// alone must not use the numbers up.
+  /// The maximum segment sequence number. A file named with a larger number is not treated as a
+  /// segment, so a stray file cannot exhaust the counter.
   package static let sequenceMax: UInt64 = 1 << 48
-  /// The largest payload of one entry that any configuration may allow.
+  /// The maximum payload size of an entry, regardless of the configured limit.
   package static let entryBytesMax = 64 << 20
-  /// The most entries in one batch.
+  /// The maximum number of entries in a batch.
   package static let batchEntriesMax = 1 << 20
-  /// The largest body: one largest entry, or many smaller ones, with their table.
+  /// The maximum size of an encoded batch, including its header and entry table.
   package static let bodyBytesMax = entryBytesMax + batchEntriesMax * tableRow + bodyHeader
-  /// The largest segment.
+  /// The maximum size of a segment.
   package static let segmentBytesMax = 4 << 30
-  /// The largest manifest edit, which may be the whole state. Nothing is allocated on its word: the
-  /// bytes must be there.
+  /// The maximum size of a manifest edit, which may contain the entire manifest state. The decoder
+  /// checks that all of an edit's bytes are present before it allocates memory.
   package static let editBytesMax = 256 << 20
 
-  /// `count` rounded up to whole pages.
+  /// Rounds a byte count up to a multiple of the page size.
   package static func pages(_ count: Int) -> Int { (count + page - 1) / page * page }
 }
 
-/// Major and minor version of the format that this program writes.
+/// The on-disk format version that raftlog writes.
 package enum FormatVersion {
   package static let major: UInt16 = 1
   package static let minor: UInt16 = 0
 }
 
-/// What a file may contain that older programs do not know, by what that means for them.
+/// The optional format features that a file uses, grouped by their effect on older readers.
 ///
-/// An unknown `compatible` bit may be ignored; an unknown `readOnlyCompatible` bit allows reading
-/// but not writing; an unknown `incompatible` bit means hands off.
+/// An unknown `compatible` bit can be ignored. An unknown `readOnlyCompatible` bit makes the file
+/// read-only. An unknown `incompatible` bit prevents both reading and writing.
 package struct FeatureBits: Hashable, Sendable {
   package var compatible: UInt32
   package var readOnlyCompatible: UInt32
@@ -65,10 +63,10 @@ package struct FeatureBits: Hashable, Sendable {
     self.incompatible = incompatible
   }
 
-  /// The bits that this program knows: none yet.
+  /// The supported features. None are defined yet.
   package static let known = FeatureBits()
 
-  /// How this program may treat a file with these bits and this version.
+  /// Returns the access permitted to a file with these features and the given major version.
   package func access(major: UInt16) -> FormatAccess {
     if major != FormatVersion.major || incompatible & ~Self.known.incompatible != 0 {
       return .refuse
@@ -77,7 +75,7 @@ package struct FeatureBits: Hashable, Sendable {
   }
 }
 
-/// What a program may do with a file of some version.
+/// The access that a file's format version and feature bits permit.
 package enum FormatAccess: Sendable {
   case readWrite, readOnly, refuse
 }

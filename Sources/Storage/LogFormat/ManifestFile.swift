@@ -1,61 +1,52 @@
-// ManifestFile: the manifest's bytes. A header, then numbered, chained edits.
-//
-//   header, 512 bytes          offset size
-//                                   0    8  magic "RLMANIF" 0x01
-//                                   8    4  CRC32C of bytes 12 ..< 512
-//                                  12    4  major, minor version (u16 each)
-//                                  16   12  feature bits (u32 each)
-//                                  28    4  zero
-//                                  32   16  group
-//                                  48   16  incarnation
-//                                  64    8  number of the first edit in this file
-//                                  72       zero up to 512
-//   edit, whole sectors             0    4  magic "RLE1"
-//                                   4    4  CRC32C of bytes 8 ..< 24 + n
-//                                   8    4  n, bytes of the changes
-//                                  12    4  the previous edit's checksum; the header's for the first
-//                                  16    8  number
-//                                  24    n  changes: u8 kind, then its fields
-//                                           0xA5 up to the sector
-//   behind the last edit: zeros, written when the file was made, so that an edit needs no space.
-//
-// What must always hold: the first edit of a file says everything (a file is rewritten whole by
-// making one edit of the whole state); edits are numbered on over all rewritings, and within a file
-// without a gap, so that of two copies the one with the higher last number is the newer.
-
 package import LogBuffers
 
-/// One thing that happened to the set of files. An edit is a list of these, applied as one.
+/// A single change to the `ManifestState`.
 package enum ManifestChange: Hashable, Sendable {
+  /// Sets the group ID and the incarnation, which identifies the data directory.
   case identity(group: UID, incarnation: UID)
   /// The directory was opened for writing.
   case opened(Boot)
-  /// The directory was closed, everything up to this frame of the last segment being durable.
+  /// The log was closed cleanly. The last segment is durable through the frame with `ordinal`.
   case closed(UID, ordinal: UInt32)
-  /// A segment follows the last one.
+  /// A segment was added at the end of the log.
   case added(SegmentRecord)
-  /// The log leaves this segment here.
+  /// Records where the log's entries end in a segment that no longer receives appends.
   case ended(UID, SegmentEnd, isCut: Bool)
+  /// The segment's footer was written, and the file is now immutable.
   case sealed(UID, SegmentSeal)
-  /// Another file holds the log's entries in the place of this segment, which was damaged.
+  /// A corrupt segment was replaced by a new file with the same entries.
   case replaced(UID, by: SegmentRecord)
-  /// The log begins here.
+  /// Advances the first index of the log.
   case first(LogIndex, previousTerm: Term)
-  /// This segment is no longer part of the log; its file may be deleted.
+  /// The segment was removed from the log, and its file may be deleted.
   case dropped(UID)
-  /// A file that was dropped before this manifest was rewritten.
+  /// Carries a dropped file that still awaits deletion over to a rewritten manifest.
   case droppedName(SegmentName)
-  /// The dropped file is gone.
+  /// The file of a dropped segment was deleted.
   case forgotten(SegmentName)
 }
 
-/// The header of a manifest copy.
+/// The header of a manifest file.
+///
+/// A manifest file consists of this header, a sequence of `ManifestEdit` records, and zero-filled
+/// headroom that lets later edits succeed on a full disk. The log keeps two copies of the file.
+///
+///     offset size
+///          0    8  magic "RLMANIF" 0x01
+///          8    4  CRC32C of bytes 12 ..< 512
+///         12    4  major, minor version (u16 each)
+///         16   12  feature bits (u32 each)
+///         28    4  zero
+///         32   16  group ID
+///         48   16  incarnation of the data directory
+///         64    8  number of the first edit in this file
+///         72       zero up to 512
 package struct ManifestHeader: Hashable, Sendable {
   static let magic: UInt64 = 0x0146_494E_414D_4C52  // "RLMANIF\u{1}"
 
-  /// The names of the two copies.
+  /// The file names of the two copies.
   package static let names = ["MANIFEST-0", "MANIFEST-1"]
-  /// A manifest being rewritten; never read.
+  /// The name under which a replacement copy is written before it is renamed. Never read.
   package static let temporaryName = "MANIFEST.tmp"
 
   package var major: UInt16 = FormatVersion.major
@@ -94,13 +85,13 @@ package struct ManifestHeader: Hashable, Sendable {
 
   package init(decoding bytes: RawSpan) throws(FormatError) {
     guard bytes.byteCount >= Layout.manifestHeader else {
-      throw FormatError(.truncated, "a manifest header needs \(Layout.manifestHeader) bytes")
+      throw FormatError(.truncated, "manifest header has \(bytes.byteCount) bytes, expected \(Layout.manifestHeader)")
     }
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "not a manifest") }
     checksum = try reader.u32()
     guard CRC32C.checksum(bytes.extracting(12..<Layout.manifestHeader)) == checksum else {
-      throw FormatError(.badChecksum, "the manifest header's checksum is wrong", at: 8)
+      throw FormatError(.badChecksum, "manifest header checksum mismatch", at: 8)
     }
     major = try reader.u16()
     minor = try reader.u16()
@@ -113,12 +104,24 @@ package struct ManifestHeader: Hashable, Sendable {
     firstNumber = try reader.counter()
     guard features.access(major: major) != .refuse else {
       throw FormatError(
-        .unsupported, "format \(major).\(minor) with \(features), newer than this program", at: 12)
+        .unsupported, "manifest format \(major).\(minor) with \(features) requires a newer version of raftlog", at: 12)
     }
   }
 }
 
-/// A numbered list of changes that happened at once.
+/// A numbered list of manifest changes that are applied atomically.
+///
+/// The first edit in a file contains the entire state. Edit numbers are consecutive within a file
+/// and keep increasing across rewrites, so the copy with the higher last edit number is newer.
+///
+///     offset size
+///          0    4  magic "RLE1"
+///          4    4  CRC32C of bytes 8 ..< 24 + n
+///          8    4  n: size of the changes
+///         12    4  checksum of the previous edit, or of the header for the first edit
+///         16    8  edit number
+///         24    n  changes, each a u8 kind followed by its fields
+///       24+n       0xA5 up to the next sector boundary
 package struct ManifestEdit: Hashable, Sendable {
   static let magic: UInt32 = 0x3145_4C52  // "RLE1"
   static let fixedBytes = 24
@@ -131,17 +134,18 @@ package struct ManifestEdit: Hashable, Sendable {
     self.changes = changes
   }
 
-  /// Refuses changes that are too many for one edit.
+  /// Throws if `changes` exceed the size limit of an edit.
   ///
-  /// A segment takes some 120 bytes, and 16 for each change of the leader. So this is reached with two
-  /// million segments: 130 TB at 64 MiB, 35 GB at the 16 KiB that is the least a segment may have.
+  /// A segment needs about 120 bytes, plus 16 per leader change, so the full state reaches the
+  /// limit at about two million segments. That is 130 TB of log with 64 MiB segments, or 35 GB with
+  /// the minimum segment size of 16 KiB.
   package static func requireEncodable(_ changes: [ManifestChange]) throws(FormatError) {
     let count = bytes(of: changes)
     guard count <= Layout.editBytesMax else {
       throw FormatError(
         .outOfRange,
-        "\(count) bytes of changes in one edit, of \(Layout.editBytesMax) at most: compact the log, "
-          + "or use larger segments")
+        "manifest edit of \(count) bytes exceeds the limit of \(Layout.editBytesMax); "
+          + "compact the log or use larger segments")
     }
   }
 
@@ -151,9 +155,9 @@ package struct ManifestEdit: Hashable, Sendable {
     return writer.count
   }
 
-  /// The edit as whole sectors, and its checksum.
+  /// Returns the encoded edit, padded to a sector boundary, and its checksum.
   ///
-  /// - Precondition: the changes are not too many (`requireEncodable`).
+  /// - Precondition: The changes pass `requireEncodable(_:)`.
   package func encoded(previousChecksum: UInt32) -> (bytes: Bytes, checksum: UInt32) {
     var writer = ByteWriter(capacity: Layout.sector)
     writer.u32(Self.magic)
@@ -165,7 +169,7 @@ package struct ManifestEdit: Hashable, Sendable {
     let count = writer.count - Self.fixedBytes
     precondition(
       count <= Layout.editBytesMax,
-      "a manifest edit of \(count) bytes, which no reader would take: the log has too many segments"
+      "manifest edit of \(count) bytes exceeds the size limit: the log has too many segments"
     )
     writer.replace(at: 8, with: UInt32(count))
     let checksum = writer.crc32c(8..<writer.count)
@@ -174,25 +178,25 @@ package struct ManifestEdit: Hashable, Sendable {
     return (writer.finish(), checksum)
   }
 
-  /// Decodes the edit at the front of `bytes`; `extent` is how many bytes it takes, padding included.
+  /// Decodes the edit at the start of `bytes`. The returned `extent` is its padded size in bytes.
   package static func decode(
     _ bytes: RawSpan
   ) throws(FormatError) -> (
     edit: ManifestEdit, previousChecksum: UInt32, checksum: UInt32, extent: Int
   ) {
     var reader = ByteReader(bytes)
-    guard try reader.u32() == magic else { throw FormatError(.badMagic, "no edit begins here") }
+    guard try reader.u32() == magic else { throw FormatError(.badMagic, "invalid manifest edit magic number") }
     let checksum = try reader.u32()
     let count = Int(try reader.u32())
     let previous = try reader.u32()
     let number = try reader.counter()
     guard count <= Layout.editBytesMax else {
-      throw FormatError(.outOfRange, "an edit of \(count) bytes", at: 8)
+      throw FormatError(.outOfRange, "manifest edit of \(count) bytes exceeds the limit of \(Layout.editBytesMax)", at: 8)
     }
     let end = fixedBytes + count
-    guard bytes.byteCount >= end else { throw FormatError(.truncated, "the structure ends early") }
+    guard bytes.byteCount >= end else { throw FormatError(.truncated, "manifest edit is truncated") }
     guard CRC32C.checksum(bytes.extracting(8..<end)) == checksum else {
-      throw FormatError(.badChecksum, "the edit's checksum is wrong", at: 4)
+      throw FormatError(.badChecksum, "manifest edit checksum mismatch", at: 4)
     }
     var changes: [ManifestChange] = []
     var fields = ByteReader(bytes.extracting(fixedBytes..<end))
@@ -217,23 +221,20 @@ package struct ManifestEdit: Hashable, Sendable {
     case 9: return .droppedName(try reader.name())
     case 10: return .forgotten(try reader.name())
     case 11: return .replaced(try reader.uid(), by: try reader.record())
-    default: throw FormatError(.unsupported, "a manifest change of kind \(kind)")
+    default: throw FormatError(.unsupported, "unknown manifest change kind \(kind)")
     }
   }
 }
 
-/// A whole manifest copy with one edit that says everything, and room for more behind it.
+/// The contents of a new manifest file: a header, one edit with the entire state, and headroom.
 package struct ManifestImage: Sendable {
   package let bytes: Bytes
-  /// The checksum that the next edit is chained to.
+  /// The checksum of the first edit, which the next edit stores as its previous checksum.
   package let checksum: UInt32
-  /// Where the next edit goes.
+  /// The file offset at which to write the next edit.
   package let end: Int
 
-  /// - Parameters:
-  ///   - state: what the manifest says from now on.
-  ///   - number: that of the file's first edit.
-  ///   - room: bytes of zeros behind the edit, at the least.
+  /// Encodes `state` as edit `number`, followed by at least `headroom` zero bytes.
   package init(state: ManifestState, number: UInt64, room: Int) {
     let header = ManifestHeader(
       group: state.group, incarnation: state.incarnation, firstNumber: number)
@@ -241,8 +242,8 @@ package struct ManifestImage: Sendable {
       .encoded(previousChecksum: header.checksum)
     let used = Layout.manifestHeader + edit.bytes.count
     var writer = ByteWriter(capacity: Layout.pages(used + room))
-    let front = header.encoded().bytes
-    writer.bytes(front.span)
+    let encodedHeader = header.encoded().bytes
+    writer.bytes(encodedHeader.span)
     writer.bytes(edit.bytes.span)
     writer.fill(0, count: Layout.pages(used + room) - used)
     bytes = writer.finish()
@@ -269,11 +270,11 @@ extension ByteWriter {
     case .added(let record):
       u8(4)
       self.record(record)
-    case .ended(let uid, let end, let isCut):
+    case .ended(let uid, let end, let hasDiscardedTail):
       u8(5)
       self.uid(uid)
       self.end(end)
-      u8(isCut ? 1 : 0)
+      u8(hasDiscardedTail ? 1 : 0)
     case .sealed(let uid, let seal):
       u8(6)
       self.uid(uid)
@@ -332,9 +333,9 @@ extension ByteWriter {
     u64(UInt64(record.capacity))
     u32(record.durableThrough)
     u8((record.end == nil ? 0 : 1) | (record.seal == nil ? 0 : 2) | (record.isCut ? 4 : 0))
-    if let author = record.author {
-      u64(author.sequence)
-      u8(author.purpose.rawValue)
+    if let origin = record.author {
+      u64(origin.sequence)
+      u8(origin.purpose.rawValue)
     }
     if let end = record.end { self.end(end) }
     if let seal = record.seal { self.seal(seal) }
@@ -351,7 +352,7 @@ extension ByteReader {
   private mutating func size() throws(FormatError) -> Int {
     let value = try u64()
     guard value <= UInt64(Layout.segmentBytesMax) * 2 else {
-      throw FormatError(.outOfRange, "a segment of \(value) bytes")
+      throw FormatError(.outOfRange, "segment size or offset of \(value) bytes is out of range")
     }
     return Int(value)
   }
@@ -376,7 +377,7 @@ extension ByteReader {
   private mutating func authorship() throws(FormatError) -> SegmentOrigin {
     let sequence = try counter()
     guard let purpose = SegmentPurpose(rawValue: try u8()), purpose != .shipped else {
-      throw FormatError(.inconsistent, "a segment that was made for no purpose")
+      throw FormatError(.inconsistent, "transferred segment has an invalid original purpose")
     }
     return SegmentOrigin(sequence: sequence, purpose: purpose)
   }
@@ -396,12 +397,12 @@ extension ByteReader {
     guard let purpose = SegmentPurpose(rawValue: purposeByte), firstIndex >= 1, flags < 8,
       sequence <= Layout.sequenceMax
     else {
-      throw FormatError(.inconsistent, "a segment record out of range")
+      throw FormatError(.inconsistent, "segment record fields are out of range")
     }
-    let author = try purpose == .shipped ? authorship() : nil
+    let origin = try purpose == .shipped ? authorship() : nil
     return try SegmentRecord(
       uid: uid, sequence: sequence, salt: salt, firstIndex: firstIndex, previousTerm: previousTerm,
-      headerChecksum: headerChecksum, purpose: purpose, author: author, capacity: capacity,
+      headerChecksum: headerChecksum, purpose: purpose, author: origin, capacity: capacity,
       durableThrough: durableThrough,
       end: flags & 1 != 0 ? end() : nil, seal: flags & 2 != 0 ? seal() : nil, isCut: flags & 4 != 0)
   }

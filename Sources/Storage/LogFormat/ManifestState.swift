@@ -1,22 +1,16 @@
-// ManifestState: which files make up the log, as the manifest's edits add up to it.
-//
-// What must always hold: segments are in log order; each begins where the one before it ends; only
-// the last one is without an end. `apply` refuses an edit that would break this, so a manifest
-// that decodes also makes sense.
-
-/// Where a segment's part of the log ends.
+/// The point at which the log's entries end in a segment.
 package struct SegmentEnd: Hashable, Sendable {
-  /// The last frame that counts, 0 for none.
+  /// The ordinal of the last frame that belongs to the log, or 0 if there is none.
   package var ordinal: UInt32
-  /// The byte behind that frame.
+  /// The file offset just past the last frame and its padded body.
   package var offset: Int
-  /// The last index of the log in this segment (its first index - 1 for none).
+  /// The last log index in the segment, or the segment's first index minus 1 if it is empty.
   package var index: LogIndex
-  /// The term of that index.
+  /// The term at `index`.
   package var term: Term
-  /// That frame's checksum (the header's for none).
+  /// The checksum of the last frame, or of the segment header if there are no frames.
   package var checksum: UInt32
-  /// The terms of the log's entries in this segment, so that a term is found without the file.
+  /// The terms of the segment's entries, stored here so that term lookups need not read the file.
   package var termRuns: [TermRun]
 
   package init(
@@ -32,11 +26,11 @@ package struct SegmentEnd: Hashable, Sendable {
   }
 }
 
-/// Size and digest of a file that never changes again.
+/// The size and digest of a sealed, immutable segment file.
 package struct SegmentSeal: Hashable, Sendable {
-  /// Bytes of the whole file.
+  /// The file size in bytes, including the footer.
   package var size: Int
-  /// CRC32C of the file up to its footer.
+  /// The CRC32C of all bytes before the footer.
   package var digest: UInt32
 
   package init(size: Int, digest: UInt32) {
@@ -45,58 +39,63 @@ package struct SegmentSeal: Hashable, Sendable {
   }
 }
 
-/// What the header says of a segment that another member has made: the file lies here as it lay there, and only its name is
-/// another one.
+/// The original header fields of a segment received from another node.
+///
+/// A transferred segment is stored unmodified under a new file name, so these header fields differ
+/// from the ones in its local `SegmentRecord`.
 package struct SegmentOrigin: Hashable, Sendable {
-  /// The number that it had there.
+  /// The segment's sequence number on the node that created it.
   package var sequence: UInt64
   package var purpose: SegmentPurpose
 }
 
-/// A segment as the manifest knows it.
+/// The manifest's description of a segment.
 package struct SegmentRecord: Hashable, Sendable {
   package var uid: UID
-  /// Orders the files of this directory, and names them.
+  /// The local sequence number, which reflects creation order and appears in the file name.
   package var sequence: UInt64
   package var salt: UInt64
   package var firstIndex: LogIndex
   package var previousTerm: Term
-  /// The header's checksum: with the fields above it the header can be rebuilt.
+  /// The checksum of the segment header. The record contains enough to rebuild a corrupt header.
   package var headerChecksum: UInt32
   package var purpose: SegmentPurpose
-  /// Of a file that another member has made, whose purpose is `shipped` here; nil of one's own.
+  /// The original header fields if `purpose` is `transferred`, otherwise `nil`.
   package var author: SegmentOrigin?
-  /// Bytes that the file had, zeros included, when it became part of the log: until it is sealed no
-  /// crash makes it shorter.
+  /// The file size in bytes, including preallocated space, when the segment was added to the log.
+  /// Until the segment is sealed, a crash cannot leave the file shorter than this.
   package var capacity: Int
-  /// Every frame up to this ordinal was durable when the manifest said so; 0 for none.
+  /// The ordinal through which frames are known to be durable, or 0 if none are.
   package var durableThrough: UInt32
-  /// Where the log leaves this segment; nil for the active one.
+  /// The end of the log's entries in this segment, or `nil` for the active segment.
   package var end: SegmentEnd?
   /// Set once the file is sealed.
   package var seal: SegmentSeal?
-  /// True when the file was cut behind `end` after an unclean stop: what lies there is evidence, and
-  /// the file is never sealed or shipped.
+  /// Whether recovery excluded the data after `end` from the log following an unclean shutdown.
+  /// That data remains in the file for diagnosis, and the segment is never sealed or transferred.
   package var isCut: Bool
 
+  /// Creates the record for a segment that is being added to the log.
+  ///
   /// - Parameters:
-  ///   - header: what the file begins with.
-  ///   - number: the one that its name has here; nil for the header's. Where they differ another member has made it.
-  ///   - capacity: bytes of the file.
-  ///   - durableThrough: every frame up to this one is on the disk.
+  ///   - header: The header of the segment file.
+  ///   - localSequence: The sequence number in the file name, or `nil` to use the header's. A value
+  ///     that differs from the header's identifies a segment received from another node.
+  ///   - capacity: The file size in bytes.
+  ///   - durableThrough: The ordinal of the last durable frame.
   package init(
-    header: SegmentHeader, as number: UInt64? = nil, capacity: Int, durableThrough: UInt32 = 0
+    header: SegmentHeader, as localSequence: UInt64? = nil, capacity: Int, durableThrough: UInt32 = 0
   ) {
     uid = header.uid
-    sequence = number ?? header.sequence
+    sequence = localSequence ?? header.sequence
     salt = header.salt
     firstIndex = header.firstIndex
     previousTerm = header.previousTerm
     headerChecksum = header.checksum
-    let isOwn = sequence == header.sequence
-    purpose = isOwn ? header.purpose : .shipped
+    let isLocal = sequence == header.sequence
+    purpose = isLocal ? header.purpose : .shipped
     author =
-      isOwn ? nil : SegmentOrigin(sequence: header.sequence, purpose: header.purpose)
+      isLocal ? nil : SegmentOrigin(sequence: header.sequence, purpose: header.purpose)
     self.capacity = capacity
     self.durableThrough = durableThrough
     end = nil
@@ -124,12 +123,13 @@ package struct SegmentRecord: Hashable, Sendable {
     self.isCut = isCut
   }
 
-  /// The header that the file must have.
+  /// Reconstructs the header that the segment file is expected to have.
   package func header(group: UID) -> SegmentHeader {
     var header = SegmentHeader(
       purpose: author?.purpose ?? purpose, group: group, uid: uid, salt: salt,
       sequence: author?.sequence ?? sequence, firstIndex: firstIndex, previousTerm: previousTerm)
-    // A later minor version may say more in the header; the chain begins with what it says.
+    // Use the recorded checksum, which the first frame is chained to. A recomputed checksum would
+    // differ if a newer minor version added header fields.
     header.checksum = headerChecksum
     return header
   }
@@ -140,7 +140,7 @@ package struct SegmentRecord: Hashable, Sendable {
 }
 
 extension SegmentRecord {
-  /// Notes where the segment ends; what is refused changes nothing.
+  /// Records the end of the segment. Leaves the record unchanged on error.
   package mutating func finish(at end: SegmentEnd, isCut: Bool) throws(FormatError) {
     guard end.index >= previousIndex else {
       throw FormatError(.inconsistent, "segment \(fileName) ends before it begins")
@@ -153,7 +153,7 @@ extension SegmentRecord {
     self = ended
   }
 
-  /// Notes what the file is once its footer is written; what is refused changes nothing.
+  /// Records that the segment is sealed. Leaves the record unchanged on error.
   package mutating func seal(as seal: SegmentSeal) throws(FormatError) {
     var sealed = self
     sealed.seal = seal
@@ -161,64 +161,71 @@ extension SegmentRecord {
     self = sealed
   }
 
-  /// Refuses a record of a file that does not hold what the log has in this one.
+  /// Throws unless `record` can replace this segment. The replacement must be sealed, end at the
+  /// same index and term, and start no earlier.
   package func validate(successor record: SegmentRecord) throws(FormatError) {
     try record.validate()
     guard let end, record.seal != nil, record.end?.index == end.index, record.end?.term == end.term,
       record.firstIndex >= firstIndex
     else {
       throw FormatError(
-        .inconsistent, "segment \(record.fileName) does not hold what \(fileName) does")
+        .inconsistent, "segment \(record.fileName) is not a valid replacement for \(fileName)")
     }
   }
 
-  /// Refuses a record that no segment can have: only one that has ended is cut or sealed, and none is
-  /// both.
+  /// Throws if the record's fields are inconsistent.
   package func validate() throws(FormatError) {
     guard end != nil || (!isCut && seal == nil) else {
-      throw FormatError(.inconsistent, "segment \(fileName) is cut or sealed, and has not ended")
+      throw FormatError(.inconsistent, "segment \(fileName) has a seal or a discarded tail but no recorded end")
     }
     guard !isCut || seal == nil else {
-      throw FormatError(.inconsistent, "segment \(fileName) is cut, and sealed")
+      throw FormatError(.inconsistent, "segment \(fileName) has both a seal and a discarded tail")
     }
     guard (purpose == .shipped) == (author != nil) else {
-      throw FormatError(.inconsistent, "segment \(fileName) does not say who has made it")
+      throw FormatError(.inconsistent, "origin of segment \(fileName) does not match its purpose")
     }
   }
 
   package var isThereTwice: FormatError {
-    FormatError(.inconsistent, "segment \(fileName) is there twice, by its name or its UID")
+    FormatError(.inconsistent, "segment \(fileName) has a duplicate name or UID")
   }
 }
 
-/// One life of a directory: from an open to the next.
+/// Identifies one run of a node. A new boot starts each time its log is opened for writing.
 public struct Boot: Hashable, Sendable {
+  /// The sequence number of the boot within its data directory.
   public var counter: UInt64
+  /// A random value that distinguishes boots with the same counter, which can occur if the data
+  /// directory is copied or restored from a backup.
   public var random: UInt64
 
+  /// Creates a boot identifier.
   public init(counter: UInt64, random: UInt64) {
     self.counter = counter
     self.random = random
   }
 
-  /// How many boots a manifest remembers.
+  /// The number of recent boots that the manifest retains: 16.
   public static let kept = 16
 }
 
-/// The sum of a manifest's edits.
+/// The segments and metadata of a log, obtained by applying the manifest's edits in order.
+///
+/// Invariant: After each complete edit, the segments are contiguous and in log order, and only the
+/// last segment has no recorded end. `apply(_:)` and `validate()` enforce this together.
 package struct ManifestState: Hashable, Sendable {
   package var group: UID
   package var incarnation: UID
-  /// The first index of the log; lower ones were compacted away.
+  /// The first index of the log. Earlier entries have been compacted.
   package var firstIndex: LogIndex = 1
-  /// The term of the entry before the first.
+  /// The term of the entry at `firstIndex - 1`.
   package var previousTerm: Term = 0
   package var segments: [SegmentRecord] = []
   /// Files that are no longer part of the log and may be deleted at any time.
   package var dropped: [SegmentName] = []
-  /// The last boots, oldest first.
+  /// The most recent boots, oldest first.
   package var boots: [Boot] = []
-  /// True when the last thing that was recorded is a clean close.
+  /// Whether the most recent boot ended with a clean close.
   package var isClosed = false
 
   package init(group: UID, incarnation: UID) {
@@ -229,22 +236,22 @@ package struct ManifestState: Hashable, Sendable {
   package var previousIndex: LogIndex { firstIndex - 1 }
   package var active: SegmentRecord? { segments.last }
 
-  /// True for a segment that holds entries of the log, or will.
+  /// Returns whether the segment is active or contains entries that have not been compacted.
   package func needs(_ record: SegmentRecord) -> Bool {
     record.end.map { $0.index >= max(record.firstIndex, firstIndex) } ?? true
   }
 
-  /// A UID that no segment has, whatever the generator gives: it may have been seeded as before.
+  /// Returns a UID that no current segment uses, even if `generator` repeats an earlier seed.
   package func freshUID(using generator: inout some RandomNumberGenerator) -> UID {
     UID(using: &generator) { uid in segments.contains { $0.uid == uid } }
   }
 
-  /// Applies one change, or says why it cannot be part of this manifest.
+  /// Applies a change, or throws if it conflicts with the current state.
   package mutating func apply(_ change: ManifestChange) throws(FormatError) {
     switch change {
     case .identity(let group, let incarnation):
       guard segments.isEmpty, boots.isEmpty else {
-        throw FormatError(.inconsistent, "a manifest changes its group")
+        throw FormatError(.inconsistent, "manifest identity is set after initialization")
       }
       self.group = group
       self.incarnation = incarnation
@@ -254,22 +261,22 @@ package struct ManifestState: Hashable, Sendable {
       isClosed = false
     case .closed(let uid, let ordinal):
       guard let last = segments.indices.last, segments[last].uid == uid else {
-        throw FormatError(.inconsistent, "closed in a segment that is not the last")
+        throw FormatError(.inconsistent, "close record does not refer to the last segment")
       }
       segments[last].durableThrough = max(segments[last].durableThrough, ordinal)
       isClosed = true
     case .added(let record):
       guard segments.last.map({ $0.end?.index == record.previousIndex }) ?? true else {
-        throw FormatError(.inconsistent, "segment \(record.fileName) does not follow the last one")
+        throw FormatError(.inconsistent, "segment \(record.fileName) is not contiguous with the previous segment")
       }
       try record.validate()
       guard !segments.contains(where: { $0.uid == record.uid || $0.name == record.name }),
         !dropped.contains(record.name)
       else { throw record.isThereTwice }
       segments.append(record)
-    case .ended(let uid, let end, let isCut):
+    case .ended(let uid, let end, let hasDiscardedTail):
       let i = try position(of: uid)
-      try segments[i].finish(at: end, isCut: isCut)
+      try segments[i].finish(at: end, isCut: hasDiscardedTail)
     case .sealed(let uid, let seal):
       let i = try position(of: uid)
       try segments[i].seal(as: seal)
@@ -283,7 +290,7 @@ package struct ManifestState: Hashable, Sendable {
       segments[i] = record
     case .first(let index, let previousTerm):
       guard index >= firstIndex else {
-        throw FormatError(.inconsistent, "the first index goes back")
+        throw FormatError(.inconsistent, "first index decreases from \(firstIndex) to \(index)")
       }
       firstIndex = index
       self.previousTerm = previousTerm
@@ -299,16 +306,16 @@ package struct ManifestState: Hashable, Sendable {
     }
   }
 
-  /// Refuses a state that no log can have; checked whenever an edit was applied whole.
+  /// Throws if the state is inconsistent. Call this after applying all changes of an edit.
   package func validate() throws(FormatError) {
-    guard !segments.isEmpty else { throw FormatError(.inconsistent, "a log without a segment") }
+    guard !segments.isEmpty else { throw FormatError(.inconsistent, "manifest lists no segments") }
     var term: Term = 0
     for (i, segment) in segments.enumerated() {
       if i > 0, segments[i - 1].end?.index != segment.previousIndex {
-        throw FormatError(.inconsistent, "segment \(segment.fileName) follows nothing")
+        throw FormatError(.inconsistent, "segment \(segment.fileName) is not contiguous with the previous segment")
       }
       guard segment.previousTerm >= term || i == 0 else {
-        throw FormatError(.inconsistent, "the term falls before segment \(segment.fileName)")
+        throw FormatError(.inconsistent, "term decreases at the start of segment \(segment.fileName)")
       }
       term = segment.previousTerm
       guard let end = segment.end else { continue }
@@ -319,7 +326,7 @@ package struct ManifestState: Hashable, Sendable {
       throw FormatError(.inconsistent, "the log begins before its first segment")
     }
     guard segments.last?.end == nil else {
-      throw FormatError(.inconsistent, "the last segment has ended, and no other follows it")
+      throw FormatError(.inconsistent, "manifest has no active segment")
     }
     if let first = segments.first {
       let isAtStart = first.firstIndex == firstIndex
@@ -327,16 +334,16 @@ package struct ManifestState: Hashable, Sendable {
       else {
         throw FormatError(
           .inconsistent,
-          "the log begins in term \(previousTerm), its first segment in term "
-            + "\(first.previousTerm)")
+          "previous term of the log (\(previousTerm)) conflicts with that of its first segment "
+            + "(\(first.previousTerm))")
       }
     }
     guard firstIndex >= 1, firstIndex > 1 || previousTerm == 0 else {
-      throw FormatError(.inconsistent, "a term before the first entry there ever was")
+      throw FormatError(.inconsistent, "invalid log start: first index \(firstIndex), previous term \(previousTerm)")
     }
   }
 
-  /// Refuses an end that `segment` cannot have.
+  /// Throws unless the term runs of `end` are in order and cover exactly the entries of `segment`.
   package static func validate(
     _ end: SegmentEnd, of segment: SegmentRecord
   ) throws(FormatError) {
@@ -353,18 +360,18 @@ package struct ManifestState: Hashable, Sendable {
     guard end.index >= segment.previousIndex, end.term == term,
       isEmpty == end.termRuns.isEmpty, isEmpty || end.termRuns[0].firstIndex == segment.firstIndex
     else {
-      throw FormatError(.inconsistent, "the end of segment \(segment.fileName) is not its own")
+      throw FormatError(.inconsistent, "recorded end of segment \(segment.fileName) conflicts with its first index or terms")
     }
   }
 
   private func position(of uid: UID) throws(FormatError) -> Int {
     guard let i = segments.lastIndex(where: { $0.uid == uid }) else {
-      throw FormatError(.inconsistent, "no segment \(uid)")
+      throw FormatError(.inconsistent, "segment \(uid) is not in the manifest")
     }
     return i
   }
 
-  /// The changes that add up to this state, for a manifest that is rewritten whole.
+  /// The changes that recreate this state. They form the first edit of a rewritten manifest.
   package var changes: [ManifestChange] {
     var changes: [ManifestChange] = [.identity(group: group, incarnation: incarnation)]
     changes += boots.map { .opened($0) }

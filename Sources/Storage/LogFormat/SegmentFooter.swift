@@ -1,37 +1,12 @@
-// SegmentFooter: what a sealed segment says about itself, behind its last frame.
-//
-//   offset size
-//        0    8  magic "RLFOOTR" 0x01
-//        8    4  CRC32C of bytes 12 ..< 168 followed by the term runs
-//       12    4  count of term runs
-//       16    4  count of batches
-//       20    4  CRC32C of the batch index
-//       24    8  offset of this footer in the file
-//       32    4  ordinal of the last frame
-//       36    4  checksum of the last frame (the header's when there is none)
-//       40    8  last index (first index - 1 when the segment holds no entry)
-//       48    8  last term
-//       56    4  digest: CRC32C of the file's bytes up to this footer
-//       60    4  zero
-//       64  104  copy of the header's bytes 8 ..< 96, then 16 bytes zero
-//      168 16*r  term runs: first index, term (u64 each)
-//          16*b  batch index: page number, ordinal, first index - segment's first, count (u32 each)
-//                zeros up to 16 bytes before a page ends, then the trailer:
-//            8  offset of this footer; u32 CRC32C of that offset; u32 magic "RLT1"
-//
-// What must always hold: fixed part and term runs have one checksum, the batch index another, so
-// that the one can be read without the other: opening reads the first alone, whoever reads entries
-// both. All of it can be rebuilt from the frames.
-
 package import LogBuffers
 
-/// Where a batch lies in its segment, and which entries of it the log holds.
+/// The location of a batch in its segment and the range of log entries that it provides.
 package struct BatchLocation: Hashable, Sendable {
-  /// Byte offset of the frame.
+  /// The file offset of the batch's frame.
   package var offset: Int
   package var ordinal: UInt32
-  /// The first and last entry of the batch that belong to the log; a batch is stored whole, and
-  /// readers clamp.
+  /// The first entry of the batch that belongs to the log. The stored batch may also contain
+  /// skipped or truncated entries, so readers must clamp to `firstIndex...lastIndex`.
   package var firstIndex: LogIndex
   package var lastIndex: LogIndex
 
@@ -43,18 +18,45 @@ package struct BatchLocation: Hashable, Sendable {
   }
 }
 
-/// From `firstIndex` on, up to the next run, entries have `term`.
+/// A sequence of consecutive entries with the same term. A run ends where the next run starts.
 public struct TermRun: Hashable, Sendable {
+  /// The index of the first entry in the run.
   public var firstIndex: LogIndex
+  /// The term of every entry in the run.
   public var term: Term
 
+  /// Creates a run that starts at `firstIndex`.
   public init(firstIndex: LogIndex, term: Term) {
     self.firstIndex = firstIndex
     self.term = term
   }
 }
 
-/// The decoded footer of a sealed segment.
+/// The summary and batch index that follow the last frame of a sealed segment.
+///
+///     offset size
+///          0    8  magic "RLFOOTR" 0x01
+///          8    4  CRC32C of bytes 12 ..< 168 followed by the term runs
+///         12    4  r: number of term runs
+///         16    4  b: number of batches
+///         20    4  CRC32C of the batch index
+///         24    8  file offset of this footer
+///         32    4  ordinal of the last frame
+///         36    4  checksum of the last frame, or of the header if there are no frames
+///         40    8  last index, or first index - 1 if there are no entries
+///         48    8  last term
+///         56    4  digest: CRC32C of all bytes before this footer
+///         60    4  zero
+///         64  104  copy of segment header bytes 8 ..< 96, then 16 zero bytes
+///        168 16*r  term runs: first index, term (u64 each)
+///            16*b  batch index: page number, ordinal, first index relative to the
+///                  segment's first index, entry count (u32 each)
+///                  zero padding, so that the trailer ends on a page boundary
+///        -16   16  trailer: u64 offset of this footer, u32 CRC32C of that offset,
+///                  u32 magic "RLT1"
+///
+/// The batch index has a separate checksum because it is needed only to read entries. Recovery
+/// reads just the fixed fields and term runs. The entire footer can be rebuilt from the frames.
 package struct SegmentFooter: Hashable, Sendable {
   static let magic: UInt64 = 0x0152_544F_4F46_4C52  // "RLFOOTR\u{1}"
   static let trailerMagic: UInt32 = 0x3154_4C52  // "RLT1"
@@ -63,13 +65,13 @@ package struct SegmentFooter: Hashable, Sendable {
   static let trailerBytes = 16
   package static let termRunBytes = 16
 
-  /// Where the footer lies: the end of the last frame.
+  /// The file offset of the footer, which directly follows the last record.
   package var offset: Int
   package var lastOrdinal: UInt32
   package var lastChecksum: UInt32
   package var lastIndex: LogIndex
   package var lastTerm: Term
-  /// CRC32C of the file up to the footer.
+  /// The CRC32C of all bytes before the footer.
   package var digest: UInt32
   package var termRuns: [TermRun]
   package var batches: [BatchLocation]
@@ -88,7 +90,7 @@ package struct SegmentFooter: Hashable, Sendable {
     self.batches = batches
   }
 
-  /// Bytes that a footer for so many runs and batches takes, trailer and padding included.
+  /// Returns the size in bytes of a footer with the given counts, including padding and trailer.
   package static func size(termRuns: Int, batches: Int) -> Int {
     Layout.pages(fixedBytes + termRunBytes * termRuns + 16 * batches + trailerBytes)
   }
@@ -126,41 +128,41 @@ package struct SegmentFooter: Hashable, Sendable {
     writer.replace(at: 8, with: checksum)
     writer.bytes(of: index)
     writer.fill(0, count: size - Self.trailerBytes - writer.count)
-    var where_ = ByteWriter(capacity: 8)
-    where_.u64(UInt64(offset))
+    var encodedOffset = ByteWriter(capacity: 8)
+    encodedOffset.u64(UInt64(offset))
     writer.u64(UInt64(offset))
-    writer.u32(CRC32C.checksum(where_.span))
+    writer.u32(CRC32C.checksum(encodedOffset.span))
     writer.u32(Self.trailerMagic)
     return writer.finish()
   }
 
-  /// Decodes the footer at the front of `bytes`.
+  /// Decodes and validates a footer.
   ///
   /// - Parameters:
-  ///   - bytes: the footer, and whatever follows it.
-  ///   - header: the segment's header, for what is stored relative to it.
-  ///   - batchIndex: false leaves `batches` empty and its checksum unread.
+  ///   - bytes: A span that starts with the footer.
+  ///   - header: The header of the segment that the footer must belong to.
+  ///   - batchIndex: Whether to verify and decode the batch index. If false, `batches` is empty.
   package init(
     decoding bytes: RawSpan, header: SegmentHeader, batchIndex: Bool = true
   ) throws(FormatError) {
     var reader = ByteReader(bytes)
-    guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "no footer here") }
+    guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "invalid segment footer magic number") }
     let checksum = try reader.u32()
     let runs = Int(try reader.u32())
     let count = Int(try reader.u32())
     let indexChecksum = try reader.u32()
     let fixedEnd = Self.fixedBytes + 16 * runs
     guard bytes.byteCount >= fixedEnd else {
-      throw FormatError(.truncated, "the structure ends early")
+      throw FormatError(.truncated, "segment footer is truncated")
     }
     guard CRC32C.checksum(bytes.extracting(12..<fixedEnd)) == checksum else {
-      throw FormatError(.badChecksum, "the footer's checksum is wrong", at: 8)
+      throw FormatError(.badChecksum, "segment footer checksum mismatch", at: 8)
     }
-    let at = try reader.u64()
-    guard at <= UInt64(Layout.segmentBytesMax) else {
-      throw FormatError(.outOfRange, "the footer claims offset \(at)", at: 24)
+    let storedOffset = try reader.u64()
+    guard storedOffset <= UInt64(Layout.segmentBytesMax) else {
+      throw FormatError(.outOfRange, "segment footer offset \(storedOffset) is out of range", at: 24)
     }
-    offset = Int(at)
+    offset = Int(storedOffset)
     lastOrdinal = try reader.u32()
     lastChecksum = try reader.u32()
     lastIndex = try reader.counter()
@@ -180,7 +182,7 @@ package struct SegmentFooter: Hashable, Sendable {
     guard batchIndex else { return }
     let index = try reader.span(16 * count)
     guard CRC32C.checksum(index) == indexChecksum else {
-      throw FormatError(.badChecksum, "the batch index's checksum is wrong", at: fixedEnd)
+      throw FormatError(.badChecksum, "batch index checksum mismatch", at: fixedEnd)
     }
     var rows = ByteReader(index)
     batches.reserveCapacity(count)
@@ -190,7 +192,7 @@ package struct SegmentFooter: Hashable, Sendable {
       let first = header.firstIndex + LogIndex(try rows.u32())
       let entries = try rows.u32()
       guard entries > 0 else {
-        throw FormatError(.inconsistent, "a batch without entries", at: fixedEnd)
+        throw FormatError(.inconsistent, "batch index lists an empty batch", at: fixedEnd)
       }
       batches.append(
         BatchLocation(
@@ -199,14 +201,14 @@ package struct SegmentFooter: Hashable, Sendable {
     }
   }
 
-  /// Bytes that the footer at `offset` takes, from the counts at its front; no checksum is looked at.
+  /// Computes the size of the footer at `offset` from its first bytes, without verifying checksums.
   ///
-  /// - Throws: `FormatError` if this is no footer, or one of more batches and terms than fit in the
-  ///   bytes in front of it. A frame takes a page, an entry at least its row in a table, and a manifest
-  ///   has the terms as well.
+  /// - Throws: `FormatError` if the magic number is wrong or the counts are impossibly large. Each
+  ///   batch needs at least a page before the footer, and each term run at least one entry table
+  ///   row. The term runs must also fit in a manifest edit.
   package static func size(front bytes: RawSpan, at offset: Int) throws(FormatError) -> Int {
     var reader = ByteReader(bytes)
-    guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "no footer here") }
+    guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "invalid segment footer magic number") }
     try reader.skip(4)
     let runs = Int(try reader.u32())
     let batches = Int(try reader.u32())
@@ -214,28 +216,28 @@ package struct SegmentFooter: Hashable, Sendable {
       runs <= min(offset / Layout.tableRow, Layout.editBytesMax / 16)
     else {
       throw FormatError(
-        .outOfRange, "a footer of \(batches) batches and \(runs) runs of terms at \(offset)",
+        .outOfRange, "footer at offset \(offset) lists too many batches (\(batches)) or term runs (\(runs))",
         at: 12)
     }
     return size(termRuns: runs, batches: batches)
   }
 
-  /// Where the footer begins, from the last bytes of the file.
+  /// Decodes the trailer at the end of `bytes` and returns the file offset of the footer.
   package static func offset(trailer bytes: RawSpan) throws(FormatError) -> Int {
     guard bytes.byteCount >= trailerBytes else {
-      throw FormatError(.truncated, "the structure ends early")
+      throw FormatError(.truncated, "segment trailer is truncated")
     }
     var reader = ByteReader(bytes.extracting(last: trailerBytes))
     let offset = try reader.u64()
     let checksum = try reader.u32()
-    guard try reader.u32() == trailerMagic else { throw FormatError(.badMagic, "no trailer") }
-    var where_ = ByteWriter(capacity: 8)
-    where_.u64(offset)
-    guard CRC32C.checksum(where_.span) == checksum else {
-      throw FormatError(.badChecksum, "the trailer's checksum is wrong")
+    guard try reader.u32() == trailerMagic else { throw FormatError(.badMagic, "invalid segment trailer magic number") }
+    var encodedOffset = ByteWriter(capacity: 8)
+    encodedOffset.u64(offset)
+    guard CRC32C.checksum(encodedOffset.span) == checksum else {
+      throw FormatError(.badChecksum, "segment trailer checksum mismatch")
     }
     guard offset <= UInt64(Layout.segmentBytesMax) else {
-      throw FormatError(.outOfRange, "the trailer claims offset \(offset)")
+      throw FormatError(.outOfRange, "footer offset \(offset) in the segment trailer is out of range")
     }
     return Int(offset)
   }

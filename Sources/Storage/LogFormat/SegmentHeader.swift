@@ -1,37 +1,38 @@
-// SegmentHeader: the first page of a segment file.
-//
-//   offset size
-//        0    8  magic "RLSEGMT" 0x01
-//        8    4  CRC32C of bytes 12 ..< 4096
-//       12    4  major, minor version (u16 each)
-//       16   12  compatible, read-only-compatible, incompatible feature bits (u32 each)
-//       28    1  purpose: 0 roll, 1 copy-forward, 3 rebuilt, 4 healed
-//       29    3  zero
-//       32   16  group
-//       48   16  UID of this segment
-//       64    8  salt of its frames' checksums
-//       72    8  sequence: segments are numbered in the order they were made
-//       80    8  first index: of the first entry it will hold
-//       88    8  term of the entry before that one
-//       96       zero up to 4096
-//
-// What must always hold: the checksum covers the whole page, zeros included. The previous index is
-// first index - 1 by definition and is not stored.
-
 package import LogBuffers
 
-/// Why a segment was made. Only `roll` segments continue a log that no manifest vouches for.
+/// The reason a segment was created.
+///
+/// A segment that the manifest does not list can be a continuation of the log only if its purpose
+/// is `roll`.
 package enum SegmentPurpose: UInt8, Sendable, CaseIterable {
+  /// Created for normal appends, as the first segment or by rolling over from the previous one.
   case roll = 0
+  /// Created by recovery to hold entries copied from the tail of the previously active segment.
   case copyForward = 1
-  /// Another member has made it. The manifest says so, and never the file, which is what it was there.
+  /// Received from another node. Used only in the manifest; the file keeps its original header.
   case shipped = 2
+  /// Created by an offline repair.
   case rebuilt = 3
-  /// It was damaged, and has its place in the middle of the log.
+  /// Created by a running node to replace a corrupt segment in the middle of the log.
   case healed = 4
 }
 
-/// The decoded header of a segment file.
+/// The first page of a segment file.
+///
+///     offset size
+///          0    8  magic "RLSEGMT" 0x01
+///          8    4  CRC32C of bytes 12 ..< 4096, including the zero padding
+///         12    4  major, minor version (u16 each)
+///         16   12  compatible, read-only-compatible, incompatible feature bits (u32 each)
+///         28    1  purpose: 0 roll, 1 copy-forward, 3 rebuilt, 4 repaired
+///         29    3  zero
+///         32   16  group ID
+///         48   16  UID of this segment
+///         64    8  salt for the frame checksums
+///         72    8  sequence number, assigned in order of creation
+///         80    8  index of the segment's first entry
+///         88    8  term of the preceding entry
+///         96       zero up to 4096
 package struct SegmentHeader: Hashable, Sendable {
   static let magic: UInt64 = 0x0154_4D47_4553_4C52  // "RLSEGMT\u{1}"
 
@@ -44,9 +45,9 @@ package struct SegmentHeader: Hashable, Sendable {
   package var salt: UInt64
   package var sequence: UInt64
   package var firstIndex: LogIndex
-  /// The term of the entry before the first.
+  /// The term of the entry at `firstIndex - 1`.
   package var previousTerm: Term
-  /// This header's checksum: the chain of frames begins with it.
+  /// The checksum of the header, which the first frame stores as its previous checksum.
   package internal(set) var checksum: UInt32 = 0
 
   package init(
@@ -63,7 +64,7 @@ package struct SegmentHeader: Hashable, Sendable {
     checksum = encodedChecksum()
   }
 
-  /// True when a newer program wrote this, and this one may read the file but not write it.
+  /// Whether the segment uses a newer format feature that this version can read but not write.
   package var isReadOnly: Bool { features.access(major: major) == .readOnly }
 
   package var previousIndex: LogIndex { firstIndex - 1 }
@@ -72,7 +73,7 @@ package struct SegmentHeader: Hashable, Sendable {
     SegmentName(sequence: sequence, firstIndex: firstIndex).description
   }
 
-  /// The header as the page that begins the file.
+  /// Encodes the header as one page.
   package func encoded() -> Bytes {
     var writer = ByteWriter(capacity: Layout.segmentHeader)
     encode(into: &writer)
@@ -105,15 +106,16 @@ package struct SegmentHeader: Hashable, Sendable {
     writer.fill(0, count: Layout.segmentHeader - writer.count)
   }
 
-  /// Decodes and checks the header at the front of `bytes`.
+  /// Decodes and validates the header at the start of `bytes`.
   ///
-  /// An unknown version is told from damage: magic and checksum stay where they are in all versions.
+  /// The magic number and checksum have the same offsets in every format version, so an unsupported
+  /// version can be distinguished from corruption.
   package init(decoding bytes: RawSpan) throws(FormatError) {
     guard bytes.byteCount >= Layout.segmentHeader else {
-      throw FormatError(.truncated, "a segment header needs \(Layout.segmentHeader) bytes")
+      throw FormatError(.truncated, "segment header has \(bytes.byteCount) bytes, expected \(Layout.segmentHeader)")
     }
     let purposeByte: UInt8
-    let zeros: Bool
+    let isPaddingZero: Bool
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic else {
       throw FormatError(.badMagic, "not a segment file")
@@ -121,7 +123,7 @@ package struct SegmentHeader: Hashable, Sendable {
     checksum = try reader.u32()
     let covered = bytes.extracting(12..<Layout.segmentHeader)
     guard CRC32C.checksum(covered) == checksum else {
-      throw FormatError(.badChecksum, "the segment header's checksum is wrong", at: 8)
+      throw FormatError(.badChecksum, "segment header checksum mismatch", at: 8)
     }
     major = try reader.u16()
     minor = try reader.u16()
@@ -136,21 +138,22 @@ package struct SegmentHeader: Hashable, Sendable {
     sequence = try reader.counter()
     firstIndex = try reader.counter()
     previousTerm = try reader.counter()
-    zeros = bytes.extracting(reader.offset..<Layout.segmentHeader).isZero
+    isPaddingZero = bytes.extracting(reader.offset..<Layout.segmentHeader).isZero
     guard features.access(major: major) != .refuse else {
       throw FormatError(
-        .unsupported, "format \(major).\(minor) with \(features), newer than this program", at: 12)
+        .unsupported, "segment format \(major).\(minor) with \(features) requires a newer version of raftlog", at: 12)
     }
-    guard let purpose = SegmentPurpose(rawValue: purposeByte), firstIndex >= 1, zeros || minor > 0
+    guard let purpose = SegmentPurpose(rawValue: purposeByte), firstIndex >= 1, isPaddingZero || minor > 0
     else {
-      throw FormatError(.inconsistent, "the segment header's fields are out of range", at: 28)
+      throw FormatError(.inconsistent, "segment header fields are out of range", at: 28)
     }
     self.purpose = purpose
   }
 }
 
-/// The name of a segment file: `<sequence>-<firstIndex>.wal`, both decimal and zero-filled, so that
-/// a directory listing is in order.
+/// The name of a segment file: `<sequence>-<firstIndex>.wal`.
+///
+/// Both numbers are zero-padded decimals, so the names sort in order of creation.
 package struct SegmentName: Hashable, Sendable, CustomStringConvertible {
   package var sequence: UInt64
   package var firstIndex: LogIndex
@@ -164,7 +167,7 @@ package struct SegmentName: Hashable, Sendable, CustomStringConvertible {
     let widths = (max(10, Self.digits(of: sequence)), max(20, Self.digits(of: firstIndex)))
     let suffix = ".wal".utf8
     let count = widths.0 + 1 + widths.1 + suffix.count
-    // Every file that is looked at is named: the digits go where they belong, from the last one on.
+    // Directory scans format a name for every segment, so avoid intermediate strings.
     return unsafe String(unsafeUninitializedCapacity: count) { text in
       unsafe Self.write(sequence, to: text, 0..<widths.0)
       unsafe text[widths.0] = UInt8(ascii: "-")
@@ -174,7 +177,7 @@ package struct SegmentName: Hashable, Sendable, CustomStringConvertible {
     }
   }
 
-  /// The name that `text` spells, or nil.
+  /// Parses a file name. Returns `nil` unless it is a segment name in canonical form.
   package init?(_ text: String) {
     guard text.hasSuffix(".wal") else { return nil }
     let parts = text.dropLast(4).split(separator: "-", omittingEmptySubsequences: false)
@@ -194,12 +197,12 @@ package struct SegmentName: Hashable, Sendable, CustomStringConvertible {
     return count
   }
 
-  /// Writes a number, with zeros in front.
+  /// Writes `value` to `range` of `text` as a zero-padded decimal number.
   private static func write(
-    _ value: UInt64, to text: UnsafeMutableBufferPointer<UInt8>, _ place: Range<Int>
+    _ value: UInt64, to text: UnsafeMutableBufferPointer<UInt8>, _ range: Range<Int>
   ) {
     var rest = value
-    for i in place.reversed() {
+    for i in range.reversed() {
       unsafe text[i] = UInt8(ascii: "0") + UInt8(rest % 10)
       rest /= 10
     }

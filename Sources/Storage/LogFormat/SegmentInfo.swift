@@ -1,16 +1,17 @@
-// SegmentInfo: a sealed segment, as members tell each other of it.
-
-/// A file that never changes again, and the entries of the log in it.
+/// The description of a sealed segment that nodes exchange during a segment transfer.
 public struct SegmentInfo: Hashable, Sendable {
+  /// The segment's unique identifier.
   public var uid: UID
-  /// The entry before its first.
+  /// The position of the entry that precedes the segment's first entry.
   public var previous: LogPosition
+  /// The position of the segment's last entry.
   public var last: LogPosition
-  /// Bytes of the whole file.
+  /// The file size in bytes, including the footer.
   public var bytes: Int
-  /// CRC32C of the file up to its footer.
+  /// The CRC32C of all bytes before the footer.
   public var digest: UInt32
 
+  /// Creates a description of a sealed segment.
   public init(uid: UID, previous: LogPosition, last: LogPosition, bytes: Int, digest: UInt32) {
     self.uid = uid
     self.previous = previous

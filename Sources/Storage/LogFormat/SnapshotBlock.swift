@@ -1,39 +1,29 @@
-// SnapshotBlock: the state in a snapshot's file, in blocks that are written and read one after the other.
-//
-//   a block:
-//   offset size
-//        0    4  CRC32C of bytes 4 ..< 16 + s
-//        4    4  its number, from 0
-//        8    4  r: bytes of the state that it holds, 1 ... 256 KiB
-//       12    4  s: bytes that these take here: r as they are, fewer as an LZ4 block
-//       16    s  they
-//
-//   the end, in the last 40 bytes of the file:
-//        0    8  magic "RLSEND\0" 0x01
-//        8    4  CRC32C of bytes 12 ..< 40
-//       12    4  count of blocks
-//       16    8  bytes of the state
-//       24    8  bytes of the file in front of this end
-//       32    4  digest: CRC32C of these
-//       36    4  zero
-//
-// What must always hold: neither writer nor reader has more than a block in memory, however large the state is; a file
-// that lacks a block, or has one that was never its own, is found to be so by whoever reads it to its end.
-
 package import LogBuffers
 
-/// What a snapshot's file says behind its last block.
+/// The last 40 bytes of a snapshot file.
+///
+/// The totals and digest let a reader that reaches the end of the file detect missing blocks and
+/// blocks from another snapshot.
+///
+///     offset size
+///          0    8  magic "RLSEND\0" 0x01
+///          8    4  CRC32C of bytes 12 ..< 40
+///         12    4  number of blocks
+///         16    8  size of the uncompressed state
+///         24    8  file offset of this footer
+///         32    4  digest: CRC32C of all bytes before this footer
+///         36    4  zero
 package struct SnapshotFooter: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_444E_4553_4C52  // "RLSEND\0\u{1}"
-  /// Bytes that it takes.
+  /// The encoded size of the footer.
   package static let bytes = 40
 
   package fileprivate(set) var blocks: UInt32 = 0
-  /// Bytes of the state, as its machine wrote it.
+  /// The uncompressed size of the state machine's data.
   package fileprivate(set) var stateBytes = 0
-  /// Where it stands in the file.
+  /// The file offset of the footer.
   package fileprivate(set) var offset = 0
-  /// CRC32C of everything in front of it.
+  /// The CRC32C of all bytes before the footer.
   package fileprivate(set) var digest: UInt32 = 0
 
   fileprivate init() {}
@@ -57,32 +47,42 @@ package struct SnapshotFooter: Hashable, Sendable {
     return writer.finish()
   }
 
-  /// Decodes and checks the last bytes of a file.
+  /// Decodes and validates a footer.
   ///
   /// - Parameters:
-  ///   - bytes: 40 of them.
-  ///   - offset: where in the file they stand.
+  ///   - bytes: The last 40 bytes of the file.
+  ///   - offset: The file offset from which `bytes` were read.
   package init(decoding bytes: RawSpan, at offset: Int) throws(FormatError) {
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic, bytes.byteCount == Self.bytes else {
-      throw FormatError(.truncated, "the file ends before the snapshot does", at: offset)
+      throw FormatError(.truncated, "snapshot footer is missing; the file may be truncated", at: offset)
     }
     guard try reader.u32() == CRC32C.checksum(bytes.extracting(12...)) else {
-      throw FormatError(.badChecksum, "the snapshot's end does not match its checksum", at: offset)
+      throw FormatError(.badChecksum, "snapshot footer checksum mismatch", at: offset)
     }
     blocks = try reader.u32()
     stateBytes = Int(try reader.counter())
     self.offset = Int(try reader.counter())
     digest = try reader.u32()
     guard self.offset == offset else {
-      throw FormatError(.inconsistent, "the snapshot should end at byte \(self.offset)", at: offset)
+      throw FormatError(.inconsistent, "snapshot footer is misplaced: expected offset \(self.offset)", at: offset)
     }
   }
 }
 
-/// Makes the bytes of a snapshot's file, front to back.
+/// Encodes a snapshot file one block at a time, so memory use is independent of the state's size.
+///
+/// Call `begin(_:)`, then `block(_:)` for each chunk of state, then `finish()`, and write the
+/// results in that order. Each block has this layout:
+///
+///     offset size
+///          0    4  CRC32C of bytes 4 ..< 16 + s
+///          4    4  block number, starting at 0
+///          8    4  r: uncompressed size, from 1 byte to 256 KiB
+///         12    4  s: stored size
+///         16    s  data: uncompressed if s == r, an LZ4 block if s < r
 package struct SnapshotEncoder: Sendable {
-  /// Bytes of the state in one block at most.
+  /// The maximum size of the uncompressed data in a block.
   package static let blockBytes = 256 << 10
   fileprivate static let blockHeader = 16
 
@@ -91,19 +91,19 @@ package struct SnapshotEncoder: Sendable {
   package init() {}
 
   package mutating func begin(_ header: SnapshotHeader) -> Bytes {
-    precondition(end.offset == 0, "a snapshot begins once")
+    precondition(end.offset == 0, "the snapshot header must be encoded first and only once")
     return add(header.encoded)
   }
 
-  /// - Parameter state: what follows of it: a byte at least, and `blockBytes` at most.
+  /// Encodes the next chunk of state, which must contain between 1 and `blockBytes` bytes.
   package mutating func block(_ state: Bytes) -> Bytes {
-    precondition((1...Self.blockBytes).contains(state.count), "a block of \(state.count) bytes")
+    precondition((1...Self.blockBytes).contains(state.count), "invalid snapshot block size: \(state.count) bytes")
     var writer = ByteWriter(capacity: Self.blockHeader + state.count)
     writer.u32(0)
     writer.u32(end.blocks)
     writer.u32(UInt32(state.count))
     writer.u32(0)
-    // It has to save something, or the reader takes it for what it is not.
+    // Compression must save at least one byte, because equal sizes denote an uncompressed block.
     if !LZ4.compress(state.span, into: &writer, limit: state.count - 1) { writer.bytes(state.span) }
     writer.replace(at: 12, with: UInt32(writer.count - Self.blockHeader))
     let checksum = writer.crc32c(4..<writer.count)
@@ -120,35 +120,36 @@ package struct SnapshotEncoder: Sendable {
     return bytes
   }
 
-  /// Bytes so far, without an end.
+  /// The number of bytes encoded so far, excluding the footer.
   package var count: Int { end.offset }
 }
 
-/// Takes the blocks of a snapshot's file apart, front to back.
+/// Decodes and verifies the blocks of a snapshot file in order, one at a time.
 package struct SnapshotDecoder: Sendable {
-  /// The most bytes that a block takes in the file.
+  /// The maximum size of an encoded block, including its header.
   package static let blockBytesMax = SnapshotEncoder.blockHeader + SnapshotEncoder.blockBytes
 
   private let end: SnapshotFooter
+  /// The totals and digest of the data read so far. Must equal `footer` after the last block.
   private var found = SnapshotFooter()
 
-  /// - Parameters:
-  ///   - header: the file's, as its bytes lie there.
-  ///   - end: what the file says of itself.
+  /// Creates a decoder from the file's encoded header and decoded footer.
   package init(header: RawSpan, end: SnapshotFooter) {
     self.end = end
     found.cover(header)
   }
 
-  /// Where the next block stands in the file.
+  /// The file offset of the next block.
   package var offset: Int { found.offset }
-  /// Bytes of the state that are still to come.
+  /// The number of uncompressed bytes that remain to be decoded.
   package var remaining: Int { end.stateBytes - found.stateBytes }
 
-  /// The next part of the state; nil behind the last one.
+  /// Returns the uncompressed contents of the next block, or `nil` after the last block.
   ///
-  /// - Parameter bytes: those of the file from `offset` on: a whole block at least, or all up to the end.
-  /// - Throws: `FormatError` for a block that is not what was written, and in the end for a file that is not.
+  /// - Parameter bytes: The file contents starting at `offset`. Must include a complete block or
+  ///   extend to the footer.
+  /// - Throws: `FormatError` if the block is corrupt or, after the last block, if the data does not
+  ///   match the footer.
   package mutating func block(_ bytes: RawSpan) throws(FormatError) -> Bytes? {
     guard offset < end.offset else {
       guard found == end else {
@@ -159,25 +160,25 @@ package struct SnapshotDecoder: Sendable {
     var reader = ByteReader(bytes)
     let checksum = try reader.u32()
     let number = try reader.u32()
-    let raw = Int(try reader.u32())
-    let stored = Int(try reader.u32())
-    guard (1...SnapshotEncoder.blockBytes).contains(raw), (1...raw).contains(stored) else {
-      throw FormatError(.outOfRange, "a block of \(raw) bytes in \(stored)", at: offset)
+    let rawBytes = Int(try reader.u32())
+    let storedBytes = Int(try reader.u32())
+    guard (1...SnapshotEncoder.blockBytes).contains(rawBytes), (1...rawBytes).contains(storedBytes) else {
+      throw FormatError(.outOfRange, "invalid snapshot block size: \(rawBytes) bytes uncompressed, \(storedBytes) bytes stored", at: offset)
     }
-    let payload = try reader.span(stored)
+    let payload = try reader.span(storedBytes)
     let block = bytes.extracting(0..<reader.offset)
     guard CRC32C.checksum(block.extracting(4...)) == checksum else {
       throw FormatError(
-        .badChecksum, "block \(found.blocks) does not match its checksum", at: offset)
+        .badChecksum, "checksum mismatch in snapshot block \(found.blocks)", at: offset)
     }
     guard number == found.blocks, offset + block.byteCount <= end.offset else {
       throw FormatError(
-        .inconsistent, "block \(number) in the place of block \(found.blocks)", at: offset)
+        .inconsistent, "snapshot block \(number) is misplaced (expected block \(found.blocks))", at: offset)
     }
-    let state = stored == raw ? Bytes(copying: payload) : try LZ4.decompress(payload, rawBytes: raw)
+    let state = storedBytes == rawBytes ? Bytes(copying: payload) : try LZ4.decompress(payload, rawBytes: rawBytes)
     found.cover(block)
     found.blocks += 1
-    found.stateBytes += raw
+    found.stateBytes += rawBytes
     return state
   }
 }

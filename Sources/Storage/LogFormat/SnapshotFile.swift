@@ -1,25 +1,6 @@
-// SnapshotFile: a state machine's state as of an index, in one file that never changes.
-//
-//   offset size
-//        0    8  magic "RLSNAP\0" 0x01
-//        8    4  CRC32C of bytes 12 ..< 104 + n
-//       12    4  major, minor version (u16 each)
-//       16   16  group
-//       32   16  the snapshot's own name
-//       48    8  the last index that went into it; 0 for that of genesis
-//       56    8  the term of that entry
-//       64    8  the entry of the configuration in force there
-//       72    4  n: bytes of the configuration
-//       76   28  zero
-//      104    n  the configuration, in the words of whoever wrote it
-//  104 + n       the state, in blocks, and the end (SnapshotBlock.swift)
-//
-// What must always hold: the name says index and term, the header says them again, and every byte is
-// covered by a checksum. The file travels as it lies.
-
 public import LogBuffers
 
-/// The name of a snapshot's file: `snapshot-<index>-<term>`.
+/// The name of a snapshot file: `snapshot-<index>-<term>`.
 package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvertible {
   package var index: LogIndex
   package var term: Term
@@ -29,9 +10,9 @@ package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvert
     self.term = term
   }
 
-  /// The name that `text` spells, exactly as it is given.
+  /// Parses a file name. Returns `nil` unless it is a snapshot name in canonical form.
   package init?(_ text: String) {
-    // Every file of a directory is asked.
+    // This runs for every file in the directory, so check the prefix before splitting.
     guard text.hasPrefix("snapshot-") else { return nil }
     let parts = text.split(separator: "-", omittingEmptySubsequences: false)
     guard parts.count == 3, let index = LogIndex(parts[1]),
@@ -48,17 +29,39 @@ package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvert
   }
 }
 
-/// What stands in front of the state.
+/// The header of a snapshot file.
+///
+/// A snapshot file is an immutable copy of the state machine at a log index. It consists of this
+/// header, the state in blocks, and a footer, all protected by checksums. Nodes transfer the file
+/// unmodified. The index and term in the header must match those in the file name.
+///
+///     offset size
+///          0    8  magic "RLSNAP\0" 0x01
+///          8    4  CRC32C of bytes 12 ..< 104 + n
+///         12    4  major, minor version (u16 each)
+///         16   16  group ID
+///         32   16  UID of this snapshot
+///         48    8  last included index, or 0 for a new cluster's initial snapshot
+///         56    8  last included term
+///         64    8  index of the configuration entry
+///         72    4  n: size of the configuration
+///         76   28  zero
+///        104    n  encoded configuration
 public struct SnapshotHeader: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_5041_4E53_4C52  // "RLSNAP\0\u{1}"
   static let fixedBytes = 104
-  /// Bytes of a configuration at most.
+  /// The maximum size of the encoded configuration: 2 MiB.
   public static let configurationBytesMax = 2 << 20
 
+  /// The group ID of the cluster that the snapshot belongs to.
   public var group: UID
+  /// The snapshot's unique identifier.
   public var uid: UID
   package var name: SnapshotName
+  /// The index of the log entry that contained `configuration`.
   public var configurationIndex: LogIndex
+  /// The encoded cluster configuration as of the last included index. The storage layer does not
+  /// interpret it.
   public var configuration: Bytes
 
   package init(
@@ -71,13 +74,16 @@ public struct SnapshotHeader: Hashable, Sendable {
     self.configuration = configuration
   }
 
-  /// Where the state begins.
+  /// The encoded size of the header in bytes, which is also the file offset of the first block.
   public var bytes: Int { Self.fixedBytes + configuration.count }
-  /// Where it begins at the latest.
+  /// The maximum encoded size of a header in bytes.
   public static let bytesMax = fixedBytes + configurationBytesMax
 
+  /// The header in its on-disk format.
+  ///
+  /// - Precondition: The configuration is no larger than `configurationBytesMax`.
   public var encoded: Bytes {
-    precondition(configuration.count <= Self.configurationBytesMax, "a configuration without end")
+    precondition(configuration.count <= Self.configurationBytesMax, "configuration exceeds the size limit")
     var writer = ByteWriter(capacity: bytes)
     writer.u64(Self.magic)
     writer.u32(0)
@@ -96,7 +102,9 @@ public struct SnapshotHeader: Hashable, Sendable {
     return writer.finish()
   }
 
-  /// Decodes and checks the header at the front of a file.
+  /// Decodes and validates the header at the start of `bytes`.
+  ///
+  /// - Throws: `FormatError` if the header is truncated, corrupt or of an unsupported version.
   public init(decoding bytes: RawSpan) throws(FormatError) {
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic else {
@@ -112,17 +120,17 @@ public struct SnapshotHeader: Hashable, Sendable {
     let length = Int(try reader.u32())
     try reader.skip(28)
     guard length <= Self.configurationBytesMax else {
-      throw FormatError(.outOfRange, "a configuration of \(length) bytes", at: 72)
+      throw FormatError(.outOfRange, "configuration of \(length) bytes exceeds the limit of \(Self.configurationBytesMax)", at: 72)
     }
     configuration = Bytes(copying: try reader.span(length))
     guard CRC32C.checksum(bytes.extracting(12..<Self.fixedBytes + length)) == checksum else {
-      throw FormatError(.badChecksum, "the snapshot's header does not match its checksum", at: 8)
+      throw FormatError(.badChecksum, "snapshot header checksum mismatch", at: 8)
     }
     guard major == FormatVersion.major else {
-      throw FormatError(.unsupported, "a snapshot of format \(major)", at: 12)
+      throw FormatError(.unsupported, "unsupported snapshot format version \(major)", at: 12)
     }
     guard configurationIndex <= name.index else {
-      throw FormatError(.inconsistent, "a configuration from behind the snapshot's end", at: 64)
+      throw FormatError(.inconsistent, "configuration index \(configurationIndex) is after snapshot index \(name.index)", at: 64)
     }
   }
 }

@@ -1,7 +1,6 @@
-// SplitMix64: a small generator of random numbers that can be seeded, so that whoever draws names, or
-// deadlines, draws the same ones from the same seed.
-
-/// Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014.
+/// A seedable random number generator that makes identifiers and timeouts reproducible.
+///
+/// See Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014.
 package struct SplitMix64: RandomNumberGenerator, Sendable {
   private var state: UInt64
 
@@ -15,6 +14,6 @@ package struct SplitMix64: RandomNumberGenerator, Sendable {
     return z ^ (z >> 31)
   }
 
-  /// A generator of its own, so that drawing from one does not disturb the other.
+  /// Returns a new generator seeded from this one. The two then advance independently.
   package mutating func split() -> SplitMix64 { SplitMix64(seed: next()) }
 }

@@ -1,5 +1,3 @@
-// POSIXDirectory: the seam's production side. One method, one system call.
-
 private import CLogPOSIX
 import SystemPackage
 
@@ -11,27 +9,32 @@ import SystemPackage
   internal import Glibc
 #endif
 
-/// A directory on a real file system.
+/// A `StorageDirectory` implemented with POSIX system calls.
 public final class POSIXDirectory: StorageDirectory {
+  /// The path that the directory was opened with.
   public let path: String
   private let descriptor: Int32
 
   /// Opens the directory at `path`.
   ///
   /// - Parameters:
-  ///   - path: where it is.
-  ///   - create: makes it, and its missing parents, if it is not there; the parents' entries are
-  ///     synced, so that a log in a new directory is not lost with it.
+  ///   - path: An absolute path, or a path relative to the working directory.
+  ///   - create: Whether to create the directory and any missing parents. New directory entries are
+  ///     synced so that they survive a power failure.
+  /// - Throws: `StorageError` if the directory cannot be created, opened or synced.
   public init(path: String, create: Bool = false) throws(StorageError) {
     self.path = path
     if create { try Self.makeDirectories(path) }
     descriptor = try openDirectory(path)
-    // Whoever made it may have been killed before its name was synced.
+    // Sync even if the directory already existed. The process that created it may have been killed
+    // before syncing the parent.
     if create { try Self.syncParent(of: path) }
   }
 
   deinit { _ = close(descriptor) }
 
+  /// Opens a regular file. Fails if `name` is a symbolic link. New files have mode 0644, subject to
+  /// the umask.
   public func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     let flags: Int32 =
       switch access {
@@ -39,33 +42,34 @@ public final class POSIXDirectory: StorageDirectory {
       case .update: O_RDWR
       case .create: O_RDWR | O_CREAT | O_EXCL
       }
-    let full = "\(path)/\(name)"
-    let descriptor = try retrying(.open, full) {
-      // A pipe of that name is an error, and not a wait without end.
+    let fullPath = "\(path)/\(name)"
+    let descriptor = try retrying(.open, fullPath) {
+      // `O_NONBLOCK` prevents the call from hanging if the file is a FIFO.
       unsafe openat(self.descriptor, name, flags | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK, 0o644)
     }
-    let file = POSIXFile(descriptor: descriptor, path: full)
-    try requireRegular(descriptor, .open, full)
+    let file = POSIXFile(descriptor: descriptor, path: fullPath)
+    try requireRegular(descriptor, .open, fullPath)
     return file
   }
 
+  /// Returns the directory's entries sorted by name, excluding `.` and `..`.
   public func list() throws(StorageError) -> [FileInfo] {
-    // fdopendir takes the descriptor over, so it gets one of its own.
+    // `fdopendir` takes ownership of its descriptor, so open a separate one.
     let copy = try retrying(.list, path) {
       unsafe openat(descriptor, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     }
     guard let stream = unsafe fdopendir(copy) else {
-      let reason = lastError()
+      let code = lastError()
       _ = close(copy)
-      throw StorageError(.list, path: path, errno: reason)
+      throw StorageError(.list, path: path, errno: code)
     }
     defer { unsafe closedir(stream) }
     var files: [FileInfo] = []
     while true {
       setErrno(0)
       guard let entry = unsafe readdir(stream) else {
-        let reason = lastError()
-        if reason.rawValue != 0 { throw StorageError(.list, path: path, errno: reason) }
+        let code = lastError()
+        if code.rawValue != 0 { throw StorageError(.list, path: path, errno: code) }
         break
       }
       let file = unsafe withUnsafePointer(to: &entry.pointee.d_name) { tuple in
@@ -76,8 +80,9 @@ public final class POSIXDirectory: StorageDirectory {
     return files.sorted { $0.name < $1.name }
   }
 
-  /// What has this name; nil if it went away since it was listed. Asked for by the name's bytes: as
-  /// text it may be another one.
+  /// Returns the metadata of a directory entry, or `nil` if it was deleted after being listed.
+  ///
+  /// The name is a C string because conversion to `String` would alter invalid UTF-8.
   private func info(_ name: UnsafePointer<CChar>) -> FileInfo? {
     let text = unsafe String(cString: name)
     var status = stat()
@@ -93,16 +98,19 @@ public final class POSIXDirectory: StorageDirectory {
     }
   }
 
+  /// Renames a file, atomically replacing any existing file named `to`.
   public func rename(_ from: String, to: String) throws(StorageError) {
     _ = try retrying(.rename, "\(path)/\(from)") {
       unsafe renameat(descriptor, from, descriptor, to)
     }
   }
 
+  /// Deletes a file.
   public func remove(_ name: String) throws(StorageError) {
     _ = try retrying(.remove, "\(path)/\(name)") { unsafe unlinkat(descriptor, name, 0) }
   }
 
+  /// Creates a subdirectory unless the name already exists.
   public func makeDirectory(_ name: String) throws(StorageError) {
     do {
       _ = try retrying(.makeDirectory, "\(path)/\(name)") {
@@ -112,6 +120,7 @@ public final class POSIXDirectory: StorageDirectory {
     }
   }
 
+  /// Makes the entries of `subdirectory` durable, or those of this directory if it is `nil`.
   public func sync(_ subdirectory: String?) throws(StorageError) {
     guard let subdirectory else {
       _ = try retrying(.syncDirectory, path) { fullSync(descriptor) }
@@ -126,9 +135,11 @@ public final class POSIXDirectory: StorageDirectory {
     _ = try retrying(.syncDirectory, path) { fullSync(directory) }
   }
 
-  /// Syncs the directory that holds `path`, where it may be opened: what somebody else made in a
-  /// place that this process may not read is theirs to sync. Not by the path's text, which may end
-  /// in a link or in dots.
+  /// Syncs the parent of `path` if this process has permission to open it. Otherwise, the creator
+  /// of the directory is responsible for the sync.
+  ///
+  /// The parent is resolved through `..` because the last component of `path` may be a symbolic
+  /// link, `.` or `..`.
   private static func syncParent(of path: String) throws(StorageError) {
     do {
       try syncDirectory("\(path)/..")
@@ -138,40 +149,42 @@ public final class POSIXDirectory: StorageDirectory {
     }
   }
 
-  /// mkdir -p, with a sync of each directory that got a new entry.
+  /// Creates `path` like `mkdir -p` and syncs the parent of each new directory.
   private static func makeDirectories(_ path: String) throws(StorageError) {
     var status = stat()
     if unsafe stat(path, &status) == 0 { return }
-    let parent = FilePath(path).removingLastComponent().string
-    let above = parent.isEmpty ? "." : parent
-    if above != path { try makeDirectories(above) }
+    let prefix = FilePath(path).removingLastComponent().string
+    let parent = prefix.isEmpty ? "." : prefix
+    if parent != path { try makeDirectories(parent) }
     do {
       _ = try retrying(.makeDirectory, path) { unsafe mkdir(path, 0o755) }
     } catch  where error.errno == .fileExists {
     }
-    try syncDirectory(above)
+    try syncDirectory(parent)
   }
 
-  /// Locks the directory itself and the file `LOCK` in it.
+  /// Acquires the writer lock by locking both the directory and its `LOCK` file.
   ///
-  /// `LOCK` can be asked whether a writer is at work without standing in its way; the directory cannot
-  /// be deleted beside a writer and made anew, as a file in it can.
+  /// The file lock lets readers detect a writer without interfering with it. The directory lock
+  /// excludes a second writer even if `LOCK` is deleted and recreated.
+  ///
+  /// - Throws: `StorageError`, with `EWOULDBLOCK` if another writer holds the lock.
   public func lock() throws(StorageError) -> any DirectoryLock {
     let lock = POSIXLock()
     try lockDirectory(for: lock)
-    let full = "\(path)/\(POSIXLock.name)"
-    let file = try retrying(.lock, full) {
+    let fullPath = "\(path)/\(POSIXLock.name)"
+    let file = try retrying(.lock, fullPath) {
       unsafe openat(
         descriptor, POSIXLock.name, O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK, 0o644)
     }
     lock.hold(file)
-    try requireRegular(file, .lock, full)
-    guard raftlog_try_lock(file) == 0 else { throw Self.lockFailure(full) }
+    try requireRegular(file, .lock, fullPath)
+    guard raftlog_try_lock(file) == 0 else { throw Self.lockFailure(fullPath) }
     return lock
   }
 
   private func lockDirectory(for lock: POSIXLock) throws(StorageError) {
-    // An open file of its own: the lock ends when that is closed, whoever else reads the directory.
+    // Use a separate descriptor, so that closing it releases the lock while this object stays open.
     let directory = try retrying(.lock, path) {
       unsafe openat(descriptor, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     }
@@ -179,18 +192,19 @@ public final class POSIXDirectory: StorageDirectory {
     guard flock(directory, LOCK_EX | LOCK_NB) != 0 else { return }
     switch lastError() {
     case .notSupported, .invalidArgument, .badFileDescriptor, .noLocks:
-      // A file system that locks files alone: there is still `LOCK`.
+      // This file system cannot lock directories. Rely on the `LOCK` file alone.
       return
     default: throw Self.lockFailure(path)
     }
   }
 
   private static func lockFailure(_ path: String) -> StorageError {
-    let reason = lastError()
-    let isBusy = reason == .resourceTemporarilyUnavailable || reason == .permissionDenied
-    return StorageError(.lock, path: path, errno: isBusy ? .wouldBlock : reason)
+    let code = lastError()
+    let isBusy = code == .resourceTemporarilyUnavailable || code == .permissionDenied
+    return StorageError(.lock, path: path, errno: isBusy ? .wouldBlock : code)
   }
 
+  /// Returns whether a writer has locked the `LOCK` file, or false if that cannot be determined.
   public func isLocked() throws(StorageError) -> Bool {
     let file: Int32
     do {
@@ -199,24 +213,24 @@ public final class POSIXDirectory: StorageDirectory {
           descriptor, POSIXLock.name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK)
       }
     } catch {
-      // Without the file nobody locked it, nor can anybody lock what is no file; without permission
-      // nobody can tell.
+      // No writer can hold a `LOCK` that is missing or is not a regular file. If access is denied,
+      // the state is unknown and is reported as unlocked.
       return false
     }
     defer { _ = close(file) }
     return raftlog_is_locked(file) == 1
   }
 
-  /// Bytes that are free to this process on the directory's file system.
+  /// The number of bytes available on the directory's file system, or `UInt64.max` if unknown.
   public var freeBytes: UInt64 { unsafe raftlog_free_bytes(path) }
 }
 
-/// Locks that are held by open files and gone with them, however the process ends.
+/// Owns the locked descriptors. The kernel releases the locks if the process exits or crashes.
 private final class POSIXLock: DirectoryLock, @unchecked Sendable {
   static let name = "LOCK"
   private var descriptors: [Int32] = []
 
-  /// Keeps an open file, and closes it with the lock.
+  /// Takes ownership of `descriptor`, which is closed when the lock is released.
   func hold(_ descriptor: Int32) { descriptors.append(descriptor) }
 
   func release() {
@@ -227,8 +241,8 @@ private final class POSIXLock: DirectoryLock, @unchecked Sendable {
   deinit { release() }
 }
 
-/// Refuses what is open and no regular file: directories and pipes open like files, and only then
-/// refuse to be used like one.
+/// Throws unless `descriptor` refers to a regular file. `open` can also succeed on directories and
+/// FIFOs, which would fail only on later I/O.
 private func requireRegular(
   _ descriptor: Int32, _ operation: StorageError.Operation, _ path: String
 ) throws(StorageError) {
@@ -240,17 +254,17 @@ private func requireRegular(
     operation, path: path, errno: kind == S_IFDIR ? .isDirectory : .noSuchAddressOrDevice)
 }
 
-/// Outside the class, whose own `open` would hide the system's.
+/// Opens a directory. This is a free function because `POSIXDirectory.open` shadows `open(2)`.
 private func openDirectory(_ path: String) throws(StorageError) -> Int32 {
   try retrying(.open, path) { unsafe open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC) }
 }
 
-/// The reason the last system call of this thread failed.
+/// Returns the calling thread's `errno`.
 func lastError() -> Errno { Errno(rawValue: errno) }
 
 private func setErrno(_ value: Int32) { errno = value }
 
-/// Calls until it is not interrupted; -1 becomes an error.
+/// Runs a system call, retrying on `EINTR`. Throws if it returns -1 with any other error.
 func retrying(
   _ operation: StorageError.Operation, _ path: String, at offset: Int? = nil,
   _ call: () -> Int32
@@ -258,9 +272,9 @@ func retrying(
   while true {
     let result = call()
     if result != -1 { return result }
-    let reason = lastError()
-    if reason != .interrupted {
-      throw StorageError(operation, path: path, errno: reason, offset: offset)
+    let code = lastError()
+    if code != .interrupted {
+      throw StorageError(operation, path: path, errno: code, offset: offset)
     }
   }
 }

@@ -1,5 +1,3 @@
-// POSIXFile: an open file. Short reads, short writes and EINTR end here.
-
 private import CLogPOSIX
 import LogBuffers
 import Synchronization
@@ -13,16 +11,18 @@ import SystemPackage
   internal import Glibc
 #endif
 
+/// A `StorageFile` backed by a file descriptor. Retries on short reads, short writes and `EINTR`.
 final class POSIXFile: StorageFile {
   private let descriptor: Int32
   private let path: String
-  /// A second descriptor with O_DIRECT, for large writes: -1 not opened yet, -2 not possible here.
+  /// A second descriptor, opened lazily with `O_DIRECT`. The value is -1 before the first attempt
+  /// and -2 if direct I/O is unavailable.
   private let direct = Atomic<Int32>(-1)
 
-  /// From this size on a write of whole pages goes around the page cache: a tenth faster for one page,
-  /// five times for a mebibyte.
+  /// The minimum size at which page-aligned writes bypass the page cache. Direct I/O measured 10%
+  /// faster for one page and five times as fast for 1 MiB.
   private static let directBytesMin = 4 << 10
-  /// From this size on the device begins at once with what went into the page cache.
+  /// The minimum size at which a buffered write starts writeback immediately.
   private static let writebackBytesMin = 256 << 10
 
   init(descriptor: Int32, path: String) {
@@ -31,28 +31,28 @@ final class POSIXFile: StorageFile {
   }
 
   deinit {
-    let second = direct.load(ordering: .relaxed)
-    if second >= 0 { _ = close(second) }
+    let directFD = direct.load(ordering: .relaxed)
+    if directFD >= 0 { _ = close(directFD) }
     _ = close(descriptor)
   }
 
   func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
     var writer = ByteWriter(capacity: count)
     try unsafe writer.appendUninitialized(limit: count) {
-      (room: UnsafeMutableRawBufferPointer) throws(StorageError) -> Int in
-      var done = 0
-      while done < count {
-        let got = unsafe pread(
-          descriptor, room.baseAddress! + done, count - done, off_t(offset + done))
-        if got == 0 { break }
-        if got < 0 {
-          let reason = lastError()
-          if reason == .interrupted { continue }
-          throw StorageError(.read, path: path, errno: reason, offset: offset + done)
+      (buffer: UnsafeMutableRawBufferPointer) throws(StorageError) -> Int in
+      var total = 0
+      while total < count {
+        let result = unsafe pread(
+          descriptor, buffer.baseAddress! + total, count - total, off_t(offset + total))
+        if result == 0 { break }
+        if result < 0 {
+          let code = lastError()
+          if code == .interrupted { continue }
+          throw StorageError(.read, path: path, errno: code, offset: offset + total)
         }
-        done += got
+        total += result
       }
-      return done
+      return total
     }
     return writer.finish()
   }
@@ -64,51 +64,54 @@ final class POSIXFile: StorageFile {
       return
     }
     try write(bytes, at: offset, through: descriptor)
-    // While the next piece is copied the device works at this one: otherwise it would all wait for the sync.
+    // Start writeback now so that device I/O overlaps with the next write instead of being deferred
+    // until the sync.
     if bytes.count >= Self.writebackBytesMin {
       raftlog_begin_writeback(descriptor, off_t(offset), off_t(bytes.count))
     }
   }
 
   func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError) {
-    let done = try writeDirectly(bytes, at: offset, trailingZeros: count)
-    // Of the zeros none need be there: the space reads as such.
-    if done < bytes.count { try write(bytes[done..<bytes.count], at: offset + done) }
+    let total = try writeDirectly(bytes, at: offset, trailingZeros: count)
+    // The zeros are only an optimization, because the unwritten space already reads as zeros.
+    if total < bytes.count { try write(bytes[total..<bytes.count], at: offset + total) }
   }
 
-  /// One call for both, as a device takes its time for each.
+  /// Writes `bytes` and `count` zeros with one direct `pwritev`, to avoid a second device round
+  /// trip.
   ///
-  /// - Returns: how much of `bytes` was written; 0 where they have to go without zeros.
+  /// - Returns: The number of bytes written, excluding the zeros. The caller must write the rest.
   private func writeDirectly(
     _ bytes: Bytes, at offset: Int, trailingZeros count: Int
   ) throws(StorageError) -> Int {
     guard count > 0, isAligned(bytes) else { return 0 }
-    let second = directDescriptor()
-    guard second >= 0 else { return 0 }
+    let directFD = directDescriptor()
+    guard directFD >= 0 else { return 0 }
     let written = unsafe bytes.span.withUnsafeBytes { (source) -> Int in
       unsafe ZeroBytes.shared.span.withUnsafeBytes { (zeros) -> Int in
-        var pieces = unsafe [
+        var vectors = unsafe [
           iovec(iov_base: .init(mutating: source.baseAddress), iov_len: source.count)
         ]
         for start in stride(from: 0, to: count, by: zeros.count) {
-          unsafe pieces.append(
+          unsafe vectors.append(
             iovec(
               iov_base: .init(mutating: zeros.baseAddress), iov_len: min(count - start, zeros.count)
             ))
         }
-        return unsafe pwritev(second, pieces, Int32(pieces.count), off_t(offset))
+        return unsafe pwritev(directFD, vectors, Int32(vectors.count), off_t(offset))
       }
     }
     guard written < 0 else { return min(written, bytes.count) }
-    let reason = lastError()
-    switch reason {
-    // The device wants another alignment, or it is the zeros that have no room.
+    let code = lastError()
+    switch code {
+    // Let the caller retry without the zeros. The device may need a different alignment, or there
+    // may be space for the data alone.
     case .invalidArgument, .interrupted, .noSpace, .diskQuotaExceeded: return 0
-    default: throw StorageError(.write, path: path, errno: reason, offset: offset)
+    default: throw StorageError(.write, path: path, errno: code, offset: offset)
     }
   }
 
-  /// What was cut out of something else need not lie where a device takes it from.
+  /// Returns whether the buffer's address is aligned for `O_DIRECT`. A slice may not be.
   private func isAligned(_ bytes: Bytes) -> Bool {
     unsafe bytes.span.withUnsafeBytes { Int(bitPattern: $0.baseAddress) % 512 == 0 }
   }
@@ -117,44 +120,44 @@ final class POSIXFile: StorageFile {
     _ bytes: Bytes, at offset: Int, through descriptor: Int32
   ) throws(StorageError) {
     try unsafe bytes.span.withUnsafeBytes { (source) throws(StorageError) in
-      var done = 0
-      while done < source.count {
-        let put = unsafe pwrite(
-          descriptor, source.baseAddress! + done, source.count - done, off_t(offset + done))
-        if put < 0 {
-          let reason = lastError()
-          if reason == .interrupted { continue }
-          throw StorageError(.write, path: path, errno: reason, offset: offset + done)
+      var total = 0
+      while total < source.count {
+        let result = unsafe pwrite(
+          descriptor, source.baseAddress! + total, source.count - total, off_t(offset + total))
+        if result < 0 {
+          let code = lastError()
+          if code == .interrupted { continue }
+          throw StorageError(.write, path: path, errno: code, offset: offset + total)
         }
-        // Nothing written and no reason: to try again might go on for ever.
-        if put == 0 {
-          throw StorageError(.write, path: path, errno: .ioError, offset: offset + done)
+        // Treat a write that makes no progress as an error, because retrying could loop forever.
+        if result == 0 {
+          throw StorageError(.write, path: path, errno: .ioError, offset: offset + total)
         }
-        done += put
+        total += result
       }
     }
   }
 
-  /// Writes around the page cache; false where the file system will not have it.
+  /// Writes with `O_DIRECT`. Returns false if the caller must fall back to a buffered write.
   private func writeDirectly(_ bytes: Bytes, at offset: Int) throws(StorageError) -> Bool {
-    let second = directDescriptor()
-    guard second >= 0 else { return false }
+    let directFD = directDescriptor()
+    guard directFD >= 0 else { return false }
     do {
-      try write(bytes, at: offset, through: second)
+      try write(bytes, at: offset, through: directFD)
       return true
     } catch  where error.errno == .invalidArgument {
-      // Alignment that this device does not take: the page cache takes everything.
+      // The device requires stricter alignment. Buffered writes have no such requirement.
       return false
     }
   }
 
   private func directDescriptor() -> Int32 {
-    let known = direct.load(ordering: .acquiring)
-    if known != -1 { return known }
+    let cached = direct.load(ordering: .acquiring)
+    if cached != -1 { return cached }
     let flag = raftlog_o_direct()
     var opened: Int32 = -2
     if flag != 0 {
-      // Through /proc the same file is opened even if it was renamed since.
+      // Reopening through `/proc` finds the same file even if it has been renamed.
       opened = unsafe open("/proc/self/fd/\(descriptor)", O_RDWR | O_CLOEXEC | flag)
       if opened < 0 { opened = -2 }
     }
@@ -175,7 +178,7 @@ final class POSIXFile: StorageFile {
     }
   }
 
-  /// Nothing depends on it: whoever reads gets the same bytes, or sees that the device has others.
+  /// Errors are ignored because the request is only a hint to the kernel.
   func forgetCached() {
     #if canImport(Darwin)
       _ = fcntl(descriptor, F_NOCACHE, 1)
@@ -202,23 +205,23 @@ final class POSIXFile: StorageFile {
         raftlog_fallocate(descriptor, off_t(start), off_t(size - start))
       }
     } catch  where error.errno == .notSupported {
-      // Where the file system reserves nothing, only what is written is there.
+      // The file system does not support `fallocate`, so allocate the space by writing to it.
       try writeZeros(from: start, to: size)
     }
   }
 
   private func writeZeros(from start: Int, to size: Int) throws(StorageError) {
-    let piece = ZeroBytes.shared
+    let zeros = ZeroBytes.shared
     var offset = start
     while offset < size {
-      let count = min(piece.count, size - offset)
-      try write(piece[0..<count], at: offset)
+      let count = min(zeros.count, size - offset)
+      try write(zeros[0..<count], at: offset)
       offset += count
     }
   }
 }
 
-/// Zeros, made once.
+/// A shared 256 KiB buffer of zeros.
 private enum ZeroBytes {
   static let shared: Bytes = {
     var writer = ByteWriter(capacity: 256 << 10)

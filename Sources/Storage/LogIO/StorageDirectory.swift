@@ -1,100 +1,115 @@
-// StorageDirectory: the seam below which everything is a system call, or a simulation of one.
-//
-// What must always hold: a call either did what it says or throws; short writes and EINTR are dealt
-// with below. Nothing here syncs by itself: who wants durability says so.
-
 public import LogBuffers
 
-/// A directory of a log. Names are plain file names, or `quarantine/<name>`.
+/// The file system interface of a log's data directory, either real or simulated.
+///
+/// File names are relative to the directory and are either plain names or `quarantine/<name>`. Each
+/// operation completes or throws; implementations handle short writes and `EINTR` internally.
+/// Changes are not guaranteed to be durable until the caller syncs them.
 public protocol StorageDirectory: AnyObject, Sendable {
-  /// The directory's path, for people.
+  /// The directory's path, for diagnostics.
   var path: String { get }
 
-  /// Opens a regular file. What has that name and is none is an error that tells (EISDIR, ELOOP,
-  /// ENXIO), and never one that is not there.
+  /// Opens a regular file.
+  ///
+  /// If `name` refers to another type of file, the error is `EISDIR`, `ELOOP` or `ENXIO`, never
+  /// `ENOENT`.
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile
-  /// Everything directly in this directory, sorted by name: subdirectories, links and the like too,
-  /// each by its kind. A name that is not UTF-8 is shown with U+FFFD in the place of what is not, and
-  /// opens nothing.
+  /// Returns the directory's immediate entries of all file types, sorted by name.
+  ///
+  /// Invalid UTF-8 in a name is replaced by U+FFFD, so such a name cannot be used to open the file.
   func list() throws(StorageError) -> [FileInfo]
-  /// rename(2): atomically replaces `to`.
+  /// Renames a file, atomically replacing any existing file named `to` (`rename`).
   func rename(_ from: String, to: String) throws(StorageError)
-  /// unlink(2).
+  /// Deletes a file (`unlink`).
   func remove(_ name: String) throws(StorageError)
-  /// mkdir(2); a directory that is there already is fine.
+  /// Creates a subdirectory (`mkdir`). Succeeds if the subdirectory already exists.
   func makeDirectory(_ name: String) throws(StorageError)
   /// Makes the entries of this directory or a subdirectory durable (`fsync` or `F_FULLFSYNC`).
   func sync(_ subdirectory: String?) throws(StorageError)
-  /// Takes the lock that only one writer has, until the result is released.
+  /// Acquires the exclusive writer lock without blocking. Throws if the lock is already held.
   func lock() throws(StorageError) -> any DirectoryLock
-  /// True when somebody holds that lock; asking does not take it. Nobody holds a `LOCK` that is no
-  /// regular file, for nobody can.
+  /// Returns whether the writer lock is held, without acquiring it. Returns false if `LOCK` is not
+  /// a regular file.
   func isLocked() throws(StorageError) -> Bool
 }
 
-/// How a file is opened.
+/// The mode in which a file is opened.
 public enum FileAccess: Sendable {
-  /// To read what is there.
+  /// Opens an existing file for reading.
   case read
-  /// To read and write; the file must be there.
+  /// Opens an existing file for reading and writing.
   case update
-  /// To read and write a file that must not be there yet.
+  /// Creates a file for reading and writing. Fails if the file already exists.
   case create
 }
 
-/// A name in a directory, and what is behind it.
+/// The name, size and type of a directory entry.
 public struct FileInfo: Hashable, Sendable {
-  /// What has a name.
+  /// A file type.
   public enum Kind: Hashable, Sendable {
-    case regular, directory, symbolicLink
-    /// A pipe, a socket, a device, or what does not say what it is.
+    /// A regular file.
+    case regular
+    /// A directory.
+    case directory
+    /// A symbolic link.
+    case symbolicLink
+    /// A FIFO, socket or device, or a file whose type could not be determined.
     case other
   }
 
+  /// The file name, without a directory path.
   public var name: String
-  /// Bytes; 0 for what is no regular file.
+  /// The size in bytes of a regular file, or 0 for other file types.
   public var size: Int
+  /// The file type.
   public var kind: Kind
 
+  /// Creates a description of a directory entry.
   public init(name: String, size: Int, kind: Kind = .regular) {
     self.name = name
     self.size = size
     self.kind = kind
   }
 
+  /// Whether the entry is a regular file.
   public var isRegular: Bool { kind == .regular }
 }
 
-/// An open file.
+/// An open file in a `StorageDirectory`. All offsets and sizes are in bytes.
 public protocol StorageFile: AnyObject, Sendable {
-  /// pread(2): up to `count` bytes from `offset`; fewer only at the end of the file.
+  /// Reads `count` bytes at `offset` (`pread`). Returns fewer bytes only at the end of the file.
   func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes
-  /// pwrite(2): all of `bytes`; on an error any part of them may have been written.
+  /// Writes all of `bytes` at `offset` (`pwrite`). After an error, any part may have been written.
   func write(_ bytes: Bytes, at offset: Int) throws(StorageError)
-  /// The same, and up to so many zeros behind it, where the file reads as zeros anyway: what is written there later is written
-  /// in place, and its sync has no metadata to store.
+  /// Writes all of `bytes` at `offset`, followed by up to `count` zeros.
+  ///
+  /// The range after `bytes` must already read as zeros. Writing the zeros initializes preallocated
+  /// blocks, so later writes to those blocks can be synced without a metadata update.
   func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError)
-  /// Has what is read next come from the device, as far as the system can be made to (posix_fadvise).
+  /// Advises the kernel to evict the file's cached pages, so that later reads come from the device
+  /// (`posix_fadvise`).
   func forgetCached()
-  /// fdatasync(2), or F_FULLFSYNC: what was written, and the size, is durable.
+  /// Makes the file's data and size durable (`fdatasync` or `F_FULLFSYNC`).
   func sync() throws(StorageError)
-  /// Bytes.
+  /// Returns the file size.
   func size() throws(StorageError) -> Int
-  /// ftruncate(2).
+  /// Sets the file size (`ftruncate`).
   func truncate(to size: Int) throws(StorageError)
-  /// Makes room from the end of the file up to `size`, which reads as zeros (fallocate(2)): a full disk says so here.
+  /// Extends the file to `size` with preallocated space that reads as zeros (`fallocate`). Fails
+  /// with `ENOSPC` if the disk is full.
   func extendWithZeros(to size: Int) throws(StorageError)
 }
 
 /// Holds the directory's lock until it is released or deinitialized.
 public protocol DirectoryLock: AnyObject, Sendable {
+  /// Releases the lock.
   func release()
 }
 
 extension StorageFile {
-  /// What is in memory alone has no cache in front of it.
+  /// Does nothing. This default suits in-memory files, which have no page cache.
   public func forgetCached() {}
-  /// Where nothing is gained by them.
+  /// Writes only `bytes`. This default suits files that do not benefit from zero-filling.
   public func write(
     _ bytes: Bytes, at offset: Int, trailingZeros count: Int
   ) throws(StorageError) {

@@ -1,5 +1,4 @@
-// System calls and constants that Swift's C library overlay does not show. Nothing here decides
-// anything: one inline function a call, so that the Swift side reads as if it had called it.
+// Thin wrappers for system calls and constants that are unavailable or not portable in Swift.
 #ifndef RAFTLOG_CPOSIX_H
 #define RAFTLOG_CPOSIX_H
 
@@ -8,32 +7,34 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-/// open(2)'s O_DIRECT, or 0 where the platform has none (the caller then never asks for it).
+/// Returns the O_DIRECT flag for open(2), or 0 if the platform does not have it.
 int raftlog_o_direct(void);
 
-/// fallocate(2) without flags: reserves `length` bytes and grows the file to them. 0, or -1 with
-/// errno; ENOTSUP where the platform has no such call.
+/// Allocates `length` bytes at `offset` with fallocate(2), extending the file if necessary. Returns
+/// 0, or -1 with errno set. Fails with ENOTSUP on platforms other than Linux.
 int raftlog_fallocate(int fd, off_t offset, off_t length);
 
-/// Has the device begin with what was written to this part of a file, and does not wait (sync_file_range(2)). Nothing is
-/// durable for it; where the platform has no such call the next sync does it all.
+/// Starts asynchronous writeback of a file range with sync_file_range(2). This does not make the
+/// data durable. Does nothing on platforms other than Linux.
 void raftlog_begin_writeback(int fd, off_t offset, off_t length);
 
-/// Takes an exclusive lock that belongs to the open file `fd` and ends with it; never waits. 0, or -1
-/// with errno EAGAIN when somebody else holds it.
+/// Acquires an exclusive lock on `fd` without blocking. Closing the file releases the lock. Returns
+/// 0, or -1 with errno set. Fails with EAGAIN if the lock is already held.
 int raftlog_try_lock(int fd);
 
-/// 1 when another open file holds the lock, 0 when none does, -1 with errno; takes nothing itself.
+/// Returns 1 if another open file description holds the lock, 0 if not, or -1 with errno set. On
+/// platforms without F_OFD_SETLK, the check briefly acquires a shared lock.
 int raftlog_is_locked(int fd);
 
-/// Sleeps while `*word` is `expected`, until `raftlog_wake_all` is called for it, or that much time has passed: UINT64_MAX
-/// for as long as it takes; may also return for no reason.
+/// If `*word` equals `expected`, blocks until `raftlog_wake_all` is called or the timeout expires
+/// (a futex wait). Pass UINT64_MAX for no timeout. May return spuriously.
 void raftlog_wait_while(uint32_t *word, uint32_t expected, uint64_t nanoseconds);
 
-/// Wakes every thread that sleeps on `word`, with one call.
+/// Wakes all threads waiting on `word` with one system call.
 void raftlog_wake_all(uint32_t *word);
 
-/// Initializes a mutex that spins for a moment before it sleeps, where there is such a thing.
+/// Initializes a mutex that, with glibc, spins briefly before blocking. Returns 0 or an error
+/// number.
 int raftlog_mutex_init(pthread_mutex_t *mutex);
 
 /// A `pthread_t` stored as an integer. `pthread_t` itself is an integer in glibc and a pointer on
@@ -49,21 +50,21 @@ void raftlog_thread_join(raftlog_thread thread);
 /// Detaches a thread. The thread must not have been joined or detached.
 void raftlog_thread_detach(raftlog_thread thread);
 
-/// Bytes that are free to this process on the file system of `path`; UINT64_MAX if unknown.
+/// Returns the number of bytes available on the file system of `path`, or UINT64_MAX if unknown.
 uint64_t raftlog_free_bytes(const char *path);
 
-/// Bytes of the resident set at its peak, as getrusage(2) counts them.
+/// Returns the peak resident set size in bytes, as reported by getrusage(2).
 uint64_t raftlog_peak_resident_bytes(void);
 
-/// Lets the process open as many files and connections as its hard limit allows, and returns how many
-/// that are.
+/// Raises the soft limit on open file descriptors as far as allowed and returns the resulting
+/// limit.
 uint64_t raftlog_raise_descriptor_limit(void);
 
-/// Says on standard error which seed a thread was running when the program traps there, and lets the
-/// trap go on: an assertion that fails names what brings it about again.
-void raftlog_tell_seed_on_trap(void);
+/// Installs signal handlers that print the current thread's simulation seed to standard error on a
+/// trap, so that a failed assertion can be reproduced. The trap then proceeds as usual.
+void raftlog_report_seed_on_trap(void);
 
-/// The seed that this thread is running.
-void raftlog_note_seed(uint64_t seed);
+/// Sets the simulation seed to report if the calling thread traps.
+void raftlog_set_current_seed(uint64_t seed);
 
 #endif

@@ -1,10 +1,3 @@
-// BargingMutex: a mutex around a value, for short sections that many threads pass through.
-//
-// What must always hold: the value is reachable only through `withLock`. `Synchronization.Mutex` is a
-// futex with priority inheritance on Linux, which hands the lock to the thread that slept longest:
-// under contention every section then costs a context switch, and 16 appenders were ten times
-// slower than one. This one may be taken by whoever runs (it barges), so the queue drains first.
-
 private import CLogPOSIX
 
 #if canImport(Darwin)
@@ -15,6 +8,12 @@ private import CLogPOSIX
   import Glibc
 #endif
 
+/// An unfair mutex that protects a value, intended for short, contended critical sections.
+///
+/// On Linux, `Synchronization.Mutex` is a priority-inheritance futex that hands the lock directly
+/// to the longest waiter. Under contention, every critical section then costs a context switch,
+/// which made 16 appending threads ten times slower than one. This mutex lets a running thread
+/// acquire the lock ahead of sleeping waiters.
 @safe
 package final class BargingMutex<Value: ~Copyable>: @unchecked Sendable {
   private let mutex: UnsafeMutablePointer<pthread_mutex_t>
@@ -22,8 +21,8 @@ package final class BargingMutex<Value: ~Copyable>: @unchecked Sendable {
 
   package init(_ initial: consuming sending Value) {
     unsafe mutex = .allocate(capacity: 1)
-    let reason = unsafe raftlog_mutex_init(mutex)
-    precondition(reason == 0, "the system has no mutex to give: error \(reason)")
+    let status = unsafe raftlog_mutex_init(mutex)
+    precondition(status == 0, "pthread_mutex_init failed with error \(status)")
     unsafe value = .allocate(capacity: 1)
     unsafe value.initialize(to: initial)
   }

@@ -1,8 +1,3 @@
-// BlockingThread: a thread of the process's own, for work that blocks: I/O above all. It must never
-// be one of the threads that Swift's tasks share: there are as few of these as processors.
-//
-// What must always hold: a thread is joined once, or detached; none is left behind as neither.
-
 private import CLogPOSIX
 package import SystemPackage
 
@@ -14,7 +9,10 @@ package import SystemPackage
   import Glibc
 #endif
 
-/// A thread that was started. Letting go of this does not end it.
+/// A dedicated thread for blocking work, such as file I/O.
+///
+/// Blocking work must not run on Swift's cooperative thread pool, which has only one thread per
+/// CPU. If this object is released before `join()`, the thread is detached and keeps running.
 package final class BlockingThread {
   private final class Body: Sendable {
     let run: @Sendable () -> Void
@@ -24,19 +22,19 @@ package final class BlockingThread {
   private let thread: raftlog_thread
   private var isJoined = false
 
-  /// pthread_create(3).
+  /// Starts a thread that calls `run`. Throws the error from `pthread_create` on failure.
   package init(_ run: @escaping @Sendable () -> Void) throws(Errno) {
     let argument = unsafe Unmanaged.passRetained(Body(run)).toOpaque()
     var thread: raftlog_thread = 0
-    let reason = unsafe raftlog_thread_create(
+    let status = unsafe raftlog_thread_create(
       &thread,
       { argument in
         unsafe Unmanaged<Body>.fromOpaque(argument!).takeRetainedValue().run()
         return nil
       }, argument)
-    guard reason == 0 else {
+    guard status == 0 else {
       unsafe Unmanaged<Body>.fromOpaque(argument).release()
-      throw Errno(rawValue: reason)
+      throw Errno(rawValue: status)
     }
     self.thread = thread
   }
@@ -45,22 +43,22 @@ package final class BlockingThread {
     if !isJoined { raftlog_thread_detach(thread) }
   }
 
-  /// Waits until the thread has ended; the second time it has.
+  /// Waits for the thread to exit. Later calls return immediately.
   package func join() {
     guard !isJoined else { return }
     isJoined = true
     raftlog_thread_join(thread)
   }
 
-  /// nanosleep(2), for this thread.
-  package static func sleep(for time: Duration) {
-    let (seconds, attoseconds) = max(time, .zero).components
-    var wanted = timespec(tv_sec: Int(seconds), tv_nsec: Int(attoseconds / 1_000_000_000))
-    var left = timespec()
-    while unsafe nanosleep(&wanted, &left) != 0, lastError() == .interrupted { wanted = left }
+  /// Blocks the calling thread for `duration`, resuming the sleep if a signal interrupts it.
+  package static func sleep(for duration: Duration) {
+    let (seconds, attoseconds) = max(duration, .zero).components
+    var requested = timespec(tv_sec: Int(seconds), tv_nsec: Int(attoseconds / 1_000_000_000))
+    var remaining = timespec()
+    while unsafe nanosleep(&requested, &remaining) != 0, lastError() == .interrupted { requested = remaining }
   }
 
-  /// Starts a thread that nobody waits for; false when the system has no more.
+  /// Starts a detached thread. Returns false if the thread cannot be created.
   package static func start(_ run: @escaping @Sendable () -> Void) -> Bool {
     (try? BlockingThread(run)) != nil
   }

@@ -1,22 +1,21 @@
-// Gate: a door that opens once, for any number of threads that wait in front of it.
-//
-// What must always hold: once it is open it stays open, and lets through whoever comes later. However
-// many wait, opening it is one system call: with a condition variable each, waking the appenders of
-// a batch would cost more than the batch's sync.
-
 private import CLogPOSIX
 import Synchronization
 
+/// A one-shot event that any number of threads can wait for.
+///
+/// Opening the latch wakes all waiters with one futex call. With a condition variable per waiter,
+/// waking the threads that appended to a batch would cost more than syncing the batch.
 @safe
 package final class Latch: @unchecked Sendable {
-  /// Why it was opened.
+  /// The reason the latch was opened.
   package enum Opening: UInt32 {
-    /// What the waiters wait for is done.
+    /// The awaited requests completed.
     case done = 1
-    /// Something failed: each has to look what became of its own request.
+    /// A request failed or the log closed. Each waiter must check the result of its own request.
     case lookAgain = 2
   }
 
+  /// The futex word: 0 while the latch is closed, then the raw value of the `Reason`.
   private let word: UnsafeMutablePointer<Atomic<UInt32>>
 
   package init() {
@@ -33,16 +32,16 @@ package final class Latch: @unchecked Sendable {
     unsafe UnsafeMutableRawPointer(word).assumingMemoryBound(to: UInt32.self)
   }
 
-  package func open(_ opening: Opening) {
-    unsafe word.pointee.store(opening.rawValue, ordering: .releasing)
+  package func open(_ reason: Opening) {
+    unsafe word.pointee.store(reason.rawValue, ordering: .releasing)
     unsafe raftlog_wake_all(address)
   }
 
-  /// Waits until the gate is open.
+  /// Blocks until the latch is open. Returns immediately if it is already open.
   package func pass() -> Opening {
     while true {
       let value = unsafe word.pointee.load(ordering: .acquiring)
-      if let opening = Opening(rawValue: value) { return opening }
+      if let reason = Opening(rawValue: value) { return reason }
       unsafe raftlog_wait_while(address, 0, .max)
     }
   }

@@ -1,7 +1,3 @@
-// Parker: lets a thread sleep until another one has news for it, or until some time has passed.
-//
-// What must always hold: a `wake` is never lost; it ends the wait that is going on, or the next one.
-
 private import CLogPOSIX
 import Synchronization
 
@@ -13,8 +9,13 @@ import Synchronization
   import Glibc
 #endif
 
-/// One thread sleeps on it at a time. Where nobody does a `wake` is no system call, and a sleeper needs nothing but the
-/// word: with a condition variable each wake-up cost another call, for its mutex.
+/// Blocks a thread until another thread wakes it or a timeout expires.
+///
+/// Only one thread may be parked at a time. Wake-ups are never lost: if no thread is parked,
+/// `wake()` makes the next `park(timeout:)` return immediately.
+///
+/// The state is a single futex word, so `wake()` makes a system call only if a thread is parked. A
+/// condition variable would cost an extra system call per wake-up for its mutex.
 @safe
 package final class Parker: @unchecked Sendable {
   private enum State: UInt32 {
@@ -45,33 +46,33 @@ package final class Parker: @unchecked Sendable {
     if become(.woken) == .asleep { unsafe raftlog_wake_all(address) }
   }
 
-  /// Sleeps until it is woken, or `timeout` has passed.
+  /// Blocks until `wake()` is called or `timeout` expires.
   package func park(timeout: Duration? = nil) {
-    let end = timeout.map { monotonicNow() + min($0, Self.longest) }
-    let (isTired, before) = unsafe word.pointee.compareExchange(
+    let deadline = timeout.map { monotonicNow() + min($0, Self.longest) }
+    let (shouldSleep, previous) = unsafe word.pointee.compareExchange(
       expected: State.idle.rawValue, desired: State.asleep.rawValue, ordering: .relaxed)
-    precondition(before != State.asleep.rawValue, "two threads sleep on one parker")
-    while isTired, unsafe word.pointee.load(ordering: .relaxed) == State.asleep.rawValue {
-      guard let end else {
+    precondition(previous != State.asleep.rawValue, "only one thread may be parked at a time")
+    while shouldSleep, unsafe word.pointee.load(ordering: .relaxed) == State.asleep.rawValue {
+      guard let deadline else {
         unsafe raftlog_wait_while(address, State.asleep.rawValue, .max)
         continue
       }
-      let left = end - monotonicNow()
-      guard left > .zero else { break }
-      let (seconds, attoseconds) = left.components
+      let remaining = deadline - monotonicNow()
+      guard remaining > .zero else { break }
+      let (seconds, attoseconds) = remaining.components
       unsafe raftlog_wait_while(
         address, State.asleep.rawValue,
         UInt64(seconds) * 1_000_000_000 + UInt64(attoseconds / 1_000_000_000))
     }
-    // What was said until now is heard.
+    // Consume any pending wake-up. The exchange also makes the waking thread's writes visible.
     _ = become(.idle)
   }
 
-  /// Longer than anybody waits, and short enough to be added to any time.
+  /// A cap on timeouts (about 34 years) that keeps the deadline arithmetic from overflowing.
   private static let longest = Duration.seconds(1 << 30)
 }
 
-/// The time by a clock that only goes forward.
+/// Returns the current value of `CLOCK_MONOTONIC`.
 package func monotonicNow() -> Duration {
   var now = timespec()
   unsafe clock_gettime(CLOCK_MONOTONIC, &now)
