@@ -1,47 +1,47 @@
-// SessionTable: which requests of each client were carried out, and what the last one was answered (Raft section 8,
-// dissertation 6.3).
-//
-// What must always hold: what is in it depends on the calls and their order alone, so that every node has the same; a
-// request that was carried out never is again; whose session is gone is told so, for nobody knows any more.
-
 internal import HashTreeCollections
 package import LogBuffers
 package import LogFormat
 
-/// Part of a state machine's state. A client that does not know what became of a request sends it again, with the number that
-/// it had, and gets the same answer.
+/// Deduplicates client requests so that each is applied at most once (Raft section 8, dissertation
+/// 6.3).
 ///
-///     switch sessions.standing(of: number, in: session) {
-///     case .new: sessions.finish(number, in: session, with: answer)
+/// Store the table in the replicated state machine. A client that does not know the outcome of a
+/// request retries with the same sequence number and receives the cached reply.
+///
+///     switch sessions.status(of: sequence, in: session) {
+///     case .new: sessions.record(sequence, in: session, reply: apply(command))
 ///     ...
 ///
-/// It is a value: a copy costs nothing, and stays as it is.
-package struct SessionTable<Answer: Sendable>: Sendable {
+/// The contents depend only on the sequence of calls, so all replicas have the same table. The
+/// table has value semantics, and copying it is O(1).
+package struct SessionTable<Reply: Sendable>: Sendable {
   private struct Session: Sendable {
-    /// The last request that was carried out; 0 for none.
+    /// The sequence number of the last applied request, or 0 if there is none.
     var number: UInt64
-    var answer: Answer?
-    /// When that was, counted in requests of all sessions.
+    var answer: Reply?
+    /// The value of `clock` when the session was opened or last applied a request.
     var used: UInt64
   }
 
-  /// What there is to say to a request.
+  /// The result of checking a request for duplication.
   package enum RequestStatus {
-    /// It is to be carried out.
+    /// The request has not been applied. The caller should apply it.
     case new
-    /// It was, and this was its answer.
-    case done(Answer)
-    /// It may have been: others have followed it, up to this one, and its answer is not kept.
+    /// The request was already applied and produced this reply.
+    case done(Reply)
+    /// The session has advanced to the given sequence number. The request may have been applied,
+    /// but no reply is cached for it.
     case passed(by: UInt64)
-    /// There is no such session, or none any more: it may have been carried out.
+    /// The session was evicted or never existed. The request may have been applied.
     case expired
   }
 
   private var sessions: TreeDictionary<UInt64, Session> = [:]
   private var last: UInt64 = 0
+  /// A logical clock that orders sessions for eviction.
   private var uses: UInt64 = 0
 
-  /// Of more sessions those go that were not used for longest.
+  /// The maximum number of sessions. Exceeding it evicts the least recently used sessions.
   package static var countMax: Int { 16_384 }
   private static var partBytes: Int { 64 << 10 }
 
@@ -49,9 +49,7 @@ package struct SessionTable<Answer: Sendable>: Sendable {
 
   package var count: Int { sessions.count }
 
-  /// Begins a session.
-  ///
-  /// - Returns: its name: no other one has it, before or after.
+  /// Opens a session and returns its ID. IDs are never reused.
   package mutating func open() -> UInt64 {
     last += 1
     uses += 1
@@ -60,73 +58,78 @@ package struct SessionTable<Answer: Sendable>: Sendable {
     return last
   }
 
-  /// A few go together, or each new one would look at all.
+  /// Evicts the `count` least recently used sessions. Evicting in bulk amortizes the cost of
+  /// sorting.
   private mutating func expire(_ count: Int) {
-    let uses = sessions.values.map(\.used).sorted()
-    sessions = sessions.filter { $0.value.used > uses[count - 1] }
+    let timestamps = sessions.values.map(\.used).sorted()
+    sessions = sessions.filter { $0.value.used > timestamps[count - 1] }
   }
 
-  /// What there is to say to a request. Numbers rise, and a client waits for the answer to one before it sends the next.
-  package func standing(of number: UInt64, in session: UInt64) -> RequestStatus {
+  /// Checks whether a request has already been applied.
+  ///
+  /// Clients must use increasing sequence numbers and have at most one request outstanding per
+  /// session.
+  package func standing(of sequence: UInt64, in session: UInt64) -> RequestStatus {
     guard let session = sessions[session] else { return .expired }
-    if number > session.number { return .new }
-    if number == session.number, let answer = session.answer { return .done(answer) }
+    if sequence > session.number { return .new }
+    if sequence == session.number, let reply = session.answer { return .done(reply) }
     return .passed(by: session.number)
   }
 
-  /// A request of which `standing` has said that it is new was carried out.
-  package mutating func finish(_ number: UInt64, in session: UInt64, with answer: Answer) {
-    precondition(sessions[session] != nil, "a request of a session that is not there")
+  /// Records the reply to a request that `status(of:in:)` reported as new.
+  package mutating func finish(_ sequence: UInt64, in session: UInt64, with reply: Reply) {
+    precondition(sessions[session] != nil, "cannot record a request for an unknown session")
     uses += 1
-    sessions[session] = Session(number: number, answer: answer, used: uses)
+    sessions[session] = Session(number: sequence, answer: reply, used: uses)
   }
 }
 
 extension SessionTable {
-  /// Gives all of it away, in parts of about 64 KiB.
+  /// Serializes the table in chunks of about 64 KiB.
   ///
   /// - Parameters:
-  ///   - encode: an answer as bytes.
-  ///   - take: is given a part.
+  ///   - encode: Serializes a cached reply.
+  ///   - emit: Called with each chunk. Not called if no session was ever opened.
   package func encode<E: Error>(
-    answers encode: (Answer) -> Bytes, _ take: (Bytes) throws(E) -> Void
+    answers encode: (Reply) -> Bytes, _ emit: (Bytes) throws(E) -> Void
   ) throws(E) {
     guard last > 0 else { return }
-    var part = emptyPart
+    var chunk = emptyPart
     for (id, session) in sessions {
-      part.u64(id)
-      part.u64(session.number)
-      part.u64(session.used)
-      part.u8(session.answer == nil ? 0 : 1)
-      if let answer = session.answer.map(encode) {
-        part.u32(UInt32(answer.count))
-        part.bytes(answer.span)
+      chunk.u64(id)
+      chunk.u64(session.number)
+      chunk.u64(session.used)
+      chunk.u8(session.answer == nil ? 0 : 1)
+      if let reply = session.answer.map(encode) {
+        chunk.u32(UInt32(reply.count))
+        chunk.bytes(reply.span)
       }
-      if part.count > Self.partBytes {
+      if chunk.count > Self.partBytes {
         var full = emptyPart
-        swap(&full, &part)
-        try take(full.finish())
+        swap(&full, &chunk)
+        try emit(full.finish())
       }
     }
-    try take(part.finish())
+    try emit(chunk.finish())
   }
 
   private var emptyPart: ByteWriter {
-    var part = ByteWriter(capacity: Self.partBytes + Self.partBytes / 4)
-    part.u64(last)
-    part.u64(uses)
-    return part
+    var chunk = ByteWriter(capacity: Self.partBytes + Self.partBytes / 4)
+    chunk.u64(last)
+    chunk.u64(uses)
+    return chunk
   }
 
-  /// Adds what a part has.
+  /// Decodes one chunk and adds its sessions to the table.
   ///
   /// - Parameters:
-  ///   - part: as `encode` gave it away.
-  ///   - decode: makes an answer of its bytes.
+  ///   - chunk: A chunk produced by `encode(replies:_:)`.
+  ///   - decode: Deserializes a cached reply.
+  /// - Throws: `FormatError` if the chunk is truncated or inconsistent.
   package mutating func add(
-    _ part: RawSpan, answers decode: (RawSpan) throws(FormatError) -> Answer
+    _ chunk: RawSpan, answers decode: (RawSpan) throws(FormatError) -> Reply
   ) throws(FormatError) {
-    var reader = ByteReader(part)
+    var reader = ByteReader(chunk)
     last = try reader.u64()
     uses = try reader.u64()
     while reader.remaining > 0 {
@@ -136,7 +139,7 @@ extension SessionTable {
         session.answer = try decode(try reader.span(Int(try reader.u32())))
       }
       guard id <= last, session.used <= uses, sessions.updateValue(session, forKey: id) == nil
-      else { throw FormatError(.inconsistent, "sessions that contradict each other") }
+      else { throw FormatError(.inconsistent, "session \(id) is duplicated or exceeds the session table's counters") }
     }
   }
 }

@@ -1,16 +1,15 @@
-// Campaign: an election as its candidate sees it (Raft section 5.2), asked about or in earnest.
-//
-// What must always hold: an answer counts once, for the term that was asked about, and the candidate's
-// own vote counts when it is durable.
-
 import LogFormat
 
+/// A candidate's state during an election or pre-vote (Raft section 5.2).
+///
+/// Each voter is counted once. In an election, the candidate's own vote counts only after it is
+/// durable.
 struct Campaign: ~Copyable {
-  /// The term that is asked about.
+  /// The term that the candidate wants to lead.
   let term: Term
-  /// When it has failed. While the candidate's own vote is on its way to the disk, never.
+  /// The time at which the campaign times out, or `nil` while `ownVoteWrite` is pending.
   var deadline: Duration?
-  /// The write with the candidate's own vote; nil once it is durable, or if there is none.
+  /// The pending write of the candidate's own vote. Always `nil` for a pre-vote.
   var ownVote: WriteID?
   private var answers: [(voter: NodeID, isGranted: Bool)] = []
 
@@ -28,7 +27,7 @@ struct Campaign: ~Copyable {
     quorum.result { id in answers.first { $0.voter == id }?.isGranted }
   }
 
-  /// Asks everybody who votes, all at once.
+  /// Sends a vote or pre-vote request to every other voter.
   static func ask(
     term: Term, isTransfer: Bool = false, _ server: inout ServerState,
     _ message: (VoteRequest) -> Message

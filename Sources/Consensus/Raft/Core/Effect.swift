@@ -1,73 +1,81 @@
-// Effect: what a node has to do about an event. Effects are carried out in order, at once; what takes
-// its time is begun, and its end is an event of its own.
-//
-// What must always hold: a message that names a write leaves only when that write is on the disk, and
-// never if it fails.
-
 public import LogFormat
 
+/// An action that the caller of `RaftCore.step` must execute.
+///
+/// Execute effects in order before the next step. For slow operations such as disk I/O, start the
+/// operation and report its completion later as an `Event`.
 public enum Effect: Sendable {
-  /// Put entries into the log.
+  /// Append entries to the log, then report `Event.durable`.
   indirect case append(WriteID, Append)
-  /// Put term and vote on the disk.
+  /// Persist the term and vote, then report `Event.durable`.
   case save(WriteID, HardState)
-  /// Send a message: at once, or as soon as a write is durable.
+  /// Send a message.
+  ///
+  /// If `after` is set, hold the message until that write is durable. Drop it if the write fails.
   case send(Envelope, after: WriteID?)
-  /// Read entries behind `after` from the disk: whole batches, of up to `bytesMax`, but one at least.
-  /// The answer is `Event.fetched`; the message with them is an effect of that step. With `orSegment` it may also be
-  /// `Event.offered`: a sealed segment that begins there.
+  /// Read the entries that follow index `after` from disk, for replication to a follower.
+  ///
+  /// Read as many complete batches as fit in `bytesMax`, and at least one. Then report
+  /// `Event.fetched`; that step emits the message for the entries. If `allowsSegment` is true and a
+  /// sealed segment starts at the first entry, the caller may report `Event.segmentAvailable`
+  /// instead.
   case fetch(FetchID, for: NodeID, after: LogIndex, bytesMax: Int, orSegment: Bool)
-  /// Everything up to here is committed, and on this node's disk: the state machine may have it.
+  /// Apply entries through this index to the state machine. They are committed and locally durable.
   case apply(through: LogIndex)
-  /// What became of a proposal, a change of members or a transfer. Each gets exactly one.
+  /// Complete a proposal, membership change or leadership transfer. Emitted exactly once per
+  /// request.
   case resolve(RequestID, RequestOutcome)
-  /// A read is linearizable as soon as the state machine has applied this index.
+  /// Serve the read once the state machine has applied this index. The read is then linearizable.
   case readReady(RequestID, at: LogIndex)
-  /// A read got no index; it can be tried again.
+  /// Fail the read. The client can safely retry it.
   case readFailed(RequestID, RejectionReason)
-  /// Keep a chunk of a file that arrived with the message of this step.
+  /// Write the file chunk that is attached to the message being processed.
   indirect case store(FileChunk)
-  /// Read the segment that was received, all of it, and tell with `Event.arrived` what it holds.
+  /// Verify the entire received segment, then report `Event.segmentVerified`.
   indirect case inspect(SegmentInfo)
-  /// Verify the snapshot that was received, let the log begin behind it, and restore the state machine
-  /// from it.
+  /// Verify the received snapshot, make the log start after it and restore the state machine from
+  /// it. Then report `Event.snapshotInstalled`.
   indirect case install(SnapshotInfo)
-  /// Forget entries: a snapshot holds them.
+  /// Delete log entries through this index. A snapshot covers them.
   case compact(through: LogIndex)
-  /// This node plays another part from now on.
+  /// Reports the node's role, term and known leader after a transition.
   case role(RoleKind, Term, leader: NodeID?)
-  /// Why this node has just given up leading; for people.
+  /// Reports why the leader stepped down, for diagnostics.
   case resigned(StepDownReason)
-  /// The mark of a member that may have forgotten is lifted, or set.
+  /// Persist the loss record, or clear it if the value is `nil`.
   case mark(LossRecord?)
-  /// A peer broke the protocol; the connection to it should end.
+  /// Close the connection to a peer that violated the protocol. The string describes the violation.
   case misbehaved(NodeID, ProtocolViolation)
-  /// This node takes no further part.
+  /// Stop the node. The core no longer participates in the protocol.
   case halt(HaltReason)
 }
 
-/// Entries that go into the log behind what is before the first of them; what lies there now is cut off
-/// in the same write.
+/// A write that appends entries to the log and replaces any conflicting suffix.
 public struct Append: Hashable, Sendable {
+  /// The source of the entries' payloads.
   public enum Origin: Hashable, Sendable {
-    /// Made from this proposal.
+    /// A local proposal.
     case proposal(RequestID)
-    /// Made from the proposal that the message of this step has brought: whose, and which of theirs.
+    /// A follower's proposal, attached to the message being processed.
     case forwarded(NodeID, RequestID)
-    /// The empty entry with which a leader begins its term (Raft section 8).
+    /// The no-op entry that a leader appends at the start of its term (Raft section 8).
     case noop
+    /// A configuration entry created by this leader.
     case configuration(Configuration)
-    /// Taken from the message that is the event of this step.
+    /// The AppendEntries request being processed.
     case received
-    /// All that a segment holds which was received and read.
+    /// A received and verified segment, which is adopted in its entirety.
     case segment(UID)
   }
 
+  /// Where the caller finds the payloads.
   public var origin: Origin
+  /// The metadata of the entries to append.
   public var entries: LogSlice
-  /// True if the log has entries at or behind the first of `entries`, which go.
+  /// Whether the same write must first remove existing entries at or after `entries.first`.
   public var truncates: Bool
 
+  /// Creates a write that appends `entries`.
   public init(_ origin: Origin, _ entries: LogSlice, truncates: Bool) {
     self.origin = origin
     self.entries = entries
@@ -75,42 +83,49 @@ public struct Append: Hashable, Sendable {
   }
 }
 
-/// What became of a request.
+/// The outcome of a proposal, membership change or leadership transfer.
 public enum RequestOutcome: Hashable, Sendable {
-  /// The entries are committed, the last of them here; of a transfer: this node leads no longer.
+  /// The entries were committed, and the last one is at this position.
+  ///
+  /// For a leadership transfer, this means only that this node is no longer the leader.
   case done(LogPosition)
-  /// Nothing was done, and nothing will be.
+  /// The request did not take effect and never will.
   case rejected(RejectionReason)
-  /// Leadership ended first: it may yet be done, or not.
+  /// The request may or may not take effect, for example because the leader changed or its reply
+  /// was lost.
   case unknown
 }
 
-/// Why a request was not taken.
+/// The reason a request was rejected.
 public enum RejectionReason: Hashable, Sendable {
+  /// This node is not the leader and cannot forward the request. `hint` is the leader, if known.
   case notLeader(hint: NodeID?)
   /// Too many bytes are waiting to be committed, or too many reads for their read index.
   case overloaded(waiting: Int, limit: Int, unit: LoadUnit)
-  /// The term moved on from the one that was asked for.
+  /// The proposal's fence does not match the current term.
   case fenced(current: Term)
-  /// Leadership is being handed over.
+  /// A leadership transfer is in progress.
   case transferring(to: NodeID)
-  /// The leader has committed nothing in its own term yet (dissertation 4.1, footnote; 6.4).
+  /// The leader has not yet committed an entry in its term (Raft dissertation 4.1, footnote, and
+  /// 6.4).
   case notYetEstablished
-  /// Another change of members is not committed yet.
+  /// The previous membership change, at this index, is not yet committed.
   case changePending(at: LogIndex)
+  /// The membership change cannot be applied to the active configuration.
   case invalidChange(ConfigurationError)
-  /// The node that should lead is not a voter of the group, or leads already.
+  /// The target of a leadership transfer is not a voter or is already the leader.
   case noSuchVoter(NodeID)
-  /// It took longer than an election timeout.
+  /// A read or leadership transfer did not complete within an election timeout.
   case timedOut
+  /// The node has halted.
   case halted(HaltReason)
-  /// An entry has more bytes than the log takes, or all entries of the proposal together have.
+  /// An entry, or the entire proposal, exceeds the log's size limit in bytes.
   case tooLarge(bytes: Int, limit: Int)
-  /// The proposal has more entries than one batch holds.
+  /// The proposal has more entries than fit in one batch.
   case tooMany(entries: Int, limit: Int)
   /// The disk is full.
   case noSpace
-  /// A proposal without entries, or with more than an index can count.
+  /// The proposal is empty, has a negative size or would overflow the log index.
   case malformed
 
   /// The unit of the values in `overloaded`.
@@ -122,11 +137,16 @@ public enum RejectionReason: Hashable, Sendable {
   }
 }
 
-/// The part that a node plays.
+/// A node's role in the Raft protocol.
 public enum RoleKind: String, Hashable, Sendable, CaseIterable {
+  /// The node replicates a leader's log or is waiting for a leader. Learners also have this role.
   case follower
+  /// The node is running a pre-vote and has not incremented its term (Raft dissertation 9.6).
   case preCandidate
+  /// The node has incremented its term and is requesting votes.
   case candidate
+  /// The node accepts proposals and replicates them to followers.
   case leader
+  /// The node has stopped participating in the protocol.
   case halted
 }

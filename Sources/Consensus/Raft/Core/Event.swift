@@ -1,69 +1,75 @@
-// Event: what happens to a node. One at a time goes into `RaftCore.step`.
-
 public import LogFormat
 
+/// An input to `RaftCore.step`.
 public enum Event: Sendable {
-  /// A message arrived.
+  /// A message arrived from a peer.
   case received(Envelope)
-  /// The time of `RaftCore.deadline` has come, or more.
+  /// The clock has reached or passed `RaftCore.deadline`.
   case deadline
-  /// Entries that somebody wants in the log.
+  /// Proposes entries for the log. A follower forwards the proposal to the leader.
   case propose(Proposal)
-  /// This write, and all before it, are on the disk.
+  /// This write and all earlier writes are durable.
   case durable(WriteID)
-  /// The disk failed; nothing that is not durable yet will ever be.
+  /// Storage failed, so pending writes will never become durable. The node halts.
   case storageFailed(String)
-  /// This node shall take no further part.
+  /// Halts the node.
   case stop(HaltReason)
-  /// Whether there is room on the disk for more entries.
+  /// Reports whether the disk has space for more entries.
   case hasSpace(Bool)
-  /// The state machine has everything up to here.
+  /// The state machine has applied all entries through this index.
   case applied(LogIndex)
-  /// Entries that a `fetch` asked for.
+  /// An `Effect.fetch` completed. It read `bytes` bytes of entries, ending at index `last`.
   case fetched(FetchID, last: LogIndex, bytes: Int)
-  /// What a `fetch` asked for begins a sealed segment, which can be sent as it is.
+  /// An `Effect.fetch` found a sealed segment that starts at the requested entry and can be sent as
+  /// a file.
   indirect case offered(FetchID, SegmentInfo)
-  /// At which index is a read linearizable?
+  /// Requests the index for a linearizable read (ReadIndex, Raft dissertation 6.4).
   case read(RequestID)
+  /// Requests a membership change. Only the leader accepts it.
   case changeMembers(RequestID, MembershipChange)
-  /// Another voter shall lead.
+  /// Requests a leadership transfer to another voter (Raft dissertation 3.10).
   case transfer(RequestID, to: NodeID)
-  /// The state machine's state is on the disk, was read back, and holds what it should: the log may forget entries up
-  /// to `compact`, and all that it holds where the disk is full.
+  /// A local snapshot is durable and has been verified.
+  ///
+  /// The core compacts the log through `compactThrough`. If the disk is full, it compacts all
+  /// entries that the snapshot covers.
   indirect case tookSnapshot(SnapshotInfo, compact: LogIndex)
-  /// Entries up to here are of no use any more: the log lets go of them, as far as the newest snapshot holds them.
+  /// Requests log compaction through this index, but not past the latest snapshot.
   case compact(through: LogIndex)
-  /// This entry, which is committed and not applied yet, cannot be read any more, and the others have it in snapshots alone.
+  /// A committed, unapplied entry is unreadable and cannot be repaired because the peers have
+  /// compacted it.
   case lacks(LogIndex)
-  /// A snapshot of this node is not what was written: the log must not need it.
+  /// A local snapshot is corrupt, so compaction must not rely on it.
   case snapshotCorrupt(UID)
-  /// The snapshot that an `install` names is on the disk, the log begins behind it, and the state
-  /// machine has it.
+  /// An `Effect.installSnapshot` completed. The snapshot is durable, the log starts after it and
+  /// the state machine is restored.
   case installed(UID)
-  /// The segment that an `inspect` names holds these entries, and is on the disk.
+  /// An `Effect.verifySegment` completed. The segment is durable and contains these entries.
   indirect case arrived(UID, LogSlice)
-  /// A file that was received is not what it was said to be, or could not be written.
+  /// An incoming file failed verification or could not be written.
   case shipmentFailed(UID)
-  /// The snapshot or segment of this name cannot be read any more.
+  /// A local snapshot or segment can no longer be read for sending.
   case fileGone(UID)
-  /// A proposal that was to be passed on never left: there is no connection to the leader.
+  /// A proposal was not forwarded because there is no connection to the leader.
   case notForwarded(RequestID)
-  /// Something long that a peer says is arriving.
+  /// Part of a large message arrived, which shows that the peer is alive.
   case hears(NodeID)
-  /// The connection to a peer broke: what was on its way to it may be lost.
+  /// The connection to a peer failed. Messages in flight may have been lost.
   case unreachable(NodeID)
 }
 
-/// Entries for the log, all of them or none.
+/// The metadata of a batch of entries to append atomically.
 public struct Proposal: Hashable, Sendable {
+  /// The ID under which `Effect.resolve` reports the outcome.
   public var id: RequestID
-  /// How many.
+  /// The number of entries. Must be positive.
   public var count: Int
-  /// Bytes of the batch that holds them.
+  /// The size of the batch in bytes.
   public var bytes: Int
-  /// They are refused unless this is the current term.
+  /// If set, the proposal is rejected unless the current term equals this value.
   public var fence: Term?
 
+  /// Creates a proposal, by default without a fence.
   public init(id: RequestID, count: Int, bytes: Int, fence: Term? = nil) {
     self.id = id
     self.count = count
@@ -72,18 +78,22 @@ public struct Proposal: Hashable, Sendable {
   }
 }
 
+/// A request to change the cluster configuration (Raft section 6).
 public enum MembershipChange: Hashable, Sendable {
-  /// In one step where that is safe, through a joint configuration that ends by itself where not.
+  /// Applies the changes in one step if they add or remove at most one voter. Otherwise enters
+  /// joint consensus and leaves it automatically.
   case change([MemberChange])
-  /// Through a joint configuration, which ends as it is said here.
+  /// Enters joint consensus, regardless of how many voters change.
   case joint([MemberChange], Configuration.JointTransition)
-  /// Ends the joint configuration.
+  /// Leaves joint consensus.
   case leaveJoint
 }
 
-/// Names a request for entries that are not in memory any more.
+/// Matches an `Effect.fetch` with the event that completes it.
 public struct FetchID: RawRepresentable, Hashable, Sendable {
+  /// The sequence number of the fetch, unique within a boot.
   public var rawValue: UInt64
 
+  /// Creates an ID from a sequence number.
   public init(rawValue: UInt64) { self.rawValue = rawValue }
 }

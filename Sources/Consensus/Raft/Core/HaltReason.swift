@@ -1,34 +1,35 @@
-// HaltReason: why a node takes no further part. It says what happened, and what that means for the log.
-
 public import LogFormat
 
+/// The reason a node stopped participating in the protocol.
 public enum HaltReason: Hashable, Sendable {
-  /// Entries of the log are not what was written.
+  /// Stored data is corrupt and cannot be repaired automatically.
   case damaged(String)
-  /// The state machine has entries that the log has lost.
+  /// The state machine has applied entries that are missing from the log.
   case logEndsBeforeApplied(last: LogIndex, applied: LogIndex)
-  /// What the disk holds contradicts itself.
+  /// The recovered log, snapshot, hard state and applied index are inconsistent with each other.
   case contradiction(String)
-  /// Peers have heard this node in a later term than its disk knows: it may have voted there, for whom
-  /// nobody knows.
+  /// A peer has seen this node in a higher term than the stored one, so the node may have lost a
+  /// vote that it cast.
   case voteLost(heard: Term, stored: Term)
-  /// The disk refused a write or a sync: what it holds is not known any more.
+  /// A write or sync failed, so the state on disk is unknown.
   case storage(String)
-  /// The state machine could not apply an entry, or take a snapshot's state.
+  /// The state machine failed to apply an entry or restore a snapshot.
   case stateMachine(String)
-  /// It was asked to stop.
+  /// The application stopped the node.
   case closed
-  /// Two nodes lead in one term.
+  /// Two nodes claim to be leader in the same term.
   case twoLeaders(Term, NodeID, NodeID)
-  /// A leader's entry differs from one that is committed here.
+  /// The leader's log conflicts with an entry that this node has committed.
   case conflictBelowCommit(LogIndex, commit: LogIndex)
-  /// This node's own core has broken a rule of its own.
+  /// An internal invariant was violated, which indicates a bug.
   case invariant(String)
 }
 
 extension HaltReason {
-  /// True if a node that starts again begins where it was. Otherwise somebody has to look first: it might forget what it
-  /// has acknowledged, or keep the others from finding out who did.
+  /// Whether the node can be restarted without risk to committed data.
+  ///
+  /// If false, an operator must investigate first. A restart could lose acknowledged entries or
+  /// hide data loss on another node.
   public var isRestartable: Bool {
     switch self {
     case .storage, .stateMachine, .closed: true
@@ -41,32 +42,35 @@ extension HaltReason {
 }
 
 extension HaltReason: CustomStringConvertible {
+  /// A message for operators that gives the condition and its remedy.
   public var description: String {
     switch self {
-    case .damaged(let what):
-      "\(what). A log with a gap acknowledges nothing: replace this member, or repair its directory"
+    case .damaged(let detail):
+      "\(detail). A node with a gap in its log cannot acknowledge entries; replace this member "
+        + "or repair its data directory"
     case .logEndsBeforeApplied(let last, let applied):
-      "the state machine has applied entry \(applied), and the log ends at \(last): committed entries "
-        + "are lost here. Replace this member, or give it back its log"
-    case .contradiction(let what):
-      "what this directory holds contradicts itself: \(what). Replace this member"
-    case .voteLost(let heard, let stored):
-      "peers have heard this node in term \(heard), and its disk knows term \(stored): it may have voted "
-        + "since, and would vote again. Replace this member"
-    case .storage(let fault):
-      "the disk failed: \(fault). What was being written is not acknowledged; look at the device, then "
-        + "start again"
-    case .stateMachine(let fault):
-      "the state machine failed: \(fault). Its log is whole; mend the state machine, then start again"
+      "committed entries are missing: the state machine has applied index \(applied), but the "
+        + "log ends at index \(last); replace this member or restore its log"
+    case .contradiction(let detail):
+      "the data directory is inconsistent: \(detail); replace this member"
+    case .voteLost(let observed, let stored):
+      "the hard state is stale: a peer has seen this node in term \(observed), but the stored "
+        + "term is \(stored), so the node could vote twice; replace this member"
+    case .storage(let detail):
+      "storage failed: \(detail). Pending writes were not acknowledged; check the device, then "
+        + "restart the node"
+    case .stateMachine(let detail):
+      "the state machine failed: \(detail). The log is intact; fix the state machine, then "
+        + "restart the node"
     case .closed: "the node was stopped"
-    case .twoLeaders(let term, let one, let other):
-      "nodes \(one) and \(other) both lead in term \(term): a vote was given twice. Stop the group, "
-        + "and find out which directory was copied, restored or wiped"
+    case .twoLeaders(let term, let first, let second):
+      "nodes \(first) and \(second) are both leaders in term \(term), so a node voted twice; stop "
+        + "the cluster and check for a data directory that was copied, restored or wiped"
     case .conflictBelowCommit(let index, let commit):
-      "the leader's entry \(index) differs from the one that is committed here (up to \(commit)): "
-        + "committed entries were lost somewhere. Stop the group before more is"
-    case .invariant(let rule):
-      "a rule of the protocol's own state is broken: \(rule). This is a defect of the program"
+      "the leader's entry \(index) conflicts with a committed entry (commit index \(commit)), so "
+        + "committed entries were lost; stop the cluster to prevent further loss"
+    case .invariant(let detail):
+      "Raft invariant violated: \(detail); this is a bug in raftlog"
     }
   }
 }

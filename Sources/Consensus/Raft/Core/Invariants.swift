@@ -1,20 +1,16 @@
-// Invariants: what holds after every step of every node, in every build.
-//
-// A broken one is a defect of this program: the node halts, and says which. It costs a few comparisons
-// a step, and a look at each of its effects.
-
 import LogFormat
 
-/// Ends the program unless a rule holds, and says which one that was, in an optimized build too. It is for what must hold
-/// before anything is changed: there is no state with which a node could halt.
+/// Traps if `condition` is false. Unlike `precondition`, prints the message in optimized builds.
+///
+/// Use this to guard a mutation that would leave no consistent state in which the node could halt.
 func require(
-  _ holds: Bool, _ rule: @autoclosure () -> String, file: StaticString = #fileID,
+  _ condition: Bool, _ message: @autoclosure () -> String, file: StaticString = #fileID,
   line: UInt = #line
 ) {
-  if !holds { fatalError(rule(), file: file, line: line) }
+  if !condition { fatalError(message(), file: file, line: line) }
 }
 
-/// What a step may only move forward.
+/// Values captured before a step, used to check that the term and log indices never decrease.
 struct MonotonicState {
   let hardState: HardState
   let commit: LogIndex
@@ -31,6 +27,8 @@ struct MonotonicState {
   }
 }
 
+// Invariant checks that run after every step, including in release builds. They cost a few
+// comparisons and one pass over the step's effects. A violation indicates a bug and halts the node.
 extension RaftCore {
   /// Checks the state after a step, and the effects of that step, which start at index `first`.
   func checkInvariants(

@@ -1,16 +1,18 @@
-// Elections: who leads (Raft section 5.2 and 5.4.1; pre-vote, dissertation 9.6).
-//
-// What must always hold: a pre-vote changes neither term nor vote of anybody; no vote is counted, and
-// none is given, before it is durable; a candidate that lacks what this node has gets no vote.
-
 import LogFormat
 
+// Leader election (Raft sections 5.2 and 5.4.1) and pre-vote (Raft dissertation 9.6).
+//
+// Invariants:
+// - A pre-vote request never changes a node's term or vote.
+// - A vote is neither sent nor counted until it is durable.
+// - A node votes only for a candidate whose log is at least as up-to-date as its own.
 extension RaftCore {
   // MARK: Campaigning
 
-  /// Time has come: asks for votes, if this node may.
+  /// Handles an election timeout by starting a campaign if this node is eligible.
   mutating func campaignIfPossible() {
-    // A leader that was only late may answer yet; not one that was not heard of since the last time.
+    // Forwarded proposals survive the first timeout, because a slow leader may still reply. Abandon
+    // them if there has been no leader since the previous timeout.
     if role.leader == nil { server.giveUpForwards() }
     guard server.mayCampaign, !server.isInstalling, server.hasSpace || server.isSoleVoter else {
       becomeFollower(server.term)
@@ -35,12 +37,14 @@ extension RaftCore {
     Campaign.ask(term: server.term, isTransfer: isTransfer, &server) { .vote($0) }
   }
 
-  /// The candidate's own vote counts once it is durable, and only then does the election take time: a
-  /// slow disk is no reason to begin the next one.
+  /// Counts the candidate's own vote if `write` made it durable.
+  ///
+  /// The election timer starts only at this point, so that a slow disk does not cause repeated
+  /// elections.
   mutating func countOwnVote(_ write: WriteID) {
     var isDurable = false
     _ = role.campaign { campaign in
-      guard let own = campaign.ownVote, own <= write else { return nil }
+      guard let voteWrite = campaign.ownVote, voteWrite <= write else { return nil }
       campaign.ownVote = nil
       campaign.deadline = server.now + server.electionTimeout()
       isDurable = true
@@ -49,7 +53,7 @@ extension RaftCore {
     if isDurable { count(server.id, isGranted: true) }
   }
 
-  /// Counts an answer, and goes on as the votes say.
+  /// Records a vote and changes role if it decides the campaign.
   private mutating func count(_ voter: NodeID, isGranted: Bool) {
     let quorum = server.configuration.quorum
     let result = role.campaign { campaign in
@@ -63,7 +67,6 @@ extension RaftCore {
     }
   }
 
-  /// True if votes are asked for in earnest.
   private var isReal: Bool { role.kind == .candidate }
 
   private mutating func lose() {
@@ -77,14 +80,15 @@ extension RaftCore {
     role = .leader(Leader(&server))
   }
 
-  /// Nobody was elected in time: asks again.
+  /// Starts a new campaign if the current one has timed out.
   mutating func passCampaignTime() {
     guard let deadline = role.deadline, server.now >= deadline else { return }
     if isReal { server.failedElections += 1 }
     campaignIfPossible()
   }
 
-  /// The leader wants this node to take over (dissertation 3.10). Only the one that it follows can.
+  /// Starts an election for a leadership transfer (Raft dissertation 3.10). Ignores the request
+  /// unless it comes from the current leader.
   mutating func timeoutNow(from leader: NodeID) {
     guard role.leader == leader, server.mayCampaign, server.hasSpace, !server.isInstalling
     else { return }
@@ -93,18 +97,21 @@ extension RaftCore {
 
   // MARK: Voting
 
-  /// True while a leader is there, whom no election shall disturb (dissertation 4.2.3).
+  /// Whether this node denies votes because it believes a leader is active (Raft dissertation
+  /// 4.2.3).
   var holdsToLeader: Bool {
     role.kind == .leader ? server.options.checkQuorum : server.now < server.voteLeaseDeadline
   }
 
-  /// True if a candidate has all that this node has, or may have had, and means this directory.
+  /// Returns whether the request is for this incarnation and the candidate's log is up-to-date.
   ///
-  /// A node that is no voter by its own log votes too: the log may not have got that far (section 6).
+  /// If this node has a loss record, the candidate's log must also reach the last position that
+  /// this node may have held. This node's own suffrage is not checked, because it may not have
+  /// received the entry that promoted it (Raft section 6).
   private func canVoteFor(_ request: VoteRequest) -> Bool {
     guard request.voter == server.incarnation, request.last >= server.log.last else { return false }
-    guard let mark = server.mark else { return true }
-    return mark.mayHaveHeld.map { request.last >= $0 } ?? false
+    guard let record = server.mark else { return true }
+    return record.mayHaveHeld.map { request.last >= $0 } ?? false
   }
 
   mutating func answer(preVote request: VoteRequest, from candidate: NodeID) {
@@ -114,13 +121,13 @@ extension RaftCore {
       .preVoteReply(VoteReply(term: request.term, isGranted: isGranted)), to: candidate)
   }
 
-  /// The request's term is this node's, or an earlier one.
+  /// Replies to a RequestVote request from the current term or an earlier one.
   mutating func answer(vote request: VoteRequest, from candidate: NodeID) {
     let isGranted = grants(request, to: candidate)
     if isGranted {
       if role.kind == .preCandidate { becomeFollower(server.term) }
       server.vote(for: candidate)
-      // Whoever got a vote gets the time to win; whoever did not changes nothing (section 5.2).
+      // Only a granted vote restarts the election timer (Raft section 5.2).
       restartTimer()
     }
     server.send(.voteReply(VoteReply(term: request.term, isGranted: isGranted)), to: candidate)

@@ -1,12 +1,11 @@
-// Messages: who may say what to whom, and in which term.
-//
-// What must always hold: a later term is taken over before anything else is done with its message, from
-// requests and from answers alike (Raft section 5.1), except from a pre-vote, and from a vote that would
-// disturb a leader who is there; whoever leads in an earlier term gets to know.
-
 import LogFormat
 
+// Validation, term checks and dispatch of incoming messages.
 extension RaftCore {
+  /// Handles a message from a peer.
+  ///
+  /// If a request or reply has a higher term, the node adopts that term first (Raft section 5.1).
+  /// The exceptions are pre-vote requests and vote requests that would disrupt an active leader.
   mutating func receive(_ envelope: Envelope) {
     guard !isHalted, envelope.to == server.id else { return }
     do {
@@ -39,15 +38,16 @@ extension RaftCore {
     }
   }
 
-  /// Something was said in an earlier term: it counts for nothing, and a sender that acts on being in
-  /// that term is told of this one.
+  /// Handles a message from an earlier term. Stale leaders and candidates receive a reply with the
+  /// current term, which makes them step down.
   private mutating func receiveStale(_ envelope: Envelope) {
     switch envelope.message {
     case .preVote(let request): answer(preVote: request, from: envelope.from)
     case .vote(let request): answer(vote: request, from: envelope.from)
     case .append(let request): tellTerm(to: envelope.from, request.session)
     case .chunk(let chunk): tellTerm(to: envelope.from, chunk.session)
-    // Who grants a pre-vote stays in its own term, which may be an earlier one.
+    // Granting a pre-vote does not advance the voter's term, so a reply from an earlier term
+    // counts.
     case .preVoteReply(let reply): count(reply, from: envelope.from, isReal: false)
     case .propose(let request): disown(request, from: envelope.from, in: envelope.term)
     case .timeoutNow, .read, .voteReply, .appendReply, .chunkReply, .readReply, .proposeReply,
@@ -56,9 +56,9 @@ extension RaftCore {
     }
   }
 
-  private mutating func tellTerm(to peer: NodeID, _ session: ReplicationEpoch) {
-    let session = ReplicationEpoch(addedAt: session.addedAt, boot: server.boot)
-    server.send(.appendReply(AppendReply(.earlierTerm, session: session)), to: peer)
+  private mutating func tellTerm(to peer: NodeID, _ epoch: ReplicationEpoch) {
+    let epoch = ReplicationEpoch(addedAt: epoch.addedAt, boot: server.boot)
+    server.send(.appendReply(AppendReply(.earlierTerm, session: epoch)), to: peer)
   }
 
   private mutating func receiveCurrent(_ envelope: Envelope) {
@@ -88,14 +88,14 @@ extension RaftCore {
       }
     case .propose(let request): receive(request, from: peer)
     case .proposeReply(let reply): server.receive(reply, from: peer)
-    // Whoever has the log answers, and takes what it gets.
+    // Repair messages are handled outside the core, which has no access to payloads.
     case .lookUp, .lookUpReply: break
     }
   }
 
-  /// Follows the leader of this term, who said something.
+  /// Recognizes `leader` as the leader of the current term.
   ///
-  /// - Returns: false if there cannot be such a leader: then this node has halted.
+  /// - Returns: False if the term already has a different leader, in which case this node halts.
   private mutating func hears(_ leader: NodeID) -> Bool {
     switch role.kind {
     case .leader:
@@ -179,7 +179,7 @@ extension FileChunk {
 }
 
 extension TransferFile {
-  /// False for what no log can hold.
+  /// Whether the file's indices and terms could occur in a valid log.
   fileprivate var isOrdered: Bool {
     switch self {
     case .snapshot(let info):

@@ -1,14 +1,13 @@
-// Requests: what this node's users ask of it. Whoever asks gets one answer.
-
 public import LogFormat
 
+// Routing of client requests by role. Every request receives exactly one result.
 extension RaftCore {
-  /// Whom to ask instead, as far as this node knows.
+  /// The node believed to be the leader, or `nil` if the leader is unknown.
   public var leaderHint: NodeID? {
     role.kind == .leader ? server.id : role.leader
   }
 
-  /// Why a node that does not lead takes no request.
+  /// The rejection for a request that this node cannot handle in its current role.
   private var refusal: RejectionReason {
     role.haltReason.map { .halted($0) } ?? .notLeader(hint: leaderHint)
   }
@@ -29,17 +28,19 @@ extension RaftCore {
     }
   }
 
-  /// A follower asks on behalf of its users.
+  /// Handles a proposal forwarded by a follower.
   mutating func receive(_ request: ProposeRequest, from peer: NodeID) {
-    let isTaken = lead { leader, server in
+    let wasHandled = lead { leader, server in
       leader.receive(request, from: peer, &server)
       return nil
     }
-    if !isTaken { disown(request, from: peer, in: server.term) }
+    if !wasHandled { disown(request, from: peer, in: server.term) }
   }
 
-  /// This node does not lead. If it has led that term, the network may have brought the same proposal while
-  /// it did: then nobody can say that it was not taken.
+  /// Replies to a proposal that was forwarded in a term that this node does not currently lead.
+  ///
+  /// If this node may have been the leader of `term`, it may already have appended a duplicate of
+  /// the request. The outcome is then `unknown` rather than rejected.
   mutating func disown(_ request: ProposeRequest, from peer: NodeID, in term: Term) {
     let mayHaveLed = term < server.term || server.hardState.vote == server.id
     let reply = ProposeReply(
@@ -49,16 +50,16 @@ extension RaftCore {
   }
 
   mutating func change(_ id: RequestID, _ change: MembershipChange) {
-    let isTaken = lead { leader, server in leader.change(id, change, &server) }
-    if !isTaken { server.resolve(id, .rejected(refusal)) }
+    let wasHandled = lead { leader, server in leader.change(id, change, &server) }
+    if !wasHandled { server.resolve(id, .rejected(refusal)) }
   }
 
   mutating func transfer(_ id: RequestID, to target: NodeID) {
-    let isTaken = lead { leader, server in
+    let wasHandled = lead { leader, server in
       leader.transfer(id, to: target, &server)
       return nil
     }
-    if !isTaken { server.resolve(id, .rejected(refusal)) }
+    if !wasHandled { server.resolve(id, .rejected(refusal)) }
   }
 
   mutating func read(_ id: RequestID) {
@@ -77,13 +78,13 @@ extension RaftCore {
     }
   }
 
-  /// A follower asks on behalf of its users.
+  /// Handles a follower's ReadIndex request.
   mutating func receive(_ request: ReadRequest, from peer: NodeID) {
-    let isTaken = lead { leader, server in
+    let wasHandled = lead { leader, server in
       leader.read(.follower(peer, request), &server)
       return nil
     }
-    guard !isTaken else { return }
+    guard !wasHandled else { return }
     let reply = ReadReply(id: request.id, boot: request.boot, index: nil)
     server.send(.readReply(reply), to: peer)
   }

@@ -1,14 +1,14 @@
-// Files from the leader: a snapshot, for a node that lacks what its leader has forgotten (Raft section 7), and sealed
-// segments of the log, for one that lacks many entries.
-//
-// What must always hold: what is committed here already is not taken again, unless this node has lost it; the log begins
-// anew behind a snapshot only when that is durable, verified and restored; a segment becomes part of the log whole, behind
-// the entry that it follows, or not at all; both are acknowledged only then.
-
 import LogFormat
 
+// The follower side of snapshot transfers (Raft section 7) and sealed segment transfers.
+//
+// Invariants:
+// - A file is not accepted for entries that are already committed locally, unless one was lost.
+// - The log is reset to a snapshot only after the snapshot is durable, verified and restored.
+// - A segment is appended atomically, and only if the log contains the entry that precedes it.
+// - The entries in a file are acknowledged only after the file is installed.
 extension RaftCore {
-  /// A chunk from the leader of this term, which was heard.
+  /// Handles a file chunk from the current leader.
   mutating func receive(_ chunk: FileChunk, from leader: NodeID) {
     var reply = AppendReply(
       .bootMismatch, session: ReplicationEpoch(addedAt: chunk.session.addedAt, boot: server.boot))
@@ -20,12 +20,12 @@ extension RaftCore {
       follower.meets(chunk)
       return nil
     }
-    if let objection = objection(to: chunk.shipment) {
-      reply.result = objection
+    if let result = objection(to: chunk.shipment) {
+      reply.result = result
       server.send(.appendReply(reply), to: leader)
       return
     }
-    // The log's own cap may leave no room for it, ever.
+    // An oversized segment might never fit within this log's disk quota.
     guard chunk.shipment.isSnapshot || chunk.shipment.bytes <= server.options.segmentBytesMax else {
       return follow { follower, server in
         follower.declines(chunk.shipment.uid, &server)
@@ -33,31 +33,33 @@ extension RaftCore {
       }
     }
     take(chunk)
-    if let reception = server.reception {
+    if let transfer = server.reception {
       let reply = FileChunkReply(
-        uid: reception.shipment.uid, received: reception.received, session: chunk.session)
+        uid: transfer.shipment.uid, received: transfer.received, session: chunk.session)
       server.send(.chunkReply(reply), to: leader)
     }
   }
 
-  /// What there is to say of a file that is not taken; nil for one that is.
-  private func objection(to shipment: TransferFile) -> AppendReply.Result? {
+  /// Returns the result to send instead of accepting `file`, or `nil` to accept the file.
+  private func objection(to file: TransferFile) -> AppendReply.Result? {
     let log = server.log
     if server.isInstalling { return .busy }
-    if let index = server.lacks(from: role.leader), !shipment.isSnapshot { return .lacks(index) }
-    let needed: LogIndex
-    switch shipment {
+    if let index = server.lacks(from: role.leader), !file.isSnapshot { return .lacks(index) }
+    let decidingIndex: LogIndex
+    switch file {
     case .snapshot(let info):
-      needed = info.position.index
-      // What it holds is on this disk, and what follows that stays.
-      if let index = server.lacks(from: role.leader), index <= needed, log.contains(info.position) {
-        return needed > log.durable ? .busy : nil
+      decidingIndex = info.position.index
+      // The snapshot replaces a lost entry, and the entries after it will be kept. Wait until the
+      // log is durable through the snapshot's index.
+      if let index = server.lacks(from: role.leader), index <= decidingIndex, log.contains(info.position) {
+        return decidingIndex > log.durable ? .busy : nil
       }
-    // What has a part of it committed has no use for the rest: that may be on its way to the disk, under the same name.
-    case .segment(let info): needed = info.previous.index + 1
+    // Skip a segment if even its first entry is committed. A pending write may be storing the
+    // remaining entries under the same file name.
+    case .segment(let info): decidingIndex = info.previous.index + 1
     }
-    if needed <= log.commit { return .matched(min(log.commit, log.durable)) }
-    guard case .segment(let segment) = shipment, !log.contains(segment.previous) else { return nil }
+    if decidingIndex <= log.commit { return .matched(min(log.commit, log.durable)) }
+    guard case .segment(let segment) = file, !log.contains(segment.previous) else { return nil }
     return .rejected(
       previous: segment.previous.index, hint: log.hint(against: segment.previous))
   }
@@ -76,8 +78,10 @@ extension RaftCore {
     }
   }
 
-  /// An entry that is to be applied was lost, and is in snapshots alone: the leader's has to come. A leader goes, as nobody
-  /// sends it one.
+  /// Handles the loss of a committed, unapplied entry that the peers have compacted.
+  ///
+  /// Only a snapshot from the leader can replace the entry. A leader cannot receive snapshots, so
+  /// it steps down if another voter can take over.
   mutating func lacks(_ index: LogIndex) {
     guard index > server.log.applied, index <= server.log.commit else { return }
     server.lose(index, under: role.leader)
@@ -87,8 +91,8 @@ extension RaftCore {
   }
 
   mutating func installed(_ uid: UID) {
-    guard !isHalted, let reception = server.reception, reception.isFinished,
-      case .snapshot(let snapshot) = reception.shipment, snapshot.uid == uid
+    guard !isHalted, let transfer = server.reception, transfer.isFinished,
+      case .snapshot(let snapshot) = transfer.shipment, snapshot.uid == uid
     else { return }
     server.reception = nil
     server.restart(snapshot)
@@ -98,10 +102,10 @@ extension RaftCore {
     }
   }
 
-  /// A segment was read, and holds these entries.
+  /// Adds a received segment to the log after it has passed verification.
   mutating func arrived(_ uid: UID, _ entries: LogSlice) {
-    guard let reception = server.reception, reception.isFinished,
-      case .segment(let segment) = reception.shipment, segment.uid == uid
+    guard let transfer = server.reception, transfer.isFinished,
+      case .segment(let segment) = transfer.shipment, segment.uid == uid
     else { return }
     server.reception = nil
     follow { follower, server in
@@ -111,7 +115,7 @@ extension RaftCore {
   }
 
   mutating func shipmentFailed(_ uid: UID) {
-    guard let reception = server.reception, reception.shipment.uid == uid else { return }
+    guard let transfer = server.reception, transfer.shipment.uid == uid else { return }
     server.reception = nil
     follow { follower, server in
       follower.declines(uid, &server)

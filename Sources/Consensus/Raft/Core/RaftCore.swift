@@ -1,33 +1,35 @@
-// RaftCore: one member of a group, as a value. Events go in, effects come out; there is no I/O, no clock
-// and no randomness of its own in it.
-//
-// What must always hold: what Invariants.swift says, after every step. What cannot be halts the node,
-// with the reason, and changes nothing more.
-
 import LogFormat
 
-/// Raft (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", extended version,
-/// and Ongaro's dissertation) for one member of one group.
+/// A deterministic state machine that implements the Raft protocol for one node.
+///
+/// The core performs no I/O, reads no clock and derives all randomness from a seed. The caller
+/// passes in events and executes the resulting effects in order before the next step:
 ///
 ///     var core = RaftCore(recovered, options: options, seed: seed, at: now)
 ///     core.step(.received(envelope), at: now, into: &effects)
 ///     for effect in effects { execute(effect) }
 ///     wake(at: core.deadline)
 ///
-/// Payloads never enter it: it decides about terms, indices and sizes. Effects of a step are carried out
-/// in order before the next step, as far as they can be at once.
+/// The core works with terms, indices and sizes, and never sees entry payloads. It checks its
+/// invariants after every step and halts if one is violated.
+///
+/// In this module, "Raft section" refers to the extended version of "In Search of an Understandable
+/// Consensus Algorithm" by Ongaro and Ousterhout. "Raft dissertation" refers to Ongaro's
+/// "Consensus: Bridging Theory and Practice".
 public struct RaftCore: ~Copyable {
   var server: ServerState
   var role: Role
 
-  /// A node that was just started, with what it found on its disk. It begins as a follower (section
-  /// 5.2), of nobody yet.
+  /// Creates a core from the state recovered from disk.
+  ///
+  /// The node starts as a follower with no known leader (Raft section 5.2). It starts halted if the
+  /// recovered state is inconsistent or contains a halt reason.
   ///
   /// - Parameters:
-  ///   - recovered: what the disk has.
-  ///   - options: timeouts and limits.
-  ///   - seed: what election timeouts are drawn from. Members should have different ones.
-  ///   - now: a monotonic time, on any scale that begins at 0 or above.
+  ///   - recovered: The node's persistent state.
+  ///   - options: Timeouts and limits. Invalid options cause a trap.
+  ///   - seed: The seed for randomized election timeouts. Use a different seed on each node.
+  ///   - now: The current time on a monotonic clock. Must not be negative.
   public init(
     _ recovered: RecoveredState, options: RaftOptions = RaftOptions(), seed: UInt64,
     at now: Duration
@@ -42,23 +44,24 @@ public struct RaftCore: ~Copyable {
     server.advance(to: now)
     server.promise()
     var follower = Follower(campaignAt: nil, &server)
-    // Nobody else could be leading.
+    // A sole voter can campaign immediately, because no other node can be the leader.
     if server.isSoleVoter { follower.expire(at: now) }
     role = .follower(follower)
   }
 
-  /// When the next `Event.deadline` is due; nil for never.
+  /// The time at which the caller must deliver `Event.deadline`, or `nil` if no timer is running.
   public var deadline: Duration? {
-    guard let forward = server.forwards.deadline else { return role.deadline }
-    return role.deadline.map { min($0, forward) } ?? forward
+    guard let proposalDeadline = server.forwards.deadline else { return role.deadline }
+    return role.deadline.map { min($0, proposalDeadline) } ?? proposalDeadline
   }
 
-  /// Takes an event, and says what to do about it.
+  /// Processes one event.
   ///
   /// - Parameters:
-  ///   - event: what has happened.
-  ///   - now: the time, on the scale of `init`. One that goes back counts as standing still.
-  ///   - effects: what is to be done is added here.
+  ///   - event: The event to process.
+  ///   - now: The current time, on the same clock as in `init`. If the clock moves backward, the
+  ///     core keeps using the latest time it has seen.
+  ///   - effects: The array to which the resulting effects are appended.
   public mutating func step(
     _ event: consuming Event, at now: Duration, into effects: inout [Effect]
   ) {
@@ -77,16 +80,17 @@ public struct RaftCore: ~Copyable {
     swap(&server.effects, &effects)
   }
 
-  /// Nothing of a step that broke a rule is done. Whoever asked for something gets to know that much.
+  /// Discards the effects of a step that violated an invariant. Requests that completed in the step
+  /// still receive a result, but never a successful one.
   private mutating func withdrawEffects(from first: Int) {
-    let step = server.effects[first...]
+    let discarded = server.effects[first...]
     server.effects.removeSubrange(first...)
-    for effect in step {
+    for effect in discarded {
       switch effect {
       case .resolve(let id, .done): server.resolve(id, .unknown)
       case .readReady(let id, _):
         server.effects.append(.readFailed(id, .notLeader(hint: nil)))
-      // What ends the node stands, if something else has ended it in this step already.
+      // Keep failures, and keep the halt effects if the node halted earlier in this step.
       case .resolve, .readFailed, .halt, .role(.halted, _, _): server.effects.append(effect)
       default: break
       }
@@ -99,7 +103,7 @@ public struct RaftCore: ~Copyable {
     case .deadline: passTime()
     case .propose(let proposal): propose(proposal)
     case .durable(let write): becameDurable(write)
-    case .storageFailed(let fault): halt(.storage(fault))
+    case .storageFailed(let message): halt(.storage(message))
     case .stop(let reason): halt(reason)
     case .hasSpace(let hasSpace):
       server.hasSpace = hasSpace
@@ -145,7 +149,7 @@ public struct RaftCore: ~Copyable {
         leader.unreachable(peer)
         return nil
       }
-      // What it was given it may have taken.
+      // The peer may have appended proposals that were forwarded before the connection failed.
       if server.forwards.areGiven(to: peer) { server.giveUpForwards() }
       follow { follower, _ in
         if follower.leader == peer { follower.reachesLeader = false }
@@ -154,24 +158,24 @@ public struct RaftCore: ~Copyable {
     }
   }
 
-  // MARK: Parts
+  // MARK: Roles
 
   var isHalted: Bool { role.kind == .halted }
 
-  /// Does what only a leader does; nothing if this node is none.
+  /// Runs `body` if this node is the leader, and steps down if `body` returns a reason.
   ///
-  /// - Returns: false if it is none.
+  /// - Returns: Whether `body` ran.
   @discardableResult
   mutating func lead(
     _ body: (inout Leader, inout ServerState) -> StepDownReason?
   ) -> Bool {
-    var resignation: StepDownReason?
-    let isLeader = role.lead { resignation = body(&$0, &server) }
-    if let resignation { resign(resignation) }
+    var reason: StepDownReason?
+    let isLeader = role.lead { reason = body(&$0, &server) }
+    if let reason { resign(reason) }
     return isLeader
   }
 
-  /// Does what only a follower does; nothing if this node is none.
+  /// Runs `body` if this node is a follower, and halts if `body` returns a reason.
   mutating func follow(
     _ body: (inout Follower, inout ServerState) -> HaltReason?
   ) {
@@ -180,10 +184,10 @@ public struct RaftCore: ~Copyable {
     if let reason { halt(reason) }
   }
 
-  /// Becomes a follower of this term, or of a later one.
+  /// Becomes a follower in `term`, which is the current term or a later one.
   ///
-  /// When it would have campaigned stays as it is: a candidate that gets no vote, however late its term,
-  /// keeps nobody from being elected who can be.
+  /// The election deadline is preserved. Otherwise a candidate that cannot win could delay all
+  /// other candidates indefinitely by repeatedly raising the term.
   mutating func becomeFollower(_ term: Term) {
     if term > server.term { server.advance(to: term) }
     let deadline = role.electionDeadline
@@ -191,10 +195,10 @@ public struct RaftCore: ~Copyable {
     server.effects.append(.role(.follower, server.term, leader: nil))
   }
 
-  private mutating func resign(_ resignation: StepDownReason) {
+  private mutating func resign(_ reason: StepDownReason) {
     becomeFollower(server.term)
-    server.effects.append(.resigned(resignation))
-    if let successor = resignation.successor { server.send(.timeoutNow, to: successor) }
+    server.effects.append(.resigned(reason))
+    if let successor = reason.successor { server.send(.timeoutNow, to: successor) }
   }
 
   mutating func halt(_ reason: HaltReason) {
@@ -205,14 +209,14 @@ public struct RaftCore: ~Copyable {
     server.effects.append(.halt(reason))
   }
 
-  /// Ends this part of the node for a campaign.
+  /// Switches to the given candidate or pre-candidate role.
   mutating func begin(_ role: consuming Role) {
     let kind = role.kind
     self.role.end(role, &server)
     server.effects.append(.role(kind, server.term, leader: nil))
   }
 
-  // MARK: Time and disk
+  // MARK: Timers and write completions
 
   private mutating func passTime() {
     server.giveUpForwards(dueBy: server.now)
@@ -234,7 +238,7 @@ public struct RaftCore: ~Copyable {
   private mutating func becameDurable(_ write: WriteID) {
     guard !isHalted else { return }
     guard server.finish(write) else {
-      halt(.invariant("\(write) is done, and was not out"))
+      halt(.invariant("write \(write) completed but was not pending"))
       return
     }
     countOwnVote(write)

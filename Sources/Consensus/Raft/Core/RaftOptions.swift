@@ -1,52 +1,80 @@
-// RaftOptions: what can be chosen about the protocol. Every value is safe, but for `clockDriftMax`; they trade time for load.
-
 import LogFormat
 
-/// Times, windows and limits of one member. Members of a group may differ in all but their judgement of
-/// time: election timeouts should be of one magnitude.
+/// The timeouts and flow control limits of a Raft node.
+///
+/// Only `clockDriftMax` affects safety. The other options trade latency against resource use.
+/// Members of a cluster may use different options, but their election timeouts should be similar.
 public struct RaftOptions: Hashable, Sendable {
-  /// A follower that has heard nothing of a leader for this long, and up to as long again, campaigns.
-  public var electionTimeout = Duration.milliseconds(150)
-  /// Elections that fail double that, up to this. A leader whose disk takes longer for a write steps down.
-  public var electionTimeoutMax = Duration.seconds(30)
-  /// How often a leader is heard of when it has nothing to say. At most half of the election timeout.
-  public var heartbeatInterval = Duration.milliseconds(30)
-  /// A follower gets to know what is committed with the next entries for it, with a heartbeat, or after this long; 0 for at once,
-  /// in a message of its own. One whose users wait for that is told at once anyway.
-  public var commitDelay = Duration.zero
-  /// Ask before raising the term, so that a node that was cut off disturbs nobody (dissertation 9.6).
-  public var preVote = true
-  /// A leader that hears of no majority for an election timeout steps down, and a follower that hears
-  /// of a leader votes for no other (dissertation 6.2).
-  public var checkQuorum = true
-  /// How much the clocks of two members differ in their rates at most, in thousandths. Where this is said a leader answers
-  /// reads without asking anybody, as long as others have promised to elect nobody else (dissertation 6.4.1). Nil: each read
-  /// has a majority asked.
+  /// The minimum time without leader contact before a follower campaigns. Defaults to 150 ms.
   ///
-  /// A clock that is worse than this makes reads old. So does a member that is started with a shorter election timeout than
-  /// it had, for it may have promised the longer one: restart all members without leases first.
+  /// The actual timeout is chosen at random between this value and twice this value.
+  public var electionTimeout = Duration.milliseconds(150)
+  /// The upper limit for the election timeout, which doubles after each failed election. Defaults
+  /// to 30 seconds.
+  ///
+  /// This is also the longest that a leader waits for a stalled write before stepping down.
+  public var electionTimeoutMax = Duration.seconds(30)
+  /// The interval between heartbeats. Must be at most half of `electionTimeout`. Defaults to 30 ms.
+  public var heartbeatInterval = Duration.milliseconds(30)
+  /// How long the leader waits to piggyback a new commit index on other AppendEntries messages.
+  ///
+  /// Defaults to zero, which sends the index immediately in a separate message. A follower that
+  /// needs the index to complete a proposal or read is always notified immediately.
+  public var commitDelay = Duration.zero
+  /// Whether a node runs a pre-vote before incrementing its term. Defaults to `true`.
+  ///
+  /// Pre-vote prevents a partitioned node from disrupting the cluster when it reconnects (Raft
+  /// dissertation 9.6).
+  public var preVote = true
+  /// Whether a leader steps down after an election timeout without contact with a quorum (Raft
+  /// dissertation 6.2). Defaults to `true`.
+  ///
+  /// When enabled, followers also deny votes for one election timeout after each message from the
+  /// leader.
+  public var checkQuorum = true
+  /// The maximum difference between the clock rates of any two members, in parts per thousand.
+  ///
+  /// Setting a value enables lease reads, which the leader serves without contacting a quorum (Raft
+  /// dissertation 6.4.1). Leases require `checkQuorum`. Defaults to `nil`, which confirms every
+  /// read with a quorum.
+  ///
+  /// - Warning: Reads can be stale if clock drift exceeds this bound, or if a member restarts with
+  ///   an election timeout shorter than a lease it has granted. Disable leases on all members
+  ///   before reducing `electionTimeout`.
   public var clockDriftMax: Int?
-  /// Bytes of entries in one message; a single batch may be more.
+  /// The maximum size in bytes of the entries in one message. A single batch may exceed it.
+  /// Defaults to 1 MiB.
   public var messageBytesMax = 1 << 20
-  /// Messages with entries that may be on their way to one follower.
+  /// The maximum number of unacknowledged AppendEntries messages per follower, excluding
+  /// heartbeats. Defaults to 256.
   public var inflightMessagesMax = 256
-  /// Bytes of entries that may be on their way to one follower; a single message may be more.
+  /// The maximum size in bytes of unacknowledged entries per follower. The last message sent may
+  /// overshoot it. Defaults to 8 MiB.
   public var inflightBytesMax = 8 << 20
-  /// Bytes of proposals that may wait to be committed; a single proposal may be more.
+  /// The maximum total size in bytes of uncommitted proposals. A larger proposal is accepted if no
+  /// others are pending. Defaults to 64 MiB.
   public var uncommittedBytesMax = 64 << 20
-  /// Bytes of the newest entries that are kept in memory while a member, or this node's state machine, does not have them.
+  /// The maximum size in bytes of recent entries cached for lagging followers or the local state
+  /// machine. Defaults to 16 MiB.
   public var tailBytesMax = 16 << 20
-  /// The same, of entries that all have: whoever leads next sends the newest from here.
+  /// The size in bytes to which the cache shrinks once its entries are fully replicated and
+  /// applied. Defaults to 1 MiB.
+  ///
+  /// Retaining some entries lets a newly elected leader send them without reading from disk.
   public var tailBytesKept = 1 << 20
-  /// Reads of this node that may wait for their index; its peers share as many.
+  /// The maximum number of local reads waiting for a read index. Defaults to 65,536.
+  ///
+  /// A leader accepts the same number again from its followers, divided equally among them.
   public var waitingReadsMax = 65_536
-  /// The longest segment, in bytes, that is taken whole from another member; of a longer one the entries come.
+  /// The size in bytes of the largest segment that this node accepts as a file. Larger segments are
+  /// replicated with AppendEntries. Defaults to 4 GiB.
   public var segmentBytesMax = Layout.segmentBytesMax
-  /// Bytes of a snapshot or a segment in one message.
+  /// The chunk size in bytes for snapshot and segment transfers. Defaults to 512 KiB.
   public var chunkBytes = 512 << 10
-  /// How many of these may be on their way to one follower.
+  /// The maximum number of unacknowledged chunks per follower. Defaults to 16.
   public var chunksMax = 16
 
+  /// Creates options with the default values.
   public init() {}
 
   /// Checks that the options are in range and consistent with each other.

@@ -1,31 +1,37 @@
-// Recovered: what a node finds when it opens its directory, as the core needs it.
-
 public import LogFormat
 
+/// The persistent state that a node loads from its data directory to initialize `RaftCore`.
 public struct RecoveredState: Sendable {
+  /// This node's ID.
   public var id: NodeID
-  /// This directory.
+  /// The identity of the data directory.
   public var incarnation: UID
-  /// This life, durable already.
+  /// Identifies this run of the node. Must already be durable.
   public var boot: Boot
+  /// The persisted term and vote.
   public var hardState: HardState
-  /// The terms of all entries of the log, all of them durable.
+  /// The term of each entry in the log. All entries must already be durable.
   public var terms: TermTable
-  /// The newest snapshot; nil if there is none.
+  /// The latest snapshot, if any.
   public var snapshot: SnapshotInfo?
-  /// The configuration in force at the entry before the log's first: that of genesis, as long as the log
-  /// begins with entry 1. Without members for a node that joins.
+  /// The configuration that was active before the first log entry.
+  ///
+  /// If the log starts at index 1, this is the bootstrap configuration. It is empty on a node that
+  /// is joining an existing cluster.
   public var base: ConfigurationEntry
-  /// The configurations in the log, behind that of `base`.
+  /// The configuration entries after `base`, in index order.
   public var configurations: [ConfigurationEntry]
-  /// The last entry that the state machine has: one that keeps nothing is restored from the snapshot
-  /// first, also where a crash came between the log's new beginning and that.
+  /// The highest index applied to the state machine. Must be at least the snapshot's index.
+  ///
+  /// Restore the state machine from the snapshot first if it is volatile, or if a crash interrupted
+  /// snapshot installation.
   public var applied: LogIndex
-  /// Set if the directory may have lost something that it acknowledged.
+  /// The loss record, present if this node may have lost entries that it acknowledged.
   public var mark: LossRecord?
-  /// Set if the node must not take part at all.
+  /// A reason to start in the halted state, if recovery found one.
   public var halt: HaltReason?
 
+  /// Creates a recovered state. The defaults describe an empty log in term 0.
   public init(
     id: NodeID, incarnation: UID, boot: Boot, hardState: HardState = HardState(),
     terms: TermTable = TermTable(firstIndex: 1, previousTerm: 0), snapshot: SnapshotInfo? = nil,
@@ -47,7 +53,7 @@ public struct RecoveredState: Sendable {
 }
 
 extension RecoveredState {
-  /// Why a node must not take part with this; nil if it may.
+  /// The reason the node cannot safely run with this state, if any.
   var haltReason: HaltReason? {
     if let halt { return halt }
     if applied > terms.lastIndex {
@@ -57,7 +63,7 @@ extension RecoveredState {
     return nil
   }
 
-  /// The names alone of what a node cannot go on with.
+  /// Copies only the identity and hard state, for a node that starts halted.
   init(nothingBut other: RecoveredState) {
     self.init(
       id: other.id, incarnation: other.incarnation, boot: other.boot, hardState: other.hardState,

@@ -1,15 +1,14 @@
-// Role: the part that a node plays. What only a leader has is in its case, and nowhere else.
-
 import LogFormat
 
-/// Its cases are passed by their address, like `ServerState.place`, for the sake of those that are large.
+/// A node's current role and the state that exists only in that role.
+///
+/// Some payloads are large, so they are passed by address, like `ServerState`.
 enum Role: ~Copyable {
   case follower(Follower)
-  /// Asks whether it would be elected, without raising the term.
+  /// Runs a pre-vote without incrementing the term.
   case preCandidate(Campaign)
   case candidate(Campaign)
   case leader(Leader)
-  /// Takes no further part.
   case halted(Halted)
 
   var kind: RoleKind {
@@ -22,7 +21,7 @@ enum Role: ~Copyable {
     }
   }
 
-  /// When time alone makes it do something.
+  /// The time at which the role's next timer fires.
   var deadline: Duration? {
     switch self {
     case .follower(let follower): follower.deadline
@@ -34,13 +33,13 @@ enum Role: ~Copyable {
   }
 }
 
-/// A node that takes no further part.
+/// The state of a node that has stopped participating in the protocol.
 struct Halted: ~Copyable {
   let reason: HaltReason
 }
 
 extension Role {
-  /// The leader that a follower follows.
+  /// The known leader if this node is a follower, otherwise `nil`.
   var leader: NodeID? {
     switch self {
     case .follower(let follower): follower.leader
@@ -48,7 +47,7 @@ extension Role {
     }
   }
 
-  /// When a follower campaigns, or a candidate does so again.
+  /// The time at which a follower or candidate starts its next campaign.
   var electionDeadline: Duration? {
     switch self {
     case .follower(let follower): follower.electionDeadline
@@ -58,7 +57,7 @@ extension Role {
     }
   }
 
-  /// The term that a campaign asks about.
+  /// The term that a candidate or pre-candidate wants to lead.
   var campaignTerm: Term? {
     switch self {
     case .preCandidate(let campaign): campaign.term
@@ -74,9 +73,7 @@ extension Role {
     }
   }
 
-  /// Does what only a leader does.
-  ///
-  /// - Returns: false if this node is none.
+  /// Runs `body` if this node is the leader, and returns whether it ran.
   mutating func lead(_ body: (inout Leader) -> Void) -> Bool {
     switch consume self {
     case .leader(var leader):
@@ -89,7 +86,7 @@ extension Role {
     }
   }
 
-  /// Does what only a follower does; nothing if this node is none.
+  /// Runs `body` if this node is a follower.
   mutating func follow(_ body: (inout Follower) -> Void) {
     switch consume self {
     case .follower(var follower):
@@ -99,9 +96,8 @@ extension Role {
     }
   }
 
-  /// Does what only a candidate does, of votes or of pre-votes.
-  ///
-  /// - Returns: how its election stands; nil if this node is none.
+  /// Runs `body` and returns its result if this node is a candidate or pre-candidate. Otherwise
+  /// returns `nil`.
   mutating func campaign(_ body: (inout Campaign) -> VoteResult?) -> VoteResult? {
     var result: VoteResult?
     switch consume self {
@@ -116,7 +112,7 @@ extension Role {
     return result
   }
 
-  /// Ends this part: whoever waits for what it would have done gets to know.
+  /// Resolves the current role's pending requests and switches to `next`.
   mutating func end(_ next: consuming Role, _ server: inout ServerState) {
     switch consume self {
     case .leader(let leader): leader.resign(&server)

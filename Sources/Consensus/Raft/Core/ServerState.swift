@@ -1,10 +1,10 @@
-// ServerState: what a node has whatever part it plays (Raft figure 2, "state on all servers").
-//
-// What must always hold: term and vote change together with what is written of them; no message leaves
-// in a term, and no entry of it is written, before the write of that term.
-
 import LogFormat
 
+/// The state shared by all roles ("state on all servers" in figure 2 of the Raft paper).
+///
+/// Invariants:
+/// - Every change to the term or vote issues a hard state write in the same step.
+/// - That write precedes any entries appended afterward, and messages are held until it is durable.
 struct ServerState: ~Copyable {
   private let passByAddress = PassByAddress()
   let id: NodeID
@@ -14,37 +14,38 @@ struct ServerState: ~Copyable {
   var random: SplitMix64
 
   private(set) var hardState: HardState
-  /// True while `hardState` is not handed to the disk.
+  /// Whether `hardState` has changed since its last write was issued.
   private var isUnsaved = false
   private(set) var writes: PendingWrites
   private(set) var log: ReplicaLog
   var mark: LossRecord?
-  /// True while a snapshot takes the place of the log: nothing else happens to it.
+  /// Whether a snapshot is being installed. The log must not change during installation.
   var isInstalling: Bool { reception?.isInstalling ?? false }
-  /// What has arrived of a file.
   var reception: IncomingTransfer?
-  /// An entry that was to be applied, and that is nowhere but in a snapshot of this leader. Another one may have it in its log.
+  /// An unapplied entry that is unreadable here and that `leader` has compacted. The record applies
+  /// only to that leader, because another leader may still have the entry in its log.
   private var lost: (index: LogIndex, leader: NodeID)?
-  /// A snapshot that was not what was written: nothing goes because that holds it.
+  /// A local snapshot known to be corrupt. Compaction is suspended while it is the latest snapshot.
   var rotten: UID?
-  /// False while the disk has no room for more entries: whoever has some leads.
+  /// False while the disk is full. The node then does not campaign unless it is the sole voter.
   var hasSpace = true
-  /// Elections that this node lost since it last heard of a leader.
+  /// The number of failed elections since this node last knew a leader. Used for backoff.
   var failedElections = 0
 
-  /// Until then this node votes for nobody but at its leader's wish: that one counts on it, whatever term it may be by now. The
-  /// last life of this node may have promised that, too.
+  /// The time until which this node denies votes, except during a leadership transfer.
+  ///
+  /// The leader's read lease depends on this deadline, so it survives term changes. It is also set
+  /// at startup, because the node may have granted a lease just before restarting.
   private(set) var voteLeaseDeadline = Duration.zero
 
-  /// Fetches have names of their own as long as the node lives: one that a former leadership asked for
-  /// must not pass for one of this.
+  /// Stored outside `Leader` so that fetch IDs are unique across terms. A late result from an
+  /// earlier term must not match a current fetch.
   private var lastFetch: UInt64 = 0
-  /// Proposals of this node's users that the leader of this term was given, and has not answered.
   var forwards = ForwardedProposals()
-  /// Up to where the state machine was told to apply.
+  /// The highest index emitted in an `Effect.apply`.
   private var announced: LogIndex
 
-  /// The time of this step.
+  /// The time of the current step.
   private(set) var now = Duration.zero
   var effects: [Effect] = []
 
@@ -66,30 +67,35 @@ struct ServerState: ~Copyable {
   var term: Term { hardState.term }
   var configuration: Configuration { log.configuration }
 
-  /// Time goes forward; one that went back stands still.
+  /// Advances the clock, ignoring backward jumps.
   mutating func advance(to now: Duration) { self.now = max(self.now, now) }
 
-  /// A leader is there, and no other one for an election timeout.
+  /// Extends the vote lease to one election timeout from now, if `checkQuorum` is enabled.
   mutating func promise() {
     if options.checkQuorum { voteLeaseDeadline = now + options.electionTimeout }
   }
 
-  /// True if this node may ask for votes: it knows that it has forgotten nothing, and it is a voter, by
-  /// its last configuration or by one before that which may still be the one that counts: a node that is
-  /// on its way out may be needed to commit just that (dissertation 4.2.2, figure 4.6).
+  /// Whether this node is a voter and has no loss record.
+  ///
+  /// A voter remains eligible until its removal commits, because it may be the only node that can
+  /// commit the removal (Raft dissertation 4.2.2, figure 4.6).
   var mayCampaign: Bool { mark == nil && belongs(\.votes) }
 
-  /// True if this node belongs to the group, and is not only about to.
+  /// Whether this node is a member that has finished joining.
   var isActiveMember: Bool { belongs { $0 != .joining } }
 
-  private func belongs(_ isMeant: (Suffrage) -> Bool) -> Bool {
+  /// Returns whether this node has a matching suffrage in the last committed configuration or any
+  /// later one.
+  private func belongs(_ predicate: (Suffrage) -> Bool) -> Bool {
     log.configurations.contains(from: log.commit) {
-      $0[id].map { isMeant($0.suffrage) && $0.incarnation == incarnation } ?? false
+      $0[id].map { predicate($0.suffrage) && $0.incarnation == incarnation } ?? false
     }
   }
 
-  /// True if nobody else's vote is needed for anything, by every configuration that may still count: who leads by an earlier
-  /// one may count on what this node has promised.
+  /// Whether this node alone is a quorum in the last committed configuration and all later ones.
+  ///
+  /// Checking only the latest configuration would be unsafe, because a leader that uses an earlier
+  /// one may still rely on this node's vote lease.
   var isSoleVoter: Bool {
     mayCampaign
       && !log.configurations.contains(from: log.commit) {
@@ -99,23 +105,22 @@ struct ServerState: ~Copyable {
 
   // MARK: Term and vote
 
-  /// Goes to a later term, in which it has not voted.
+  /// Moves to a higher term and clears the vote.
   mutating func advance(to term: Term) {
-    require(term > hardState.term, "terms only grow")
+    require(term > hardState.term, "the new term must be greater than the current term")
     giveUpForwards()
     hardState = HardState(term: term)
     isUnsaved = true
   }
 
-  /// Gives this term's vote.
   mutating func vote(for candidate: NodeID) {
-    require(hardState.vote == nil || hardState.vote == candidate, "voting twice in a term")
+    require(hardState.vote == nil || hardState.vote == candidate, "cannot vote for two candidates in one term")
     guard hardState.vote == nil else { return }
     hardState.vote = candidate
     isUnsaved = true
   }
 
-  /// Hands term and vote to the disk, if they are not there yet.
+  /// Issues a hard state write if the term or vote has changed.
   mutating func save() {
     guard isUnsaved else { return }
     isUnsaved = false
@@ -123,18 +128,21 @@ struct ServerState: ~Copyable {
     effects.append(.save(id, hardState))
   }
 
-  /// The write after which term and vote are durable; nil if they are.
+  /// Returns the write that makes the hard state durable, issuing it if necessary. Returns `nil` if
+  /// the hard state is already durable.
   mutating func hardStateWrite() -> WriteID? {
     save()
     return writes.hardState
   }
 
-  // MARK: The log
+  // MARK: Log
 
-  /// Puts entries into the log; what it has behind the first of them is cut off.
+  /// Appends entries and issues their write. Truncates existing entries at or after
+  /// `entries.first`.
   ///
-  /// - Parameter shared: the last entry that all others have, for a leader. A follower is asked for entries only
-  ///   where a disk has lost some, and may read them.
+  /// A leader passes its lowest match index as `minPeerMatch` to keep unreplicated entries cached.
+  /// Followers use the default, because they serve entries only for repairs and can read those from
+  /// disk.
   @discardableResult
   mutating func append(
     _ entries: LogSlice, from origin: Append.Origin, shared: LogIndex = .max
@@ -154,7 +162,7 @@ struct ServerState: ~Copyable {
     return FetchID(rawValue: lastFetch)
   }
 
-  /// - Returns: false for a write that is not out.
+  /// Records that `write` is durable. Returns false if it was not pending.
   mutating func finish(_ write: WriteID) -> Bool {
     let (isKnown, last) = writes.finish(write, at: now)
     if let last { log.becameDurable(through: last) }
@@ -168,8 +176,10 @@ struct ServerState: ~Copyable {
     announce()
   }
 
-  /// What is committed and durable here may be applied. What is not durable here waits, though others
-  /// have it: a state machine that keeps its state must not be ahead of its log after a power cut.
+  /// Emits `Effect.apply` for entries that are both committed and locally durable.
+  ///
+  /// Applying an entry before it is locally durable could leave a persistent state machine ahead of
+  /// its log after a power failure.
   private mutating func announce() {
     let index = min(log.commit, log.durable)
     guard index > announced else { return }
@@ -181,29 +191,30 @@ struct ServerState: ~Copyable {
     if index > log.applied { log.wasApplied(through: index) }
   }
 
-  /// An entry that is to be applied cannot be read.
+  /// Records that a committed, unapplied entry is unreadable and requires a snapshot from `leader`.
   mutating func lose(_ index: LogIndex, under leader: NodeID?) {
     lost = leader.map { (index, $0) }
   }
 
-  /// The entry that a leader's snapshot is needed for; nil once it was applied, with a snapshot or without.
+  /// Returns the index of the lost entry that requires a snapshot from `leader`, or `nil` if there
+  /// is none or it has since been applied.
   func lacks(from leader: NodeID?) -> LogIndex? {
     lost.flatMap { $0.leader == leader && $0.index > log.applied ? $0.index : nil }
   }
 
-  mutating func took(_ snapshot: SnapshotInfo, compact through: LogIndex) {
+  mutating func took(_ snapshot: SnapshotInfo, compact compactThrough: LogIndex) {
     let index = snapshot.position.index
-    require(snapshot.bytes > 0, "a snapshot without a byte")
-    // One that has rotted gives way to another one of the same entries.
+    require(snapshot.bytes > 0, "snapshot size must be positive")
+    // An equal index is allowed so that a new snapshot can replace a corrupt one.
     guard index > 0, index >= log.snapshot?.position.index ?? 0, index <= log.applied,
       log.contains(snapshot.position)
     else { return }
     log.tookSnapshot(snapshot)
-    // A group that kept anything on a full disk could do nothing any more.
-    compact(through: hasSpace ? through : .max)
+    // On a full disk, compact as much as possible so that the cluster can make progress again.
+    compact(through: hasSpace ? compactThrough : .max)
   }
 
-  /// Lets go of entries that the newest snapshot holds.
+  /// Compacts the log through `index`, but not past the latest snapshot.
   mutating func compact(through index: LogIndex) {
     let through = min(index, log.snapshot?.position.index ?? 0)
     guard through > log.compacted, log.snapshot?.uid != rotten else { return }
@@ -219,22 +230,21 @@ struct ServerState: ~Copyable {
     announce()
   }
 
-  // MARK: Saying something
+  // MARK: Output
 
-  /// Sends a message in the current term, once that is durable.
-  ///
-  /// - Parameter write: what else has to be durable before it leaves.
+  /// Sends a message in the current term once both the hard state and `write` are durable.
   mutating func send(_ message: Message, to peer: NodeID, after write: WriteID? = nil) {
-    let term = hardStateWrite()
+    let termWrite = hardStateWrite()
     let envelope = Envelope(from: id, to: peer, term: hardState.term, message)
-    effects.append(.send(envelope, after: term.map { max($0, write ?? $0) } ?? write))
+    effects.append(.send(envelope, after: termWrite.map { max($0, write ?? $0) } ?? write))
   }
 
   mutating func resolve(_ id: RequestID, _ outcome: RequestOutcome) {
     effects.append(.resolve(id, outcome))
   }
 
-  /// An election timeout, drawn anew, so that few nodes time out at once (Raft section 5.2).
+  /// Returns a timeout with exponential backoff and random jitter. The jitter makes split votes
+  /// unlikely (Raft section 5.2).
   mutating func electionTimeout() -> Duration {
     var timeout = options.electionTimeout
     for _ in 0..<failedElections where timeout < options.electionTimeoutMax { timeout *= 2 }

@@ -1,64 +1,99 @@
-// Status: a node as others may see it: metrics, traces, tests, people.
-
 public import LogFormat
 
+/// A point-in-time view of a node's Raft state, for monitoring and tests.
 public struct Status: Hashable, Sendable {
+  /// A follower's replication progress, as tracked by the leader.
   public struct Peer: Hashable, Sendable {
+    /// How the leader is replicating to a follower.
     public enum State: String, Hashable, Sendable {
-      case probing, replicating, snapshot, segment
+      /// The leader is searching for the last matching entry, one message at a time.
+      case probing
+      /// The leader is pipelining entries.
+      case replicating
+      /// The leader is sending a snapshot.
+      case snapshot
+      /// The leader is sending a sealed segment.
+      case segment
     }
 
-    /// How much of a file has arrived.
+    /// The progress of a snapshot or segment transfer.
     public struct OutgoingTransfer: Hashable, Sendable {
+      /// The number of bytes that the follower has acknowledged.
       public var arrived: Int
+      /// The file size in bytes.
       public var bytes: Int
     }
 
+    /// The follower's node ID.
     public var id: NodeID
+    /// The highest index known to be durably replicated on the follower.
     public var match: LogIndex
+    /// The index of the next entry to send.
     public var next: LogIndex
+    /// The current replication mode.
     public var state: State
+    /// The number of pipelined AppendEntries messages that are not yet acknowledged.
     public var inflightMessages: Int
+    /// The total size in bytes of the entries in those messages.
     public var inflightBytes: Int
-    /// Of the snapshot or the segment that it is sent; nil while there is none.
+    /// The file transfer in progress, if any.
     public var delivery: OutgoingTransfer?
   }
 
+  /// This node's ID.
   public var id: NodeID
+  /// This node's current role.
   public var role: RoleKind
+  /// The reason the node halted, or `nil` if it is running.
   public var halt: HaltReason?
+  /// The current term and vote, which may not be durable yet.
   public var hardState: HardState
+  /// The current leader, if known.
   public var leader: NodeID?
+  /// The last index removed by log compaction, or 0 if the log was never compacted.
   public var compacted: LogIndex
+  /// The position of the last entry in the latest snapshot, if there is one.
   public var snapshot: LogPosition?
+  /// The highest index applied to the state machine.
   public var applied: LogIndex
+  /// The highest index in the local log that is known to be committed.
   public var commit: LogIndex
-  /// What the group has committed, as far as its leader has told this node; nil while that is not known.
+  /// The leader's last reported commit index, or `nil` if it is unknown.
   public var leaderCommit: LogIndex?
+  /// The highest index synced to this node's disk.
   public var durable: LogIndex
+  /// The position of the last log entry.
   public var last: LogPosition
-  /// The one in force.
+  /// The active configuration, which may be uncommitted.
   public var configuration: ConfigurationEntry
-  /// Set while the node may have forgotten something.
+  /// The loss record, present while this node may be missing entries that it acknowledged.
   public var mark: LossRecord?
-  /// Of a leader.
+  /// The progress of every other member. Empty unless this node is the leader.
   public var peers: [Peer]
 }
 
 extension RaftCore {
+  /// This node's ID.
   public var id: NodeID { server.id }
+  /// The current term.
   public var term: Term { server.term }
+  /// This node's current role.
   public var roleKind: RoleKind { role.kind }
+  /// The loss record, present while this node may be missing entries that it acknowledged.
   public var mark: LossRecord? { server.mark }
-  /// The terms of all entries.
+  /// The term of each entry in the log.
   public var terms: TermTable { server.log.terms }
+  /// The highest index in the local log that is known to be committed.
   public var commitIndex: LogIndex { server.log.commit }
+  /// The position of the last log entry.
   public var lastPosition: LogPosition { server.log.last }
-  /// The last entry that is on the disk, and that no truncation on its way there takes back.
+  /// The highest index synced to disk, excluding entries that a pending write will truncate.
   public var durableIndex: LogIndex { server.log.durable }
-  /// The first entry whose payload may be asked for in an effect without a `fetch` before it.
+  /// The first index whose payload the caller must keep in memory. The core emits `Effect.fetch`
+  /// before it sends any earlier entry.
   public var tailFirstIndex: LogIndex { server.log.tail.firstIndex }
 
+  /// A copy of the node's current state, for monitoring.
   public var status: Status {
     var peers: [Status.Peer] = []
     var halt: HaltReason?
@@ -89,10 +124,10 @@ extension Status.Peer {
       switch progress.state {
       case .probing: .probing
       case .replicating: .replicating
-      case .shipping(let delivery): delivery.shipment.isSnapshot ? .snapshot : .segment
+      case .shipping(let outgoing): outgoing.shipment.isSnapshot ? .snapshot : .segment
       }
-    if case .shipping(let file) = progress.state {
-      delivery = OutgoingTransfer(arrived: file.received, bytes: file.shipment.bytes)
+    if case .shipping(let outgoing) = progress.state {
+      delivery = OutgoingTransfer(arrived: outgoing.received, bytes: outgoing.shipment.bytes)
     }
     inflightMessages = progress.inflights.count
     inflightBytes = progress.inflights.bytes
@@ -100,23 +135,26 @@ extension Status.Peer {
 }
 
 extension RaftCore {
-  /// Where the configuration in force stands.
+  /// The log index of the active configuration.
   public var configurationIndex: LogIndex { server.log.configurations.latest.index }
 
-  /// True if this node belongs to the group, and is not only about to: by the configuration in force, or by the one before
-  /// while that may still be the one that decides.
+  /// Whether this node is a member that has finished joining.
+  ///
+  /// A node that is being removed remains active until it knows that the removal is committed.
   public var isActiveMember: Bool { server.isActiveMember }
 
-  /// The directory that the configuration in force has under this id; nil if it has none.
+  /// Returns a member's incarnation in the active configuration, or `nil` if `id` is not a member.
   public func incarnation(of id: NodeID) -> UID? { server.configuration[id]?.incarnation }
 
-  /// Where a snapshot of the first `index` entries stands, and the configuration that it has to say; nil
-  /// for what is not applied, or not known any more.
+  /// Returns the position and configuration to record in a snapshot taken at `index`.
+  ///
+  /// Returns `nil` if no snapshot can be taken there, for example because `index` is not yet
+  /// applied or precedes the compacted index.
   public func basis(ofSnapshotAt index: LogIndex) -> (LogPosition, ConfigurationEntry)? {
     let log = server.log
-    // One that is taking the place of the log is not overtaken.
-    if let reception = server.reception, reception.isInstalling,
-      index >= reception.shipment.last.index
+    // A local snapshot must not supersede the one that is being installed.
+    if let transfer = server.reception, transfer.isInstalling,
+      index >= transfer.shipment.last.index
     {
       return nil
     }
@@ -124,7 +162,7 @@ extension RaftCore {
       return nil
     }
     let configuration = log.configurations.upTo(index)
-    // A node that has not heard yet of what group it is has nothing to tell others.
+    // A joining node may not have received a configuration yet.
     guard !configuration.configuration.members.isEmpty else { return nil }
     return (position, configuration)
   }

@@ -1,37 +1,36 @@
-// Follower: answers, and waits for a leader to be heard of (Raft section 5.2).
-//
-// What must always hold: `verified` is a prefix that this log has in common with `leader`'s, and only
-// such a prefix is ever acknowledged or committed (scylladb#9965).
-
 import LogFormat
 
+/// The follower role, which replicates the leader's log and runs the election timer (Raft section
+/// 5.2).
+///
+/// Invariant: the log matches the leader's up to `verified`. The follower never acknowledges or
+/// commits entries that it has not checked against the leader's log (scylladb#9965).
 struct Follower: ~Copyable {
-  /// A read of this node's that the leader was asked about.
+  /// A local read that is waiting for the leader's ReadIndex reply.
   struct Read {
     var id: RequestID
     var deadline: Duration
   }
 
   private let passByAddress = PassByAddress()
-  /// The leader of this term; nil until it is heard of.
+  /// The leader of the current term, if known.
   private(set) var leader: NodeID? = nil
-  /// When to campaign.
   private(set) var electionDeadline: Duration
-  /// What this log has in common with the leader's.
+  /// The highest index at which the log is known to match the leader's.
   private(set) var verified: LogIndex = 0
-  /// The request of the leader that names this life and this membership.
+  /// The epoch of the leader's most recent request for this boot.
   private(set) var session = ReplicationEpoch()
-  /// The leader's last index when it met this life.
+  /// The leader's last index at the time it learned of this boot.
   private(set) var contact: LogIndex = 0
-  /// What the leader has said is committed, which may be more than this log has; nil until it did.
+  /// The highest commit index that the leader has reported. May be past the end of the local log.
   private(set) var leaderCommit: LogIndex?
-  /// In the order of their deadlines.
+  /// Pending reads, in deadline order.
   private(set) var reads: [Read] = []
-  /// False from the moment in which the connection to the leader breaks until it is heard again: it may have ended, and
-  /// another process have its address.
+  /// False from a connection failure until the next message from the leader. During that time the
+  /// leader may have exited, and another process may be using its address.
   var reachesLeader = true
 
-  /// - Parameter deadline: when to campaign; nil for an election timeout from now.
+  /// Creates a follower that campaigns at `deadline`, or after an election timeout if it is `nil`.
   init(campaignAt deadline: Duration?, _ server: inout ServerState) {
     electionDeadline = deadline ?? server.now + server.electionTimeout()
   }
@@ -44,10 +43,10 @@ struct Follower: ~Copyable {
     electionDeadline = server.now + server.electionTimeout()
   }
 
-  /// Campaigns as soon as time is looked at.
+  /// Makes the follower campaign on the next `Event.deadline`.
   mutating func expire(at now: Duration) { electionDeadline = now }
 
-  /// The leader of this term said something.
+  /// Records a message from the leader, renews the vote lease and restarts the election timer.
   mutating func heard(_ leader: NodeID, _ server: inout ServerState) {
     if self.leader != leader {
       self.leader = leader
@@ -62,8 +61,10 @@ struct Follower: ~Copyable {
     restartTimer(&server)
   }
 
-  /// Something long of a peer is arriving, and keeps what it says behind that from being heard. If that is the leader it is
-  /// there, and it gets to know that this node is, too.
+  /// Treats a partially received message from the leader as a heartbeat.
+  ///
+  /// A large message delays the heartbeats queued after it. The `busy` reply shows the leader that
+  /// this follower is still alive.
   mutating func hears(_ peer: NodeID, _ server: inout ServerState) {
     guard peer == leader else { return }
     heard(peer, &server)
@@ -72,9 +73,9 @@ struct Follower: ~Copyable {
 
   // MARK: AppendEntries
 
-  /// Answers an AppendEntries of the current leader.
+  /// Handles an AppendEntries request from the current leader.
   ///
-  /// - Returns: why this node cannot go on, if it cannot.
+  /// - Returns: A reason to halt if the request conflicts with a committed entry.
   mutating func receive(
     _ request: AppendRequest, from leader: NodeID, _ server: inout ServerState
   ) -> HaltReason? {
@@ -86,7 +87,7 @@ struct Follower: ~Copyable {
       server.send(.appendReply(reply), to: leader)
       return nil
     }
-    // What the leader had at first contact counts whatever else becomes of this message.
+    // Record these even if the request is rejected below.
     session = request.session
     contact = request.contact
     guard !server.isInstalling else {
@@ -115,7 +116,7 @@ struct Follower: ~Copyable {
     return accept(request, reply, from: leader, &server)
   }
 
-  /// Takes the entries of a request whose `previous` this log has, and acknowledges them.
+  /// Appends and acknowledges the entries of a request that passed the consistency check.
   private mutating func accept(
     _ request: AppendRequest, _ reply: AppendReply, from leader: NodeID,
     _ server: inout ServerState
@@ -131,7 +132,7 @@ struct Follower: ~Copyable {
     return nil
   }
 
-  /// Says at once what is durable, and the rest as soon as it is.
+  /// Sends an acknowledgement, deferring it until the request's entries are durable.
   private func acknowledge(
     _ request: AppendRequest, _ reply: AppendReply, to leader: NodeID,
     _ server: inout ServerState
@@ -144,36 +145,38 @@ struct Follower: ~Copyable {
       return
     }
     if request.entries == nil {
-      // A heartbeat is answered even while the disk takes its time.
+      // Reply to heartbeats immediately, so that a slow disk does not look like a dead follower.
       reply.result = .matched(min(last, server.log.durable))
       server.send(.appendReply(reply), to: leader)
     } else {
       reply.result = .matched(last)
       guard let write = server.writes.write(covering: last) else {
-        fatalError("entry \(last) is neither durable nor on its way to the disk")
+        fatalError("entry \(last) is neither durable nor part of a pending write")
       }
       server.send(.appendReply(reply), to: leader, after: write)
     }
   }
 
-  /// The leader remembers what this node acknowledged to it in an earlier life. If that is not here,
-  /// then it was lost, and with it perhaps more.
+  /// Sets a loss record if the log is missing an entry that this node acknowledged during an
+  /// earlier boot. Later entries may have been lost too, so the record has no upper bound.
   private func markIfForgotten(_ request: AppendRequest, _ server: inout ServerState) {
     guard let acknowledged = request.acknowledged,
       acknowledged.index > server.log.commit, !server.log.contains(acknowledged)
     else { return }
-    let mark = LossRecord(term: server.term, mayHaveHeld: nil)
-    guard server.mark != mark else { return }
-    server.mark = mark
-    server.effects.append(.mark(mark))
+    let record = LossRecord(term: server.term, mayHaveHeld: nil)
+    guard server.mark != record else { return }
+    server.mark = record
+    server.effects.append(.mark(record))
   }
 
-  /// A member that may have forgotten is whole again when it has, durably, all that a leader of no
-  /// older term had when it met this life, and an entry of that leader's own term.
+  /// Clears the loss record if this node has caught up.
+  ///
+  /// The leader's term must be at least the record's term. The durable log must match the leader's
+  /// through `firstContactIndex` and include an entry from the leader's term.
   mutating func clearLossRecord(_ server: inout ServerState) {
-    // What the leader had at first contact is known only once it speaks to this life.
-    guard let mark = server.mark, leader != nil, session.boot == server.boot,
-      server.term >= mark.term
+    // `firstContactIndex` is valid only after the leader has sent a request for this boot.
+    guard let record = server.mark, leader != nil, session.boot == server.boot,
+      server.term >= record.term
     else { return }
     let matched = min(verified, server.log.durable)
     guard matched >= contact, server.log.terms.term(at: matched) == server.term else { return }
@@ -181,9 +184,9 @@ struct Follower: ~Copyable {
     server.effects.append(.mark(nil))
   }
 
-  /// A snapshot took the place of the front of the log.
+  /// Acknowledges a snapshot that has been installed.
   mutating func installed(_ server: inout ServerState) {
-    // What was verified behind it may be gone.
+    // Installing the snapshot may have discarded verified entries.
     verified = server.log.commit
     guard let leader else { return }
     let matched = min(server.log.commit, server.log.durable)
@@ -192,37 +195,39 @@ struct Follower: ~Copyable {
     clearLossRecord(&server)
   }
 
-  /// Takes all that a segment holds, which was read and lies on the disk; or says that it is of no use here.
+  /// Appends all entries of a received and verified segment, or declines the segment if it no
+  /// longer fits the log.
   mutating func adopt(
     _ segment: SegmentInfo, _ entries: LogSlice, _ server: inout ServerState
   ) {
     guard let leader else { return }
-    // Some of it may have come another way meanwhile. What comes before it is durable, or would have to be kept in memory.
+    // Some of the entries may have arrived by AppendEntries during the transfer. Earlier entries
+    // must be durable, because adopting the segment evicts them from memory.
     guard entries.first > server.log.commit, server.log.contains(segment.previous),
       server.log.terms.firstDifference(from: entries) == entries.first,
       server.log.durable >= segment.previous.index
     else { return declines(segment.uid, &server) }
     let write = server.append(entries, from: .segment(segment.uid))
-    // It was committed when it was sent, and so every leader has it.
+    // Only committed segments are sent, so the entries match every later leader's log.
     verified = max(verified, entries.last)
     server.commit(through: entries.last)
     let reply = AppendReply(.matched(entries.last), session: answering(server))
     server.send(.appendReply(reply), to: leader, after: write)
   }
 
-  /// A file is of no use.
+  /// Notifies the leader that this node cannot use a transferred file.
   func declines(_ uid: UID, _ server: inout ServerState) {
     guard let leader else { return }
     let reply = FileChunkReply(uid: uid, received: nil, session: answering(server))
     server.send(.chunkReply(reply), to: leader)
   }
 
-  /// The leader's session, with this life's boot.
+  /// Returns the epoch to echo in replies, which always carries this node's current boot.
   func answering(_ server: borrowing ServerState) -> ReplicationEpoch {
     ReplicationEpoch(addedAt: session.addedAt, boot: server.boot)
   }
 
-  /// The leader's chunk of a file names the session too.
+  /// Records the epoch and indices that the leader sent with a file chunk.
   mutating func meets(_ chunk: FileChunk) {
     leaderCommit = max(leaderCommit ?? 0, chunk.shipment.last.index)
     session = chunk.session
@@ -231,7 +236,7 @@ struct Follower: ~Copyable {
 
   // MARK: Reads
 
-  /// Asks the leader for an index to read at.
+  /// Sends a ReadIndex request to the leader.
   mutating func read(_ id: RequestID, _ server: inout ServerState) {
     guard let leader else {
       server.effects.append(.readFailed(id, .notLeader(hint: nil)))
@@ -243,7 +248,7 @@ struct Follower: ~Copyable {
         .readFailed(id, .overloaded(waiting: reads.count, limit: limit, unit: .reads)))
       return
     }
-    // The leader gives up on it in half of that, and says so.
+    // The leader rejects the read after one election timeout. Leave time for that reply to arrive.
     reads.append(Read(id: id, deadline: server.now + server.options.electionTimeout * 2))
     server.send(.read(ReadRequest(id: id, boot: server.boot)), to: leader)
   }
@@ -260,18 +265,18 @@ struct Follower: ~Copyable {
     }
   }
 
-  /// Gives up on reads whose time has come, or on all of them.
+  /// Fails the reads whose deadline is at or before `time`, or all reads if `time` is `nil`.
   mutating func failReads(
-    _ refusal: RejectionReason, dueBy time: Duration?, _ server: inout ServerState
+    _ reason: RejectionReason, dueBy time: Duration?, _ server: inout ServerState
   ) {
     let failed = time.map { time in reads.prefix { $0.deadline <= time } } ?? reads[...]
-    for read in failed { server.effects.append(.readFailed(read.id, refusal)) }
+    for read in failed { server.effects.append(.readFailed(read.id, reason)) }
     reads.removeFirst(failed.count)
   }
 }
 
 extension AppendRequest {
-  /// The same, without the entries that are committed in `log`.
+  /// Returns a copy of the request without the entries that are already committed in `log`.
   fileprivate func beginning(behind log: ReplicaLog) -> AppendRequest {
     var rest = self
     rest.previous = log.position(at: log.commit)!
@@ -283,8 +288,9 @@ extension AppendRequest {
 }
 
 extension ReplicaLog {
-  /// The first entry that is committed here and differs from what a leader has there. Every leader has
-  /// what is committed ("Leader Completeness"): this one should not be.
+  /// Returns the index of a committed entry that conflicts with `request`, if any.
+  ///
+  /// Such a conflict violates Leader Completeness: every leader must have all committed entries.
   func conflictBelowCommit(with request: AppendRequest) -> LogIndex? {
     let previous = request.previous
     if previous.index >= compacted, previous.index <= commit, !contains(previous) {
@@ -294,13 +300,14 @@ extension ReplicaLog {
       let index = terms.firstDifference(from: entries.suffix(from: compacted + 1))
     else { return nil }
     if index <= commit { return index }
-    // Terms do not fall: one that goes on with an earlier term has something else before that.
+    // Terms never decrease along a log. If the leader's entry at `commit + 1` has a lower term than
+    // the local entry at `commit`, the logs must also differ at `commit`.
     let next = entries.runs.last { $0.firstIndex <= commit + 1 }
     return entries.last > commit && next!.term < terms.term(at: commit)! ? commit : nil
   }
 
-  /// The last entry that this log may have in common with one that has `position`. What is committed
-  /// is common to all.
+  /// Returns the last position at which this log can match a log that contains `position`. The
+  /// result is never below the commit index, because committed entries always match.
   func hint(against position: LogPosition) -> LogPosition {
     let found = terms.lastPosition(
       upTo: min(position.index, last.index), termAtMost: position.term)

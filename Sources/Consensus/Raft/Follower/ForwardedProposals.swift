@@ -1,11 +1,10 @@
-// Forwards: proposals of a follower's users that were passed on to the leader, once each.
-//
-// What must always hold: what was passed on is answered once: with the leader's word, or, where that
-// does not come, with "unknown": it may have been taken, and nobody passes it on again. A leader takes
-// each once, however often the network brings it. All of them were given to the leader of this term.
-
 import LogFormat
 
+/// Proposals that this node has forwarded to the current term's leader and that have no reply yet.
+///
+/// Each proposal is sent once and resolved once. If no reply arrives, the outcome is `unknown`. The
+/// proposal is not retried, because the leader may have appended it. The leader uses sequence
+/// numbers to discard duplicate messages.
 struct ForwardedProposals {
   private struct Forward {
     var id: RequestID
@@ -14,19 +13,19 @@ struct ForwardedProposals {
     var deadline: Duration
   }
 
-  /// Who has them.
+  /// The node that the pending proposals were sent to.
   private var leader: NodeID?
-  /// In the order of their deadlines.
+  /// Pending proposals, in deadline order.
   private var items: [Forward] = []
-  /// How many this life has passed on.
+  /// The last sequence number assigned during this boot.
   private var number: UInt64 = 0
-  /// Bytes of the entries that have no answer yet.
+  /// The total size of the pending proposals.
   private(set) var bytes = 0
 
-  /// When the first one is given up.
+  /// The time at which the oldest proposal expires.
   var deadline: Duration? { items.first?.deadline }
 
-  /// - Returns: its number among all of this life.
+  /// Registers a proposal and returns its sequence number.
   mutating func add(_ proposal: Proposal, to leader: NodeID, until deadline: Duration) -> UInt64 {
     self.leader = leader
     items.append(
@@ -38,31 +37,31 @@ struct ForwardedProposals {
 
   func areGiven(to peer: NodeID) -> Bool { leader == peer }
 
-  /// - Returns: how many entries it has; nil for one that nobody waits for.
+  /// Removes a proposal and returns its entry count, or `nil` if it is not pending.
   mutating func remove(_ id: RequestID) -> Int? {
     guard let i = items.firstIndex(where: { $0.id == id }) else { return nil }
-    let forward = items.remove(at: i)
-    bytes -= forward.bytes
-    return forward.count
+    let proposal = items.remove(at: i)
+    bytes -= proposal.bytes
+    return proposal.count
   }
 
-  /// Takes out those whose time has come; all of them if there is no `time`.
+  /// Removes the proposals that have expired by `time`, or all proposals if `time` is `nil`.
   mutating func removeAll(dueBy time: Duration?) -> [RequestID] {
     let due = time.map { time in items.prefix { $0.deadline <= time } } ?? items[...]
-    for forward in due { bytes -= forward.bytes }
+    for proposal in due { bytes -= proposal.bytes }
     items.removeFirst(due.count)
     return due.map(\.id)
   }
 }
 
 extension Follower {
-  /// Passes a proposal on to the leader.
+  /// Forwards a proposal to the leader, or rejects it locally.
   mutating func forward(_ proposal: Proposal, _ server: inout ServerState) {
-    if let refusal = refusal(of: proposal, server) {
-      server.resolve(proposal.id, .rejected(refusal))
+    if let reason = refusal(of: proposal, server) {
+      server.resolve(proposal.id, .rejected(reason))
       return
     }
-    // A leader that can commit answers long before that; one that cannot steps down.
+    // This is a backstop. A leader normally commits or steps down well before the deadline.
     let deadline = server.now + server.options.electionTimeoutMax
     let number = server.forwards.add(proposal, to: leader!, until: deadline)
     let request = ProposeRequest(proposal: proposal, boot: server.boot, number: number)
@@ -71,14 +70,15 @@ extension Follower {
 
   private func refusal(of proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason? {
     guard leader != nil, reachesLeader else { return .notLeader(hint: nil) }
-    // Nothing leaves before the term is on the disk, and a disk that hangs keeps everything that was taken.
+    // Messages are held until the hard state is durable. Proposals accepted now would accumulate if
+    // the disk stalled.
     guard server.writes.hardState == nil else { return .notLeader(hint: leader) }
     if let fence = proposal.fence, fence != server.term { return .fenced(current: server.term) }
     guard proposal.count > 0, proposal.bytes >= 0 else { return .malformed }
     let limit = server.options.uncommittedBytesMax
-    let waiting = server.forwards.bytes
-    guard waiting == 0 || waiting + proposal.bytes <= limit else {
-      return .overloaded(waiting: waiting, limit: limit, unit: .bytes)
+    let pendingBytes = server.forwards.bytes
+    guard pendingBytes == 0 || pendingBytes + proposal.bytes <= limit else {
+      return .overloaded(waiting: pendingBytes, limit: limit, unit: .bytes)
     }
     return nil
   }
@@ -97,18 +97,18 @@ extension ServerState {
     resolve(reply.id, reply.outcome)
   }
 
-  /// It never left, so that nothing was done, and nothing will be.
+  /// Rejects a proposal that could not be sent. The leader never saw it, so a retry is safe.
   mutating func takeBack(_ id: RequestID) {
     if forwards.remove(id) != nil { resolve(id, .rejected(.notLeader(hint: nil))) }
   }
 
-  /// Nobody can say any more what became of those whose time has come, or of all of them.
+  /// Resolves proposals that have expired by `time` as `unknown`. Pass `nil` to resolve them all.
   mutating func giveUpForwards(dueBy time: Duration? = nil) {
     for id in forwards.removeAll(dueBy: time) { resolve(id, .unknown) }
   }
 }
 
-/// Who waits for what becomes of entries.
+/// The source of a proposal, to which the leader reports the outcome.
 enum Proposer: Hashable {
   case local(RequestID)
   case follower(NodeID, RequestID, Boot)
@@ -129,15 +129,15 @@ enum Proposer: Hashable {
   }
 }
 
-/// One life of a node that passes proposals on.
+/// A node and boot. Sequence numbers of forwarded proposals are unique within this pair.
 struct Forwarder: Hashable {
   var node: NodeID
   var boot: Boot
 }
 
 extension Leader {
-  /// Lives of one node that are remembered while one leader leads: more than there ever are, unless somebody
-  /// makes them up.
+  /// The maximum number of boots that the leader tracks per node. Bounds memory use if a faulty
+  /// peer fabricates boots.
   static let livesMax = 256
 
   mutating func receive(
@@ -147,7 +147,7 @@ extension Leader {
     guard request.number > forwarded[forwarder] ?? 0 else { return }
     let proposer = Proposer.follower(node, request.proposal.id, request.boot)
     guard forwarded[forwarder] != nil || remembersAnotherLife(of: node) else {
-      // Taken, it could be taken twice.
+      // The leader cannot detect duplicates from an untracked boot, so it must not append.
       return proposer.resolve(.unknown, &server)
     }
     forwarded[forwarder] = request.number
@@ -157,7 +157,6 @@ extension Leader {
     propose(request.proposal, by: proposer, &server)
   }
 
-  /// True if there is room for one more life of `node`.
   private func remembersAnotherLife(of node: NodeID) -> Bool {
     forwarded.keys.count { $0.node == node } < Self.livesMax
   }

@@ -1,19 +1,16 @@
-// Reception: a file that arrives in chunks: a snapshot (Raft section 7), or a segment.
-//
-// What must always hold: `received` bytes are there without a gap; while a snapshot is being installed the log takes
-// nothing.
-
 import LogFormat
 
+/// The follower's state for receiving a snapshot (Raft section 7) or a sealed segment in chunks.
 struct IncomingTransfer {
   let shipment: TransferFile
+  /// The number of contiguous bytes received from the start of the file.
   private(set) var received = 0
-  /// True once all of it is there, and somebody looks at it.
+  /// Whether the complete file has been submitted for verification or installation.
   private(set) var isFinished = false
 
-  init(_ shipment: TransferFile) { self.shipment = shipment }
+  init(_ file: TransferFile) { self.shipment = file }
 
-  /// - Returns: true if the chunk is the one that follows.
+  /// Accepts the chunk if it is the next one in the file, and returns whether it was accepted.
   mutating func take(_ chunk: FileChunk) -> Bool {
     guard chunk.offset == received, !isFinished else { return false }
     received += chunk.bytes
@@ -22,11 +19,11 @@ struct IncomingTransfer {
 
   var isComplete: Bool { received == shipment.bytes }
 
-  /// True while a snapshot takes the place of the log.
+  /// Whether a snapshot is being installed. The log accepts no entries during installation.
   var isInstalling: Bool { if case .snapshot = shipment { isFinished } else { false } }
 
   mutating func finish() {
-    require(isComplete && !isFinished, "a file in part, or for the second time")
+    require(isComplete && !isFinished, "file transfer is incomplete or was already submitted")
     isFinished = true
   }
 }

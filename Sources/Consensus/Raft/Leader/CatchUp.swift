@@ -1,41 +1,38 @@
-// CatchUp: when a member that is joining has the log (dissertation 4.2.1).
-//
-// What must always hold: it had, within the time of an election, all that there was at the beginning of that time: as a voter
-// it does not keep the others waiting for longer than an election would. One that is always late votes in the end, too: a
-// group whose disks or links take longer than that works as well.
-
 import LogFormat
 
+/// Decides when a joining member has caught up enough to become a voter (Raft dissertation 4.2.1).
+///
+/// In each round, the member must replicate all entries that the leader had when the round started.
+/// The member is ready once a round takes at most an election timeout, because it then delays
+/// commits no longer than an election would. The limit doubles when rounds stop getting shorter, so
+/// that clusters with slow disks or links can still add voters.
 struct CatchUp {
-  /// The leader's last entry when this round began.
+  /// The leader's last index at the start of this round.
   private var target: LogIndex
   private var begin: Duration
-  /// How long this round may take.
+  /// The time limit for this round.
   private var limit: Duration
-  /// How long the one before took; nil if this is the first.
+  /// The duration of the previous round, or `nil` during the first round.
   private var last: Duration?
 
-  /// - Parameter limit: how long the first round may take.
   init(to last: LogIndex, at now: Duration, within limit: Duration) {
     target = last
     begin = now
     self.limit = limit
   }
 
-  /// Ends the round if the member has come so far, and begins the next one where this one took too long.
+  /// Returns whether the member completed the round in time and is ready to vote.
   ///
-  /// - Parameters:
-  ///   - match: what the member has.
-  ///   - last: the leader's last entry.
-  /// - Returns: true if the member is ready to vote.
+  /// If `match` reached the target too late, starts a new round that targets the leader's `last`
+  /// index.
   mutating func look(_ match: LogIndex, last: LogIndex, at now: Duration) -> Bool {
     guard match >= target else { return false }
-    let time = now - begin
-    if time <= limit { return true }
-    // As long as rounds become shorter it only has to go on.
-    let isSteady = self.last.map { time * 4 > $0 * 3 } ?? false
-    self = CatchUp(to: last, at: now, within: isSteady ? limit * 2 : limit)
-    self.last = time
+    let elapsed = now - begin
+    if elapsed <= limit { return true }
+    // Keep the limit as long as each round is at least 25% shorter than the previous one.
+    let hasPlateaued = self.last.map { elapsed * 4 > $0 * 3 } ?? false
+    self = CatchUp(to: last, at: now, within: hasPlateaued ? limit * 2 : limit)
+    self.last = elapsed
     return false
   }
 }

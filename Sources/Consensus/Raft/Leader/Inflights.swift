@@ -1,19 +1,18 @@
-// Inflights: what is on its way to a follower, and how much more may be.
-//
-// What must always hold: `bytes` is the sum of the messages that are out (etcd-io/raft#54): it is not
-// counted beside them, it is the distance between two of them. Their last indices ascend.
-
 package import LogFormat
 
+/// A sliding window that limits the unacknowledged AppendEntries messages sent to one follower.
+///
+/// Messages must be added in index order. `bytes` is derived from cumulative sizes rather than a
+/// separate counter, so it cannot drift from the messages in flight (etcd-io/raft#54).
 package struct Inflights {
   private struct Message {
     var last: LogIndex
-    /// Bytes of all messages up to this one since the window was empty.
+    /// The total bytes sent since the window was last empty, including this message.
     var end: Int
   }
 
   private var messages: [Message] = []
-  /// How many at the front have arrived, and their bytes.
+  /// The number of leading elements of `messages` that are acknowledged. They are removed in bulk.
   private var freed = 0
   private var freedEnd = 0
 
@@ -23,14 +22,15 @@ package struct Inflights {
   package var isEmpty: Bool { count == 0 }
   package var bytes: Int { (messages.last?.end ?? freedEnd) - freedEnd }
 
-  /// Bytes that may still be sent; nil if no message may.
+  /// Returns the number of bytes that may still be sent, or `nil` if the window is full.
   package func room(_ options: RaftOptions) -> Int? {
     guard count < options.inflightMessagesMax else { return nil }
-    let room = options.inflightBytesMax - bytes
-    return room > 0 ? room : nil
+    let available = options.inflightBytesMax - bytes
+    return available > 0 ? available : nil
   }
 
-  /// True if the last message was sent without room for it. It may be larger than what was left.
+  /// Returns whether the window was already full when the last message was added. A message that
+  /// merely overshoots the remaining bytes is allowed.
   package func exceeds(_ options: RaftOptions) -> Bool {
     guard count > 1 else { return false }
     return count > options.inflightMessagesMax
@@ -38,11 +38,11 @@ package struct Inflights {
   }
 
   package mutating func add(last: LogIndex, bytes: Int) {
-    require(messages.last.map { $0.last < last } ?? true, "messages out of order")
+    require(messages.last.map { $0.last < last } ?? true, "in-flight messages must be added in index order")
     messages.append(Message(last: last, end: (messages.last?.end ?? freedEnd) + bytes))
   }
 
-  /// Everything up to `index` has arrived.
+  /// Frees the messages whose entries are all at or before `index`.
   package mutating func free(through index: LogIndex) {
     while freed < messages.count, messages[freed].last <= index {
       freedEnd = messages[freed].end

@@ -1,16 +1,15 @@
-// Membership: changes of the configuration (Raft section 6, dissertation chapter 4).
-//
-// What must always hold: a configuration is in force from its append on; the next one is proposed only
-// when it is committed, and by a leader that has committed an entry of its own term (etcd#7331).
-
 import LogFormat
 
+// Membership changes (Raft section 6, dissertation chapter 4).
+//
+// A configuration takes effect as soon as it is appended. The leader proposes a new one only after
+// committing both the previous configuration and an entry from its own term (etcd#7331).
 extension Leader {
   mutating func change(
     _ id: RequestID, _ change: MembershipChange, _ server: inout ServerState
   ) -> StepDownReason? {
-    if let refusal = refusalOfChanges(server) {
-      server.resolve(id, .rejected(refusal))
+    if let reason = refusalOfChanges(server) {
+      server.resolve(id, .rejected(reason))
       return nil
     }
     do {
@@ -24,21 +23,24 @@ extension Leader {
     }
   }
 
-  /// A configuration counts from its append on: one whose voters do not answer could neither be decided nor taken
-  /// back, and would leave without a leader who has one now.
+  /// Throws unless the leader has had recent contact with a quorum of `next`.
+  ///
+  /// A configuration takes effect when it is appended. Without a reachable quorum it could be
+  /// neither committed nor reverted, and a working cluster would lose its leader.
   private func expectMajority(
     of next: Configuration, _ server: borrowing ServerState
   ) throws(ConfigurationError) {
     guard server.options.checkQuorum else { return }
     let now = server.now
     let timeout = server.options.electionTimeout
-    // Of new ones nothing is known yet.
-    let silent = peers.filter { next.quorum.contains($0.id) && now - $0.heard >= timeout }.map(\.id)
-    guard next.quorum.result({ !silent.contains($0) }) != .won else { return }
-    let names = silent.map { "\($0)" }.joined(separator: " and ")
+    // New members have no `Progress` yet and are assumed to be reachable.
+    let unreachable = peers.filter { next.quorum.contains($0.id) && now - $0.heard >= timeout }.map(\.id)
+    guard next.quorum.result({ !unreachable.contains($0) }) != .won else { return }
+    let names = unreachable.map { "\($0)" }.joined(separator: ", ")
     throw ConfigurationError(
       .silentMajority,
-      "the voters that would be left could decide nothing while \(names) is silent: start it first, or replace it"
+      "the new configuration would have no reachable quorum (unreachable voters: \(names)); "
+        + "start or replace those nodes first"
     )
   }
 
@@ -51,21 +53,21 @@ extension Leader {
     return nil
   }
 
-  /// Appends a configuration, which is in force from now on.
+  /// Appends a configuration entry and activates it immediately.
   private mutating func propose(
     _ next: Configuration, _ server: inout ServerState
   ) -> StepDownReason? {
     append(1, bytes: Self.noopBytes, from: .configuration(next), &server)
     enter(ConfigurationEntry(index: server.log.last.index, configuration: next), &server)
     replicateAll(&server)
-    // Fewer voters may agree on more.
+    // The new quorum may allow more entries to commit.
     return commit(&server)
   }
 
   private mutating func enter(_ entry: ConfigurationEntry, _ server: inout ServerState) {
     configuration = entry
     quorum = entry.configuration.quorum
-    // Members that stay keep what is on its way; others begin anew.
+    // Existing members keep their progress. New members start in the probing state.
     peers = entry.configuration.members.filter { $0.id != server.id }.map { member in
       progress(of: member.id)
         ?? Progress(
@@ -74,27 +76,28 @@ extension Leader {
     if let transfer, !(entry.configuration[transfer.target]?.suffrage.isIncoming ?? false) {
       abandonTransfer(&server, .noSuchVoter(transfer.target))
     }
-    // Whose answer was missing may not be asked any more.
+    // Pending reads may have been waiting for a voter that is no longer in the quorum.
     finishReads(&server)
   }
 
-  /// Goes on from a configuration that is committed: out of a joint one, or out of office.
+  /// Takes the next step once the active configuration is committed: leaves joint consensus, or
+  /// steps down if this node is no longer a voter.
   mutating func configurationCommitted(_ server: inout ServerState) -> StepDownReason? {
     guard isEstablished(server), configuration.index <= server.log.commit else { return nil }
     let current = configuration.configuration
     if current.joint == .automatic {
-      // Whoever leads does this, be it the one that began or not (etcd#12136).
+      // This also completes a transition that a previous leader started (etcd#12136).
       guard let next = try? current.leaving() else {
-        fatalError("a joint configuration that cannot be left")
+        fatalError("leaving a valid joint configuration must not fail")
       }
       return propose(next, &server)
     }
-    // A leader that is no member any more leads until that is decided (dissertation 4.2.2).
+    // A removed leader keeps leading until its removal commits (Raft dissertation 4.2.2).
     guard !current.isVoter(server.id) else { return nil }
     return .removed(successor: successor(server))
   }
 
-  /// Makes a voter of one that was joining and has the log now; whoever leads does this.
+  /// Promotes at most one joining member that has caught up, regardless of which leader added it.
   mutating func promoteCaughtUpLearner(_ server: inout ServerState) -> StepDownReason? {
     let current = configuration.configuration
     var ready: Member?
@@ -112,25 +115,26 @@ extension Leader {
     var changes = [MemberChange.voter(joined)]
     if let replaced = joined.replaced { changes.append(.remove(replaced)) }
     guard let next = try? current.after(.change(changes)) else {
-      fatalError("a member that cannot become a voter")
+      fatalError("promoting a joining member must not fail")
     }
     return propose(next, &server)
   }
 
-  /// The voter that has most, of those that are there.
+  /// Returns the voter with the highest match index among those that replied within the last
+  /// election timeout.
   func successor(_ server: borrowing ServerState) -> NodeID? {
     let current = configuration.configuration
-    let since = server.now - server.options.electionTimeout
-    return peers.filter { current.isVoter($0.id) && $0.heard >= since }
+    let cutoff = server.now - server.options.electionTimeout
+    return peers.filter { current.isVoter($0.id) && $0.heard >= cutoff }
       .max { $0.match < $1.match }?.id
   }
 }
 
 extension Configuration {
-  /// What follows from a request.
+  /// Returns the configuration that results from `change`, using joint consensus if necessary.
   func after(_ change: MembershipChange) throws(ConfigurationError) -> Configuration {
     switch change {
-    case .joint(let changes, let leaving): return try entering(changes, leaving: leaving)
+    case .joint(let changes, let transition): return try entering(changes, leaving: transition)
     case .leaveJoint: return try leaving()
     case .change(let changes):
       do {

@@ -1,17 +1,16 @@
-// Reads: at which index a read is linearizable (ReadIndex, dissertation 6.4).
-//
-// What must always hold: an index is given only by a leader that has committed an entry of its own term
-// (etcd#7331), and after a majority has said, later than the read came, that it leads.
-
 import LogFormat
 
+// Linearizable reads (ReadIndex, Raft dissertation 6.4).
+//
+// The leader returns a read index only after committing an entry from its own term (etcd#7331).
+// Unless it holds a lease, a quorum must also confirm its leadership after the read arrives.
 extension Leader {
   mutating func read(_ reader: Reader, _ server: inout ServerState) {
     if isEstablished(server), hasLease(server) {
       return answer(reader, server.log.commit, &server)
     }
     guard !reads.contains(reader) else { return }
-    // One peer that asks without end leaves room for the others, and for this node.
+    // Each follower has its own quota, so that it cannot starve other followers or local reads.
     var limit = server.options.waitingReadsMax
     if case .follower = reader { limit = max(1, limit / max(1, peers.count)) }
     let count = reads.count(besides: reader)
@@ -23,7 +22,7 @@ extension Leader {
     startReads(&server)
   }
 
-  /// Asks everybody whether this node still leads, if somebody waits for that.
+  /// Starts a heartbeat round to confirm leadership if reads are queued and no round is in flight.
   mutating func startReads(_ server: inout ServerState) {
     guard isEstablished(server), reads.begin(commit: server.log.commit, at: server.now)
     else { return }
@@ -31,23 +30,27 @@ extension Leader {
     finishReads(&server)
   }
 
-  /// True while nobody else can have been elected: a majority has promised that (dissertation 6.4.1).
+  /// Returns whether a quorum's vote leases are still valid, in which case no other leader can have
+  /// been elected (Raft dissertation 6.4.1).
   func hasLease(_ server: borrowing ServerState) -> Bool {
     guard server.options.clockDriftMax != nil, !mayBeSucceeded else { return false }
-    let until = quorum.agreedIndex { id in
+    let expiry = quorum.agreedIndex { id in
       id == server.id ? .max : UInt64((progress(of: id)?.voteLeaseDeadline ?? .zero).nanoseconds)
     }
-    return UInt64(server.now.nanoseconds) < until ?? 0
+    return UInt64(server.now.nanoseconds) < expiry ?? 0
   }
 
-  /// A follower promises something, counted from when it was asked: it was so later by its own clock.
+  /// Records the vote lease in a follower's reply.
+  ///
+  /// To be conservative, the leader measures the lease from the start of the round, which precedes
+  /// the follower's reply, and shortens it by the maximum clock drift.
   mutating func promised(_ i: Int, _ reply: AppendReply, _ server: borrowing ServerState) {
     guard let drift = server.options.clockDriftMax, let start = reads.start(of: reply.round) else {
       return
     }
-    let promise = min(reply.promise, server.options.electionTimeoutMax)
+    let lease = min(reply.promise, server.options.electionTimeoutMax)
     peers[i].voteLeaseDeadline = max(
-      peers[i].voteLeaseDeadline, start + promise * 1000 / (1000 + drift))
+      peers[i].voteLeaseDeadline, start + lease * 1000 / (1000 + drift))
   }
 
   mutating func confirm(_ i: Int, round: UInt64, _ server: inout ServerState) {
@@ -56,13 +59,15 @@ extension Leader {
     finishReads(&server)
   }
 
-  /// Reads that have waited for an election timeout get no index: followers may answer heartbeats while
-  /// their disks keep this leader from its first commitment.
+  /// Fails reads that have waited for an election timeout.
+  ///
+  /// The quorum check does not bound this wait. Followers with stalled disks still reply to
+  /// heartbeats, but prevent the leader from committing its first entry.
   mutating func expireReads(_ server: inout ServerState) {
     guard let deadline = readDeadline(server), server.now >= deadline else { return }
-    let late = reads.removeAll(
+    let expired = reads.removeAll(
       before: server.now - server.options.electionTimeout + .nanoseconds(1))
-    for reader in late { refuse(reader, .timedOut, &server) }
+    for reader in expired { refuse(reader, .timedOut, &server) }
     startReads(&server)
   }
 
@@ -74,8 +79,8 @@ extension Leader {
     let agreed = quorum.agreedIndex { id in
       id == server.id ? reads.round : progress(of: id)?.confirmedRound ?? 0
     }
-    guard let agreed, let done = reads.confirmed(agreed) else { return }
-    for reader in done.readers { answer(reader, done.index, &server) }
+    guard let agreed, let confirmed = reads.confirmed(agreed) else { return }
+    for reader in confirmed.readers { answer(reader, confirmed.index, &server) }
     startReads(&server)
   }
 
@@ -85,16 +90,16 @@ extension Leader {
     switch reader {
     case .local(let id): server.effects.append(.readReady(id, at: index))
     case .follower(let node, let request):
-      // It reads once it has applied that much.
+      // The follower needs the commit index in order to apply entries up to the read index.
       broadcastCommit(to: node, &server)
       let reply = ReadReply(id: request.id, boot: request.boot, index: index)
       server.send(.readReply(reply), to: node)
     }
   }
 
-  func refuse(_ reader: Reader, _ refusal: RejectionReason, _ server: inout ServerState) {
+  func refuse(_ reader: Reader, _ reason: RejectionReason, _ server: inout ServerState) {
     switch reader {
-    case .local(let id): server.effects.append(.readFailed(id, refusal))
+    case .local(let id): server.effects.append(.readFailed(id, reason))
     case .follower(let node, let request):
       let reply = ReadReply(id: request.id, boot: request.boot, index: nil)
       server.send(.readReply(reply), to: node)

@@ -1,11 +1,9 @@
-// Replication: what followers are sent, and what their answers mean (Raft section 5.3).
-//
-// What must always hold: a follower is sent what comes next for it, within its windows; no answer that
-// comes late moves its match index back, or moves it at all if it belongs to an earlier membership or
-// life.
-
 import LogFormat
 
+// Log replication (Raft section 5.3). The parameter `i` is always an index into `peers`.
+//
+// Invariant: a delayed reply never lowers a follower's match index, and a reply from an earlier
+// `ReplicationEpoch` is ignored.
 extension Leader {
   mutating func replicateAll(_ server: inout ServerState) {
     for i in peers.indices { replicate(i, &server) }
@@ -14,14 +12,14 @@ extension Leader {
     }
   }
 
-  /// Sends a follower as much of what it lacks as may be on its way.
+  /// Sends entries or file chunks to a follower until none remain or flow control stops it.
   mutating func replicate(_ i: Int, _ server: inout ServerState) {
     while true {
       switch peers[i].state {
       case .probing(isWaiting: true): return
       case .probing(isWaiting: false):
         guard peers[i].session.boot != nil else {
-          // It answers with the life that it is in.
+          // Send a heartbeat first to learn the follower's boot.
           peers[i].waitForAnswer()
           sendHeartbeat(i, &server)
           return
@@ -36,8 +34,8 @@ extension Leader {
       case .replicating:
         guard peers[i].next <= server.log.last.index else { return }
         guard needsNoSnapshot(i, &server) else { continue }
-        guard let room = peers[i].inflights.room(server.options),
-          sendEntries(i, bytesMax: min(room, server.options.messageBytesMax), &server)
+        guard let available = peers[i].inflights.room(server.options),
+          sendEntries(i, bytesMax: min(available, server.options.messageBytesMax), &server)
         else { return }
       case .shipping:
         guard sendChunk(i, &server) else { return }
@@ -45,17 +43,18 @@ extension Leader {
     }
   }
 
-  /// Sees whether the log still has the entry before the next one.
+  /// Returns true if the log still has the entries that the follower needs. Otherwise starts a
+  /// snapshot transfer and returns false.
   private mutating func needsNoSnapshot(_ i: Int, _ server: inout ServerState) -> Bool {
     guard peers[i].next - 1 < server.log.compacted else { return true }
     guard let snapshot = server.log.snapshot else {
-      fatalError("a log was compacted without a snapshot")
+      fatalError("the log was compacted but has no snapshot")
     }
     peers[i].ship(.snapshot(snapshot))
     return false
   }
 
-  /// - Returns: false if the entries have to be read first.
+  /// Sends one message of cached entries. Returns false if they must be fetched from disk first.
   private mutating func sendEntries(
     _ i: Int, bytesMax: Int, _ server: inout ServerState
   ) -> Bool {
@@ -83,7 +82,8 @@ extension Leader {
     server.send(.append(request), to: peers[i].id)
   }
 
-  /// Entries that were not in memory were read: they are sent if they are still what comes next.
+  /// Sends entries that were fetched from disk, unless the follower's progress has made them
+  /// obsolete.
   mutating func fetched(
     _ fetch: FetchID, last: LogIndex, bytes: Int, _ server: inout ServerState
   ) {
@@ -97,21 +97,22 @@ extension Leader {
 
   // MARK: Heartbeats
 
-  /// Makes itself heard, and finds out what was lost on the way.
+  /// Sends the periodic heartbeat and retries a stalled file transfer.
   mutating func heartbeat(_ i: Int, _ server: inout ServerState) {
     switch peers[i].state {
     case .probing, .replicating: sendHeartbeat(i, &server)
-    case .shipping(var delivery):
-      delivery.retryIfStuck(server.options)
-      peers[i].advance(delivery)
+    case .shipping(var outgoing):
+      outgoing.retryIfStuck(server.options)
+      peers[i].advance(outgoing)
       sendHeartbeat(i, &server)
       replicate(i, &server)
     }
   }
 
-  /// An AppendEntries without entries: in front of what comes next, so that a gap shows.
+  /// Sends an empty AppendEntries at the follower's next index, so that the consistency check
+  /// detects lost messages.
   mutating func sendHeartbeat(_ i: Int, _ server: inout ServerState) {
-    // A follower without the front of the log is asked for nothing.
+    // If the previous entry was compacted, use index 0, which matches every log.
     let previous = server.log.position(at: peers[i].next - 1) ?? LogPosition()
     let request = AppendRequest(
       previous: previous, commit: server.log.commit, session: peers[i].session,
@@ -120,21 +121,23 @@ extension Leader {
     server.send(.append(request), to: peers[i].id)
   }
 
-  // MARK: What is committed
+  // MARK: Commit index propagation
 
-  /// Tells followers of a commit index that no message with entries has told them.
+  /// Sends the commit index to each replicating follower that has not been sent it yet.
   mutating func broadcastCommit(_ server: inout ServerState) {
     commitDeadline = nil
     for i in peers.indices where lacksCommit(i, server) { sendHeartbeat(i, &server) }
   }
 
-  /// The same, of one whose users wait for what is committed now.
+  /// Sends the commit index to one follower whose clients are waiting for it.
   mutating func broadcastCommit(to id: NodeID, _ server: inout ServerState) {
     if let i = position(of: id), lacksCommit(i, server) { sendHeartbeat(i, &server) }
   }
 
-  /// Under load the next entries tell it: a message of its own would wake each follower once more for each commit, and
-  /// this leader for each answer.
+  /// Broadcasts the commit index after `commitDelay`, unless other messages carry it first.
+  ///
+  /// Under load, the index piggybacks on the next entries. A separate message per commit would cost
+  /// an extra wake-up on each follower, and another on the leader for each reply.
   mutating func tellCommitSoon(_ server: inout ServerState) {
     let delay = min(server.options.commitDelay, server.options.heartbeatInterval)
     guard delay > .zero else { return broadcastCommit(&server) }
@@ -148,9 +151,9 @@ extension Leader {
     peers[i].sentCommit < server.log.commit && peers[i].state == .replicating
   }
 
-  // MARK: Answers
+  // MARK: Replies
 
-  /// - Returns: why this node leads no longer, if it does not.
+  /// Handles an AppendEntries reply and returns a reason to step down, if any.
   mutating func receive(
     _ reply: AppendReply, from id: NodeID, _ server: inout ServerState
   ) -> StepDownReason? {
@@ -160,7 +163,7 @@ extension Leader {
     switch peers[i].meet(boot, last: server.log.last.index) {
     case .known: break
     case .new:
-      // What it said is about a life that this leader had not met.
+      // The request was not addressed to this boot, so ignore the result and probe again.
       peers[i].heard = server.now
       replicate(i, &server)
       return nil
@@ -178,9 +181,9 @@ extension Leader {
     case .matched(let index): return matched(i, index, &server)
     case .rejected(let previous, let hint): rejected(i, previous: previous, hint, &server)
     case .busy:
-      guard case .shipping(var delivery) = peers[i].state else { break }
-      delivery.beingInstalled()
-      peers[i].advance(delivery)
+      guard case .shipping(var outgoing) = peers[i].state else { break }
+      outgoing.beingInstalled()
+      peers[i].advance(outgoing)
     case .lacks(let index): lacks(i, index, &server)
     case .bootMismatch, .earlierTerm: break
     }
@@ -197,15 +200,15 @@ extension Leader {
       return nil
     }
     let id = peers[i].id
-    let isNews = peers[i].matched(index, term: server.log.terms.term(at: index))
+    let didAdvance = peers[i].matched(index, term: server.log.terms.term(at: index))
     switch peers[i].state {
     case .probing: peers[i].replicate()
     case .replicating: break
-    case .shipping(let delivery):
-      if index >= delivery.needless(behind: server.log.compacted) { peers[i].replicate() }
+    case .shipping(let outgoing):
+      if index >= outgoing.needless(behind: server.log.compacted) { peers[i].replicate() }
     }
-    if isNews, let resignation = commit(&server) { return resignation }
-    // A change of members that was committed just now may have taken it out.
+    if didAdvance, let reason = commit(&server) { return reason }
+    // Committing may have triggered a configuration change that removed this peer.
     if let i = position(of: id) {
       replicate(i, &server)
       tellCommitSoon(&server)
@@ -218,11 +221,11 @@ extension Leader {
     _ i: Int, previous: LogIndex, _ hint: LogPosition, _ server: inout ServerState
   ) {
     switch peers[i].state {
-    case .shipping(let delivery):
-      // Where it lacks what a segment follows the logs part further in front.
-      guard !delivery.shipment.isSnapshot, previous == peers[i].next - 1 else { return }
+    case .shipping(let outgoing):
+      // If the follower is missing the entry before the segment, the logs diverge earlier.
+      guard !outgoing.shipment.isSnapshot, previous == peers[i].next - 1 else { return }
     case .probing:
-      // An answer to an earlier probe says nothing about this one.
+      // Ignore rejections of earlier probes.
       guard previous == peers[i].next - 1 else { return }
     case .replicating:
       guard previous > peers[i].match else { return }
@@ -233,15 +236,15 @@ extension Leader {
     replicate(i, &server)
   }
 
-  /// Of what it has acknowledged something is gone, which it has not applied and the log has forgotten.
+  /// Sends a snapshot to a follower that lost an acknowledged entry before applying it.
   private mutating func lacks(_ i: Int, _ index: LogIndex, _ server: inout ServerState) {
     guard let snapshot = server.log.snapshot, snapshot.position.index >= index else { return }
-    if case .shipping(let delivery) = peers[i].state, delivery.shipment.isSnapshot { return }
+    if case .shipping(let outgoing) = peers[i].state, outgoing.shipment.isSnapshot { return }
     peers[i].ship(.snapshot(snapshot))
     replicate(i, &server)
   }
 
-  /// A follower is there, though what it says takes its time to arrive.
+  /// Counts a partially received message as contact with the follower.
   mutating func hears(_ id: NodeID, _ server: borrowing ServerState) {
     if let i = position(of: id) { peers[i].heard = server.now }
   }
@@ -251,9 +254,9 @@ extension Leader {
     switch peers[i].state {
     case .probing: break
     case .replicating: peers[i].probe(from: peers[i].match + 1)
-    case .shipping(var delivery):
-      delivery.interrupted()
-      peers[i].advance(delivery)
+    case .shipping(var outgoing):
+      outgoing.interrupted()
+      peers[i].advance(outgoing)
     }
   }
 }

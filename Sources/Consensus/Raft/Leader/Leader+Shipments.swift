@@ -1,12 +1,12 @@
-// Files on their way: what the leader sends to a follower that lacks what the log has forgotten (Raft section 7), and to
-// one that lacks whole segments of it.
-
 import LogFormat
 
+// The leader side of file transfers. A follower receives a snapshot if the entries it needs were
+// compacted (Raft section 7), and sealed segments if it lags by entire segments.
 extension Leader {
-  /// What a follower lacks lies in a sealed segment, which can go as it is: it saves both of them to look at each entry.
+  /// Starts sending a sealed segment as a file, which avoids per-entry work on both nodes.
   ///
-  /// What is not committed may have to give way to something else, and a file cannot do that in part.
+  /// Only fully committed segments qualify. Uncommitted entries may be overwritten later, and a
+  /// transferred file cannot be replaced in part.
   mutating func offered(
     _ fetch: FetchID, _ segment: SegmentInfo, _ server: inout ServerState
   ) {
@@ -23,22 +23,22 @@ extension Leader {
     replicate(i, &server)
   }
 
-  /// Few enough that nobody notices, and enough that their way does not count.
+  /// Small enough to keep client latency low, and large enough to amortize the round trip.
   private static let chunksInBurst = 4
 
-  /// Sends the next chunk, if one may be sent.
+  /// Sends the next chunk if the window and throttle allow it, and returns whether it was sent.
   mutating func sendChunk(_ i: Int, _ server: inout ServerState) -> Bool {
-    guard case .shipping(var delivery) = peers[i].state, let range = delivery.next(server.options)
+    guard case .shipping(var outgoing) = peers[i].state, let range = outgoing.next(server.options)
     else { return false }
     let isAdmitted = peers[i].throttle.admits(
-      range.count, of: server.options.chunkBytes * Self.chunksInBurst, isIdle: delivery.rests,
+      range.count, of: server.options.chunkBytes * Self.chunksInBurst, isIdle: outgoing.rests,
       at: server.now, traffic)
     guard isAdmitted || !traffic.isGoingOn(at: server.now) else { return false }
     let chunk = FileChunk(
-      shipment: delivery.shipment, offset: range.lowerBound, bytes: range.count,
+      shipment: outgoing.shipment, offset: range.lowerBound, bytes: range.count,
       session: peers[i].session, contact: peers[i].contact)
-    delivery.sent(through: range.upperBound)
-    peers[i].advance(delivery)
+    outgoing.sent(through: range.upperBound)
+    peers[i].advance(outgoing)
     server.send(.chunk(chunk), to: peers[i].id)
     return true
   }
@@ -48,41 +48,42 @@ extension Leader {
   ) {
     guard let i = position(of: id), reply.session == peers[i].session else { return }
     peers[i].heard = server.now
-    guard case .shipping(var delivery) = peers[i].state, delivery.shipment.uid == reply.uid else {
+    guard case .shipping(var outgoing) = peers[i].state, outgoing.shipment.uid == reply.uid else {
       return
     }
     guard let received = reply.received else {
-      // Of a snapshot there are no entries: it is sent again, but not at once.
-      if !delivery.shipment.isSnapshot { peers[i].wantsEntries() }
+      // The follower declined the file. A segment falls back to AppendEntries. A snapshot has no
+      // fallback and is resent after the retry timeout.
+      if !outgoing.shipment.isSnapshot { peers[i].wantsEntries() }
       replicate(i, &server)
       return
     }
-    guard delivery.received(through: received) else {
+    guard outgoing.received(through: received) else {
       let violation = ProtocolViolation(
-        .invalidReply, "\(received) bytes of a \(delivery.shipment.bytes)-byte file acknowledged")
+        .invalidReply, "\(received) bytes of a \(outgoing.shipment.bytes)-byte file acknowledged")
       server.effects.append(.misbehaved(id, violation))
       return
     }
-    peers[i].advance(delivery)
+    peers[i].advance(outgoing)
     peers[i].throttle.arrived(at: server.now)
     replicate(i, &server)
   }
 
-  /// Chunks whose time has come.
+  /// Resumes the transfers whose throttle pause has ended.
   mutating func sendDueChunks(_ server: inout ServerState) {
     for i in peers.indices where peers[i].chunkDeadline.map({ $0 <= server.now }) ?? false {
       replicate(i, &server)
     }
   }
 
-  /// A file cannot be read any more: whoever was being sent it begins with what there is now.
+  /// Cancels all transfers of a file that can no longer be read, and probes those followers again.
   mutating func fileGone(_ uid: UID, _ server: inout ServerState) {
     for i in peers.indices {
-      guard case .shipping(let delivery) = peers[i].state, delivery.shipment.uid == uid else {
+      guard case .shipping(let outgoing) = peers[i].state, outgoing.shipment.uid == uid else {
         continue
       }
       peers[i].wantsEntries()
-      // Nothing else can be sent while that is the newest snapshot: it is tried again with the next heartbeat.
+      // Probing now would select the same snapshot again, so wait for the next heartbeat reply.
       if server.log.snapshot?.uid == uid { peers[i].waitForAnswer() }
       replicate(i, &server)
     }

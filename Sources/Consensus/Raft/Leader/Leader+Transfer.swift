@@ -1,10 +1,9 @@
-// Transfer: leadership handed to another voter (dissertation 3.10).
-//
-// What must always hold: nothing is proposed while it is under way; it ends within an election timeout,
-// and with the leadership.
-
 import LogFormat
 
+/// A leadership transfer in progress (Raft dissertation 3.10).
+///
+/// The leader rejects proposals during the transfer. The transfer completes when the leader steps
+/// down, or is aborted after one election timeout.
 struct LeadershipTransfer {
   let id: RequestID
   let target: NodeID
@@ -28,7 +27,7 @@ extension Leader {
     continueTransfer(&server)
   }
 
-  /// Asks the target to campaign as soon as it has everything.
+  /// Sends TimeoutNow to the target once its log has caught up.
   mutating func continueTransfer(_ server: inout ServerState) {
     guard let transfer, !transfer.isAsked, let progress = progress(of: transfer.target),
       progress.match == server.log.last.index
@@ -38,10 +37,10 @@ extension Leader {
     server.send(.timeoutNow, to: transfer.target)
   }
 
-  /// The target did not take over in time: this node goes on.
-  mutating func abandonTransfer(_ server: inout ServerState, _ refusal: RejectionReason = .timedOut)
+  /// Fails the transfer request. The leader then accepts proposals again.
+  mutating func abandonTransfer(_ server: inout ServerState, _ reason: RejectionReason = .timedOut)
   {
     guard let transfer = transfer.take() else { return }
-    server.resolve(transfer.id, .rejected(refusal))
+    server.resolve(transfer.id, .rejected(reason))
   }
 }

@@ -1,13 +1,15 @@
-// Leader: what exists only while this node leads a term (Raft figure 2, "volatile state on leaders").
-//
-// What must always hold: the leader's log only grows; only an entry of its own term is committed by
-// counting (section 5.4.2); at most one configuration is uncommitted; every proposal gets one outcome,
-// if not before then when the leadership ends.
-
 import LogFormat
 
+/// The leader role ("volatile state on leaders" in figure 2 of the Raft paper).
+///
+/// Invariants:
+/// - The leader never truncates its log.
+/// - Only entries from the leader's own term are committed by counting replicas (Raft section
+///   5.4.2).
+/// - Once the leader has committed an entry, at most one configuration is uncommitted.
+/// - Every proposal is resolved exactly once, at the latest when the leader steps down.
 struct Leader: ~Copyable {
-  /// A proposal that is in the log and not committed.
+  /// A proposal that has been appended but not yet committed.
   struct Waiting {
     var proposer: Proposer
     var last: LogIndex
@@ -16,33 +18,33 @@ struct Leader: ~Copyable {
 
   private let passByAddress = PassByAddress()
   let term: Term
-  /// The empty entry with which the term began.
+  /// The index of the no-op entry appended at the start of the term.
   let established: LogIndex
-  /// In the order of the configuration's members, this node left out.
+  /// The progress of every other member, sorted by ID.
   var peers: [Progress]
   var configuration: ConfigurationEntry
   var quorum: Quorum
-  /// In the order of their entries.
+  /// Appended proposals, in log order.
   var waiting: [Waiting] = []
-  /// How many at the front are committed.
+  /// The number of leading elements of `proposals` that are resolved. They are removed in bulk.
   var resolved = 0
   var uncommittedBytes = 0
   var traffic = ProposalLoad()
   var reads = ReadIndexQueue()
   var transfer: LeadershipTransfer?
-  /// True once somebody was asked to take over: it may do so at any time, whatever others have promised.
+  /// Disables lease reads for the rest of the term. After TimeoutNow is sent, its recipient can be
+  /// elected at any time, regardless of vote leases.
   var mayBeSucceeded = false
-  /// The last proposal that each life of a node has passed on, so that none is taken twice.
+  /// The highest sequence number received from each forwarder, used to drop duplicate proposals.
   var forwarded: [Forwarder: UInt64] = [:]
   var heartbeatDeadline: Duration
-  /// When followers are told of what is committed if no entries for them tell it before; nil if all knew it then.
+  /// The time of the scheduled commit index broadcast, if any.
   var commitDeadline: Duration?
   var quorumDeadline: Duration
-  /// When a write of this node will have taken too long.
+  /// The time at which the oldest pending local write counts as stalled.
   var stallDeadline: Duration?
 
-  /// Begins the term, which the server is in and has won: its first entry goes into the log, and to
-  /// everybody.
+  /// Starts leading the current term by appending and replicating a no-op entry.
   init(_ server: inout ServerState) {
     term = server.term
     established = server.log.last.index + 1
@@ -57,28 +59,29 @@ struct Leader: ~Copyable {
     replicateAll(&server)
   }
 
-  /// What an entry without a payload takes: the size matters for windows alone.
+  /// The nominal size of a no-op or configuration entry. Used only for flow control.
   static let noopBytes = 128
 
-  /// Reads are looked at with each heartbeat: they may wait that much longer.
+  /// The time at which the next timer fires. Reads have no timer of their own, so they may expire
+  /// up to one heartbeat interval late.
   var deadline: Duration {
-    var first = min(heartbeatDeadline, quorumDeadline)
-    if let stallDeadline { first = min(first, stallDeadline) }
-    if let commitDeadline { first = min(first, commitDeadline) }
-    if let transfer { first = min(first, transfer.deadline) }
+    var earliest = min(heartbeatDeadline, quorumDeadline)
+    if let stallDeadline { earliest = min(earliest, stallDeadline) }
+    if let commitDeadline { earliest = min(earliest, commitDeadline) }
+    if let transfer { earliest = min(earliest, transfer.deadline) }
     for peer in peers {
-      if let deadline = peer.chunkDeadline { first = min(first, deadline) }
+      if let deadline = peer.chunkDeadline { earliest = min(earliest, deadline) }
     }
-    return first
+    return earliest
   }
 
-  /// True once an entry of its own term is committed: only then does the leader know what is
-  /// (section 8, dissertation 6.4).
+  /// Returns whether an entry from this term is committed. Until then, the leader's commit index
+  /// may be stale (Raft section 8, dissertation 6.4).
   func isEstablished(_ server: borrowing ServerState) -> Bool {
     server.log.commit >= established
   }
 
-  /// Ends the leadership: who waits gets to know.
+  /// Resolves all pending proposals and reads, and any leadership transfer.
   consuming func resign(_ server: inout ServerState) {
     for proposal in waiting[resolved...] { proposal.proposer.resolve(.unknown, &server) }
     if let transfer { server.resolve(transfer.id, .done(server.log.last)) }
@@ -97,10 +100,11 @@ struct Leader: ~Copyable {
       UInt64(proposal.count) < Layout.indexMax - server.log.last.index
     else { return .malformed }
     let limit = server.options.uncommittedBytesMax
-    // What the others have committed may wait for this disk all the same, in memory.
-    let waiting = max(uncommittedBytes, server.writes.bytes)
-    if waiting > 0, waiting + proposal.bytes > limit {
-      return .overloaded(waiting: waiting, limit: limit, unit: .bytes)
+    // Entries that the followers have committed still occupy memory until the local write
+    // completes.
+    let pendingBytes = max(uncommittedBytes, server.writes.bytes)
+    if pendingBytes > 0, pendingBytes + proposal.bytes > limit {
+      return .overloaded(waiting: pendingBytes, limit: limit, unit: .bytes)
     }
     return nil
   }
@@ -108,8 +112,8 @@ struct Leader: ~Copyable {
   mutating func propose(
     _ proposal: Proposal, by proposer: Proposer, _ server: inout ServerState
   ) {
-    if let refusal = refusal(of: proposal, server) {
-      proposer.resolve(.rejected(refusal), &server)
+    if let reason = refusal(of: proposal, server) {
+      proposer.resolve(.rejected(reason), &server)
       return
     }
     let last = server.log.last.index + LogIndex(proposal.count)
@@ -120,7 +124,7 @@ struct Leader: ~Copyable {
     replicateAll(&server)
   }
 
-  /// Puts entries of this term behind the last one.
+  /// Appends `count` entries in the leader's term.
   mutating func append(
     _ count: Int, bytes: Int, from origin: Append.Origin, _ server: inout ServerState
   ) {
@@ -132,28 +136,29 @@ struct Leader: ~Copyable {
     let slice = LogSlice(
       first...(first + LogIndex(count) - 1), term: term, bytes: bytes,
       configurations: configurations)
-    let shared = peers.reduce(LogIndex.max) { min($0, $1.match) }
-    server.append(slice, from: origin, shared: shared)
+    let minPeerMatch = peers.reduce(LogIndex.max) { min($0, $1.match) }
+    server.append(slice, from: origin, shared: minPeerMatch)
     watchDisk(server)
   }
 
   // MARK: Commitment
 
-  /// Commits what a majority has on its disks (section 5.3 and 5.4.2), this node among them if it votes.
+  /// Commits the entries that are durable on a quorum (Raft sections 5.3 and 5.4.2). The leader
+  /// counts toward the quorum only if it is a voter.
   ///
-  /// - Returns: why this node leads no longer, if it does not.
+  /// - Returns: A reason to step down if the leader's own removal is now committed.
   mutating func commit(_ server: inout ServerState) -> StepDownReason? {
     guard
       let index = quorum.agreedIndex({ id in
         id == server.id ? server.log.durable : progress(of: id)?.match ?? 0
       }), index > server.log.commit, server.log.terms.term(at: index) == term
     else { return nil }
-    // A member that leaves the group hears of nothing later.
-    let isChange = configuration.index > server.log.commit && configuration.index <= index
+    // Broadcast a committed configuration immediately. Departing members receive no later messages.
+    let commitsConfiguration = configuration.index > server.log.commit && configuration.index <= index
     server.commit(through: index)
     resolveCommitted(server.log.commit, &server)
     startReads(&server)
-    if isChange { broadcastCommit(&server) } else { tellCommitSoon(&server) }
+    if commitsConfiguration { broadcastCommit(&server) } else { tellCommitSoon(&server) }
     return configurationCommitted(&server)
   }
 
@@ -166,7 +171,8 @@ struct Leader: ~Copyable {
         .done(LogPosition(term: term, index: proposal.last)), &server)
       resolved += 1
     }
-    // Behind all answers: a follower that applies an entry has to know by then that somebody waits for what it gives.
+    // Send the commit index after all replies. Before a follower applies an entry, it must know
+    // that a local client is waiting for the result.
     for proposal in waiting[first..<resolved] {
       if case .follower(let id, _, _) = proposal.proposer { broadcastCommit(to: id, &server) }
     }
@@ -179,16 +185,16 @@ struct Leader: ~Copyable {
     }
   }
 
-  // MARK: Time
+  // MARK: Timers
 
-  /// - Returns: why this node leads no longer, if it does not.
+  /// Handles all expired timers and returns a reason to step down, if any.
   mutating func passTime(_ server: inout ServerState) -> StepDownReason? {
     let now = server.now
     if let transfer, now >= transfer.deadline { abandonTransfer(&server) }
     if now >= quorumDeadline {
-      let heard = server.options.checkQuorum ? lastContactWithQuorum(server) : now
-      guard now - heard < server.options.electionTimeout else { return .quorumLost }
-      quorumDeadline = heard + server.options.electionTimeout
+      let lastContact = server.options.checkQuorum ? lastContactWithQuorum(server) : now
+      guard now - lastContact < server.options.electionTimeout else { return .quorumLost }
+      quorumDeadline = lastContact + server.options.electionTimeout
     }
     watchDisk(server)
     if let stallDeadline, now >= stallDeadline { return .diskStalled }
@@ -204,19 +210,21 @@ struct Leader: ~Copyable {
     return nil
   }
 
-  /// The latest time by which a majority had been heard of (dissertation 6.2).
+  /// Returns the latest time since which a quorum has been in contact (Raft dissertation 6.2).
   private func lastContactWithQuorum(_ server: borrowing ServerState) -> Duration {
     let now = server.now
-    // Times are agreed on like indices: the latest one that a majority has reached.
+    // This is the commit index calculation, applied to timestamps.
     let agreed = quorum.agreedIndex { id in
-      let heard = id == server.id ? now : progress(of: id)?.heard ?? .zero
-      return UInt64(heard.nanoseconds)
+      let lastContact = id == server.id ? now : progress(of: id)?.heard ?? .zero
+      return UInt64(lastContact.nanoseconds)
     }
     return .nanoseconds(Int64(agreed ?? 0))
   }
 
-  /// A leader whose own disk stalls holds up everybody who waits for it (hashicorp/raft#503), unless nobody can
-  /// take over.
+  /// Sets the deadline for stepping down because of a stalled disk.
+  ///
+  /// A stalled leader blocks all of its clients (hashicorp/raft#503). A sole voter has no deadline,
+  /// because no other node can take over.
   mutating func watchDisk(_ server: borrowing ServerState) {
     let isOnlyVoter = quorum.result { $0 == server.id ? true : nil } == .won
     stallDeadline = isOnlyVoter ? nil : server.writes.stallDeadline
@@ -229,7 +237,7 @@ struct Leader: ~Copyable {
 }
 
 extension Duration {
-  /// Whole nanoseconds; 0 for less than none.
+  /// The duration in nanoseconds, rounded down. Negative durations are clamped to 0.
   var nanoseconds: Int64 {
     let (seconds, attoseconds) = components
     return max(0, seconds * 1_000_000_000 + attoseconds / 1_000_000_000)

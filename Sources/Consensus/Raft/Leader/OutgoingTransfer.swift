@@ -1,39 +1,41 @@
-// Delivery: a file on its way to a follower: a snapshot (Raft section 7), or a sealed segment.
-//
-// What must always hold: what was sent and has not arrived is no more than the window; where something is lost it begins
-// again behind what has arrived.
-
 import LogFormat
 
+/// The leader's state for sending a snapshot (Raft section 7) or a sealed segment to one follower.
+///
+/// A sliding window limits the unacknowledged bytes. After a timeout or disconnect, the transfer
+/// resumes from the last acknowledged offset.
 struct OutgoingTransfer: Hashable {
   let shipment: TransferFile
-  /// Everything before this offset has arrived.
+  /// The number of contiguous bytes that the follower has acknowledged.
   private(set) var received = 0
-  /// Everything before this offset was sent.
+  /// The offset of the next byte to send.
   private(set) var sent = 0
-  /// Heartbeats since something has arrived, and how many there may be: twice as many as there were before.
+  /// The number of heartbeats since the last progress or retry.
   private var silence = 0
+  /// The adaptive retry timeout, in heartbeats. Set to twice the previous wait.
   private var patience = 0
-  /// The follower has said since then that it has all of it, and is not done yet.
+  /// Whether the follower has replied `busy` since the last heartbeat, which postpones a retry.
   private var isInstalling = false
 
-  init(_ shipment: TransferFile) { self.shipment = shipment }
+  init(_ file: TransferFile) { self.shipment = file }
 
-  /// The entry with which a follower has no use for the file any more.
+  /// Returns the match index at which the follower no longer needs the file.
   ///
-  /// - Parameter compacted: the last entry that the log has forgotten: with what follows a follower can go on.
+  /// - Parameter compacted: The leader's last compacted index. A follower that has reached it can
+  ///   catch up from the log.
   func needless(behind compacted: LogIndex) -> LogIndex {
     switch shipment {
     case .snapshot(let info): min(compacted, info.position.index)
-    // It takes all of a segment or nothing.
+    // A segment is adopted in its entirety, so it is unusable once the follower has its first
+    // entry.
     case .segment(let info): info.previous.index + 1
     }
   }
 
-  /// True while nothing is on its way, and not everything has arrived.
+  /// Whether data remains to be sent but no chunk is in flight.
   var rests: Bool { sent <= received && sent < shipment.bytes }
 
-  /// The chunk that may be sent next.
+  /// Returns the byte range of the next chunk, or `nil` if the window is full or all data was sent.
   func next(_ options: RaftOptions) -> Range<Int>? {
     let window = options.chunkBytes * options.chunksMax
     guard sent < shipment.bytes, sent - received < window else { return nil }
@@ -42,14 +44,14 @@ struct OutgoingTransfer: Hashable {
 
   mutating func sent(through offset: Int) { sent = offset }
 
-  /// - Returns: false for an offset that cannot be.
+  /// Records an acknowledgement. Returns false if `offset` is outside the file.
   mutating func received(through offset: Int) -> Bool {
     guard offset >= 0, offset <= shipment.bytes else { return false }
     if offset > received {
       patience = 2 * silence
       silence = 0
     }
-    // Less than before: the follower has lost what it had.
+    // The offset decreases if the follower has lost its partial file.
     received = offset
     sent = max(sent, offset)
     return true
@@ -57,18 +59,20 @@ struct OutgoingTransfer: Hashable {
 
   mutating func beingInstalled() { isInstalling = true }
 
-  /// The connection is gone, and what was on its way with it.
+  /// Rewinds to the last acknowledged offset, because the chunks in flight may have been lost.
   mutating func interrupted() {
     sent = min(sent, received)
     (silence, patience) = (0, 0)
   }
 
-  /// However long the follower was away, it is not waited for longer than that once it is back.
+  /// Limits the backoff, so that a transfer resumes in bounded time after a long outage.
   private static let patienceMax = Duration.seconds(60)
 
-  /// Begins again behind what has arrived, if nothing has for an election timeout, or for longer where links are slow: what
-  /// is on its way twice makes them slower. Where all of it has arrived the last chunk is repeated: a follower that could
-  /// not install it asks for it from its beginning then.
+  /// Rewinds to the last acknowledged offset if the transfer has stalled. Call once per heartbeat.
+  ///
+  /// The timeout starts at one election timeout and grows on slow links, where duplicate chunks
+  /// would add to the congestion. If the entire file was acknowledged, the last chunk is resent. A
+  /// follower that failed to install the file then replies with offset 0.
   mutating func retryIfStuck(_ options: RaftOptions) {
     defer { isInstalling = false }
     guard !isInstalling else { return }

@@ -1,18 +1,19 @@
-// Progress: a follower as its leader knows it (Raft figure 2, nextIndex and matchIndex).
-//
-// What must always hold: match < next; match is only what this follower acknowledged in this term, in
-// this membership and in this life; what is on its way is counted while replicating, and only then.
-
 import LogFormat
 
+/// The leader's view of one follower (`nextIndex` and `matchIndex` in figure 2 of the Raft paper).
+///
+/// Invariants:
+/// - `match < next`.
+/// - `match` reflects only acknowledgements from the current term and `ReplicationEpoch`.
+/// - `inflights` is empty unless the state is `replicating`.
 struct Progress {
   enum State: Hashable {
-    /// Where the logs part is not known: one message at a time.
-    /// - Parameter isWaiting: one is out.
+    /// The last matching index is unknown, so the leader sends one message at a time. `isPaused` is
+    /// true while a probe is in flight.
     case probing(isWaiting: Bool)
-    /// Messages follow each other without waiting for their answers.
+    /// The leader pipelines entries without waiting for replies.
     case replicating
-    /// What the follower lacks goes as a file: the log no longer has it, or has it in a sealed segment.
+    /// The leader is sending a snapshot or a sealed segment.
     case shipping(OutgoingTransfer)
   }
 
@@ -22,28 +23,30 @@ struct Progress {
   private(set) var next: LogIndex
   private(set) var state = State.probing(isWaiting: false)
   private(set) var inflights = Inflights()
-  /// The leader's last index when it met this life of the follower.
+  /// The leader's last index at the time it learned of the follower's current boot.
   private(set) var contact: LogIndex = 0
-  /// The last entry that the follower acknowledged in this term, in whichever of its lives.
+  /// The last entry that the follower acknowledged in this term. Unlike `match`, this is not reset
+  /// when the follower restarts.
   private(set) var acknowledged: LogPosition?
-  /// When the follower was last heard of.
+  /// The time of the last message from the follower.
   var heard: Duration
-  /// The last question about leadership that it answered.
+  /// The latest ReadIndex round that the follower has acknowledged.
   var confirmedRound: UInt64 = 0
-  /// Until then it gives nobody else its vote.
+  /// The time, on the leader's clock, until which the follower denies votes to other candidates.
   var voteLeaseDeadline = Duration.zero
-  /// The commit index that it was told last.
+  /// The last commit index sent to the follower.
   var sentCommit: LogIndex = 0
-  /// How it comes to have the log, while it is joining.
+  /// Tracks a joining member's progress toward promotion.
   var catchUp: CatchUp?
-  /// How much of its time it is sent files.
+  /// Paces file transfers to the follower.
   var throttle = Throttle()
-  /// Entries for it are being read from the disk.
+  /// The pending disk read of entries for the follower, if any.
   private(set) var fetch: FetchID?
-  /// The entry in front of which a segment was of no use.
+  /// The value of `next` when a file transfer was last ruled out. No segment is retried at this
+  /// index.
   private var declined: LogIndex?
 
-  /// A member that nothing is known of.
+  /// Creates the progress for a follower whose log and boot are unknown.
   init(_ id: NodeID, next: LogIndex, addedAt: LogIndex, at now: Duration) {
     self.id = id
     self.next = next
@@ -51,18 +54,20 @@ struct Progress {
     heard = now
   }
 
+  /// How the boot in a reply relates to the follower's known boot.
   enum BootComparison {
-    /// The life that is known.
+    /// The boots are identical.
     case known
-    /// One that follows it.
+    /// The follower has restarted, or this is its first reply.
     case new
-    /// One that came before it.
+    /// The reply is from an earlier boot.
     case over
-    /// One beside it: a directory was copied, or restored.
+    /// The boots differ but have the same counter, so the data directory was copied or restored.
     case twin
   }
 
-  /// A life that was not known begins from nothing: what the last one acknowledged may be gone.
+  /// Compares `boot` with the known boot. A new boot resets `match` to 0, because the follower may
+  /// have lost acknowledged entries when it restarted.
   mutating func meet(_ boot: Boot, last: LogIndex) -> BootComparison {
     if let known = session.boot {
       if boot == known { return .known }
@@ -77,10 +82,11 @@ struct Progress {
     return .new
   }
 
-  // MARK: What was answered
+  // MARK: Replies and state transitions
 
-  /// - Parameter term: of that entry; nil if the log has forgotten it.
-  /// - Returns: true if that is news.
+  /// Records an acknowledgement through `index` and returns whether `match` advanced.
+  ///
+  /// `term` is the term of that entry, or `nil` if the leader has compacted it.
   mutating func matched(_ index: LogIndex, term: Term?) -> Bool {
     inflights.free(through: index)
     guard index > match else { return false }
@@ -92,9 +98,9 @@ struct Progress {
     return true
   }
 
-  /// The follower has everything before `next`: messages need not wait any more.
+  /// Starts pipelining entries from `match + 1`.
   mutating func replicate() {
-    // What was sent while probing may have arrived or not: it is sent again.
+    // Unacknowledged probes may have been lost, so their entries are sent again.
     next = match + 1
     inflights.removeAll()
     fetch = nil
@@ -108,22 +114,23 @@ struct Progress {
     state = .probing(isWaiting: false)
   }
 
-  mutating func ship(_ shipment: TransferFile) {
+  mutating func ship(_ file: TransferFile) {
     inflights.removeAll()
     fetch = nil
-    state = .shipping(OutgoingTransfer(shipment))
+    state = .shipping(OutgoingTransfer(file))
   }
 
-  /// True if what comes next may go as a segment.
+  /// Whether the entries starting at `next` may be sent as a segment file.
   var takesSegments: Bool { declined != next }
 
-  /// What comes next goes entry by entry, if the log has it.
+  /// Cancels any file transfer and uses AppendEntries for the next entries, unless they are
+  /// compacted.
   mutating func wantsEntries() {
     declined = next
     if case .shipping = state { probe(from: next) }
   }
 
-  // MARK: What was sent
+  // MARK: Sending
 
   mutating func sent(_ slice: LogSlice) {
     switch state {
@@ -131,7 +138,7 @@ struct Progress {
     case .replicating:
       inflights.add(last: slice.last, bytes: slice.bytes)
       next = slice.last + 1
-    case .shipping: fatalError("entries for a follower that is sent a file")
+    case .shipping: fatalError("cannot send entries to a follower during a file transfer")
     }
   }
 
@@ -141,21 +148,21 @@ struct Progress {
 
   mutating func began(_ fetch: FetchID) { self.fetch = fetch }
 
-  /// - Returns: true if these are the entries that are waited for.
+  /// Clears the pending fetch if it matches `fetch`, and returns whether it matched.
   mutating func ended(_ fetch: FetchID) -> Bool {
     guard self.fetch == fetch else { return false }
     self.fetch = nil
     return true
   }
 
-  /// When a chunk is due that has waited for the users of the log; nil if none does.
+  /// The time at which a throttled file transfer resumes, or `nil` if none is paused.
   var chunkDeadline: Duration? {
-    guard case .shipping(let delivery) = state, delivery.rests else { return nil }
+    guard case .shipping(let transfer) = state, transfer.rests else { return nil }
     return throttle.end
   }
 
-  mutating func advance(_ delivery: OutgoingTransfer) {
+  mutating func advance(_ transfer: OutgoingTransfer) {
     require(match < next, "match \(match) >= next \(next)")
-    state = .shipping(delivery)
+    state = .shipping(transfer)
   }
 }

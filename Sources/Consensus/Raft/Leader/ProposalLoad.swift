@@ -1,20 +1,18 @@
-// Traffic: what the users of a leader have it write.
-//
-// What must always hold: it counts proposals alone, for what a leader writes of itself nobody waits for.
-
 import LogFormat
 
-/// How much there was since the term began, and whether there is more to come.
+/// Measures client write load in the current term, for throttling file transfers.
+///
+/// No-op and configuration entries are excluded because they are not client writes.
 struct ProposalLoad {
-  /// Bytes that logs have grown by for proposals since the term began.
+  /// The number of bytes that proposals have added to the log in this term.
   private(set) var bytes = 0
   private var last: Duration?
 
-  /// Who has proposed something so lately is about to do so again.
+  /// How long clients are considered active after a proposal.
   private static let memory = Duration.milliseconds(100)
 
   mutating func add(_ proposal: Proposal, at now: Duration) {
-    // Each begins a page of its own, however small it is.
+    // Each proposal starts on a new page, so round its size up to a page boundary.
     bytes += Layout.pages(Layout.frame + proposal.bytes)
     last = now
   }

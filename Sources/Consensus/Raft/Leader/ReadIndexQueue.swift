@@ -1,40 +1,37 @@
-// ReadIndexQueue: reads that wait until it is certain that their leader still leads (ReadIndex,
-// dissertation 6.4).
-//
-// What must always hold: a read waits for a round that began after it came; one round is out at a time,
-// and every read that comes meanwhile shares the next.
-
 import LogFormat
 
-/// Who asked for an index.
+/// The source of a ReadIndex request.
 enum Reader: Hashable {
   case local(RequestID)
   case follower(NodeID, ReadRequest)
 }
 
+/// Reads that are waiting for a quorum to confirm leadership (Raft dissertation 6.4).
+///
+/// A read can only be confirmed by a heartbeat round that started after the read arrived. One batch
+/// of reads is in flight at a time, and all reads that arrive in the meantime share the next round.
 struct ReadIndexQueue {
   private struct Waiting {
     var reader: Reader
     var since: Duration
   }
 
-  /// The question that is out, or the last one that was: how often it was asked who leads.
+  /// The number of the most recently started round.
   private(set) var round: UInt64 = 0
-  /// When the last rounds began, this one last.
+  /// The start times of recent rounds, oldest first.
   private var starts: [Duration] = []
   private static let startsMax = 64
-  /// Those that wait for the round that is out, in the order in which they came, and the commit index
-  /// when it began.
+  /// The round being confirmed, the commit index at its start, and its reads in arrival order.
   private var asking: (round: UInt64, index: LogIndex, readers: [Waiting])?
-  /// Those that wait for the next one, in the order in which they came.
+  /// Reads waiting for the next round, in arrival order.
   private var waiting: [Waiting] = []
-  /// Followers' reads that wait.
+  /// All pending follower reads, for duplicate detection.
   private var known: Set<Reader> = []
-  /// How many of them each has.
+  /// The number of pending reads per follower.
   private var counts: [NodeID: Int] = [:]
   private var localCount = 0
 
-  /// How many reads wait that come from where `reader` comes from.
+  /// Returns the number of pending reads from the same node as `reader`.
   func count(besides reader: Reader) -> Int {
     switch reader {
     case .local: localCount
@@ -42,10 +39,11 @@ struct ReadIndexQueue {
     }
   }
 
-  /// A follower repeats itself, or the network does (etcd#20418).
+  /// Returns whether a follower's read is already pending. The follower or the network may
+  /// duplicate requests (etcd#20418).
   func contains(_ reader: Reader) -> Bool { known.contains(reader) }
 
-  /// When the one that waits longest came.
+  /// The arrival time of the oldest pending read.
   var oldestSince: Duration? { (asking?.readers.first ?? waiting.first)?.since }
 
   mutating func add(_ reader: Reader, at now: Duration) {
@@ -58,9 +56,9 @@ struct ReadIndexQueue {
     waiting.append(Waiting(reader: reader, since: now))
   }
 
-  /// Begins a round, unless one is out or nobody waits.
+  /// Starts a round for the queued reads, unless there are none or a batch is already in flight.
   ///
-  /// - Returns: true if the question has to be asked.
+  /// - Returns: Whether a round was started. If so, the caller must send heartbeats.
   mutating func begin(commit: LogIndex, at now: Duration) -> Bool {
     guard asking == nil, !waiting.isEmpty else { return false }
     ask(at: now)
@@ -69,53 +67,54 @@ struct ReadIndexQueue {
     return true
   }
 
-  /// The question is asked once more, also where nobody waits for an answer.
+  /// Increments the round number. The leader also calls this without pending reads to renew its
+  /// lease.
   mutating func ask(at now: Duration) {
     round += 1
     starts.append(now)
     if starts.count > Self.startsMax { starts.removeFirst(Self.startsMax / 2) }
   }
 
-  /// When a round began; nil for one that nobody remembers.
+  /// Returns the start time of `round`, or `nil` if the round is unknown or too old.
   func start(of round: UInt64) -> Duration? {
     guard round > 0, round <= self.round, self.round - round < starts.count else { return nil }
     return starts[starts.count - 1 - Int(self.round - round)]
   }
 
-  /// A majority has answered every question up to `round`.
+  /// Records that a quorum has acknowledged `round`.
   ///
-  /// - Returns: what can be read now, and who waits for it.
+  /// - Returns: The read index and the confirmed reads, or `nil` if the round confirms none.
   mutating func confirmed(_ round: UInt64) -> (index: LogIndex, readers: [Reader])? {
-    guard let done = asking, round >= done.round else { return nil }
+    guard let batch = asking, round >= batch.round else { return nil }
     asking = nil
-    return (done.index, forget(done.readers))
+    return (batch.index, forget(batch.readers))
   }
 
-  /// Gives up on those that came before `time`.
+  /// Removes and returns the reads that arrived before `time`.
   mutating func removeAll(before time: Duration) -> [Reader] {
-    var late: [Waiting] = []
-    if var asked = asking.take() {
-      let count = asked.readers.prefix { $0.since < time }.count
-      late += asked.readers.prefix(count)
-      asked.readers.removeFirst(count)
-      // A question without anybody who waits for it is over.
-      if !asked.readers.isEmpty { asking = asked }
+    var expired: [Waiting] = []
+    if var batch = asking.take() {
+      let count = batch.readers.prefix { $0.since < time }.count
+      expired += batch.readers.prefix(count)
+      batch.readers.removeFirst(count)
+      // Drop an empty batch so that the next round can start.
+      if !batch.readers.isEmpty { asking = batch }
     }
     let count = waiting.prefix { $0.since < time }.count
-    late += waiting.prefix(count)
+    expired += waiting.prefix(count)
     waiting.removeFirst(count)
-    return forget(late)
+    return forget(expired)
   }
 
-  private mutating func forget(_ gone: [Waiting]) -> [Reader] {
-    for waiting in gone {
-      switch waiting.reader {
+  private mutating func forget(_ reads: [Waiting]) -> [Reader] {
+    for read in reads {
+      switch read.reader {
       case .local: localCount -= 1
       case .follower(let node, _):
-        known.remove(waiting.reader)
+        known.remove(read.reader)
         counts[node, default: 1] -= 1
       }
     }
-    return gone.map(\.reader)
+    return reads.map(\.reader)
   }
 }

@@ -1,18 +1,21 @@
-// StepDownReason: why a leader leads no longer, though nobody else does yet.
-
 public import LogFormat
 
+/// The reason a leader stepped down without having seen a higher term.
 public enum StepDownReason: Hashable, Sendable {
-  /// No majority was heard of for an election timeout.
+  /// The leader had no contact with a quorum for an election timeout.
   case quorumLost
-  /// A write of its own takes longer than four election timeouts.
+  /// A local write stalled.
+  ///
+  /// The limit is four times the election timeout or four times the recent write latency, whichever
+  /// is greater, up to `RaftOptions.electionTimeoutMax`.
   case diskStalled
-  /// The configuration without it is committed: `successor` is the voter that is furthest.
+  /// A configuration in which this node is not a voter was committed. `successor` is the most
+  /// up-to-date reachable voter, if any.
   case removed(successor: NodeID?)
-  /// It cannot apply what is committed, and only a leader's snapshot helps.
+  /// The leader lost a committed entry before applying it, and needs a snapshot from a new leader.
   case entryLost(successor: NodeID)
 
-  /// Who is asked to take over.
+  /// The node that should receive TimeoutNow, if any.
   var successor: NodeID? {
     switch self {
     case .quorumLost, .diskStalled: nil
@@ -23,12 +26,13 @@ public enum StepDownReason: Hashable, Sendable {
 }
 
 extension StepDownReason: CustomStringConvertible {
+  /// A short explanation for log messages.
   public var description: String {
     switch self {
-    case .quorumLost: "no majority was heard of for an election timeout"
-    case .diskStalled: "the disk takes too long for a write"
-    case .removed: "it is no voter any more"
-    case .entryLost: "it has lost an entry that it has to apply"
+    case .quorumLost: "no contact with a quorum for an election timeout"
+    case .diskStalled: "a disk write stalled"
+    case .removed: "this node is no longer a voter"
+    case .entryLost: "a committed entry was lost before it was applied"
     }
   }
 }

@@ -1,45 +1,42 @@
-// Throttle: how much a follower that catches up leaves to the users of the log.
-//
-// What must always hold: while entries are proposed, files are under way to it for a sixth of the time, but no slower than
-// twice what the log grows by; otherwise nobody waits.
-
 import LogFormat
 
-/// Files go in bursts. What one costs is how long it takes until all of it has arrived: that counts the reading, the network and
-/// both disks, and whoever else waits for them.
+/// Paces file transfers to a follower so that they do not starve client writes.
+///
+/// Chunks are sent in bursts, with pauses that target a duty cycle of one sixth. A burst lasts
+/// until it is fully acknowledged, so its duration reflects the speed and load of the network and
+/// both disks.
+///
+/// A pause ends early if the transfer would otherwise fall below twice the log's growth rate. The
+/// leader ignores the throttle while no clients are writing.
 struct Throttle {
-  /// When the burst began.
   private var began = Duration.zero
-  /// Bytes that the log had been given by then.
+  /// The value of `ProposalLoad.bytes` at the start of the burst.
   private var traffic = 0
-  /// Bytes of it that have left.
+  /// The number of bytes sent in the current burst.
   private var sent = 0
-  /// When the next one may begin.
+  /// The time at which the next burst may start.
   private(set) var end = Duration.zero
 
-  /// For each moment of a burst so many are left to users.
+  /// The length of a pause as a multiple of the preceding burst's duration.
   private static let share = 5
-  /// Nobody rests longer: the disk may have stood still.
+  /// Limits the pause after a burst that was unusually slow, for example because of a disk stall.
   private static let restMax = Duration.milliseconds(250)
 
-  /// Takes a chunk into a burst.
+  /// Adds a chunk to the current burst, or returns false if the chunk must wait.
   ///
-  /// - Parameters:
-  ///   - isIdle: nothing is on its way.
-  ///   - burst: bytes that go at a time.
-  /// - Returns: false if it has to wait.
+  /// A new burst can start only if `isIdle` is true, meaning that no chunks are in flight.
   mutating func admits(
-    _ bytes: Int, of burst: Int, isIdle: Bool, at now: Duration, _ traffic: ProposalLoad
+    _ bytes: Int, of burstBytesMax: Int, isIdle: Bool, at now: Duration, _ load: ProposalLoad
   ) -> Bool {
     if isIdle {
-      guard now >= end || (traffic.bytes - self.traffic) * 2 >= sent else {
+      guard now >= end || (load.bytes - self.traffic) * 2 >= sent else {
         return false
       }
       began = now
       sent = 0
-      self.traffic = traffic.bytes
+      self.traffic = load.bytes
     }
-    guard sent < burst else { return false }
+    guard sent < burstBytesMax else { return false }
     sent += bytes
     return true
   }

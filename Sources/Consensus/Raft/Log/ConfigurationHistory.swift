@@ -1,49 +1,49 @@
-// ConfigurationHistory: the configurations that a log holds, each with its entry.
-//
-// What must always hold: entries are in ascending order, all behind that of `base`; the last one is in
-// force from the moment in which it is appended, and until it is truncated (dissertation 4.1).
-
 import LogFormat
 
+/// The configuration entries in the log.
+///
+/// The latest configuration is active from the moment it is appended, even if it is uncommitted.
+/// Truncating it reactivates the previous one (Raft dissertation 4.1).
+///
+/// Invariant: `entries` is sorted by index, and every index is greater than `base.index`.
 struct ConfigurationHistory {
-  /// What holds before the first of `entries`: of the snapshot, or of genesis.
+  /// The configuration that precedes `entries`, either from a snapshot or from bootstrap.
   private(set) var base: ConfigurationEntry
   private(set) var entries: [ConfigurationEntry] = []
 
   init(_ base: ConfigurationEntry) { self.base = base }
 
-  /// The one in force.
+  /// The active configuration.
   var latest: ConfigurationEntry { entries.last ?? base }
 
-  /// The one that was in force once the log had reached `index`.
+  /// Returns the latest configuration at or before `index`.
   func upTo(_ index: LogIndex) -> ConfigurationEntry {
     entries.last { $0.index <= index } ?? base
   }
 
-  /// True if this holds for the one that was in force at `index`, or for one of those that followed it.
-  func contains(from index: LogIndex, where isSo: (Configuration) -> Bool) -> Bool {
-    isSo(upTo(index).configuration)
-      || entries.contains { $0.index > index && isSo($0.configuration) }
+  /// Returns whether the configuration active at `index`, or any later one, satisfies `predicate`.
+  func contains(from index: LogIndex, where predicate: (Configuration) -> Bool) -> Bool {
+    predicate(upTo(index).configuration)
+      || entries.contains { $0.index > index && predicate($0.configuration) }
   }
 
-  /// Those among `indices`.
   func among(_ indices: ClosedRange<LogIndex>) -> [ConfigurationEntry] {
-    // Most slices lie behind all of them.
+    // Fast path: most slices start after the last configuration entry.
     guard let last = entries.last, last.index >= indices.lowerBound else { return [] }
     return entries.filter { indices.contains($0.index) }
   }
 
   mutating func append(_ entry: ConfigurationEntry) {
-    require(entry.index > latest.index, "configurations out of order")
+    require(entry.index > latest.index, "configuration entries must be appended in index order")
     entries.append(entry)
   }
 
   mutating func truncate(after index: LogIndex) {
-    require(index >= base.index, "truncating the configuration that the log begins with")
+    require(index >= base.index, "cannot truncate the base configuration")
     while let last = entries.last, last.index > index { entries.removeLast() }
   }
 
-  /// Forgets those that a later one up to `index` replaces.
+  /// Makes the configuration active at `index` the new base and discards older ones.
   mutating func compact(through index: LogIndex) {
     base = upTo(index)
     entries.removeAll { $0.index <= index }

@@ -1,38 +1,44 @@
-// LogSlice: consecutive entries as the core sees them, without their payloads.
-//
-// What must always hold: there is at least one entry; the first run begins at the first of them, runs
-// are in ascending order of index and of term; configurations are in order and among the entries.
-
 public import LogFormat
 
-/// A configuration, and the entry that it stands in.
+/// A cluster configuration and its location in the log.
 public struct ConfigurationEntry: Hashable, Sendable {
+  /// The index of the log entry that contains the configuration.
   public var index: LogIndex
+  /// The cluster membership as of that entry.
   public var configuration: Configuration
 
+  /// Creates an entry for the configuration stored at `index`.
   public init(index: LogIndex, configuration: Configuration) {
     self.index = index
     self.configuration = configuration
   }
 }
 
-/// What decisions need to know of entries: how many, of which terms, how large, and who the members are.
+/// Metadata for a non-empty range of consecutive log entries.
 ///
-/// Payloads stay outside of the core. Whoever carries a message attaches the batches that hold these
-/// entries, and whoever receives one makes the slice from the batches, so that it cannot claim what they
-/// do not say.
+/// The core never sees entry payloads. The sender of a message attaches the batches that contain
+/// the entries. The receiver derives the slice from those batches, so the metadata cannot disagree
+/// with the data.
 public struct LogSlice: Hashable, Sendable {
+  /// The indices of the entries. The lowest valid index is 1.
   public let indices: ClosedRange<LogIndex>
+  /// The run-length encoded terms of the entries.
+  ///
+  /// The first run starts at `first`. Both the index and the term increase from run to run.
   public let runs: TermRuns
-  /// Bytes of the batches that hold the entries.
+  /// The total size in bytes of the batches that contain the entries.
   public let bytes: Int
+  /// The configuration entries within `indices`, in index order.
   public let configurations: [ConfigurationEntry]
 
+  /// The index of the first entry.
   public var first: LogIndex { indices.lowerBound }
+  /// The index of the last entry.
   public var last: LogIndex { indices.upperBound }
+  /// The term and index of the last entry.
   public var lastPosition: LogPosition { LogPosition(term: runs.last!.term, index: last) }
 
-  /// Fails for what is no slice of any log.
+  /// Creates a slice, or returns `nil` if the arguments are out of range or out of order.
   public init?(
     _ indices: ClosedRange<LogIndex>, runs: TermRuns, bytes: Int,
     configurations: [ConfigurationEntry] = []
@@ -54,23 +60,23 @@ public struct LogSlice: Hashable, Sendable {
     self.configurations = configurations
   }
 
-  /// Entries of one term.
+  /// Creates a slice whose entries all have the same term. Traps if the arguments are invalid.
   public init(
     _ indices: ClosedRange<LogIndex>, term: Term, bytes: Int,
     configurations: [ConfigurationEntry] = []
   ) {
     let run = TermRun(firstIndex: indices.lowerBound, term: term)
     guard let slice = LogSlice(indices, runs: [run], bytes: bytes, configurations: configurations)
-    else { fatalError("entries \(indices) of \(bytes) bytes are no part of a log") }
+    else { fatalError("invalid log slice: entries \(indices), \(bytes) bytes") }
     self = slice
   }
 
-  /// What is left of it from `index` on. The bytes stay: batches travel whole.
+  /// Drops the entries before `index`. `bytes` is unchanged because batches are never split.
   func suffix(from index: LogIndex) -> LogSlice {
     guard index > first else { return self }
-    require(index <= last, "a suffix without an entry")
-    let kept = runs.lastIndex { $0.firstIndex <= index }!
-    var runs = TermRuns(runs[kept...])
+    require(index <= last, "suffix must contain at least one entry")
+    let firstRun = runs.lastIndex { $0.firstIndex <= index }!
+    var runs = TermRuns(runs[firstRun...])
     runs[0].firstIndex = index
     let rest = LogSlice(
       index...last, runs: runs, bytes: bytes,

@@ -1,54 +1,55 @@
-// PendingWrites: what was handed to the disk and is not known to be on it.
-//
-// What must always hold: writes are done in the order in which they were given out; a write that is done
-// makes nothing durable that was truncated since it was given out (ra#516).
-
 package import LogFormat
 
-/// Names a write. Writes are carried out in the order of their names.
+/// Identifies a storage write. Writes must complete in the order of their IDs.
 public struct WriteID: Hashable, Sendable, Comparable {
+  /// The sequence number of the write, starting at 1.
   public var rawValue: UInt64
 
+  /// Creates an ID from a sequence number.
   public init(rawValue: UInt64) { self.rawValue = rawValue }
 
+  /// Returns whether `a` was issued before `b`.
   public static func < (a: WriteID, b: WriteID) -> Bool { a.rawValue < b.rawValue }
 }
 
 extension WriteID: CustomStringConvertible {
+  /// The sequence number prefixed with "W", for example "W12".
   public var description: String { "W\(rawValue)" }
 }
 
+/// Tracks writes that have been issued but are not yet durable, and detects disk stalls.
+///
+/// Invariants:
+/// - Writes complete in the order they were issued.
+/// - A completed write never reports an entry as durable if that entry was truncated while the
+///   write was pending (ra#516).
 package struct PendingWrites {
   private struct Write {
     var id: WriteID
-    /// The last entry that is durable with it; nil for a write of term and vote.
+    /// The last index that this write makes durable, or `nil` for a hard state write.
     var last: LogIndex?
-    /// Bytes of its entries.
     var bytes: Int
-    /// When it was given out.
     var since: Duration
   }
 
   private var writes: [Write] = []
   private var done = 0
   private var lastID = WriteID(rawValue: 0)
-  /// The newest write of term and vote that is not done.
+  /// The most recent pending hard state write.
   package private(set) var hardState: WriteID?
-  /// Bytes of entries that are not known to be on the disk.
+  /// The total size of the entries in pending writes.
   package private(set) var bytes = 0
 
-  /// What any disk may take for a write, and what none may.
   private let patienceRange: ClosedRange<Duration>
-  /// How long the disk took of late: the longest, forgotten by an eighth each time.
+  /// The peak latency of recent writes. Decays by one eighth with each completion.
   private var recentTime = Duration.zero
-  /// When it was last done with something.
   private var lastDone = Duration.zero
 
   package var isEmpty: Bool { done == writes.count }
   private var live: ArraySlice<Write> { writes[done...] }
 
-  /// - Parameter patience: less is no stall on whatever disk, and more is one.
-  package init(patience: ClosedRange<Duration>) { patienceRange = patience }
+  /// Creates an empty tracker whose stall timeout adapts to disk latency within the given range.
+  package init(patience: ClosedRange<Duration>) { self.patienceRange = patience }
 
   package mutating func begin(last: LogIndex?, bytes: Int, at now: Duration) -> WriteID {
     lastID.rawValue += 1
@@ -58,7 +59,7 @@ package struct PendingWrites {
     return lastID
   }
 
-  /// The write with which `index` is durable; nil if none that is out does that.
+  /// Returns the first pending write that makes `index` durable, if any.
   package func write(covering index: LogIndex) -> WriteID? {
     live.first { $0.last.map { $0 >= index } ?? false }?.id
   }
@@ -69,9 +70,10 @@ package struct PendingWrites {
     }
   }
 
-  /// A write is done, and so is every one before it.
+  /// Completes the write `id` and all earlier writes.
   ///
-  /// - Returns: the last entry that is durable now, if one is; nil too for a write that is not out.
+  /// - Returns: Whether `id` was pending, and the last index that these writes made durable, if
+  ///   any.
   package mutating func finish(_ id: WriteID, at now: Duration) -> (isKnown: Bool, last: LogIndex?)
   {
     guard id <= lastID, let first = live.first, id >= first.id else { return (false, nil) }
@@ -93,21 +95,23 @@ package struct PendingWrites {
 
   // MARK: Stalls
 
-  /// When the disk will have been too long at the oldest write; nil while it has nothing to do. One that has
-  /// many to do, and does them, does not stall.
+  /// The time at which the oldest pending write counts as stalled, or `nil` if none is pending.
+  ///
+  /// Every completion restarts the timeout, so a long queue that makes progress is not a stall.
   package var stallDeadline: Duration? {
     live.first.map { max($0.since, lastDone) + patience }
   }
 
-  /// A slow disk has four times as long as it took of late.
+  /// Four times the recent peak latency, so that a consistently slow disk is given more time.
   private var patience: Duration {
     min(max(recentTime * 4, patienceRange.lowerBound), patienceRange.upperBound)
   }
 
-  /// One that hung for an hour is not slow: a single write teaches no more than what was waited for.
-  private mutating func learn(_ time: Duration) {
-    // A division would cost more than all else here.
+  /// Updates the latency estimate. Samples are clamped to the current timeout so that one long hang
+  /// does not inflate the estimate.
+  private mutating func learn(_ latency: Duration) {
+    // Use a shift, because dividing a `Duration` would dominate the cost of this path.
     let eighth = Duration(attoseconds: recentTime.attoseconds >> 3)
-    recentTime = max(recentTime - eighth, min(time, patience))
+    recentTime = max(recentTime - eighth, min(latency, patience))
   }
 }

@@ -1,22 +1,18 @@
-// ReplicaLog: the log as the protocol sees it, and how far it is durable, committed and applied.
-//
-// What must always hold: compacted <= snapshot <= applied <= commit <= last, durable <= last; nothing at
-// or below the commit index is ever truncated; a configuration is in force exactly while the log holds
-// its entry.
-
 public import LogFormat
 
-/// A state machine's state after an index, as it is named by those who send and install it.
+/// Metadata that describes a state machine snapshot.
 public struct SnapshotInfo: Hashable, Sendable {
-  /// The last entry that went into it.
+  /// The term and index of the last entry included in the snapshot.
   public var position: LogPosition
-  /// The configuration in force at that entry, and where its own entry stands.
+  /// The configuration that was active at `position`.
   public var configuration: ConfigurationEntry
-  /// This file: snapshots of one index that two nodes made are two files.
+  /// The unique ID of the file. Snapshots taken by different nodes at the same index have different
+  /// IDs.
   public var uid: UID
-  /// At least 1.
+  /// The file size in bytes. Must be positive.
   public var bytes: Int
 
+  /// Creates the metadata for a snapshot file.
   public init(
     position: LogPosition, configuration: ConfigurationEntry, uid: UID, bytes: Int
   ) {
@@ -27,13 +23,19 @@ public struct SnapshotInfo: Hashable, Sendable {
   }
 }
 
+/// The core's view of the log: entry metadata and the durable, commit and applied indices.
+///
+/// Invariants:
+/// - `compacted <= snapshot <= applied <= commit <= last`, and `durable <= last`.
+/// - Committed entries are never truncated.
+/// - The active configuration is the latest one that was appended and not truncated.
 struct ReplicaLog {
   private(set) var terms: TermTable
   private(set) var tail: Tail
   private(set) var configurations: ConfigurationHistory
-  /// The newest snapshot; nil until there is one.
+  /// The latest snapshot, if any.
   private(set) var snapshot: SnapshotInfo?
-  /// The last entry that is known to be on this node's disk.
+  /// The highest index known to be synced to this node's disk.
   private(set) var durable: LogIndex
   private(set) var commit: LogIndex
   private(set) var applied: LogIndex
@@ -45,7 +47,7 @@ struct ReplicaLog {
     for entry in recovered.configurations { configurations.append(entry) }
     snapshot = recovered.snapshot
     durable = recovered.terms.lastIndex
-    // Nothing else is known to be committed: the commit index is not stored, it is learned again.
+    // The commit index is not persisted. Applied and compacted entries give a lower bound.
     commit = max(recovered.applied, recovered.terms.firstIndex - 1)
     applied = recovered.applied
   }
@@ -62,18 +64,19 @@ struct ReplicaLog {
     terms.term(at: index).map { LogPosition(term: $0, index: index) }
   }
 
-  /// Adds entries; what this log has behind the one before them is cut off first.
+  /// Appends entries, first truncating any existing entries at or after `slice.first`.
   ///
-  /// - Parameter shared: the last entry that nobody will ask this node for: the others have it.
+  /// `minPeerMatch` is the highest index that every peer has. Entries up to that index can be
+  /// evicted from memory early.
   mutating func append(_ slice: LogSlice, shared: LogIndex, _ options: RaftOptions) {
-    let before = slice.first - 1
-    require(before >= commit, "truncating what is committed")
-    require(before <= last.index, "a gap in the log")
-    if before < last.index {
-      terms.truncate(after: before)
-      tail.truncate(after: before)
-      configurations.truncate(after: before)
-      durable = min(durable, before)
+    let previousIndex = slice.first - 1
+    require(previousIndex >= commit, "cannot truncate committed entries")
+    require(previousIndex <= last.index, "append would leave a gap in the log")
+    if previousIndex < last.index {
+      terms.truncate(after: previousIndex)
+      tail.truncate(after: previousIndex)
+      configurations.truncate(after: previousIndex)
+      durable = min(durable, previousIndex)
     }
     terms.append(slice.runs, through: slice.last)
     tail.append(through: slice.last, bytes: slice.bytes)
@@ -82,10 +85,12 @@ struct ReplicaLog {
     for entry in slice.configurations { configurations.append(entry) }
   }
 
-  /// What was appended last lies on the disk, and in no memory.
+  /// Records that no entries are cached in memory, which is the case after adopting a segment.
   mutating func leftMemory() { tail = Tail(after: last.index) }
 
-  /// Entries from `index` on whose sizes are known, in whole batches of up to `limit` bytes.
+  /// Returns cached entries starting at `index`, or `nil` if that entry is not cached.
+  ///
+  /// The slice ends at a batch boundary. It exceeds `limit` bytes only if its first batch does.
   func slice(from index: LogIndex, bytesMax limit: Int) -> LogSlice? {
     tail.batches(from: index, bytesMax: limit).map {
       slice(index...$0.last, bytes: $0.bytes)
@@ -99,31 +104,33 @@ struct ReplicaLog {
   }
 
   mutating func becameDurable(through index: LogIndex) {
-    require(index <= last.index, "durable beyond the last entry")
+    require(index <= last.index, "durable index is past the end of the log")
     durable = max(durable, index)
   }
 
   mutating func commit(through index: LogIndex) {
-    require(index > commit && index <= last.index, "committing \(index) of \(last)")
+    require(index > commit && index <= last.index, "cannot commit index \(index): commit index is \(commit), last entry is \(last)")
     commit = index
   }
 
   mutating func wasApplied(through index: LogIndex) {
     require(
-      index > applied && index <= min(commit, durable), "applied what is not committed and durable")
+      index > applied && index <= min(commit, durable), "applied index must advance and must not exceed the commit or durable index")
     applied = index
   }
 
   mutating func tookSnapshot(_ info: SnapshotInfo) { snapshot = info }
 
   mutating func compact(through index: LogIndex) {
-    require(index <= snapshot?.position.index ?? 0, "compacting what no snapshot holds")
+    require(index <= snapshot?.position.index ?? 0, "cannot compact past the latest snapshot")
     terms.compact(through: index)
     tail.compact(through: index)
     configurations.compact(through: index)
   }
 
-  /// The log after a snapshot from elsewhere took the place of its front, or of all of it.
+  /// Restores the log from a snapshot sent by the leader.
+  ///
+  /// Entries after the snapshot are kept only if the log contains the snapshot's last entry.
   mutating func restart(_ info: SnapshotInfo) {
     snapshot = info
     if contains(info.position) {
@@ -131,15 +138,16 @@ struct ReplicaLog {
       tail.compact(through: info.position.index)
       configurations.compact(through: info.position.index)
     } else {
-      require(info.position.index > commit, "a snapshot that differs from what is committed")
-      // What lies behind an entry that differs from a committed one cannot be committed (section 7).
+      require(info.position.index > commit, "snapshot conflicts with committed entries")
+      // Entries that follow a conflict with a committed entry can never commit, so discard the
+      // entire log (Raft section 7).
       terms = TermTable(firstIndex: info.position.index + 1, previousTerm: info.position.term)
       tail = Tail(after: info.position.index)
       configurations = ConfigurationHistory(info.configuration)
       durable = 0
     }
     durable = max(durable, info.position.index)
-    // Both may be further where it came for an entry that was lost.
+    // Both indices may already be higher if the snapshot was sent to replace a lost entry.
     commit = max(commit, info.position.index)
     applied = max(applied, info.position.index)
   }

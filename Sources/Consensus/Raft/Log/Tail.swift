@@ -1,12 +1,11 @@
-// Tail: how large the newest batches are, so that a window of bytes can be filled without reading any.
-//
-// What must always hold: batches follow each other without a gap up to the last entry of the log; their
-// bytes add up to `bytes`.
-
 import DequeModule
 package import LogFormat
 
-/// The batches of the end of a log whose payloads are still in memory.
+/// The sizes of the most recent batches, whose payloads are still cached in memory.
+///
+/// The leader uses these sizes to fill a follower's in-flight window without reading the batches.
+///
+/// Invariant: the batches are contiguous and end at the last log entry. Their sizes sum to `bytes`.
 package struct Tail {
   private struct Batch {
     var last: LogIndex
@@ -14,7 +13,7 @@ package struct Tail {
   }
 
   private var batches = Deque<Batch>()
-  /// The first entry that a batch of the tail holds; behind the last entry when there is none.
+  /// The index of the first cached entry, or one past the end of the log if the tail is empty.
   package private(set) var firstIndex: LogIndex
   package private(set) var bytes = 0
 
@@ -40,13 +39,13 @@ package struct Tail {
     if batches.isEmpty { firstIndex = min(firstIndex, index + 1) }
   }
 
-  /// Gives up the oldest batches until no more than `limit` bytes are left; the newest stays, and so does what holds entries
-  /// behind `index`.
+  /// Evicts the oldest batches until at most `limit` bytes remain. Never evicts the newest batch or
+  /// a batch with entries after `index`.
   package mutating func trim(to limit: Int, through index: LogIndex = .max) {
     while batches.count > 1, bytes > limit, batches[0].last <= index { dropFirst() }
   }
 
-  /// Gives up what lies at or before `index` with whole batches.
+  /// Evicts the batches that end at or before `index`.
   package mutating func compact(through index: LogIndex) {
     while let batch = batches.first, batch.last <= index { dropFirst() }
   }
@@ -57,20 +56,22 @@ package struct Tail {
     bytes -= batch.bytes
   }
 
-  /// Whole batches from `index` on, of up to `limit` bytes, but one at least.
+  /// Selects as many batches as fit in `limit` bytes, and at least one, starting at entry `index`.
+  ///
+  /// - Returns: Their last index and total size, or `nil` if `index` is not in the tail.
   package func batches(from index: LogIndex, bytesMax limit: Int) -> (last: LogIndex, bytes: Int)? {
     guard index >= firstIndex, index <= lastIndex else { return nil }
     var (low, high) = (0, batches.count)
-    // The first batch that ends at or behind `index`.
+    // Binary search for the first batch that ends at or after `index`.
     while low < high {
       let middle = (low + high) / 2
       if batches[middle].last < index { low = middle + 1 } else { high = middle }
     }
-    var taken = batches[low].bytes
-    while low + 1 < batches.count, taken + batches[low + 1].bytes <= limit {
+    var totalBytes = batches[low].bytes
+    while low + 1 < batches.count, totalBytes + batches[low + 1].bytes <= limit {
       low += 1
-      taken += batches[low].bytes
+      totalBytes += batches[low].bytes
     }
-    return (batches[low].last, taken)
+    return (batches[low].last, totalBytes)
   }
 }

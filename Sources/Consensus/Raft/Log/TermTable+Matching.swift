@@ -1,12 +1,10 @@
-// Where two logs part: what the consistency check of AppendEntries asks of a table of terms.
-//
-// Each answer takes the logarithm of the number of leader changes, or their number in the range that is
-// compared, and never the number of entries.
-
 package import LogFormat
 
+// Queries for the AppendEntries consistency check. Their cost is independent of the number of
+// entries: lookups use binary search over the term runs, and range operations visit only the runs
+// in the range.
 extension TermTable {
-  /// The run that `index` falls into; `index` is an entry of the log.
+  /// Returns the offset in `runs` of the run that contains `index`, which must be in the log.
   private func run(of index: LogIndex) -> Int {
     var (low, high) = (0, runs.count)
     while low + 1 < high {
@@ -16,16 +14,16 @@ extension TermTable {
     return low
   }
 
-  /// The last entry of a run.
+  /// Returns the last log index of run `i`.
   private func end(ofRun i: Int) -> LogIndex {
     i + 1 < runs.count ? runs[i + 1].firstIndex - 1 : lastIndex
   }
 
-  /// The terms of the entries in `range`, all of which the log holds.
+  /// Returns the terms of the entries in `range`, which must be within the log.
   package func runs(in range: ClosedRange<LogIndex>) -> TermRuns {
     require(
       range.lowerBound >= firstIndex && range.upperBound <= lastIndex,
-      "entries \(range) of a log of \(firstIndex) to \(lastIndex)")
+      "entries \(range) are outside the log's range \(firstIndex)...\(lastIndex)")
     var i = run(of: range.lowerBound)
     var found: TermRuns = [TermRun(firstIndex: range.lowerBound, term: runs[i].term)]
     while i + 1 < runs.count, runs[i + 1].firstIndex <= range.upperBound {
@@ -35,43 +33,44 @@ extension TermTable {
     return found
   }
 
-  /// The first entry of `slice` that this log lacks or has with another term; nil if it has them all.
+  /// Returns the index of the first entry in `slice` that is missing from this log or has a
+  /// different term, or `nil` if all entries match.
   ///
-  /// The slice does not begin before this log does.
+  /// - Precondition: `slice` does not start before `firstIndex`.
   package func firstDifference(from slice: LogSlice) -> LogIndex? {
-    require(slice.first >= firstIndex, "comparing what was compacted")
+    require(slice.first >= firstIndex, "cannot compare compacted entries")
     var index = slice.first
-    var theirs = 0
+    var sliceRun = 0
     while index <= slice.last {
       guard index <= lastIndex else { return index }
-      while theirs + 1 < slice.runs.count, slice.runs[theirs + 1].firstIndex <= index {
-        theirs += 1
+      while sliceRun + 1 < slice.runs.count, slice.runs[sliceRun + 1].firstIndex <= index {
+        sliceRun += 1
       }
-      let ours = run(of: index)
-      guard runs[ours].term == slice.runs[theirs].term else { return index }
-      let theirEnd =
-        theirs + 1 < slice.runs.count ? slice.runs[theirs + 1].firstIndex - 1 : slice.last
-      index = min(end(ofRun: ours), theirEnd) + 1
+      let logRun = run(of: index)
+      guard runs[logRun].term == slice.runs[sliceRun].term else { return index }
+      let sliceRunEnd =
+        sliceRun + 1 < slice.runs.count ? slice.runs[sliceRun + 1].firstIndex - 1 : slice.last
+      index = min(end(ofRun: logRun), sliceRunEnd) + 1
     }
     return nil
   }
 
-  /// The last position up to `index` whose term is not above `term`: as far as a log may agree with
-  /// another one that has `term` at `index`. Not below the entry before the first.
+  /// Returns the last position at or before `index` whose term is at most `term`, or the position
+  /// before the first entry if there is none.
   ///
-  /// With it a leader skips a whole term in one step, and so does a follower (Raft section 5.3, the
-  /// optimization at its end).
+  /// This is the last position at which the log can match another log that has `term` at `index`.
+  /// Leaders and followers use it to backtrack one term at a time (end of Raft section 5.3).
   package func lastPosition(upTo index: LogIndex, termAtMost term: Term) -> LogPosition {
-    let before = LogPosition(term: previousTerm, index: firstIndex - 1)
+    let beforeFirst = LogPosition(term: previousTerm, index: firstIndex - 1)
     var (low, high) = (0, runs.count)
-    // The first run whose term is above `term`.
+    // Binary search for the first run whose term is greater than `term`.
     while low < high {
       let middle = (low + high) / 2
       if runs[middle].term <= term { low = middle + 1 } else { high = middle }
     }
     let end = low < runs.count ? runs[low].firstIndex - 1 : lastIndex
     let found = min(index, end)
-    guard found >= firstIndex else { return before }
+    guard found >= firstIndex else { return beforeFirst }
     return LogPosition(term: self.term(at: found)!, index: found)
   }
 }

@@ -1,35 +1,28 @@
-// Configuration: who belongs to the group, and who of them votes.
-//
-// What must always hold:
-//   - members are in ascending order of their ids, each id once, none of them 0;
-//   - incoming, outgoing and demoted voters are there only while the configuration is joint;
-//   - a configuration that is in force has a voter in each of its halves.
-
 public import LogFormat
 
-/// What a member's vote counts for.
+/// A member's voting status.
 public enum Suffrage: UInt8, Hashable, Sendable, CaseIterable {
-  /// Receives the log, and decides nothing.
+  /// Replicates the log but does not vote.
   case learner = 0
-  /// Votes; while the configuration is joint, in both halves of it.
+  /// Votes. During joint consensus, votes in both the old and the new configuration.
   case voter = 1
-  /// Votes in the new half, of which it becomes a voter.
+  /// Votes only in the new configuration, and becomes a voter when joint consensus ends.
   case incoming = 2
-  /// Votes in the old half, and leaves the group with it.
+  /// Votes only in the old configuration, and is removed when joint consensus ends.
   case outgoing = 3
-  /// Votes in the old half, and becomes a learner when that is left.
+  /// Votes only in the old configuration, and becomes a learner when joint consensus ends.
   case demoted = 4
-  /// Receives the log, and becomes a voter by itself once it has it.
+  /// A learner that the leader automatically promotes to voter once it has caught up.
   case joining = 5
 
-  /// True for one whose agreement counts, in one half or in both.
+  /// Whether the member votes in the old configuration, the new one, or both.
   public var votes: Bool { isIncoming || isOutgoing }
 
   var isJoint: Bool { self == .incoming || self == .outgoing || self == .demoted }
   var isIncoming: Bool { self == .voter || self == .incoming }
   var isOutgoing: Bool { self == .voter || self == .outgoing || self == .demoted }
 
-  /// What is left of it in the new configuration alone; nil for a member that leaves.
+  /// The voting status after joint consensus ends, or `nil` if the member is removed.
   var afterLeaving: Suffrage? {
     switch self {
     case .learner, .demoted: .learner
@@ -40,17 +33,21 @@ public enum Suffrage: UInt8, Hashable, Sendable, CaseIterable {
   }
 }
 
-/// A node as the group knows it.
+/// A node in a cluster configuration.
 public struct Member: Hashable, Sendable {
+  /// The node ID. Must be nonzero and unique within the cluster.
   public var id: NodeID
-  /// The directory that belongs to this id. Another one, a wiped disk among them, is another member.
+  /// The identity of the node's data directory. A node whose directory was wiped counts as a
+  /// different member, even if it has the same ID.
   public var incarnation: UID
-  /// Where it is reached, in the words of the transport.
+  /// The node's address, in a format defined by the transport.
   public var address: String
+  /// The member's voting status.
   public var suffrage: Suffrage
-  /// Of one that is joining: who leaves the group when it becomes a voter.
+  /// The node to remove when this member is promoted. Valid only if `suffrage` is `joining`.
   public var replaced: NodeID?
 
+  /// Creates a member, by default a voter with an empty address.
   public init(
     id: NodeID, incarnation: UID, address: String = "", suffrage: Suffrage = .voter,
     replacing replaced: NodeID? = nil
@@ -63,53 +60,63 @@ public struct Member: Hashable, Sendable {
   }
 }
 
-/// The members of a group, while it is stable or on its way from one set of voters to another
-/// (joint consensus, Raft section 6, dissertation 4.3).
+/// The members of a cluster and their voting status.
+///
+/// A joint configuration describes a transition between two sets of voters (Raft section 6,
+/// dissertation 4.3).
+///
+/// Invariants:
+/// - Member IDs are nonzero, unique and sorted in ascending order.
+/// - Only a joint configuration has `incoming`, `outgoing` or `demoted` members.
+/// - A non-empty configuration has at least one voter. If it is joint, both sets have one.
 public struct Configuration: Hashable, Sendable {
-  /// How a joint configuration ends.
+  /// How the cluster leaves joint consensus.
   public enum JointTransition: UInt8, Hashable, Sendable {
-    /// The leader proposes the new half as soon as the joint configuration is committed.
+    /// The leader proposes the new configuration as soon as the joint configuration commits.
     case automatic = 1
-    /// Somebody has to ask for it.
+    /// The application must request `MembershipChange.leaveJoint`.
     case explicit = 2
   }
 
-  /// Members of a group at most.
+  /// The maximum number of members in a cluster.
   public static let membersMax = 1024
-  /// Bytes of an address at most.
+  /// The maximum length of a member's address, in UTF-8 bytes.
   public static let addressBytesMax = 1024
 
+  /// The voters and learners, sorted by ID.
   public internal(set) var members: [Member]
-  /// How the transition ends; nil while there is none.
+  /// How the cluster leaves joint consensus, or `nil` if the configuration is not joint.
   public internal(set) var joint: JointTransition?
 
-  /// Nobody: what a node knows before it has heard of its group.
+  /// Creates the empty configuration of a node that has not yet learned the cluster's membership.
   public init() {
     members = []
     joint = nil
   }
 
-  /// A configuration as it was written.
+  /// Creates a configuration from members sorted by ID.
   ///
-  /// Fails for one that no change leads to.
+  /// - Throws: `ConfigurationError` if the members violate an invariant or exceed a size limit.
   public init(_ members: [Member], joint: JointTransition? = nil) throws(ConfigurationError) {
     self.members = members
     self.joint = joint
     try validate()
   }
 
+  /// The member with the given ID, if any.
   public subscript(id: NodeID) -> Member? { position(of: id).map { members[$0] } }
 
+  /// Whether this is a joint configuration.
   public var isJoint: Bool { joint != nil }
 
-  /// Whose agreement decides.
+  /// The quorum required to elect a leader or commit an entry.
   package var quorum: Quorum {
     let incoming = members.filter(\.suffrage.isIncoming).map(\.id)
     let outgoing = isJoint ? members.filter(\.suffrage.isOutgoing).map(\.id) : []
     return Quorum(incoming: Majority(incoming), outgoing: Majority(outgoing))
   }
 
-  /// True for a member whose vote counts in one half or in both.
+  /// Returns whether the node votes. During joint consensus, either set of voters counts.
   public func isVoter(_ id: NodeID) -> Bool {
     self[id]?.suffrage.votes ?? false
   }
@@ -118,30 +125,31 @@ public struct Configuration: Hashable, Sendable {
 
   func validate() throws(ConfigurationError) {
     for (a, b) in zip(members, members.dropFirst()) where a.id >= b.id {
-      throw ConfigurationError(.malformed, "members \(a.id) and \(b.id) are out of order")
+      throw ConfigurationError(.malformed, "member IDs must be unique and ascending, but \(b.id) follows \(a.id)")
     }
     guard members.count <= Self.membersMax else {
       throw ConfigurationError(
-        .tooLarge, "\(members.count) members: a group has up to \(Self.membersMax)")
+        .tooLarge, "too many members: \(members.count) (limit \(Self.membersMax))")
     }
-    if let long = members.first(where: { $0.address.utf8.count > Self.addressBytesMax }) {
+    if let member = members.first(where: { $0.address.utf8.count > Self.addressBytesMax }) {
       throw ConfigurationError(
         .tooLarge,
-        "the address of member \(long.id) has \(long.address.utf8.count) bytes: an address has up "
-          + "to \(Self.addressBytesMax)")
+        "the address of member \(member.id) is too long: \(member.address.utf8.count) bytes "
+          + "(limit \(Self.addressBytesMax) bytes)")
     }
     guard members.first?.id != 0 else {
-      throw ConfigurationError(.malformed, "a member with the id 0")
+      throw ConfigurationError(.malformed, "member ID must not be 0")
     }
-    if !isJoint, let odd = members.first(where: \.suffrage.isJoint) {
+    if !isJoint, let member = members.first(where: \.suffrage.isJoint) {
       throw ConfigurationError(
-        .malformed, "member \(odd.id) is \(odd.suffrage), and the configuration is not joint")
+        .malformed, "member \(member.id) is \(member.suffrage), but the configuration is not joint")
     }
-    if let odd = members.first(where: {
+    if let member = members.first(where: {
       $0.replaced != nil && ($0.suffrage != .joining || $0.replaced == $0.id)
     }) {
       throw ConfigurationError(
-        .malformed, "member \(odd.id) is \(odd.suffrage), and would take the place of another")
+        .malformed, "member \(member.id) (\(member.suffrage)) has an invalid replacement: only a joining "
+          + "member can replace a node, and it cannot replace itself")
     }
     let quorum = quorum
     guard !quorum.incoming.isEmpty, !isJoint || !quorum.outgoing.isEmpty else {
@@ -150,28 +158,31 @@ public struct Configuration: Hashable, Sendable {
   }
 }
 
-/// Why a configuration cannot be, or cannot follow the one in force.
+/// An error that indicates an invalid configuration or membership change.
 public struct ConfigurationError: Error, Hashable, Sendable {
+  /// The kinds of configuration error.
   public enum Code: Hashable, Sendable {
-    /// It would leave nobody who decides.
+    /// The configuration would have no voters.
     case noVoters
-    /// More than one voter changes: that takes a joint configuration.
+    /// The change adds or removes more than one voter, which requires joint consensus.
     case needsJoint
-    /// The group is on its way already: leave the joint configuration first.
+    /// The cluster must leave joint consensus before another change can start.
     case alreadyJoint
     /// There is no joint configuration to leave.
     case notJoint
-    /// The id belongs to another directory: remove that member first.
+    /// The ID is in use by a member with a different incarnation. Remove that member first.
     case otherIncarnation
-    /// Too many of those who would vote do not answer now.
+    /// The leader cannot currently reach a quorum of the resulting configuration.
     case silentMajority
-    /// No change leads to it.
+    /// The configuration is structurally invalid, for example because it has duplicate IDs.
     case malformed
-    /// More members, or a longer address, than a group can have.
+    /// The number of members or the length of an address exceeds its limit.
     case tooLarge
   }
 
+  /// The kind of error.
   public let code: Code
+  /// A human-readable explanation.
   public let message: String
 
   init(_ code: Code, _ message: String) {
@@ -181,5 +192,6 @@ public struct ConfigurationError: Error, Hashable, Sendable {
 }
 
 extension ConfigurationError: CustomStringConvertible {
+  /// The error message.
   public var description: String { message }
 }

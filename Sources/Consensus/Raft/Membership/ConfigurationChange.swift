@@ -1,52 +1,61 @@
-// ConfigurationChange: the next configuration, made from the one before.
-//
-// What must always hold: one simple change adds or removes at most one voter, so that majorities before
-// and after it overlap (dissertation 4.2); anything more passes through a joint configuration, which
-// needs both majorities (4.3).
-
 public import LogFormat
 
-/// One wish about one member. A wish that is fulfilled already changes nothing. A member that is named with
-/// another address is reached there from now on; without one, where it was.
+/// A change to one member of a configuration.
+///
+/// Changes are idempotent. If a `Member` refers to an existing member, a non-empty address replaces
+/// the current address and an empty one leaves it unchanged.
 public enum MemberChange: Hashable, Sendable {
-  /// Becomes a voter, be it new or a learner so far.
+  /// Adds a voter or promotes a learner.
   case voter(Member)
-  /// Becomes a learner, be it new or a voter so far.
+  /// Adds a learner or demotes a voter.
   case learner(Member)
-  /// Becomes a voter once it has the log, by itself, and whoever it replaces leaves then. A voter stays one.
+  /// Adds a learner that is promoted automatically once it has caught up.
+  ///
+  /// The promotion also removes the node that the member replaces, if any. An existing voter
+  /// remains a voter.
   case joining(Member)
-  /// Leaves the group.
+  /// Removes a member.
   case remove(NodeID)
-  /// Is reached elsewhere from now on; nothing else changes.
+  /// Updates a member's address.
   case address(NodeID, String)
 }
 
 extension Configuration {
-  /// The configuration after changes that move at most one voter.
+  /// Returns the configuration that results from applying `changes` without joint consensus.
+  ///
+  /// At most one voter may be added or removed, so that the old and new majorities overlap (Raft
+  /// dissertation 4.1).
+  ///
+  /// - Throws: `ConfigurationError` if more than one voter changes, this configuration is joint, or
+  ///   the result is invalid.
   public func applying(_ changes: [MemberChange]) throws(ConfigurationError) -> Configuration {
     guard !isJoint else {
       throw ConfigurationError(
-        .alreadyJoint, "no simple change while the configuration is joint: leave that first")
+        .alreadyJoint, "cannot apply a simple change to a joint configuration; leave joint consensus first")
     }
     let next = try wished(changes)
     try next.validate()
-    let moved = Self.difference(quorum.incoming, next.quorum.incoming)
-    guard moved <= 1 else {
+    let changedVoters = Self.difference(quorum.incoming, next.quorum.incoming)
+    guard changedVoters <= 1 else {
       throw ConfigurationError(
-        .needsJoint, "\(moved) voters change at once: that takes a joint configuration")
+        .needsJoint, "changing \(changedVoters) voters at once requires a joint configuration")
     }
     return next
   }
 
-  /// The joint configuration on the way to what `changes` ask for, however many voters they move.
+  /// Returns the joint configuration for `changes`, which may affect any number of voters (Raft
+  /// dissertation 4.3).
+  ///
+  /// - Throws: `ConfigurationError` if this configuration is empty or already joint, or if the
+  ///   result is invalid.
   public func entering(
     _ changes: [MemberChange], leaving: JointTransition
   ) throws(ConfigurationError) -> Configuration {
     guard !isJoint else {
-      throw ConfigurationError(.alreadyJoint, "the configuration is joint already")
+      throw ConfigurationError(.alreadyJoint, "the configuration is already joint")
     }
     guard !quorum.incoming.isEmpty else {
-      throw ConfigurationError(.noVoters, "a group without voters cannot enter a transition")
+      throw ConfigurationError(.noVoters, "a configuration without voters cannot enter joint consensus")
     }
     let target = try wished(changes)
     var next = self
@@ -56,7 +65,9 @@ extension Configuration {
     return next
   }
 
-  /// The new half of a joint configuration, alone.
+  /// Returns the new configuration that follows this joint configuration.
+  ///
+  /// - Throws: `ConfigurationError` if this configuration is not joint.
   public func leaving() throws(ConfigurationError) -> Configuration {
     guard isJoint else {
       throw ConfigurationError(.notJoint, "there is no joint configuration to leave")
@@ -74,7 +85,7 @@ extension Configuration {
     return next
   }
 
-  /// The members as `changes`, one after the other, would have them.
+  /// Applies `changes` in order. The caller must validate the result.
   private func wished(_ changes: [MemberChange]) throws(ConfigurationError) -> Configuration {
     var next = self
     for change in changes {
@@ -84,7 +95,7 @@ extension Configuration {
       case .joining(let member): try next.place(member, as: .joining)
       case .remove(let id):
         next.members.removeAll { $0.id == id }
-        // Whoever has this id later on is somebody else.
+        // Cancel pending replacements, so that they cannot remove a node that later reuses this ID.
         for i in next.members.indices where next.members[i].replaced == id {
           next.members[i].replaced = nil
         }
@@ -92,7 +103,8 @@ extension Configuration {
         if let i = next.position(of: id) { next.members[i].address = address }
       }
     }
-    // Whoever counts votes knows an id, and not whose it was a moment ago.
+    // Votes and acknowledgements are counted by ID, so a single change must not remove an ID and
+    // add it back with a different incarnation.
     for member in next.members {
       if let old = self[member.id], old.incarnation != member.incarnation {
         throw ConfigurationError(old, isAnother: member)
@@ -105,7 +117,7 @@ extension Configuration {
     _ member: Member, as suffrage: Suffrage
   ) throws(ConfigurationError) {
     guard member.id != 0 else {
-      throw ConfigurationError(.malformed, "a member with the id 0")
+      throw ConfigurationError(.malformed, "member ID must not be 0")
     }
     if let i = position(of: member.id) {
       guard members[i].incarnation == member.incarnation else {
@@ -124,7 +136,7 @@ extension Configuration {
     members.insert(member, at: members.firstIndex { $0.id > member.id } ?? members.endIndex)
   }
 
-  /// Both lists in one, each member with what it counts for on the way from `old` to `new`.
+  /// Merges two sorted member lists and assigns each member its suffrage during joint consensus.
   private static func merged(_ old: [Member], _ new: [Member]) -> [Member] {
     var merged: [Member] = []
     var (i, j) = (0, 0)
@@ -143,7 +155,8 @@ extension Configuration {
     return merged
   }
 
-  /// nil for one that was a learner and leaves: nothing depends on it.
+  /// Returns a member's suffrage during joint consensus. Returns `nil` for a removed learner, which
+  /// is not part of any quorum and can be dropped immediately.
   private static func onTheWay(from old: Suffrage?, to new: Suffrage?) -> Suffrage? {
     switch (old == .voter, new) {
     case (true, .voter?): .voter
@@ -155,7 +168,7 @@ extension Configuration {
     }
   }
 
-  /// How many voters are in one of the two and not in the other.
+  /// Returns the size of the symmetric difference of two voter sets.
   private static func difference(_ a: Majority, _ b: Majority) -> Int {
     a.voters.count { !b.voters.contains($0) } + b.voters.count { !a.voters.contains($0) }
   }
@@ -165,7 +178,7 @@ extension ConfigurationError {
   fileprivate init(_ known: Member, isAnother member: Member) {
     self.init(
       .otherIncarnation,
-      "member \(member.id) is incarnation \(known.incarnation), not \(member.incarnation): remove it "
-        + "first, in a change of its own")
+      "member \(member.id) has incarnation \(known.incarnation), not \(member.incarnation); "
+        + "remove the existing member in a separate change first")
   }
 }

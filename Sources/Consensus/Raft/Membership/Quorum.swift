@@ -1,23 +1,17 @@
-// Quorum: whose agreement decides.
-//
-// What must always hold: a decision of a joint quorum needs a majority of each half by itself (never of
-// their union), so that two decisions always have a member in common, whichever configuration each of
-// them was made under (dissertation 4.3).
-
 package import LogFormat
 
-/// The outcome of a vote, as far as it was counted.
+/// The state of an election, given the votes received so far.
 package enum VoteResult: Hashable, Sendable {
-  /// Votes that are still out decide.
+  /// The result depends on votes that have not arrived yet.
   case pending
   case won
   /// A majority can no longer be reached.
   case lost
 }
 
-/// A set of voters of which a majority decides.
+/// A set of voters that makes decisions by simple majority.
 package struct Majority: Hashable, Sendable {
-  /// In ascending order, each once.
+  /// The voter IDs, sorted and without duplicates.
   package let voters: [NodeID]
 
   package init(_ voters: some Sequence<NodeID>) {
@@ -28,41 +22,46 @@ package struct Majority: Hashable, Sendable {
 
   package var isEmpty: Bool { voters.isEmpty }
 
-  /// How many of them are a majority; 0 of an empty set.
+  /// The number of voters that form a majority, or 0 if the set is empty.
   package var count: Int { voters.isEmpty ? 0 : voters.count / 2 + 1 }
 
-  /// The highest index that a majority has reached; nil for an empty set, which asks for nothing.
+  /// Returns the highest index that a majority has reached, or `nil` if the set is empty.
   ///
-  /// - Parameter index: how far a voter has come, 0 if nothing is known.
+  /// - Parameter index: Returns a voter's acknowledged index, or 0 if it is unknown.
   package func agreedIndex(_ index: (NodeID) -> LogIndex) -> LogIndex? {
     guard !voters.isEmpty else { return nil }
     var indices = voters.map(index)
     indices.sort(by: >)
-    // The last of those that make the majority, counted from the one that is furthest.
+    // In descending order, the first `quorumSize` voters have all reached this index.
     return indices[count - 1]
   }
 
-  /// - Parameter vote: what a voter said; nil if it has not answered.
+  /// Tallies an election. An empty set always wins, so it has no effect on a joint quorum.
+  ///
+  /// - Parameter vote: Returns whether a voter granted its vote, or `nil` if it has not replied.
   package func result(_ vote: (NodeID) -> Bool?) -> VoteResult {
     var granted = 0
-    var open = 0
+    var missing = 0
     for voter in voters {
       switch vote(voter) {
       case true?: granted += 1
-      case nil: open += 1
+      case nil: missing += 1
       case false?: break
       }
     }
     if granted >= count { return .won }
-    return granted + open >= count ? .pending : .lost
+    return granted + missing >= count ? .pending : .lost
   }
 }
 
-/// One majority, or two that both have to agree.
+/// The voters that must agree to elect a leader or commit an entry.
+///
+/// A joint quorum requires separate majorities of the old and new voters, not a majority of their
+/// union. It therefore overlaps every quorum of either configuration (Raft dissertation 4.3).
 package struct Quorum: Hashable, Sendable {
-  /// The voters of the configuration, or of the new one while it is joint.
+  /// The current voters. During joint consensus, the voters of the new configuration.
   package let incoming: Majority
-  /// The voters of the old configuration; empty unless it is joint.
+  /// The voters of the old configuration during joint consensus. Otherwise empty.
   package let outgoing: Majority
 
   package init(incoming: Majority, outgoing: Majority = Majority([])) {
@@ -70,9 +69,9 @@ package struct Quorum: Hashable, Sendable {
     self.outgoing = outgoing
   }
 
-  /// The highest index that is decided; nil if there is no voter at all.
+  /// Returns the highest index that a quorum has reached, or `nil` if there are no voters.
   ///
-  /// - Parameter index: how far a voter has come, 0 if nothing is known.
+  /// - Parameter index: Returns a voter's acknowledged index, or 0 if it is unknown.
   package func agreedIndex(_ index: (NodeID) -> LogIndex) -> LogIndex? {
     switch (incoming.agreedIndex(index), outgoing.agreedIndex(index)) {
     case (let a?, let b?): min(a, b)
@@ -80,7 +79,9 @@ package struct Quorum: Hashable, Sendable {
     }
   }
 
-  /// - Parameter vote: what a voter said; nil if it has not answered.
+  /// Tallies an election, which must be won in both sets of voters.
+  ///
+  /// - Parameter vote: Returns whether a voter granted its vote, or `nil` if it has not replied.
   package func result(_ vote: (NodeID) -> Bool?) -> VoteResult {
     switch (incoming.result(vote), outgoing.result(vote)) {
     case (.lost, _), (_, .lost): .lost

@@ -1,18 +1,19 @@
-// Message: what nodes say to each other.
-//
-// What must always hold: every message carries the current term of its sender (Raft section 5.1), a
-// pre-vote too, which asks about a term without being in it.
-
 public import LogFormat
 
-/// A message on its way.
+/// A message together with its sender, recipient and term.
 public struct Envelope: Hashable, Sendable {
+  /// The ID of the sender.
   public var from: NodeID
+  /// The ID of the recipient.
   public var to: NodeID
-  /// The sender's current term.
+  /// The sender's current term (Raft section 5.1).
+  ///
+  /// A pre-vote also carries the current term here. Its proposed term is in `VoteRequest.term`.
   public var term: Term
+  /// The request or reply.
   public var message: Message
 
+  /// Creates an envelope for `message`.
   public init(from: NodeID, to: NodeID, term: Term, _ message: Message) {
     self.from = from
     self.to = to
@@ -21,45 +22,58 @@ public struct Envelope: Hashable, Sendable {
   }
 }
 
-/// Behind a reference: it is handed on many times, and changed never.
+/// A request or reply exchanged between Raft nodes.
+///
+/// The enum is `indirect` because messages are copied often and never mutated.
 public indirect enum Message: Hashable, Sendable {
-  /// "Would you vote for me?" (dissertation 9.6)
+  /// Checks whether the recipient would grant a vote in the next term (Raft dissertation 9.6).
   case preVote(VoteRequest)
+  /// The reply to `preVote`.
   case preVoteReply(VoteReply)
-  /// RequestVote (Raft section 5.2)
+  /// A RequestVote request (Raft section 5.2).
   case vote(VoteRequest)
+  /// The reply to `vote`.
   case voteReply(VoteReply)
-  /// AppendEntries (section 5.3); without entries, a heartbeat.
+  /// An AppendEntries request (Raft section 5.3). A request without entries is a heartbeat.
   case append(AppendRequest)
+  /// The reply to `append`. Also acknowledges an installed snapshot or segment.
   case appendReply(AppendReply)
-  /// InstallSnapshot (section 7), a chunk of it; and the same for a sealed segment.
+  /// One chunk of a snapshot (InstallSnapshot, Raft section 7) or of a sealed segment.
   case chunk(FileChunk)
+  /// The reply to `chunk`.
   case chunkReply(FileChunkReply)
-  /// "Campaign now" (dissertation 3.10)
+  /// Instructs the recipient to start an election immediately (Raft dissertation 3.10).
   case timeoutNow
-  /// A follower asks for an index that it can read at (dissertation 6.4).
+  /// A follower's ReadIndex request (Raft dissertation 6.4).
   case read(ReadRequest)
+  /// The reply to `read`.
   case readReply(ReadReply)
-  /// A follower passes a proposal on; its entries are attached.
+  /// A proposal that a follower forwards to the leader, with its entries attached.
   case propose(ProposeRequest)
+  /// The reply to `propose`.
   case proposeReply(ProposeReply)
-  /// A member whose disk has lost entries asks for them, whatever part the other one plays. The core of the protocol has
-  /// nothing to do with it.
+  /// Requests copies of corrupt entries from a peer in any role. Handled outside `RaftCore`.
   case lookUp(RepairRequest)
+  /// The reply to `repair`.
   case lookUpReply(RepairReply)
 }
 
+/// The arguments of a RequestVote or pre-vote request.
 public struct VoteRequest: Hashable, Sendable {
-  /// The term that the candidate is in, or, of a pre-vote, would go to.
+  /// The term of the election. For a pre-vote, this is the candidate's current term plus one.
   public var term: Term
-  /// The last entry of the candidate's log.
+  /// The term and index of the candidate's last log entry.
   public var last: LogPosition
-  /// Whom the vote is asked of: the directory that the candidate's configuration has under the
-  /// receiver's id. It votes even if its own log does not say yet that it may (section 6).
+  /// The recipient's incarnation according to the candidate's configuration.
+  ///
+  /// A recipient with this incarnation may vote even if its own log does not yet list it as a voter
+  /// (Raft section 6).
   public var voter: UID
-  /// The leader asked for this election: having heard of it lately is no reason to refuse.
+  /// Whether the election is part of a leadership transfer. If so, recent contact with the leader
+  /// does not prevent the recipient from voting.
   public var isTransfer: Bool
 
+  /// Creates a vote or pre-vote request.
   public init(term: Term, last: LogPosition, voter: UID, isTransfer: Bool = false) {
     self.term = term
     self.last = last
@@ -68,49 +82,61 @@ public struct VoteRequest: Hashable, Sendable {
   }
 }
 
+/// The result of a RequestVote or pre-vote request.
 public struct VoteReply: Hashable, Sendable {
-  /// The term that was asked about.
+  /// The election term, echoed from the request.
   public var term: Term
+  /// Whether the sender granted its vote.
   public var isGranted: Bool
 
+  /// Creates a reply for the election in `term`.
   public init(term: Term, isGranted: Bool) {
     self.term = term
     self.isGranted = isGranted
   }
 }
 
-/// A follower's place in the group, as its leader knows it, and its life: what an acknowledgement has to
-/// echo, so that one from an earlier membership or an earlier life counts for nothing (raft-rs#571).
+/// Identifies a period during which a follower neither restarted nor left the cluster.
+///
+/// Followers echo the epoch in replies. This lets the leader discard acknowledgements that were
+/// sent before the follower restarted, or before it was removed and added again (raft-rs#571).
 public struct ReplicationEpoch: Hashable, Sendable {
-  /// The entry of the configuration that added the member; 0 if it was there when the leader was
-  /// elected.
+  /// The index of the configuration entry that added the follower, or 0 if it was already a member
+  /// when the leader was elected.
   public var addedAt: LogIndex
-  /// nil while the leader has not heard of any.
+  /// The follower's boot, or `nil` if the leader does not know it yet.
   public var boot: Boot?
 
+  /// Creates an epoch. The defaults describe an existing member that has not replied yet.
   public init(addedAt: LogIndex = 0, boot: Boot? = nil) {
     self.addedAt = addedAt
     self.boot = boot
   }
 }
 
+/// The arguments of an AppendEntries request (Raft section 5.3).
 public struct AppendRequest: Hashable, Sendable {
-  /// The entry before the first of `entries`.
+  /// The position immediately before `entries` (`prevLogTerm` and `prevLogIndex` in the paper).
   public var previous: LogPosition
-  /// nil for a heartbeat.
+  /// The entries to append, or `nil` for a heartbeat.
   public var entries: LogSlice?
   /// The leader's commit index.
   public var commit: LogIndex
+  /// The follower's epoch as known to the leader.
   public var session: ReplicationEpoch
-  /// The leader's last index when it met this life of the follower: with that, and an entry of the
-  /// leader's term, a member that may have forgotten has everything back.
+  /// The leader's last index at the time it learned of the follower's current boot.
+  ///
+  /// A follower clears its loss record once it has durably replicated the log through this index
+  /// and has an entry from the leader's term.
   public var contact: LogIndex
-  /// The last entry that the follower acknowledged in this term, in an earlier life perhaps: one that
-  /// lacks it has forgotten something.
+  /// The last entry that the follower acknowledged in this term, possibly before a restart.
+  ///
+  /// A follower that no longer has this entry has lost data.
   public var acknowledged: LogPosition?
-  /// Counts the leader's questions whether it is still the leader (ReadIndex, dissertation 6.4).
+  /// The leader's latest ReadIndex round (Raft dissertation 6.4).
   public var round: UInt64
 
+  /// Creates a request. Omit `entries` to create a heartbeat.
   public init(
     previous: LogPosition, entries: LogSlice? = nil, commit: LogIndex, session: ReplicationEpoch,
     contact: LogIndex = 0, acknowledged: LogPosition? = nil, round: UInt64 = 0
@@ -125,31 +151,37 @@ public struct AppendRequest: Hashable, Sendable {
   }
 }
 
+/// A follower's reply to an AppendEntries request.
 public struct AppendReply: Hashable, Sendable {
+  /// How the follower handled the request.
   public enum Result: Hashable, Sendable {
-    /// Up to here the follower's log is the leader's, and is durable.
+    /// The follower's log matches the leader's and is durable through this index.
     case matched(LogIndex)
-    /// The entry before the first, which is repeated here, was missing or of another term.
-    /// - Parameter hint: the last entry that may be common to both.
+    /// The consistency check failed because the entry at `previous` is missing or has a different
+    /// term. `hint` is the last position at which the two logs can match.
     case rejected(previous: LogIndex, hint: LogPosition)
-    /// The request was for an earlier life, or for none in particular: nothing was looked at.
+    /// The request was ignored because it did not carry the follower's current boot.
     case bootMismatch
-    /// The request was of an earlier term than this answer: nothing was looked at.
+    /// The request was ignored because its term is lower than the follower's.
     case earlierTerm
-    /// Nothing is taken now: a snapshot is being installed, or something long is still arriving.
+    /// The follower is alive, but is installing a snapshot or still receiving a large message.
     case busy
-    /// This entry, which is committed, was lost before it was applied: nothing is taken but a snapshot that holds it.
+    /// The follower lost this committed entry before applying it. It accepts no more entries until
+    /// it receives a snapshot that covers this index.
     case lacks(LogIndex)
   }
 
+  /// The outcome of the request.
   public var result: Result
-  /// The request's session, with the boot of the life that answers.
+  /// The request's epoch, with `boot` set to the follower's current boot.
   public var session: ReplicationEpoch
-  /// The request's round.
+  /// The ReadIndex round, echoed from the request.
   public var round: UInt64
-  /// For so long the follower gives nobody else its vote, but at the leader's wish (dissertation 6.4.1).
+  /// How long the follower will deny votes to other candidates, except during a leadership transfer
+  /// (Raft dissertation 6.4.1).
   public var promise: Duration
 
+  /// Creates a reply. A negative `voteLease` is clamped to zero.
   public init(
     _ result: Result, session: ReplicationEpoch, round: UInt64 = 0, promise: Duration = .zero
   ) {
@@ -160,12 +192,14 @@ public struct AppendReply: Hashable, Sendable {
   }
 }
 
-/// A file that a leader sends as it lies on its disk.
+/// A file that the leader sends to a follower byte for byte.
 public enum TransferFile: Hashable, Sendable {
+  /// A state machine snapshot.
   case snapshot(SnapshotInfo)
-  /// A sealed segment of its log, all of it committed.
+  /// A sealed log segment that contains only committed entries.
   case segment(SegmentInfo)
 
+  /// The unique ID of the file.
   public var uid: UID {
     switch self {
     case .snapshot(let info): info.uid
@@ -173,7 +207,7 @@ public enum TransferFile: Hashable, Sendable {
     }
   }
 
-  /// Of the whole file.
+  /// The file size in bytes.
   public var bytes: Int {
     switch self {
     case .snapshot(let info): info.bytes
@@ -181,7 +215,7 @@ public enum TransferFile: Hashable, Sendable {
     }
   }
 
-  /// The last entry that is in it.
+  /// The position of the last entry that the file covers.
   public var last: LogPosition {
     switch self {
     case .snapshot(let info): info.position
@@ -192,14 +226,20 @@ public enum TransferFile: Hashable, Sendable {
   var isSnapshot: Bool { if case .snapshot = self { true } else { false } }
 }
 
+/// Describes one chunk of a file transfer. The data is attached outside the core.
 public struct FileChunk: Hashable, Sendable {
+  /// The file being transferred.
   public var shipment: TransferFile
-  /// Where the chunk lies in the file.
+  /// The byte offset of the chunk within the file.
   public var offset: Int
+  /// The length of the chunk in bytes.
   public var bytes: Int
+  /// The follower's epoch as known to the leader.
   public var session: ReplicationEpoch
+  /// The leader's last index at the time it learned of the follower's current boot.
   public var contact: LogIndex
 
+  /// Creates a chunk for a byte range of `file`.
   public init(
     shipment: TransferFile, offset: Int, bytes: Int, session: ReplicationEpoch, contact: LogIndex
   ) {
@@ -211,14 +251,19 @@ public struct FileChunk: Hashable, Sendable {
   }
 }
 
+/// A follower's report on the progress of a file transfer.
 public struct FileChunkReply: Hashable, Sendable {
-  /// The file that is being received.
+  /// The unique ID of the file.
   public var uid: UID
-  /// Everything before this offset has arrived. Nil for a file that is of no use: the leader sends entries in place of a segment,
-  /// and looks whether a snapshot is whole.
+  /// The number of contiguous bytes received, or `nil` if the follower declines the file.
+  ///
+  /// If a segment is declined, the leader falls back to AppendEntries. If a snapshot is declined,
+  /// the leader checks its own copy for corruption.
   public var received: Int?
+  /// The epoch, echoed from the chunk.
   public var session: ReplicationEpoch
 
+  /// Creates a reply for the file `uid`.
   public init(uid: UID, received: Int?, session: ReplicationEpoch) {
     self.uid = uid
     self.received = received
@@ -226,22 +271,28 @@ public struct FileChunkReply: Hashable, Sendable {
   }
 }
 
-/// Names a request of this node's users: a proposal, a read, a change of members, a transfer. Whoever
-/// gives them out gives each once in a life of the node.
+/// Identifies a proposal, read, membership change or leadership transfer.
+///
+/// The caller assigns IDs and must not reuse one within a boot.
 public struct RequestID: RawRepresentable, Hashable, Sendable {
+  /// The number assigned by the caller.
   public var rawValue: UInt64
 
+  /// Creates an ID from a number that is unique within this boot.
   public init(rawValue: UInt64) { self.rawValue = rawValue }
 }
 
-/// A proposal of a follower's users, which the leader is asked to take.
+/// A proposal that a follower forwards to the leader.
 public struct ProposeRequest: Hashable, Sendable {
+  /// The metadata of the proposed entries.
   public var proposal: Proposal
-  /// The life that asks: its ids mean nothing in the next one.
+  /// The follower's boot. Request IDs and sequence numbers are unique only within a boot.
   public var boot: Boot
-  /// Counts what this life has passed on: what comes a second time, or too late, is not taken.
+  /// A number that increases with each forwarded proposal. The leader uses it to drop duplicate and
+  /// reordered requests.
   public var number: UInt64
 
+  /// Creates a request that forwards `proposal`.
   public init(proposal: Proposal, boot: Boot, number: UInt64) {
     self.proposal = proposal
     self.boot = boot
@@ -249,11 +300,16 @@ public struct ProposeRequest: Hashable, Sendable {
   }
 }
 
+/// The reply to a forwarded proposal.
 public struct ProposeReply: Hashable, Sendable {
+  /// The ID of the proposal.
   public var id: RequestID
+  /// The follower's boot, echoed from the request.
   public var boot: Boot
+  /// The outcome of the proposal.
   public var outcome: RequestOutcome
 
+  /// Creates a reply to the proposal `id`.
   public init(id: RequestID, boot: Boot, outcome: RequestOutcome) {
     self.id = id
     self.boot = boot
@@ -261,46 +317,62 @@ public struct ProposeReply: Hashable, Sendable {
   }
 }
 
+/// A request for copies of entries that the sender can no longer read from its own disk.
 public struct RepairRequest: Hashable, Sendable {
+  /// The index of the first requested entry.
   public var first: LogIndex
+  /// The index of the last requested entry.
   public var last: LogIndex
 
+  /// Creates a request for the entries `first...last`.
   public init(first: LogIndex, last: LogIndex) {
     self.first = first
     self.last = last
   }
 }
 
-/// The entries are attached, from the first one that was asked for on: as many as fit, or none.
+/// The reply to a `RepairRequest`.
+///
+/// The sender attaches as many entries as fit in one message, starting at `first`. It attaches none
+/// if they are unavailable.
 public struct RepairReply: Hashable, Sendable {
-  /// The first entry that was asked for.
+  /// The index of the first requested entry.
   public var first: LogIndex
-  /// The last entry that the log of this member has let go of: snapshots alone have it.
+  /// The sender's last compacted index. Entries up to this index exist only in its snapshots.
   public var compacted: LogIndex
 
+  /// Creates a reply to the request that starts at `first`.
   public init(first: LogIndex, compacted: LogIndex) {
     self.first = first
     self.compacted = compacted
   }
 }
 
+/// A follower's ReadIndex request (Raft dissertation 6.4).
 public struct ReadRequest: Hashable, Sendable {
+  /// The ID of the read on the follower.
   public var id: RequestID
-  /// The life that asks: its ids mean nothing in the next one.
+  /// The follower's boot. Request IDs are unique only within a boot.
   public var boot: Boot
 
+  /// Creates a request for the read `id`.
   public init(id: RequestID, boot: Boot) {
     self.id = id
     self.boot = boot
   }
 }
 
+/// The reply to a ReadIndex request.
 public struct ReadReply: Hashable, Sendable {
+  /// The ID of the read, echoed from the request.
   public var id: RequestID
+  /// The follower's boot, echoed from the request.
   public var boot: Boot
-  /// What the reader has to have applied before it reads; nil if the leader cannot say.
+  /// The index that the follower must apply before serving the read, or `nil` if the request
+  /// failed.
   public var index: LogIndex?
 
+  /// Creates a reply to the read `id`.
   public init(id: RequestID, boot: Boot, index: LogIndex?) {
     self.id = id
     self.boot = boot
