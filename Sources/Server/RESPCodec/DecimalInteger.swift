@@ -1,9 +1,11 @@
-// Integers as Redis reads them, in requests and in values: one way to write each.
-
 import LogBuffers
 
+// Integer parsing for requests and stored values. As in Redis, only the canonical form is valid.
 extension Int64 {
-  /// The number that `text` spells; nil for blanks, a plus, a leading zero, and what does not fit.
+  /// Parses an ASCII decimal integer.
+  ///
+  /// Returns `nil` if `text` is out of range or is not in canonical form, for example because it
+  /// has whitespace, a plus sign or a leading zero.
   package init?(decimal text: RawSpan) {
     guard !text.isEmpty, text.byteCount <= 20 else { return nil }
     let isNegative = text.byte(at: 0) == UInt8(ascii: "-")
@@ -14,7 +16,7 @@ extension Int64 {
       self = 0
       return
     }
-    // Downwards: the smallest number has no positive counterpart.
+    // Accumulate a negative value, because `Int64.min` has no positive counterpart.
     var value: Int64 = 0
     for i in start..<text.byteCount {
       let digit = text.byte(at: i) &- UInt8(ascii: "0")
@@ -28,7 +30,7 @@ extension Int64 {
     self = isNegative ? value : -value
   }
 
-  /// The number that `text` spells.
+  /// Parses an ASCII decimal integer in canonical form.
   package init?(decimal text: [UInt8]) {
     let bytes = text.rawSpan
     self.init(decimal: bytes)

@@ -1,15 +1,19 @@
-// InlineCommandParser: a line as people type it, cut into words: blanks stand between them, and inside of quotes.
-
+/// Parses Redis inline commands, such as `SET key "a value"` typed into telnet.
+///
+/// Whitespace separates arguments, except inside single or double quotes.
 enum InlineCommandParser {
-  /// The words of `line`; nil where a quote does not end, or something stands right behind it.
+  /// Splits `line` into arguments.
+  ///
+  /// - Returns: `nil` if a quote is unterminated, or if a character other than whitespace follows a
+  ///   closing quote.
   static func split(_ line: [UInt8]) -> [[UInt8]]? {
     var rest = line[...]
-    var words: [[UInt8]] = []
+    var arguments: [[UInt8]] = []
     while true {
       rest = rest.drop(while: isBlank)
-      if rest.isEmpty { return words }
-      guard let word = word(&rest) else { return nil }
-      words.append(word)
+      if rest.isEmpty { return arguments }
+      guard let argument = word(&rest) else { return nil }
+      arguments.append(argument)
     }
   }
 
@@ -18,21 +22,21 @@ enum InlineCommandParser {
   }
 
   private static func word(_ rest: inout ArraySlice<UInt8>) -> [UInt8]? {
-    var word: [UInt8] = []
+    var argument: [UInt8] = []
     while let byte = rest.first, !isBlank(byte) {
       rest.removeFirst()
       switch byte {
       case UInt8(ascii: "\""), UInt8(ascii: "'"):
         guard let quoted = quoted(by: byte, &rest) else { return nil }
-        word += quoted
+        argument += quoted
         guard rest.first.map(isBlank) ?? true else { return nil }
-      default: word.append(byte)
+      default: argument.append(byte)
       }
     }
-    return word
+    return argument
   }
 
-  /// What stands in front of the closing quote.
+  /// Consumes input through the closing quote and returns the unescaped contents.
   private static func quoted(by quote: UInt8, _ rest: inout ArraySlice<UInt8>) -> [UInt8]? {
     var text: [UInt8] = []
     while let byte = rest.popFirst() {
@@ -42,7 +46,7 @@ enum InlineCommandParser {
         continue
       }
       if quote == UInt8(ascii: "'") {
-        // There only the quote itself is escaped.
+        // Inside single quotes, `\'` is the only escape sequence.
         if rest.first == quote { text.append(rest.removeFirst()) } else { text.append(byte) }
       } else {
         guard let escaped = escaped(&rest) else { return nil }
@@ -52,7 +56,7 @@ enum InlineCommandParser {
     return nil
   }
 
-  /// The byte that an escape between double quotes stands for.
+  /// Decodes the escape sequence that follows a backslash inside double quotes.
   private static func escaped(_ rest: inout ArraySlice<UInt8>) -> UInt8? {
     guard let byte = rest.popFirst() else { return nil }
     switch byte {

@@ -1,8 +1,8 @@
-// ProtocolError: what a client sent is no request; nothing behind it can be read.
-
-/// Answered as an error that begins with `ERR Protocol error: `; the connection ends.
+/// Malformed RESP input. Parsing cannot continue after this error.
+///
+/// The server replies with `ERR Protocol error: ` and the description, then closes the connection.
 package struct ProtocolError: Error, Hashable, Sendable, CustomStringConvertible {
-  /// In the words that Redis has for it.
+  /// The error text. It matches Redis's text for errors that Redis also reports.
   package let description: String
 
   init(_ description: String) { self.description = description }

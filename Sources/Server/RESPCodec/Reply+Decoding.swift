@@ -1,18 +1,16 @@
-// Replies out of bytes, as a client reads them: those that a node sends, in either version.
-//
-// What must always hold: nothing is allocated on the word of a count; a reply has an end to its depth.
-
 import LogBuffers
 
+// Decodes the RESP2 and RESP3 reply types that the server sends. Lengths and counts in the input
+// are untrusted, so memory is allocated only for data that has arrived.
 extension Reply {
-  /// Lists within lists, as an answer to EXEC that reads streams has them.
+  /// The maximum nesting depth. The deepest valid replies come from stream reads inside `EXEC`.
   private static let depthMax = 16
 
-  /// The first reply in `input`; nil if it is not all there.
+  /// Decodes the next reply in `input`, or returns `nil` if the reply is incomplete.
   ///
   /// - Parameters:
-  ///   - input: what has arrived.
-  ///   - taken: how much of it was read already; grows by the reply.
+  ///   - input: The bytes received so far.
+  ///   - consumed: The offset at which the reply starts. On success, it advances past the reply.
   package init?(decoding input: RawSpan, taken: inout Int) throws(ProtocolError) {
     var offset = taken
     guard let reply = try Self.next(in: input, &offset, depth: 0) else { return nil }
@@ -23,38 +21,40 @@ extension Reply {
   private static func next(
     in input: RawSpan, _ offset: inout Int, depth: Int
   ) throws(ProtocolError) -> Reply? {
-    guard depth <= depthMax else { throw ProtocolError("a reply of more than \(depthMax) levels") }
+    guard depth <= depthMax else {
+      throw ProtocolError("reply is nested more than \(depthMax) levels deep")
+    }
     guard offset < input.byteCount,
       let end = input.firstOffset(of: UInt8(ascii: "\r"), from: offset), end + 1 < input.byteCount
     else { return nil }
-    let kind = input.byte(at: offset)
+    let prefix = input.byte(at: offset)
     let line = input.extracting(offset + 1..<end)
     offset = end + 2
-    switch kind {
+    switch prefix {
     case UInt8(ascii: "+"): return .simple(String(decoding: line.array, as: UTF8.self))
     case UInt8(ascii: "-"): return .error(String(decoding: line.array, as: UTF8.self))
     case UInt8(ascii: "_"): return .null
     default: break
     }
-    guard let number = Int64(decimal: line), kind == UInt8(ascii: ":") || number >= -1,
-      number <= Int64(Int32.max) || kind == UInt8(ascii: ":")
-    else { throw ProtocolError("a reply without a number") }
-    switch kind {
+    guard let number = Int64(decimal: line), prefix == UInt8(ascii: ":") || number >= -1,
+      number <= Int64(Int32.max) || prefix == UInt8(ascii: ":")
+    else { throw ProtocolError("invalid integer or length in reply") }
+    switch prefix {
     case UInt8(ascii: ":"): return .integer(number)
     case UInt8(ascii: "$") where number < 0: return .null
     case UInt8(ascii: "*") where number < 0: return .nullArray
     case UInt8(ascii: "$"), UInt8(ascii: "="):
-      guard number >= 0 else { throw ProtocolError("a text of \(number) bytes") }
+      guard number >= 0 else { throw ProtocolError("invalid string length \(number) in reply") }
       guard let bytes = text(in: input, &offset, Int(number)) else { return nil }
-      guard kind == UInt8(ascii: "=") else { return .bulk(bytes) }
-      // Three letters say what kind of text it is.
+      guard prefix == UInt8(ascii: "=") else { return .bulk(bytes) }
+      // A verbatim string starts with a three-letter format and a colon, such as `txt:`.
       return .text(String(decoding: bytes.dropFirst(4), as: UTF8.self))
     case UInt8(ascii: "*"): return try list(in: input, &offset, Int(number), depth).map(Reply.array)
     case UInt8(ascii: "~"): return try list(in: input, &offset, Int(number), depth).map(Reply.set)
     case UInt8(ascii: "%"):
       guard let items = try list(in: input, &offset, 2 * Int(number), depth) else { return nil }
       return .map(stride(from: 0, to: items.count, by: 2).map { Pair(items[$0], items[$0 + 1]) })
-    default: throw ProtocolError("a reply of kind \(kind)")
+    default: throw ProtocolError("unknown reply type byte \(prefix)")
     }
   }
 

@@ -1,44 +1,42 @@
-// The bytes of replies.
-
 package import LogBuffers
 
-/// What a client has asked for with HELLO.
+/// The RESP version of a connection, which the client selects with `HELLO`.
 package enum ProtocolVersion: Int, Sendable {
   case resp2 = 2
   case resp3 = 3
 }
 
 extension Reply {
-  /// Appends the reply as clients of `version` read it.
+  /// Appends the reply to `writer` in the wire format of `version`.
   package func encode(to writer: inout ByteWriter, _ version: ProtocolVersion) {
-    let isNew = version == .resp3
+    let isRESP3 = version == .resp3
     switch self {
     case .simple(let text): writer.line("+", text)
     case .error(let text): writer.line("-", text)
     case .integer(let value): writer.line(":", value)
     case .bulk(let bytes): writer.bulk("$", bytes)
-    case .null: writer.text(isNew ? "_\r\n" : "$-1\r\n")
-    case .nullArray: writer.text(isNew ? "_\r\n" : "*-1\r\n")
+    case .null: writer.text(isRESP3 ? "_\r\n" : "$-1\r\n")
+    case .nullArray: writer.text(isRESP3 ? "_\r\n" : "*-1\r\n")
     case .array(let items): writer.list("*", items, version)
-    case .set(let items): writer.list(isNew ? "~" : "*", items, version)
+    case .set(let items): writer.list(isRESP3 ? "~" : "*", items, version)
     case .map(let pairs):
-      writer.line(isNew ? "%" : "*", Int64(isNew ? pairs.count : pairs.count * 2))
+      writer.line(isRESP3 ? "%" : "*", Int64(isRESP3 ? pairs.count : pairs.count * 2))
       writer.encode(pairs, version)
     case .pairs(let pairs):
-      writer.line(isNew ? "%" : "*", Int64(pairs.count))
-      if isNew {
+      writer.line(isRESP3 ? "%" : "*", Int64(pairs.count))
+      if isRESP3 {
         writer.encode(pairs, version)
       } else {
         for pair in pairs { writer.list("*", [pair.key, pair.value], version) }
       }
     case .text(let text):
-      writer.bulk(isNew ? "=" : "$", Array((isNew ? "txt:" + text : text).utf8))
+      writer.bulk(isRESP3 ? "=" : "$", Array((isRESP3 ? "txt:" + text : text).utf8))
     }
   }
 }
 
 extension ByteWriter {
-  /// What begins a reply, or the line that says how long it is.
+  /// The first byte of an encoded reply, which identifies its type.
   fileprivate typealias TypePrefix = Unicode.Scalar
 
   fileprivate mutating func text(_ text: String) {
@@ -50,23 +48,23 @@ extension ByteWriter {
     u8(0x0A)
   }
 
-  /// A line cannot hold the end of one.
-  fileprivate mutating func line(_ mark: TypePrefix, _ text: String) {
-    u8(UInt8(ascii: mark))
+  /// Writes one line. CR and LF in `text` become spaces, because they would end the line early.
+  fileprivate mutating func line(_ prefix: TypePrefix, _ text: String) {
+    u8(UInt8(ascii: prefix))
     for byte in text.utf8 { u8(byte == 0x0A || byte == 0x0D ? UInt8(ascii: " ") : byte) }
     endLine()
   }
 
-  fileprivate mutating func line(_ mark: TypePrefix, _ value: Int64) { line(mark, String(value)) }
+  fileprivate mutating func line(_ prefix: TypePrefix, _ value: Int64) { line(prefix, String(value)) }
 
-  fileprivate mutating func bulk(_ mark: TypePrefix, _ content: [UInt8]) {
-    line(mark, Int64(content.count))
+  fileprivate mutating func bulk(_ prefix: TypePrefix, _ content: [UInt8]) {
+    line(prefix, Int64(content.count))
     bytes(content.rawSpan)
     endLine()
   }
 
-  fileprivate mutating func list(_ mark: TypePrefix, _ items: [Reply], _ version: ProtocolVersion) {
-    line(mark, Int64(items.count))
+  fileprivate mutating func list(_ prefix: TypePrefix, _ items: [Reply], _ version: ProtocolVersion) {
+    line(prefix, Int64(items.count))
     for item in items { item.encode(to: &self, version) }
   }
 

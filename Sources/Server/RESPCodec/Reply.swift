@@ -1,24 +1,22 @@
-// Reply: what a command answers, whichever version of the protocol its client speaks.
-
-/// One answer. Clients tell a missing value from an empty one, and an error by the word that it begins with.
+/// The reply to a Redis command, independent of the protocol version.
 package enum Reply: Hashable, Sendable {
-  /// A short text without line ends, such as `OK`.
+  /// A short, single-line string, such as `OK`.
   case simple(String)
-  /// The kind of error as a word in capitals, then what it is.
+  /// An uppercase error code, which clients match on, followed by a message.
   case error(String)
   case integer(Int64)
   case bulk([UInt8])
-  /// There is no such value.
+  /// A missing value, as distinct from an empty string.
   case null
-  /// There is no such list.
+  /// A missing array, as distinct from an empty array.
   case nullArray
   case array([Reply])
   case set([Reply])
-  /// Keys and values; in RESP2 one behind the other.
+  /// A map that RESP2 encodes as a flat array of alternating keys and values.
   case map([Pair])
-  /// Keys and values; in RESP2 as a list of pairs.
+  /// A map that RESP2 encodes as an array of two-element arrays.
   case pairs([Pair])
-  /// A text for people.
+  /// Human-readable text, encoded as a verbatim string in RESP3 and a bulk string in RESP2.
   case text(String)
 
   package struct Pair: Hashable, Sendable {
@@ -33,7 +31,7 @@ package enum Reply: Hashable, Sendable {
 
   package static let ok = Reply.simple("OK")
 
-  /// Roughly what it takes as bytes.
+  /// The approximate encoded size in bytes.
   package var size: Int {
     switch self {
     case .simple(let text), .error(let text), .text(let text): text.utf8.count + 16

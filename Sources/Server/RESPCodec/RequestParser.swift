@@ -1,23 +1,25 @@
-// RequestParser: cuts what a client sends into requests: arrays of strings, or lines as people type them.
-//
-//   *2 CR LF  $3 CR LF  GET CR LF  $1 CR LF  a CR LF          GET a CR LF
-//
-// What must always hold: no memory is taken on the word of a length; what was parsed is not parsed again, in
-// however small pieces the rest arrives; behind an error nothing is read any more.
-
 import LogBuffers
 
-/// A parser for one connection. RESP2 and RESP3 ask in the same way.
+/// An incremental parser for the requests of one connection.
+///
+/// In both RESP2 and RESP3, a request is either an array of bulk strings or an inline command:
+///
+///     *2\r\n$3\r\nGET\r\n$1\r\na\r\n
+///     GET a\r\n
+///
+/// The parser keeps completed arguments between calls, so it parses each argument once, however the
+/// input is fragmented. It allocates memory for an argument only after all of its bytes have
+/// arrived. Do not use the parser again after it throws.
 ///
 ///     var parser = RequestParser()
-///     while let arguments = try parser.next(in: received, taken: &taken) { run(arguments) }
+///     while let arguments = try parser.next(in: received, consumed: &consumed) { run(arguments) }
 package struct RequestParser: Sendable {
   package struct Limits: Hashable, Sendable {
-    /// Bytes of one argument.
+    /// The maximum size of one argument, in bytes.
     package var argumentBytesMax = 512 << 20
-    /// Bytes of all arguments of a request.
+    /// The maximum total size of a request's arguments, in bytes.
     package var requestBytesMax = 1 << 30
-    /// Arguments of a request.
+    /// The maximum number of arguments in a request.
     package var argumentsMax = Int(Int32.max)
 
     package init() {}
@@ -25,36 +27,38 @@ package struct RequestParser: Sendable {
 
   private enum State {
     case between
-    /// So many arguments are missing.
+    /// The next input is the length line of the first of `remaining` arguments.
     case arguments(missing: Int)
-    /// The first of those that are missing has this many bytes.
+    /// The next input is the body of the first of `remaining` arguments, which is `bytes` long.
     case argument(bytes: Int, missing: Int)
   }
 
-  /// Bytes of a line: one that is longer is no request that a person types.
+  /// The maximum number of bytes to buffer while waiting for the end of a line.
   private static let lineBytesMax = 64 << 10
 
-  /// Room is made at once for so many arguments: most requests have no more.
+  /// The maximum capacity reserved up front for arguments. It is enough for most requests.
   private static let argumentsExpected = 8
 
   package var limits: Limits
   private var state = State.between
   private var arguments: [[UInt8]] = []
-  /// What the arguments of the request have, and those of them that are there.
+  /// The sum of the argument lengths that the current request has declared so far.
   private var bytes = 0
+  /// The total size of the completed arguments of the current request.
   private var arrived = 0
 
   package init(limits: Limits = Limits()) { self.limits = limits }
 
-  /// Roughly what the arguments take that have arrived of a request.
+  /// The approximate memory used by the partially parsed request, in bytes.
   package var heldBytes: Int { arrived + 32 * arguments.count }
 
-  /// The next request; nil as long as it is not all there.
+  /// Parses the next request.
   ///
   /// - Parameters:
-  ///   - input: what has arrived.
-  ///   - taken: how much of it was read already; grows by what is not needed again, whatever is returned.
-  /// - Returns: the command and what follows it, one argument at least.
+  ///   - input: The bytes received so far.
+  ///   - consumed: The offset at which to resume. It advances past the bytes that the parser no
+  ///     longer needs, even if the request is incomplete.
+  /// - Returns: The command name followed by its arguments, or `nil` if more input is needed.
   package mutating func next(
     in input: RawSpan, taken: inout Int
   ) throws(ProtocolError) -> [[UInt8]]? {
@@ -62,31 +66,31 @@ package struct RequestParser: Sendable {
       switch state {
       case .between:
         guard input.byte(at: taken) == UInt8(ascii: "*") else {
-          guard let words = try line(in: input, &taken) else { return nil }
-          if words.isEmpty { continue }
-          return words
+          guard let inlineArguments = try line(in: input, &taken) else { return nil }
+          if inlineArguments.isEmpty { continue }
+          return inlineArguments
         }
         guard let count = try header(.count, in: input, &taken) else { return nil }
-        // An array without elements asks for nothing.
+        // Ignore empty arrays.
         guard count > 0 else { continue }
         state = .arguments(missing: count)
         arguments.reserveCapacity(min(count, Self.argumentsExpected))
-      case .arguments(let missing):
+      case .arguments(let remaining):
         guard input.byte(at: taken) == UInt8(ascii: "$") else {
           throw ProtocolError("expected '$', got '\(printable(input.byte(at: taken)))'")
         }
         guard let length = try header(.length, in: input, &taken) else { return nil }
         bytes += length
         guard bytes <= limits.requestBytesMax else { throw ProtocolError("too big request") }
-        state = .argument(bytes: length, missing: missing)
-      case .argument(let length, let missing):
-        // The line ends behind it.
+        state = .argument(bytes: length, missing: remaining)
+      case .argument(let length, let remaining):
+        // Wait for the body and its trailing CRLF.
         guard input.byteCount - taken >= length + 2 else { return nil }
         arguments.append(input.extracting(taken..<taken + length).array)
         taken += length + 2
         arrived += length
-        if missing == 1 { return finish() }
-        state = .arguments(missing: missing - 1)
+        if remaining == 1 { return finish() }
+        state = .arguments(missing: remaining - 1)
       }
     }
     return nil
@@ -100,7 +104,7 @@ package struct RequestParser: Sendable {
     return arguments
   }
 
-  // MARK: Numbers
+  // MARK: Array and bulk string headers
 
   private enum Header {
     case count
@@ -112,24 +116,24 @@ package struct RequestParser: Sendable {
     }
   }
 
-  /// The number on a line that begins with a mark; nil if the line does not end yet.
+  /// Parses the number on a `*` or `$` line. Returns `nil` if the line is incomplete.
   private func header(
-    _ header: Header, in input: RawSpan, _ taken: inout Int
+    _ header: Header, in input: RawSpan, _ consumed: inout Int
   ) throws(ProtocolError) -> Int? {
-    guard let end = input.firstOffset(of: UInt8(ascii: "\r"), from: taken) else {
-      guard input.byteCount - taken <= Self.lineBytesMax else {
+    guard let end = input.firstOffset(of: UInt8(ascii: "\r"), from: consumed) else {
+      guard input.byteCount - consumed <= Self.lineBytesMax else {
         throw ProtocolError("too big \(header.name) count string")
       }
       return nil
     }
     guard end + 1 < input.byteCount else { return nil }
-    guard let number = Int64(decimal: input.extracting(taken + 1..<end)) else { throw header.fault }
+    guard let number = Int64(decimal: input.extracting(consumed + 1..<end)) else { throw header.fault }
     switch header {
     case .count: guard number <= limits.argumentsMax else { throw header.fault }
     case .length:
       guard (0...Int64(limits.argumentBytesMax)).contains(number) else { throw header.fault }
     }
-    taken = end + 2
+    consumed = end + 2
     return Int(max(number, 0))
   }
 
@@ -137,22 +141,22 @@ package struct RequestParser: Sendable {
     (0x20...0x7E).contains(byte) ? Character(Unicode.Scalar(byte)) : " "
   }
 
-  // MARK: Lines
+  // MARK: Inline commands
 
-  /// The words of a line; nil if it does not end yet.
-  private func line(in input: RawSpan, _ taken: inout Int) throws(ProtocolError) -> [[UInt8]]? {
-    guard let end = input.firstOffset(of: UInt8(ascii: "\n"), from: taken) else {
-      guard input.byteCount - taken <= Self.lineBytesMax else {
+  /// Parses an inline command into arguments. Returns `nil` if the line is incomplete.
+  private func line(in input: RawSpan, _ consumed: inout Int) throws(ProtocolError) -> [[UInt8]]? {
+    guard let end = input.firstOffset(of: UInt8(ascii: "\n"), from: consumed) else {
+      guard input.byteCount - consumed <= Self.lineBytesMax else {
         throw ProtocolError("too big inline request")
       }
       return nil
     }
-    var text = input.extracting(taken..<end).array
+    var text = input.extracting(consumed..<end).array
     if text.last == UInt8(ascii: "\r") { text.removeLast() }
-    taken = end + 1
-    guard let words = InlineCommandParser.split(text) else {
+    consumed = end + 1
+    guard let inlineArguments = InlineCommandParser.split(text) else {
       throw ProtocolError("unbalanced quotes in request")
     }
-    return words
+    return inlineArguments
   }
 }

@@ -1,25 +1,25 @@
-// Keyspace: keys and their values: the state that entries of Redis commands build, the same on every node.
-//
-// What must always hold: it is a value. A copy costs nothing, and stays as it is while the original goes on:
-// that is how a snapshot is taken without a pause.
-
 internal import HashTreeCollections
 import RESPCodec
 internal import RaftSessions
 
+/// The replicated key-value state that Redis commands operate on.
+///
+/// Every node builds the same keyspace by applying the same log entries. The keyspace has value
+/// semantics and stores its keys in a persistent hash tree, so a copy takes constant time.
+/// Snapshots are written from a copy and do not block writes.
 package struct Keyspace: Sendable {
   private var values: TreeDictionary<[UInt8], Value> = [:]
-  /// What clients have had done that send a request again where they do not know.
+  /// The client sessions, which deduplicate retried requests.
   var sessions = SessionTable<Reply>()
 
-  /// Bytes of a string.
+  /// The maximum size of a string value, in bytes.
   package static let stringBytesMax = 512 << 20
 
   package init() {}
 
   package var count: Int { values.count }
 
-  /// Nobody forgets what was done.
+  /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
   mutating func removeAll() { values = [:] }
 
   subscript(key: [UInt8]) -> Value? {
@@ -27,21 +27,22 @@ package struct Keyspace: Sendable {
     set { values[key] = newValue }
   }
 
-  /// To change what is there in place.
+  /// Accesses the value of `key` for in-place modification.
   subscript(key: [UInt8], default value: @autoclosure () -> Value) -> Value {
     get { values[key] ?? value() }
     _modify { yield &values[key, default: value()] }
   }
 
-  /// All keys, in no order.
+  /// All keys and their values, in unspecified order.
   var content: some Sequence<(key: [UInt8], value: Value)> { values }
 }
 
+/// The value stored under a key.
 enum Value: Hashable, Sendable {
   case string([UInt8])
   case stream(EntryStream)
 
-  /// The name of its type.
+  /// The name that the `TYPE` command reports.
   var kind: String {
     switch self {
     case .string: "string"
@@ -49,29 +50,29 @@ enum Value: Hashable, Sendable {
     }
   }
 
-  /// Puts bytes behind a string, in place.
+  /// Appends `suffix` in place. The value must be a string.
   mutating func append(_ suffix: [UInt8]) {
-    guard case .string(var text) = self else { preconditionFailure("this is no string") }
-    // The only reference, or all of it would be copied each time.
+    guard case .string(var text) = self else { preconditionFailure("value is not a string") }
+    // Make `text` uniquely referenced. Otherwise every append would copy the entire string.
     self = .string([])
     text += suffix
     self = .string(text)
   }
 
-  /// Puts a piece behind a stream, in place.
+  /// Appends a chunk from a snapshot to the stream, in place.
   ///
-  /// - Returns: false if it does not go on there.
-  mutating func add(_ piece: EntryStream.Piece) -> Bool {
+  /// - Returns: `false` if the value is not a stream or the chunk's IDs are out of order.
+  mutating func add(_ chunk: EntryStream.Piece) -> Bool {
     guard case .stream(var stream) = self else { return false }
     self = .string([])
-    let goesOn = stream.add(piece)
+    let isOrdered = stream.add(chunk)
     self = .stream(stream)
-    return goesOn
+    return isOrdered
   }
 }
 
 extension Keyspace {
-  /// The string under `key`; nil if there is nothing.
+  /// Returns the string stored under `key`, or `nil` if the key does not exist.
   func string(_ key: [UInt8]) throws(CommandError) -> [UInt8]? {
     switch self[key] {
     case nil: return nil
@@ -80,7 +81,7 @@ extension Keyspace {
     }
   }
 
-  /// The stream under `key`; nil if there is nothing.
+  /// Returns the stream stored under `key`, or `nil` if the key does not exist.
   func stream(_ key: [UInt8]) throws(CommandError) -> EntryStream? {
     switch self[key] {
     case nil: return nil

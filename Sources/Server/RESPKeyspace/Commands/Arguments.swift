@@ -1,55 +1,57 @@
-// Arguments: the words of a command, read from left to right: as a client has sent them, or where they lie in an entry of
-// the log.
-//
-// What must always hold: what a word says is copied only for whoever keeps it.
-
 import LogBuffers
 import LogFormat
 import RESPCodec
 
+/// A cursor over the arguments of a command.
+///
+/// The arguments come either from a parsed client request or directly from the bytes of a log
+/// entry. Command names and keywords are matched in place. An argument is copied out of an entry
+/// only when the caller asks for its value.
 package struct Arguments: ~Escapable {
-  /// Nothing where they are read from an entry.
+  /// The arguments of a client request. Empty when reading from a log entry.
   private let words: [[UInt8]]
-  /// Each word's length (u32) and bytes.
+  /// The arguments in a log entry, each encoded as a u32 length followed by the bytes.
   private let encoded: RawSpan
   package let count: Int
   private var place: Place
 
-  /// Where the next one is.
+  /// The location of the next argument.
   private struct Place {
     var position: Int
-    /// Of encoded ones.
+    /// The byte offset in `encoded`. Unused for a client request.
     var offset = 0
   }
 
+  /// Creates a cursor over a client request.
+  ///
   /// - Parameters:
-  ///   - words: the name first.
-  ///   - position: where to begin: behind the name, unless somebody wants to read that.
+  ///   - arguments: The command name followed by its arguments.
+  ///   - position: The index of the first argument to read. The default skips the command name.
   @_lifetime(immortal)
-  package init(_ words: [[UInt8]], from position: Int = 1) {
-    (self.words, count, place) = (words, words.count, Place(position: position))
+  package init(_ arguments: [[UInt8]], from position: Int = 1) {
+    (self.words, count, place) = (arguments, arguments.count, Place(position: position))
     encoded = RawSpan()
   }
 
-  /// - Parameter encoded: so many words and nothing else.
+  /// Creates a cursor over `encoded`, which must contain exactly `count` arguments.
   @_lifetime(copy encoded)
   fileprivate init(encoded: RawSpan, count: Int) {
     (words, self.encoded, self.count, place) = ([], encoded, count, Place(position: 0))
   }
 
   package var position: Int { place.position }
-  /// How many are left.
+  /// The number of unread arguments.
   package var remaining: Int { count - position }
   package var isAtEnd: Bool { remaining == 0 }
 
-  /// Copies of those that are left.
+  /// Copies of the unread arguments. The cursor does not advance.
   package var rest: [[UInt8]] {
     if !words.isEmpty { return Array(words[position...]) }
     var rest = self
     return (position..<count).map { _ in rest.next() }
   }
 
-  /// The next one; there must be one.
+  /// Consumes and returns the next argument, which must exist.
   @_lifetime(self: copy self)
   package mutating func next() -> [UInt8] {
     guard words.isEmpty else {
@@ -59,40 +61,40 @@ package struct Arguments: ~Escapable {
     return encodedNext().array
   }
 
-  /// Takes the next one if it is the name of a command on keys.
+  /// Consumes the next argument if it names a keyspace command.
   @_lifetime(self: copy self)
   mutating func takeCommand() -> KeyCommand? {
-    let before = place
+    let saved = place
     let command = words.isEmpty ? KeyCommand.named(encodedNext()) : .named(next())
-    if command == nil { place = before }
+    if command == nil { place = saved }
     return command
   }
 
-  /// Takes the next one if it is `word`, in whatever case.
+  /// Consumes the next argument if it matches the uppercase `keyword`, ignoring case.
   @_lifetime(self: copy self)
-  package mutating func take(_ word: String) -> Bool {
+  package mutating func take(_ keyword: String) -> Bool {
     guard !isAtEnd else { return false }
-    let before = place
-    let isWord = words.isEmpty ? encodedNext().isWord(word) : next().isWord(word)
-    if !isWord { place = before }
-    return isWord
+    let saved = place
+    let isMatch = words.isEmpty ? encodedNext().isWord(keyword) : next().isWord(keyword)
+    if !isMatch { place = saved }
+    return isMatch
   }
 
   @_lifetime(copy self)
   @_lifetime(self: copy self)
   private mutating func encodedNext() -> RawSpan {
-    precondition(position < count, "there is no such argument")
+    precondition(position < count, "read past the last argument")
     let start = place.offset + 4
     let length = unsafe encoded.unsafeLoadUnaligned(fromByteOffset: place.offset, as: UInt32.self)
     place = Place(position: position + 1, offset: start + Int(UInt32(littleEndian: length)))
     return encoded.extracting(start..<place.offset)
   }
 
-  /// Takes the next one if it is `word`, and something follows it.
+  /// Consumes the next argument if it matches `keyword` and another argument follows it.
   @_lifetime(self: copy self)
-  package mutating func takeOption(_ word: String) -> Bool { remaining > 1 && take(word) }
+  package mutating func takeOption(_ keyword: String) -> Bool { remaining > 1 && take(keyword) }
 
-  /// A number that has to be there.
+  /// Consumes the next argument as an integer. Throws if it is missing or is not an integer.
   @_lifetime(self: copy self)
   package mutating func integer() throws(CommandError) -> Int64 {
     guard !isAtEnd else { throw .syntax }
@@ -102,24 +104,24 @@ package struct Arguments: ~Escapable {
 }
 
 extension Arguments {
-  /// Takes `RAFT SESSION`, if that is what comes.
+  /// Consumes the next two arguments if they are `RAFT SESSION`.
   @_lifetime(self: copy self)
   mutating func takeSession() -> Bool {
-    var next = self
-    guard next.take("RAFT"), next.take("SESSION") else { return false }
-    self = next
+    var lookahead = self
+    guard lookahead.take("RAFT"), lookahead.take("SESSION") else { return false }
+    self = lookahead
     return true
   }
 }
 
 extension ByteReader {
-  /// The words of a command: how many there are (u32), and then they.
+  /// Reads an encoded command, which is a u32 argument count followed by the arguments.
   @_lifetime(copy self)
   @_lifetime(self: copy self)
   mutating func arguments() throws(FormatError) -> Arguments {
     let count = Int(try u32())
     guard count > 0 else {
-      throw FormatError(.inconsistent, "a command without a name", at: offset)
+      throw FormatError(.inconsistent, "command has no name", at: offset)
     }
     var end = self
     for _ in 0..<count { try end.skip(Int(try end.u32())) }
@@ -128,23 +130,24 @@ extension ByteReader {
 }
 
 extension Arguments {
-  /// Milliseconds to wait, 0 without an end; there must be an argument.
+  /// Consumes the next argument, which must exist, as a timeout in milliseconds. Zero means no
+  /// timeout.
   @_lifetime(self: copy self)
   package mutating func timeout() throws(CommandError) -> Int64 {
-    guard let time = Int64(decimal: next()) else {
+    guard let milliseconds = Int64(decimal: next()) else {
       throw CommandError("ERR timeout is not an integer or out of range")
     }
-    guard time >= 0 else { throw CommandError("ERR timeout is negative") }
-    return time
+    guard milliseconds >= 0 else { throw CommandError("ERR timeout is negative") }
+    return milliseconds
   }
 }
 
 extension RawSpan {
-  /// True if it spells `word`, which is in capitals.
-  fileprivate func isWord(_ word: String) -> Bool {
-    guard byteCount == word.utf8.count else { return false }
+  /// Returns whether the bytes equal the uppercase `keyword`, ignoring ASCII case.
+  fileprivate func isWord(_ keyword: String) -> Bool {
+    guard byteCount == keyword.utf8.count else { return false }
     var offset = 0
-    for letter in word.utf8 {
+    for letter in keyword.utf8 {
       let byte = byte(at: offset)
       guard byte == letter || (byte ^ 0x20 == letter && (0x41...0x5A).contains(letter)) else {
         return false
@@ -156,9 +159,9 @@ extension RawSpan {
 }
 
 extension [UInt8] {
-  /// True if it spells `word`, which is in capitals.
-  package func isWord(_ word: String) -> Bool { rawSpan.isWord(word) }
+  /// Returns whether the bytes equal the uppercase `keyword`, ignoring ASCII case.
+  package func isWord(_ keyword: String) -> Bool { rawSpan.isWord(keyword) }
 
-  /// The name of a command, in small letters.
+  /// The bytes as a lowercase string, for matching command and subcommand names.
   package var name: String { String(decoding: self, as: UTF8.self).lowercased() }
 }

@@ -1,21 +1,22 @@
-// Command: a request that concerns keys, read and checked.
-//
-// What must always hold: what is no command answers an error, and so does an option that is not there: nobody
-// is told that something was done that was not.
-
-/// Those that read are answered where they are asked; those that write go through the log first.
+/// A parsed and validated keyspace command.
+///
+/// A read runs on the node that received it. A write is replicated through the log first.
+/// Unsupported commands and options are always errors, so a client never sees success for a request
+/// that was partly ignored.
 package enum Command: Hashable, Sendable {
   case query(ReadCommand)
   case change(WriteCommand)
 
-  /// - Parameter words: the name first; one at least.
-  /// - Throws: `CommandError`, as Redis says it.
-  package init(_ words: [[UInt8]]) throws(CommandError) {
-    var arguments = Arguments(words, from: 0)
+  /// Parses a client request.
+  ///
+  /// - Parameter request: The command name followed by its arguments. Must not be empty.
+  /// - Throws: A `CommandError` to send to the client if the request is invalid.
+  package init(_ request: [[UInt8]]) throws(CommandError) {
+    var arguments = Arguments(request, from: 0)
     try self.init(&arguments)
   }
 
-  /// Takes all arguments, the first of them as its name.
+  /// Parses the remaining arguments, starting with the command name.
   init(_ arguments: inout Arguments) throws(CommandError) {
     let count = arguments.remaining
     guard let command = arguments.takeCommand() else {
@@ -27,11 +28,14 @@ package enum Command: Hashable, Sendable {
     try self.init(command, &arguments)
   }
 
+  /// Parses a request whose command name has already been looked up.
+  ///
   /// - Parameters:
-  ///   - command: what the first word says.
-  ///   - words: as many as it allows (`KeyCommand.allows`), or this is the end of the program.
-  package init(_ command: KeyCommand, _ words: [[UInt8]]) throws(CommandError) {
-    var arguments = Arguments(words)
+  ///   - command: The command that the request names.
+  ///   - request: The command name followed by its arguments. The caller must check the count with
+  ///     `KeyCommand.allows`, because a missing argument traps.
+  package init(_ command: KeyCommand, _ request: [[UInt8]]) throws(CommandError) {
+    var arguments = Arguments(request)
     try self.init(command, &arguments)
   }
 
@@ -44,7 +48,7 @@ package enum Command: Hashable, Sendable {
 }
 
 extension CommandError {
-  /// Says what was asked for, as far as that is not too long.
+  /// Returns Redis's "unknown command" error, which quotes the start of the request.
   package static func unknown(_ arguments: [[UInt8]]) -> CommandError {
     var text = ""
     for argument in arguments.dropFirst() {

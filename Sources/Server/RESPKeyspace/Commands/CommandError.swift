@@ -1,12 +1,12 @@
-// CommandError: why a command does nothing, in the words that clients of Redis know.
-
 package import RESPCodec
 
+/// The error reply for a command that failed without changing the keyspace.
+///
+/// Errors that Redis also reports use Redis's exact text, because clients match on it.
 package struct CommandError: Error, Hashable, Sendable {
-  /// What the client is told: a word for the kind, then a sentence.
+  /// An uppercase error code, such as `ERR`, followed by a description.
   package let message: String
 
-  /// - Parameter message: a word in capitals for the kind, then a sentence.
   package init(_ message: String) { self.message = message }
 
   package var reply: Reply { .error(message) }

@@ -1,16 +1,14 @@
-// CommandSignature: what clients ask about a command before they send it: how many arguments it has, whether
-// it writes, and which of them are keys.
-
-/// As `COMMAND INFO` describes it.
+/// The arity, flags and key positions of a command, as reported by `COMMAND INFO`.
 package struct CommandSignature: Hashable, Sendable {
   package var name: String
-  /// Arguments, the name among them; below 0 for so many or more.
+  /// The number of arguments, including the command name. A value of `-n` means at least `n`.
   package var arity: Int
   package var flags: [String]
-  /// Positions of the first key and of the last one, counted from the end below 0, and the distance between two;
-  /// 0 where there are none.
+  /// The index of the first key argument, or 0 if the command has no keys at fixed positions.
   package var firstKey = 0
+  /// The index of the last key argument. A negative index counts from the end.
   package var lastKey = 0
+  /// The distance between consecutive key arguments.
   package var keyStep = 0
 
   package init(_ name: String, _ arity: Int, _ flags: String, keys: (Int, Int, Int) = (0, 0, 0)) {
@@ -26,7 +24,7 @@ package struct CommandSignature: Hashable, Sendable {
     arity < 0 ? count >= -arity : count == arity
   }
 
-  /// Every command on keys.
+  /// The signatures of all keyspace commands.
   package static let all: [CommandSignature] = [
     .init("get", 2, "readonly fast", keys: (1, 1, 1)),
     .init("strlen", 2, "readonly fast", keys: (1, 1, 1)),
@@ -57,6 +55,6 @@ package struct CommandSignature: Hashable, Sendable {
 
   private static let byName = Dictionary(uniqueKeysWithValues: all.map { ($0.name, $0) })
 
-  /// - Parameter name: in small letters.
+  /// Returns the signature of the keyspace command with the lowercase `name`, if any.
   package static func named(_ name: String) -> CommandSignature? { byName[name] }
 }

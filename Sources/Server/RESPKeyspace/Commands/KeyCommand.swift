@@ -1,8 +1,9 @@
-// KeyCommand: what the name of a command says. It is looked up for each request, on each node: no text is made of it.
-
 import LogBuffers
 
-/// A command on keys; `CommandSignature` has what clients ask about it.
+/// Identifies a keyspace command and its arity.
+///
+/// Every node looks up the name of each command that it processes, so the lookup uses an integer
+/// key and avoids creating a `String`. `CommandSignature` has the full metadata for clients.
 package struct KeyCommand: Sendable {
   enum Kind {
     case query(ReadCommand.Name)
@@ -14,33 +15,34 @@ package struct KeyCommand: Sendable {
 
   private static let byLetters = Dictionary(
     uniqueKeysWithValues: CommandSignature.all.map { signature in
-      let change = WriteCommand.Name(rawValue: signature.name).map(Kind.change)
-      let kind = change ?? .query(ReadCommand.Name(rawValue: signature.name)!)
+      let write = WriteCommand.Name(rawValue: signature.name).map(Kind.change)
+      let kind = write ?? .query(ReadCommand.Name(rawValue: signature.name)!)
       return (
         letters(of: Array(signature.name.utf8).rawSpan)!,
         KeyCommand(kind: kind, arity: signature.arity)
       )
     })
 
-  /// The letters of a name as a number, whatever their case; nil for more than fit into it: no command has so long a name.
+  /// Packs the lowercased `name` into an integer. Returns `nil` for a name of more than 15 bytes,
+  /// which is longer than any command name.
   private static func letters(of name: RawSpan) -> UInt128? {
     guard name.byteCount <= 15 else { return nil }
-    // In front of them, so that a zero there is a letter too many.
-    var letters: UInt128 = 1
+    // Start with a sentinel bit so that a name with leading NUL bytes packs to a different value.
+    var packed: UInt128 = 1
     for i in 0..<name.byteCount {
       let byte = name.byte(at: i)
-      letters = letters << 8 | UInt128((0x41...0x5A).contains(byte) ? byte | 0x20 : byte)
+      packed = packed << 8 | UInt128((0x41...0x5A).contains(byte) ? byte | 0x20 : byte)
     }
-    return letters
+    return packed
   }
 
-  /// - Returns: nil for a name that is no such command's.
+  /// Looks up a command by name, ignoring case.
   static func named(_ name: RawSpan) -> KeyCommand? { letters(of: name).flatMap { byLetters[$0] } }
 
-  /// - Returns: nil for a name that is no such command's.
+  /// Looks up a command by name, ignoring case.
   package static func named(_ name: [UInt8]) -> KeyCommand? { named(name.rawSpan) }
 
-  /// In small letters.
+  /// The lowercase command name.
   package var name: String {
     switch kind {
     case .query(let name): name.rawValue
@@ -50,6 +52,6 @@ package struct KeyCommand: Sendable {
 
   package var isWrite: Bool { if case .change = kind { true } else { false } }
 
-  /// - Parameter count: of arguments, the name among them.
+  /// Returns whether the command accepts `count` arguments, including the command name.
   package func allows(_ count: Int) -> Bool { CommandSignature.allows(count, arity: arity) }
 }

@@ -1,7 +1,6 @@
-// Query: a command that reads. It is answered from the keyspace of one node, and changes nothing.
-
 package import RESPCodec
 
+/// A read-only command, which runs against the keyspace of a single node.
 package enum ReadCommand: Hashable, Sendable {
   case get([UInt8])
   case length([UInt8])
@@ -37,21 +36,26 @@ extension ReadCommand {
 }
 
 extension Keyspace {
-  package func answer(_ query: ReadCommand) -> Reply {
-    var room = PendingReply.bytesMax
-    return answer(query, &room)
+  package func answer(_ command: ReadCommand) -> Reply {
+    var budget = PendingReply.bytesMax
+    return answer(command, &budget)
   }
 
-  /// - Parameter room: bytes that may be looked at. What is too long for it takes all of it, and is not looked at again.
-  func answer(_ query: ReadCommand, _ room: inout Int) -> Reply {
-    guard room > 0 else { return CommandError.tooMuchTogether.reply }
+  /// Executes a read and deducts the size of its reply from `budget`.
+  ///
+  /// - Parameters:
+  ///   - command: The read to execute.
+  ///   - budget: The number of reply bytes that may still be built. An oversized reply uses up the
+  ///     budget, so later reads that share it fail without doing any work.
+  func answer(_ command: ReadCommand, _ budget: inout Int) -> Reply {
+    guard budget > 0 else { return CommandError.tooMuchTogether.reply }
     do throws(CommandError) {
-      switch query {
-      case .range(let range): return try answer(range, &room)
-      case .read(let read): return try answer(read, &room)
+      switch command {
+      case .range(let range): return try answer(range, &budget)
+      case .read(let read): return try answer(read, &budget)
       default:
-        let reply = try shortAnswer(query)
-        room -= reply.size
+        let reply = try shortAnswer(command)
+        budget -= reply.size
         return reply
       }
     } catch {
@@ -59,9 +63,10 @@ extension Keyspace {
     }
   }
 
-  /// What takes no longer to find than to say.
-  private func shortAnswer(_ query: ReadCommand) throws(CommandError) -> Reply {
-    switch query {
+  /// Executes a read that does not scan a stream. Such a reply is cheap to build, so its size can
+  /// be deducted from the budget afterwards.
+  private func shortAnswer(_ command: ReadCommand) throws(CommandError) -> Reply {
+    switch command {
     case .get(let key): try string(key).map(Reply.bulk) ?? .null
     case .length(let key): .integer(Int64(try string(key)?.count ?? 0))
     case .exists(let keys): .integer(Int64(keys.count { self[$0] != nil }))
@@ -70,13 +75,13 @@ extension Keyspace {
     case .type(let key): .simple(self[key]?.kind ?? "none")
     case .size: .integer(Int64(count))
     case .streamLength(let key): .integer(Int64(try stream(key)?.count ?? 0))
-    case .range, .read: preconditionFailure("entries of streams are counted one by one")
+    case .range, .read: preconditionFailure("stream scans must check the budget for each entry")
     }
   }
 }
 
 extension CommandError {
   fileprivate static let tooMuchTogether = CommandError(
-    "ERR the answers to this transaction have more than \(PendingReply.bytesMax) bytes: ask for less at a time"
+    "ERR transaction replies exceed \(PendingReply.bytesMax) bytes; read less data per transaction"
   )
 }

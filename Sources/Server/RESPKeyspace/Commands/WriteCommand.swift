@@ -1,13 +1,12 @@
-// Change: a command that may write. It becomes an entry of the log, and every node carries it out.
-//
-// What must always hold: what it does depends on the keyspace, the command and the time in its entry, and on
-// nothing else.
-
 package import RESPCodec
 
+/// A command that may modify the keyspace. It is stored in a log entry and applied on every node.
+///
+/// Writes must be deterministic. The result may depend only on the keyspace, the command and the
+/// timestamp in the entry.
 package enum WriteCommand: Hashable, Sendable {
   case set([UInt8], [UInt8], SetOptions)
-  /// Tells whether it did, in place of the value.
+  /// `SETNX`, which replies 1 if it set the key and 0 otherwise.
   case setIfAbsent([UInt8], [UInt8])
   case setAll([[UInt8]])
   case delete([[UInt8]])
@@ -19,7 +18,7 @@ package enum WriteCommand: Hashable, Sendable {
   case session(SessionRequest)
 }
 
-/// What `SET` depends on, and answers.
+/// The `NX`, `XX` and `GET` options of `SET`.
 package struct SetOptions: Hashable, Sendable {
   package enum Condition: Sendable {
     case always
@@ -28,7 +27,7 @@ package struct SetOptions: Hashable, Sendable {
   }
 
   package var condition = Condition.always
-  /// Answers with the value that was there.
+  /// Whether to reply with the previous value.
   package var returnsOld = false
 
   package init() {}
@@ -78,7 +77,7 @@ extension WriteCommand {
 }
 
 extension SetOptions {
-  /// Expiry is not there: whoever asks for it must not be told that all is well.
+  /// Parses the options. Expiry is unsupported, so options such as `EX` are syntax errors.
   fileprivate init(_ arguments: inout Arguments) throws(CommandError) {
     while !arguments.isAtEnd {
       if arguments.take("GET") {
@@ -95,14 +94,14 @@ extension SetOptions {
 }
 
 extension Keyspace {
-  /// Carries a change out.
+  /// Applies a write and returns its reply.
   ///
   /// - Parameters:
-  ///   - change: what to do.
-  ///   - time: milliseconds since 1970, as the entry has them.
-  package mutating func apply(_ change: consuming WriteCommand, at time: UInt64) -> Reply {
+  ///   - command: The write to apply.
+  ///   - time: The timestamp in the log entry, in milliseconds since the Unix epoch.
+  package mutating func apply(_ command: consuming WriteCommand, at time: UInt64) -> Reply {
     do throws(CommandError) {
-      switch consume change {
+      switch consume command {
       case .set(let key, let value, let options): return try set(key, to: value, options)
       case .setIfAbsent(let key, let value):
         guard self[key] == nil else { return .integer(0) }
@@ -112,9 +111,9 @@ extension Keyspace {
         for i in stride(from: 0, to: pairs.count, by: 2) { self[pairs[i]] = .string(pairs[i + 1]) }
         return .ok
       case .delete(let keys):
-        let before = count
+        let oldCount = count
         for key in keys { self[key] = nil }
-        return .integer(Int64(before - count))
+        return .integer(Int64(oldCount - count))
       case .add(let key, let amount): return try add(amount, to: key)
       case .append(let key, let suffix): return try append(suffix, to: key)
       case .clear:
@@ -133,22 +132,22 @@ extension Keyspace {
     _ key: [UInt8], to value: consuming [UInt8], _ options: SetOptions
   ) throws(CommandError) -> Reply {
     let old: Reply = options.returnsOld ? try string(key).map(Reply.bulk) ?? .null : .null
-    let isWanted =
+    let shouldSet =
       switch options.condition {
       case .always: true
       case .absent: self[key] == nil
       case .present: self[key] != nil
       }
-    if isWanted { self[key] = .string(value) }
-    return options.returnsOld || !isWanted ? old : .ok
+    if shouldSet { self[key] = .string(value) }
+    return options.returnsOld || !shouldSet ? old : .ok
   }
 
   private mutating func add(_ amount: Int64, to key: [UInt8]) throws(CommandError) -> Reply {
     guard let value = Int64(decimal: try string(key) ?? [UInt8(ascii: "0")]) else {
       throw .notInteger
     }
-    let (sum, isTooLarge) = value.addingReportingOverflow(amount)
-    guard !isTooLarge else { throw .overflow }
+    let (sum, didOverflow) = value.addingReportingOverflow(amount)
+    guard !didOverflow else { throw .overflow }
     self[key] = .string(Array(String(sum).utf8))
     return .integer(sum)
   }

@@ -1,21 +1,20 @@
-// RAFT SESSION: requests that are carried out once, however often they are sent (dissertation 6.3).
-//
-//   RAFT SESSION                       begins a session: its number
-//   RAFT SESSION session number command ...    the command's answer; sent again with the same number, the same answer
-
 import RESPCodec
 import RaftSessions
 
+/// A `RAFT SESSION` command, which makes a write safe to retry (Raft dissertation 6.3).
 package indirect enum SessionRequest: Hashable, Sendable {
+  /// `RAFT SESSION` opens a session and returns its ID.
   case open
+  /// `RAFT SESSION session number command ...` executes a write at most once. A retry with the same
+  /// request number returns the original reply.
   case perform(WriteCommand, number: UInt64, session: UInt64)
 
-  /// True for a request that is one of these, whether or not it is well.
-  package static func isMeant(by words: [[UInt8]]) -> Bool {
-    words.count > 1 && words[0].isWord("RAFT") && words[1].isWord("SESSION")
+  /// Returns whether `arguments` starts with `RAFT SESSION`, without validating the remainder.
+  package static func isMeant(by arguments: [[UInt8]]) -> Bool {
+    arguments.count > 1 && arguments[0].isWord("RAFT") && arguments[1].isWord("SESSION")
   }
 
-  /// Takes what follows `RAFT SESSION`.
+  /// Parses the arguments that follow `RAFT SESSION`.
   init(_ arguments: inout Arguments) throws(CommandError) {
     if arguments.isAtEnd {
       self = .open
@@ -24,11 +23,11 @@ package indirect enum SessionRequest: Hashable, Sendable {
     guard arguments.remaining > 2 else { throw .arity("raft|session") }
     guard let session = Int64(decimal: arguments.next()),
       let number = Int64(decimal: arguments.next()), session > 0, number > 0
-    else { throw CommandError("ERR a session and its requests have numbers of 1 or more") }
-    guard !arguments.takeSession(), case .change(let change) = try Command(&arguments) else {
-      throw CommandError("ERR a session is for commands that write")
+    else { throw CommandError("ERR session ID and request number must be positive integers") }
+    guard !arguments.takeSession(), case .change(let write) = try Command(&arguments) else {
+      throw CommandError("ERR only write commands can run in a session")
     }
-    self = .perform(change, number: UInt64(number), session: UInt64(session))
+    self = .perform(write, number: UInt64(number), session: UInt64(session))
   }
 }
 
@@ -36,20 +35,22 @@ extension Keyspace {
   mutating func apply(_ request: SessionRequest, at time: UInt64) -> Reply {
     switch request {
     case .open: return .integer(Int64(sessions.open()))
-    case .perform(let change, let number, let session):
+    case .perform(let write, let number, let session):
       switch sessions.standing(of: number, in: session) {
       case .new:
-        let reply = apply(change, at: time)
+        let reply = apply(write, at: time)
         sessions.finish(number, in: session, with: reply)
         return reply
       case .done(let reply): return reply
       case .passed(let last):
         return .error(
-          "ERR request \(last) has followed this one: its answer is not kept, and it may have been done"
+          "ERR request superseded by request \(last); it may have been executed, but its reply "
+            + "is no longer available"
         )
       case .expired:
         return .error(
-          "SESSIONEXPIRED there is no session \(session) any more, and nobody can say whether this was done"
+          "SESSIONEXPIRED session \(session) has expired or does not exist; the request may have "
+            + "been executed earlier"
         )
       }
     }

@@ -1,25 +1,26 @@
-// CommittedTransaction: what an entry of the log has a keyspace do: the commands of a `Transaction`, read where they lie.
-//
-// What must always hold: it is carried out as a whole or not at all, and nothing comes between its commands: an entry of which
-// one is not known does nothing. Time enters the keyspace here and nowhere else.
-
 internal import DequeModule
 import LogBuffers
 package import LogFormat
 
+/// A `Transaction` decoded from a committed log entry and ready to apply.
+///
+/// All commands are parsed before any is applied, so an entry with an unknown command has no
+/// effect. No other command runs between the commands of a transaction.
 package struct CommittedTransaction: Sendable {
   fileprivate enum Step: Sendable {
     case command(Command)
-    /// So many commands follow that have one answer, a list.
+    /// The start of an `EXEC`. The replies to the next `count` commands form one array.
     case list(count: Int)
   }
 
-  /// Milliseconds since 1970.
+  /// The timestamp in milliseconds since the Unix epoch. It is the keyspace's only source of time.
   package let time: UInt64
   fileprivate var steps: Deque<Step> = []
 
-  /// - Returns: nil for an entry that is somebody else's.
-  /// - Throws: for a transaction that this program does not understand: nobody may guess what other nodes have done.
+  /// Decodes an entry payload, or returns `nil` if the payload is not a transaction.
+  ///
+  /// - Throws: `FormatError` if the transaction is malformed or needs a newer raftlog version. The
+  ///   caller must not skip the entry, because other nodes may have applied it.
   package init?(decoding bytes: RawSpan) throws(FormatError) {
     // A debug build rejects a span of a static property here, so borrow a local copy.
     let magic = Transaction.magic
@@ -28,21 +29,21 @@ package struct CommittedTransaction: Sendable {
     var reader = ByteReader(bytes.extracting(magic.count...))
     let version = try reader.u8()
     guard (Transaction.version...Transaction.versionOfSessions).contains(version) else {
-      throw FormatError(.unsupported, "a transaction of version \(version)")
+      throw FormatError(.unsupported, "unsupported transaction version \(version)")
     }
     time = try reader.u64()
     for _ in 0..<(try reader.u32()) { try reader.request(&steps) }
     guard reader.remaining == 0 else {
-      throw FormatError(.inconsistent, "bytes behind the last request", at: reader.offset)
+      throw FormatError(.inconsistent, "trailing bytes after the last request", at: reader.offset)
     }
   }
 
-  /// In the order in which they are carried out.
+  /// The commands in execution order.
   package var commands: [Command] {
     steps.compactMap { if case .command(let command) = $0 { command } else { nil } }
   }
 
-  /// The streams that it may have added to; some perhaps more than once.
+  /// The keys of the streams that the transaction may append to. May contain duplicates.
   package var appendedStreams: [[UInt8]] { commands.compactMap(\.appendedStream) }
 }
 
@@ -69,7 +70,7 @@ extension ByteReader {
       let count = Int(try u32())
       steps.append(.list(count: count))
       for _ in 0..<count { steps.append(.command(try command())) }
-    default: throw FormatError(.inconsistent, "a request of kind \(kind)", at: offset - 1)
+    default: throw FormatError(.inconsistent, "unknown request kind \(kind)", at: offset - 1)
     }
   }
 
@@ -79,41 +80,44 @@ extension ByteReader {
     do throws(CommandError) {
       return try Command(&arguments)
     } catch {
-      throw FormatError(.unsupported, "a command of a newer program, it seems: \(error.message)")
+      throw FormatError(
+        .unsupported, "unsupported command, probably from a newer version: \(error.message)")
     }
   }
 }
 
 extension Keyspace {
-  /// Carries out a transaction; a command of it that fails keeps no other from being done.
+  /// Applies a transaction. As in Redis, a failed command does not stop the remaining commands.
   ///
   /// - Parameters:
-  ///   - transaction: as it was decoded from an entry.
-  ///   - isAwaited: false where nobody hears the answers: queries are left out then.
-  /// - Returns: what there is to say to each request; nothing where nobody hears it.
+  ///   - transaction: The transaction to apply.
+  ///   - isAwaited: Whether a client on this node waits for the replies. If not, reads are skipped.
+  /// - Returns: One reply per request, or an empty array if `isAwaited` is `false`.
   package mutating func apply(
     _ transaction: consuming CommittedTransaction, isAwaited: Bool = true
   ) -> [PendingReply] {
     let time = transaction.time
-    // Each is taken out: a value that goes into the keyspace has no other owner, and is changed in place afterwards.
+    // Popping each step leaves the keyspace as the only owner of the values that it stores, so
+    // later commands can modify those values in place.
     guard isAwaited else {
       while let step = transaction.steps.popFirst() {
         if case .command(let command) = step { change(command, at: time) }
       }
       return []
     }
-    var changesLeft = transaction.steps.count {
+    var remainingWrites = transaction.steps.count {
       if case .command(.change) = $0 { true } else { false }
     }
-    var room = PendingReply.bytesMax
+    var budget = PendingReply.bytesMax
     func reply(to command: consuming Command, _ keyspace: inout Keyspace) -> PendingReply {
       switch consume command {
-      case .change(let change):
-        changesLeft -= 1
-        return .done(keyspace.apply(change, at: time))
-      // A copy of the keys would have every change behind it copy the value that it changes.
-      case .query(let query):
-        return changesLeft > 0 ? .done(keyspace.answer(query, &room)) : .query(query, keyspace)
+      case .change(let write):
+        remainingWrites -= 1
+        return .done(keyspace.apply(write, at: time))
+      // Defer a read only if no write follows it. A deferred read holds a copy of the keyspace,
+      // which would force later writes to copy the values that they modify.
+      case .query(let read):
+        return remainingWrites > 0 ? .done(keyspace.answer(read, &budget)) : .query(read, keyspace)
       }
     }
     func next(_ keyspace: inout Keyspace, _ steps: inout Deque<CommittedTransaction.Step>)
@@ -131,6 +135,6 @@ extension Keyspace {
   }
 
   private mutating func change(_ command: consuming Command, at time: UInt64) {
-    if case .change(let change) = consume command { _ = apply(change, at: time) }
+    if case .change(let write) = consume command { _ = apply(write, at: time) }
   }
 }

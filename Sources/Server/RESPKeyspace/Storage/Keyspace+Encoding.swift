@@ -1,67 +1,72 @@
-// A keyspace as bytes: the state in a snapshot, in parts of about 64 KiB.
-//
-//   offset size
-//        0    1  version: 1; 2 for a part with sessions, which follow as `SessionTable` says, with answers in RESP2
-//        1       values, one behind the other, each as its key (its bytes, u32, and they) and its kind:
-//                0  string: its bytes (u32), and they
-//                1  stream: the last id so far (u64, u64), count of entries (u32), each entry: id (u64, u64), count
-//                   of fields (u32), and each as a string; a long one goes on under the same key
-//
-// What must always hold: nothing is allocated on the word of a count; a value larger than a part is the only one that
-// makes one larger.
-
 package import LogBuffers
 package import LogFormat
 import RESPCodec
 import RaftSessions
 
+// The snapshot encoding of a keyspace, which is a sequence of records of about 64 KiB. A string or
+// stream chunk is never split across records, so a large one produces a larger record.
+//
+// The first byte of a record is its version. A version 1 record holds a sequence of values:
+//
+//   key   string
+//   kind  u8: 0 for a string, 1 for a stream chunk
+//   body  kind 0: string
+//         kind 1: last ID so far, entry count (u32), entries
+//
+// A string is a u32 length followed by the bytes. An ID is two u64 values. A stream entry is an ID,
+// a field count (u32) and one string per field. A long stream is stored as consecutive chunks under
+// the same key.
+//
+// A version 2 record holds sessions in the format of `SessionTable`, with replies encoded as RESP2.
+//
+// The decoder treats counts as untrusted and allocates memory only for data that is present.
 extension Keyspace {
   private static let version: UInt8 = 1
   private static let versionOfSessions: UInt8 = 2
   private static let partBytes = 64 << 10
 
-  /// Gives all of it away in parts, each of which `add` takes.
-  package func encode<E: Error>(_ take: (Bytes) throws(E) -> Void) throws(E) {
-    var part = Self.emptyPart()
-    func giveAway(ifMoreThan bytes: Int) throws(E) {
-      guard part.count > bytes else { return }
+  /// Encodes the keyspace and passes each record to `emit`. `restoreRecord` decodes the records.
+  package func encode<E: Error>(_ emit: (Bytes) throws(E) -> Void) throws(E) {
+    var record = Self.emptyPart()
+    func flush(ifMoreThan bytes: Int) throws(E) {
+      guard record.count > bytes else { return }
       var full = Self.emptyPart()
-      swap(&full, &part)
-      try take(full.finish())
+      swap(&full, &record)
+      try emit(full.finish())
     }
     for (key, value) in content {
       switch value {
-      case .string(let text): part.string(text, under: key)
+      case .string(let text): record.string(text, under: key)
       case .stream(let stream):
-        for piece in stream.pieces {
-          part.piece(piece, under: key)
-          try giveAway(ifMoreThan: Self.partBytes)
+        for chunk in stream.pieces {
+          record.piece(chunk, under: key)
+          try flush(ifMoreThan: Self.partBytes)
         }
       }
-      try giveAway(ifMoreThan: Self.partBytes)
+      try flush(ifMoreThan: Self.partBytes)
     }
-    try giveAway(ifMoreThan: 1)
-    try encodeSessions(take)
+    try flush(ifMoreThan: 1)
+    try encodeSessions(emit)
   }
 
-  private func encodeSessions<E: Error>(_ take: (Bytes) throws(E) -> Void) throws(E) {
+  private func encodeSessions<E: Error>(_ emit: (Bytes) throws(E) -> Void) throws(E) {
     try sessions.encode { reply in
       var writer = ByteWriter(capacity: reply.size)
       reply.encode(to: &writer, .resp2)
       return writer.finish()
-    } _: { (part) throws(E) in
-      var writer = ByteWriter(capacity: 1 + part.count)
+    } _: { (record) throws(E) in
+      var writer = ByteWriter(capacity: 1 + record.count)
       writer.u8(Self.versionOfSessions)
-      writer.bytes(part.span)
-      try take(writer.finish())
+      writer.bytes(record.span)
+      try emit(writer.finish())
     }
   }
 
-  private mutating func addSessions(_ part: RawSpan) throws(FormatError) {
-    try sessions.add(part) { (bytes) throws(FormatError) in
-      var taken = 0
-      guard let reply = try? Reply(decoding: bytes, taken: &taken), taken == bytes.byteCount else {
-        throw FormatError(.inconsistent, "an answer that is none")
+  private mutating func addSessions(_ record: RawSpan) throws(FormatError) {
+    try sessions.add(record) { (bytes) throws(FormatError) in
+      var consumed = 0
+      guard let reply = try? Reply(decoding: bytes, taken: &consumed), consumed == bytes.byteCount else {
+        throw FormatError(.inconsistent, "stored session reply is not valid RESP")
       }
       return reply
     }
@@ -73,27 +78,28 @@ extension Keyspace {
     return writer
   }
 
-  /// Adds what a part has.
-  package mutating func add(_ part: RawSpan) throws(FormatError) {
-    var reader = ByteReader(part)
+  /// Decodes one snapshot record and adds its contents to the keyspace.
+  package mutating func add(_ record: RawSpan) throws(FormatError) {
+    var reader = ByteReader(record)
     let version = try reader.u8()
-    if version == Self.versionOfSessions { return try addSessions(part.extracting(1...)) }
+    if version == Self.versionOfSessions { return try addSessions(record.extracting(1...)) }
     guard version == Self.version else {
-      throw FormatError(.unsupported, "a keyspace of version \(version)")
+      throw FormatError(.unsupported, "unsupported keyspace version \(version)")
     }
     while reader.remaining > 0 {
       let key = try reader.text()
       let kind = try reader.u8()
-      let isSound: Bool
+      let isConsistent: Bool
       switch kind {
       case 0:
-        isSound = self[key] == nil
+        isConsistent = self[key] == nil
         self[key] = .string(try reader.text())
-      case 1: isSound = self[key, default: .stream(EntryStream())].add(try reader.piece())
-      default: throw FormatError(.unsupported, "a value of kind \(kind)", at: reader.offset - 1)
+      case 1: isConsistent = self[key, default: .stream(EntryStream())].add(try reader.piece())
+      default: throw FormatError(.unsupported, "unknown value kind \(kind)", at: reader.offset - 1)
       }
-      guard isSound else {
-        throw FormatError(.inconsistent, "a value that others contradict", at: reader.offset)
+      guard isConsistent else {
+        throw FormatError(
+          .inconsistent, "duplicate key or out-of-order stream ID", at: reader.offset)
       }
     }
   }
@@ -106,11 +112,11 @@ extension ByteWriter {
     text(value)
   }
 
-  fileprivate mutating func piece(_ piece: EntryStream.Piece, under key: [UInt8]) {
+  fileprivate mutating func piece(_ chunk: EntryStream.Piece, under key: [UInt8]) {
     text(key)
     u8(1)
-    id(piece.lastID)
-    list(piece.entries) { writer, entry in
+    id(chunk.lastID)
+    list(chunk.entries) { writer, entry in
       writer.id(entry.id)
       writer.list(entry.fields) { writer, field in writer.text(field) }
     }

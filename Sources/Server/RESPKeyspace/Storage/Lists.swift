@@ -1,8 +1,7 @@
-// Lists and strings in entries and snapshots: a count of 32 bits, and then so many.
-
 import LogBuffers
 import LogFormat
 
+// Log entries and snapshots encode strings and lists as a u32 count followed by the elements.
 extension ByteWriter {
   mutating func text(_ text: [UInt8]) {
     u32(UInt32(text.count))

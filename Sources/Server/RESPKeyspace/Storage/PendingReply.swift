@@ -1,25 +1,24 @@
-// PendingReply: what a client is told of a request, looked up once it can hear it.
-//
-// What must always hold: a transaction costs nodes of which nobody asked it no more than what it changes, and the one that
-// was asked no more than `bytesMax` besides; whoever is told something hears of the keys as they were at that place in the
-// order, whenever that is.
-
 package import RESPCodec
 
+/// A reply whose evaluation can be deferred until the client is ready to receive it.
+///
+/// Deferring reads bounds the cost of applying a transaction. The node that serves the client
+/// builds about `bytesMax` of read replies at most while applying, and the other nodes execute only
+/// the writes. A deferred read always sees the keyspace as of its position in the log.
 package enum PendingReply: Sendable {
-  /// It was a change.
+  /// A reply that has already been computed.
   case done(Reply)
-  /// What is asked behind the last change, and the keys as they were then: a copy that shares what is the same.
+  /// A read that has not run yet, with a copy-on-write copy of the keyspace to run it against.
   case query(ReadCommand, Keyspace)
-  /// The answers to an EXEC, which are one.
+  /// The replies to the commands of an `EXEC`, which are sent as one array.
   case exec([PendingReply])
 }
 
 extension PendingReply {
-  /// Bytes that are looked at for one answer. Who asks for more has to ask for less at a time.
+  /// The budget for building one reply, in bytes. Clients must split larger reads.
   static let bytesMax = 64 << 20
 
-  /// Roughly what the answers take that are there already.
+  /// The approximate size in bytes of the replies that have already been computed.
   package var size: Int {
     switch self {
     case .done(let reply): reply.size
@@ -28,72 +27,75 @@ extension PendingReply {
     }
   }
 
-  /// Looks the answer up. What a change has answered is in it however long it is, for it may be nowhere else any more.
+  /// The reply, with all deferred reads evaluated.
+  ///
+  /// The reply to a write is included even if it exceeds the budget, because it may hold the only
+  /// copy of an overwritten value.
   package var reply: Reply {
-    var room = Self.bytesMax
-    return reply(within: &room)
+    var budget = Self.bytesMax
+    return reply(within: &budget)
   }
 
-  private func reply(within room: inout Int) -> Reply {
+  private func reply(within budget: inout Int) -> Reply {
     switch self {
     case .done(let reply):
-      room -= reply.size
+      budget -= reply.size
       return reply
-    case .query(let query, let keyspace): return keyspace.answer(query, &room)
-    case .exec(let items): return .array(items.map { $0.reply(within: &room) })
+    case .query(let read, let keyspace): return keyspace.answer(read, &budget)
+    case .exec(let items): return .array(items.map { $0.reply(within: &budget) })
     }
   }
 
-  /// Looks up the first answer, and more until it has looked at so many bytes.
+  /// Evaluates replies in order until their total size reaches `bytesMax`.
   ///
   /// - Parameters:
-  ///   - pending: one at least.
-  ///   - bytesMax: what it takes before the rest has to wait.
-  ///   - tell: is given each answer.
+  ///   - pending: The replies to evaluate. The first is always evaluated.
+  ///   - bytesMax: The total size in bytes at which to stop.
+  ///   - emit: Called with each evaluated reply.
   package static func lookUp(
-    _ pending: [PendingReply], bytesMax: Int = .max, _ tell: (Reply) -> Void
+    _ pending: [PendingReply], bytesMax: Int = .max, _ emit: (Reply) -> Void
   ) {
-    lookUp(pending, bytesMax, tell)
+    lookUp(pending, bytesMax, emit)
   }
 
   fileprivate static func lookUp(
-    _ pending: some Sequence<PendingReply>, _ bytesMax: Int, _ tell: (Reply) -> Void
+    _ pending: some Sequence<PendingReply>, _ bytesMax: Int, _ emit: (Reply) -> Void
   ) {
     var bytes = 0
     for next in pending {
-      var room = Self.bytesMax
-      tell(next.reply(within: &room))
-      bytes += Self.bytesMax - room
+      var budget = Self.bytesMax
+      emit(next.reply(within: &budget))
+      bytes += Self.bytesMax - budget
       if bytes >= bytesMax { return }
     }
   }
 }
 
 extension Keyspace {
-  /// Answers the first of these requests, and more until it has looked at so many bytes.
+  /// Executes read-only requests in order until the total size of their replies reaches `bytesMax`.
   ///
   /// - Parameters:
-  ///   - requests: one at least, and none of them changes anything.
-  ///   - bytesMax: what it takes before the rest has to wait.
-  ///   - tell: is given each answer.
+  ///   - requests: The requests, which must not contain writes. The first is always executed.
+  ///   - bytesMax: The total size in bytes at which to stop.
+  ///   - emit: Called with each reply.
   package func answer(
-    _ requests: [Request], bytesMax: Int = .max, _ tell: (Reply) -> Void
+    _ requests: [Request], bytesMax: Int = .max, _ emit: (Reply) -> Void
   ) {
-    let answers = requests.lazy.map { request -> PendingReply in
+    let replies = requests.lazy.map { request -> PendingReply in
       switch request {
-      case .command(let words): pending(words)
+      case .command(let arguments): pending(arguments)
       case .exec(let commands): .exec(commands.map(pending))
       }
     }
-    PendingReply.lookUp(answers, bytesMax, tell)
+    PendingReply.lookUp(replies, bytesMax, emit)
   }
 
   private func pending(_ arguments: [[UInt8]]) -> PendingReply {
     do throws(CommandError) {
-      guard case .query(let query) = try Command(arguments) else {
-        preconditionFailure("what writes goes through the log")
+      guard case .query(let read) = try Command(arguments) else {
+        preconditionFailure("write commands must go through the log")
       }
-      return .query(query, self)
+      return .query(read, self)
     } catch {
       return .done(error.reply)
     }

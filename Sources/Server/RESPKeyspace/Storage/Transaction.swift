@@ -1,30 +1,16 @@
-// Transaction: requests of a client as an entry of the log: one command, an EXEC, or several that came together.
-//
-//   offset size
-//        0    4  the end of a line, and "KV:": a line that somebody appended to the same log never begins so
-//        4    1  version: 1; of what its commands need at least, see below
-//        5    8  milliseconds since 1970 where it was taken
-//       13    4  count of requests
-//       17       each request: 0 a command, 1 an EXEC, which has its count of commands (u32) first;
-//                each command: count of arguments (u32), and each of these: its bytes (u32), then they
-//
-// What must always hold: only commands that were read and found well go in: a program that does not know one stops there
-// (`CommittedTransaction`). So whoever adds a command, or an option of one, adds a version, and writes it for what needs it:
-// older programs go on until somebody uses the new one.
-
 package import LogBuffers
 import LogFormat
 
-/// What a client gets one answer for.
+/// A client request that receives exactly one reply.
 package enum Request: Hashable, Sendable {
-  /// The name of the command, and what follows it.
+  /// A command name followed by its arguments.
   case command([[UInt8]])
-  /// Commands that are answered as a list.
+  /// The commands between `MULTI` and `EXEC`, whose replies form one array.
   case exec([[[UInt8]]])
 }
 
 extension Request {
-  /// Bytes that it takes in an entry.
+  /// The number of bytes that the request occupies in a log entry.
   fileprivate var size: Int {
     func size(of command: [[UInt8]]) -> Int { command.reduce(4) { $0 + 4 + $1.count } }
     return switch self {
@@ -34,15 +20,33 @@ extension Request {
   }
 }
 
+/// The payload of a log entry, holding one or more pipelined requests from a single client.
+///
+///     offset  size  field
+///          0     4  magic "\nKV:"
+///          4     1  version: the lowest that supports all of the commands
+///          5     8  timestamp
+///         13     4  request count
+///         17        requests
+///
+/// A request is either the byte 0 and one command, or the byte 1, a command count (u32) and the
+/// commands of an `EXEC`. A command is an argument count (u32) followed by the length (u32) and
+/// bytes of each argument. The magic starts with a newline so that a line of text appended to the
+/// same log cannot be mistaken for a transaction.
+///
+/// Only validated commands may be encoded, because a node stops at an entry that it cannot parse
+/// (see `CommittedTransaction`). When you add a command or an option, add a version and write it
+/// only for transactions that use the new feature. Older nodes then keep working until a client
+/// uses that feature.
 package struct Transaction: Hashable, Sendable {
-  /// Milliseconds since 1970.
+  /// The time on the node that received the requests, in milliseconds since the Unix epoch.
   package var time: UInt64
   package var requests: [Request]
 
   static let magic = Bytes("\nKV:")
   private static let frontBytes = 17
   static let version: UInt8 = 1
-  /// With `RAFT SESSION`.
+  /// The version of transactions that contain `RAFT SESSION`.
   static let versionOfSessions: UInt8 = 2
 
   package init(time: UInt64, requests: [Request]) {

@@ -1,11 +1,11 @@
-// EntryStream: entries under ids that only grow, added behind the last one and removed from the first.
-//
-// What must always hold: the last id stays when its entry goes: no id is given twice.
-
+/// A Redis stream, which is a sequence of entries with strictly increasing IDs.
+///
+/// Entries are appended at the end and trimmed from the front. The stream remembers its last ID
+/// even after that entry is trimmed, so an ID is never reused.
 package struct EntryStream: Hashable, Sendable {
   package struct Entry: Hashable, Sendable {
     package var id: StreamID
-    /// Names and values, one behind the other.
+    /// Alternating field names and values.
     package var fields: [[UInt8]]
 
     package init(id: StreamID, fields: [[UInt8]]) {
@@ -14,45 +14,45 @@ package struct EntryStream: Hashable, Sendable {
     }
   }
 
-  /// Oldest first, none of them empty: a copy of the stream shares all but the ones that change.
+  /// The entries in non-empty chunks, oldest first. Copies of the stream share unmodified chunks.
   private var chunks: [[Entry]] = []
   package private(set) var count = 0
-  /// The latest id that was ever given.
+  /// The highest ID ever assigned.
   private(set) var lastID = StreamID.min
 
   private static let chunkMax = 128
 
   package init() {}
 
-  /// Some of its entries, one behind the other.
+  /// A run of consecutive entries, as stored in a snapshot.
   struct Piece {
     var entries: [Entry]
-    /// The latest id that was given up to here: the last entries may have gone.
+    /// The highest ID assigned up to the end of this chunk. Its entry may have been trimmed.
     var lastID: StreamID
   }
 
-  /// All of it, the oldest entries first.
+  /// The entire stream as snapshot chunks, oldest first.
   var pieces: [Piece] {
-    var pieces = chunks.map { Piece(entries: $0, lastID: $0[$0.count - 1].id) }
-    if pieces.last?.lastID != lastID { pieces.append(Piece(entries: [], lastID: lastID)) }
-    return pieces
+    var result = chunks.map { Piece(entries: $0, lastID: $0[$0.count - 1].id) }
+    if result.last?.lastID != lastID { result.append(Piece(entries: [], lastID: lastID)) }
+    return result
   }
 
-  /// Puts a piece behind what is there.
+  /// Appends a chunk from a snapshot.
   ///
-  /// - Returns: false where ids do not grow; then some of it may be there.
-  mutating func add(_ piece: Piece) -> Bool {
-    for entry in piece.entries {
+  /// - Returns: `false` if the IDs are out of order. The chunk may then be partially appended.
+  mutating func add(_ chunk: Piece) -> Bool {
+    for entry in chunk.entries {
       guard entry.id > lastID else { return false }
       append(entry)
     }
-    guard piece.lastID >= lastID else { return false }
-    lastID = piece.lastID
+    guard chunk.lastID >= lastID else { return false }
+    lastID = chunk.lastID
     return true
   }
 
   package mutating func append(_ entry: Entry) {
-    precondition(entry.id > lastID, "ids only grow")
+    precondition(entry.id > lastID, "stream IDs must increase")
     if chunks.last.map({ $0.count < Self.chunkMax }) ?? false {
       chunks[chunks.count - 1].append(entry)
     } else {
@@ -62,27 +62,27 @@ package struct EntryStream: Hashable, Sendable {
     lastID = entry.id
   }
 
-  /// Removes the oldest entries.
-  package mutating func removeFirst(_ wanted: Int) {
-    var rest = min(wanted, count)
-    count -= rest
-    let whole = chunks.prefix { chunk in
-      guard chunk.count <= rest else { return false }
-      rest -= chunk.count
+  /// Removes up to `limit` of the oldest entries.
+  package mutating func removeFirst(_ limit: Int) {
+    var remaining = min(limit, count)
+    count -= remaining
+    let removedChunks = chunks.prefix { chunk in
+      guard chunk.count <= remaining else { return false }
+      remaining -= chunk.count
       return true
     }.count
-    chunks.removeFirst(whole)
-    if rest > 0 { chunks[0].removeFirst(rest) }
+    chunks.removeFirst(removedChunks)
+    if remaining > 0 { chunks[0].removeFirst(remaining) }
   }
 
-  /// How many entries have an id before `id`.
+  /// Returns the number of entries whose ID is less than `id`.
   package func count(before id: StreamID) -> Int {
-    let whole = chunks.prefix { $0[$0.count - 1].id < id }
-    let first = whole.reduce(0) { $0 + $1.count }
-    return first + (whole.count < chunks.count ? chunks[whole.count].firstIndex(from: id) : 0)
+    let earlierChunks = chunks.prefix { $0[$0.count - 1].id < id }
+    let earlierCount = earlierChunks.reduce(0) { $0 + $1.count }
+    return earlierCount + (earlierChunks.count < chunks.count ? chunks[earlierChunks.count].firstIndex(from: id) : 0)
   }
 
-  /// Entries of `range`, `limit` at most, the oldest first or the newest.
+  /// Returns up to `limit` entries in `range`, oldest first unless `isReversed` is `true`.
   package func entries(in range: ClosedRange<StreamID>, limit: Int, isReversed: Bool) -> [Entry] {
     var found: [Entry] = []
     if isReversed {
@@ -103,7 +103,7 @@ package struct EntryStream: Hashable, Sendable {
     return found
   }
 
-  /// The first chunk that has an entry with this id or a later one.
+  /// Returns the index of the first chunk that contains `id` or a later ID, or `chunks.count`.
   private func firstChunk(from id: StreamID) -> Int {
     var (low, high) = (0, chunks.count)
     while low < high {

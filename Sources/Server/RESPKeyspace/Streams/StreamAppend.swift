@@ -1,22 +1,22 @@
-// StreamAppend: `XADD`: an entry behind the last one of a stream.
-
 import RESPCodec
 
+/// An `XADD` command, which appends an entry to a stream.
 package struct StreamAppend: Hashable, Sendable {
+  /// How the ID of the new entry is chosen.
   package enum Name: Hashable, Sendable {
-    /// The time of the log's entry, or behind the last id.
+    /// `*` uses the log entry's timestamp, or the successor of the last ID if that is greater.
     case automatic
-    /// The next one of this millisecond.
+    /// `<milliseconds>-*` uses the next sequence number within the given millisecond.
     case next(of: UInt64)
     case id(StreamID)
   }
 
   package var key: [UInt8]
   package var name: Name
-  /// Names and values, one behind the other.
+  /// Alternating field names and values.
   package var fields: [[UInt8]]
   package var trim: StreamTrim?
-  /// False to add nothing where there is no stream.
+  /// Whether to create the stream if it does not exist. `NOMKSTREAM` sets this to `false`.
   package var makesStream = true
 }
 
@@ -72,7 +72,8 @@ extension Keyspace {
     return .integer(Int64(change(key) { $0.trim(trim) }))
   }
 
-  /// Changes a stream in place; there must be no string.
+  /// Modifies the stream under `key` in place, creating it if needed. The key must not hold a
+  /// string.
   private mutating func change<T>(_ key: [UInt8], _ body: (inout EntryStream) -> T) -> T {
     self[key, default: .stream(EntryStream())].change(body)
   }
@@ -80,8 +81,8 @@ extension Keyspace {
 
 extension Value {
   fileprivate mutating func change<T>(_ body: (inout EntryStream) -> T) -> T {
-    guard case .stream(var stream) = self else { preconditionFailure("this is no stream") }
-    // The only reference, or all of it would be copied each time.
+    guard case .stream(var stream) = self else { preconditionFailure("value is not a stream") }
+    // Make `stream` uniquely referenced to avoid a copy on every modification.
     self = .string([])
     defer { self = .stream(stream) }
     return body(&stream)
@@ -89,21 +90,21 @@ extension Value {
 }
 
 extension StreamID {
-  /// The id that an entry gets behind the one with this id.
+  /// Returns the ID for a new entry in a stream whose last ID is `self`.
   fileprivate func following(
-    _ name: StreamAppend.Name, at time: UInt64
+    _ specifier: StreamAppend.Name, at time: UInt64
   ) throws(CommandError) -> StreamID {
     guard let next else {
       throw CommandError(
         "ERR The stream has exhausted the last possible ID, unable to add more items")
     }
     let id: StreamID
-    switch name {
-    // A clock that went back does not take ids back.
+    switch specifier {
+    // IDs keep increasing even if the clock moves backwards.
     case .automatic: return time > milliseconds ? StreamID(time, 0) : next
-    case .next(let wanted) where wanted == milliseconds && sequence < .max: return next
-    case .next(let wanted): id = StreamID(wanted, 0)
-    case .id(let wanted): id = wanted
+    case .next(let requested) where requested == milliseconds && sequence < .max: return next
+    case .next(let requested): id = StreamID(requested, 0)
+    case .id(let requested): id = requested
     }
     guard id > self else {
       throw CommandError(

@@ -1,6 +1,4 @@
-// StreamID: the name of an entry in a stream: milliseconds and a number, `1700000000000-0`.
-
-/// Ids of a stream only grow.
+/// The ID of a stream entry, made of a timestamp and a sequence number, as in `1700000000000-0`.
 package struct StreamID: Hashable, Sendable, Comparable {
   package var milliseconds: UInt64
   package var sequence: UInt64
@@ -17,13 +15,13 @@ package struct StreamID: Hashable, Sendable, Comparable {
     (a.milliseconds, a.sequence) < (b.milliseconds, b.sequence)
   }
 
-  /// The one behind it; nil for the last.
+  /// The next higher ID, or `nil` for `max`.
   var next: StreamID? {
     if sequence < .max { return StreamID(milliseconds, sequence + 1) }
     return milliseconds < .max ? StreamID(milliseconds + 1, 0) : nil
   }
 
-  /// The one before it; nil for the first.
+  /// The next lower ID, or `nil` for `min`.
   var previous: StreamID? {
     if sequence > 0 { return StreamID(milliseconds, sequence - 1) }
     return milliseconds > 0 ? StreamID(milliseconds - 1, .max) : nil
@@ -35,9 +33,7 @@ extension StreamID: CustomStringConvertible {
 }
 
 extension StreamID {
-  /// What `text` spells.
-  ///
-  /// - Parameter missing: the number of one that names milliseconds alone.
+  /// Parses an ID. Uses `defaultSequence` if `text` has only the milliseconds part.
   init(_ text: [UInt8], missing: UInt64) throws(CommandError) {
     let parts = text.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
     guard (1...2).contains(parts.count), let milliseconds = Self.number(parts[0]) else {

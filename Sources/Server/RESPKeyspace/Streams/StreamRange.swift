@@ -1,14 +1,13 @@
-// StreamRange: `XRANGE` and `XREVRANGE`: entries between two ids.
-
 import RESPCodec
 
+/// An `XRANGE` or `XREVRANGE` command, which reads the entries from `first` through `last`.
 package struct StreamRange: Hashable, Sendable {
   package var key: [UInt8]
   package var first: StreamID
   package var last: StreamID
-  /// Entries at most; nil for all.
+  /// The maximum number of entries to return, or `nil` for no limit.
   package var count: Int64?
-  /// The newest first.
+  /// Whether to return the newest entry first.
   package var isReversed: Bool
 }
 
@@ -31,28 +30,30 @@ extension StreamRange {
     }
   }
 
-  /// - Returns: nil for one that is excluded, and has no neighbour.
+  /// Parses a range bound. An exclusive bound, written `(id`, becomes the adjacent inclusive ID.
+  ///
+  /// - Returns: `nil` if the bound is exclusive and has no adjacent ID.
   private static func bound(
-    _ text: [UInt8], missing: UInt64, _ neighbour: KeyPath<StreamID, StreamID?>
+    _ text: [UInt8], missing: UInt64, _ adjacent: KeyPath<StreamID, StreamID?>
   ) throws(CommandError) -> StreamID? {
     if text == [UInt8(ascii: "-")] { return .min }
     if text == [UInt8(ascii: "+")] { return .max }
     guard text.first == UInt8(ascii: "(") else { return try StreamID(text, missing: missing) }
-    return try StreamID(Array(text.dropFirst()), missing: missing)[keyPath: neighbour]
+    return try StreamID(Array(text.dropFirst()), missing: missing)[keyPath: adjacent]
   }
 }
 
 extension Keyspace {
-  func answer(_ range: StreamRange, _ room: inout Int) throws(CommandError) -> Reply {
+  func answer(_ range: StreamRange, _ budget: inout Int) throws(CommandError) -> Reply {
     guard let stream = try stream(range.key) else { return .array([]) }
     if let count = range.count, count <= 0 { return .nullArray }
     guard range.first <= range.last else { return .array([]) }
     let entries = stream.entries(
       in: range.first...range.last, limit: Int(range.count ?? .max), isReversed: range.isReversed)
-    let replies = entries.replies(&room)
+    let replies = entries.replies(&budget)
     guard replies.count == entries.count else {
       throw CommandError(
-        "ERR these entries have more than \(PendingReply.bytesMax) bytes: take them in parts, with COUNT"
+        "ERR stream range exceeds \(PendingReply.bytesMax) bytes; use COUNT to read it in batches"
       )
     }
     return .array(replies)
@@ -60,13 +61,13 @@ extension Keyspace {
 }
 
 extension [EntryStream.Entry] {
-  /// As clients have them, for as long as there is room.
-  func replies(_ room: inout Int) -> [Reply] {
+  /// Converts entries to replies, deducting their sizes from `budget` until it is used up.
+  func replies(_ budget: inout Int) -> [Reply] {
     var replies: [Reply] = []
     for entry in self {
-      guard room > 0 else { break }
+      guard budget > 0 else { break }
       let reply = Reply.array([.bulk(entry.id.description), .array(entry.fields.map(Reply.bulk))])
-      room -= reply.size
+      budget -= reply.size
       replies.append(reply)
     }
     return replies

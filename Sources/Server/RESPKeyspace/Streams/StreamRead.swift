@@ -1,13 +1,12 @@
-// StreamRead: `XREAD`: what several streams have behind the ids that a client knows.
-
 import RESPCodec
 
+/// An `XREAD` command, which reads the entries after a given position in one or more streams.
 package struct StreamRead: Hashable, Sendable {
   package enum Position: Hashable, Sendable {
     case after(StreamID)
-    /// Behind what is there when the question is asked.
+    /// `$` selects only entries added after the command runs.
     case end
-    /// The last entry, and what comes behind it.
+    /// `+` selects the last entry. If the stream is empty, a blocking read waits for new entries.
     case last
   }
 
@@ -17,9 +16,9 @@ package struct StreamRead: Hashable, Sendable {
   }
 
   package var sources: [Source] = []
-  /// Entries of each stream at most; nil for all.
+  /// The maximum number of entries per stream, or `nil` for no limit.
   package var count: Int?
-  /// Milliseconds to wait for an entry, 0 without an end; nil not to wait.
+  /// The `BLOCK` timeout. Zero waits indefinitely, and `nil` does not block.
   package var patience: Int64?
 }
 
@@ -73,7 +72,8 @@ extension CommandError {
 }
 
 extension Keyspace {
-  /// The same question with ids in place of "what is there now", to be asked again later.
+  /// Replaces `$` and `+` with each stream's current last ID, so that a blocked read starts from
+  /// the same position when it is retried.
   package func pinned(_ read: StreamRead) -> StreamRead {
     var read = read
     for i in read.sources.indices {
@@ -86,14 +86,15 @@ extension Keyspace {
     return read
   }
 
-  /// Entries that there is no room for come next time: whoever reads goes on from the last id.
-  func answer(_ read: StreamRead, _ room: inout Int) throws(CommandError) -> Reply {
+  /// Reads entries until `budget` is used up. A partial result is not an error, because the client
+  /// resumes from the last ID that it received.
+  func answer(_ read: StreamRead, _ budget: inout Int) throws(CommandError) -> Reply {
     var found: [Reply.Pair] = []
     for source in read.sources {
-      guard room > 0 else { break }
+      guard budget > 0 else { break }
       guard let stream = try stream(source.key) else { continue }
       let entries = stream.entries(from: source.position, limit: read.count ?? .max)
-      let replies = entries.replies(&room)
+      let replies = entries.replies(&budget)
       if !replies.isEmpty { found.append(Reply.Pair(.bulk(source.key), .array(replies))) }
     }
     return found.isEmpty ? .nullArray : .pairs(found)

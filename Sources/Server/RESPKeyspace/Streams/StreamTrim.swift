@@ -1,21 +1,19 @@
-// StreamTrim: how much of a stream is kept: the options that `XADD` and `XTRIM` share.
-
-/// What goes, the oldest entries first.
+/// The trimming options of `XADD` and `XTRIM`. Trimming removes the oldest entries first.
 package struct StreamTrim: Hashable, Sendable {
   package enum Bound: Hashable, Sendable {
-    /// So many entries stay.
+    /// `MAXLEN` keeps at most this number of entries.
     case length(Int)
-    /// Entries before this one go.
+    /// `MINID` removes the entries with a lower ID.
     case id(StreamID)
   }
 
   package var bound: Bound
-  /// Entries that go at most; nil for as many as there are.
+  /// The maximum number of entries to remove, or `nil` for no limit.
   package var limit: Int?
 }
 
 extension StreamTrim {
-  /// The options of `XTRIM`.
+  /// Parses the options of `XTRIM`.
   init(_ arguments: inout Arguments) throws(CommandError) {
     var options = Options()
     while try options.take(&arguments) {}
@@ -24,13 +22,13 @@ extension StreamTrim {
       orElse: CommandError("ERR syntax error, XTRIM must be called with a trimming strategy"))!
   }
 
-  /// Options as far as they were read.
+  /// Collects trimming options one at a time, because `XADD` mixes them with other options.
   struct Options {
     private var bound: Bound?
     private var isApproximate = false
     private var limit: Int64?
 
-    /// - Returns: false if the next argument is none of them.
+    /// Consumes one option. Returns `false` if the next argument is not a trimming option.
     mutating func take(_ arguments: inout Arguments) throws(CommandError) -> Bool {
       if arguments.takeOption("MAXLEN") {
         try begin(&arguments)
@@ -59,34 +57,37 @@ extension StreamTrim {
       if !isApproximate { _ = arguments.takeOption("=") }
     }
 
-    /// - Parameter missing: what is wrong if nothing is to go; nil if that is well.
-    /// - Returns: nil if nothing is to go.
-    func finish(orElse missing: CommandError? = nil) throws(CommandError) -> StreamTrim? {
+    /// Validates the collected options.
+    ///
+    /// - Parameter missingStrategyError: The error to throw if neither `MAXLEN` nor `MINID` was
+    ///   given, or `nil` if trimming is optional.
+    /// - Returns: `nil` if no trimming was requested.
+    func finish(orElse missingStrategyError: CommandError? = nil) throws(CommandError) -> StreamTrim? {
       if bound == nil {
         if limit ?? 0 != 0 {
           throw CommandError(
             "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy")
         }
-        if let missing { throw missing }
+        if let missingStrategyError { throw missingStrategyError }
       }
       guard limit == nil || isApproximate else {
         throw CommandError("ERR syntax error, LIMIT cannot be used without the special ~ option")
       }
-      // Whoever allows to keep more than that gets what was asked for.
+      // `~` permits keeping extra entries, but this implementation always trims exactly.
       return bound.map { StreamTrim(bound: $0, limit: limit.flatMap { $0 > 0 ? Int($0) : nil }) }
     }
   }
 }
 
 extension EntryStream {
-  /// - Returns: how many entries went.
+  /// Trims the stream and returns the number of entries removed.
   mutating func trim(_ trim: StreamTrim) -> Int {
-    let wanted =
+    let excess =
       switch trim.bound {
       case .length(let length): max(0, count - length)
       case .id(let id): count(before: id)
       }
-    let removed = min(wanted, trim.limit ?? wanted)
+    let removed = min(excess, trim.limit ?? excess)
     removeFirst(removed)
     return removed
   }

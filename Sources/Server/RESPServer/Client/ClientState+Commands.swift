@@ -1,38 +1,37 @@
-// What a session answers by itself, and what it asks of others.
-
 import RESPCodec
 import RESPKeyspace
 
-/// What comes of a request that a session has looked at.
+/// The result of dispatching a request to `ClientState`.
 enum DispatchResult {
   case reply(Reply)
-  /// The transaction is to be carried out.
+  /// The caller must execute the transaction.
   case exec(QueuedTransaction)
-  /// Somebody else knows.
+  /// The caller must pass the request to `ClientService`.
   case ask(ServerRequest)
-  /// The connection ends, with a last word.
+  /// The caller must send the reply, if any, and close the connection.
   case end(Reply?)
 }
 
-/// What a session asks of the server, the node or its group.
+/// A request that needs the state of the server, the node or the cluster.
 enum ServerRequest {
   case clients(ClientSubcommand)
   case info(sections: [String])
-  /// How many nodes beside the leader have what this client wrote?
+  /// `WAIT`, which waits for replicas to receive this client's writes.
   case copies(atLeast: Int64, patience: Int64)
   case raft(RaftCommand)
 }
 
+// Commands that operate on the state of the connection.
 extension ClientState {
-  /// Carries out what `step` has made of the request.
-  mutating func answer(_ step: Step, _ arguments: [[UInt8]]) -> DispatchResult {
+  /// Handles a request that `classify` has identified as not needing the keyspace directly.
+  mutating func answer(_ kind: Step, _ arguments: [[UInt8]]) -> DispatchResult {
     do throws(CommandError) {
-      switch step {
+      switch kind {
       case .own(let command): return try answer(command, arguments)
       case .queue(let isWrite): return .reply(try queue(arguments, isWrite: isWrite))
       case .refused(let error): throw error
       case .foreign: return .end(nil)
-      case .keys, .follow: preconditionFailure("a session knows nothing of keys")
+      case .keys, .follow: preconditionFailure("keyspace commands must be executed by the node")
       }
     } catch {
       transaction?.discard()
@@ -43,22 +42,22 @@ extension ClientState {
   private mutating func answer(
     _ command: ServerCommand, _ arguments: [[UInt8]]
   ) throws(CommandError) -> DispatchResult {
-    var rest = Arguments(arguments)
+    var cursor = Arguments(arguments)
     switch command {
     case .ping, .echo: return .reply(try echo(command, arguments))
-    case .hello: return .reply(try greet(&rest))
-    case .auth: return .reply(try authenticate(&rest))
+    case .hello: return .reply(try greet(&cursor))
+    case .auth: return .reply(try authenticate(&cursor))
     case .select:
-      guard try rest.integer() == 0 else { throw CommandError("ERR DB index is out of range") }
+      guard try cursor.integer() == 0 else { throw CommandError("ERR DB index is out of range") }
       return .reply(.ok)
     case .quit: return .end(.ok)
     case .reset:
       self = ClientState(id: id, server)
       return .reply(.simple("RESET"))
-    case .client: return try client(&rest)
-    case .command: return .reply(try CommandTable.answer(&rest))
-    case .config: return .reply(try ServerParameters(server).answer(&rest))
-    case .info: return .ask(.info(sections: rest.rest.map(\.name)))
+    case .client: return try client(&cursor)
+    case .command: return .reply(try CommandTable.answer(&cursor))
+    case .config: return .reply(try ServerParameters(server).answer(&cursor))
+    case .info: return .ask(.info(sections: cursor.rest.map(\.name)))
     case .multi:
       guard transaction == nil else { return .reply(.error("ERR MULTI calls can not be nested")) }
       transaction = QueuedTransaction()
@@ -69,12 +68,12 @@ extension ClientState {
       transaction = nil
       return .reply(.ok)
     case .wait:
-      let count = try rest.integer()
-      return .ask(.copies(atLeast: count, patience: try rest.timeout()))
+      let count = try cursor.integer()
+      return .ask(.copies(atLeast: count, patience: try cursor.timeout()))
     case .readonly, .readwrite:
       readsLocally = command == .readonly
       return .reply(.ok)
-    case .raft: return .ask(.raft(try RaftCommand(&rest)))
+    case .raft: return .ask(.raft(try RaftCommand(&cursor)))
     }
   }
 
@@ -97,13 +96,14 @@ extension ClientState {
         _ = try Command(arguments)
       }
     } catch {
-      // What is wrong with its options is told in the answer to EXEC, and never comes into the log.
+      // As in Redis, `EXEC` reports invalid options. The invalid command never enters the log.
       reply = error.reply
     }
     transaction?.add(arguments, isWrite: isWrite && reply == nil, reply: reply)
     guard transaction?.bytes ?? 0 <= server.requestBytesMax else {
       throw CommandError(
-        "ERR a transaction has \(server.requestBytesMax) bytes at most: it is one entry of the log")
+        "ERR transaction exceeds the limit of \(server.requestBytesMax) bytes; split it into "
+          + "smaller transactions")
     }
     return .simple("QUEUED")
   }
@@ -119,19 +119,20 @@ extension ClientState {
     return transaction.commands.isEmpty ? .reply(transaction.replies([])) : .exec(transaction)
   }
 
-  // MARK: Greeting
+  // MARK: Handshake and authentication
 
-  /// `HELLO [version [AUTH user password] [SETNAME name]]`: all of it, or nothing.
+  /// Handles `HELLO [version [AUTH user password] [SETNAME name]]`. An error leaves the state
+  /// unchanged.
   private mutating func greet(_ arguments: inout Arguments) throws(CommandError) -> Reply {
     var (version, name, isAuthenticated) = (version, name, isAuthenticated)
     if !arguments.isAtEnd {
       guard let number = Int64(decimal: arguments.next()) else {
         throw CommandError("ERR Protocol version is not an integer or out of range")
       }
-      guard let wanted = ProtocolVersion(rawValue: Int(truncatingIfNeeded: number)) else {
+      guard let requested = ProtocolVersion(rawValue: Int(truncatingIfNeeded: number)) else {
         throw CommandError("NOPROTO unsupported protocol version")
       }
-      version = wanted
+      version = requested
     }
     while !arguments.isAtEnd {
       if arguments.remaining > 2, arguments.take("AUTH") {
@@ -171,16 +172,17 @@ extension ClientState {
   }
 
   private func check(user: [UInt8], password: [UInt8]) throws(CommandError) {
-    let isRight = server.password.map { password.isSame(as: $0) } ?? true
-    guard isRight, user == Array("default".utf8) else {
+    let passwordMatches = server.password.map { password.isSame(as: $0) } ?? true
+    guard passwordMatches, user == Array("default".utf8) else {
       throw CommandError("WRONGPASS invalid username-password pair or user is disabled.")
     }
   }
 
-  /// - Returns: `text`, if it can stand in a list of clients.
-  static func word(_ text: [UInt8], _ what: String) throws(CommandError) -> [UInt8] {
+  /// Returns `text` if it is safe to print in `CLIENT LIST`. Otherwise throws an error that names
+  /// `field`.
+  static func word(_ text: [UInt8], _ field: String) throws(CommandError) -> [UInt8] {
     guard text.count <= 1024, text.allSatisfy({ (0x21...0x7E).contains($0) }) else {
-      throw CommandError("ERR \(what) cannot contain spaces, newlines or special characters.")
+      throw CommandError("ERR \(field) cannot contain spaces, newlines or special characters.")
     }
     return text
   }
@@ -188,13 +190,13 @@ extension ClientState {
 
 extension CommandError {
   fileprivate static let greetingWithoutPassword = CommandError(
-    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
-      + "<pass> option can be used to authenticate the client and select the RESP protocol version at the "
-      + "same time")
+    "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH "
+      + "<user> <pass> option can be used to authenticate the client and select the RESP protocol "
+      + "version at the same time")
 }
 
 extension [UInt8] {
-  /// Compares all of it, so that the time tells nothing of where they differ.
+  /// Compares every byte, so that timing does not reveal the position of the first difference.
   fileprivate func isSame(as other: [UInt8]) -> Bool {
     var difference = count == other.count ? 0 : UInt8(1)
     for i in indices { difference |= self[i] ^ (i < other.count ? other[i] : 0) }

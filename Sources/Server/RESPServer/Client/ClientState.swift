@@ -1,11 +1,13 @@
-// Session: what a client has said about itself, and what that makes of its next request.
-//
-// What must always hold: before the password nothing is done; what belongs to a transaction waits for EXEC.
-
 import RESPCodec
 import RESPKeyspace
 
-/// Each request is held against it: a copy for each would cost more than the look.
+/// The authentication, protocol and `MULTI` state of one connection.
+///
+/// An unauthenticated client may run only `HELLO`, `AUTH`, `RESET` and `QUIT`. After `MULTI`,
+/// commands are queued until `EXEC`.
+///
+/// The type is noncopyable because every request consults it, and an implicit copy would cost more
+/// than the check itself.
 struct ClientState: ~Copyable {
   let id: UInt64
   let server: ServerOptions
@@ -13,51 +15,53 @@ struct ClientState: ~Copyable {
   var name: [UInt8] = []
   var library = Library()
   var isAuthenticated: Bool
-  /// Reads are answered with what this node has, which may be behind (READONLY).
+  /// Whether reads use this node's possibly stale state and skip ReadIndex. Set by `READONLY`.
   var readsLocally = false
   var transaction: QueuedTransaction?
   var hearing = ReplyMode.all
 
-  /// What a client library says that it is.
+  /// The client library, as reported with `CLIENT SETINFO`.
   struct Library {
     var name: [UInt8] = []
     var version: [UInt8] = []
   }
 
-  /// Which replies a client wants (CLIENT REPLY).
+  /// The mode selected with `CLIENT REPLY`.
   enum ReplyMode {
     case all
     case none
-    /// Not the one to this command, nor the next.
+    /// Suppresses the replies to `CLIENT REPLY SKIP` itself and to the command after it.
     case skipsTwo
     case skipsOne
   }
 
-  init(id: UInt64, _ server: ServerOptions) {
+  init(id: UInt64, _ options: ServerOptions) {
     self.id = id
-    self.server = server
-    isAuthenticated = server.password == nil
+    self.server = options
+    isAuthenticated = options.password == nil
   }
 
-  /// What a request is, before anything comes of it.
+  /// How a request must be handled, given the state of the connection.
   enum Step {
-    /// A command on keys, for the node.
+    /// A keyspace command, which the node executes.
     case keys(isWrite: Bool)
-    /// An XREAD that waits for entries.
+    /// An `XREAD` with the `BLOCK` option.
     case follow(StreamRead)
-    /// Belongs to the transaction that the client has begun.
+    /// A command to add to the open transaction.
     case queue(isWrite: Bool)
     case own(ServerCommand)
     case refused(CommandError)
-    /// What a browser sends that was led here by somebody else's page.
+    /// A line of an HTTP request. A malicious web page can make a browser send one to this port
+    /// (cross-protocol scripting), so the server closes the connection.
     case foreign
   }
 
+  /// Validates and classifies a request without executing it.
   func step(for arguments: [[UInt8]]) -> Step {
     do throws(CommandError) {
-      guard let known = KeyCommand.named(arguments[0]) else {
+      guard let keyCommand = KeyCommand.named(arguments[0]) else {
         let name = arguments[0].name
-        // It goes the way of what writes keys.
+        // `RAFT SESSION` goes through the log like a keyspace write.
         if SessionRequest.isMeant(by: arguments), isAuthenticated, transaction == nil {
           _ = try Command(arguments)
           return .keys(isWrite: true)
@@ -66,10 +70,10 @@ struct ClientState: ~Copyable {
         if name == "post" || name == "host:" { return .foreign }
         throw .unknown(arguments)
       }
-      guard known.allows(arguments.count) else { throw .arity(arguments[0].name) }
+      guard keyCommand.allows(arguments.count) else { throw .arity(arguments[0].name) }
       guard isAuthenticated else { throw .notAuthenticated }
-      if transaction != nil { return .queue(isWrite: known.isWrite) }
-      switch try Command(known, arguments) {
+      if transaction != nil { return .queue(isWrite: keyCommand.isWrite) }
+      switch try Command(keyCommand, arguments) {
       case .query(.read(let read)) where read.patience != nil: return .follow(read)
       case .query: return .keys(isWrite: false)
       case .change: return .keys(isWrite: true)
@@ -85,7 +89,8 @@ struct ClientState: ~Copyable {
     guard command.signature.allows(arguments.count) else { throw .arity(command.rawValue) }
     guard arguments.count <= ServerCommand.argumentsMax else {
       throw CommandError(
-        "ERR \(command.rawValue) takes \(ServerCommand.argumentsMax) words at most")
+        "ERR too many arguments for '\(command.rawValue)' command "
+          + "(limit \(ServerCommand.argumentsMax))")
     }
     guard isAuthenticated || command.isAllowedBeforeAuth else { throw .notAuthenticated }
     if transaction == nil || command.endsOrBeginsTransaction { return .own(command) }
@@ -95,7 +100,7 @@ struct ClientState: ~Copyable {
     return .queue(isWrite: false)
   }
 
-  /// - Returns: false if the client does not want the next reply.
+  /// Advances the reply mode by one reply and returns whether to send that reply.
   mutating func hearsNext() -> Bool {
     switch hearing {
     case .all: return true

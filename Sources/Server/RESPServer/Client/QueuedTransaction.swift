@@ -1,24 +1,23 @@
-// QueuedTransaction: what a client has asked for since MULTI.
-//
-// What must always hold: replies come in the order of the commands, whoever gives them; after a command that was
-// refused nothing of it is done.
-
 import RESPCodec
 import RESPKeyspace
 
+/// The commands that a client has queued since `MULTI`.
+///
+/// Only valid keyspace commands go to the node. The replies to `PING`, `ECHO` and commands with
+/// invalid options are computed at queue time and later merged in command order.
 struct QueuedTransaction {
-  /// Those on keys.
+  /// The keyspace commands to execute.
   private(set) var commands: [[[UInt8]]] = []
-  /// Those whose answer is known, and where they stand.
+  /// The replies computed at queue time, with their positions in the transaction.
   private var answers: [(position: Int, reply: Reply)] = []
   private(set) var isWrite = false
   private(set) var bytes = 0
-  /// A command was refused: EXEC does nothing.
+  /// Whether a command was rejected at queue time, which makes `EXEC` fail with `EXECABORT`.
   private(set) var isBroken = false
 
   var count: Int { commands.count + answers.count }
 
-  /// - Parameter reply: the answer, where it is known; nil for a command on keys.
+  /// Queues a command. Pass its `reply` if already known, or `nil` if the node must execute it.
   mutating func add(_ command: [[UInt8]], isWrite: Bool, reply: Reply?) {
     guard !isBroken else { return }
     if let reply { answers.append((count, reply)) } else { commands.append(command) }
@@ -26,28 +25,28 @@ struct QueuedTransaction {
     if isWrite { self.isWrite = true }
   }
 
-  /// Nothing of it is kept any more.
+  /// Drops the queued commands and marks the transaction as aborted.
   mutating func discard() {
     self = QueuedTransaction()
     isBroken = true
   }
 
-  /// All replies, with those to the commands on keys among them.
+  /// Builds the `EXEC` reply by merging the replies to `commands` with the precomputed replies.
   func replies(_ replies: [Reply]) -> Reply {
-    var all: [Reply] = []
-    all.reserveCapacity(count)
-    var rest = replies[...]
-    for answer in answers {
-      let before = rest.prefix(answer.position - all.count)
-      all += before
-      rest = rest.dropFirst(before.count)
-      all.append(answer.reply)
+    var merged: [Reply] = []
+    merged.reserveCapacity(count)
+    var remaining = replies[...]
+    for precomputed in answers {
+      let preceding = remaining.prefix(precomputed.position - merged.count)
+      merged += preceding
+      remaining = remaining.dropFirst(preceding.count)
+      merged.append(precomputed.reply)
     }
-    return .array(all + rest)
+    return .array(merged + remaining)
   }
 }
 
 extension [[UInt8]] {
-  /// Bytes of a request, and what each argument costs beside them.
+  /// The approximate memory used by a request, in bytes, including the overhead per argument.
   var bytes: Int { reduce(0) { $0 + $1.count + 16 } }
 }

@@ -1,18 +1,18 @@
-// CLIENT: what a connection says about itself, and asks about others.
-
 import RESPCodec
 import RESPKeyspace
 
-/// What only the server knows.
+/// A `CLIENT` subcommand that needs access to the server's connections.
 enum ClientSubcommand {
   case info
-  /// All, or those with these ids.
+  /// Lists the clients with the given IDs, or all clients if `nil`.
   case list([UInt64]?)
+  /// Closes the matching connections. The old form, `CLIENT KILL address`, replies with `OK` or an
+  /// error instead of a count.
   case kill(ClientFilter, isOldForm: Bool)
   case unblock(UInt64, withError: Bool)
 }
 
-/// Whom a client means: whoever is all of this.
+/// The criteria of `CLIENT KILL`. A connection must match every criterion that is set.
 struct ClientFilter {
   var id: UInt64?
   var address: String?
@@ -21,16 +21,17 @@ struct ClientFilter {
 }
 
 extension ClientState {
+  /// Handles a `CLIENT` subcommand, or returns a server request if it needs more than this state.
   mutating func client(_ arguments: inout Arguments) throws(CommandError) -> DispatchResult {
     let subcommand = arguments.next()
-    let shapes: [String: ClosedRange<Int>] = [
+    let arities: [String: ClosedRange<Int>] = [
       "id": 0...0, "getname": 0...0, "setname": 1...1, "setinfo": 2...2, "info": 0...0,
       "list": 0 ... .max, "reply": 1...1, "no-evict": 1...1, "no-touch": 1...1, "kill": 1 ... .max,
       "unblock": 1...2,
     ]
-    if subcommand.isWord("HELP") { return .reply(.help(.client, shapes.keys.sorted())) }
-    guard let shape = shapes[subcommand.name] else { throw .unknown(subcommand, of: .client) }
-    guard shape.contains(arguments.remaining) else { throw .arity("client|\(subcommand.name)") }
+    if subcommand.isWord("HELP") { return .reply(.help(.client, arities.keys.sorted())) }
+    guard let arity = arities[subcommand.name] else { throw .unknown(subcommand, of: .client) }
+    guard arity.contains(arguments.remaining) else { throw .arity("client|\(subcommand.name)") }
     switch subcommand.name {
     case "id": return .reply(.integer(Int64(id)))
     case "getname": return .reply(name.isEmpty ? .null : .bulk(name))
@@ -75,6 +76,7 @@ extension ClientState {
     }
   }
 
+  /// Parses the filter of `CLIENT LIST` into client IDs. Returns `nil` to select all clients.
   private static func listed(_ arguments: inout Arguments) throws(CommandError) -> [UInt64]? {
     if arguments.isAtEnd { return nil }
     if arguments.takeOption("TYPE") {

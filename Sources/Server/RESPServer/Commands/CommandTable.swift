@@ -1,8 +1,7 @@
-// COMMAND: which commands there are, as clients ask before they send any.
-
 import RESPCodec
 import RESPKeyspace
 
+/// Implements `COMMAND`, which clients use to discover the supported commands.
 enum CommandTable {
   private static let all = ServerCommand.allCases.map(\.signature) + CommandSignature.all
 
@@ -19,7 +18,7 @@ enum CommandTable {
     case "info":
       guard !arguments.isAtEnd else { return .array(all.map(\.reply)) }
       return .array(arguments.rest.map { named($0.name)?.reply ?? .nullArray })
-    // Texts for people: redis-cli does without.
+    // The server has no command documentation. redis-cli accepts an empty map.
     case "docs": return .map([])
     case "getkeys" where !arguments.isAtEnd: return try keys(arguments.rest)
     case "count", "list", "getkeys": throw .arity("command|\(subcommand.name)")
@@ -45,14 +44,14 @@ enum CommandTable {
 }
 
 extension CommandSignature {
-  /// Where keys stand in a request of `count` arguments.
+  /// Returns the indices of the keys in a request with `count` arguments.
   fileprivate func keyPositions(_ count: Int) -> [Int] {
     guard keyStep > 0 else { return [] }
     let last = lastKey < 0 ? count + lastKey : lastKey
     return Array(stride(from: firstKey, through: last, by: keyStep))
   }
 
-  /// Name, arity, flags, first key, last key, step; then what this server has nothing to say about.
+  /// The `COMMAND INFO` entry. ACL categories, tips, key specifications and subcommands are empty.
   fileprivate var reply: Reply {
     .array([
       .bulk(name), .integer(Int64(arity)), .set(flags.map(Reply.simple)), .integer(Int64(firstKey)),

@@ -1,11 +1,12 @@
-// RAFT: how the group stands, and what an operator wants of it.
-
 import LogFormat
 import RESPCodec
 import RESPKeyspace
 import Raft
 import RaftLog
 
+/// A `RAFT` subcommand that inspects or administers the cluster.
+///
+/// `RAFT SESSION` is handled separately, by `SessionRequest`.
 enum RaftCommand {
   case status
   case members
@@ -19,9 +20,10 @@ enum RaftCommand {
   case remove(NodeID)
 
   private static let help =
-    "RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id | SNAPSHOT | SCRUB | ADD id host:port [LEARNER] "
-    + "| REPLACE old new host:port | PROMOTE id | REMOVE id"
-  /// How many arguments follow a subcommand.
+    "RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id "
+    + "| SNAPSHOT | SCRUB | ADD id host:port [LEARNER] | REPLACE old new host:port | PROMOTE id "
+    + "| REMOVE id"
+  /// The number of arguments that each subcommand accepts.
   private static let arities = [
     "status": 0...0, "members": 0...0, "leader": 0...0, "snapshot": 0...0, "scrub": 0...0,
     "transfer": 1...1,
@@ -31,7 +33,7 @@ enum RaftCommand {
   init(_ arguments: inout Arguments) throws(CommandError) {
     let name = arguments.next().name
     guard let arity = Self.arities[name] else {
-      throw CommandError("ERR unknown subcommand; there are \(Self.help)")
+      throw CommandError("ERR unknown subcommand; usage: \(Self.help)")
     }
     guard arity.contains(arguments.remaining) else { throw .arity("raft|\(name)") }
     switch name {
@@ -64,8 +66,8 @@ enum RaftCommand {
       case .status, .members, .leader:
         guard let status = try await log.status() else {
           return .error(
-            "CLUSTERDOWN this node belongs to no group yet: see whether all nodes run that --peers names, or one "
-              + "that --join names")
+            "CLUSTERDOWN this node is not a cluster member yet; check that all nodes in --peers, "
+              + "or at least one node in --join, are running")
         }
         return describe(status)
       }
@@ -91,7 +93,7 @@ enum RaftCommand {
 extension Arguments {
   fileprivate mutating func node() throws(CommandError) -> NodeID {
     let id = try integer()
-    guard id > 0 else { throw CommandError("ERR a node has a number of 1 or more") }
+    guard id > 0 else { throw CommandError("ERR node ID must be a positive integer") }
     return NodeID(id)
   }
 
@@ -99,21 +101,22 @@ extension Arguments {
     let id = try node()
     let address = String(decoding: next(), as: UTF8.self)
     guard let peer = PeerAddress("\(id)=\(address)") else {
-      throw CommandError("ERR “\(address)” is no host:port, such as 10.0.0.4:7001")
+      throw CommandError(
+        "ERR invalid address '\(address)'; expected host:port, such as 10.0.0.4:7001")
     }
     return peer
   }
 }
 
 extension Status {
-  /// Fields with their values, in the order in which people want to read them.
+  /// The field names and values for `RAFT STATUS` and `INFO`, in display order.
   var lines: [(String, String)] {
     let configuration = configuration.configuration
     var lines = [
       ("id", "\(id)"), ("role", role.rawValue), ("term", "\(hardState.term)"),
       ("leader", leader.map { "\($0)" } ?? "none"), ("commit", "\(commit)"),
       ("applied", "\(applied)"), ("first", "\(compacted + 1)"), ("last", "\(last.index)"),
-      ("durable", "\(durable)"), ("whole", mark == nil ? "yes" : "no"),
+      ("durable", "\(durable)"), ("intact", mark == nil ? "yes" : "no"),
       ("snapshot", "\(snapshot?.index ?? 0)"),
       ("members", "\(configuration.members.count)"),
     ]
@@ -131,20 +134,21 @@ extension Status {
 }
 
 extension ScrubReport {
-  /// How many segments there are, and how many files were mended; an error where some are still damaged.
+  /// The number of segments and of repaired files, or an error if any file is still corrupt.
   fileprivate var reply: Reply {
     guard damages.isEmpty else {
       return .error(
-        "MISCONF damaged, and nobody has what is lacking now: " + damages.joined(separator: "; "))
+        "MISCONF corrupt files could not be repaired because no peer can supply the data now: "
+          + damages.joined(separator: "; "))
     }
     return .array([.integer(Int64(segments)), .integer(Int64(healed))])
   }
 }
 
 extension ReplicatedLogError {
-  /// What a client is told; the first word says whether it may ask again.
+  /// The error reply. Its first word is a code that tells the client whether a retry is safe.
   var reply: Reply {
-    let kind =
+    let prefix =
       switch code {
       case .notLeader, .stopped: "CLUSTERDOWN"
       case .unknownOutcome, .unknownOutput: "UNKNOWNOUTCOME"
@@ -152,6 +156,6 @@ extension ReplicatedLogError {
       case .storage: "MISCONF"
       default: "ERR"
       }
-    return .error("\(kind) \(message)")
+    return .error("\(prefix) \(message)")
   }
 }

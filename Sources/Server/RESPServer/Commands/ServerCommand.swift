@@ -1,23 +1,22 @@
-// ServerCommand: the commands that concern the connection, the node or its group, and no key.
-
 import RESPCodec
 import RESPKeyspace
 
+/// A command that operates on the connection, the node or the cluster instead of on keys.
 enum ServerCommand: String, CaseIterable {
   case ping, echo, hello, auth, select, quit, reset
   case client, command, config, info
   case multi, exec, discard
   case wait, readonly, readwrite, raft
 
-  /// They are answered where the node lives, and it has to hear its peers.
+  /// The maximum number of arguments, including the command name. These commands run on the node's
+  /// event loop, where a long one would delay Raft messages.
   static let argumentsMax = 1024
 
   var signature: CommandSignature { Self.signatures[self]! }
 
-  /// May be asked before the password.
   var isAllowedBeforeAuth: Bool { [.hello, .auth, .reset, .quit].contains(self) }
 
-  /// Done at once in a transaction as well.
+  /// Whether the command runs immediately after `MULTI` instead of being queued.
   var endsOrBeginsTransaction: Bool {
     [.multi, .exec, .discard, .quit, .reset].contains(self)
   }
@@ -28,7 +27,7 @@ enum ServerCommand: String, CaseIterable {
       return (command, CommandSignature(command.rawValue, arity, flags))
     })
 
-  /// Its arity and flags, as `CommandSignature` has them.
+  /// The arity and flags in the format that `CommandSignature` expects.
   private var shape: (arity: Int, flags: String) {
     switch self {
     case .ping: (-1, "fast")
@@ -48,7 +47,7 @@ enum ServerCommand: String, CaseIterable {
 }
 
 extension Reply {
-  /// What HELP answers.
+  /// Returns the reply to a `HELP` subcommand.
   static func help(_ command: ServerCommand, _ subcommands: some Sequence<String>) -> Reply {
     let name = command.rawValue.uppercased()
     return .array(subcommands.map { .simple("\(name) \($0.uppercased())") })

@@ -1,18 +1,19 @@
-// CONFIG GET: what clients ask about the server before they rely on it. Nothing is set this way: a node has its
-// settings from its command line, its environment or its file.
-
 import RESPCodec
 import RESPKeyspace
 
+/// Implements `CONFIG GET` for the parameters that Redis clients commonly check.
+///
+/// `CONFIG SET` is unsupported. A node is configured through its command line, environment or
+/// configuration file.
 struct ServerParameters {
   private let values: [(name: String, value: String)]
 
-  init(_ server: ServerOptions) {
+  init(_ options: ServerOptions) {
     values = [
-      // Every write is on a majority's disks before it is answered.
+      // Every write is durable on a majority before it is acknowledged.
       ("appendonly", "yes"), ("appendfsync", "always"), ("save", ""),
-      ("databases", "1"), ("maxclients", "\(server.clientsMax)"), ("maxmemory", "0"),
-      ("maxmemory-policy", "noeviction"), ("proto-max-bulk-len", "\(server.requestBytesMax)"),
+      ("databases", "1"), ("maxclients", "\(options.clientsMax)"), ("maxmemory", "0"),
+      ("maxmemory-policy", "noeviction"), ("proto-max-bulk-len", "\(options.requestBytesMax)"),
       ("timeout", "0"),
     ]
   }
@@ -30,11 +31,12 @@ struct ServerParameters {
 }
 
 extension String {
-  /// `*` stands for anything, `?` for one character.
+  /// Returns whether the string matches `glob`, in which `*` matches any sequence of bytes and `?`
+  /// matches one byte.
   func matches(glob: String) -> Bool {
     let (text, pattern) = (Array(utf8), Array(glob.utf8))
     var (i, j) = (0, 0)
-    // Where the last star is, and how much it stands for so far.
+    // The backtracking point, which is the index of the latest `*` and the end of its match so far.
     var star: (pattern: Int, text: Int)?
     while i < text.count {
       if j < pattern.count, pattern[j] == UInt8(ascii: "*") {

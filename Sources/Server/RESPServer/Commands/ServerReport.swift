@@ -1,9 +1,7 @@
-// INFO: the server in numbers, in the names that tools for Redis look for.
-
 import RESPCodec
 import Raft
 
-/// What there is to say when somebody asks.
+/// The statistics that `INFO` reports, under the field names that Redis tools expect.
 struct ServerReport {
   var settings: ServerOptions
   var uptime: Duration
@@ -14,10 +12,10 @@ struct ServerReport {
   var keys: Int?
   var status: Status?
 
-  /// - Parameter names: the sections that are wanted, in small letters; none for all.
+  /// Formats the sections with the given lowercase names, or all sections if `names` is empty.
   func text(_ names: [String]) -> String {
-    let isAll = names.isEmpty || names.contains { ["all", "default", "everything"].contains($0) }
-    return sections.filter { isAll || names.contains($0.name.lowercased()) }.map { section in
+    let includesAll = names.isEmpty || names.contains { ["all", "default", "everything"].contains($0) }
+    return sections.filter { includesAll || names.contains($0.name.lowercased()) }.map { section in
       "# \(section.name)\r\n" + section.lines.map { "\($0):\($1)\r\n" }.joined()
     }.joined(separator: "\r\n")
   }
@@ -49,13 +47,13 @@ struct ServerReport {
       ),
       ("Replication", replication),
       ("Cluster", [("cluster_enabled", "0")]),
-      // Clients read all sections into one table.
+      // Clients merge all sections into one dictionary, so the prefix prevents name collisions.
       ("Raft", (status?.lines ?? []).map { ("raft_\($0.0)", $0.1) }),
       ("Keyspace", (keys ?? 0) > 0 ? [("db0", "keys=\(keys!),expires=0,avg_ttl=0")] : []),
     ]
   }
 
-  /// Any node takes writes: for tools that look for one that does, each is a master.
+  /// Every node accepts writes, so every node reports itself as a master to Redis tools.
   private var replication: [(String, String)] {
     [("role", "master"), ("connected_slaves", "\(status?.peers.count ?? 0)")]
   }

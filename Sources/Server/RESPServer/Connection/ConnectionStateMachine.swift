@@ -1,49 +1,52 @@
-// ConnectionStateMachine: what a client has asked for, and what it is to be told: bytes in, bytes out, and in between what somebody has
-// to do for it. It knows neither sockets nor nodes.
-//
-// What must always hold: one piece of work is under way at a time, and what arrives meanwhile gathers and becomes the next:
-// that is what keeps the order, and makes a pipeline one entry of the log. A client that does not read is not listened to
-// either, and none keeps the loop for long.
-
 import NIOCore
 import RESPCodec
 import RESPKeyspace
 
+/// The protocol logic of one client connection, without I/O.
+///
+/// The caller feeds in received bytes and operation results, and executes the actions that `next`
+/// returns.
+///
+/// At most one operation is in flight. Requests that arrive in the meantime are batched into the
+/// next operation, which preserves their order and lets pipelined writes share a log entry. Reading
+/// pauses while the client is not accepting replies. The work per event loop turn is limited so
+/// that one client cannot starve the node or other clients.
 struct ConnectionStateMachine: ~Copyable {
-  /// What whoever works for the client has to know of it.
+  /// Identifies an operation and carries the connection settings that it needs.
   struct Ticket {
-    /// Which piece of work it is: only the one that is under way has an answer for the client.
+    /// The operation's sequence number, used to ignore stale results.
     var number: UInt64
     var version: ProtocolVersion
-    /// Queries are answered with what this node has.
+    /// Whether reads use the local state and skip ReadIndex.
     var isLocal: Bool
   }
 
-  /// What is to be done next for the client.
+  /// An action for the caller to execute.
   enum Step {
     case send(ByteBuffer)
-    /// Requests are to be carried out; where there is a transaction, they are that.
+    /// Execute the batch. If a transaction is given, the batch contains only its `EXEC`.
     case run(RequestBatch, QueuedTransaction?, Ticket)
-    /// Answers to what was carried out are to be looked up.
+    /// Evaluate the remaining replies of a transaction that has already been applied.
     case lookUp([PendingReply], Ticket)
-    /// Entries of streams are to be waited for.
+    /// Start an `XREAD BLOCK`.
     case follow(StreamRead, Ticket)
+    /// Execute a server request asynchronously.
     case ask(ServerRequest, Ticket)
-    /// The server knows the answer, and gives it with `add` before it asks what is next.
+    /// Execute the subcommand and pass its reply to `enqueue` before calling `next` again.
     case tell(ClientSubcommand)
-    /// Others have their turn first.
+    /// Yield the event loop, then begin a new turn.
     case pause
-    /// Nothing, until something arrives, is done, or was read.
+    /// Wait for more input, an operation result, or the channel to become writable.
     case wait
-    /// Everything was said, and nothing follows.
+    /// Close the connection. All replies have been handed to the caller.
     case end
   }
 
-  /// What has to wait until the answers before it are taken.
+  /// The part of a batch that is deferred until the earlier replies have been sent.
   enum Rest {
-    /// Queries, to be asked again.
+    /// Reads that have not been executed yet.
     case requests(RequestBatch)
-    /// The answers to requests that were carried out.
+    /// The unsent replies of a transaction that has been applied.
     case replies([PendingReply])
 
     var bytes: Int {
@@ -55,10 +58,10 @@ struct ConnectionStateMachine: ~Copyable {
   }
 
   private enum Work {
-    /// The next request may be taken.
+    /// No operation is in flight.
     case none
     case underWay(UInt64)
-    /// Nothing more is answered.
+    /// The connection produces no more replies.
     case over
   }
 
@@ -69,31 +72,31 @@ struct ConnectionStateMachine: ~Copyable {
   private var rest: Rest?
   private var work = Work.none
   private var lastNumber: UInt64 = 0
-  /// Of the work that is under way.
+  /// The memory used by the in-flight operation or its remainder, in bytes.
   private var workBytes = 0
-  /// Nothing more is heard: the client goes once it has its answers.
+  /// Whether the connection ignores new input and closes after its last reply.
   private(set) var isLeaving = false
-  /// So many so far.
+  /// The number of requests processed so far.
   private(set) var requests: UInt64 = 0
 
-  // This turn on the loop.
+  // The state of the current event loop turn.
   private var takenCount = 0
   private var saidBytes = 0
-  /// Nothing is there to be taken.
+  /// Whether the inbox has run out of complete requests.
   private var isDry = false
 
-  /// Requests that may wait for their turn.
-  private static let waitingBytes = 1 << 20
-  /// Before its password a client has little to say.
+  /// The amount of unparsed input at which reading pauses.
+  private static let unparsedBytesMax = 1 << 20
+  // Requests from unauthenticated clients have much lower limits.
   private static let strangerBytes = 16 << 10
   private static let strangerArguments = 10
-  /// What a client is told before others have their turn on the loop.
+  /// The number of bytes to send before yielding the event loop.
   private static let turnBytes = 1 << 20
-  /// Requests that are taken before others have their turn on the loop.
+  /// The number of requests or batches to dispatch before yielding the event loop.
   private static let requestsAtOnce = 256
 
-  init(_ session: consuming ClientState, _ encoder: ReplyEncoder) {
-    self.session = session
+  init(_ client: consuming ClientState, _ encoder: ReplyEncoder) {
+    self.session = client
     self.encoder = encoder
     setLimits()
   }
@@ -107,9 +110,10 @@ struct ConnectionStateMachine: ~Copyable {
     }
   }
 
-  // MARK: What others see
+  // MARK: Status
 
-  /// Everything that is kept for the client here; nil once it is over: that has an end soon.
+  /// The approximate memory used by the connection, in bytes. This is `nil` in the closed state,
+  /// because the memory is about to be released.
   var heldBytes: Int? {
     isOver
       ? nil
@@ -119,44 +123,45 @@ struct ConnectionStateMachine: ~Copyable {
   var waitingBytes: Int { inbox.waitingBytes }
   var isOver: Bool { if case .over = work { true } else { false } }
 
-  /// - Parameter isWritable: the client makes room for answers.
+  /// Returns whether to read more input, given whether the channel can accept more replies.
   func wantsMore(isWritable: Bool) -> Bool {
     switch work {
-    // It is read, and thrown away, until the client has closed its side.
+    // Read and discard input until the client closes its side.
     case .over: true
-    // What is there may be the beginning of a long request, or have to wait for the next turn.
-    case .none: isWritable && (isDry || inbox.waitingBytes < Self.waitingBytes)
-    case .underWay: isWritable && inbox.waitingBytes < Self.waitingBytes
+    // Read past the limit only to complete a large request. Complete requests that are waiting for
+    // the next turn count against the limit.
+    case .none: isWritable && (isDry || inbox.waitingBytes < Self.unparsedBytesMax)
+    case .underWay: isWritable && inbox.waitingBytes < Self.unparsedBytesMax
     }
   }
 
-  // MARK: What happens
+  // MARK: Events
 
-  /// The client says something.
+  /// Buffers bytes received from the client.
   mutating func hear(_ bytes: ByteBuffer) {
     if !isLeaving { inbox.add(bytes) }
   }
 
-  /// Answers the next request, or says something that nobody has asked for.
+  /// Queues the reply to the current request, or an unsolicited error.
   mutating func add(_ reply: Reply) { add(OutboundReply(reply, session.version)) }
 
-  private mutating func add(_ answer: consuming OutboundReply) {
-    if session.hearsNext() { outbox.add(answer, encoder) }
+  private mutating func add(_ reply: consuming OutboundReply) {
+    if session.hearsNext() { outbox.add(reply, encoder) }
   }
 
   func isUnderWay(_ number: UInt64) -> Bool {
     if case .underWay(number) = work { true } else { false }
   }
 
-  /// A piece of work is done.
+  /// Completes an operation and queues its replies.
   ///
-  /// - Returns: false if it is not the one that is under way: it is too late.
-  mutating func finish(_ number: UInt64, _ answers: [OutboundReply], rest: Rest? = nil) -> Bool {
+  /// - Returns: `false` if the operation is no longer in flight. Its replies are then dropped.
+  mutating func finish(_ number: UInt64, _ replies: [OutboundReply], rest: Rest? = nil) -> Bool {
     guard isUnderWay(number) else { return false }
     work = .none
     self.rest = rest
     workBytes = rest?.bytes ?? 0
-    for answer in answers { add(answer) }
+    for reply in replies { add(reply) }
     return true
   }
 
@@ -164,19 +169,19 @@ struct ConnectionStateMachine: ~Copyable {
     finish(number, [OutboundReply(reply, session.version)])
   }
 
-  /// Takes back the memory of what was sent.
+  /// Recycles a buffer that has been written to the channel.
   mutating func reuse(_ sent: consuming ByteBuffer) { outbox.reuse(sent) }
 
-  /// Answers what has arrived, and is over then.
+  /// Closes the connection after processing the requests already received.
   mutating func dismiss() { isLeaving = true }
 
-  /// Takes nothing more, and is over behind the last answer.
+  /// Discards unprocessed requests and closes the connection after sending the pending replies.
   mutating func leave() {
     isLeaving = true
     inbox.clear()
   }
 
-  /// The client is gone: nothing is kept for it.
+  /// Releases all buffered requests and replies after the channel has closed.
   mutating func abandon() {
     work = .over
     workBytes = 0
@@ -186,33 +191,33 @@ struct ConnectionStateMachine: ~Copyable {
     session.transaction = nil
   }
 
-  // MARK: What is next
+  // MARK: Actions
 
-  /// The client has its turn on the loop.
+  /// Resets the per-turn limits at the start of an event loop turn.
   mutating func beginTurn() { (takenCount, saidBytes, isDry) = (0, 0, false) }
 
-  /// - Parameter isWritable: the client makes room for answers.
+  /// Returns the next action, given whether the channel can accept more replies.
   mutating func next(isWritable: Bool) -> Step {
     while true {
-      let mayTalk = isWritable && saidBytes < Self.turnBytes
-      if mayTalk, let piece = outbox.next(all: false, encoder) { return send(piece) }
-      let isSaid = mayTalk && outbox.isEmpty
-      if isSaid, !isDry, takenCount < Self.requestsAtOnce, case .none = work {
+      let canSend = isWritable && saidBytes < Self.turnBytes
+      if canSend, let chunk = outbox.next(all: false, encoder) { return send(chunk) }
+      let canAcceptReply = canSend && outbox.isEmpty
+      if canAcceptReply, !isDry, takenCount < Self.requestsAtOnce, case .none = work {
         takenCount += 1
-        if let step = take() { return step }
+        if let action = take() { return action }
         continue
       }
-      if mayTalk, let piece = outbox.next(all: true, encoder) { return send(piece) }
+      if canSend, let chunk = outbox.next(all: true, encoder) { return send(chunk) }
       if takenCount == Self.requestsAtOnce || saidBytes >= Self.turnBytes { return .pause }
-      guard isLeaving, isSaid, isDry, case .none = work else { return .wait }
+      guard isLeaving, canAcceptReply, isDry, case .none = work else { return .wait }
       work = .over
       return .end
     }
   }
 
-  private mutating func send(_ piece: ByteBuffer) -> Step {
-    saidBytes += piece.readableBytes
-    return .send(piece)
+  private mutating func send(_ chunk: ByteBuffer) -> Step {
+    saidBytes += chunk.readableBytes
+    return .send(chunk)
   }
 
   private mutating func begin(bytes: Int) -> Ticket {
@@ -223,7 +228,9 @@ struct ConnectionStateMachine: ~Copyable {
       number: lastNumber, version: session.version, isLocal: session.readsLocally)
   }
 
-  /// - Returns: nil where nobody else has to do anything, or nothing is there.
+  /// Dispatches the deferred remainder, if any, or else the next request or batch from the inbox.
+  ///
+  /// - Returns: `nil` if no complete request is available or the request needs no action.
   private mutating func take() -> Step? {
     switch rest.take() {
     case .requests(let batch): return run(batch)
@@ -232,13 +239,13 @@ struct ConnectionStateMachine: ~Copyable {
     }
     var batch = RequestBatch()
     while let item = inbox.next() {
-      if case .request(let words) = item {
-        let step = session.step(for: words)
-        if case .keys(let isWrite) = step, batch.hasRoom(for: words) {
-          batch.add(words, isWrite: isWrite)
+      if case .request(let arguments) = item {
+        let kind = session.step(for: arguments)
+        if case .keys(let isWrite) = kind, batch.hasRoom(for: arguments) {
+          batch.add(arguments, isWrite: isWrite)
           continue
         }
-        if batch.isEmpty { return take(step, words) }
+        if batch.isEmpty { return take(kind, arguments) }
       } else if batch.isEmpty {
         return take(item)
       }
@@ -255,44 +262,44 @@ struct ConnectionStateMachine: ~Copyable {
     .run(batch, transaction, begin(bytes: batch.bytes))
   }
 
-  /// What is no request: nothing behind it can be understood.
-  private mutating func take(_ fault: RequestInbox.Item) -> Step? {
-    if case .fault(let error) = fault { add(.error("ERR Protocol error: \(error)")) }
+  /// Reports a protocol error and starts closing, because the remaining input cannot be parsed.
+  private mutating func take(_ item: RequestInbox.Item) -> Step? {
+    if case .fault(let error) = item { add(.error("ERR Protocol error: \(error)")) }
     leave()
     return nil
   }
 
-  /// Does what is no matter of keys alone.
-  private mutating func take(_ step: ClientState.Step, _ words: [[UInt8]]) -> Step? {
+  /// Dispatches a request that cannot join a batch of keyspace commands.
+  private mutating func take(_ kind: ClientState.Step, _ arguments: [[UInt8]]) -> Step? {
     requests += 1
-    if case .follow(let read) = step { return follow(read, words) }
+    if case .follow(let read) = kind { return follow(read, arguments) }
     let wasAuthenticated = session.isAuthenticated
-    let answer = session.answer(step, words)
+    let result = session.answer(kind, arguments)
     if session.isAuthenticated != wasAuthenticated { setLimits() }
-    switch answer {
+    switch result {
     case .reply(let reply): add(reply)
     case .exec(let transaction):
       var batch = RequestBatch()
       batch.add(transaction)
       return run(batch, transaction)
-    case .ask(.clients(let question)): return .tell(question)
-    case .ask(let question): return .ask(question, begin(bytes: 0))
-    case .end(let last):
-      if let last { add(last) }
+    case .ask(.clients(let subcommand)): return .tell(subcommand)
+    case .ask(let request): return .ask(request, begin(bytes: 0))
+    case .end(let finalReply):
+      if let finalReply { add(finalReply) }
       leave()
     }
     return nil
   }
 
-  /// Waits until there is something behind what the client knows of some streams.
-  private mutating func follow(_ read: StreamRead, _ words: [[UInt8]]) -> Step {
+  /// Starts an `XREAD BLOCK`.
+  private mutating func follow(_ read: StreamRead, _ arguments: [[UInt8]]) -> Step {
     guard !isLeaving else {
-      // Nobody waits with a client that is on its way.
+      // A closing connection must not block, so execute the command as an ordinary read.
       var batch = RequestBatch()
-      batch.add(words, isWrite: false)
+      batch.add(arguments, isWrite: false)
       return run(batch)
     }
-    // What is kept of each stream takes more than its name.
-    return .follow(read, begin(bytes: words.bytes + words.count * 128))
+    // Also charge for the state that `BlockedReaders` keeps per stream.
+    return .follow(read, begin(bytes: arguments.bytes + arguments.count * 128))
   }
 }

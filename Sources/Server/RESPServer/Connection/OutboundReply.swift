@@ -1,24 +1,25 @@
-// Answer: what a client is told to one request.
-//
-// What must always hold: what is long was encoded before it came to the loop, and goes out in pieces: the node that lives
-// there has to hear its peers.
-
 import LogBuffers
 import NIOCore
 import RESPCodec
 
+/// A reply that is ready to be queued for sending.
+///
+/// The event loop also handles the node's Raft messages and must not stall. Large replies are
+/// therefore encoded before they reach the loop, and are sent in chunks.
 enum OutboundReply: Sendable {
-  /// Encoded on the loop.
+  /// A reply that is small enough to encode on the event loop.
   case short(Reply, ProtocolVersion)
-  /// Encoded already; what is left of it.
+  /// The unsent bytes of a large reply that is already encoded.
   case long(ByteBuffer)
 
   private static let shortBytesMax = 16 << 10
-  /// As large as a value can be at most.
+  /// The size limit of a single bulk string reply, which equals that of a stored value.
   private static let valueBytesMax = 512 << 20
   private static let listBytesMax = 64 << 20
 
-  /// Takes its time where the reply is long: that is no work for the loop.
+  /// Prepares a reply, or substitutes an error if it exceeds the size limit.
+  ///
+  /// A large reply is encoded immediately, so create it off the event loop.
   init(_ reply: Reply, _ version: ProtocolVersion) {
     let size = reply.size
     let limit = if case .bulk = reply { Self.valueBytesMax } else { Self.listBytesMax }
@@ -33,12 +34,12 @@ enum OutboundReply: Sendable {
     } else {
       self = .short(
         .error(
-          "ERR the reply has about \(size) bytes, and \(limit) are the most: ask for less at a time. What was to "
-            + "be written is written"), version)
+          "ERR reply of about \(size) bytes exceeds the limit of \(limit) bytes; read less data "
+            + "per request. Any writes in this request were applied"), version)
     }
   }
 
-  /// Roughly what it takes.
+  /// The approximate encoded size in bytes.
   var size: Int {
     switch self {
     case .short(let reply, _): reply.size
@@ -47,7 +48,9 @@ enum OutboundReply: Sendable {
   }
 }
 
-/// Writes short replies through memory of its own, so that each costs none. Touched on its loop only.
+/// Encodes small replies through a reusable buffer, which avoids an allocation per reply.
+///
+/// Use the encoder only on its event loop.
 final class ReplyEncoder: @unchecked Sendable {
   private var writer = ByteWriter(capacity: 4096)
 
@@ -57,7 +60,7 @@ final class ReplyEncoder: @unchecked Sendable {
 }
 
 extension Reply {
-  /// - Parameter writer: is as empty afterwards as before.
+  /// Appends the reply to `output`. `writer` is scratch space that must be empty and is left empty.
   fileprivate func encode(
     by writer: inout ByteWriter, _ version: ProtocolVersion, to output: inout ByteBuffer
   ) {

@@ -1,40 +1,41 @@
-// Outbox: what a client is to be told, and the system was not given yet.
-//
-// What must always hold: answers leave in their order; what is long leaves in pieces, and nothing comes between them.
-
 import DequeModule
 import NIOCore
 
+/// The replies that have not yet been written to a client's channel.
+///
+/// Replies leave in order. Small replies are coalesced into one chunk, and a large reply is split
+/// across consecutive chunks.
 struct Outbox {
-  /// Behind the piece, once that is full.
+  /// The replies that did not fit into the current chunk.
   private var answers = Deque<OutboundReply>()
-  /// Bytes of these, roughly.
+  /// The approximate size of `backlog`.
   private var waitingBytes = 0
-  /// Encoded already, and too little so far to go by itself.
+  /// The encoded bytes to send next.
   private var piece = ByteBuffer()
 
-  /// Answers go to the system in pieces of this size.
+  /// The size at which a chunk is full.
   private static let pieceBytes = 64 << 10
-  /// Memory that is kept for the next piece: many clients say little at a time.
+  /// The largest buffer to keep for reuse. It is small because there may be many connections, and
+  /// most send little at a time.
   private static let keptBytes = 1 << 10
 
-  /// False while an answer waits for its turn.
+  /// Whether `backlog` is empty. The current chunk may still hold unsent bytes.
   var isEmpty: Bool { answers.isEmpty }
   var heldBytes: Int { waitingBytes + piece.readableBytes }
 
-  mutating func add(_ answer: consuming OutboundReply, _ encoder: ReplyEncoder) {
-    if isEmpty, piece.readableBytes < Self.pieceBytes { return encode(answer, encoder) }
-    waitingBytes += answer.size
-    answers.append(answer)
+  mutating func add(_ outbound: consuming OutboundReply, _ encoder: ReplyEncoder) {
+    if isEmpty, piece.readableBytes < Self.pieceBytes { return encode(outbound, encoder) }
+    waitingBytes += outbound.size
+    answers.append(outbound)
   }
 
-  /// The next piece; nil if there is too little for one.
+  /// Returns the next chunk to send, or `nil` if none is ready.
   ///
-  /// - Parameter all: also what is too little for a piece of its own.
+  /// A chunk that is not yet full is returned only if `allowPartial` is `true`.
   mutating func next(all: Bool, _ encoder: ReplyEncoder) -> ByteBuffer? {
-    while piece.readableBytes < Self.pieceBytes, let answer = answers.popFirst() {
-      waitingBytes -= answer.size
-      encode(answer, encoder)
+    while piece.readableBytes < Self.pieceBytes, let outbound = answers.popFirst() {
+      waitingBytes -= outbound.size
+      encode(outbound, encoder)
     }
     guard piece.readableBytes >= Self.pieceBytes || (all && piece.readableBytes > 0) else {
       return nil
@@ -43,19 +44,20 @@ struct Outbox {
     return piece
   }
 
-  private mutating func encode(_ answer: OutboundReply, _ encoder: ReplyEncoder) {
-    switch answer {
+  private mutating func encode(_ outbound: OutboundReply, _ encoder: ReplyEncoder) {
+    switch outbound {
     case .short(let reply, let version): encoder.encode(reply, version, to: &piece)
     case .long(var bytes):
-      var front = bytes.readSlice(length: min(bytes.readableBytes, Self.pieceBytes))!
-      piece.writeBuffer(&front)
+      var slice = bytes.readSlice(length: min(bytes.readableBytes, Self.pieceBytes))!
+      piece.writeBuffer(&slice)
       guard bytes.readableBytes > 0 else { return }
       answers.prepend(.long(bytes))
       waitingBytes += bytes.readableBytes
     }
   }
 
-  /// Takes back the memory of a piece that was sent: mostly the system has it by now.
+  /// Keeps a sent buffer for the next chunk. The channel has usually released the buffer by now, so
+  /// clearing it does not allocate.
   mutating func reuse(_ sent: consuming ByteBuffer) {
     guard piece.capacity == 0, sent.capacity <= Self.keptBytes else { return }
     sent.clear()

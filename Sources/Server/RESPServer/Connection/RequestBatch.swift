@@ -1,18 +1,16 @@
-// RequestBatch: requests of one client that came together, and are carried out together: one entry of the log, or
-// one look at the keyspace.
-//
-// What must always hold: it is in the order in which it came. A query behind a change is answered by the entry
-// that changes.
-
 import LogBuffers
 import RESPKeyspace
 
+/// Consecutive requests from one client that execute together, in arrival order.
+///
+/// If the batch contains a write, the entire batch becomes one log entry, so each read sees the
+/// writes before it. A read-only batch needs only one read of the state machine.
 struct RequestBatch {
   private(set) var requests: [Request] = []
   private(set) var isWrite = false
   private(set) var bytes = 0
 
-  /// Larger ones would keep others waiting.
+  // These limits keep one batch from delaying other clients.
   private static let bytesMax = 256 << 10
   private static let countMax = 1024
 
@@ -34,16 +32,16 @@ struct RequestBatch {
     if transaction.isWrite { isWrite = true }
   }
 
-  /// What is left behind the first `count` requests; nil for nothing.
+  /// Returns the batch without its first `count` requests, or `nil` if no requests remain.
   func rest(behind count: Int) -> RequestBatch? {
     guard count < requests.count else { return nil }
-    var rest = self
-    rest.requests.removeFirst(count)
-    return rest
+    var batch = self
+    batch.requests.removeFirst(count)
+    return batch
   }
 
-  /// As an entry of the log.
+  /// Encodes the batch as the payload of a log entry.
   ///
-  /// - Parameter time: milliseconds since 1970.
+  /// - Parameter time: The current time in milliseconds since the Unix epoch.
   func entry(at time: UInt64) -> Bytes { Transaction(time: time, requests: requests).encoded }
 }

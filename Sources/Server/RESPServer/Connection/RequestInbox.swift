@@ -1,11 +1,10 @@
-// RequestInbox: what a client has sent, and nobody has taken yet.
-//
-// What must always hold: requests come out in their order; behind what is no request nothing comes.
-
 import NIOCore
 import RESPCodec
 import RESPKeyspace
 
+/// Buffers a client's input and parses it into requests on demand, in arrival order.
+///
+/// The caller must stop reading from the inbox after a protocol error.
 struct RequestInbox {
   enum Item {
     case request([[UInt8]])
@@ -16,10 +15,10 @@ struct RequestInbox {
   private var input = ByteBuffer()
   private var returned: Item?
 
-  /// Bytes that have arrived and were not looked at.
+  /// The number of received bytes that the parser has not consumed.
   var waitingBytes: Int { input.readableBytes }
 
-  /// Everything that is kept here.
+  /// The approximate memory used by the inbox, in bytes.
   var heldBytes: Int {
     guard case .request(let arguments)? = returned else {
       return input.readableBytes + parser.heldBytes
@@ -38,31 +37,31 @@ struct RequestInbox {
       input = bytes
       return
     }
-    // What was read stays in front of it otherwise, for as long as requests arrive in pieces.
+    // Compact the buffer. Otherwise it would keep growing as long as each read ends mid-request.
     if input.readerIndex > input.readableBytes { input.discardReadBytes() }
     var bytes = bytes
     input.writeBuffer(&bytes)
   }
 
-  /// The next request, or what is wrong with it.
+  /// Returns the next request or protocol error, or `nil` if more input is needed.
   mutating func next() -> Item? {
     if let item = returned.take() { return item }
     guard input.readableBytes > 0 else { return nil }
-    var taken = 0
+    var consumed = 0
     defer {
-      self.input.moveReaderIndex(forwardBy: taken)
-      // What the system reads into next is not kept for nothing.
+      self.input.moveReaderIndex(forwardBy: consumed)
+      // Release the empty buffer so that the channel can reuse its storage for the next read.
       if self.input.readableBytes == 0 { self.input = ByteBuffer() }
     }
     let input = input
     do throws(ProtocolError) {
-      return try parser.next(in: input.readableBytesSpan, taken: &taken).map(Item.request)
+      return try parser.next(in: input.readableBytesSpan, taken: &consumed).map(Item.request)
     } catch {
       return .fault(error)
     }
   }
 
-  /// It is not its turn yet.
+  /// Puts back an item that cannot be processed yet. The following call to `next()` returns it.
   mutating func putBack(_ item: Item) { returned = item }
 
   mutating func clear() { self = RequestInbox() }

@@ -1,52 +1,54 @@
-// KeyspaceMachine: the state machine behind a server: entries are transactions, and build a keyspace.
-//
-// What must always hold: whoever waits for entries of a stream is told after the whole transaction that brought
-// them, never in the middle of it.
-
 import LogBuffers
 package import LogFormat
 package import RESPKeyspace
 package import RaftLog
 
+/// The server's replicated state machine, which applies transactions to a `Keyspace`.
+///
+/// Blocked stream readers are woken only between transactions, so they never see a partial one.
 package struct KeyspaceMachine: StateMachine {
-  /// What became of a transaction.
+  /// The result of applying a transaction.
   package struct Output: Sendable {
-    /// Its entry.
+    /// The log index of the transaction.
     package var index: LogIndex
-    /// What there is to say to each of its requests.
+    /// One reply per request. Empty if no client on this node waits for the transaction.
     package var replies: [PendingReply]
   }
 
   package private(set) var keyspace = Keyspace()
-  /// Lines that somebody appended are nowhere but in the log.
+  /// Becomes `false` after applying an entry that is not a transaction. Snapshots do not contain
+  /// such entries, so compacting the log would lose them.
   package private(set) var allowsAutomaticSnapshots = true
   let followers = BlockedReaders()
 
   package init() {}
 
-  /// - Throws: `FormatError` for a transaction of a newer program: nobody may guess what that does.
+  /// Applies the transaction in `entry`.
+  ///
+  /// - Throws: `FormatError` if the transaction is malformed or needs a newer raftlog version.
+  ///   Skipping the entry would make this node diverge from the others.
   package mutating func apply(_ entry: CommittedEntry) throws(FormatError) -> Output {
     let payload = entry.payload
-    // Lines that somebody appended to the same log change no keys.
+    // Other entries, such as lines of text appended to the same log, do not affect the keyspace.
     guard let transaction = try CommittedTransaction(decoding: payload.span) else {
       allowsAutomaticSnapshots = false
       return Output(index: entry.index, replies: [])
     }
     let streams = followers.isEmpty ? [] : transaction.appendedStreams
     let replies = keyspace.apply(consume transaction, isAwaited: entry.isAwaited)
-    // Now, and not after the next one, which may trim what was added.
+    // Wake readers now, because the next transaction may trim the new entries.
     followers.look(at: streams, in: keyspace)
     return Output(index: entry.index, replies: replies)
   }
 
   package func capture() -> StateCapture {
     let keyspace = keyspace
-    return { state in try keyspace.encode { part throws in try state.write(record: part) } }
+    return { state in try keyspace.encode { record throws in try state.write(record: record) } }
   }
 
   package mutating func restore(_ state: inout StateReader) throws {
     var restored = Keyspace()
-    while let part = try state.record() { try restored.add(part.span) }
+    while let record = try state.record() { try restored.add(record.span) }
     keyspace = restored
     followers.lookAtAll(in: keyspace)
   }

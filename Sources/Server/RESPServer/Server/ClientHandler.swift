@@ -1,8 +1,3 @@
-// ClientHandler: the connection of a client, whose conversation it carries to the node and back.
-//
-// What must always hold: a client that takes nothing of what it is told for a while has to go, and so does whoever makes the
-// server keep too much; whatever it waited for is let go with it.
-
 import LogFormat
 import Logging
 import NIOCore
@@ -10,19 +5,25 @@ import RESPCodec
 import RESPKeyspace
 import RaftLog
 
-/// Touched on its event loop only.
+/// The channel handler for one client connection.
+///
+/// The handler feeds input to a `ConnectionStateMachine` and executes the resulting actions. It
+/// disconnects a client that stops reading replies or exceeds the shared memory budget. Closing the
+/// connection cancels any blocking command.
+///
+/// Use the handler only on its event loop.
 final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   typealias InboundIn = ByteBuffer
   typealias OutboundIn = ByteBuffer
   typealias OutboundOut = ByteBuffer
 
-  /// What the client waits for without an end, or for as long as it said.
+  /// The blocking command that the client is waiting on.
   private enum BlockedState {
     case none
-    /// Entries of streams, for so many milliseconds at most, or 0.
+    /// `XREAD BLOCK`, with its timer once started. A timeout of zero waits indefinitely.
     case entries(
       ConnectionStateMachine.Ticket, BlockedReader, patience: Int64, Scheduled<Void>? = nil)
-    /// Copies of what it has written.
+    /// `WAIT`, with the task that polls the replication progress.
     case copies(Task<Void, Never>)
   }
 
@@ -32,34 +33,38 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var conversation: ConnectionStateMachine
   private var vigil = BlockedState.none
   private var isProceeding = false
-  /// Others have their turn, and it comes back by itself.
+  /// Whether the handler has yielded the event loop and is scheduled to resume.
   private var isPausing = false
-  /// The client has said everything.
+  /// Whether the client has half-closed the connection.
   private var isInputClosed = false
-  /// What the channel said last: to ask it takes longer than to be told.
+  /// The channel's writability, cached because querying the channel is slower.
   private var isWritable = true
+  /// Whether a channel read has been postponed to apply backpressure.
   private var isReadHeld = false
-  /// What the system had not taken when that was last looked at, and what it was given since.
-  private var (unreadBytes, givenBytes) = (0, 0)
+  /// The size of the channel's write buffer when it was last sampled.
+  private var unreadBytes = 0
+  private var givenBytes = 0
+  /// The bytes currently charged to this client in the shared memory budget.
   private var heldBytes = 0
-  /// Ends the connection of a client that reads nothing.
+  /// Disconnects the client if the channel is unwritable and its write buffer stops shrinking.
   private var writeStallTimer: Scheduled<Void>?
-  /// Ends the connection of a client that does not take answers from which a copy of the keys is held.
+  /// Disconnects the client if it is too slow to read its final replies, or if it stalls while
+  /// deferred replies hold a copy of the keyspace.
   private var drainTimer: Scheduled<Void>?
-  /// The last entry that this client has written.
+  /// The log index of this client's latest write, for `WAIT`.
   private var lastWrite: LogIndex = 0
   private let since: Duration
   private var lastSeen: Duration
 
-  /// When the system asks whether a client that says nothing is there.
+  /// The idle time before TCP keepalive probes start.
   static let silenceSeconds: SocketOptionValue = 300
-  /// Replies that may wait for a client: some send all of a long pipeline before they read.
+  /// The watermarks are high because some clients send an entire long pipeline before they read.
   static let unsentBytes = ChannelOptions.Types.WriteBufferWaterMark(low: 16 << 20, high: 64 << 20)
-  /// A client may take so long to read something of what it is sent, once that is much.
+  /// The timeout of `writeStallTimer` and `drainTimer`.
   private static let patience = TimeAmount.seconds(60)
-  /// And so long to close its side once ours is closed.
+  /// How long to wait for the client to close the connection after the server half-closes it.
   private static let farewell = TimeAmount.seconds(2)
-  /// What may be on its way to a client without being counted.
+  /// The number of bytes that may be written before the write buffer is sampled again.
   private static let looseBytes = 4 << 10
 
   init(_ id: UInt64, _ service: ClientService) {
@@ -70,7 +75,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     lastSeen = since
   }
 
-  // MARK: The channel
+  // MARK: Channel events
 
   func handlerAdded(context: ChannelHandlerContext) { self.context = context }
   func handlerRemoved(context: ChannelHandlerContext) {
@@ -109,7 +114,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     guard case ChannelEvent.inputClosed? = event as? ChannelEvent else {
       return context.fireUserInboundEventTriggered(event)
     }
-    // It has said all that it had to say, and may still listen.
+    // The client will send no more requests, but may still be reading replies.
     isInputClosed = true
     if conversation.isOver { return context.close(promise: nil) }
     dismiss()
@@ -122,12 +127,12 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     if isWritable { proceed() } else { waitForReader(left: .max) }
   }
 
-  /// Ends the connection of a client that reads nothing for a while.
+  /// Disconnects the client unless the write buffer has shrunk, then schedules the next check.
   private func waitForReader(left: Int) {
-    let unsent = unsent
-    guard unsent < left else { return cutOff("it does not read its replies") }
+    let currentBytes = unsent
+    guard currentBytes < left else { return cutOff("client is not reading replies") }
     writeStallTimer = context?.eventLoop.scheduleTask(in: Self.patience) { [self] in
-      waitForReader(left: unsent)
+      waitForReader(left: currentBytes)
     }
   }
 
@@ -141,11 +146,11 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     if conversation.wantsMore(isWritable: isWritable) { context.read() } else { isReadHeld = true }
   }
 
-  // MARK: The conversation
+  // MARK: Request processing
 
-  /// Does what there is to do for the client, as far as it is its turn.
+  /// Executes the state machine's actions until it has to wait or yield the event loop.
   private func proceed() {
-    // What this brings about is looked at before it ends.
+    // A reentrant call can return early, because the outer call's loop picks up the new work.
     guard !isProceeding, !isPausing else { return }
     isProceeding = true
     conversation.beginTurn()
@@ -158,10 +163,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     }
   }
 
-  /// - Returns: false where there is nothing more to do now.
+  /// Executes one action. Returns `false` if processing must stop for now.
   private func takeStep() -> Bool {
     switch conversation.next(isWritable: isWritable) {
-    case .send(let piece): send(piece)
+    case .send(let chunk): send(chunk)
     case .run(let batch, let transaction, let ticket):
       let work =
         batch.isWrite
@@ -172,8 +177,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     case .lookUp(let pending, let ticket):
       ClientOperation(.lookUp(pending), of: self, ticket, nil, service).begin()
     case .follow(let read, let ticket): follow(read, ticket)
-    case .ask(let question, let ticket): ask(question, ticket)
-    case .tell(let question): conversation.add(service.answer(question, of: self))
+    case .ask(let request, let ticket): ask(request, ticket)
+    case .tell(let subcommand): conversation.add(service.answer(subcommand, of: self))
     case .pause:
       isPausing = true
       service.host.execute { [self] in
@@ -189,28 +194,28 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     return true
   }
 
-  private func send(_ piece: consuming ByteBuffer) {
+  private func send(_ chunk: consuming ByteBuffer) {
     guard let context else { return }
-    givenBytes += piece.readableBytes
-    // This may lead back here.
-    context.writeAndFlush(wrapOutboundOut(copy piece), promise: nil)
-    conversation.reuse(piece)
+    givenBytes += chunk.readableBytes
+    // Flushing can reenter this handler.
+    context.writeAndFlush(wrapOutboundOut(copy chunk), promise: nil)
+    conversation.reuse(chunk)
   }
 
   func isWaiting(for ticket: ConnectionStateMachine.Ticket) -> Bool {
     conversation.isUnderWay(ticket.number)
   }
 
-  /// An errand is done; only the one that is under way counts.
-  func finish(_ ticket: ConnectionStateMachine.Ticket, _ outcome: ClientOperation.Outcome) {
-    guard conversation.finish(ticket.number, outcome.answers, rest: outcome.rest) else { return }
-    if outcome.index > 0 { lastWrite = outcome.index }
-    // It has taken what came before this.
+  /// Delivers the result of an operation. Ignores the result if `ticket` is no longer in flight.
+  func finish(_ ticket: ConnectionStateMachine.Ticket, _ output: ClientOperation.Outcome) {
+    guard conversation.finish(ticket.number, output.answers, rest: output.rest) else { return }
+    if output.index > 0 { lastWrite = output.index }
+    // The client has read enough of the earlier replies for this operation to run.
     drainTimer?.cancel()
     drainTimer = nil
-    if case .replies? = outcome.rest {
+    if case .replies? = output.rest {
       drainTimer = context?.eventLoop.scheduleTask(in: Self.patience) { [self] in
-        cutOff("it does not read its replies")
+        cutOff("client is not reading replies")
       }
     }
     goOn()
@@ -225,39 +230,41 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     proceed()
   }
 
-  // MARK: What is waited for
+  // MARK: Blocking commands
 
   private func follow(_ read: StreamRead, _ ticket: ConnectionStateMachine.Ticket) {
     let host = service.host
-    let follower = BlockedReader { reply in
-      let outcome = ClientOperation.Outcome(answers: [OutboundReply(reply, ticket.version)])
-      host.execute { [self] in finish(ticket, outcome) }
+    let reader = BlockedReader { reply in
+      let output = ClientOperation.Outcome(answers: [OutboundReply(reply, ticket.version)])
+      host.execute { [self] in finish(ticket, output) }
     }
-    vigil = .entries(ticket, follower, patience: read.patience ?? 0)
-    ClientOperation(.follow(read, follower), of: self, ticket, nil, service).begin()
+    vigil = .entries(ticket, reader, patience: read.patience ?? 0)
+    ClientOperation(.follow(read, reader), of: self, ticket, nil, service).begin()
   }
 
-  /// Somebody has looked, and will be told of what comes. Nobody hears before that there is nothing.
+  /// Starts the `XREAD BLOCK` timeout once the reader is registered.
+  ///
+  /// Starting it earlier could send an empty reply before the streams have been checked.
   func isFollowed(_ ticket: ConnectionStateMachine.Ticket) {
-    guard isWaiting(for: ticket), case .entries(_, let follower, let patience, _) = vigil,
-      patience > 0
+    guard isWaiting(for: ticket), case .entries(_, let reader, let timeout, _) = vigil,
+      timeout > 0
     else { return }
-    let timer = context?.eventLoop.scheduleTask(in: .milliseconds(patience)) { [self] in
+    let timer = context?.eventLoop.scheduleTask(in: .milliseconds(timeout)) { [self] in
       finish(ticket, .nullArray)
     }
-    vigil = .entries(ticket, follower, patience: patience, timer)
+    vigil = .entries(ticket, reader, patience: timeout, timer)
   }
 
-  private func ask(_ question: ServerRequest, _ ticket: ConnectionStateMachine.Ticket) {
-    let (service, last) = (service, lastWrite)
+  private func ask(_ request: ServerRequest, _ ticket: ConnectionStateMachine.Ticket) {
+    let (service, writeIndex) = (service, lastWrite)
     let task = Task {
-      let reply = await service.answer(question, lastWrite: last)
+      let reply = await service.answer(request, lastWrite: writeIndex)
       service.host.execute { [self] in finish(ticket, reply) }
     }
-    // Everything else has its answer soon, also for a client that says nothing more.
-    guard case .copies = question else { return }
+    // Only `WAIT` can block indefinitely. Other requests run to completion even after a half-close.
+    guard case .copies = request else { return }
     vigil = .copies(task)
-    // Nobody waits without an end with a client that is on its way.
+    // Do not block a connection that is closing.
     if conversation.isLeaving { task.cancel() }
   }
 
@@ -265,22 +272,22 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     switch vigil {
     case .none: return
     case .copies(let task): task.cancel()
-    case .entries(_, let follower, _, let timer):
-      follower.leave()
+    case .entries(_, let reader, _, let timer):
+      reader.leave()
       timer?.cancel()
     }
     vigil = .none
   }
 
-  // MARK: What others see and do
+  // MARK: CLIENT and INFO support
 
   var isFollowing: Bool { if case .entries = vigil { true } else { false } }
-  /// Requests so far.
+  /// The number of requests processed on this connection.
   var requests: UInt64 { conversation.requests }
 
-  /// It waits no longer for entries of streams.
+  /// Ends a pending `XREAD BLOCK` with an error or as if it had timed out.
   ///
-  /// - Returns: false if it did not.
+  /// - Returns: `false` if the client was not blocked on streams.
   func unblock(withError: Bool) -> Bool {
     guard case .entries(let ticket, _, _, _) = vigil else { return false }
     let error = Reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
@@ -295,7 +302,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     "\(address.ipAddress ?? ""):\(address.port ?? 0)"
   }
 
-  /// As CLIENT LIST has it.
+  /// The line that describes this connection in `CLIENT LIST` and `CLIENT INFO`.
   var line: String {
     let now = service.host.now
     func text(_ bytes: [UInt8]) -> String { String(decoding: bytes, as: UTF8.self) }
@@ -305,33 +312,36 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       : conversation.session.transaction != nil
         ? "x" : conversation.session.readsLocally ? "r" : "N"
     return "id=\(id) addr=\(address) laddr=\(localAddress) name=\(text(conversation.session.name)) "
-      + "age=\((now - since).components.seconds) idle=\((now - lastSeen).components.seconds) "
-      + "flags=\(flags) db=0 multi=\(conversation.session.transaction?.count ?? -1) qbuf=\(conversation.waitingBytes) "
+      + "age=\((now - since).components.seconds) "
+      + "idle=\((now - lastSeen).components.seconds) flags=\(flags) db=0 "
+      + "multi=\(conversation.session.transaction?.count ?? -1) qbuf=\(conversation.waitingBytes) "
       + "tot-mem=\(heldBytes) user=default resp=\(conversation.session.version.rawValue) "
-      + "lib-name=\(text(conversation.session.library.name)) lib-ver=\(text(conversation.session.library.version))"
+      + "lib-name=\(text(conversation.session.library.name)) "
+      + "lib-ver=\(text(conversation.session.library.version))"
   }
 
-  // MARK: The end
+  // MARK: Closing
 
-  /// Answers what has arrived, and ends the connection.
+  /// Processes the requests already received, then closes the connection.
   func dismiss() {
     conversation.dismiss()
-    // What may never come is not waited for.
+    // End blocking commands now, because they might never complete.
     if case .copies(let task) = vigil { task.cancel() }
     if !unblock(withError: false) { proceed() }
   }
 
-  /// Takes nothing more, and ends behind the last answer.
+  /// Discards unprocessed requests and closes the connection after sending the pending replies.
   func leave() { conversation.leave() }
 
-  /// Ends the connection behind what was said.
+  /// Closes the connection once the channel has flushed its write buffer.
   private func end() {
     guard let context else { return }
     drainTimer?.cancel()
     drainTimer = context.eventLoop.scheduleTask(in: Self.patience) { [self] in
-      cutOff("it does not read its last replies")
+      cutOff("client is not reading its final replies")
     }
-    // Closing both ways while something arrives would have the system throw away what was said.
+    // Half-close if the client may still be sending. A full close with unread input resets the
+    // connection, which discards undelivered replies.
     closeAfterLast(context, mode: isInputClosed ? .all : .output)
   }
 
@@ -345,28 +355,28 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     }
   }
 
-  /// Ends the connection at once.
+  /// Closes the connection immediately. Logs a warning if `reason` is given.
   func cutOff(_ reason: String? = nil) {
     if let reason {
       service.logger.warning(
-        "cut off a client", metadata: ["address": "\(address)", "reason": "\(reason)"])
+        "disconnecting client", metadata: ["address": "\(address)", "reason": "\(reason)"])
     }
     context?.close(promise: nil)
   }
 
-  /// Tells how much is held for this client. A little that it has not taken is not worth the look.
+  /// Reports this client's memory use to the registry and disconnects the client if it is over
+  /// budget.
   private func account() {
-    guard let kept = conversation.heldBytes else { return }
+    guard let connectionBytes = conversation.heldBytes else { return }
+    // Sampling the write buffer is not worth its cost after only a few small writes.
     if unreadBytes > 0 || givenBytes >= Self.looseBytes {
       (unreadBytes, givenBytes) = (unsent, 0)
     }
-    let now = kept + unreadBytes
-    let change = now - heldBytes
-    heldBytes = now
-    if !service.clients.hold(change, of: now) {
-      cutOff(
-        "all clients together have the server keep more than \(service.settings.heldBytesMax) bytes"
-      )
+    let total = connectionBytes + unreadBytes
+    let delta = total - heldBytes
+    heldBytes = total
+    if !service.clients.hold(delta, of: total) {
+      cutOff("total client memory exceeds the limit of \(service.settings.heldBytesMax) bytes")
     }
   }
 }

@@ -1,27 +1,28 @@
-// ClientOperation: what a client has the node do, on its way there and back.
-//
-// What must always hold: it is tried again only while nothing was done, and somebody waits for it; who does is told once what
-// became of it, on the loop. One object is all that it takes, whoever has it in hand.
-
 import LogBuffers
 import LogFormat
 import RESPCodec
 import RESPKeyspace
 import RaftLog
 
-/// In one place at a time: on the loop, in the log, on the state machine's lane.
+/// One in-flight operation of a client, including its retries.
+///
+/// An operation is retried only if the failed attempt had no effect and the client is still
+/// waiting. The result is delivered at most once, on the event loop.
+///
+/// This one object carries all of the operation's state from the event loop through the log and the
+/// state machine lane and back. Only one thread accesses it at a time, so it needs no lock.
 final class ClientOperation: @unchecked Sendable {
   enum Work {
-    /// So many requests, which are an entry of the log.
+    /// Proposes a log entry that contains `count` requests.
     case write(Bytes, count: Int)
-    /// Requests that only ask.
+    /// Executes a batch of read-only requests.
     case read(RequestBatch)
-    /// Says more of what was carried out.
+    /// Evaluates the remaining replies of a transaction that has already been applied.
     case lookUp([PendingReply])
-    /// Waits for what is behind that which a client knows of some streams.
+    /// Executes an `XREAD BLOCK`, and registers the reader if no entries are available.
     case follow(StreamRead, BlockedReader)
 
-    /// Requests that wait for an answer.
+    /// The number of error replies to send if the operation fails.
     fileprivate var count: Int {
       switch self {
       case .write(_, let count): count
@@ -31,13 +32,13 @@ final class ClientOperation: @unchecked Sendable {
     }
   }
 
-  /// What became of requests that were carried out together.
+  /// The result of executing a batch of requests.
   struct Outcome {
-    /// The entry that changed something; 0 for none.
+    /// The log index of the write, or 0 if the operation wrote nothing.
     var index: LogIndex = 0
-    /// To the first requests, at least one.
+    /// The replies to a non-empty prefix of the requests.
     var answers: [OutboundReply]
-    /// To be looked at once the client has made room.
+    /// The work to resume once the client can accept more replies.
     var rest: ConnectionStateMachine.Rest?
   }
 
@@ -47,22 +48,23 @@ final class ClientOperation: @unchecked Sendable {
   private let transaction: QueuedTransaction?
   private let service: ClientService
   private let since: Duration
-  /// What it comes back with.
+  /// The result of the latest attempt, stored for the hop back to the event loop.
   private var end = End.followed
 
   private enum End {
     case outcome(Outcome)
-    /// The client is told by somebody else, as soon as there is an entry.
+    /// The read was handed to `BlockedReaders`, which delivers the reply.
     case followed
     case failure(ReplicatedLogError)
   }
 
-  /// Bytes of answers that are made for a client before it has to take some.
+  /// The number of reply bytes after which an operation defers its remaining requests.
   private static let answersBytes = 4 << 20
-  /// How long it takes to ask again whether somebody leads.
+  /// The delay before a failed attempt is retried. `WAIT` polls at the same interval.
   static let pause = Duration.milliseconds(10)
 
-  /// - Parameter transaction: whose answers are one; nil where each request is answered by itself.
+  /// Creates an operation. For `EXEC`, pass the queued `transaction` so that its precomputed
+  /// replies are merged into the result. Otherwise pass `nil`.
   init(
     _ work: consuming Work, of client: ClientHandler, _ ticket: ConnectionStateMachine.Ticket,
     _ transaction: consuming QueuedTransaction?, _ service: ClientService
@@ -75,7 +77,7 @@ final class ClientOperation: @unchecked Sendable {
     since = service.host.now
   }
 
-  // MARK: There
+  // MARK: Execution
 
   func begin() {
     switch work {
@@ -109,27 +111,27 @@ final class ClientOperation: @unchecked Sendable {
   private func look(at machine: KeyspaceMachine) -> End {
     switch work {
     case .read(let batch):
-      var answers: [OutboundReply] = []
+      var replies: [OutboundReply] = []
       machine.keyspace.answer(batch.requests, bytesMax: Self.answersBytes) {
-        answers.append(answer($0))
+        replies.append(answer($0))
       }
-      let rest = batch.rest(behind: answers.count)
+      let remainder = batch.rest(behind: replies.count)
       return .outcome(
-        Outcome(answers: answers, rest: rest.map(ConnectionStateMachine.Rest.requests)))
-    case .follow(let read, let follower):
-      machine.followers.add(follower, read, in: machine.keyspace)
+        Outcome(answers: replies, rest: remainder.map(ConnectionStateMachine.Rest.requests)))
+    case .follow(let read, let reader):
+      machine.followers.add(reader, read, in: machine.keyspace)
       return .followed
-    case .write, .lookUp: preconditionFailure("only who reads looks at the keys")
+    case .write, .lookUp: preconditionFailure("operation is not a read")
     }
   }
 
-  /// Looks answers up, and encodes long ones: not on the loop.
+  /// Evaluates pending replies and encodes the large ones. This is too slow for the event loop.
   private func outcome(_ pending: [PendingReply], at index: LogIndex = 0) -> Outcome {
-    var answers: [OutboundReply] = []
-    PendingReply.lookUp(pending, bytesMax: Self.answersBytes) { answers.append(answer($0)) }
-    let rest = pending[answers.count...]
+    var replies: [OutboundReply] = []
+    PendingReply.lookUp(pending, bytesMax: Self.answersBytes) { replies.append(answer($0)) }
+    let remainder = pending[replies.count...]
     return Outcome(
-      index: index, answers: answers, rest: rest.isEmpty ? nil : .replies(Array(rest)))
+      index: index, answers: replies, rest: remainder.isEmpty ? nil : .replies(Array(remainder)))
   }
 
   private func answer(_ reply: Reply) -> OutboundReply {
@@ -139,27 +141,31 @@ final class ClientOperation: @unchecked Sendable {
     return OutboundReply(transaction.replies(items), ticket.version)
   }
 
-  // MARK: Back
+  // MARK: Completion
 
-  private func goBack(with end: consuming End) {
-    self.end = end
+  private func goBack(with result: consuming End) {
+    self.end = result
     service.host.execute { [self] in comeBack() }
   }
 
   private func comeBack() {
     switch end {
-    case .outcome(let outcome): client.finish(ticket, outcome)
+    case .outcome(let output): client.finish(ticket, output)
     case .followed: client.isFollowed(ticket)
     case .failure(let error):
       guard !mayTryAgain(after: error) else {
         return service.host.execute(at: service.host.now + Self.pause) { [self] in tryAgain() }
       }
-      let answers = Array(repeating: answer(error.reply), count: work.count)
-      client.finish(ticket, Outcome(answers: answers))
+      let replies = Array(repeating: answer(error.reply), count: work.count)
+      client.finish(ticket, Outcome(answers: replies))
     }
   }
 
-  /// True where nothing was done: another node may have room, and lead. This one may be over.
+  /// Returns whether to retry, which requires that the node is running and `leaderTimeout` has not
+  /// elapsed.
+  ///
+  /// Both retryable errors mean that the attempt had no effect. After a storage error, a node with
+  /// free disk space may become the leader.
   private func mayTryAgain(after error: ReplicatedLogError) -> Bool {
     [.notLeader, .storage].contains(error.code) && service.log.outcome == nil
       && service.host.now < since + service.settings.leaderTimeout

@@ -1,30 +1,32 @@
-// Clients: who is connected, and what is held for all of them together.
-//
-// What must always hold: what clients make a server keep has a bound, whatever they send or do not read.
-
 import NIOCore
 import Synchronization
 
-/// Touched on its loop only, except where it says otherwise.
+/// Tracks the open connections and enforces their shared memory budget.
+///
+/// The budget bounds the memory used for requests and replies, however much clients send and
+/// however slowly they read. Use the registry only on its event loop, unless a method says
+/// otherwise.
 final class ClientRegistry: @unchecked Sendable {
   private let heldBytesMax: Int
   private var handlers: [UInt64: ClientHandler] = [:]
   private var lastID: UInt64 = 0
   private var heldBytes = 0
   private var isDismissed = false
-  private let end = Mutex<(isOver: Bool, waiting: [CheckedContinuation<Void, Never>])>((false, []))
+  private let end = Mutex<(isComplete: Bool, waiters: [CheckedContinuation<Void, Never>])>(
+    (false, []))
 
-  /// Requests so far, and those of clients that have gone.
+  /// The number of requests processed since startup, including those of closed connections.
   var requests: UInt64 { handlers.values.reduce(pastRequests) { $0 + $1.requests } }
   private var pastRequests: UInt64 = 0
-  /// Those that wait for entries of streams.
+  /// The number of clients blocked in `XREAD BLOCK`.
   var waitingCount: Int { handlers.values.count { $0.isFollowing } }
   var count: Int { handlers.count }
-  /// Connections so far.
+  /// The number of connections accepted since startup.
   var total: UInt64 { lastID }
   var all: [ClientHandler] { handlers.values.sorted { $0.id < $1.id } }
 
-  /// What a client may have whatever the others do: half of everything for all of them.
+  /// The memory that a client may use even if the budget is exceeded. Half of the budget is divided
+  /// equally among the clients.
   private var shareBytes: Int { heldBytesMax / 2 / max(handlers.count, 1) }
 
   init(heldBytesMax: Int) { self.heldBytesMax = heldBytesMax }
@@ -47,17 +49,17 @@ final class ClientRegistry: @unchecked Sendable {
     endIfAllGone()
   }
 
-  /// A client makes the server keep so many bytes more, or fewer.
+  /// Records that a client's memory use changed by `delta` bytes and is now `clientTotal` bytes.
   ///
-  /// - Returns: false if that is too much, and it has to go.
-  func hold(_ bytes: Int, of held: Int) -> Bool {
-    heldBytes += bytes
-    return bytes <= 0 || heldBytes <= heldBytesMax || held <= shareBytes
+  /// - Returns: `false` if the client is over budget and must be disconnected.
+  func hold(_ delta: Int, of clientTotal: Int) -> Bool {
+    heldBytes += delta
+    return delta <= 0 || heldBytes <= heldBytesMax || clientTotal <= shareBytes
   }
 
-  // MARK: The end
+  // MARK: Shutdown
 
-  /// Everybody gets what was asked for, and goes.
+  /// Closes each connection after it has processed the requests already received.
   func dismiss() {
     isDismissed = true
     for handler in all { handler.dismiss() }
@@ -70,24 +72,24 @@ final class ClientRegistry: @unchecked Sendable {
     if isDismissed, handlers.isEmpty { areOver() }
   }
 
-  /// Nobody is there any more; from any thread.
+  /// Resumes the callers of `waitForShutdown()`. Safe to call from any thread.
   func areOver() {
-    let waiting = end.withLock { end in
-      end.isOver = true
-      defer { end.waiting = [] }
-      return end.waiting
+    let waiters = end.withLock { state in
+      state.isComplete = true
+      defer { state.waiters = [] }
+      return state.waiters
     }
-    for continuation in waiting { continuation.resume() }
+    for continuation in waiters { continuation.resume() }
   }
 
-  /// Waits until everybody was dismissed, and has gone; from any thread.
+  /// Waits until shutdown has begun and all connections have closed. Safe to call from any thread.
   func allGone() async {
     await withCheckedContinuation { continuation in
-      let isOver = end.withLock { end in
-        if !end.isOver { end.waiting.append(continuation) }
-        return end.isOver
+      let isComplete = end.withLock { state in
+        if !state.isComplete { state.waiters.append(continuation) }
+        return state.isComplete
       }
-      if isOver { continuation.resume() }
+      if isComplete { continuation.resume() }
     }
   }
 }

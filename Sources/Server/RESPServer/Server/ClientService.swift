@@ -1,8 +1,3 @@
-// ClientService: what a node does for clients of Redis, whichever way they come.
-//
-// What must always hold: clients are heard and answered on the node's own loop; what was answered "done" is on a majority's
-// disks; a request that may have been done says so, and is never tried again by itself.
-
 import LogFormat
 package import Logging
 package import NIOCore
@@ -11,7 +6,14 @@ import RESPKeyspace
 import Raft
 package import RaftLog
 
-/// It knows nothing of sockets: whoever has a channel gives it a handler, whose timers are those of the channel's loop.
+/// The state and operations shared by all Redis connections of a node.
+///
+/// The service is independent of the transport. The owner of a channel installs a handler from
+/// `makeHandler()`. Channels must run on the node's event loop, and each handler schedules its
+/// timeouts through its channel.
+///
+/// A write is acknowledged only after it is durable on a majority. If the outcome of a write is
+/// unknown, the client receives `UNKNOWNOUTCOME` and the server does not retry it.
 package final class ClientService: Sendable {
   let log: ReplicatedLog<KeyspaceMachine>
   let host: any NodeHost
@@ -22,28 +24,28 @@ package final class ClientService: Sendable {
   private let started: Duration
 
   package init(
-    _ log: ReplicatedLog<KeyspaceMachine>, on host: any NodeHost, _ settings: ServerOptions,
+    _ log: ReplicatedLog<KeyspaceMachine>, on host: any NodeHost, _ options: ServerOptions,
     logger: Logger
   ) {
-    (self.log, self.host, self.settings, self.logger) = (log, host, settings, logger)
+    (self.log, self.host, self.settings, self.logger) = (log, host, options, logger)
     started = host.now
-    clients = ClientRegistry(heldBytesMax: settings.heldBytesMax)
+    clients = ClientRegistry(heldBytesMax: options.heldBytesMax)
   }
 
-  /// For the channel of a client that comes; on the loop.
+  /// Creates the handler for a new connection. Call this on the event loop.
   package func handler() -> any ChannelHandler { ClientHandler(clients.newID(), self) }
 
   var isFull: Bool { clients.count > settings.clientsMax }
 
-  // MARK: Questions
+  // MARK: Server requests
 
-  func answer(_ question: ServerRequest, lastWrite: LogIndex) async -> Reply {
-    switch question {
+  func answer(_ request: ServerRequest, lastWrite: LogIndex) async -> Reply {
+    switch request {
     case .raft(let command): await command.answer(by: log)
     case .info(let sections): await .text(report().text(sections))
-    case .copies(let count, let patience):
-      await .integer(copies(of: lastWrite, atLeast: count, patience: patience))
-    case .clients: preconditionFailure("answered on the loop")
+    case .copies(let count, let timeout):
+      await .integer(copies(of: lastWrite, atLeast: count, patience: timeout))
+    case .clients: preconditionFailure("CLIENT subcommands must run on the event loop")
     }
   }
 
@@ -52,14 +54,14 @@ package final class ClientService: Sendable {
     let keys = try? await log.readLocally { $0.keyspace.count }
     let uptime = host.now - started
     return await withCheckedContinuation { continuation in
-      let isAsked = host.execute { [self] in
+      let isScheduled = host.execute { [self] in
         continuation.resume(
           returning: ServerReport(
             settings: settings, uptime: uptime, clients: clients.count,
             waitingClients: clients.waitingCount, connections: clients.total,
             requests: clients.requests, keys: keys, status: status))
       }
-      guard !isAsked else { return }
+      guard !isScheduled else { return }
       continuation.resume(
         returning: ServerReport(
           settings: settings, uptime: uptime, clients: 0, waitingClients: 0, connections: 0,
@@ -67,40 +69,43 @@ package final class ClientService: Sendable {
     }
   }
 
-  /// How many nodes beside the leader have an entry. The answer to a write says that a majority has it; of more than
-  /// that only the leader knows.
+  /// Implements `WAIT` by polling until `count` nodes other than the leader have the entry at
+  /// `index`, or until the timeout expires. Returns the number of such nodes.
+  ///
+  /// An acknowledged write is known to be on a majority. Only the leader tracks replication beyond
+  /// that, so other nodes return immediately.
   private func copies(of index: LogIndex, atLeast count: Int64, patience: Int64) async -> Int64 {
     let deadline = patience == 0 ? nil : host.now + .milliseconds(patience)
     while true {
       guard let status = try? await log.status() else { return 0 }
       let voters = status.configuration.configuration.members.count(where: \.suffrage.votes)
-      let copies = max(voters / 2, status.peers.count { $0.match >= index })
-      let isLate = deadline.map { host.now >= $0 } ?? false
-      if copies >= count || status.role != .leader || isLate || Task.isCancelled {
-        return Int64(copies)
+      let replicas = max(voters / 2, status.peers.count { $0.match >= index })
+      let hasTimedOut = deadline.map { host.now >= $0 } ?? false
+      if replicas >= count || status.role != .leader || hasTimedOut || Task.isCancelled {
+        return Int64(replicas)
       }
       try? await Task.sleep(for: ClientOperation.pause)
     }
   }
 
-  /// What a client asks about those that are connected; on the loop.
-  func answer(_ question: ClientSubcommand, of asker: ClientHandler) -> Reply {
-    switch question {
-    case .info: return .text(asker.line + "\n")
+  /// Executes a `CLIENT` subcommand that needs the open connections. Call this on the event loop.
+  func answer(_ subcommand: ClientSubcommand, of caller: ClientHandler) -> Reply {
+    switch subcommand {
+    case .info: return .text(caller.line + "\n")
     case .list(let ids):
-      let wanted = clients.all.filter { ids?.contains($0.id) ?? true }
-      return .text(wanted.map { $0.line + "\n" }.joined())
+      let selected = clients.all.filter { ids?.contains($0.id) ?? true }
+      return .text(selected.map { $0.line + "\n" }.joined())
     case .kill(let filter, let isOldForm):
-      let found = clients.all.filter { handler in
+      let matches = clients.all.filter { handler in
         (filter.id ?? handler.id) == handler.id
           && (filter.address ?? handler.address) == handler.address
           && (filter.localAddress ?? handler.localAddress) == handler.localAddress
-          && !(filter.skipsItself && handler === asker)
+          && !(filter.skipsItself && handler === caller)
       }
-      for handler in found where handler !== asker { handler.cutOff() }
-      if found.contains(where: { $0 === asker }) { asker.leave() }
-      if isOldForm { return found.isEmpty ? .error("ERR No such client") : .ok }
-      return .integer(Int64(found.count))
+      for handler in matches where handler !== caller { handler.cutOff() }
+      if matches.contains(where: { $0 === caller }) { caller.leave() }
+      if isOldForm { return matches.isEmpty ? .error("ERR No such client") : .ok }
+      return .integer(Int64(matches.count))
     case .unblock(let id, let withError):
       return .integer(clients[id]?.unblock(withError: withError) == true ? 1 : 0)
     }

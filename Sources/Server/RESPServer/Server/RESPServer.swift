@@ -1,7 +1,3 @@
-// RESPServer: the face of a node for clients of Redis: every language has one.
-//
-// What must always hold: when it has stopped, everybody who came is gone.
-
 package import Logging
 import NIOCore
 import NIOPosix
@@ -12,42 +8,48 @@ package import RaftTransport
 import ServiceLifecycle
 import Synchronization
 
-/// Serves a node's keyspace. Run it in a service group behind its node, so that it stops first:
+/// Serves a node's keyspace to Redis clients over TCP.
 ///
-///     settings.leaderTimeout = .zero  // the server uses ServerOptions.leaderTimeout instead
+/// Every node accepts reads and writes, and contacts the leader when necessary. In a service group,
+/// list the server after its node so that the server stops first.
+///
+///     options.leaderTimeout = .zero  // the server uses ServerOptions.leaderTimeout instead
 ///     let host = try TCPHost(logger: logger)
-///     let node = try ReplicatedLog(settings, machine: KeyspaceMachine()) { host }
-///     let server = RESPServer(node, on: host, ServerOptions(host: "127.0.0.1", port: 6379), logger: logger)
-///
-/// Any node takes any command: the leader is asked where it has to be.
+///     let node = try ReplicatedLog(options, machine: KeyspaceMachine()) { host }
+///     let serverOptions = ServerOptions(host: "127.0.0.1", port: 6379)
+///     let server = RESPServer(node, on: host, serverOptions, logger: logger)
 package final class RESPServer: Service, @unchecked Sendable {
   private let service: ClientService
   private let host: TCPHost
   private let isBound = Atomic(false)
 
-  // On the loop.
+  // Accessed only on the event loop.
   private var listener: (any Channel)?
   private var isStopping = false
 
-  /// How long clients may take for what they have asked for, once the server is to stop.
+  /// How long connections may drain after `stop()` before they are closed forcibly.
   private static let farewell = Duration.seconds(5)
 
+  /// Creates a server that is not yet listening.
+  ///
   /// - Parameters:
-  ///   - log: the node that is asked.
-  ///   - host: where the node lives.
-  ///   - settings: where it listens, to whom, and its limits.
-  ///   - logger: is told of clients that are turned away.
+  ///   - log: The node that executes the commands.
+  ///   - host: The host that runs the node. Client connections share its event loop.
+  ///   - options: The listen address, password and limits.
+  ///   - logger: The logger for server events, such as forced disconnects.
   package init(
-    _ log: ReplicatedLog<KeyspaceMachine>, on host: TCPHost, _ settings: ServerOptions,
+    _ log: ReplicatedLog<KeyspaceMachine>, on host: TCPHost, _ options: ServerOptions,
     logger: Logger
   ) {
     self.host = host
-    service = ClientService(log, on: host, settings, logger: logger)
+    service = ClientService(log, on: host, options, logger: logger)
   }
 
-  /// Begins to listen; before `run`, which does so otherwise. Clients wait until the node has begun.
+  /// Starts listening. Clients that connect before the node has started wait for it.
   ///
-  /// - Returns: the port.
+  /// `run()` calls this method if the server is not listening yet.
+  ///
+  /// - Returns: The bound port.
   /// - Throws: `NodeError` if binding fails, or if the node's `leaderTimeout` is not zero.
   package func bind() async throws -> Int {
     guard service.log.leaderTimeout <= .zero else {
@@ -57,28 +59,28 @@ package final class RESPServer: Service, @unchecked Sendable {
           "ReplicatedLogOptions.leaderTimeout is \(service.log.leaderTimeout), but the server "
           + "retries commands itself; set it to zero and use ServerOptions.leaderTimeout")
     }
-    let settings = service.settings
+    let options = service.settings
     let channel: any Channel
     do {
-      channel = try await bootstrap.bind(host: settings.host, port: settings.port).get()
+      channel = try await bootstrap.bind(host: options.host, port: options.port).get()
     } catch {
       throw NodeError(
         code: .address,
-        message: "cannot listen for clients on \(settings.host):\(settings.port): "
-          + "\(SocketError.reason(of: error)); see whether another program does")
+        message: "cannot listen for clients on \(options.host):\(options.port): "
+          + "\(SocketError.reason(of: error)); check whether another process uses the address")
     }
-    let port = channel.localAddress?.port ?? settings.port
+    let port = channel.localAddress?.port ?? options.port
     isBound.store(true, ordering: .relaxed)
-    let isKept = host.execute { [self] in
+    let isScheduled = host.execute { [self] in
       listener = channel
       if isStopping { channel.close(promise: nil) }
     }
-    if !isKept { try? await channel.close() }
-    service.logger.notice("serving clients", metadata: ["address": "\(settings.host):\(port)"])
+    if !isScheduled { try? await channel.close() }
+    service.logger.notice("serving clients", metadata: ["address": "\(options.host):\(port)"])
     return port
   }
 
-  /// Serves until it is stopped.
+  /// Serves clients until the server is stopped and all connections have closed.
   ///
   /// - Throws: `NodeError` if binding fails, or if the node's `leaderTimeout` is not zero.
   package func run() async throws {
@@ -90,17 +92,17 @@ package final class RESPServer: Service, @unchecked Sendable {
     }
   }
 
-  /// Takes no more clients, answers what was asked, and ends the connections.
+  /// Stops accepting connections and closes the open ones after processing their pending requests.
   package func stop() {
-    let isAsked = host.execute { [self] in
+    let isScheduled = host.execute { [self] in
       guard !isStopping else { return }
       isStopping = true
       listener?.close(promise: nil)
       service.clients.dismiss()
       host.execute(at: host.now + Self.farewell) { [service] in service.clients.cutOff() }
     }
-    // The node has ended, and all connections with it.
-    if !isAsked { service.clients.areOver() }
+    // The host has already shut down, which closed all connections.
+    if !isScheduled { service.clients.areOver() }
   }
 
   private var bootstrap: ServerBootstrap {

@@ -1,27 +1,30 @@
-// ServerOptions: what a server for Redis clients is started with.
-
+/// The configuration of a `RESPServer`.
 package struct ServerOptions: Sendable {
-  /// A name or an address to listen on.
+  /// The host name or IP address to listen on.
   package var host: String
-  /// 0 for one that the system chooses.
+  /// The port to listen on, or 0 for an ephemeral port.
   package var port: Int
-  /// Clients do nothing without it; nil for none.
+  /// The password that clients must authenticate with, or `nil` to disable authentication.
   package var password: [UInt8]?
-  /// Bytes of one request at most, a whole transaction among them: it is one entry of the log.
+  /// The maximum size of a request, in bytes. The limit also applies to an entire `MULTI`
+  /// transaction, because a transaction is one log entry.
   package var requestBytesMax = 4 << 20
+  /// The maximum number of concurrent connections.
   package var clientsMax = 10_000
-  /// Bytes of requests and replies that are held for all clients. Above it whoever wants more is cut off, if that is
-  /// much already.
+  /// The memory budget for the requests and replies of all clients, in bytes.
+  ///
+  /// While the budget is exceeded, the server disconnects any client whose memory use grows beyond
+  /// an equal share of half the budget.
   package var heldBytesMax = 1 << 30
   /// How long a command waits for a leader before it fails with `CLUSTERDOWN`.
   ///
   /// The server retries commands itself, so that it can drop those of a client that disconnects.
   /// Set `ReplicatedLogOptions.leaderTimeout` of its node to zero.
   package var leaderTimeout = Duration.seconds(3)
-  /// Of the program.
+  /// The raftlog version that `INFO` reports.
   package var version = ""
 
-  /// Commands behave as they do there.
+  /// The Redis version whose behavior the commands match.
   static let redisVersion = "7.0.15"
 
   package init(host: String, port: Int) {
