@@ -1,11 +1,9 @@
-// Failure: what this program's commands fail with, and the words for how it ends.
-
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
 
 extension ExitStatus {
-  /// `diff` found entries that are not the same.
+  /// `diff` found a difference between the two logs.
   static let differs = ExitStatus(rawValue: 1)
 
   init(_ severity: Verdict.Severity) {
@@ -19,7 +17,7 @@ extension ExitStatus {
     }
   }
 
-  /// The status that a failed recovery stands for.
+  /// Maps a recovery error to its exit status.
   init(_ code: RecoveryError.Code) {
     switch code {
     case .lost: self = .lost
@@ -30,12 +28,12 @@ extension ExitStatus {
     }
   }
 
-  /// The status in a word, as the line of verdict has it.
+  /// The name printed for a verdict or severity, in both text and JSON output.
   var word: String {
     switch self {
     case .clean: "clean"
-    case .mended: "mended"
-    case .damaged: "damaged"
+    case .mended: "recoverable"
+    case .damaged: "corrupt"
     case .lost: "lost"
     case .refused: "refused"
     case .inputOutput: "I/O error"
@@ -47,12 +45,13 @@ extension ExitStatus {
 }
 
 extension Failure {
+  /// Converts an error thrown by a command to an exit status and a message.
   init(_ error: any Error) {
     switch error {
     case let failure as Failure: self = failure
     case let error as StorageError: self.init(error)
     case let error as RecoveryError:
-      // A refusal says more than the call that it comes from.
+      // Findings are more informative than the underlying system call error, so prefer them.
       if let storage = error.storageError, error.findings.isEmpty {
         self.init(storage)
       } else {
@@ -64,6 +63,6 @@ extension Failure {
 }
 
 extension Output {
-  /// A line on standard error.
+  /// Prints a line to standard error, prefixed with the program name.
   static func complain(_ message: String) { StandardError.line("walinspect: \(message)") }
 }

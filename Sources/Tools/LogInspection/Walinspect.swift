@@ -1,49 +1,48 @@
-// walinspect: shows and explains a log's directory, or one segment file, that nobody has to open.
-//
-// What must always hold: only `repair --apply` and `salvage --to` write anything, and only `repair
-// --apply` takes the lock.
-
 import ArgumentParser
 package import LogIO
 import RaftLogToolSupport
 import SystemPackage
 
-/// The program `walinspect`.
+/// The entry points of `walinspect`, which inspects a log directory or a single segment file
+/// without running recovery.
+///
+/// Only `repair --apply` modifies the log or takes the directory lock. The only other command that
+/// writes a file is `salvage --to`.
 package enum InspectionProgram {
-  /// Runs the command that this process's arguments name, and ends the process.
+  /// Runs the command given by the process arguments. Exits the process if the status is nonzero.
   package static func main() {
     StandardStreams.prepare()
     Arguments.requireText(for: "walinspect")
     Walinspect.main(nil)
   }
 
-  /// How a run of the program within another one ended.
+  /// The exit status and captured output of an in-process run.
   package struct Outcome: Sendable {
-    /// The exit status.
     package let status: Int32
-    /// What it printed to standard output.
+    /// The bytes written to standard output.
     package let output: [UInt8]
-    /// What it printed to standard error.
+    /// The bytes written to standard error.
     package let errors: [UInt8]
   }
 
-  /// Runs one command on the calling thread, as the program does, and returns when it is done
-  /// (`follow` never is). The process's own streams are left alone.
+  /// Runs one command on the calling thread and captures its output.
+  ///
+  /// The process's standard streams are not used. `follow` does not return unless it fails.
   ///
   /// - Parameters:
-  ///   - arguments: the command line, without the program's name.
-  ///   - directories: what paths lead to: the path of one of these, or of a file in it; everything
-  ///     else is not there. Subdirectories are not listed. Nil for the file system. The file that
-  ///     `salvage --to` names is written to the file system in any case, unless it is `-`.
+  ///   - arguments: The command line, without the program name.
+  ///   - directories: Directories to use instead of the file system, keyed by path, or `nil` to use
+  ///     the file system. Only these directories and the files directly in them are visible.
+  ///     `salvage --to FILE` always writes to the real file system.
   package static func run(
     _ arguments: [String], in directories: [String: any StorageDirectory]? = nil
   ) -> Outcome {
-    let surroundings = CommandEnvironment(directories: directories)
-    let status = CommandEnvironment.$current.withValue(surroundings) { perform(arguments) }
-    return Outcome(status: status, output: surroundings.output, errors: surroundings.errors)
+    let environment = CommandEnvironment(directories: directories)
+    let status = CommandEnvironment.$current.withValue(environment) { perform(arguments) }
+    return Outcome(status: status, output: environment.output, errors: environment.errors)
   }
 
-  /// What `Walinspect.main` does, short of ending the process.
+  /// Behaves like `Walinspect.main`, but returns the status instead of exiting.
   private static func perform(_ arguments: [String]) -> Int32 {
     do {
       var command = try Walinspect.parseAsRoot(arguments)
@@ -55,7 +54,7 @@ package enum InspectionProgram {
       if !text.isEmpty {
         var output =
           code.isSuccess ? Output.standard : Output(.standardError, name: "standard error")
-        // Memory takes everything.
+        // The output is captured in memory, so these writes cannot fail.
         try? output.line(text)
         try? output.flush()
       }
@@ -64,17 +63,19 @@ package enum InspectionProgram {
   }
 }
 
+/// The root command.
 struct Walinspect: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "walinspect",
-    abstract: "Shows, checks, explains and repairs the directory of a log.",
+    abstract: "Inspects, verifies and repairs a write-ahead log.",
     discussion: """
-      PATH is the directory of a log, or one segment file by itself. Nothing is changed and no lock \
-      is taken, so a log can be looked at while it is being written; only `repair --apply` changes \
-      a log. With --json every line is one JSON object that names its format.
+      PATH is a log directory or a single segment file. Only `repair --apply` modifies the log or \
+      takes its lock; all other commands are safe to run while the log is being written. With \
+      --json, each output line is one JSON object with a `format` field.
 
-      Exit status of `verify`: 0 clean; 1 opening mends it; 2 damaged; 3 something is lost; 4 \
-      unsupported or foreign; 5 I/O error. Everywhere: 64 usage, 66 no log there.
+      Exit status of `verify`: 0 clean; 1 recoverable; 2 corrupt; 3 a segment or the manifest is \
+      lost; 4 unsupported format or wrong cluster; 5 I/O error. All commands: 64 usage error; 66 \
+      no log at PATH.
       """,
     version: Program.version,
     subcommands: [

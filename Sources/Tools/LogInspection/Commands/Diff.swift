@@ -1,29 +1,28 @@
-// walinspect diff: whether two logs hold the same entries, where both hold any.
-//
-// What must always hold: entries count as equal only where both were read and verified; memory does
-// not grow with the logs.
-
 import ArgumentParser
 import LogFormat
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect diff` command.
+///
+/// Two entries count as equal only if both were read and verified. Entries are streamed, so neither
+/// log is loaded into memory.
 struct Diff: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Compares the entries of two logs on the indices that both have.",
+    abstract: "Compares the entries of two logs over their common index range.",
     discussion: """
-      Every payload is read and verified; entries are then told by index, term, kind, length and \
-      checksum. What cannot be read or verified in one of the logs counts as a difference, also \
-      where it is the same in both. Exit status: 0 equal on the common range; 1 they differ.
+      Verifies every payload, then compares entries by index, term, kind, length and checksum. An \
+      entry that is corrupt or missing counts as a difference, even if both logs have the same \
+      damage. Exit status: 0 the common range is equal; 1 the logs differ.
       """)
 
-  @Argument(help: "The directory of a log, or one segment file.")
+  @Argument(help: "The first log directory or segment file.")
   var a: String
 
-  @Argument(help: "The directory of a log, or one segment file.")
+  @Argument(help: "The second log directory or segment file.")
   var b: String
 
-  @Flag(help: "Print JSON: one object a line, each with a `format` field.")
+  @Flag(help: "Print one JSON object per line, each with a `format` field.")
   var json = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
@@ -66,9 +65,9 @@ struct Diff: InspectCommand {
   }
 }
 
-/// The differences, the first of them in full.
+/// Counts all differences and prints the first `reportsMax` of them.
 private struct DiffReport {
-  /// Entries that are not the same in both logs, or not readable in one.
+  /// The number of entries that differ or are unreadable in either log.
   private(set) var differences: UInt64 = 0
   private var shown = 0
   private let asJSON: Bool
@@ -78,6 +77,7 @@ private struct DiffReport {
 
   init(asJSON: Bool) { self.asJSON = asJSON }
 
+  /// Counts a difference that spans `count` entries and returns whether to print it.
   private mutating func isShown(_ count: UInt64) -> Bool {
     differences += count
     shown += 1
@@ -113,7 +113,7 @@ private struct DiffReport {
       try output.line(json)
     } else {
       try output.line(
-        "\(RangeFormat.entries(range)): damaged or not there in \(logs.joined(separator: " and "))")
+        "\(RangeFormat.entries(range)): corrupt or missing in \(logs.joined(separator: " and "))")
     }
   }
 
@@ -131,18 +131,18 @@ private struct DiffReport {
       try output.line(json)
       return
     }
-    if shown > Self.shownMax { try output.line("... and more") }
-    let held =
+    if shown > Self.shownMax { try output.line("... further differences omitted") }
+    let ranges =
       "A holds \(TextFormat.indices(a.firstIndex, a.lastIndex)), "
       + "B holds \(TextFormat.indices(b.firstIndex, b.lastIndex))"
     guard first <= last else {
-      try output.line("no index is in both: \(held)")
+      try output.line("no common index range: \(ranges)")
       return
     }
     let result =
       differences == 0
       ? "equal" : TextFormat.count(differences, "entry differs", "entries differ")
-    try output.line("compared \(TextFormat.indices(first, last)) (\(held)): \(result)")
+    try output.line("compared \(TextFormat.indices(first, last)) (\(ranges)): \(result)")
   }
 }
 
@@ -153,11 +153,11 @@ extension EntryIdentity {
 }
 
 extension JSONWriter {
-  fileprivate mutating func identity(_ identity: EntryIdentity) {
-    field("term", identity.term)
-    field("kind", identity.kind.description)
-    field("length", identity.length)
-    checksum("crc", identity.checksum)
+  fileprivate mutating func identity(_ fingerprint: EntryIdentity) {
+    field("term", fingerprint.term)
+    field("kind", fingerprint.kind.description)
+    field("length", fingerprint.length)
+    checksum("crc", fingerprint.checksum)
   }
 
   fileprivate mutating func range(_ cursor: IdentityCursor) {

@@ -1,5 +1,3 @@
-// walinspect dump: what is in the segment files, frame by frame, whether it belongs to the log or not.
-
 import ArgumentParser
 import LogBuffers
 import LogFormat
@@ -7,18 +5,19 @@ import LogIO
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect dump` command.
 struct Dump: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Prints the segments frame by frame and entry by entry.",
+    abstract: "Prints every frame and entry in the segment files.",
     discussion: """
-      Everything that lies in the files is shown, also what is not part of the log any more: \
-      entries that were compacted away, truncated or cut are marked.
+      The output includes compacted and truncated entries that are still on disk. They are labeled \
+      "compacted" or "not in the log".
       """)
 
   @OptionGroup var subject: SubjectOptions
   @OptionGroup var range: RangeOptions
 
-  @Flag(help: "Print payloads: as escaped text, or in base64 with --json.")
+  @Flag(help: "Print payloads as escaped text, or as base64 with --json.")
   var payload = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
@@ -29,7 +28,7 @@ struct Dump: InspectCommand {
     for segment in inspection.segments where mayHold(segment) {
       var printer = SegmentPrinter(
         segment, in: inspection, range: range, withPayload: payload, asJSON: subject.json)
-      // A terminal that shows the dump shows how far it has come.
+      // If the dump goes to a terminal, the output itself shows the progress.
       try printer.print(to: &output) { offset in
         if !Terminal.output.isTerminal { progress.show(done + offset, of: total) }
       }
@@ -38,11 +37,11 @@ struct Dump: InspectCommand {
     return .clean
   }
 
-  /// False for segments of which no frame can be in the range.
+  /// Returns whether the segment may contain entries in the requested range.
   private func mayHold(_ segment: SegmentEvidence) -> Bool {
     let indices = range.indices
     if segment.record.firstIndex > indices.upperBound { return false }
-    // A sealed file holds nothing behind its end; others may.
+    // Only an unsealed file can contain frames after its recorded end.
     guard segment.record.seal != nil, let end = segment.record.end else { return true }
     return !range.isLimited || end.index >= indices.lowerBound
   }
@@ -56,10 +55,11 @@ private struct SegmentPrinter {
   private let range: RangeOptions
   private let withPayload: Bool
   private let asJSON: Bool
-  /// The log's batches in this file, by offset.
+  /// The batches in this file that are part of the log, keyed by offset.
   private var log: [Int: BatchLocation] = [:]
-  /// What the next frame must be.
+  /// The ordinal that the next frame should have.
   private var ordinal: UInt32 = 1
+  /// The checksum that the next frame should chain to.
   private var chain: UInt32
 
   private static let format = "walinspect.dump/1"
@@ -90,20 +90,20 @@ private struct SegmentPrinter {
     let batches = try segment.batches(in: file, header: header)
     log = Dictionary(batches.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
     try print(header, to: &output)
-    var walk = try FrameWalk(file, header: header)
-    while let piece = try walk.next() {
-      switch piece {
+    var regions = try FrameWalk(file, header: header)
+    while let region = try regions.next() {
+      switch region {
       case .frame(let frame, let body, let offset):
         try print(frame, body, at: offset, to: &output)
         progress(offset)
-      case .footer(let place): try print("footer", place, to: &output)
-      case .damage(let place): try print("damage", place, to: &output)
-      case .zeros(let place): try print("zeros", place, to: &output)
+      case .footer(let byteRange): try print("footer", byteRange, to: &output)
+      case .damage(let byteRange): try print("corrupt", byteRange, to: &output)
+      case .zeros(let byteRange): try print("zeros", byteRange, to: &output)
       }
     }
   }
 
-  // MARK: Pieces
+  // MARK: Regions
 
   private func begin(_ type: String, _ offset: Int) -> JSONWriter {
     var json = JSONWriter(format: Self.format)
@@ -114,9 +114,9 @@ private struct SegmentPrinter {
   }
 
   private func printUnreadable(to output: inout Output) throws {
-    let withheld = segment.isUnopenable ? segment.failure.map { "\($0)" } : nil
+    let openError = segment.isUnopenable ? segment.failure.map { "\($0)" } : nil
     let detail =
-      withheld ?? (segment.fileBytes == nil ? "the file is not there" : segment.headerDetail)
+      openError ?? (segment.fileBytes == nil ? "the file is missing" : segment.headerDetail)
     if asJSON {
       var json = begin("unreadable", 0)
       json.field("firstIndex", segment.record.firstIndex)
@@ -142,7 +142,7 @@ private struct SegmentPrinter {
       try output.line(json)
       return
     }
-    let state = segment.header == .valid ? "" : "; damaged: \(segment.headerDetail)"
+    let state = segment.header == .valid ? "" : "; corrupt header: \(segment.headerDetail)"
     try output.line(
       Terminal.output.paint(TextFormat.escaped(name), .heading)
         + ": first index \(header.firstIndex), previous term \(header.previousTerm), "
@@ -150,18 +150,18 @@ private struct SegmentPrinter {
         + "crc \(Hex.string(header.checksum))\(state)")
   }
 
-  /// A piece of the file that is no frame.
-  private func print(_ type: String, _ place: Range<Int>, to output: inout Output) throws {
+  /// Prints a region other than a frame, unless the dump is limited to an index range.
+  private func print(_ type: String, _ byteRange: Range<Int>, to output: inout Output) throws {
     guard !range.isLimited else { return }
     if asJSON {
-      var json = begin(type, place.lowerBound)
-      json.field("bytes", place.count)
+      var json = begin(type, byteRange.lowerBound)
+      json.field("bytes", byteRange.count)
       try output.line(json)
     } else {
-      let tone: Tone = type == "damage" ? .bad : .faint
+      let tone: Tone = type == "corrupt" ? .bad : .faint
       try output.line(
-        "@\(place.lowerBound) " + Terminal.output.paint(type, tone)
-          + ": \(TextFormat.count(place.count, "byte", "bytes"))")
+        "@\(byteRange.lowerBound) " + Terminal.output.paint(type, tone)
+          + ": \(TextFormat.count(byteRange.count, "byte", "bytes"))")
     }
   }
 
@@ -208,7 +208,7 @@ private struct SegmentPrinter {
     json.field("skip", frame.skip)
     json.checksum("crc", frame.checksum)
     json.field("isInOrder", isInOrder)
-    json.field("damage", error?.message)
+    json.field("error", error?.message)
     if let header {
       json.field("firstIndex", header.firstIndex)
       json.field("lastIndex", header.lastIndex)
@@ -235,8 +235,8 @@ private struct SegmentPrinter {
     if frame.skip > 0 { line += ", skips \(frame.skip)" }
     line += ", crc \(Hex.string(frame.checksum))"
     let terminal = Terminal.output
-    if !isInOrder { line += terminal.paint(", not chained to the frame before it", .warning) }
-    if let error { line += terminal.paint(", damaged: \(error.message)", .bad) }
+    if !isInOrder { line += terminal.paint(", not chained to the previous frame", .warning) }
+    if let error { line += terminal.paint(", corrupt: \(error.message)", .bad) }
     try output.line(line)
   }
 
@@ -254,7 +254,7 @@ private struct SegmentPrinter {
     for (i, row) in rows.enumerated() {
       let index = header.firstIndex + LogIndex(i)
       guard range.indices.contains(index) else { continue }
-      let place = place(of: index, location)
+      let status = place(of: index, location)
       let payload = payloads[index]
       if asJSON {
         var json = JSONWriter(format: Self.format)
@@ -264,31 +264,31 @@ private struct SegmentPrinter {
         json.field("kind", row.kind.description)
         json.field("length", row.length)
         json.checksum("crc", row.checksum)
-        json.field("place", place.rawValue)
+        json.field("status", status.rawValue)
         if withPayload {
           if let payload { json.base64("payload", payload) } else { json.noPayload() }
         }
         try output.line(json)
       } else {
-        try output.line(text(row, index, place, payload))
+        try output.line(text(row, index, status, payload))
       }
     }
   }
 
   private func text(
-    _ row: BatchRow, _ index: LogIndex, _ place: Place, _ payload: Bytes?
+    _ row: BatchRow, _ index: LogIndex, _ status: Place, _ payload: Bytes?
   ) -> String {
     var line =
       "  entry \(index): term \(row.term), \(row.kind), "
       + "\(TextFormat.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
-    if place != .log { line += Terminal.output.paint(", \(place.words)", .warning) }
+    if status != .log { line += Terminal.output.paint(", \(status.words)", .warning) }
     if withPayload {
       line += payload.map { " \"\(TextFormat.escaped($0))\"" } ?? ", payload not readable"
     }
     return line
   }
 
-  /// Whether an entry that is stored is part of the log.
+  /// Whether a stored entry is still part of the log.
   private enum Place: String {
     case log, compacted, dropped
 
@@ -310,7 +310,7 @@ private struct SegmentPrinter {
 }
 
 extension JSONWriter {
-  /// The payload of an entry that cannot be read.
+  /// Writes a null payload for an unreadable entry.
   fileprivate mutating func noPayload() { field("payload", String?.none) }
 }
 

@@ -1,12 +1,11 @@
-// walinspect explain: for every finding the row of the table that fired, why, and where.
-
 import ArgumentParser
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect explain` command. Verdict letters refer to the table in `Docs/Recovery.md`.
 struct Explain: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Explains every finding: row, evidence, file, byte offset, entries, and what is done."
+    abstract: "Shows the location, evidence, affected entries and recovery action of each finding."
   )
 
   @OptionGroup var subject: SubjectOptions
@@ -29,54 +28,54 @@ struct Explain: InspectCommand {
       }
       try output.line()
     }
-    let damaged = snapshots.compactMap(\.line)
+    let snapshotFaults = snapshots.compactMap(\.line)
     let notes = inspection.notes
-    for note in damaged + notes.map(\.line) {
+    for note in snapshotFaults + notes.map(\.line) {
       for line in Self.wrapped(note) { try output.line(line) }
     }
-    let live = inspection.isLive ? ", beside a live writer" : ""
-    let count = inspection.findings.count + damaged.count
-    let sum =
+    let live = inspection.isLive ? " (a writer has the log open)" : ""
+    let count = inspection.findings.count + snapshotFaults.count
+    let conclusion =
       if count > 0 {
         TextFormat.count(count, "finding", "findings") + live + Self.advice(inspection)
       } else if notes.isEmpty {
-        "nothing was found: every byte is what it should be\(live)"
+        "no findings; all data verified\(live)"
       } else {
-        "nothing was found\(live)"
+        "no findings\(live)"
       }
-    for line in Self.wrapped(sum) { try output.line(line) }
+    for line in Self.wrapped(conclusion) { try output.line(line) }
     return .clean
   }
 
-  /// A line in the width of the terminal: what does not fit goes on, indented.
+  /// Wraps `text` to the terminal width and indents the continuation lines.
   private static func wrapped(_ text: String) -> [String] {
     let lines = TextFormat.wrapped(text, width: Terminal.output.width - 2)
     return lines.enumerated().map { ($0 == 0 ? "" : "  ") + $1 }
   }
 
-  /// What can be done where opening does nothing.
+  /// Suggests the next step if there are findings that recovery cannot resolve.
   private static func advice(_ inspection: Inspection) -> String {
-    let refusals = inspection.findings.filter(\.verdict.refusesOpening)
-    if refusals.isEmpty { return "" }
+    let blocking = inspection.findings.filter(\.verdict.refusesOpening)
+    if blocking.isEmpty { return "" }
     if inspection.isDetached {
-      return "; `walinspect salvage \(inspection.path) --to FILE` saves what can be read"
+      return "; run `walinspect salvage \(inspection.path) --to FILE` to save the readable entries"
     }
-    // What another program or group wrote is not for this one to repair.
-    let isOurs = refusals.contains { $0.verdict.severity < .refused }
-    return (inspection.isRefused ? "; the log does not open" : "; the log opens all the same")
-      + (isOurs ? ": `walinspect repair \(inspection.path)` shows what can be done" : "")
+    // Repair cannot resolve I/O errors or files from a newer version or another cluster.
+    let isRepairable = blocking.contains { $0.verdict.severity < .refused }
+    return (inspection.isRefused ? "; the log cannot be opened" : "; the log can still be opened")
+      + (isRepairable ? "; run `walinspect repair \(inspection.path)` to see a repair plan" : "")
   }
 
   private static let format = "walinspect.explain/1"
 
   private func summary(_ inspection: Inspection, _ snapshots: [SnapshotCheck]) -> JSONWriter {
-    let damaged = snapshots.filter { $0.fault != nil }
+    let unusable = snapshots.filter { $0.fault != nil }
     var json = JSONWriter(format: Self.format)
     json.field("type", "summary")
     json.field("path", subject.path)
-    json.field("findings", inspection.findings.count + damaged.count)
+    json.field("findings", inspection.findings.count + unusable.count)
     json.field("isLive", inspection.isLive)
-    json.field("opens", !inspection.isRefused && damaged.allSatisfy { $0.spare != nil })
+    json.field("opens", !inspection.isRefused && unusable.allSatisfy { $0.spare != nil })
     return json
   }
 }

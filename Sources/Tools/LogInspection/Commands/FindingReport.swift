@@ -1,9 +1,8 @@
-// FindingReport: a finding in full, as text and as JSON.
-
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
 
+/// Formats a finding and its evidence as text or JSON.
 struct FindingReport {
   private let finding: Finding
   private let refusesOpening: Bool
@@ -13,11 +12,11 @@ struct FindingReport {
     refusesOpening = inspection.refusesOpening(finding)
   }
 
-  /// What opening does about it.
+  /// Describes how recovery handles the finding.
   private var action: String {
     guard finding.verdict.refusesOpening, !refusesOpening else { return finding.verdict.action }
-    return "opening does not read this, and goes on: whoever reads the entries stops here; "
-      + "`walinspect repair` shows what can be done"
+    return "the log opens because recovery does not check this range, but reading these entries "
+      + "fails; run `walinspect repair` to see a repair plan"
   }
 
   func json(format: String) -> JSONWriter {
@@ -26,9 +25,9 @@ struct FindingReport {
     json.field("row", finding.verdict.rawValue)
     json.field("title", finding.verdict.title)
     json.field("severity", ExitStatus(finding.severity).word)
-    json.field("refusesOpening", refusesOpening)
+    json.field("preventsOpen", refusesOpening)
     json.field("file", finding.file)
-    // Where there is no place in particular it is the whole file.
+    // A finding about the entire file is reported at offset 0.
     json.field("offset", finding.offset ?? 0)
     json.field("firstIndex", finding.firstIndex)
     json.field("lastIndex", finding.lastIndex)
@@ -49,7 +48,7 @@ struct FindingReport {
     return json
   }
 
-  /// The finding as lines: row and title, place, evidence, what is done.
+  /// Returns the text report: the verdict, location, evidence, severity and recovery action.
   func lines(on terminal: Terminal) -> [String] {
     let verdict = finding.verdict
     let tone: Tone = finding.severity >= .damaged ? .bad : .warning
@@ -58,19 +57,19 @@ struct FindingReport {
       lines += Self.wrapped(name, text, width: terminal.width)
     }
     add("file", TextFormat.escaped(finding.file) + place)
-    add("concerns", concerns)
-    if !finding.detail.isEmpty { add("found", TextFormat.escaped(finding.detail)) }
+    add("affects", concerns)
+    if !finding.detail.isEmpty { add("detail", TextFormat.escaped(finding.detail)) }
     if let failure = finding.failure {
       for range in failure.unreadable {
-        add(
-          "withheld", "byte \(range.lowerBound), \(TextFormat.count(range.count, "byte", "bytes"))")
+        let length = TextFormat.count(range.count, "byte", "bytes")
+        add("bad read", "\(length) at byte \(range.lowerBound)")
       }
       add("error", TextFormat.escaped("\(failure.error)"))
     }
     for (i, fact) in finding.evidence.facts.enumerated() {
       let name = i == 0 ? "evidence" : ""
       let value = "(\(fact.name): \(fact.value))"
-      // Broken first, coloured then: what colours a piece takes no room.
+      // Wrap before coloring so that escape sequences do not count toward the line width.
       let rows = Self.wrapped(name, "\(fact.words) \(value)", width: terminal.width)
       lines += rows.map { row in
         guard row.hasSuffix(value) else { return row }
@@ -78,11 +77,11 @@ struct FindingReport {
       }
     }
     add("severity", ExitStatus(finding.severity).word)
-    add("opening", action)
+    add("recovery", action)
     return lines
   }
 
-  /// A field under its name; what does not fit goes on below where it began.
+  /// Formats a labeled field, wrapping the text with a hanging indent.
   private static func wrapped(_ name: String, _ text: String, width: Int) -> [String] {
     let indent = 12
     return TextFormat.wrapped(text, width: width - indent).enumerated().map { i, row in
@@ -90,15 +89,15 @@ struct FindingReport {
     }
   }
 
-  private var place: String { finding.offset.map { ", byte \($0)" } ?? ", all of it" }
+  private var place: String { finding.offset.map { ", byte \($0)" } ?? ", entire file" }
 
-  /// The entries, as far as they can be named.
+  /// Describes the affected data, as an index range if one is known.
   private var concerns: String {
     if let indices = finding.indices { return indices }
     switch finding.verdict {
-    case .corruptManifest, .manifestLost: return "whatever only the manifest said"
-    case .unsupported, .foreign: return "nobody can say: nothing of it was read"
-    default: return "no entry"
+    case .corruptManifest, .manifestLost: return "metadata stored only in the manifest"
+    case .unsupported, .foreign: return "unknown; the contents were not read"
+    default: return "no entries"
     }
   }
 }

@@ -1,16 +1,15 @@
-// walinspect follow: entries as they become readable, beside their writer.
-
 import ArgumentParser
 import LogFormat
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect follow` command, which tails a log that another process is writing.
 struct Follow: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Prints entries as they become readable, until it is interrupted.",
+    abstract: "Prints entries as they are appended, until interrupted.",
     discussion: """
-      An entry is readable once it is written; it may not be synced yet. Without --from it begins \
-      behind the last entry that is there.
+      Entries are printed as soon as they are written, so they may not be synced yet. Without \
+      --from, output starts after the current last entry.
       """)
 
   @OptionGroup var subject: SubjectOptions
@@ -19,7 +18,7 @@ struct Follow: InspectCommand {
   var from: UInt64?
 
   func validate() throws {
-    if from == 0 { throw ValidationError("--from 0: indices start at 1.") }
+    if from == 0 { throw ValidationError("--from must be at least 1.") }
   }
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
@@ -28,10 +27,11 @@ struct Follow: InspectCommand {
     if let from, from < view.firstIndex {
       throw Failure(
         .noLog,
-        "\(subject.path): entry \(from) was compacted away; the log begins at \(view.firstIndex)")
+        "\(subject.path): entry \(from) was compacted; the first index is \(view.firstIndex)")
     }
     for finding in inspection.findings where finding.severity >= .damaged {
-      Output.complain("\(subject.path): \(finding); `walinspect explain \(subject.path)` says more")
+      Output.complain(
+        "\(subject.path): \(finding); run `walinspect explain \(subject.path)` for details")
     }
     var stream = EntryStream(
       inspection.directory, from: from ?? view.lastIndex + 1, last: view.lastIndex,

@@ -1,8 +1,7 @@
-// IndexRange: indices on the command line, FIRST-LAST or one index, both inclusive.
-
 import ArgumentParser
 import LogFormat
 
+/// An inclusive index range on the command line, written as `FIRST-LAST` or as a single index.
 struct IndexRange: ExpressibleByArgument {
   var indices: ClosedRange<LogIndex>
 

@@ -1,24 +1,22 @@
-// InspectCommand: what every command has in common: its path, its output, and how it ends.
-
 import ArgumentParser
 import RaftLogToolSupport
 
-/// What every command takes.
+/// The arguments shared by all commands that operate on one log.
 struct SubjectOptions: ParsableArguments {
-  @Argument(help: "The directory of a log, or one segment file.")
+  @Argument(help: "A log directory or a single segment file.")
   var path: String
 
-  @Flag(help: "Print JSON: one object a line, each with a `format` field.")
+  @Flag(help: "Print one JSON object per line, each with a `format` field.")
   var json = false
 
   func validate() throws {
     if path.isEmpty {
-      throw ValidationError("PATH is empty: name the directory of a log, or one segment file.")
+      throw ValidationError("PATH is empty; specify a log directory or a segment file.")
     }
   }
 }
 
-/// A command that prints to standard output and ends with a status.
+/// A subcommand that writes to standard output and returns an exit status.
 protocol InspectCommand: ParsableCommand {
   func inspect(_ output: inout Output) throws -> ExitStatus
 }
@@ -34,8 +32,8 @@ extension InspectCommand {
       Program.endAbandoned()
     } catch {
       let failure = Failure(error)
-      // What was found before the failure is still true; if it cannot be printed, that is the
-      // lesser failure.
+      // The partial output is still valid. Ignore a flush error so that it does not mask the
+      // original failure.
       try? output.flush()
       Output.complain(failure.message)
       throw ExitCode(failure.status)

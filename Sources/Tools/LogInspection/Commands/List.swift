@@ -1,23 +1,26 @@
-// walinspect ls: every file of the directory in a line, every segment with its bar.
-
 import ArgumentParser
 import LogFormat
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect ls` command.
 struct List: InspectCommand {
   static let configuration = CommandConfiguration(
     commandName: "ls",
-    abstract: "Lists the files of a log, each segment with a bar.",
+    abstract: "Lists the files of a log, with a usage bar for each segment.",
     discussion: """
-      Segments come in the order of the log, then everything else. The bar of a segment is as long \
-      as the file is large. Without --deep sealed segments are shown by their footers only. Without \
-      a manifest the segments come in the order of their headers.
+      Segments are listed in log order, followed by all other files. The length of a bar is \
+      proportional to the file size. Without --deep, only the headers and footers of sealed \
+      segments are checked. If the manifest is lost, segments are ordered by their headers.
+
+      Segment states: active (receives appends), ended (complete, no footer yet), sealed \
+      (complete, with a footer), cut (the rest of the file was dropped from the log, typically \
+      after a crash), corrupt, missing.
       """)
 
   @OptionGroup var subject: SubjectOptions
 
-  @Flag(help: "Read every byte, and not only what opening the log reads.")
+  @Flag(help: "Check every byte, including the contents of sealed segments.")
   var deep = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
@@ -35,14 +38,14 @@ struct List: InspectCommand {
     return .clean
   }
 
-  /// Says what was not looked at.
+  /// Prints the number of segments that were not fully checked.
   private static func printReach(_ unread: Int, to output: inout Output) throws {
     guard unread > 0 else { return }
     let terminal = Terminal.output
-    let words =
+    let text =
       TextFormat.count(unread, "segment", "segments")
-      + " by header and footer only; --deep reads every byte"
-    for line in TextFormat.wrapped(words, width: terminal.width) {
+      + " checked by header and footer only; use --deep for a full check"
+    for line in TextFormat.wrapped(text, width: terminal.width) {
       try output.line(terminal.paint(line, .faint))
     }
   }
@@ -58,10 +61,10 @@ struct List: InspectCommand {
     json.field("lastIndex", segment.lastIndex)
     json.field("batches", segment.batches)
     json.field("bytes", segment.fileBytes)
-    json.field("isRead", segment.isRead)
-    json.objects("uses", segment.strip.stretches) { json, stretch in
-      json.field("use", stretch.use.name)
-      json.field("bytes", stretch.bytes)
+    json.field("isScanned", segment.isRead)
+    json.objects("extents", segment.strip.stretches) { json, extent in
+      json.field("kind", extent.use.name)
+      json.field("bytes", extent.bytes)
     }
     return json
   }
@@ -76,28 +79,29 @@ struct List: InspectCommand {
   }
 }
 
-/// The listing for people, in the width of the terminal: columns as far as there is room for them,
-/// and the bar of a segment beside or below them. Where not even the columns have room each file has
-/// its name, and below it what there is to say.
+/// Lays out the text output of `ls` to fit the terminal width.
+///
+/// A segment's bar is printed to the right of its row if it fits, and below the row otherwise. If
+/// the columns do not fit either, each file name is followed by indented details.
 private struct FileTable {
   private let terminal: Terminal
   private let segments: [SegmentSummary]
   private let files: [OtherFile]
   private let rows: [[String]]
   private let widths: [Int]
-  /// How many of the columns there is room for; 0 for none.
+  /// The number of table columns that fit, or 0 to use the stacked layout.
   private let columns: Int
 
   private static let heading = ["FILE", "BYTES", "STATE", "ENTRIES", "BATCHES"]
-  /// Columns that are numbers, and so flush right.
+  /// Whether each column is numeric and therefore right-aligned.
   private static let numeric = [false, true, false, false, true]
   private static let stateColumn = 2
-  /// One column may be left out, the last.
+  /// Only the last column may be omitted.
   private static let columnsMin = 4
   private static let barWidthMin = 24
-  /// A longer name does not make the column wider.
+  /// Non-segment files with longer names do not widen the `FILE` column.
   private static let nameWidthMax = 40
-  /// The least that words may be squeezed into.
+  /// The minimum width for a note. If less space remains, the note is printed below the file name.
   private static let noteWidthMin = 16
 
   init(_ segments: [SegmentSummary], _ files: [OtherFile], on terminal: Terminal) {
@@ -120,7 +124,7 @@ private struct FileTable {
     columns = fitting ?? 0
   }
 
-  /// The columns of the terminal that the first `count` columns of the table take.
+  /// Returns the display width of the first `count` columns, including separators.
   private static func taken(_ widths: [Int], _ count: Int) -> Int {
     widths.prefix(count).reduce(0, +) + 2 * (count - 1)
   }
@@ -136,9 +140,9 @@ private struct FileTable {
   }
 
   func print(to output: inout Output) throws {
-    let beside = columns == 0 ? 0 : terminal.width - Self.taken(widths, columns) - 3
-    let isBeside = beside >= Self.barWidthMin
-    let room = isBeside ? beside : terminal.width - 3
+    let inlineWidth = columns == 0 ? 0 : terminal.width - Self.taken(widths, columns) - 3
+    let isBarInline = inlineWidth >= Self.barWidthMin
+    let barWidthMax = isBarInline ? inlineWidth : terminal.width - 3
     let largest = segments.map(\.strip.bytes).max() ?? 0
     if columns > 0 {
       let heading = (0..<columns).map { cell(Self.heading, $0) }
@@ -146,21 +150,21 @@ private struct FileTable {
       try output.line(terminal.paint(line, .heading))
     }
     for (row, segment) in zip(rows, segments) {
-      let width = Self.barWidth(segment.strip.bytes, of: largest, room: room)
+      let width = Self.barWidth(segment.strip.bytes, of: largest, room: barWidthMax)
       let bar = terminal.picture(segment.strip.cells(width))
       if columns == 0 {
         try printBelow(row[0], Self.words(segment), Self.tone(segment.state), to: &output)
       } else {
         let text = text(row, Self.tone(segment.state))
-        try output.line(isBeside ? text + "  " + bar : text.withoutTrailingSpaces)
+        try output.line(isBarInline ? text + "  " + bar : text.withoutTrailingSpaces)
       }
-      if !isBeside, !bar.isEmpty { try output.line("  " + bar) }
+      if !isBarInline, !bar.isEmpty { try output.line("  " + bar) }
     }
     for file in files { try print(file, to: &output) }
-    let uses = Set(segments.flatMap { $0.strip.stretches.map(\.use) })
-    if !uses.isEmpty {
+    let kinds = Set(segments.flatMap { $0.strip.stretches.map(\.use) })
+    if !kinds.isEmpty {
       try output.line()
-      try output.line(terminal.legend(uses))
+      try output.line(terminal.legend(kinds))
     }
   }
 
@@ -171,7 +175,7 @@ private struct FileTable {
       ? row[column].leading(widths[column]) : row[column].padded(widths[column])
   }
 
-  /// The row with its state in a tone.
+  /// Formats a row and colors its state column.
   private func text(_ row: [String], _ tone: Tone) -> String {
     (0..<columns).map { column in
       let text = cell(row, column)
@@ -186,7 +190,7 @@ private struct FileTable {
       + entries + batches
   }
 
-  /// A file that is not empty has a bar that can be seen.
+  /// Scales a file size to a bar width. A nonempty file gets at least one cell.
   private static func barWidth(_ bytes: Int, of largest: Int, room: Int) -> Int {
     guard bytes > 0, largest > 0 else { return 0 }
     return max(1, Int((Double(bytes) / Double(largest) * Double(room)).rounded()))
@@ -198,25 +202,25 @@ private struct FileTable {
     let name = TextFormat.escaped(file.name)
     let bytes = TextFormat.bytes(file.bytes)
     let note = file.note.isEmpty ? "" : ", " + TextFormat.escaped(file.note)
-    let words = file.kind.rawValue + note
-    let front = name.padded(widths[0]) + "  " + bytes.leading(widths[1]) + "  "
-    let room = terminal.width - front.columns
-    guard columns > 0, room >= Self.noteWidthMin else {
-      try printBelow(name, "\(bytes), \(words)", Self.tone(file.kind), to: &output)
+    let details = file.kind.rawValue + note
+    let prefix = name.padded(widths[0]) + "  " + bytes.leading(widths[1]) + "  "
+    let noteWidth = terminal.width - prefix.columns
+    guard columns > 0, noteWidth >= Self.noteWidthMin else {
+      try printBelow(name, "\(bytes), \(details)", Self.tone(file.kind), to: &output)
       return
     }
-    for (i, line) in TextFormat.wrapped(words, width: room).enumerated() {
-      let margin = i == 0 ? front : String(repeating: " ", count: front.columns)
+    for (i, line) in TextFormat.wrapped(details, width: noteWidth).enumerated() {
+      let margin = i == 0 ? prefix : String(repeating: " ", count: prefix.columns)
       try output.line(margin + terminal.paint(line, Self.tone(file.kind)))
     }
   }
 
-  /// The name, and below it what there is to say.
+  /// Prints the file name on its own line, followed by indented details.
   private func printBelow(
-    _ name: String, _ words: String, _ tone: Tone, to output: inout Output
+    _ name: String, _ details: String, _ tone: Tone, to output: inout Output
   ) throws {
     try output.line(name)
-    for line in TextFormat.wrapped(words, width: terminal.width - 2) {
+    for line in TextFormat.wrapped(details, width: terminal.width - 2) {
       try output.line("  " + terminal.paint(line, tone))
     }
   }

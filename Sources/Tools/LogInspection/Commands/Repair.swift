@@ -1,74 +1,80 @@
-// walinspect repair: shows what would make a log whole again, and does it when told to.
-//
-// What must always hold: nothing is changed without --apply and the lock; entries are given up only
-// if the caller named them.
-
 import ArgumentParser
 import LogFormat
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect repair` command.
+///
+/// The log is modified only with `--apply` and only while the directory lock is held. Entries are
+/// discarded only if `--accept-loss` covers them.
 struct Repair: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Plans the repair of a log, and carries it out with --apply.",
+    abstract: "Prints a repair plan for a log, and executes it with --apply.",
     discussion: """
-      Without --apply nothing is changed. With it the lock is taken, everything that is about to \
-      change is saved in quarantine/, and the log is checked again at the end. Where entries have \
-      to be given up their range must be named with --accept-loss. A loss of which nobody knows the \
-      end is named without one, as 401-: neither 401 nor 401-500 accepts it. An ambiguous tail, \
-      which opening the log cuts without asking, is such a loss as well.
+      Without --apply, nothing is modified. With --apply, the command locks the directory, saves \
+      the affected files in quarantine/, repairs the log and verifies the result.
+
+      If the repair discards entries, you must confirm each range with --accept-loss. Run \
+      `walinspect salvage` first to export the entries that are still readable. If the end of a \
+      lost range is unknown, pass an open range such as 401-; neither 401 nor 401-500 covers it.
+
+      Discarding an ambiguous tail (verdict E) also requires --accept-loss. Note that opening the \
+      log for writing truncates such a tail without confirmation.
       """)
 
   @OptionGroup var subject: SubjectOptions
 
-  @Flag(help: "Carry the plan out.")
+  @Flag(help: "Execute the repair plan.")
   var apply = false
 
   @Option(
     parsing: .singleValue,
     help: """
-      Entries that may be given up: FIRST-LAST, or FIRST- for all from there on. Once for each range.
+      Entries that the repair may discard: FIRST-LAST, or FIRST- for FIRST and all later entries. \
+      Repeat the option for each range.
       """)
   var acceptLoss: [AcceptedLoss] = []
 
-  @Option(help: "The side of the damage that goes on as the log: before or after.")
+  @Option(help: "Whether to keep the entries before or after the damage.")
   var keep = Side.before
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    // Looked at before the lock is taken: taking it makes a file, and not every path is a log's.
-    let look = try Inspection(subject.path, depth: .everything, label: "reading")
-    guard !look.isDetached else {
+    // Inspect before locking. Locking creates a file, and the path may not be a log directory.
+    let inspection = try Inspection(subject.path, depth: .everything, label: "reading")
+    guard !inspection.isDetached else {
       throw Failure(
-        .usage, "\(subject.path) is one file: name the directory of the log that it belongs to")
+        .usage, "\(subject.path) is a single segment; specify its log directory to repair it")
     }
     guard apply else {
-      if look.isLive { Output.complain("\(subject.path): a writer is at work; stop it first") }
-      try show(try plan(look), to: &output)
+      if inspection.isLive {
+        Output.complain("\(subject.path): a writer has the log open; stop it before repairing")
+      }
+      try show(try plan(inspection), to: &output)
       return .clean
     }
-    // What no repair here can mend is left as it is: without even a lock file.
-    if !look.isLive { _ = try plan(look) }
-    let lock = try Self.lock(look.directory)
+    // If the log cannot be repaired, fail now, before the lock file is created.
+    if !inspection.isLive { _ = try plan(inspection) }
+    let lock = try Self.lock(inspection.directory)
     defer { lock.release() }
-    // What was seen before the lock was taken may be out of date.
-    let evidence = try gather(look.directory)
-    let plan = try plan(Diagnosis(evidence), in: look.directory)
+    // Scan again, because the log may have changed before the lock was acquired.
+    let evidence = try gather(inspection.directory)
+    let plan = try plan(Diagnosis(evidence), in: inspection.directory)
     try show(plan, to: &output)
     try output.flush()
     guard plan.isAccepted else { throw Self.refusal(plan, path: subject.path) }
     if plan.isNothing { return .clean }
-    try execute(plan, in: look.directory)
+    try execute(plan, in: inspection.directory)
     let isVoteLost = Diagnosis(evidence).findings.contains { $0.verdict == .voteLost }
-    return try check(look.directory, isVoteLost: isVoteLost, to: &output)
+    return try check(inspection.directory, isVoteLost: isVoteLost, to: &output)
   }
 
   private static let format = "walinspect.repair/1"
 
   // MARK: Planning
 
-  private func plan(_ look: Inspection) throws -> RepairPlan {
-    try plan(look.diagnosis, in: look.directory)
+  private func plan(_ inspection: Inspection) throws -> RepairPlan {
+    try plan(inspection.diagnosis, in: inspection.directory)
   }
 
   private func plan(
@@ -81,9 +87,9 @@ struct Repair: InspectCommand {
   }
 
   private func gather(_ directory: any StorageDirectory) throws -> DirectoryEvidence {
-    let line = ProgressLine("reading")
+    let progress = ProgressLine("reading")
     return try DirectoryEvidence.gather(
-      directory, depth: .everything, progress: { done, total in line.show(done, of: total) })
+      directory, depth: .everything, progress: { done, total in progress.show(done, of: total) })
   }
 
   private static func lock(_ directory: any StorageDirectory) throws -> any DirectoryLock {
@@ -93,25 +99,24 @@ struct Repair: InspectCommand {
       guard error.isLocked else { throw error }
       throw Failure(
         .locked,
-        "\(directory.path) is locked: another process has the log open; stop it, and run this again"
-      )
+        "\(directory.path) is locked by another process; stop that process and retry")
     }
   }
 
-  /// The losses, and the options that accept them.
+  /// Returns the error for a plan whose losses `--accept-loss` does not cover.
   private static func refusal(_ plan: RepairPlan, path: String) -> Failure {
     Failure(
       .damaged,
-      "\(path): nothing was changed: \(words(plan.losses)) would be given up; `walinspect salvage` "
-        + "saves what is readable, \(acceptance(plan)) accepts")
+      "\(path): nothing was changed because the repair would discard \(words(plan.losses)); run "
+        + "`walinspect salvage` to save the readable entries, then retry with \(acceptance(plan))")
   }
 
-  /// The options that accept what a plan gives up, and no more than that.
+  /// Returns the `--accept-loss` arguments that cover exactly the plan's losses.
   private static func acceptance(_ plan: RepairPlan) -> String {
     plan.losses.map { "--accept-loss \($0.range)" }.joined(separator: " ")
   }
 
-  // MARK: Showing
+  // MARK: Output
 
   private func show(_ plan: RepairPlan, to output: inout Output) throws {
     if subject.json {
@@ -122,25 +127,24 @@ struct Repair: InspectCommand {
       try output.line("nothing to repair")
       return
     }
-    for reason in plan.reasons { try output.line("because " + TextFormat.escaped(reason)) }
+    for reason in plan.reasons { try output.line("reason: " + TextFormat.escaped(reason)) }
     for loss in plan.losses {
-      try output.line(Terminal.output.paint("gives up \(loss)", .bad))
+      try output.line(Terminal.output.paint("data loss: \(loss)", .bad))
     }
     for note in plan.notes { try output.line("note: " + TextFormat.escaped(note)) }
     if !plan.choices.isEmpty {
       let choices = plan.choices.map {
-        "--keep \($0.keep.rawValue) gives up \(Self.words($0.losses))"
+        "--keep \($0.keep.rawValue) discards \(Self.words($0.losses))"
       }
-      try output.line("there is a side to choose: " + choices.joined(separator: "; "))
+      try output.line("options: " + choices.joined(separator: "; "))
     }
     for (i, step) in plan.steps.enumerated() {
       try output.line("\(i + 1)".leading(4) + ". " + TextFormat.escaped(step.words))
     }
     if !plan.isAccepted {
-      try output.line(
-        "no step is taken before this loss is accepted by name, with \(Self.acceptance(plan))")
+      try output.line("to accept this data loss, rerun with \(Self.acceptance(plan))")
     } else if !apply {
-      try output.line("nothing was changed; --apply carries this out")
+      try output.line("nothing was changed; rerun with --apply to execute this plan")
     }
   }
 
@@ -152,7 +156,7 @@ struct Repair: InspectCommand {
     var json = JSONWriter(format: Self.format)
     json.field("type", "plan")
     json.field("path", subject.path)
-    json.field("isNothing", plan.isNothing)
+    json.field("isEmpty", plan.isNothing)
     json.field("isAccepted", plan.isAccepted)
     json.field("isApplied", apply && plan.isAccepted)
     json.strings("reasons", plan.reasons)
@@ -164,18 +168,18 @@ struct Repair: InspectCommand {
     }
     json.objects("steps", plan.steps) { json, step in
       json.field("step", step.verb)
-      json.field("words", step.words)
+      json.field("description", step.words)
     }
     return json
   }
 
-  /// - Note: a loss without a known end has a null for its last index.
+  /// Writes the bounds of `loss`. `lastIndex` is null for an open-ended loss.
   private static func write(_ loss: Loss, to json: inout JSONWriter) {
     json.field("firstIndex", loss.first)
     json.field("lastIndex", loss.last)
   }
 
-  // MARK: Acting
+  // MARK: Execution
 
   private func execute(_ plan: RepairPlan, in directory: any StorageDirectory) throws {
     let progress = ProgressLine("repairing")
@@ -185,15 +189,15 @@ struct Repair: InspectCommand {
       do {
         try executor.run(step)
       } catch {
-        let advice = "\(error); step \(i + 1) of \(plan.steps.count) failed"
         throw Failure(
           .inputOutput,
-          "\(advice): what was saved is in quarantine/, and the repair can be run again")
+          "step \(i + 1) of \(plan.steps.count) failed: \(error); files saved so far are in "
+            + "quarantine/, and it is safe to run the repair again")
       }
     }
   }
 
-  /// Looks once more, and says what a log it is now.
+  /// Verifies the repaired log, prints the result and returns the exit status.
   private func check(
     _ directory: any StorageDirectory, isVoteLost: Bool, to output: inout Output
   ) throws -> ExitStatus {
@@ -209,30 +213,31 @@ struct Repair: InspectCommand {
       try output.line(json)
     } else {
       for finding in diagnosis.findings { try output.line(TextFormat.escaped("\(finding)")) }
-      try output.line("repaired; the log is \(status.word) now")
+      try output.line("repair applied; verdict: \(status.word)")
     }
     if isVoteLost { try tellVote(diagnosis, to: &output) }
-    // What opening mends by itself needs no second repair, and a lost vote is not brought back by one.
-    let left = diagnosis.findings.filter { $0.verdict != .voteLost }.map(\.severity).max()
-    return left ?? .clean <= .recoverable ? .clean : status
+    // Recoverable findings and a lost vote do not fail the repair. Recovery resolves the former,
+    // and no repair can restore a vote.
+    let remaining = diagnosis.findings.filter { $0.verdict != .voteLost }.map(\.severity).max()
+    return remaining ?? .clean <= .recoverable ? .clean : status
   }
 
-  /// Opening goes on without the vote, and so does the repaired log.
+  /// Tells the operator that the repair did not restore the lost vote.
   private func tellVote(_ diagnosis: Diagnosis, to output: inout Output) throws {
     let isStillLost = diagnosis.findings.contains { $0.verdict == .voteLost }
     guard !subject.json else { return }
     guard !isStillLost else {
-      try output.line("the lost vote is left to the next opening, which goes on without it")
+      try output.line("the vote is still lost; the next open will continue without it")
       return
     }
     let votes = diagnosis.evidence.votes.compactMap(\.file)
     guard let vote = votes.max(by: { $0.generation < $1.generation }) else { return }
     try output.line(
-      "the lost vote is not brought back: the log goes on in term \(vote.state.term), without one")
+      "the lost vote cannot be restored; the log continues in term \(vote.state.term) with no vote")
   }
 }
 
-/// A `Loss` on the command line: FIRST-LAST, FIRST alone for one entry, or FIRST- without an end.
+/// The value of `--accept-loss`: `FIRST-LAST`, a single index, or the open range `FIRST-`.
 struct AcceptedLoss: ExpressibleByArgument {
   var loss: Loss
 
@@ -247,7 +252,7 @@ struct AcceptedLoss: ExpressibleByArgument {
   }
 }
 
-/// `RepairPlan.Keep` on the command line.
+/// The value of `--keep`.
 enum Side: String, ExpressibleByArgument, CaseIterable {
   case before, after
 

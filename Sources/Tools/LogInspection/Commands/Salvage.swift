@@ -1,7 +1,3 @@
-// walinspect salvage: every entry that can still be read, past all damage.
-//
-// What must always hold: what is written was verified; what is missing is said, range by range.
-
 import ArgumentParser
 import LogFormat
 import LogIO
@@ -17,64 +13,72 @@ import SystemPackage
   import Glibc
 #endif
 
+/// The `walinspect salvage` command.
+///
+/// Every exported entry has passed its checksum, and every range known to be missing is reported.
 struct Salvage: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Writes every readable entry to a file, past damage, and says what is missing.",
+    abstract: "Exports all readable entries, skipping damage, and reports the gaps.",
     discussion: """
-      Payloads are written one a line as they are, or as JSON with --json. Gaps are told on \
-      standard error. Of a damaged batch every entry is written that is whole by its own checksum, \
-      unless the batch is compressed. Without a manifest the segments are read in the order of their \
-      headers; nobody knows then where the log began or ended, and it is said what is known to be \
-      gone. Exit status: 0 no gap is known; 2 there are gaps, or \
-      entries that others may have taken the place of.
+      Writes one raw payload per line, or one JSON object per entry with --json. Gaps are reported \
+      on standard error. Entries in a corrupt batch are exported if they pass their own \
+      checksums, unless the batch is compressed.
+
+      If the manifest is lost, segments are ordered by their headers. Entries missing from the \
+      start or end of the log may then go undetected.
+
+      Exit status: 0 no known gaps; 2 there are gaps, or some exported entries may have been \
+      replaced by a later write.
       """)
 
   @OptionGroup var subject: SubjectOptions
 
-  @Option(help: "The file to write, which must not exist yet, or - for standard output.")
+  @Option(help: "The output file, which must not exist, or - for standard output.")
   var to: String
 
   func validate() throws {
-    if to.isEmpty { throw ValidationError("--to is empty: name a file, or - for standard output.") }
+    if to.isEmpty {
+      throw ValidationError("--to is empty; specify a file, or - for standard output.")
+    }
   }
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let whole = try Inspection(subject.path)
-    let inspection = try whole.readable()
+    let original = try Inspection(subject.path)
+    let inspection = try original.readable()
     let target = try Self.target(to)
     var salvaged = Output(target, name: to == "-" ? "standard output" : to)
-    var sum: Sum
+    var tally: Sum
     do {
-      sum = try salvage(inspection, to: &salvaged)
+      tally = try salvage(inspection, to: &salvaged)
       try salvaged.flush()
     } catch let error as OutputError where to != "-" {
       throw Failure(
         .inputOutput,
-        "\(error); remove \(to), free space or name a file elsewhere, and run this again")
+        "\(error); delete \(to), then free disk space or choose another location and retry")
     }
     if to != "-" { try Self.finish(target, name: to) }
-    for file in whole.evidence.unknown where file.content == .continues {
+    for file in original.evidence.unknown where file.content == .continues {
       Output.complain(
-        "\(file.file.name) continues the log and is not in the manifest: salvage it by its own name"
-      )
+        "\(file.file.name) continues the log but is not in the manifest; "
+          + "run `walinspect salvage` on that file separately")
     }
-    // What no reader comes across may be known to be gone all the same.
-    let known = KnownLosses(whole)
-    sum.report(Loss.left(of: known.losses, without: sum.written.map { Loss($0) } + sum.missing))
+    // Also report losses that did not show up as gaps during the read.
+    let known = KnownLosses(original)
+    tally.report(Loss.left(of: known.losses, without: tally.written.map { Loss($0) } + tally.missing))
     for note in known.notes { Output.complain("note: \(note)") }
-    sum.doubtful = whole.findings.filter { $0.verdict == .ambiguousTail }.compactMap(\.uncertain)
-    let written = TextFormat.count(sum.entries, "entry", "entries")
-    Output.complain("\(written) written, \(sum.verdict(isCertain: known.notes.isEmpty))")
-    return sum.missing.isEmpty && sum.doubtful.isEmpty ? .clean : .damaged
+    tally.doubtful = original.findings.filter { $0.verdict == .ambiguousTail }.compactMap(\.uncertain)
+    let written = TextFormat.count(tally.entries, "entry", "entries")
+    Output.complain("\(written) written, \(tally.verdict(isCertain: known.notes.isEmpty))")
+    return tally.missing.isEmpty && tally.doubtful.isEmpty ? .clean : .damaged
   }
 
-  /// What was written, and what was said to be missing.
+  /// Tracks the exported entries and the ranges reported as missing.
   private struct Sum {
     var entries: UInt64 = 0
-    /// In order, as few as possible.
+    /// The exported ranges in index order, with adjacent ranges merged.
     private(set) var written: [ClosedRange<LogIndex>] = []
     private(set) var missing: [Loss] = []
-    /// Entries that were written, and that others may have taken the place of.
+    /// Exported entries that a batch in an ambiguous tail may have replaced.
     var doubtful: [ClosedRange<LogIndex>] = []
 
     mutating func add(_ range: ClosedRange<LogIndex>) {
@@ -86,21 +90,23 @@ struct Salvage: InspectCommand {
       }
     }
 
-    /// Says that these are missing.
+    /// Records `losses` as missing and prints them to standard error.
     mutating func report(_ losses: [Loss]) {
       guard !losses.isEmpty else { return }
       missing += losses
       Output.complain("missing: " + losses.map(\.description).joined(separator: ", "))
     }
 
-    /// - Parameter isCertain: false where nobody knows how far the log went.
+    /// Summarizes the gaps for the final status line.
+    ///
+    /// - Parameter isCertain: Whether the log's original first and last index are known.
     func verdict(isCertain: Bool) -> String {
       if !missing.isEmpty { return TextFormat.count(missing.count, "gap", "gaps") }
-      if let doubt = doubtful.first {
-        return "no gap, but others may have taken the place of \(RangeFormat.entries(doubt))"
+      if let range = doubtful.first {
+        return "no gaps, but a later write may have replaced \(RangeFormat.entries(range))"
       }
       return isCertain
-        ? "nothing is missing" : "no gap in what is there; nobody knows what else there was"
+        ? "nothing is missing" : "no gaps, but entries may be missing from the start or end"
     }
   }
 
@@ -108,8 +114,8 @@ struct Salvage: InspectCommand {
     let view = try inspection.view()
     let progress = ProgressLine("salvaging")
     let count = Int(clamping: view.lastIndex &- view.firstIndex)
-    var damaged = DamagedBatches(inspection)
-    var sum = Sum()
+    var salvager = DamagedBatches(inspection)
+    var tally = Sum()
     var next = view.firstIndex
     try view.replay(
       onDamage: { damage in
@@ -120,10 +126,10 @@ struct Salvage: InspectCommand {
         let (first, last) = (entries.first!.index, entries.last!.index)
         if first > next {
           progress.clear()
-          try fill(next, first - 1, from: &damaged, &sum, to: &output)
+          try fill(next, first - 1, from: &salvager, &tally, to: &output)
         }
         for entry in entries { try print(entry, to: &output) }
-        sum.add(first...last)
+        tally.add(first...last)
         next = last + 1
         progress.show(Int(clamping: last - view.firstIndex), of: count)
         return true
@@ -131,47 +137,47 @@ struct Salvage: InspectCommand {
     progress.clear()
     let tail = Self.tail(inspection, behind: max(view.lastIndex + 1, next))
     if let tail, tail.isOpenEnded {
-      try fill(next, nil, from: &damaged, &sum, to: &output)
-      return sum
+      try fill(next, nil, from: &salvager, &tally, to: &output)
+      return tally
     }
     if next <= view.lastIndex {
-      try fill(next, view.lastIndex, from: &damaged, &sum, to: &output)
+      try fill(next, view.lastIndex, from: &salvager, &tally, to: &output)
     }
-    if let tail { try fill(tail.first, tail.last, from: &damaged, &sum, to: &output) }
-    return sum
+    if let tail { try fill(tail.first, tail.last, from: &salvager, &tally, to: &output) }
+    return tally
   }
 
-  /// What lay behind the last entry that the log has: damage of which nobody knows the end, or an
-  /// ambiguous tail that opening cuts.
+  /// Returns the entries at or after `index` that are in an ambiguous tail or in a corrupt range
+  /// with no known end.
   private static func tail(_ inspection: Inspection, behind index: LogIndex) -> Loss? {
     guard let name = inspection.segments.last?.record.fileName else { return nil }
     for finding in inspection.diagnosis.findings where finding.file == name {
       guard let first = finding.firstIndex else { continue }
-      let isOpen = finding.lastIndex == nil && finding.verdict.refusesOpening
-      guard isOpen || finding.verdict == .ambiguousTail else { continue }
-      if !isOpen { Output.complain("\(finding): \(finding.verdict.action)") }
+      let isOpenEnded = finding.lastIndex == nil && finding.verdict.refusesOpening
+      guard isOpenEnded || finding.verdict == .ambiguousTail else { continue }
+      if !isOpenEnded { Output.complain("\(finding): \(finding.verdict.action)") }
       if let last = finding.lastIndex, last < max(first, index) { continue }
       return Loss(first: max(first, index), last: finding.lastIndex)
     }
     return nil
   }
 
-  /// Writes what is left of the entries from `first` to `last`, and names those that are missing;
-  /// nil where nobody knows the last one.
+  /// Exports the salvageable entries from `first` through `last` and reports the rest as missing.
+  /// `last` is `nil` if the end of the gap is unknown.
   private func fill(
-    _ first: LogIndex, _ last: LogIndex?, from damaged: inout DamagedBatches, _ sum: inout Sum,
+    _ first: LogIndex, _ last: LogIndex?, from salvager: inout DamagedBatches, _ tally: inout Sum,
     to output: inout Output
   ) throws {
     var missing: [Loss] = []
     var next = first
-    for entry in try damaged.entries(in: first...(last ?? .max)) {
+    for entry in try salvager.entries(in: first...(last ?? .max)) {
       if entry.index > next { missing.append(Loss(next...entry.index - 1)) }
       try print(entry, to: &output)
-      sum.add(entry.index...entry.index)
+      tally.add(entry.index...entry.index)
       next = entry.index + 1
     }
     if last.map({ next <= $0 }) ?? true { missing.append(Loss(first: next, last: last)) }
-    sum.report(missing)
+    tally.report(missing)
   }
 
   private func print(_ entry: Entry, to output: inout Output) throws {
@@ -189,10 +195,9 @@ struct Salvage: InspectCommand {
         FilePath(name), .writeOnly, options: [.create, .exclusiveCreate],
         permissions: [.ownerReadWrite])
     } catch Errno.fileExists {
-      throw Failure(
-        .usage, "\(name) exists, and nothing is overwritten: name another file with --to")
+      throw Failure(.usage, "\(name) already exists; specify another file with --to")
     } catch {
-      throw Failure(.inputOutput, "cannot create \(name): \(error); name another file with --to")
+      throw Failure(.inputOutput, "cannot create \(name): \(error); specify another file with --to")
     }
   }
 
@@ -212,11 +217,12 @@ struct Salvage: InspectCommand {
 
   /// Makes the output file's directory entry durable.
   private static func syncDirectory(of name: String) throws {
-    let above = FilePath(name).removingLastComponent().string
+    let parent = FilePath(name).removingLastComponent().string
     do {
-      try POSIXDirectory(path: above.isEmpty ? "." : above).sync(nil)
+      try POSIXDirectory(path: parent.isEmpty ? "." : parent).sync(nil)
     } catch {
-      throw Failure(.inputOutput, "\(error): \(name) is written, but its name may not be durable")
+      throw Failure(
+        .inputOutput, "\(error); \(name) was written, but may not survive a power failure")
     }
   }
 }

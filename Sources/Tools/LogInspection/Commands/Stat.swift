@@ -1,55 +1,55 @@
-// walinspect stat: a log on one screen.
-
 import ArgumentParser
 import LogFormat
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect stat` command.
 struct Stat: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Sums a log up: identity, entries, terms, bytes, state, and a picture of it all.",
+    abstract: "Summarizes a log's identity, entries, terms, disk usage and health.",
     discussion: """
-      Without --deep sealed segments are known by their footers only; what was checked is said. \
-      Without a manifest the segments come in the order of their headers.
+      Without --deep, only the headers and footers of sealed segments are checked. If the manifest \
+      is lost, segments are ordered by their headers.
       """)
 
   @OptionGroup var subject: SubjectOptions
 
-  @Flag(help: "Read every byte, and not only what opening the log reads.")
+  @Flag(help: "Check every byte, including the contents of sealed segments.")
   var deep = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
     let inspection = try Inspection(subject.path, depth: deep ? .everything : .batchIndexes)
-    let sum = try LogSummary(inspection)
+    let summary = try LogSummary(inspection)
     inspection.sayRebuilt()
     if subject.json {
-      try output.line(sum.json)
+      try output.line(summary.json)
     } else {
-      let indent = (sum.lines.map(\.name.count).max() ?? 0) + 2
+      let indent = (summary.lines.map(\.name.count).max() ?? 0) + 2
       let terminal = Terminal.output
-      for line in sum.lines {
+      for line in summary.lines {
         let rows = TextFormat.wrapped(line.value, width: terminal.width - indent)
         for (i, row) in rows.enumerated() {
           let name = (i == 0 ? line.name : "").padded(indent)
           try output.line(terminal.paint(name, .heading) + terminal.paint(row, line.tone))
         }
       }
-      try sum.printPicture(to: &output, on: terminal)
+      try summary.printPicture(to: &output, on: terminal)
     }
     return .clean
   }
 }
 
-/// Everything that `stat` shows.
+/// The data that `stat` prints.
 private struct LogSummary {
   private let inspection: Inspection
-  /// What the entries are read from: the same, unless the manifest is gone.
+  /// The source of segment data. Differs from `inspection` only if the log was reconstructed from
+  /// segment headers.
   private let log: Inspection
   private let segments: [SegmentSummary]
   private let terms: [TermSpan]
-  /// All segments in the order of the log, then prepared space.
+  /// The extents of all segments in log order, followed by the preallocated segments.
   private let strip: ExtentMap
-  /// Bytes on the disk by what they are for.
+  /// Disk usage in bytes, by category.
   private let bytes: [(String, Int)]
   private let lastIndex: LogIndex
 
@@ -59,15 +59,15 @@ private struct LogSummary {
     segments = try log.summaries()
     let files = try inspection.otherFiles()
     terms = TermSpan.spans(of: segments, from: log.manifest)
-    var strip = ExtentMap()
-    for segment in segments { strip.append(segment.strip) }
-    for file in files where file.kind == .spare { strip.append(.free, file.bytes) }
-    self.strip = strip
+    var extentMap = ExtentMap()
+    for segment in segments { extentMap.append(segment.strip) }
+    for file in files where file.kind == .spare { extentMap.append(.free, file.bytes) }
+    self.strip = extentMap
     lastIndex = segments.last?.lastIndex ?? 0
-    var entries = ExtentMap()
-    for segment in segments { entries.append(segment.strip) }
+    var segmentExtents = ExtentMap()
+    for segment in segments { segmentExtents.append(segment.strip) }
     var bytes = ExtentKind.allCases.filter { $0 != .missing }.map {
-      ($0.name, entries.bytes(of: $0))
+      ($0.name, segmentExtents.bytes(of: $0))
     }
     for kind in OtherFile.Kind.allCases {
       bytes.append((kind.rawValue, files.reduce(0) { $0 + ($1.kind == kind ? $1.bytes : 0) }))
@@ -75,9 +75,9 @@ private struct LogSummary {
     self.bytes = bytes
   }
 
-  /// False where neither a manifest nor segments say what the log is.
+  /// Whether a real or synthetic manifest is available.
   private var isKnown: Bool { log.manifest != nil }
-  /// True where segments stand in for the manifest.
+  /// Whether the log was reconstructed from segment headers.
   private var isRebuilt: Bool { inspection.manifest == nil && isKnown }
   private var firstIndex: LogIndex { log.manifest?.firstIndex ?? 1 }
   private var entryCount: LogIndex { lastIndex < firstIndex ? 0 : lastIndex - firstIndex + 1 }
@@ -86,7 +86,7 @@ private struct LogSummary {
     inspection.evidence.votes.compactMap(\.file).max { $0.generation < $1.generation }
   }
 
-  /// Whether the log was closed; nil while it is open.
+  /// Whether the log was closed cleanly, or `nil` if a writer has it open or the manifest is lost.
   private var isClosed: Bool? { inspection.isLive ? nil : inspection.manifest?.isClosed }
 
   private var states: [(String, Int)] {
@@ -96,7 +96,7 @@ private struct LogSummary {
     }
   }
 
-  // MARK: For scripts
+  // MARK: JSON output
 
   var json: JSONWriter {
     var json = JSONWriter(format: "walinspect.stat/1")
@@ -130,7 +130,7 @@ private struct LogSummary {
     return json
   }
 
-  /// What only a directory has.
+  /// Adds the fields that do not apply to a single segment file.
   private func directoryFields(_ json: inout JSONWriter) {
     guard !inspection.isDetached else { return }
     let manifest = inspection.manifest
@@ -149,7 +149,7 @@ private struct LogSummary {
     if let isClosed { json.field("isClosed", isClosed) }
   }
 
-  // MARK: For people
+  // MARK: Text output
 
   struct Line {
     var name: String
@@ -162,8 +162,9 @@ private struct LogSummary {
     var lines = [
       Line(
         name: "log",
-        value: TextFormat.escaped(inspection.path) + (inspection.isDetached ? ", one segment" : "")),
-      Line(name: "group", value: group.map { $0 + byHeaders } ?? "unknown: the manifest is gone"),
+        value: TextFormat.escaped(inspection.path)
+          + (inspection.isDetached ? " (single segment)" : "")),
+      Line(name: "group", value: group.map { $0 + byHeaders } ?? "unknown (manifest lost)"),
     ]
     if !inspection.isDetached { lines += directoryLines }
     lines += [
@@ -177,7 +178,7 @@ private struct LogSummary {
     return lines
   }
 
-  private var byHeaders: String { isRebuilt ? ", by the segments' headers" : "" }
+  private var byHeaders: String { isRebuilt ? ", from segment headers" : "" }
 
   private var directoryLines: [Line] {
     let manifest = inspection.manifest
@@ -191,42 +192,44 @@ private struct LogSummary {
       Line(name: "last boot", value: boot ?? "none"),
       Line(name: "writer", value: writerLine),
       Line(name: "hard state", value: hardStateLine),
-      Line(name: "manifest", value: edit ?? "gone"),
+      Line(name: "manifest", value: edit ?? "lost"),
     ]
   }
 
   private var writerLine: String {
     switch isClosed {
-    case nil: inspection.isLive ? "at work" : "none"
-    case true?: "none; the log was closed"
-    case false?: "none; the log was not closed"
+    case nil: inspection.isLive ? "running" : "none"
+    case true?: "none (clean shutdown)"
+    case false?: "none (unclean shutdown)"
     }
   }
 
   private var hardStateLine: String {
-    guard let vote else { return "unknown: no vote file is readable" }
-    let given = vote.state.vote.map { "vote for \($0)" } ?? "no vote"
-    return "term \(vote.state.term), \(given), generation \(vote.generation)"
+    guard let vote else { return "unknown (no readable vote file)" }
+    let votedFor = vote.state.vote.map { "voted for \($0)" } ?? "no vote"
+    return "term \(vote.state.term), \(votedFor), generation \(vote.generation)"
   }
 
   private var entriesLine: String {
-    guard isKnown else { return "unknown: the manifest is gone" }
+    guard isKnown else { return "unknown (manifest lost)" }
     guard entryCount > 0 else {
-      return "none; the next has index \(max(lastIndex, firstIndex - 1) + 1)" + byHeaders
+      return "none (next index \(max(lastIndex, firstIndex - 1) + 1))" + byHeaders
     }
     let isCompacted = firstIndex > 1 && !inspection.isDetached && !isRebuilt
+    let compaction = isCompacted ? ", prefix compacted" : ""
     return TextFormat.indices(firstIndex, lastIndex)
-      + " (\(TextFormat.count(entryCount, "entry", "entries"))\(isCompacted ? ", compacted below" : ""))"
+      + " (\(TextFormat.count(entryCount, "entry", "entries"))\(compaction))"
       + byHeaders + damageWords
   }
 
-  /// The entries that cannot be read, the first ranges of them.
+  /// Lists up to three ranges of corrupt or lost entries.
   private var damageWords: String {
     let ranges = inspection.findings
       .filter { $0.verdict.severity >= .damaged && $0.verdict.severity < .refused }
       .compactMap(\.indices)
     let more = ranges.count > 3 ? ", and more" : ""
-    return ranges.isEmpty ? "" : ", damaged: " + ranges.prefix(3).joined(separator: ", ") + more
+    return ranges.isEmpty
+      ? "" : ", corrupt or lost: " + ranges.prefix(3).joined(separator: ", ") + more
   }
 
   private var termsLine: String {
@@ -257,23 +260,23 @@ private struct LogSummary {
     let findings =
       count == 0
       ? "" : ": " + TextFormat.count(count, "finding", "findings") + ", see `walinspect explain`"
-    let reach = isChecked ? "" : ", as far as it was checked"
+    let caveat = isChecked ? "" : " (partial check)"
     return Line(
-      name: "verdict", value: ExitStatus(severity).word + live + findings + reach, tone: tone)
+      name: "verdict", value: ExitStatus(severity).word + live + findings + caveat, tone: tone)
   }
 
   private var isChecked: Bool { log.unreadSegments == 0 }
 
-  /// What the verdict is founded on.
+  /// Describes how much of the log was checked to reach the verdict.
   private var checkedLine: String {
     let unread = log.unreadSegments
     if unread == 0 { return "everything" }
     let rest = unread == segments.count ? "" : ", the rest in full"
     return TextFormat.count(unread, "segment", "segments")
-      + " by header and footer only\(rest); `walinspect verify` reads every byte"
+      + " by header and footer only\(rest); run `walinspect verify` for a full check"
   }
 
-  /// The whole directory as one bar; under it the first index of each segment where that begins.
+  /// Prints one usage bar for the entire log, followed by an index ruler and a legend.
   func printPicture(to output: inout Output, on terminal: Terminal) throws {
     guard strip.bytes > 0 else { return }
     let width = terminal.width - 2
@@ -284,7 +287,8 @@ private struct LogSummary {
     try output.line(" " + terminal.legend(strip.stretches.map(\.use)))
   }
 
-  /// As many first indices as there is room for, each below the cell that its segment begins with.
+  /// Returns a line with each segment's first index under the cell where the segment starts. Labels
+  /// that do not fit are omitted.
   private func ruler(_ width: Int) -> String {
     var ruler = ""
     var bytes = 0
@@ -292,9 +296,9 @@ private struct LogSummary {
       let label = "\(segment.firstIndex)"
       let cell = bytes * width / strip.bytes
       bytes += segment.strip.bytes
-      let hasRoom = ruler.isEmpty || ruler.count < cell
+      let isCellFree = ruler.isEmpty || ruler.count < cell
       let isEmpty = segment.lastIndex < segment.firstIndex
-      if hasRoom, !isEmpty, cell + label.count <= width { ruler = ruler.padded(cell) + label }
+      if isCellFree, !isEmpty, cell + label.count <= width { ruler = ruler.padded(cell) + label }
     }
     return ruler
   }

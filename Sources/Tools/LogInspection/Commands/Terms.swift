@@ -1,13 +1,12 @@
-// walinspect terms: which entries each term has.
-
 import ArgumentParser
 import LogFormat
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect terms` command.
 struct Terms: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Lists the terms of a log: first index, last index, term.")
+    abstract: "Prints one line per term: first index, last index, term.")
 
   @OptionGroup var subject: SubjectOptions
 
@@ -28,26 +27,26 @@ struct Terms: InspectCommand {
     }
     let last = segments.last?.lastIndex ?? 0
     for gap in TermSpan.gaps(in: spans, from: inspection.manifest?.firstIndex ?? 1, to: last) {
-      Output.complain("damage hides the term of \(RangeFormat.entries(gap))")
+      Output.complain("cannot determine the term of \(RangeFormat.entries(gap)) because of damage")
     }
     return .clean
   }
 }
 
-/// The entries of one term.
+/// A range of consecutive entries with the same term.
 struct TermSpan: Hashable {
   var firstIndex: LogIndex
   var lastIndex: LogIndex
   var term: Term
 
-  /// The terms of a whole log. What damage hides is left out.
+  /// Returns the term spans of the log, omitting entries whose term is unknown because of damage.
   static func spans(of segments: [SegmentSummary], from manifest: ManifestState?) -> [TermSpan] {
     let first = manifest?.firstIndex ?? 1
     var spans: [TermSpan] = []
     for segment in segments {
       for (i, run) in segment.termRuns.enumerated() {
-        // Runs of damaged files may be out of order: nothing here is reckoned with before that is
-        // ruled out.
+        // Term runs from a corrupt file may be out of order, so guard against underflow and empty
+        // spans.
         let next = i + 1 < segment.termRuns.count ? segment.termRuns[i + 1].firstIndex : nil
         let last = next.map { $0 > 0 ? min($0 - 1, segment.lastIndex) : 0 } ?? segment.lastIndex
         let span = TermSpan(firstIndex: max(run.firstIndex, first), lastIndex: last, term: run.term)
@@ -57,7 +56,7 @@ struct TermSpan: Hashable {
     return spans
   }
 
-  /// What lies between spans, and in front of and behind them.
+  /// Returns the ranges from `first` through `last` that no span covers.
   static func gaps(
     in spans: [TermSpan], from first: LogIndex, to last: LogIndex
   ) -> [ClosedRange<LogIndex>] {

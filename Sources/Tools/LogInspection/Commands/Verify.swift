@@ -1,16 +1,20 @@
-// walinspect verify: reads every byte and says in one line, and one number, what it is worth.
-
 import ArgumentParser
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `walinspect verify` command.
 struct Verify: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Checks every byte of a log and its snapshots; ends with a line of verdict.",
+    abstract: "Checks every byte of a log and its snapshots, and prints a verdict.",
     discussion: """
-      Exit status, the highest that was found: 0 clean; 1 opening mends it, and nothing \
-      acknowledged is touched; 2 damaged; 3 something is lost; 4 written by a newer program, or \
-      another group's; 5 I/O error; 66 no log there.
+      The exit status reflects the most severe finding:
+         0  clean
+         1  recoverable: no acknowledged data is affected
+         2  corrupt: acknowledged data may be affected
+         3  lost: a segment or the manifest is lost
+         4  refused: a file is from a newer version or another cluster
+         5  I/O error
+        66  no log at PATH
       """)
 
   @OptionGroup var subject: SubjectOptions
@@ -26,7 +30,7 @@ struct Verify: InspectCommand {
     }
     let snapshots = inspection.snapshots(isDeep: true)
     let faults = snapshots.compactMap(\.fault)
-    // What a device does not deliver is worse than what it hides: `Finding.severity` says so.
+    // An I/O error has the highest severity, because unreadable data may hide other damage.
     let status = ExitStatus(faults.map(\.severity).reduce(inspection.severity, max))
     for finding in inspection.findings {
       if subject.json {

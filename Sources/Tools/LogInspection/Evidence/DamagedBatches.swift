@@ -1,22 +1,19 @@
-// DamagedBatches: what is left of the batches that cannot be read as a whole, or that opening would cut.
-//
-// What must always hold: an entry comes from the frame that was written last for its index, as far as
-// frames can be read; each is held against its own checksum. A file is walked once, and only if
-// something is missing in it.
-
 import LogFormat
 import LogIO
 import LogRecovery
 
-/// Entries that no reader of the log gives, segment by segment.
+/// Extracts intact entries from batches that a normal read skips.
+///
+/// A normal read skips corrupt batches and all batches in an ambiguous tail (verdict E). Each
+/// extracted entry is verified against its own checksum. If several readable frames contain the
+/// same index, the latest frame takes precedence. A segment is scanned at most once, on first use.
 struct DamagedBatches {
   private let inspection: Inspection
   private var segments: [String: DamagedSegment] = [:]
 
   init(_ inspection: Inspection) { self.inspection = inspection }
 
-  /// The entries in `range` that can be read though their batch cannot, or lies behind one that cannot and
-  /// goes with it (row E), in order.
+  /// Returns the salvageable entries in `range`, in index order.
   mutating func entries(in range: ClosedRange<LogIndex>) throws -> [Entry] {
     guard let group = inspection.manifest?.group else { return [] }
     var entries: [Entry] = []
@@ -27,25 +24,25 @@ struct DamagedBatches {
       guard first <= last, segment.fileBytes != nil, !segment.isUnopenable,
         segment.header == .valid || segment.header == .damaged
       else { continue }
-      var damaged: DamagedSegment
-      if let known = segments[record.fileName] {
-        damaged = known
+      var salvager: DamagedSegment
+      if let cached = segments[record.fileName] {
+        salvager = cached
       } else {
         let file = try inspection.directory.open(record.fileName, .read)
-        let cut = inspection.diagnosis.findings.first {
+        let tail = inspection.diagnosis.findings.first {
           $0.verdict == .ambiguousTail && $0.file == record.fileName
         }
-        damaged = try DamagedSegment(
-          file, record, header: record.header(group: group), cut: cut?.offset ?? .max)
+        salvager = try DamagedSegment(
+          file, record, header: record.header(group: group), cut: tail?.offset ?? .max)
       }
-      entries += try damaged.entries(in: first...last)
-      segments[record.fileName] = damaged
+      entries += try salvager.entries(in: first...last)
+      segments[record.fileName] = salvager
     }
     return entries
   }
 }
 
-/// The damaged batches of one segment, and all that lie behind the place where it would be cut.
+/// Locates and reads the corrupt batches and the ambiguous tail of one segment.
 private struct DamagedSegment {
   private struct Place {
     let frame: Frame
@@ -63,10 +60,10 @@ private struct DamagedSegment {
     reader = try SegmentReader(file, header: header)
     let end = record.end?.offset ?? reader.fileBytes
     var lastOrdinal: UInt32 = 0
-    var walk = try FrameWalk(file, header: header)
-    while let piece = try walk.next() {
-      // A frame that comes a second time lies where a device put it, and not where it was written.
-      guard case .frame(let frame, let body, let offset) = piece, frame.ordinal > lastOrdinal,
+    var regions = try FrameWalk(file, header: header)
+    while let region = try regions.next() {
+      // A repeated ordinal indicates a misdirected write, so ignore that frame.
+      guard case .frame(let frame, let body, let offset) = region, frame.ordinal > lastOrdinal,
         offset < end
       else { continue }
       lastOrdinal = frame.ordinal
@@ -90,7 +87,7 @@ private struct DamagedSegment {
     }
   }
 
-  /// What is written later takes the place of what it overlaps.
+  /// Drops the candidate entries after `index`, because a later frame truncated or replaced them.
   private mutating func truncate(after index: LogIndex) {
     while let last = places.last, last.firstIndex > index { places.removeLast() }
     guard let last = places.indices.last else { return }
@@ -99,11 +96,11 @@ private struct DamagedSegment {
 
   mutating func entries(in range: ClosedRange<LogIndex>) throws(StorageError) -> [Entry] {
     var entries: [Entry] = []
-    for place in places {
-      let first = max(place.firstIndex, range.lowerBound)
-      let last = min(place.lastIndex, range.upperBound)
+    for candidate in places {
+      let first = max(candidate.firstIndex, range.lowerBound)
+      let last = min(candidate.lastIndex, range.upperBound)
       guard first <= last else { continue }
-      entries += try reader.intactEntries(of: place.frame, at: place.offset, in: first...last)
+      entries += try reader.intactEntries(of: candidate.frame, at: candidate.offset, in: first...last)
     }
     return entries
   }

@@ -1,29 +1,29 @@
-// DetachedSegment: a segment file that no manifest speaks for, as it describes itself.
-//
-// What must always hold: where the log leaves the file is taken from its footer, or from its frames,
-// and from nothing else; numbers in the file are bounded before anything is reckoned with them.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
 
+/// A segment file that is read without a manifest.
+///
+/// The end of the segment is derived from its footer or, failing that, from its frames. Values read
+/// from the file are range-checked before they are used in arithmetic.
 struct DetachedSegment {
-  /// The name that the file has now; it may have been renamed since it was written.
+  /// The current file name, which differs from `canonicalName` if the file was renamed.
   let fileName: String
   let header: SegmentHeader
   let fileBytes: Int
-  /// Where the file's part of the log ends; nil when the file may still be written.
+  /// The end of the segment, or `nil` if it may still be the active segment.
   private(set) var end: SegmentEnd?
-  /// Set for a file that was sealed.
+  /// The seal, or `nil` if the segment was never sealed.
   private(set) var seal: SegmentSeal?
-  /// The frames, if they had to be looked at.
+  /// The frame scan, or `nil` if a valid footer made the scan unnecessary.
   private var scan: SegmentScan?
-  /// Bytes that the file was made with, at the least: more than it has if it was cut off.
+  /// A lower bound on the original file size in bytes. Exceeds `fileBytes` if the file was
+  /// truncated.
   private var capacity: Int
 
-  /// Reads the header and the footer and, without a good footer, the frames.
+  /// Reads the header and footer, and scans the frames if there is no valid footer.
   init(_ fileName: String, in directory: any StorageDirectory) throws {
     let path = "\(directory.path)/\(fileName)"
     let file = try Self.open(fileName, in: directory)
@@ -41,35 +41,34 @@ struct DetachedSegment {
       return try directory.open(name, .read)
     } catch {
       guard error.isNotFound else { throw error }
-      throw Failure(
-        .noLog, "no log at \(directory.path)/\(name): there is no such file or directory")
+      throw Failure(.noLog, "no log at \(directory.path)/\(name): no such file or directory")
     }
   }
 
   private static func header(
     of file: any StorageFile, bytes: Int, path: String
   ) throws -> SegmentHeader {
-    let front = try file.readTolerantly(Layout.segmentHeader, at: 0)
+    let result = try file.readTolerantly(Layout.segmentHeader, at: 0)
     do throws(FormatError) {
-      let header = try SegmentHeader(decoding: front.bytes.span)
+      let header = try SegmentHeader(decoding: result.bytes.span)
       guard header.firstIndex <= Layout.indexMax, bytes <= Layout.segmentBytesMax * 2 else {
-        throw FormatError(.outOfRange, "the header or the file's size is out of range")
+        throw FormatError(.outOfRange, "the first index or the file size is out of range")
       }
       return header
     } catch {
-      if let failure = front.error { throw failure }
+      if let failure = result.error { throw failure }
       switch error.code {
       case .badMagic, .truncated:
         throw Failure(
           .noLog,
-          "no log at \(path): \(error.message); name the directory of a log, or one segment file")
+          "no log at \(path): \(error.message); specify a log directory or a segment file")
       case .unsupported:
-        throw Failure(.refused, "\(path): \(error.message); use the program that wrote it")
+        throw Failure(.refused, "\(path): \(error.message); use the version that wrote the file")
       default:
         throw Failure(
           .damaged,
-          "\(path) at byte \(error.offset): \(error.message); a segment can be read by itself only "
-            + "with its header: look at the directory that it belongs to")
+          "\(path) at byte \(error.offset): \(error.message); a segment with a corrupt header "
+            + "cannot be read on its own, so specify its log directory instead")
       }
     }
   }
@@ -91,7 +90,7 @@ struct DetachedSegment {
     let isSealed =
       try scan.end.offset == footerOffset || footer(in: file, at: scan.end.offset).isOne
     if isSealed {
-      // The footer is damaged, and everything in front of it is not.
+      // The footer is corrupt, but all frames before it are intact.
       end = scan.end(at: scan.end.ordinal)
       seal = SegmentSeal(size: fileBytes, digest: scan.digest)
     } else if try scan.isCutOff(file) {
@@ -99,10 +98,10 @@ struct DetachedSegment {
     }
   }
 
-  /// What lies where a footer may be.
+  /// The result of trying to decode a footer at a given offset.
   private enum FooterPlace {
     case whole(SegmentFooter)
-    /// A footer, by its magic number, and not a valid one.
+    /// The magic number matches, but the footer is invalid.
     case damaged
     case none
 
@@ -119,10 +118,10 @@ struct DetachedSegment {
     ).bytes
     do {
       let footer = try SegmentFooter(decoding: bytes.span, header: header, batchIndex: false)
-      let isSane =
+      let isConsistent =
         footer.offset == offset && footer.lastIndex >= header.previousIndex
         && footer.lastIndex <= Layout.indexMax
-      return isSane ? .whole(footer) : .damaged
+      return isConsistent ? .whole(footer) : .damaged
     } catch {
       return error.code == .badMagic || error.code == .truncated ? .none : .damaged
     }
@@ -130,13 +129,12 @@ struct DetachedSegment {
 }
 
 extension DetachedSegment {
-  /// The end of everything that can be found in the file.
+  /// The end of all readable data in the file, including batches after a corrupt range.
   private var wholeEnd: SegmentEnd {
     if let end { return end }
-    guard let scan else { preconditionFailure("a segment without an end that was not scanned") }
+    guard let scan else { preconditionFailure("a segment without a footer must have been scanned") }
     var end = scan.end(at: scan.end.ordinal)
     if let last = scan.batchesBehindBreak.last {
-      // Behind the damage there is more, and it is to be read too.
       end.ordinal = max(end.ordinal, last.ordinal)
       end.offset = fileBytes
       end.index = max(end.index, last.lastIndex)
@@ -144,33 +142,37 @@ extension DetachedSegment {
     return end
   }
 
-  /// Its place among the files of its directory, as far as its name says it: in the header of one that another member has made
-  /// stands another one.
+  /// The segment's sequence number in this directory.
+  ///
+  /// The file name takes precedence over the header, because a segment transferred from another
+  /// node has that node's sequence number in its header.
   private var sequence: UInt64 {
     SegmentName(fileName).flatMap { $0.firstIndex == header.firstIndex ? $0.sequence : nil }
       ?? header.sequence
   }
 
-  /// The name that the log has for it, whatever it is called now.
+  /// The file name under which a manifest would refer to this segment.
   var logName: String {
     SegmentName(sequence: sequence, firstIndex: header.firstIndex).description
   }
 
-  /// True when there is nothing in the file but its header.
+  /// Whether the segment contains no frames.
   private var isEmpty: Bool { wholeEnd.ordinal == 0 }
 
-  /// The manifest's record of this segment in a log that goes on elsewhere at `next`.
+  /// Builds the manifest record for this segment.
+  ///
+  /// - Parameter next: The first index of the following segment, or `nil` for the last segment.
   private func record(leavingAt next: LogIndex?) -> SegmentRecord {
     var record = SegmentRecord(header: header, as: sequence, capacity: capacity)
     record.seal = seal
     record.end = end
     guard let next else { return record }
-    // What it does not hold up to there is missing.
+    // The record covers every index before `next`. Entries that the file lacks show as missing.
     var end = wholeEnd
     end.index = next - 1
     end.termRuns.removeAll { $0.firstIndex >= next }
-    // A manifest knows the term of every entry. Of those that damage hides nobody does: no other
-    // term than the one before them is certain not to be too high.
+    // A manifest needs a term for every entry, but corruption can hide the first terms. Use the
+    // previous entry's term, which is a lower bound on the real one.
     if end.index > header.previousIndex, end.termRuns.first?.firstIndex != header.firstIndex {
       end.termRuns.insert(
         TermRun(firstIndex: header.firstIndex, term: header.previousTerm), at: 0)
@@ -180,16 +182,16 @@ extension DetachedSegment {
     return record
   }
 
-  /// A directory in which a manifest, made up from the segments' own headers, puts them in order.
+  /// Returns a read-only log directory that contains `segments` and a manifest synthesized from
+  /// their headers.
   ///
-  /// A segment that was made later takes the log over where it begins: that is what it was made for.
+  /// If segments overlap, the newer segment replaces all entries from its first index onward.
   static func directory(
     of segments: [DetachedSegment], over base: any StorageDirectory, path: String
   ) throws -> any StorageDirectory {
     let log = inOrder(segments)
     guard let first = log.first, let last = log.last else {
-      throw Failure(
-        .lost, "\(path) holds no segment with a readable header: there is nothing to read")
+      throw Failure(.lost, "\(path): no segment has a readable header")
     }
     var state = ManifestState(group: first.header.group, incarnation: first.header.uid)
     state.firstIndex = first.header.firstIndex
@@ -208,7 +210,8 @@ extension DetachedSegment {
       writer.fill(0, count: emptySegmentBytes - writer.count)
       contents[empty.fileName] = writer.finish()
     }
-    // No frame names a higher edit than this: the made-up manifest never looks behind the times.
+    // Use the highest possible edit number so that no frame can refer to a later edit, which would
+    // make the manifest look stale.
     let manifest = ManifestImage(state: state, number: Layout.indexMax, room: 0).bytes
     for name in ManifestHeader.names { contents[name] = manifest }
     let vote = VoteFile(
@@ -222,7 +225,8 @@ extension DetachedSegment {
 
   private static let emptySegmentBytes = Layout.segmentHeader + Layout.page
 
-  /// A log needs a segment that is being written; behind a sealed one it is an empty one.
+  /// Returns the header of an empty segment to follow a sealed last segment, because every log must
+  /// end with an active segment.
   private static func emptySegment(
     behind last: DetachedSegment, _ end: SegmentEnd
   ) -> SegmentHeader {
@@ -231,9 +235,11 @@ extension DetachedSegment {
       sequence: last.sequence &+ 1, firstIndex: end.index + 1, previousTerm: end.term)
   }
 
-  /// The name of the segment that is not on the disk.
+  /// The ID of the placeholder segment, which exists only in memory.
   static let inventedUID = UID(high: 0, low: 0)
 
+  /// Sorts segments into log order. Drops segments that are fully replaced, are empty (except the
+  /// first), or have a different group ID than the oldest segment.
   private static func inOrder(_ segments: [DetachedSegment]) -> [DetachedSegment] {
     let ordered = segments.sorted { $0.sequence < $1.sequence }
     var log: [DetachedSegment] = []

@@ -1,31 +1,30 @@
-// DiskStep in words: what a repair is about to do, for the person who has to agree.
-
 import LogBuffers
 import LogIO
 import RaftLogToolSupport
 
 extension DiskStep {
+  /// A description of the step for the operator who reviews a repair plan.
   var words: String {
     switch self {
     case .create(let name, let zeros):
       zeros == 0
-        ? "create \(name), empty" : "create \(name), \(TextFormat.bytes(zeros)) of zeros"
+        ? "create empty file \(name)" : "create \(name) with \(TextFormat.bytes(zeros)) of zeros"
     case .write(let name, let bytes, let offset, _):
-      "write \(TextFormat.count(bytes.count, "byte", "bytes")) into \(name) at byte \(offset)"
+      "write \(TextFormat.count(bytes.count, "byte", "bytes")) to \(name) at byte \(offset)"
     case .sync(let name): "sync \(name)"
     case .truncate(let name, let size):
-      "cut \(name) to \(TextFormat.count(size, "byte", "bytes"))"
+      "truncate \(name) to \(TextFormat.count(size, "byte", "bytes"))"
     case .rename(let from, let to): "rename \(from) to \(to)"
     case .remove(let name): "remove \(name)"
-    case .makeDirectory(let name): "make the directory \(name), if it is not there"
-    case .syncDirectory(let name): name.map { "sync the directory \($0)" } ?? "sync the directory"
+    case .makeDirectory(let name): "create directory \(name) if it does not exist"
+    case .syncDirectory(let name): name.map { "sync directory \($0)" } ?? "sync the log directory"
     case .copy(let from, let offset, let to):
-      offset == 0 ? "copy \(from) to \(to)" : "copy \(from) from byte \(offset) on to \(to)"
+      offset == 0 ? "copy \(from) to \(to)" : "copy \(from), starting at byte \(offset), to \(to)"
     case .close(let name): "close \(name)"
     }
   }
 
-  /// The step as a verb, for scripts.
+  /// The name of the operation in JSON output.
   var verb: String {
     switch self {
     case .create: "create"

@@ -1,22 +1,17 @@
-// Evidence in words: every fact that a decision depended on, for a person and for a script.
-//
-// What must always hold: every field of every kind of evidence is here; the compiler sees to the
-// cases, `Fact.name` is the field's.
-
 import LogRecovery
 
-/// One field of the evidence.
+/// One input to a recovery verdict, in machine-readable and human-readable form.
 struct Fact {
-  /// The field.
+  /// The JSON key.
   var name: String
-  /// Its value, as the program calls it.
+  /// The JSON value, usually the name of an enum case.
   var value: String
-  /// What that means.
+  /// The text that `walinspect explain` prints.
   var words: String
 }
 
 extension Evidence {
-  /// What kind of evidence this is.
+  /// The name of the evidence kind in JSON output.
   var kind: String {
     switch self {
     case .segmentBreak: "segmentBreak"
@@ -42,7 +37,7 @@ extension Evidence {
       [
         Fact(
           name: "seal", value: "none",
-          words: "the log has left this segment, and its footer was not written")
+          words: "the segment has ended, but its footer has not been written")
       ]
     case .manifest(let facts): facts.facts
     case .votes(let facts): facts.facts
@@ -51,28 +46,28 @@ extension Evidence {
         Fact(
           name: "holdsEntries", value: "\(holdsEntries)",
           words: holdsEntries
-            ? "the log has entries in the file that is not there"
-            : "the log has no entry in the file that is not there")
+            ? "the missing file contained log entries"
+            : "the missing file contained no log entries")
       ]
     case .unknown(let content, let isLive):
       [
         Fact(name: "content", value: "\(content)", words: content.words),
         Fact(
           name: "isLive", value: "\(isLive)",
-          words: isLive ? "a writer is at work" : "no writer is at work"),
+          words: isLive ? "a writer has the log open" : "no writer has the log open"),
       ]
     case .unknownKind:
       [
         Fact(
           name: "frameKind", value: "unknown",
-          words: "a frame of a kind that this program does not know and may not pass over")
+          words: "this version does not support the frame kind, and the frame cannot be skipped")
       ]
     case .unopenable(let file): [Fact(name: "file", value: "\(file)", words: file.words)]
     case .unusedSpace:
       [
         Fact(
           name: "space", value: "unused",
-          words: "what was not delivered holds no entry, and nothing else depends on it")
+          words: "the unreadable range contains no entries or required metadata")
       ]
     }
   }
@@ -83,9 +78,9 @@ extension BreakFacts {
     [
       Fact(name: "shape", value: shape.rawValue, words: shape.words),
       Fact(name: "later", value: later.rawValue, words: later.words),
-      Fact(name: "mark", value: "\(mark)", words: mark.words),
-      Fact(name: "place", value: "\(place)", words: place.words),
-      Fact(name: "stop", value: "\(stop)", words: stop.words),
+      Fact(name: "watermark", value: "\(mark)", words: mark.words),
+      Fact(name: "segment", value: "\(place)", words: place.words),
+      Fact(name: "shutdown", value: "\(stop)", words: stop.words),
     ]
   }
 }
@@ -93,16 +88,16 @@ extension BreakFacts {
 extension BreakShape {
   fileprivate var words: String {
     switch self {
-    case .zeros: "nothing but zeros from here to the end of the file"
+    case .zeros: "the file contains only zeros from this offset to its end"
     case .bodyCutByZeros:
-      "the frame is valid and its body is not: more of it is zero than the frame says was written "
-        + "as zero, as when a write does not finish"
-    case .bodyDamaged: "the frame is valid, its body is not, and zeros do not explain it"
-    case .frameMissing: "where a frame should be there are zeros, and something follows them"
-    case .frameDamaged: "where a frame should be there are bytes that are none"
-    case .outOfOrder: "a valid frame that does not belong in this place"
-    case .fileEnds: "the file ends before what was made of it; no crash does that"
-    case .unreadable: "the device would not deliver the frame, or a part of its body"
+      "the frame is valid, but its body has more zeroed sectors than were written, which is "
+        + "typical of a torn write"
+    case .bodyDamaged: "the frame is valid, but its body is corrupt with no sign of a torn write"
+    case .frameMissing: "expected a frame, but found zeros followed by more data"
+    case .frameDamaged: "expected a frame, but found invalid data"
+    case .outOfOrder: "the frame is valid but out of sequence"
+    case .fileEnds: "the file is shorter than its original size, which a crash cannot cause"
+    case .unreadable: "reading the frame or its body failed with an I/O error"
     }
   }
 }
@@ -110,11 +105,9 @@ extension BreakShape {
 extension LaterFrames {
   fileprivate var words: String {
     switch self {
-    case .none: "no valid frame lies behind it"
-    case .notVouching:
-      "valid frames lie behind it, and none says that this one was synced before: they were in "
-        + "flight together"
-    case .vouching: "a valid frame behind it says that this one had been synced"
+    case .none: "no valid frame follows"
+    case .notVouching: "valid frames follow, but none proves that this frame was synced"
+    case .vouching: "a later valid frame proves that this frame was synced"
     }
   }
 }
@@ -122,8 +115,8 @@ extension LaterFrames {
 extension BreakFacts.WatermarkPosition {
   fileprivate var words: String {
     switch self {
-    case .above: "nothing else says that it was ever durable"
-    case .atOrBelow: "the manifest or an earlier sync vouches that it was durable"
+    case .above: "neither the manifest nor a recorded sync proves that the frame was durable"
+    case .atOrBelow: "the manifest or a recorded sync proves that the frame was durable"
     }
   }
 }
@@ -131,8 +124,8 @@ extension BreakFacts.WatermarkPosition {
 extension BreakFacts.Place {
   fileprivate var words: String {
     switch self {
-    case .active: "it lies in the segment that was being written"
-    case .ended: "it lies in a segment that was complete, before its end"
+    case .active: "the frame is in the active segment"
+    case .ended: "the frame is before the recorded end of a completed segment"
     }
   }
 }
@@ -140,9 +133,9 @@ extension BreakFacts.Place {
 extension BreakFacts.Stop {
   fileprivate var words: String {
     switch self {
-    case .clean: "the log was closed before"
-    case .unclean: "the log was not closed: process or machine stopped while it was open"
-    case .live: "a writer is at work"
+    case .clean: "the log was closed cleanly"
+    case .unclean: "the process or host stopped without closing the log"
+    case .live: "a writer has the log open"
     }
   }
 }
@@ -151,11 +144,11 @@ extension HeaderFacts {
   fileprivate var words: String {
     switch self {
     case .valid: "the header is valid"
-    case .damaged: "the header is not readable; the manifest knows what it said"
-    case .undelivered: "the device would not deliver the header; the manifest knows what it said"
-    case .otherSegment: "the header is valid, and of another segment than the manifest names"
-    case .otherGroup: "the header is valid, and of another group"
-    case .newer: "the header was written by a newer program"
+    case .damaged: "the header is corrupt; the manifest has a copy of its fields"
+    case .undelivered: "reading the header failed; the manifest has a copy of its fields"
+    case .otherSegment: "the header is valid, but the manifest expects a different segment"
+    case .otherGroup: "the header is valid, but belongs to another cluster"
+    case .newer: "the header was written by a newer version"
     }
   }
 }
@@ -163,9 +156,9 @@ extension HeaderFacts {
 extension FooterFacts {
   fileprivate var words: String {
     switch self {
-    case .valid: "the footer is what the manifest says"
-    case .damaged: "the footer or the file's size is wrong; the batches are all there"
-    case .undelivered: "the device would not deliver the footer; the batches are all there"
+    case .valid: "the footer matches the manifest"
+    case .damaged: "the footer or the file size is wrong; all batches are present"
+    case .undelivered: "reading the footer failed; all batches are present"
     }
   }
 }
@@ -173,10 +166,10 @@ extension FooterFacts {
 extension UnopenableFile {
   fileprivate var words: String {
     switch self {
-    case .denied: "the file is there, and this user may not read it"
-    case .symbolicLink: "a symbolic link has the name of the file; it is not followed"
-    case .notAFile: "a directory, pipe, socket or device has the name of the file"
-    case .failed: "the file is there, and the file system would not deliver it"
+    case .denied: "the current user does not have permission to read the file"
+    case .symbolicLink: "the path is a symbolic link, which is not followed"
+    case .notAFile: "the path is a directory, pipe, socket or device instead of a regular file"
+    case .failed: "the file exists, but opening it failed"
     }
   }
 }
@@ -188,13 +181,13 @@ extension ManifestFacts {
       Fact(name: "second", value: "\(second)", words: "the second copy " + second.words),
       Fact(name: "order", value: "\(order)", words: order.words),
       Fact(
-        name: "isCarriedBeyond", value: "\(isCarriedBeyond)",
+        name: "referencesMissingEdit", value: "\(isCarriedBeyond)",
         words: isCarriedBeyond
-          ? "a frame names an edit that neither copy has"
-          : "no frame names an edit that the copies do not have"),
+          ? "a frame refers to a manifest edit that is missing from both copies"
+          : "no frame refers to a missing manifest edit"),
       Fact(
-        name: "isBorn", value: "\(isBorn)",
-        words: isBorn ? "there is a log here" : "there is no sign that a log was ever started"),
+        name: "isInitialized", value: "\(isBorn)",
+        words: isBorn ? "the directory contains a log" : "the directory has no trace of a log"),
     ]
   }
 }
@@ -203,12 +196,12 @@ extension ManifestFacts.Copy {
   fileprivate var words: String {
     switch self {
     case .missing: "is missing"
-    case .unusable: "is not readable"
-    case .newerFormat: "was written by a newer program"
-    case .undelivered: "was not delivered by the device or the file system"
-    case .clean: "is valid to its end"
-    case .damagedTail: "is valid up to an edit, with bytes behind it that are none"
-    case .undeliveredTail: "is valid up to an edit, and something behind it was not delivered"
+    case .unusable: "is invalid"
+    case .newerFormat: "was written by a newer version"
+    case .undelivered: "cannot be read because of an I/O error"
+    case .clean: "is valid"
+    case .damagedTail: "has invalid data after its last valid edit"
+    case .undeliveredTail: "has unreadable sectors after its last valid edit"
     }
   }
 }
@@ -216,10 +209,10 @@ extension ManifestFacts.Copy {
 extension ManifestFacts.Order {
   fileprivate var words: String {
     switch self {
-    case .same: "no copy has an edit that the other lacks"
-    case .firstIsLonger: "the first copy has edits that the second lacks"
-    case .secondIsLonger: "the second copy has edits that the first lacks"
-    case .conflict: "they contradict each other about an edit that both have"
+    case .same: "neither copy is ahead of the other"
+    case .firstIsLonger: "the first copy has edits that are missing from the second"
+    case .secondIsLonger: "the second copy has edits that are missing from the first"
+    case .conflict: "the copies have different contents for the same edit"
     }
   }
 }
@@ -238,9 +231,9 @@ extension VoteFacts.Copy {
   fileprivate var words: String {
     switch self {
     case .missing: "is missing"
-    case .unusable: "is not readable"
-    case .newerFormat: "was written by a newer program"
-    case .undelivered: "was not delivered by the device or the file system"
+    case .unusable: "is invalid"
+    case .newerFormat: "was written by a newer version"
+    case .undelivered: "cannot be read because of an I/O error"
     case .usable: "is valid"
     }
   }
@@ -249,9 +242,9 @@ extension VoteFacts.Copy {
 extension VoteFacts.Order {
   fileprivate var words: String {
     switch self {
-    case .same: "there are no two copies that differ"
+    case .same: "no valid copies disagree"
     case .different: "one copy is older than the other"
-    case .conflict: "the copies are of one generation and say two things"
+    case .conflict: "the copies have the same generation but different contents"
     }
   }
 }
@@ -259,19 +252,19 @@ extension VoteFacts.Order {
 extension UnknownFile {
   fileprivate var words: String {
     switch self {
-    case .unreadable: "it looks like a segment, and its header is not readable"
-    case .newer: "it was written by a newer program"
-    case .otherGroup: "it belongs to another group"
-    case .empty: "it is a segment of this log without a frame"
-    case .continues: "it is a segment with frames that goes on where the log ends"
-    case .copy:
-      "it is a copy that was not finished, and all that it holds is in the segments of the log"
+    case .unreadable: "the file is named like a segment, but its header is invalid"
+    case .newer: "the file was written by a newer version"
+    case .otherGroup: "the file belongs to another cluster"
+    case .empty: "the segment belongs to this log, but contains no frames"
+    case .continues: "the segment contains frames and starts where the log ends"
+    case .copy: "the segment is an unfinished copy, and all of its entries are also in the log"
     case .stray:
-      "it is a segment with frames that continues nothing, or a copy of what nothing else holds"
-    case .unfinished: "it is a prepared or temporary file, or one that was dropped from the log"
+      "the segment has frames that do not continue the log, or is a copy with entries that "
+        + "exist nowhere else"
+    case .unfinished: "the file is preallocated, temporary, or already dropped from the log"
     case .undelivered:
-      "it is a segment by its name, and what says which was not delivered: it may hold what nothing "
-        + "else does"
+      "an I/O error prevents identifying the segment, which may contain entries that exist "
+        + "nowhere else"
     }
   }
 }

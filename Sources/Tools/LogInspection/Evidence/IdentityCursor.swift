@@ -1,28 +1,26 @@
-// IdentityCursor: what each index of a log holds, in order.
-//
-// What must always hold: an entry is told only if its payload was read and is what its checksum says;
-// one that cannot be verified is unreadable, whatever its table says of it. The index that is asked
-// for only grows; one batch and the places of one segment's batches are in memory.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
 
-/// What an entry is told by.
+/// The fields that `diff` compares to decide whether two entries are equal.
 struct EntryIdentity: Hashable {
   var term: Term
   var kind: EntryKind
-  /// Bytes of the payload.
+  /// The payload length in bytes.
   var length: Int
   /// CRC32C of the payload.
   var checksum: UInt32
 }
 
+/// A forward-only cursor over the fingerprints of a log's entries.
+///
+/// An entry whose payload fails its checksum is reported as unreadable, even if its metadata is
+/// intact. The cursor holds only one batch and one segment's batch locations at a time.
 struct IdentityCursor {
   enum Reading {
     case entry(EntryIdentity)
-    /// From the index that was asked for up to this one nothing can be read.
+    /// All entries from the requested index through the given index are unreadable.
     case unreadable(through: LogIndex)
   }
 
@@ -44,6 +42,7 @@ struct IdentityCursor {
     lastIndex = max(lasts.last ?? 0, firstIndex - 1)
   }
 
+  /// Reads the fingerprint at `index`, which must not be less than in the previous call.
   mutating func read(_ index: LogIndex) throws -> Reading {
     while position < segments.count, lasts[position] < index {
       position += 1
@@ -58,17 +57,18 @@ struct IdentityCursor {
   }
 }
 
-/// The segment that the cursor is in.
+/// The cursor's read state within one segment.
 private struct OpenSegment {
   private var reader: SegmentReader
   private let group: UID
   private let batches: [BatchLocation]
   private var position = 0
-  /// The entries of the batch at `position`, nil for each that cannot be verified.
+  /// The fingerprints of the batch at `position`, once loaded. An element is `nil` if the entry
+  /// failed verification.
   private var entries: [EntryIdentity?]?
   private var entriesFirstIndex: LogIndex = 0
 
-  /// Nil when the file is not there, is another one, or cannot be opened.
+  /// Returns `nil` if the file is missing, cannot be opened, or is not the expected segment.
   init?(_ segment: SegmentEvidence, in inspection: Inspection) throws {
     guard let manifest = inspection.manifest, !segment.isUnopenable,
       segment.header == .valid || segment.header == .damaged
@@ -97,10 +97,10 @@ private struct OpenSegment {
     guard let entries, index >= entriesFirstIndex, index - entriesFirstIndex < entries.count else {
       return .unreadable(through: min(last, batch.lastIndex))
     }
-    let place = Int(index - entriesFirstIndex)
-    if let entry = entries[place] { return .entry(entry) }
-    let rest = entries[place...].prefix { $0 == nil }.count
-    return .unreadable(through: min(last, batch.lastIndex, index + LogIndex(rest) - 1))
+    let slot = Int(index - entriesFirstIndex)
+    if let entry = entries[slot] { return .entry(entry) }
+    let unreadableCount = entries[slot...].prefix { $0 == nil }.count
+    return .unreadable(through: min(last, batch.lastIndex, index + LogIndex(unreadableCount) - 1))
   }
 
   private mutating func load(_ location: BatchLocation) throws {
@@ -123,12 +123,13 @@ private struct OpenSegment {
 }
 
 extension Batch {
-  /// Which of the entries that `rows` tells of have the payload that their checksum says. Where
-  /// payloads are stored raw, one that is damaged takes no other with it.
+  /// Returns, for each row, whether the payload matches its checksum.
+  ///
+  /// Uncompressed payloads are verified individually. A compressed batch passes or fails as a unit.
   fileprivate func verified(_ rows: BatchRows) -> [Bool] {
     guard header.codec == .none else {
-      let isWhole = (try? entries()) != nil
-      return rows.map { _ in isWhole }
+      let isIntact = (try? entries()) != nil
+      return rows.map { _ in isIntact }
     }
     var offset = 0
     return rows.map { row in
@@ -139,7 +140,8 @@ extension Batch {
 }
 
 extension SegmentEvidence {
-  /// The batches that the log has in this file, from the evidence or from the file.
+  /// Returns the locations of the log's batches in this segment, reading them from `file` if the
+  /// scan did not load them.
   func batches(
     in file: any StorageFile, header: SegmentHeader
   ) throws(StorageError) -> [BatchLocation] {
@@ -147,7 +149,8 @@ extension SegmentEvidence {
     return try SegmentIndex.load(record, header: header, from: file).batches
   }
 
-  /// The first entry of damage that is never cut, and of which nobody knows how many it took.
+  /// Returns the first index of a corrupt range that has no known end and that recovery does not
+  /// truncate.
   fileprivate func firstDamagedIndex(_ inspection: Inspection) -> LogIndex? {
     let name = inspection.fileName(record)
     return inspection.findings

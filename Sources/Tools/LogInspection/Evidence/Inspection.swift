@@ -1,8 +1,3 @@
-// Inspection: a log as it lies on the disk: evidence and findings, gathered without a lock.
-//
-// What must always hold: nothing is written; what a writer did while we read is not taken for
-// damage (`StableScan`).
-
 import LogFormat
 import LogIO
 import LogRecovery
@@ -17,29 +12,36 @@ import SystemPackage
   import Glibc
 #endif
 
+/// The evidence and findings from a read-only scan of a log.
+///
+/// The scan does not take the directory lock. It uses `StableScan` so that concurrent writes are
+/// not mistaken for damage.
 struct Inspection {
-  /// What the user named.
+  /// The path given on the command line.
   let path: String
   let directory: any StorageDirectory
   private let look: StableScan
   var diagnosis: Diagnosis { look.diagnosis }
-  /// The rows that fired and that a second look confirmed, with the files' own names. Without a
-  /// manifest those that the segments show by themselves are among them.
+  /// The findings that `StableScan` confirmed, with on-disk file names. If the manifest is lost,
+  /// this includes findings from checking the segments without it.
   let findings: [Finding]
-  /// True when a writer holds the directory.
+  /// Whether a writer holds the directory lock.
   let isLive: Bool
-  /// True for one segment file apart from its log.
+  /// Whether the path refers to a single segment file instead of a log directory.
   let isDetached: Bool
-  /// True where the segments' headers stand in for a manifest that is gone.
+  /// Whether this inspection uses a manifest synthesized from segment headers in place of a lost
+  /// manifest.
   let isStandIn: Bool
-  /// What an opening comes across, which does not read every byte; nil where it meets the same.
+  /// The findings that recovery would produce, given that it does not read every byte. `nil` if
+  /// `findings` already determines whether the log opens.
   private let metByOpening: [Finding]?
-  /// The name on the disk of files that a made-up manifest knows by another.
+  /// Maps file names in a synthetic manifest to on-disk names.
   private let realNames: [String: String]
-  /// Where the manifest is gone: the segments in the order of their headers. One at most.
+  /// The inspection reconstructed from segment headers if the manifest is lost. Holds at most one
+  /// element; it is an array because a struct cannot contain an optional of its own type.
   private let rebuilt: [Inspection]
 
-  /// Looks at what `path` names: a directory, or one segment file.
+  /// Scans the log directory or segment file at `path`.
   ///
   /// - Throws: `Failure` with status 66 if there is no log.
   init(
@@ -51,14 +53,14 @@ struct Inspection {
     } catch {
       switch error.errno {
       case .notDirectory: try self.init(detached: path, depth: depth, label: label)
-      case .noSuchFileOrDirectory: throw Self.noLog(path, "there is no such file or directory")
+      case .noSuchFileOrDirectory: throw Self.noLog(path, "no such file or directory")
       default: throw error
       }
       return
     }
     try self.init(path, directory, isDetached: false, depth: depth, label: label)
     if diagnosis.isUninitialized {
-      throw Self.noLog(path, "no log was ever started in this directory")
+      throw Self.noLog(path, "the directory has not been initialized")
     }
   }
 
@@ -80,42 +82,42 @@ struct Inspection {
     self.isDetached = isDetached
     self.isStandIn = isStandIn
     self.realNames = realNames
-    let line = ProgressLine(label)
-    let look = try StableScan(
-      directory, depth: depth, progress: { done, total in line.show(done, of: total) },
+    let progress = ProgressLine(label)
+    let scan = try StableScan(
+      directory, depth: depth, progress: { done, total in progress.show(done, of: total) },
       pause: { Pause.milliseconds(20) })
-    self.look = look
-    isLive = look.isLive
-    let found = look.findings.map { finding in
+    self.look = scan
+    isLive = scan.isLive
+    let scanFindings = scan.findings.map { finding in
       var finding = finding
       finding.file = realNames[finding.file] ?? finding.file
       if isDetached { finding.detail += Self.withoutManifest }
       return finding
     }
-    let hasManifest = look.diagnosis.evidence.manifest != nil && !look.diagnosis.hidesManifest
-    let refuses = look.findings.contains(where: \.verdict.refusesOpening)
+    let hasManifest = scan.diagnosis.evidence.manifest != nil && !scan.diagnosis.hidesManifest
+    let hasBlockingFinding = scan.findings.contains(where: \.verdict.refusesOpening)
     metByOpening =
-      hasManifest && refuses && !isDetached && !isStandIn
+      hasManifest && hasBlockingFinding && !isDetached && !isStandIn
       ? try StableScan(directory).findings : nil
-    rebuilt = try Self.rebuild(look, path, directory, depth: depth, label: label)
-    findings = found + rebuilt.flatMap(\.findingsOfSegments)
+    rebuilt = try Self.rebuild(scan, path, directory, depth: depth, label: label)
+    findings = scanFindings + rebuilt.flatMap(\.findingsOfSegments)
   }
 
-  /// The directory that a file is in, and its name there.
+  /// Splits a file path into its parent directory and file name.
   private static func place(
     of path: String
   ) throws -> (directory: any StorageDirectory, name: String) {
-    if let place = CommandEnvironment.file(path) { return place }
+    if let location = CommandEnvironment.file(path) { return location }
     let file = try RegularFile(path)
     return (try POSIXDirectory(path: file.directory), file.name)
   }
 
-  fileprivate static func noLog(_ path: String, _ why: String) -> Failure {
-    Failure(.noLog, "no log at \(path): \(why); name the directory of a log, or one segment file")
+  fileprivate static func noLog(_ path: String, _ reason: String) -> Failure {
+    Failure(.noLog, "no log at \(path): \(reason); specify a log directory or a segment file")
   }
 }
 
-/// Where a path leads that does not name a directory.
+/// The location of a regular file after resolving symbolic links.
 private struct RegularFile {
   let directory: String
   let name: String
@@ -126,13 +128,13 @@ private struct RegularFile {
       guard reason == .notDirectory || reason == .noSuchFileOrDirectory else {
         throw StorageError(.open, path: path, errno: reason)
       }
-      throw Inspection.noLog(path, "there is no such file or directory")
+      throw Inspection.noLog(path, "no such file or directory")
     }
     defer { unsafe free(resolved) }
     var status = stat()
-    // Opening what is no file may wait for ever.
+    // Check the file type first, because opening a FIFO or a device can block indefinitely.
     guard unsafe stat(resolved, &status) == 0, status.st_mode & S_IFMT == S_IFREG else {
-      throw Inspection.noLog(path, "this is neither a directory nor a file")
+      throw Inspection.noLog(path, "not a directory or a regular file")
     }
     let file = FilePath(unsafe String(cString: resolved))
     directory = file.removingLastComponent().string
@@ -141,12 +143,15 @@ private struct RegularFile {
 }
 
 extension Inspection {
-  /// What the segments' own headers add up to, where the manifest is gone and they can be trusted.
+  /// Reconstructs the log from segment headers if the manifest is lost or unreadable.
+  ///
+  /// Returns an empty array if the manifest is usable, a file has an unsupported format, or no
+  /// segment has a valid header.
   private static func rebuild(
-    _ look: StableScan, _ path: String, _ directory: any StorageDirectory,
+    _ scan: StableScan, _ path: String, _ directory: any StorageDirectory,
     depth: ScanDepth, label: String
   ) throws -> [Inspection] {
-    let (diagnosis, evidence) = (look.diagnosis, look.diagnosis.evidence)
+    let (diagnosis, evidence) = (scan.diagnosis, scan.diagnosis.evidence)
     guard evidence.manifest == nil || diagnosis.hidesManifest, !diagnosis.isUninitialized,
       !diagnosis.findings.contains(where: { $0.verdict == .unsupported })
     else { return [] }
@@ -159,32 +164,33 @@ extension Inspection {
       do {
         segments.append(try DetachedSegment(name, in: directory))
       } catch let failure as Failure {
-        // Out of all bounds, or gone since: it stays a file that nobody knows.
-        Output.complain("left out: \(failure.message)")
+        // The file has out-of-range values or was deleted after the scan.
+        Output.complain("skipping segment: \(failure.message)")
       }
     }
     guard !segments.isEmpty else { return [] }
-    let standIn = try DetachedSegment.directory(of: segments, over: directory, path: path)
+    let overlay = try DetachedSegment.directory(of: segments, over: directory, path: path)
     let names = segments.map { ($0.logName, $0.fileName) }
     return [
       try Inspection(
-        path, standIn, isDetached: false, isStandIn: true,
+        path, overlay, isDetached: false, isStandIn: true,
         realNames: Dictionary(names, uniquingKeysWith: { $1 }), depth: depth, label: label)
     ]
   }
 
-  /// What every finding of a segment says that no manifest speaks for.
-  private static let withoutManifest = "; judged by the segment alone, without a manifest"
+  /// The suffix added to the detail of findings that were made without the real manifest.
+  private static let withoutManifest = "; segment checked without a manifest"
 
-  /// What a made-up manifest lets the segments say: the rest of its findings are its own.
+  /// The findings about segment contents. All other findings are artifacts of the synthetic
+  /// manifest.
   private var findingsOfSegments: [Finding] {
-    let lasts = Dictionary(
+    let lastIndices = Dictionary(
       segments.map { (fileName($0.record), $0.record.end?.index) }, uniquingKeysWith: { $1 })
     return findings.compactMap { finding in
       switch finding.evidence {
       case .segmentBreak:
-        // What a later segment took the place of is no part of the log.
-        if let last = lasts[finding.file] ?? nil, let first = finding.firstIndex, first > last {
+        // Ignore damage to entries that a later segment replaced.
+        if let last = lastIndices[finding.file] ?? nil, let first = finding.firstIndex, first > last {
           return nil
         }
       case .header, .footer, .unknownKind: break
@@ -198,74 +204,75 @@ extension Inspection {
 
   var evidence: DirectoryEvidence { diagnosis.evidence }
 
-  /// True where an opening of the log refuses: not for what only a look at every byte shows.
+  /// Whether recovery refuses to open the log. Damage that only a full scan detects does not
+  /// prevent the log from opening.
   var isRefused: Bool { (metByOpening ?? findings).contains(where: \.verdict.refusesOpening) }
 
-  /// True for a finding that keeps the log from being opened.
+  /// Returns whether `finding` prevents the log from opening.
   func refusesOpening(_ finding: Finding) -> Bool {
-    guard finding.verdict.refusesOpening, let metByOpening else {
+    guard finding.verdict.refusesOpening, let detected = metByOpening else {
       return finding.verdict.refusesOpening
     }
-    return metByOpening.contains {
+    return detected.contains {
       $0.verdict == finding.verdict && $0.file == finding.file && $0.offset == finding.offset
     }
   }
 
-  /// What the manifest says; nil when it is gone.
+  /// The state recorded in the manifest, or `nil` if no copy is usable.
   var manifest: ManifestState? { evidence.manifest?.state }
 
-  /// The log's segments in order, without the one that a made-up manifest needed.
+  /// The segments in log order, excluding the placeholder segment of a synthetic manifest.
   var segments: [SegmentEvidence] {
     evidence.segments.filter { $0.record.uid != DetachedSegment.inventedUID }
   }
 
   var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
-  /// The name that the file of a segment has on the disk.
+  /// Returns the on-disk file name of a segment.
   func fileName(_ record: SegmentRecord) -> String {
     realNames[record.fileName] ?? record.fileName
   }
 
-  /// How many segments speak by their footers alone, because nobody read their frames.
+  /// The number of segments that were checked by header and footer only.
   var unreadSegments: Int {
     segments.count { $0.fileBytes != nil && $0.scan == nil }
   }
 
-  /// The log to show: this one or, where the manifest is gone, the segments in the order that their
-  /// headers give, if there are any.
+  /// The inspection to display: the reconstruction from segment headers if there is one, otherwise
+  /// `self`.
   var shown: Inspection { rebuilt.first ?? self }
 
-  /// The entries as they can be read.
+  /// Returns a view for reading entries. Throws if the manifest is lost or unreadable.
   func view() throws -> LogView {
     guard let view = LogView(look, in: directory) else {
-      if let hidden = findings.first(where: { $0.verdict == .inputOutput }) {
-        throw Failure(.inputOutput, "\(path): \(hidden)")
+      if let readError = findings.first(where: { $0.verdict == .inputOutput }) {
+        throw Failure(.inputOutput, "\(path): \(readError)")
       }
-      throw Failure(.lost, "\(path): the manifest is gone; `walinspect explain` says more")
+      throw Failure(.lost, "\(path): the manifest is lost; run `walinspect explain` for details")
     }
     return view
   }
 
-  /// The log to read entries from: as `shown`, with a word about it.
+  /// Returns `effective`, with a warning on standard error if it is a reconstruction.
+  ///
+  /// - Throws: `Failure` if the manifest is unusable and the log cannot be reconstructed.
   func readable() throws -> Inspection {
     guard manifest == nil || diagnosis.hidesManifest else { return self }
-    let refusals = findings.filter { $0.verdict == .unsupported }
-    if let finding = refusals.first { throw Failure(.refused, "\(path): \(finding)") }
+    let unsupported = findings.filter { $0.verdict == .unsupported }
+    if let finding = unsupported.first { throw Failure(.refused, "\(path): \(finding)") }
     guard !rebuilt.isEmpty else {
-      throw Failure(
-        .lost, "\(path) holds no segment with a readable header: there is nothing to read")
+      throw Failure(.lost, "\(path): no segment has a readable header")
     }
     sayRebuilt()
     return shown
   }
 
-  /// Says on standard error that something stands in for the manifest.
+  /// Prints a warning to standard error if the log was reconstructed from segment headers.
   func sayRebuilt() {
     guard let log = rebuilt.first else { return }
     let count = TextFormat.count(log.segments.count, "segment", "segments")
-    let order = log.segments.count == 1 ? "by its header" : "in the order of their headers"
-    let state = diagnosis.hidesManifest ? "cannot be read" : "is gone"
-    Output.complain(
-      "\(path): the manifest \(state); reading \(count) \(order)")
+    let source = log.segments.count == 1 ? "its header" : "their headers"
+    let state = diagnosis.hidesManifest ? "unreadable" : "lost"
+    Output.complain("\(path): the manifest is \(state); reading \(count) using \(source)")
   }
 }

@@ -1,21 +1,19 @@
-// KnownLosses: entries of which it is known that they are gone, though no reader comes across them.
-//
-// What must always hold: it is what a repair of the same directory would give up, and what files
-// held that carry the name of a segment and do not show one. Nothing is changed.
-
 import LogFormat
 import LogIO
 import LogRecovery
 
-/// What is missing of a log beside what reading it shows.
+/// Lost entries that a sequential read of the log may not reveal.
+///
+/// These are the entries that `repair --keep before` would discard, plus the entries of segment
+/// files whose contents are unrecognizable. The repair is only planned, never applied.
 struct KnownLosses {
-  /// In order, no entry twice; they may hold entries that can be read.
+  /// Sorted, disjoint index ranges. They may include readable entries that follow a gap.
   private(set) var losses: [Loss] = []
-  /// What else a repair says, a line each; where the manifest is gone there is one at least.
+  /// Caveats from the repair plan. Nonempty if the manifest is lost.
   private(set) var notes: [String] = []
 
   init(_ inspection: Inspection) {
-    // One file by itself shows what it shows, and a log that opens has lost nothing.
+    // A single segment has no other files to compare with, and a log that opens needs no repair.
     guard !inspection.isDetached, !inspection.diagnosis.refusals.isEmpty else { return }
     let hasManifest = inspection.manifest != nil && !inspection.diagnosis.hidesManifest
     var generator = SystemRandomNumberGenerator()
@@ -26,15 +24,15 @@ struct KnownLosses {
       losses = plan.losses
       if !hasManifest { notes = plan.notes }
     } catch {
-      // What cannot be repaired can be salvaged all the same.
-      if !hasManifest { notes = ["no manifest says where the log began or ended"] }
+      // Salvage must work even if no repair can be planned.
+      if !hasManifest { notes = ["the log's first and last index are unknown without a manifest"] }
     }
     if !hasManifest { losses += Self.blankSegments(inspection.evidence) }
     losses = losses.sorted { $0.first < $1.first }
       .reduce([]) { known, loss in known + Loss.left(of: [loss], without: known) }
   }
 
-  /// Where no manifest says it: what files held of which the name is all that is left.
+  /// Infers the index ranges of unreadable segments from their file names.
   private static func blankSegments(_ evidence: DirectoryEvidence) -> [Loss] {
     let known =
       evidence.segments.compactMap { SegmentName($0.record.fileName) }
@@ -46,7 +44,7 @@ struct KnownLosses {
       default: return nil
       }
       let next = known.filter { $0.sequence > name.sequence }.map(\.firstIndex).min()
-      // One that was being made held nothing yet; it was made when another one is behind it.
+      // An unfinished file never held entries, unless a later segment proves that it was in use.
       if next == nil, file.content == .unfinished { return nil }
       let first = max(name.firstIndex, 1)
       guard let next else { return Loss(first: first) }
@@ -56,17 +54,17 @@ struct KnownLosses {
 }
 
 extension Loss {
-  /// What is left of these entries without others.
+  /// Returns the parts of this range that are not in `other`.
   func without(_ other: Loss) -> [Loss] {
     guard other.first <= last ?? .max, first <= other.last ?? .max else { return [self] }
     var rest: [Loss] = []
     if first < other.first { rest.append(Loss(first...other.first - 1)) }
-    // Behind an open end there is nothing.
+    // Nothing remains after an open-ended range.
     if let end = other.last, end < last ?? .max { rest.append(Loss(first: end + 1, last: last)) }
     return rest
   }
 
-  /// What is left of all of `losses` without each of `others`.
+  /// Returns the parts of `losses` that are not in any of `others`.
   static func left(of losses: [Loss], without others: [Loss]) -> [Loss] {
     losses.flatMap { loss in
       others.reduce([loss]) { rest, other in rest.flatMap { $0.without(other) } }

@@ -1,11 +1,8 @@
-// Note: something that is not as it should be, and is no finding.
-//
-// What must always hold: no note changes a status.
-
 import LogFormat
 import LogRecovery
 import RaftLogToolSupport
 
+/// An informational message about a file. Unlike a finding, a note never affects the exit status.
 struct Note {
   let file: String
   let offset: Int
@@ -24,19 +21,19 @@ struct Note {
 }
 
 extension Inspection {
-  /// Everything there is to note of a log that was read at the depth of everything.
+  /// All notes about the log. The list is complete only after a full scan.
   var notes: [Note] {
     let padding = segments.flatMap { segment in
       (segment.scan?.paddingDamage ?? []).map { offset in
         Note(
           file: fileName(segment.record), offset: offset,
-          detail: "the padding of this frame is not what was written: harmless")
+          detail: "the frame's padding is corrupt; no data is affected")
       }
     }
     return padding + origins + lossesWithoutManifest
   }
 
-  /// Files that were not written as the log goes on, and are nothing to worry about.
+  /// Notes for segments that were repaired from peers or transferred from another node.
   private var origins: [Note] {
     segments.compactMap { segment in
       let detail: String
@@ -44,23 +41,24 @@ extension Inspection {
       case .healed:
         let entries = RangeFormat.entries(segment.record.firstIndex, segment.record.end?.index)
         detail =
-          "\(entries), made anew of what other members had too, in the place of a damaged segment, which "
-          + "quarantine/ keeps until it is deleted there"
-      case .shipped: detail = "made by another member: the file lies here as it lay there"
+          "\(entries), repaired from peers; the corrupt original stays in quarantine/ until you "
+          + "delete it"
+      case .shipped: detail = "transferred unmodified from another node"
       case .roll, .copyForward, .rebuilt: return nil
       }
       return Note(file: fileName(segment.record), offset: 0, detail: detail)
     }
   }
 
-  /// Where the manifest is gone no finding names what only it could name.
+  /// Notes for entries that a repair would lose if the manifest is lost. Findings cannot report
+  /// these ranges without a manifest.
   private var lossesWithoutManifest: [Note] {
     guard let lost = findings.first(where: { $0.verdict == .manifestLost }) else { return [] }
     return KnownLosses(self).losses.map { loss in
-      let end = loss.isOpenEnded ? ", and nobody can know how many" : ""
+      let end = loss.isOpenEnded ? " (last index unknown)" : ""
       return Note(
         file: lost.file, offset: lost.offset ?? 0,
-        detail: "without it, gone or cut off from the rest: \(loss)\(end)")
+        detail: "missing or separated from the log by a gap: \(loss)\(end)")
     }
   }
 }

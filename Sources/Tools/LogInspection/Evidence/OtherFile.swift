@@ -1,56 +1,55 @@
-// OtherFile: a file of the directory that is no segment of the log, and what it is.
-
 import LogFormat
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
 import SystemPackage
 
+/// A file in the log directory that is not one of the log's segments.
 struct OtherFile {
   enum Kind: String, CaseIterable {
     case manifest, vote, lock, reserve, spare
-    /// Work that was not finished: opening removes it.
+    /// A file left by an interrupted operation. Recovery deletes it.
     case leftover
-    /// The state of a group's member.
+    /// A state machine snapshot.
     case snapshot
-    /// A file that looks like a segment, and that the manifest does not name.
+    /// A file that is named like a segment but is not in the manifest.
     case unknown
     case quarantine
-    /// None of the log's.
+    /// A file whose name the log does not use.
     case stranger
   }
 
   var kind: Kind
-  /// Relative to the directory.
+  /// The path relative to the log directory.
   var name: String
   var bytes: Int
-  /// What there is to say about it.
+  /// A short description for the listing.
   var note: String
 }
 
 extension Inspection {
-  /// Everything that is not a segment of the log that is shown, in a fixed order.
+  /// Returns all files other than the segments of `effective`, in a deterministic order.
   func otherFiles() throws -> [OtherFile] {
     guard !isDetached else { return [] }
-    let odd = Set(evidence.unknown.map(\.file.name))
-    let known = evidence.files.filter { !odd.contains($0.name) }.compactMap { knownFile($0) }
+    let unknownNames = Set(evidence.unknown.map(\.file.name))
+    let known = evidence.files.filter { !unknownNames.contains($0.name) }.compactMap { knownFile($0) }
     let segments = Set(shown.segments.map { shown.fileName($0.record) })
     let unknown = evidence.unknown.filter { !segments.contains($0.file.name) }.map { file in
       OtherFile(
         kind: Self.kind(file), name: file.file.name, bytes: file.file.size,
-        note: DirectoryEvidence.Names.isSpare(file.file.name) ? "for a next segment" : file.detail)
+        note: DirectoryEvidence.Names.isSpare(file.file.name) ? "unused" : file.detail)
     }
     let snapshots = snapshots(isDeep: false).map {
       OtherFile(
         kind: .snapshot, name: $0.name.description, bytes: $0.bytes,
-        note: $0.fault.map { "damaged: \($0.reason)" }
+        note: $0.fault.map { "unusable: \($0.reason)" }
           ?? RangeFormat.entries(1, $0.name.index))
     }
     let others = evidence.strangers.filter { !$0.isRegular || SnapshotName($0.name) == nil }
-    let strangers = others.map {
-      OtherFile(kind: .stranger, name: $0.name, bytes: $0.size, note: "none of the log's")
+    let unrecognized = others.map {
+      OtherFile(kind: .stranger, name: $0.name, bytes: $0.size, note: "ignored")
     }
-    return known + snapshots + unknown + (try quarantined()) + strangers
+    return known + snapshots + unknown + (try quarantined()) + unrecognized
   }
 
   private static func kind(_ file: UnknownEvidence) -> OtherFile.Kind {
@@ -71,7 +70,7 @@ extension Inspection {
     }
     switch file.name {
     case names.lock:
-      let note = isLive ? "held by a writer" : "held by nobody"
+      let note = isLive ? "held by a writer" : "not held"
       return OtherFile(kind: .lock, name: file.name, bytes: file.size, note: note)
     case names.reserve:
       return OtherFile(
@@ -82,24 +81,24 @@ extension Inspection {
 
   private func note(_ copy: ManifestCopy) -> String {
     switch copy {
-    case .missing: "gone since the directory was listed"
+    case .missing: "deleted during the scan"
     case .unusable(let error), .unsupported(let error): error.message
     case .unreadable(let failure): "\(failure)"
     case .usable(let scan):
-      "edit \(scan.number)" + (scan.isClean ? "" : ", damaged behind it")
+      "edit \(scan.number)" + (scan.isClean ? "" : ", invalid tail")
     }
   }
 
   private func note(_ copy: VoteCopy) -> String {
     switch copy {
-    case .missing: "gone since the directory was listed"
+    case .missing: "deleted during the scan"
     case .unusable(let error), .unsupported(let error): error.message
     case .unreadable(let failure): "\(failure)"
     case .usable(let file): "generation \(file.generation), term \(file.state.term)"
     }
   }
 
-  /// What was set aside.
+  /// Lists the files in `quarantine/`.
   private func quarantined() throws -> [OtherFile] {
     let name = DirectoryEvidence.Names.quarantine
     let files: [FileInfo]
@@ -111,7 +110,7 @@ extension Inspection {
     }
     return files.map {
       OtherFile(
-        kind: .quarantine, name: "\(name)/\($0.name)", bytes: $0.size, note: "set aside, not read")
+        kind: .quarantine, name: "\(name)/\($0.name)", bytes: $0.size, note: "not checked")
     }
   }
 }

@@ -1,19 +1,17 @@
-// OverlayDirectory: a directory that is read with some files replaced by others in memory.
-//
-// What must always hold: nothing on the disk changes through it; a name that it does not know is not
-// there.
-
 import LogBuffers
 import LogIO
 import SystemPackage
 
-/// Files in memory, and files of another directory, some under another name.
+/// A read-only directory that combines in-memory files with selected files of a base directory.
+///
+/// A file of the base directory is visible only if it is listed in `baseNames`. Operations that
+/// would modify the directory fail with `EROFS`.
 final class OverlayDirectory: StorageDirectory {
   let path: String
   private let base: any StorageDirectory
-  /// Files that exist in memory only.
+  /// The contents of the in-memory files, by name.
   private let contents: [String: Bytes]
-  /// Files of `base`, by the name that they have here.
+  /// Maps a file name in the overlay to the file's name in `base`.
   private let names: [String: String]
 
   init(
@@ -28,16 +26,16 @@ final class OverlayDirectory: StorageDirectory {
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     guard access == .read else { throw readOnly(.open, name) }
     if let bytes = contents[name] { return MemoryFile(path: "\(path)/\(name)", bytes: bytes) }
-    guard let real = names[name] else {
+    guard let baseName = names[name] else {
       throw StorageError(.open, path: "\(path)/\(name)", errno: .noSuchFileOrDirectory)
     }
-    return try base.open(real, .read)
+    return try base.open(baseName, .read)
   }
 
   func list() throws(StorageError) -> [FileInfo] {
     var files = contents.map { FileInfo(name: $0.key, size: $0.value.count) }
-    for (name, real) in names {
-      files.append(FileInfo(name: name, size: try base.open(real, .read).size()))
+    for (name, baseName) in names {
+      files.append(FileInfo(name: name, size: try base.open(baseName, .read).size()))
     }
     return files.sorted { $0.name < $1.name }
   }
@@ -54,7 +52,7 @@ final class OverlayDirectory: StorageDirectory {
   }
 }
 
-/// A file that exists in memory only.
+/// A read-only file backed by memory.
 private final class MemoryFile: StorageFile {
   private let path: String
   private let bytes: Bytes

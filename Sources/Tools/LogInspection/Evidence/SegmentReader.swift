@@ -1,13 +1,9 @@
-// SegmentReader: frames and batches of one segment file, and what lies between them.
-//
-// What must always hold: one bounded piece of the file is in memory at a time; every byte of the
-// file belongs to exactly one piece that `FrameWalk` hands out.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
 
+/// Reads frames and batches from one segment file through a bounded buffer.
 struct SegmentReader {
   let fileBytes: Int
   private let file: any StorageFile
@@ -25,8 +21,10 @@ struct SegmentReader {
     fileBytes = try file.size()
   }
 
-  /// The bytes of `range`, fewer at the end of the file. Sectors that the device does not deliver
-  /// look like damage, never like zeros.
+  /// Returns the bytes in `range`, clamped to the end of the file.
+  ///
+  /// Unreadable sectors are filled with nonzero bytes so that they cannot be mistaken for free
+  /// space.
   mutating func bytes(_ range: Range<Int>) throws(StorageError) -> Bytes {
     let end = min(range.upperBound, fileBytes)
     guard range.lowerBound < end else { return Bytes() }
@@ -42,13 +40,13 @@ struct SegmentReader {
     return window[range.lowerBound - start..<upper - start]
   }
 
-  /// The frame at `offset`, if a valid one of this segment begins there.
+  /// Returns the frame at `offset`, or `nil` if no valid frame of this segment starts there.
   mutating func frame(at offset: Int) throws(StorageError) -> Frame? {
     let page = try bytes(offset..<offset + Layout.frame)
     return try? Frame(decoding: page.span, seed: seed)
   }
 
-  /// The body behind `frame`: a batch of this log, checked, or what is wrong with it.
+  /// Reads and verifies the body of the frame at `offset`.
   mutating func body(of frame: Frame, at offset: Int) throws(StorageError) -> Body {
     guard frame.kind == .batch else { return .none }
     let bytes = try bytes(offset..<offset + Layout.frame + frame.bodyBytes)
@@ -57,7 +55,7 @@ struct SegmentReader {
     do throws(FormatError) {
       let batch = try Batch(bytes[min(Layout.frame, bytes.count)..<bytes.count])
       guard batch.header.checksum == frame.bodyChecksum, batch.header.group == self.header.group
-      else { throw FormatError(.inconsistent, "the body is not the one that the frame names") }
+      else { throw FormatError(.inconsistent, "the batch does not belong to this frame") }
       header = batch.header
       rows = Array(try batch.rows())
       try batch.verifyChecksums()
@@ -67,11 +65,10 @@ struct SegmentReader {
     }
   }
 
-  /// The entries in `range` of a batch whose payload is damaged: those that their own checksum in
-  /// the table vouches for. None where the table, or its header, is damaged as well.
+  /// Returns the entries in `range` that pass their own checksums, even if other payloads in the
+  /// batch are corrupt.
   ///
-  /// A batch that is stored raw loses no more than the entries that rotted. A compressed one is a
-  /// single block: it decompresses as a whole or not at all, so nothing of it is left.
+  /// Returns no entries if the batch header or the entry table is corrupt.
   mutating func intactEntries(
     of frame: Frame, at offset: Int, in range: ClosedRange<LogIndex>
   ) throws(StorageError) -> [Entry] {
@@ -80,7 +77,7 @@ struct SegmentReader {
       batch.header.checksum == frame.bodyChecksum, batch.header.group == header.group,
       let rows = try? batch.rows()
     else { return [] }
-    // Of a compressed payload there is all or nothing.
+    // A compressed payload is a single block, so any corruption loses all of its entries.
     guard batch.header.codec == .none else { return (try? batch.entries(in: range)) ?? [] }
     var entries: [Entry] = []
     var start = 0
@@ -98,21 +95,24 @@ struct SegmentReader {
     return entries
   }
 
-  /// What follows a frame.
+  /// The decoded body of a frame.
   enum Body {
     case none
     case batch(Batch, [BatchRow])
-    /// Header and table as far as they can be read: they have checksums of their own.
+    /// A corrupt batch. The header and entry table have their own checksums and are included if
+    /// they are valid.
     case damaged(BatchHeader?, [BatchRow], FormatError)
   }
 }
 
-/// Takes a segment file apart, front to back.
+/// Iterates over the regions of a segment file in offset order.
+///
+/// Every byte after the segment header belongs to exactly one region.
 struct FrameWalk {
   enum Piece {
     case frame(Frame, SegmentReader.Body, at: Int)
     case footer(Range<Int>)
-    /// Bytes that are neither a frame nor zeros.
+    /// Nonzero data that is not a valid frame.
     case damage(Range<Int>)
     case zeros(Range<Int>)
   }
@@ -131,21 +131,22 @@ struct FrameWalk {
   }
 
   mutating func next() throws(StorageError) -> Piece? {
-    if let piece = pending.take() { return piece }
+    if let region = pending.take() { return region }
     guard offset < reader.fileBytes else { return nil }
     if offset == footerOffset {
       defer { offset = reader.fileBytes }
       return .footer(offset..<reader.fileBytes)
     }
     if let frame = try reader.frame(at: offset) {
-      let at = offset
+      let start = offset
       offset += frame.extent
-      return .frame(frame, try reader.body(of: frame, at: at), at: at)
+      return .frame(frame, try reader.body(of: frame, at: start), at: start)
     }
     return try gap()
   }
 
-  /// Everything up to the next valid frame, the footer or the end: first what is not zero.
+  /// Advances to the next valid frame, the footer or the end of the file, and returns the skipped
+  /// region. Zeros that follow corrupt data are queued as a separate region.
   private mutating func gap() throws(StorageError) -> Piece {
     let start = offset
     var dataEnd = start
@@ -153,7 +154,7 @@ struct FrameWalk {
       let page = try reader.bytes(offset..<offset + Layout.page)
       offset = min(offset + Layout.page, reader.fileBytes)
       if !page.span.isZero { dataEnd = offset }
-      // A file that got shorter while we read it has no more bytes to give.
+      // An empty read means that the file was truncated concurrently.
       if page.isEmpty { offset = reader.fileBytes }
       if offset >= reader.fileBytes || offset == footerOffset { break }
       if try reader.frame(at: offset) != nil { break }

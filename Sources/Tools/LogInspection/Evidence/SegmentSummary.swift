@@ -1,22 +1,19 @@
-// SegmentSummary: a segment in a line and a bar: which entries, how many bytes, used for what.
-//
-// What must always hold: the strip adds up to the file's bytes (to what they would be, where the
-// file is gone), and every finding that is damage shows in it.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
 
+/// The state, index range and space usage of one segment, as shown by `ls` and `stat`.
 struct SegmentSummary {
   enum State: String {
-    /// Being written, or the one that the next append goes to.
+    /// The segment receives new appends.
     case active
-    /// Complete, with a footer that is what the manifest says.
+    /// The segment is complete, and the manifest records its seal.
     case sealed
-    /// The log has left it, and its footer is not written yet.
+    /// The segment is complete, but its footer has not been written yet.
     case ended
-    /// Cut after an unclean stop; what lies behind the cut is evidence.
+    /// The log ends before the data in the file does, typically after a crash. The remaining bytes
+    /// are kept for diagnosis.
     case cut
     case damaged
     case missing
@@ -25,15 +22,17 @@ struct SegmentSummary {
   let name: String
   let state: State
   let firstIndex: LogIndex
-  /// The last entry that the log has here; below the first for none.
+  /// The index of the last log entry in the segment. Less than `firstIndex` if there is none.
   let lastIndex: LogIndex
-  /// Nil where finding out would mean reading the file.
+  /// The number of batches, or `nil` if counting them would require scanning the file.
   let batches: Int?
-  /// Bytes of the file; nil when there is none.
+  /// The file size in bytes, or `nil` if the file is missing.
   let fileBytes: Int?
   let termRuns: [TermRun]
-  /// False where only the footer, or the manifest, was asked.
+  /// Whether the frames were scanned. If not, the summary is based on the footer and the manifest.
   let isRead: Bool
+  /// The space usage, including every damaged range. The extents add up to the file size, or to the
+  /// expected size if the file is missing.
   let strip: ExtentMap
 
   init(_ segment: SegmentEvidence, in inspection: Inspection) throws {
@@ -44,21 +43,21 @@ struct SegmentSummary {
     firstIndex = record.firstIndex
     fileBytes = segment.fileBytes
     isRead = segment.scan != nil
-    let isRefused = findings.contains(where: \.verdict.refusesOpening)
-    let found = segment.locations(isRefused: isRefused)
-    batches = found?.count
-    // Damage that is not cut belongs to the log, as far as it is known.
-    let damaged = isRefused ? findings.filter { $0.verdict.severity >= .damaged } : []
-    let held = [found?.last?.lastIndex ?? record.previousIndex] + damaged.compactMap(\.lastIndex)
-    // Where headers stand in for the manifest it is not known how far the file went: what it holds
-    // counts, and no more.
-    let own = inspection.isStandIn ? segment.footer?.lastIndex ?? held.max() : nil
-    let end = record.end?.index ?? held.max()!
-    lastIndex = min(end, own ?? end)
+    let blocksRecovery = findings.contains(where: \.verdict.refusesOpening)
+    let locations = segment.locations(isRefused: blocksRecovery)
+    batches = locations?.count
+    // Corrupt entries that recovery does not truncate still count toward the index range.
+    let corruptions = blocksRecovery ? findings.filter { $0.verdict.severity >= .damaged } : []
+    let lastIndices = [locations?.last?.lastIndex ?? record.previousIndex] + corruptions.compactMap(\.lastIndex)
+    // A synthetic manifest extends each segment to the start of the next. Report only the entries
+    // that the file actually contains.
+    let lastStored = inspection.isStandIn ? segment.footer?.lastIndex ?? lastIndices.max() : nil
+    let end = record.end?.index ?? lastIndices.max()!
+    lastIndex = min(end, lastStored ?? end)
     termRuns =
       record.end?.termRuns ?? segment.scan?.termRuns ?? segment.footer?.termRuns ?? []
     state = Self.state(segment, findings)
-    strip = try SegmentStrip(segment, found, findings, in: inspection).strip
+    strip = try SegmentStrip(segment, locations, findings, in: inspection).strip
   }
 
   private static func state(_ segment: SegmentEvidence, _ findings: [Finding]) -> State {
@@ -73,9 +72,10 @@ struct SegmentSummary {
 }
 
 extension SegmentEvidence {
-  /// The batches that the log has in this file; nil if they were not looked at.
+  /// Returns the locations of the log's batches in this file, or `nil` if they were not loaded.
   ///
-  /// - Parameter isRefused: damage is not cut, so what lies behind it belongs to the log.
+  /// - Parameter includingAfterDamage: Whether to include batches that follow a corrupt range. They
+  ///   are part of the log unless recovery truncates at the corruption.
   func locations(isRefused: Bool) -> [BatchLocation]? {
     if let counted { return isRefused ? counted.readableBatches : counted.batches }
     return footer?.batches
@@ -83,29 +83,29 @@ extension SegmentEvidence {
 }
 
 extension SegmentEvidence {
-  /// The byte behind the last frame that counts, if anybody knows it.
+  /// The offset just past the last frame that is part of the log, if known.
   fileprivate var framesEnd: Int? { record.end?.offset ?? scan?.end.offset }
 }
 
 extension Inspection {
-  /// All segments in the order of the log.
+  /// Returns a summary of each segment, in log order.
   func summaries() throws -> [SegmentSummary] {
     try segments.map { try SegmentSummary($0, in: self) }
   }
 }
 
-/// How the bytes of one segment file are used, in the making.
+/// Classifies the bytes of one segment file into an `ExtentMap`.
 private struct SegmentStrip {
   private(set) var strip = ExtentMap()
 
-  /// From `offset` on, up to the next mark, bytes are for `use`.
+  /// The start of an extent, which continues until the next boundary.
   private struct Boundary {
     var offset: Int
     var use: ExtentKind
   }
 
   private var marks: [Boundary] = []
-  /// Behind this byte there is nothing but zeros; looked up when it is asked for.
+  /// The cached result of `dataEnd(_:in:)`.
   private var dataEnd: Int?
 
   init(
@@ -117,8 +117,8 @@ private struct SegmentStrip {
       strip.append(.missing, record.seal?.size ?? record.capacity)
       return
     }
-    let isAnother = segment.header == .otherSegment || segment.header == .otherGroup
-    if isAnother || segment.isUnopenable {
+    let isWrongFile = segment.header == .otherSegment || segment.header == .otherGroup
+    if isWrongFile || segment.isUnopenable {
       strip.append(.damaged, fileBytes)
       return
     }
@@ -133,35 +133,36 @@ private struct SegmentStrip {
   private mutating func markEntries(
     _ segment: SegmentEvidence, _ batches: [BatchLocation]?, first: LogIndex
   ) {
-    func use(_ last: LogIndex) -> ExtentKind { last < first ? .compacted : .live }
-    if let batches, let front = batches.first {
-      marks.append(Boundary(offset: 0, use: use(front.firstIndex)))
+    func kind(_ last: LogIndex) -> ExtentKind { last < first ? .compacted : .live }
+    if let batches, let firstBatch = batches.first {
+      marks.append(Boundary(offset: 0, use: kind(firstBatch.firstIndex)))
       for (i, batch) in batches.enumerated() {
-        marks.append(Boundary(offset: batch.offset, use: use(batch.firstIndex)))
+        marks.append(Boundary(offset: batch.offset, use: kind(batch.firstIndex)))
         guard batch.firstIndex < first, batch.lastIndex >= first else { continue }
         let end = i + 1 < batches.count ? batches[i + 1].offset : segment.framesEnd
         marks.append(Boundary(offset: Self.place(of: first, in: batch, endingAt: end), use: .live))
       }
     } else if let end = segment.record.end {
-      // One that holds no entry is where its first would be.
+      // Classify an empty segment by the index that its first entry would have.
       let isEmpty = end.index == segment.record.previousIndex
       let last = isEmpty ? segment.record.firstIndex : end.index
-      marks.append(Boundary(offset: 0, use: isEmpty && segment.record.isCut ? .cut : use(last)))
+      marks.append(Boundary(offset: 0, use: isEmpty && segment.record.isCut ? .cut : kind(last)))
     } else {
       marks.append(Boundary(offset: 0, use: .live))
     }
   }
 
-  /// About where the entry at `index` lies in its batch, as if all were of one size.
+  /// Estimates the file offset of entry `index`, assuming that all entries in the batch have the
+  /// same size.
   private static func place(
     of index: LogIndex, in batch: BatchLocation, endingAt end: Int?
   ) -> Int {
     guard let end, end > batch.offset else { return batch.offset }
-    let share = Double(index - batch.firstIndex) / Double(batch.lastIndex - batch.firstIndex + 1)
-    return batch.offset + Int(share * Double(end - batch.offset))
+    let fraction = Double(index - batch.firstIndex) / Double(batch.lastIndex - batch.firstIndex + 1)
+    return batch.offset + Int(fraction * Double(end - batch.offset))
   }
 
-  /// What lies behind the last frame that counts.
+  /// Classifies the space after the last frame of an unsealed segment.
   private mutating func markEnd(
     _ segment: SegmentEvidence, _ fileBytes: Int, in inspection: Inspection
   ) throws {
@@ -176,38 +177,39 @@ private struct SegmentStrip {
     }
   }
 
+  /// Classifies each break in the frame sequence by the severity of its finding.
   private mutating func markBreaks(
     _ segment: SegmentEvidence, _ findings: [Finding], _ fileBytes: Int, in inspection: Inspection
   ) throws {
-    for found in segment.scan?.breaks ?? [] {
-      // Behind the end that the manifest gives the file is no part of the log.
-      if let end = segment.record.end, found.offset >= end.offset { continue }
+    for frameBreak in segment.scan?.breaks ?? [] {
+      // Bytes after the end recorded in the manifest are not part of the log.
+      if let end = segment.record.end, frameBreak.offset >= end.offset { continue }
       let severity =
-        findings.first { $0.offset == found.offset }?.verdict.severity ?? .clean
-      marks.removeAll { $0.offset == found.offset }
-      guard found.shape != .zeros || severity > .clean else {
-        marks.append(Boundary(offset: found.offset, use: .free))
+        findings.first { $0.offset == frameBreak.offset }?.verdict.severity ?? .clean
+      marks.removeAll { $0.offset == frameBreak.offset }
+      guard frameBreak.shape != .zeros || severity > .clean else {
+        marks.append(Boundary(offset: frameBreak.offset, use: .free))
         continue
       }
-      let use: ExtentKind =
+      let kind: ExtentKind =
         severity >= .damaged ? .damaged : severity == .recoverable ? .cut : .live
-      marks.append(Boundary(offset: found.offset, use: use))
-      if let next = found.resumesAt {
-        marks.append(Boundary(offset: next, use: use == .damaged ? .live : use))
+      marks.append(Boundary(offset: frameBreak.offset, use: kind))
+      if let next = frameBreak.resumesAt {
+        marks.append(Boundary(offset: next, use: kind == .damaged ? .live : kind))
       } else {
-        let end = max(try dataEnd(segment, in: inspection), found.offset + Layout.page)
+        let end = max(try dataEnd(segment, in: inspection), frameBreak.offset + Layout.page)
         marks.append(Boundary(offset: end, use: .free))
       }
     }
   }
 
-  /// Damage to what opening rebuilds: no entry is touched, but the bytes are wrong.
+  /// Adds the extents of a corrupt header or footer. Both can be rebuilt without losing entries.
   private mutating func markHealed(_ segment: SegmentEvidence, first: LogIndex, _ fileBytes: Int) {
     if segment.header == .damaged {
-      let behind = marks.first?.use ?? .live
+      let kindAfterHeader = marks.first?.use ?? .live
       marks.insert(Boundary(offset: 0, use: .damaged), at: 0)
       marks.removeAll { $0.offset == 0 && $0.use != .damaged }
-      marks.append(Boundary(offset: Layout.segmentHeader, use: behind))
+      marks.append(Boundary(offset: Layout.segmentHeader, use: kindAfterHeader))
     }
     if let end = segment.record.end, segment.record.seal != nil, segment.footer == nil {
       marks.append(Boundary(offset: end.offset, use: .damaged))
@@ -215,26 +217,26 @@ private struct SegmentStrip {
   }
 
   private mutating func draw(_ fileBytes: Int) {
-    // Marks at one offset: the one that was made last knows most.
+    // If several boundaries share an offset, the last one added takes precedence.
     let ordered = marks.enumerated()
       .sorted { ($0.element.offset, $0.offset) < ($1.element.offset, $1.offset) }
       .map(\.element)
-    for (i, mark) in ordered.enumerated() {
+    for (i, boundary) in ordered.enumerated() {
       let end = i + 1 < ordered.count ? min(ordered[i + 1].offset, fileBytes) : fileBytes
-      strip.append(mark.use, end - min(mark.offset, fileBytes))
+      strip.append(boundary.use, end - min(boundary.offset, fileBytes))
     }
   }
 
-  /// The end of the last page that holds anything but zeros.
+  /// Returns the offset just past the last nonzero page of the segment file.
   private mutating func dataEnd(
     _ segment: SegmentEvidence, in inspection: Inspection
   ) throws -> Int {
     if let dataEnd { return dataEnd }
     let file = try inspection.directory.open(segment.record.fileName, .read)
     var end = try file.size()
-    let piece = 1 << 20
+    let chunkBytes = 1 << 20
     while end > 0 {
-      let start = max(0, end - piece)
+      let start = max(0, end - chunkBytes)
       let bytes = try file.readTolerantly(end - start, at: start).bytes
       if !bytes.span.isZero {
         end = start + bytes.lastNonZeroPage
@@ -248,7 +250,7 @@ private struct SegmentStrip {
 }
 
 extension Bytes {
-  /// The end of the last page that is not all zeros.
+  /// The offset just past the last nonzero page.
   fileprivate var lastNonZeroPage: Int {
     var end = count
     while end > 0 {

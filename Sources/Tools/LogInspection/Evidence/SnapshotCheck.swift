@@ -1,15 +1,12 @@
-// SnapshotCheck: a snapshot in the directory of a group's member, and what is wrong with it.
-//
-// What must always hold: one that a running node removed while it was read is not taken for damage.
-
 import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
 
+/// The result of verifying one snapshot file in a node's data directory.
 struct SnapshotCheck {
-  /// What is wrong with a snapshot.
+  /// The reason that a snapshot is unusable.
   struct Fault {
     let reason: String
     let severity: Verdict.Severity
@@ -17,23 +14,23 @@ struct SnapshotCheck {
 
   let name: SnapshotName
   let bytes: Int
-  /// As far as the file was read; nil for nothing.
+  /// The fault, or `nil` if the parts of the file that were read are valid.
   fileprivate(set) var fault: Fault?
-  /// A sound one that stands in for this one.
+  /// The valid snapshot that the node would load instead of this one.
   fileprivate(set) var spare: SnapshotName?
 
-  /// What a node does about it that is started.
+  /// Describes how the fault affects the next start of the node.
   private var action: String {
     if fault?.severity == .refused {
-      return "the node does not start with it: use the program that wrote it, or move it away"
+      return "the node will not start; use the version that wrote the file, or move the file away"
     }
-    return spare.map { "a node that is started begins with \($0)" }
-      ?? "no other one stands in for it, and the node does not start: replace this member"
+    return spare.map { "the node will fall back to \($0) at startup" }
+      ?? "there is no fallback snapshot, so the node will not start; replace this member"
   }
 
-  /// What there is to say of a damaged one; nil for one that is whole.
+  /// A one-line report of the fault, or `nil` if the snapshot is valid.
   var line: String? {
-    fault.map { TextFormat.escaped("damaged snapshot: \(name): \($0.reason); \(action)") }
+    fault.map { TextFormat.escaped("unusable snapshot: \(name): \($0.reason); \(action)") }
   }
 
   func json(format: String) -> JSONWriter? {
@@ -49,53 +46,60 @@ struct SnapshotCheck {
 }
 
 extension Inspection {
-  /// The snapshots beside the log, the newest first.
+  /// Verifies the snapshots in the log directory and returns the results, newest first.
   ///
-  /// - Parameter isDeep: true to read all of them, and not only where they begin and end.
+  /// Snapshots that a running node deletes during the check are skipped.
+  ///
+  /// - Parameter isDeep: Whether to verify every block instead of only the header and footer.
   func snapshots(isDeep: Bool) -> [SnapshotCheck] {
     guard !isDetached else { return [] }
     let files = evidence.files.filter(\.isRegular).compactMap { file in
       SnapshotName(file.name).map { (name: $0, bytes: file.size) }
     }
-    let line = ProgressLine("reading snapshots")
+    let progress = ProgressLine("reading snapshots")
     let total = files.reduce(0) { $0 + $1.bytes }
     var done = 0
-    var looks: [SnapshotCheck] = []
+    var checks: [SnapshotCheck] = []
     for file in files.sorted(by: { $0.name > $1.name }) {
       do {
         let content = try SnapshotContent(
           file.name.description, group: manifest?.group, in: directory)
         guard content.header.name == file.name else {
-          throw FormatError(.inconsistent, "it says that it is \(content.header.name)")
+          throw FormatError(
+            .inconsistent, "the header identifies a different snapshot, \(content.header.name)")
         }
         var state = content.state
         while isDeep, let block = try state.next() {
           done += block.count
-          line.show(min(done, total), of: total)
+          progress.show(min(done, total), of: total)
         }
-        looks.append(SnapshotCheck(name: file.name, bytes: file.bytes))
+        checks.append(SnapshotCheck(name: file.name, bytes: file.bytes))
       } catch let error as StorageError where error.isNotFound {
         continue
       } catch {
         let fault = SnapshotCheck.Fault(error)
-        looks.append(SnapshotCheck(name: file.name, bytes: file.bytes, fault: fault))
+        checks.append(SnapshotCheck(name: file.name, bytes: file.bytes, fault: fault))
       }
     }
-    return spared(looks)
+    return spared(checks)
   }
 
-  /// Where the log goes on from another one, a damaged one is passed over; not what another program or group wrote.
-  private func spared(_ looks: [SnapshotCheck]) -> [SnapshotCheck] {
+  /// Assigns a fallback to unusable snapshots and downgrades corruption to recoverable if a
+  /// fallback exists.
+  ///
+  /// The fallback is the newest valid snapshot from which the log continues without a gap. A node
+  /// never skips a snapshot from a newer version or another cluster.
+  private func spared(_ checks: [SnapshotCheck]) -> [SnapshotCheck] {
     let first = manifest?.firstIndex ?? 1
-    let spare = looks.first { $0.fault == nil && $0.name.index + 1 >= first }?.name
-    guard let spare else { return looks }
-    return looks.map { look in
-      var look = look
-      guard let fault = look.fault, fault.severity != .refused else { return look }
-      look.spare = spare
+    let fallback = checks.first { $0.fault == nil && $0.name.index + 1 >= first }?.name
+    guard let fallback else { return checks }
+    return checks.map { check in
+      var check = check
+      guard let fault = check.fault, fault.severity != .refused else { return check }
+      check.spare = fallback
       let severity = fault.severity == .damaged ? .recoverable : fault.severity
-      look.fault = SnapshotCheck.Fault(reason: fault.reason, severity: severity)
-      return look
+      check.fault = SnapshotCheck.Fault(reason: fault.reason, severity: severity)
+      return check
     }
   }
 }
@@ -104,8 +108,8 @@ extension SnapshotCheck.Fault {
   fileprivate init(_ error: any Error) {
     switch error {
     case let error as FormatError:
-      let isOurs = error.code != .unsupported && error.code != .foreign
-      self.init(reason: error.message, severity: isOurs ? .damaged : .refused)
+      let isCorruption = error.code != .unsupported && error.code != .foreign
+      self.init(reason: error.message, severity: isCorruption ? .damaged : .refused)
     default: self.init(reason: "\(error)", severity: .inputOutput)
     }
   }

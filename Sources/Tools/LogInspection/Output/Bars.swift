@@ -1,26 +1,22 @@
-// Bars: pictures of bytes. Stretches go in, cells come out, and characters only at the very end.
-//
-// What must always hold: damage is never too small to be seen; a bar has as many cells as it was
-// asked for; every use has a character of its own, so that colour adds nothing but comfort.
-
 import RaftLogToolSupport
 
-/// What a stretch of a file is used for.
+/// The classification of a byte range in a segment file.
 enum ExtentKind: Int, CaseIterable, Sendable {
-  /// Entries of the log, and what it takes to store them.
+  /// Log entries and their metadata.
   case live
   /// Entries below the log's first index.
   case compacted
-  /// What an unclean stop left behind the log's end: kept as evidence, or to be cut.
+  /// Data that a crash left after the end of the log. Recovery excludes it from the log but keeps
+  /// the bytes for diagnosis.
   case cut
-  /// Prepared zeros.
+  /// Preallocated, unused space.
   case free
-  /// Bytes that are not what was written.
+  /// Corrupt or unreadable data.
   case damaged
-  /// Bytes of a file that is not there.
+  /// The expected size of a missing file.
   case missing
 
-  /// What outweighs everything else in its cell, however small it is.
+  /// Whether this kind is drawn even if it covers only a small part of a cell.
   fileprivate var isAlarm: Bool { self == .damaged || self == .missing }
 
   var name: String {
@@ -29,11 +25,13 @@ enum ExtentKind: Int, CaseIterable, Sendable {
     case .compacted: "compacted"
     case .cut: "cut"
     case .free: "free"
-    case .damaged: "damaged"
+    case .damaged: "corrupt"
     case .missing: "missing"
     }
   }
 
+  /// Returns the character drawn for this kind. Each kind has a distinct character, so bars are
+  /// readable without color.
   func glyph(hasUnicode: Bool) -> Character {
     switch self {
     case .live: hasUnicode ? "█" : "#"
@@ -55,90 +53,93 @@ enum ExtentKind: Int, CaseIterable, Sendable {
   }
 }
 
-/// Neighbouring bytes of one use.
+/// A contiguous byte range of a single kind.
 struct Extent: Hashable, Sendable {
   var use: ExtentKind
   var bytes: Int
 }
 
-/// Stretches one behind the other; neighbours of the same use are one.
+/// A sequence of consecutive extents that can be drawn as a usage bar. Adjacent extents of the same
+/// kind are merged.
 struct ExtentMap: Hashable, Sendable {
   private(set) var stretches: [Extent] = []
   private(set) var bytes = 0
 
   init() {}
 
-  mutating func append(_ use: ExtentKind, _ bytes: Int) {
+  mutating func append(_ kind: ExtentKind, _ bytes: Int) {
     guard bytes > 0 else { return }
     self.bytes += bytes
-    if stretches.last?.use == use {
+    if stretches.last?.use == kind {
       stretches[stretches.count - 1].bytes += bytes
     } else {
-      stretches.append(Extent(use: use, bytes: bytes))
+      stretches.append(Extent(use: kind, bytes: bytes))
     }
   }
 
   mutating func append(_ other: ExtentMap) {
-    for stretch in other.stretches { append(stretch.use, stretch.bytes) }
+    for extent in other.stretches { append(extent.use, extent.bytes) }
   }
 
-  func bytes(of use: ExtentKind) -> Int {
-    stretches.reduce(0) { $0 + ($1.use == use ? $1.bytes : 0) }
+  func bytes(of kind: ExtentKind) -> Int {
+    stretches.reduce(0) { $0 + ($1.use == kind ? $1.bytes : 0) }
   }
 
-  /// The strip as `width` cells. A cell shows damage if it holds any, and otherwise what it holds
-  /// most of.
+  /// Scales the map to exactly `width` cells, or to no cells if the map is empty.
+  ///
+  /// Each cell shows the kind that covers most of it. Corrupt and missing bytes take precedence, so
+  /// scaling never hides damage.
   func cells(_ width: Int) -> [ExtentKind] {
     guard width > 0, bytes > 0 else { return [] }
     var cells: [ExtentKind] = []
     cells.reserveCapacity(width)
-    // Positions are counted in bytes times cells, so that no cell is off by a rounding.
+    // Lengths are multiplied by `width` so that cell boundaries are integers and need no rounding.
     var next = 0
-    var left = stretches[0].bytes * width
+    var extentRemaining = stretches[0].bytes * width
     for _ in 0..<width {
-      var room = bytes
-      var held = [Int](repeating: 0, count: ExtentKind.allCases.count)
-      while room > 0, next < stretches.count {
-        let taken = min(room, left)
-        held[stretches[next].use.rawValue] += taken
-        room -= taken
-        left -= taken
-        if left == 0 {
+      var cellRemaining = bytes
+      var coverage = [Int](repeating: 0, count: ExtentKind.allCases.count)
+      while cellRemaining > 0, next < stretches.count {
+        let overlap = min(cellRemaining, extentRemaining)
+        coverage[stretches[next].use.rawValue] += overlap
+        cellRemaining -= overlap
+        extentRemaining -= overlap
+        if extentRemaining == 0 {
           next += 1
-          if next < stretches.count { left = stretches[next].bytes * width }
+          if next < stretches.count { extentRemaining = stretches[next].bytes * width }
         }
       }
-      cells.append(Self.dominant(held))
+      cells.append(Self.dominant(coverage))
     }
     return cells
   }
 
-  private static func dominant(_ held: [Int]) -> ExtentKind {
-    if let alarm = ExtentKind.allCases.first(where: { $0.isAlarm && held[$0.rawValue] > 0 }) {
-      return alarm
+  private static func dominant(_ coverage: [Int]) -> ExtentKind {
+    if let damage = ExtentKind.allCases.first(where: { $0.isAlarm && coverage[$0.rawValue] > 0 }) {
+      return damage
     }
-    return ExtentKind.allCases.max { held[$0.rawValue] < held[$1.rawValue] } ?? .free
+    return ExtentKind.allCases.max { coverage[$0.rawValue] < coverage[$1.rawValue] } ?? .free
   }
 }
 
 extension Terminal {
-  /// The cells as text; runs of one use are coloured at once.
+  /// Renders the cells as text, with one color escape sequence per run of equal cells.
   func picture(_ cells: [ExtentKind]) -> String {
     var text = ""
-    var at = 0
-    while at < cells.count {
-      let use = cells[at]
-      let end = cells[at...].firstIndex { $0 != use } ?? cells.count
-      let glyph = use.glyph(hasUnicode: hasUnicode)
-      text += paint(String(repeating: glyph, count: end - at), use.tone)
-      at = end
+    var start = 0
+    while start < cells.count {
+      let kind = cells[start]
+      let end = cells[start...].firstIndex { $0 != kind } ?? cells.count
+      let glyph = kind.glyph(hasUnicode: hasUnicode)
+      text += paint(String(repeating: glyph, count: end - start), kind.tone)
+      start = end
     }
     return text
   }
 
-  /// What the characters of the pictures mean, for the uses that occur in them.
-  func legend(_ uses: some Sequence<ExtentKind>) -> String {
-    let shown = Set(uses)
+  /// Returns a one-line legend for the given kinds.
+  func legend(_ kinds: some Sequence<ExtentKind>) -> String {
+    let shown = Set(kinds)
     return ExtentKind.allCases.filter(shown.contains)
       .map { picture([$0]) + " " + $0.name }
       .joined(separator: "   ")
