@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
-# Makes the reference of the public modules from a build that is there already; a warning fails it.
+# Builds the DocC reference for the public modules from an existing release build. Warnings are
+# treated as errors.
 #
-#   docs.sh [DIRECTORY]        where it goes, to be served as static files; default: nowhere
+#   docs.sh [DIRECTORY]
+#
+# Writes a static site to DIRECTORY. Without DIRECTORY, the output is discarded.
 set -euo pipefail
-# What follows runs elsewhere.
+# Make the output path absolute before changing the working directory.
 output=${1:-}
 case $output in '' | /*) ;; *) output=$PWD/$output ;; esac
 cd "$(dirname "$0")/../.."

@@ -1,4 +1,4 @@
-// The system calls that all probes make.
+// System call wrappers shared by all probes.
 #ifndef RAFTLOG_CPROBE_CALLS_H
 #define RAFTLOG_CPROBE_CALLS_H
 
@@ -35,7 +35,7 @@ static inline int sync_all(int fd) {
 #endif
 }
 
-/// open(2), with O_DIRECT where that is asked for and there is such a thing.
+/// Opens a file, with O_DIRECT if `direct` is set. Fails with ENOTSUP if O_DIRECT is unavailable.
 static inline int open_file(const char *path, int flags, int direct) {
 #ifdef O_DIRECT
   if (direct) flags |= O_DIRECT;
@@ -48,34 +48,34 @@ static inline int open_file(const char *path, int flags, int direct) {
   return open(path, flags | O_CLOEXEC, 0644);
 }
 
-/// Closes `fd` and keeps the reason of a failure. Returns `status`.
-static inline int closing(int fd, int status) {
-  int reason = errno;
+/// Closes `fd` without changing errno, and returns `status`.
+static inline int close_and_return(int fd, int status) {
+  int error = errno;
   close(fd);
-  errno = reason;
+  errno = error;
   return status;
 }
 
 static inline int write_all(int fd, const char *bytes, size_t count, uint64_t offset) {
   while (count > 0) {
-    ssize_t put = pwrite(fd, bytes, count, (off_t)offset);
-    if (put < 0) {
+    ssize_t written = pwrite(fd, bytes, count, (off_t)offset);
+    if (written < 0) {
       if (errno == EINTR) continue;
       return -1;
     }
-    bytes += put;
-    offset += (uint64_t)put;
-    count -= (size_t)put;
+    bytes += written;
+    offset += (uint64_t)written;
+    count -= (size_t)written;
   }
   return 0;
 }
 
-/// Memory that O_DIRECT takes, filled with what no device can compress.
-static inline char *noise(size_t count) {
+/// Allocates an incompressible buffer that is aligned for O_DIRECT. The caller must free it.
+static inline char *alloc_random(size_t count) {
   void *memory = NULL;
-  int reason = posix_memalign(&memory, PAGE, count);
-  if (reason != 0) {
-    errno = reason;
+  int error = posix_memalign(&memory, PAGE, count);
+  if (error != 0) {
+    errno = error;
     return NULL;
   }
   uint64_t state = 0x9E3779B97F4A7C15u;

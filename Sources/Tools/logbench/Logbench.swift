@@ -1,17 +1,21 @@
-// logbench: how fast the log is, as a share of what the device can do.
-//
-// What must always hold: nothing is measured without the raw probe beside it, in the same run, turn
-// and turn about; what others did to the machine meanwhile is said.
-
 import ArgumentParser
 import CLogPOSIX
 import RaftLogToolSupport
 
+/// Benchmarks the write-ahead log and replicated clusters.
+///
+/// Absolute numbers depend on the host and its load, so throughput is reported as a ratio to a
+/// reference measured in the same run. The benchmarks share these terms:
+///
+/// - A *probe* measures raw device I/O, without a log.
+/// - The *baseline* is a minimal replication program in C. See `ReplicationBaseline`.
+/// - A *sample* is one timed run of raftlog or of a reference.
+/// - A *round* takes one sample of each in turn, so that changes in host load affect all alike.
 @main
 struct Logbench: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "logbench",
-    abstract: "Measures the log beside raw probes of the device, in the same run.",
+    abstract: "Benchmarks raftlog and compares it with raw device performance.",
     subcommands: [
       All.self, Wal.self, Cluster.self, Curves.self, Failover.self, Recover.self, CatchUp.self,
       Core.self, Cost.self, Workload.self, ReplayOnce.self, CostOnce.self,
@@ -19,7 +23,7 @@ struct Logbench: ParsableCommand {
 
   static func main() {
     StandardStreams.prepare()
-    // Each client is a connection, and shells let a program have few.
+    // Each client needs a socket, and the default limit on open files is low.
     _ = raftlog_raise_descriptor_limit()
     main(nil)
   }

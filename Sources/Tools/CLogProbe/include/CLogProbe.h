@@ -1,65 +1,73 @@
-// What the device does when nothing stands between it and the program: the ceiling that the log is
-// measured against. Plain system calls and a clock, nothing else, so that nobody can say that the
-// probe was slow.
+// Raw I/O probes that `logbench` compares the log with. They use system calls directly, so that the
+// results reflect the device rather than the probe.
+//
+// Unless noted otherwise, functions return 0 on success, or -1 with errno set.
 #ifndef RAFTLOG_CPROBE_H
 #define RAFTLOG_CPROBE_H
 
 #include <stddef.h>
 #include <stdint.h>
 
-/// What a probe did.
+/// The measurements from one run of a probe.
 struct cprobe_result {
-  /// Writes that were synced, or reads.
+  /// The number of synced writes, committed records or reads, depending on the probe.
   uint64_t operations;
   uint64_t bytes;
   uint64_t nanoseconds;
-  /// What the nodes of a group, or appenders that share a file, have used; 0 for other probes.
-  uint64_t processor_nanoseconds;
+  /// The CPU time used. Only `cprobe_shared_append` and `cprobe_replicate` measure it.
+  uint64_t cpu_nanoseconds;
 };
 
-/// Makes a file that a device takes writes to fastest: filled with zeros, synced, and out of the page cache. 0, or -1 with
-/// errno.
+/// Creates a file in the state that is fastest to overwrite: zero-filled, synced and evicted from
+/// the page cache.
 int cprobe_prepare(const char *path, uint64_t bytes);
 
-/// One appender: writes of `size` bytes, each followed by a sync, until `nanoseconds_max` have passed
-/// or `operations_max` are done. `size` is a multiple of 4096.
+/// Repeatedly writes and syncs `size` bytes, which must be a multiple of 4096.
 ///
-/// `direct` writes around the page cache (errno EINVAL or ENOTSUP where that is not possible).
-/// `*offset` is where to begin and becomes where it ended; at the end of the file it begins again.
-/// The first `latencies_max` latencies, in nanoseconds, go to `latencies`. 0, or -1 with errno.
+/// Stops after `nanoseconds_max` or `operations_max`, whichever comes first. Writing starts at
+/// `*offset` and wraps around at the end of the file. On return, `*offset` is the next offset, and
+/// `latencies` holds the first `latencies_max` latencies in nanoseconds.
+///
+/// `direct` selects O_DIRECT. If that is unsupported, the call fails with EINVAL or ENOTSUP.
 int cprobe_append(const char *path, size_t size, int direct, uint64_t operations_max,
                   uint64_t nanoseconds_max, uint64_t *offset, uint32_t *latencies,
                   size_t latencies_max, struct cprobe_result *result);
 
-/// The same with what a log has to do besides. Its file is new: space for `bytes` that is only reserved, and small writes take
-/// zeros along. `appenders` threads each sleep until their record is synced, which is written with all that have come
-/// meanwhile; each write takes `burden` nanoseconds of processor time more than it has to. 0, or -1 with errno.
+/// Appends records from `appenders` threads with group commit, for `nanoseconds_max`.
+///
+/// Unlike `cprobe_append`, this includes the overheads of a real log. The file is recreated with
+/// `bytes` of unwritten extents, small writes are followed by zero fill, and each thread blocks
+/// until its record is synced. Each write also spins for `extra_cpu_ns` nanoseconds.
 int cprobe_shared_append(const char *path, uint64_t bytes, size_t record_bytes, unsigned appenders,
-                         int direct, uint64_t burden, uint64_t nanoseconds_max,
+                         int direct, uint64_t extra_cpu_ns, uint64_t nanoseconds_max,
                          struct cprobe_result *result);
 
-/// One reader: the first `length` bytes of the file, or what there is of them, `size` bytes a read.
-/// Reads whole pages, so `length` is rounded up to them. 0, or -1 with errno.
+/// Reads a file sequentially in chunks of `size` bytes.
+///
+/// Stops at the end of the file or after `length` bytes, rounded up to a multiple of 4096.
 int cprobe_read(const char *path, uint64_t length, size_t size, int direct,
                 struct cprobe_result *result);
 
-/// Writes the file's dirty pages and drops all of them from the page cache. 0, or -1 with errno.
-int cprobe_forget(const char *path);
+/// Syncs a file and evicts it from the page cache. On Darwin, only syncs it.
+int cprobe_drop_page_cache(const char *path);
 
-/// Bytes of the file that are in the page cache; -1 with errno.
+/// Returns the number of the file's bytes that are in the page cache, or -1 with errno set.
 int64_t cprobe_cached_bytes(const char *path);
 
-/// The ceiling of a replicated log: three nodes in this process that sync records, answer as soon as two
-/// of them have one, and do nothing else. `clients` each wait for their answer before they ask again, for
-/// `nanoseconds_max`; they live in the leader's loop, or are connections on a thread of their own
-/// (`over_sockets`), each of which may send `pipeline` records together; for the others it is 1. Files are
-/// made in `directory`, and are gone afterwards. Each answer takes `burden` nanoseconds of processor time
-/// more than it has to: half of them in the leader, the others in the followers.
+/// Runs a minimal three-node replicated log in this process for `nanoseconds_max`.
 ///
-/// The first `latencies_max` latencies, in nanoseconds, go to `latencies`. SIGPIPE has to be ignored.
-/// 0, or -1 with errno: ENOTSUP where there is no epoll(7).
-int cprobe_group(const char *directory, int over_sockets, unsigned clients, unsigned pipeline,
-                 size_t value_bytes, uint64_t burden, uint64_t nanoseconds_max, uint32_t *latencies,
-                 size_t latencies_max, struct cprobe_result *result);
+/// A record is acknowledged once two nodes have synced it. The nodes use temporary files in
+/// `directory`. They spin for `extra_cpu_ns` nanoseconds per record in total, half on the leader
+/// and half on the followers.
+///
+/// Each client sends `pipeline` records and waits for their replies before it sends more. If
+/// `over_sockets` is set, the clients connect over TCP from a separate thread. Otherwise they run
+/// in the leader's event loop, and `pipeline` must be 1. On return, `latencies` holds the first
+/// `latencies_max` latencies in nanoseconds.
+///
+/// The caller must ignore SIGPIPE. Fails with ENOTSUP on platforms without epoll(7).
+int cprobe_replicate(const char *directory, int over_sockets, unsigned clients, unsigned pipeline,
+                     size_t value_bytes, uint64_t extra_cpu_ns, uint64_t nanoseconds_max,
+                     uint32_t *latencies, size_t latencies_max, struct cprobe_result *result);
 
 #endif

@@ -1,5 +1,3 @@
-// logbench cluster: what a group of three answers a second, beside the device, the ceiling and other programs.
-
 import ArgumentParser
 import LogStorage
 import RaftLogToolSupport
@@ -10,64 +8,64 @@ struct Cluster: ParsableCommand {
   }
 
   static let configuration = CommandConfiguration(
-    abstract: "Appends to a group of three nodes on this machine, beside what it can do at most.",
+    abstract: "Measures the write throughput and latency of a three-node cluster on this host.",
     discussion: """
-      “embedded” are three nodes within this program, and tasks that append; “daemons” are three processes \
-      of raftlog, and clients that set keys over the protocol of Redis. Each waits for its answer before it \
-      goes on. Slices of the group, of the device, of the ceiling and of the programs beside it take turns.
+      'embedded' runs the nodes in this process and appends from Swift tasks. 'daemons' runs three \
+      raftlog processes and sends SET commands over the Redis protocol. Each client waits for a \
+      reply before it sends its next request. Every round measures the cluster, the raw device \
+      and a minimal replication baseline in turn.
 
-      A program beside it is given as NAME=COMMAND, once for each. In its words {clients}, {seconds}, \
-      {bytes} and {dir} are replaced, and it prints ops/s=NUMBER, and p50=NUMBERus, p99=NUMBERus and \
-      p999=NUMBERus (or ms) if it knows them:
+      To include another program, pass --compare NAME=COMMAND. The arguments {clients}, \
+      {seconds}, {bytes} and {dir} in COMMAND are replaced with their values. The program must \
+      print ops/s=NUMBER. It may also print p50=, p99= and p999= with a latency in us or ms.
 
-        logbench cluster --peer 'libraft=lraft {dir} {clients} {seconds} {bytes}'
+        logbench cluster --compare 'libraft=lraft {dir} {clients} {seconds} {bytes}'
       """)
 
-  @Argument(help: "Where the nodes live: embedded or daemons.")
+  @Argument(help: "How to run the nodes.")
   var kind = Kind.embedded
 
-  @Option(help: "How many clients there are, a cell for each number.")
+  @Option(help: "The client counts to measure, separated by commas.")
   var clients = ClientCounts([1, 16, 64, 256])
 
-  @Option(help: "Commands that a client of daemons sends together.")
+  @Option(help: "The number of commands that each client pipelines (daemons only).")
   var pipeline = 1
 
-  @Option(help: "Bytes of an entry's payload, or of a key's value.")
+  @Option(help: "The size of each payload or value, in bytes.")
   var bytes = 256
 
-  @Option(help: "Seconds of each slice.")
+  @Option(help: "The duration of each sample, in seconds.")
   var seconds = 2.0
 
-  @Option(help: "Slices of each in a cell.")
+  @Option(help: "The number of samples per client count.")
   var rounds = 5
 
   @Option(
-    name: [.customLong("peer"), .customLong("beside")],
-    help:
-      "Another program that is measured in the same run: NAME=COMMAND. One that fails has three tries."
-  )
+    name: .customLong("compare"),
+    help: "A program to compare with, as NAME=COMMAND. Repeatable. A failed run is retried twice.")
   var peers: [ExternalBenchmark] = []
 
-  @Flag(help: "Measure the ceiling with as much work for an answer as the group has, too.")
+  @Flag(help: "Also measure the baseline with its CPU time per operation raised to raftlog's.")
   var burdened = false
 
   @OptionGroup var work: WorkOptions
 
   func validate() throws {
     guard (1...1000).contains(pipeline), pipeline == 1 || kind == .daemons else {
-      throw ValidationError("--pipeline takes 1 to 1000, and is for daemons.")
+      throw ValidationError("--pipeline must be between 1 and 1000 for daemons, and 1 for embedded.")
     }
     guard (1...1 << 20).contains(bytes) else {
-      throw ValidationError("--bytes takes 1 to \(1 << 20).")
+      throw ValidationError("--bytes must be between 1 and \(1 << 20).")
     }
-    let together = (clients.values.max() ?? 1) * pipeline * bytes
-    guard together <= 256 << 20 else {
+    let inFlightBytes = (clients.values.max() ?? 1) * pipeline * bytes
+    guard inFlightBytes <= 256 << 20 else {
       throw ValidationError(
-        "--clients, --pipeline and --bytes have \(TextFormat.bytes(together)) under way at once, and "
-          + "\(TextFormat.bytes(256 << 20)) are the most: lower one of them.")
+        "\(TextFormat.bytes(inFlightBytes)) would be in flight at once "
+          + "(limit \(TextFormat.bytes(256 << 20))); reduce --clients, --pipeline or --bytes.")
     }
     guard seconds > 0, seconds <= 600, (1...1000).contains(rounds) else {
-      throw ValidationError("--seconds takes more than 0, up to 600; --rounds 1 to 1000.")
+      throw ValidationError(
+        "--seconds must be greater than 0 and at most 600, and --rounds between 1 and 1000.")
     }
   }
 
@@ -89,15 +87,15 @@ struct Cluster: ParsableCommand {
   }
 
   private static let legend = """
-    device: syncs a second of 4 KiB, the better of buffered and O_DIRECT, from one thread
-    ceiling: a program in C that replicates among three, with group commit and a quorum, and does nothing else
-    burdened: the same, which uses as much processor time for an answer as the group does
-    CPU: processor time of an answer, on all nodes
-    ratio: answers of the group to those of that line, the median of the rounds' ratios
+    device: synced 4 KiB writes from one thread, buffered or O_DIRECT, whichever is faster
+    baseline: a minimal C program that replicates to three nodes with group commit
+    loaded baseline: the baseline with its CPU time per operation raised to raftlog's
+    CPU: CPU time per operation, summed over all nodes
+    ratio: raftlog's throughput divided by this row's, as the median of all rounds
     """
 }
 
-/// Numbers between commas, each of 1 to 10,000.
+/// A comma-separated list of client counts, each between 1 and 10,000.
 struct ClientCounts: ExpressibleByArgument {
   let values: [Int]
 
@@ -112,11 +110,12 @@ struct ClientCounts: ExpressibleByArgument {
   var defaultValueDescription: String { values.map(String.init).joined(separator: ",") }
 }
 
-/// What each client does.
+/// The requests that each client sends.
 struct Load {
+  /// The size of each payload or value.
   let bytes: Int
-  /// Commands that it sends together.
+  /// The number of commands that a client sends before it waits for their replies.
   var pipeline = 1
-  /// True if it reads its key, and does not set it.
+  /// Whether clients send `GET` instead of `SET`.
   var reads = false
 }

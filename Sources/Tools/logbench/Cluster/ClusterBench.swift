@@ -1,36 +1,33 @@
-// ClusterBench: slices of a group, of the device, of the ceiling, and of other programs, by turns.
-//
-// What must always hold: while one of them is measured the others have nothing to do.
-
 import LogIO
 import LogStorage
 import RaftLogToolSupport
 
-/// A group that can be asked by many clients at once.
+/// A cluster or server that can be benchmarked with concurrent clients.
 protocol MeasuredGroup {
-  /// So many clients ask, each again as soon as it has its answer, for so long.
+  /// Runs clients for the given duration. Each sends its next request as soon as it gets a reply.
   func serve(_ clients: Int, _ load: Load, for nanoseconds: UInt64) throws -> ClusterSlice
-  /// Its nodes, as far as they are not in this one.
+  /// The process IDs of the nodes. Empty if the nodes run in this process.
   var processes: [Int32] { get }
   func end() throws
 }
 
 extension MeasuredGroup {
-  /// The same, and what it takes of the processors.
+  /// Runs clients for the given duration and also measures CPU time.
   ///
-  /// - Parameter withClients: counts clients that are behind sockets, too; others always are.
+  /// If the nodes run in this process, the clients' CPU time is included regardless of
+  /// `includingClientCPU`.
   func serve(
     _ clients: Int, _ load: Load, for nanoseconds: UInt64, withClients: Bool
   ) throws -> ClusterSlice {
     let before = used(withClients)
-    var slice = try serve(clients, load, for: nanoseconds)
-    if let before, let after = used(withClients) { slice.processorNanoseconds = after - before }
-    return slice
+    var sample = try serve(clients, load, for: nanoseconds)
+    if let before, let after = used(withClients) { sample.processorNanoseconds = after - before }
+    return sample
   }
 
-  /// Nil where the system does not say.
-  private func used(_ withClients: Bool) -> UInt64? {
-    var total = processes.isEmpty || withClients ? OwnTime.nanoseconds : 0
+  /// Returns the CPU time used so far, or `nil` if it is unavailable for any node.
+  private func used(_ includingClientCPU: Bool) -> UInt64? {
+    var total = processes.isEmpty || includingClientCPU ? OwnTime.nanoseconds : 0
     for process in processes {
       guard let time = OwnTime.nanoseconds(of: process) else { return nil }
       total += time
@@ -39,16 +36,15 @@ extension MeasuredGroup {
   }
 }
 
-/// What one slice came to.
+/// The measurements from one timed run.
 struct ClusterSlice: Sendable {
   var answers = 0
   var nanoseconds: UInt64 = 0
-  /// What the nodes have used; nil where nobody knows.
+  /// The total CPU time, or `nil` if it was not measured.
   var processorNanoseconds: UInt64?
   var latencies = LatencyHistogram()
 
   var answersPerSecond: Double { Double(answers) * 1e9 / Double(max(nanoseconds, 1)) }
-  /// Processor time that an answer took, in nanoseconds; nil where nobody knows.
   var cost: Double? { processorNanoseconds.map { Double($0) / Double(max(answers, 1)) } }
 
   mutating func add(_ latency: UInt64, answers: Int = 1) {
@@ -56,20 +52,20 @@ struct ClusterSlice: Sendable {
     latencies.add(latency)
   }
 
-  /// Adds what others did at the same time.
+  /// Adds the operations and latencies of a client that ran concurrently.
   mutating func merge(_ other: ClusterSlice) {
     answers += other.answers
     latencies.merge(other.latencies)
   }
 }
 
-/// What the slices of one cell came to.
+/// The results of raftlog and all references for one client count.
 struct ClusterCell {
   var own: ClusterRow
   var device: ClusterRow
-  /// Nil where the system does not have it.
+  /// `nil` if the baseline was skipped or is unsupported on this platform.
   var ceiling: ClusterRow?
-  /// The ceiling, with as much work for an answer as the group has.
+  /// The baseline with its CPU time per operation raised to raftlog's.
   var burdened: ClusterRow?
   var others: [ClusterRow]
 
@@ -78,145 +74,148 @@ struct ClusterCell {
   }
 }
 
+/// Compares a cluster with the raw device, the replication baseline and external benchmarks.
+///
+/// Each round measures them one at a time, while the others are idle.
 struct ClusterBench {
   let workspace: Workspace
-  /// Nil where it says nothing.
+  /// The baseline to compare with, or `nil` to skip it.
   let ceiling: ReplicationBaseline?
   let load: Load
   let seconds: Double
   let rounds: Int
   let peers: [ExternalBenchmark]
-  /// Measures the ceiling with as much work for an answer as the group has, too.
+  /// Whether to also measure the baseline with its CPU time per operation raised to raftlog's.
   var isBurdened = false
 
   private static let probeFileBytes = 64 << 20
   private static let probeBytes = 4 << 10
 
   func run(
-    _ cells: [Int], _ report: inout Report, _ make: (String) throws -> some MeasuredGroup
+    _ clientCounts: [Int], _ report: inout Report, _ makeCluster: (String) throws -> some MeasuredGroup
   ) throws {
     try report.begin(ClusterRow.columns)
     let table = report
-    try measure(cells, table, make) { cell, _ in for row in cell.rows { try table.row(row) } }
+    try measure(clientCounts, table, makeCluster) { result, _ in for row in result.rows { try table.row(row) } }
   }
 
-  /// - Parameter take: is given each cell as soon as it is known, and the group as it stands then.
-  func measure<Group: MeasuredGroup>(
-    _ cells: [Int], _ report: Report, _ make: (String) throws -> Group,
-    _ take: (ClusterCell, Group) throws -> Void
+  /// Measures each client count, passing its result and the running cluster to `onResult`.
+  func measure<System: MeasuredGroup>(
+    _ clientCounts: [Int], _ report: Report, _ makeCluster: (String) throws -> System,
+    _ onResult: (ClusterCell, System) throws -> Void
   ) throws {
-    report.progress("starting three nodes")
+    report.progress("starting the cluster")
     let probePath = workspace.file("probe")
     try AppendProbe.prepare(probePath, bytes: Self.probeFileBytes)
-    let group = try make(workspace.file("group"))
+    let cluster = try makeCluster(workspace.file("group"))
     do {
-      // The first segments are small, and connections are new.
-      _ = try group.serve(64, load, for: UInt64(seconds * 1e9))
-      for clients in cells { try take(measure(group, clients, probePath, report), group) }
+      // Warm up, because the first segments are small and the connections are new.
+      _ = try cluster.serve(64, load, for: UInt64(seconds * 1e9))
+      for clients in clientCounts { try onResult(measure(cluster, clients, probePath, report), cluster) }
     } catch {
-      try? group.end()
+      try? cluster.end()
       throw error
     }
-    try group.end()
+    try cluster.end()
   }
 
   private func measure(
-    _ group: some MeasuredGroup, _ clients: Int, _ probePath: String, _ report: Report
+    _ cluster: some MeasuredGroup, _ clients: Int, _ probePath: String, _ report: Report
   ) throws -> ClusterCell {
     let nanoseconds = UInt64(seconds * 1e9)
-    var own = ClusterRow(name: "raftlog", clients: clients)
+    var raftlog = ClusterRow(name: "raftlog", clients: clients)
     var device = ClusterRow(name: "device", clients: clients)
-    var ceiling = ClusterRow(name: "ceiling", clients: clients)
-    var burdened = ClusterRow(name: "burdened", clients: clients)
-    var others = peers.map { ClusterRow(name: $0.name, clients: clients) }
+    var baseline = ClusterRow(name: "baseline", clients: clients)
+    var loadedBaseline = ClusterRow(name: "loaded baseline", clients: clients)
+    var externalRows = peers.map { ClusterRow(name: $0.name, clients: clients) }
     var probe = AppendProbe(path: probePath, writeBytes: Self.probeBytes)
     for round in 1...rounds {
       report.progress(
         "\(TextFormat.plain(clients, "client", "clients")): round \(round) of \(rounds)")
-      Quiet.wait(for: group.processes)
-      let slice = try group.serve(clients, load, for: nanoseconds, withClients: false)
-      own.add(slice)
-      Quiet.wait(for: group.processes)
+      Quiet.wait(for: cluster.processes)
+      let sample = try cluster.serve(clients, load, for: nanoseconds, withClients: false)
+      raftlog.add(sample)
+      Quiet.wait(for: cluster.processes)
       try probe.run(for: nanoseconds / 2)
-      if let bare = try self.ceiling?.run(
+      if let baselineSample = try self.ceiling?.run(
         clients, load, for: nanoseconds, in: workspace.directory("beside"))
       {
-        ceiling.add(bare)
-        if isBurdened, let cost = slice.cost, let least = bare.cost,
-          let slice = try self.ceiling?.run(
-            clients, load, burden: max(0, cost - least), for: nanoseconds,
+        baseline.add(baselineSample)
+        if isBurdened, let cost = sample.cost, let baselineCost = baselineSample.cost,
+          let sample = try self.ceiling?.run(
+            clients, load, burden: max(0, cost - baselineCost), for: nanoseconds,
             in: workspace.directory("beside"))
         {
-          burdened.add(slice)
+          loadedBaseline.add(sample)
         }
       }
-      for (i, peer) in peers.enumerated() {
-        let numbers = ["{clients}": "\(clients)", "{bytes}": "\(load.bytes)"]
-        others[i].add(try peer.run(numbers, seconds: seconds, in: workspace.file("beside")))
+      for (i, benchmark) in peers.enumerated() {
+        let substitutions = ["{clients}": "\(clients)", "{bytes}": "\(load.bytes)"]
+        externalRows[i].add(try benchmark.run(substitutions, seconds: seconds, in: workspace.file("beside")))
         workspace.discard("beside")
       }
     }
     device.rates = probe.measured.better.map(\.syncsPerSecond)
     device.latencies = probe.measured.latencies
-    func compared(_ row: ClusterRow) -> ClusterRow {
+    func withRatios(_ row: ClusterRow) -> ClusterRow {
       var row = row
-      row.ratios = zip(own.rates, row.rates).map { $0 / $1 }
+      row.ratios = zip(raftlog.rates, row.rates).map { $0 / $1 }
       return row
     }
-    func comparedIfAny(_ row: ClusterRow) -> ClusterRow? { row.rates.isEmpty ? nil : compared(row) }
+    func withRatiosIfMeasured(_ row: ClusterRow) -> ClusterRow? { row.rates.isEmpty ? nil : withRatios(row) }
     return ClusterCell(
-      own: own, device: compared(device), ceiling: comparedIfAny(ceiling),
-      burdened: comparedIfAny(burdened), others: others.map(compared))
+      own: raftlog, device: withRatios(device), ceiling: withRatiosIfMeasured(baseline),
+      burdened: withRatiosIfMeasured(loadedBaseline), others: externalRows.map(withRatios))
   }
 }
 
-/// What one of them did in one cell.
+/// The results of one program at one client count, over all rounds.
 struct ClusterRow {
   let name: String
   let clients: Int
+  /// The operations per second in each round.
   var rates: [Double] = []
   var latencies = LatencyHistogram()
-  /// 99th percentiles by slice, in microseconds; none where another program has counted.
+  /// The p99 latency of each round, in microseconds. Empty for the device and external benchmarks.
   private(set) var p99s: [Double] = []
-  /// Processor time of an answer by slice, in nanoseconds; none where nobody knows.
+  /// The CPU nanoseconds per operation in each round. Empty if CPU time was not measured.
   private var costs: [Double] = []
-  /// What another program said of its latencies, in microseconds, by slice.
+  /// The latencies that an external benchmark reported in each round, in microseconds.
   private var told: (p50: [Double], p99: [Double], p999: [Double]) = ([], [], [])
-  /// The group's answers to these, by round; none for the group itself.
+  /// raftlog's throughput divided by this program's, for each round. Empty in raftlog's own row.
   var ratios: [Double] = []
 
   init(name: String, clients: Int) { (self.name, self.clients) = (name, clients) }
 
-  mutating func add(_ slice: ClusterSlice) {
-    rates.append(slice.answersPerSecond)
-    latencies.merge(slice.latencies)
-    p99s.append(Double(slice.latencies.percentile(99)) / 1e3)
-    if let cost = slice.cost { costs.append(cost) }
+  mutating func add(_ sample: ClusterSlice) {
+    rates.append(sample.answersPerSecond)
+    latencies.merge(sample.latencies)
+    p99s.append(Double(sample.latencies.percentile(99)) / 1e3)
+    if let cost = sample.cost { costs.append(cost) }
   }
 
-  mutating func add(_ outcome: ExternalBenchmark.Outcome) {
-    rates.append(outcome.answersPerSecond)
-    if let p50 = outcome.p50 { told.p50.append(p50) }
-    if let p99 = outcome.p99 { told.p99.append(p99) }
-    if let p999 = outcome.p999 { told.p999.append(p999) }
+  mutating func add(_ result: ExternalBenchmark.Outcome) {
+    rates.append(result.answersPerSecond)
+    if let p50 = result.p50 { told.p50.append(p50) }
+    if let p99 = result.p99 { told.p99.append(p99) }
+    if let p999 = result.p999 { told.p999.append(p999) }
   }
 
   var p50: Double? { percentile(50, told.p50) }
   var p99: Double? { percentile(99, told.p99) }
   var p999: Double? { percentile(99.9, told.p999) }
-  /// Processor time of an answer, in microseconds.
   var cost: Double? { costs.isEmpty ? nil : Samples.median(costs) / 1e3 }
 
-  /// In microseconds.
-  private func percentile(_ percent: Double, _ told: [Double]) -> Double? {
+  /// Returns a latency percentile in microseconds, from the histogram or else from `reported`.
+  private func percentile(_ percent: Double, _ reported: [Double]) -> Double? {
     if latencies.total > 0 { return Double(latencies.percentile(percent)) / 1e3 }
-    return told.isEmpty ? nil : Samples.median(told)
+    return reported.isEmpty ? nil : Samples.median(reported)
   }
 }
 
 extension ClusterRow: Reportable {
   static let columns = [
-    Column("", 16, .left), Column("clients", 8), Column("answers/s", 11), Column("min-max", 17),
+    Column("", 16, .left), Column("clients", 8), Column("ops/s", 11), Column("min-max", 17),
     Column("p50 us", 9), Column("p99 us", 9), Column("p99.9 us", 9), Column("CPU us", 8),
     Column("ratio", 8), Column("min-max", 14),
   ]

@@ -1,15 +1,16 @@
-// DaemonGroup: three processes of raftlog, and clients of Redis that ask the leader.
-
 import LogIO
 import RaftClusterTools
 import RaftLogToolSupport
 
+/// A cluster of three `raftlog` processes, driven by Redis clients connected to the leader.
 struct DaemonGroup: MeasuredGroup {
   let group: LocalCluster
 
+  /// Starts the nodes.
+  ///
   /// - Parameters:
-  ///   - path: a new directory is made there.
-  ///   - options: more of them, for each node.
+  ///   - path: The directory to create for the nodes' data.
+  ///   - options: Additional command-line arguments for every node.
   init(in path: String, options: [String] = []) throws {
     _ = try POSIXDirectory(path: path, create: true)
     group = try LocalCluster(
@@ -27,9 +28,7 @@ struct DaemonGroup: MeasuredGroup {
     }
   }
 
-  /// Has a few clients write so many bytes, or a little more.
-  ///
-  /// - Returns: how many.
+  /// Writes values totaling at least `bytes` from eight clients, and returns the actual total.
   @discardableResult
   func write(
     _ bytes: Int, inValuesOf valueBytes: Int, _ progress: (Int) -> Void = { _ in }
@@ -37,17 +36,19 @@ struct DaemonGroup: MeasuredGroup {
     var (written, failures) = (0, 0)
     while written < bytes {
       progress(written)
-      let slice = try serve(8, Load(bytes: valueBytes), for: 200_000_000)
-      written += slice.answers * valueBytes
-      failures = slice.answers == 0 ? failures + 1 : 0
+      let sample = try serve(8, Load(bytes: valueBytes), for: 200_000_000)
+      written += sample.answers * valueBytes
+      failures = sample.answers == 0 ? failures + 1 : 0
       guard failures < 50 else {
-        throw ChildError(reason: "the group takes no writes: see whether its disk is full")
+        throw ChildError(reason: "the cluster is rejecting writes; check whether the disk is full")
       }
     }
     return written
   }
 
-  /// A follower, which is killed. It has a snapshot of what it had: nothing of that is to be done again.
+  /// Kills a follower and returns its ID.
+  ///
+  /// The follower takes a snapshot first, so that it does not reapply old entries on restart.
   func killFollower() throws -> Int {
     try blocking {
       let node = try await group.leader() % group.count + 1
@@ -57,7 +58,7 @@ struct DaemonGroup: MeasuredGroup {
     }
   }
 
-  /// The most memory that one of the nodes has had, in bytes; nil where the system does not say.
+  /// The highest peak RSS of any node, or `nil` if it is unavailable.
   var peakBytes: UInt64? {
     processes.compactMap { PeakMemory.bytes(of: $0) }.max()
   }

@@ -1,5 +1,3 @@
-// EmbeddedGroup: nodes within this program, which meet over the loopback.
-
 import LogBuffers
 import LogFormat
 import Logging
@@ -9,6 +7,7 @@ import RaftLog
 import RaftLogToolSupport
 import RaftTransport
 
+/// A cluster whose nodes run in this process and communicate over loopback TCP.
 struct EmbeddedGroup: MeasuredGroup {
   private typealias Node = ReplicatedLog<NoStateMachine>
 
@@ -21,17 +20,17 @@ struct EmbeddedGroup: MeasuredGroup {
       PeerAddress(id: NodeID($0 + 1), host: "127.0.0.1", port: $1)
     }
     nodes = try peers.map { peer in
-      let settings = ReplicatedLogOptions(
+      let options = ReplicatedLogOptions(
         id: peer.id, path: "\(path)/node\(peer.id)", peers: peers,
         logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
-      return try Node(settings, machine: NoStateMachine())
+      return try Node(options, machine: NoStateMachine())
     }
     ends = nodes.map { node in Task { try await node.run() } }
   }
 
   func end() throws {
     for node in nodes { node.stop() }
-    try blocking { for end in ends { try await end.value } }
+    try blocking { for task in ends { try await task.value } }
   }
 
   var processes: [Int32] { [] }
@@ -46,7 +45,7 @@ struct EmbeddedGroup: MeasuredGroup {
           tasks.addTask { try await Self.append(payload, to: leader, until: start + nanoseconds) }
         }
         var total = ClusterSlice()
-        for try await slice in tasks { total.merge(slice) }
+        for try await sample in tasks { total.merge(sample) }
         total.nanoseconds = Clock.nanoseconds - start
         return total
       }
@@ -62,17 +61,19 @@ struct EmbeddedGroup: MeasuredGroup {
 
   @concurrent
   private static func append(
-    _ payload: Bytes, to node: Node, until end: UInt64
+    _ payload: Bytes, to node: Node, until deadline: UInt64
   ) async throws -> ClusterSlice {
-    var slice = ClusterSlice()
+    var sample = ClusterSlice()
     var now = Clock.nanoseconds
-    while now < end {
-      if try await append(payload, to: node) { slice.add(Clock.nanoseconds - now) }
+    while now < deadline {
+      if try await append(payload, to: node) { sample.add(Clock.nanoseconds - now) }
       now = Clock.nanoseconds
     }
-    return slice
+    return sample
   }
-  /// - Returns: false if it is not in the log, or nobody knows: on a busy machine another one may lead from now on.
+
+  /// Appends one entry. Returns `false` if it was rejected or its outcome is unknown, which can
+  /// happen when the leader changes on a busy host.
   private static func append(_ payload: Bytes, to node: Node) async throws -> Bool {
     do {
       try await node.append([payload])

@@ -1,12 +1,10 @@
-// LoadClient: a client that sets or reads its key over the protocol of Redis, and again as soon as that is answered.
-//
-// What must always hold: what counts is what was done; a refusal is an answer, and is not counted.
-
 import LogBuffers
 import NIOCore
 import NIOPosix
 
-/// Touched on its event loop only.
+/// A Redis client that repeatedly sets or gets its own key, waiting for the replies each time.
+///
+/// Error replies do not count toward throughput. Mutable state is confined to the event loop.
 final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   typealias InboundIn = ByteBuffer
   typealias OutboundOut = ByteBuffer
@@ -38,30 +36,30 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
     self.request = request
   }
 
-  /// So many clients ask whoever listens on `port`, for so long.
+  /// Runs clients against the local server on `port` for the given duration.
   static func serve(
     _ clients: Int, _ load: Load, port: Int, for nanoseconds: UInt64
   ) async throws -> ClusterSlice {
-    // One thread for all clients: the processors are the servers'.
+    // All clients share one thread, which leaves the other CPU cores to the servers.
     let loop = MultiThreadedEventLoopGroup.singleton.next()
-    var open: [(channel: any Channel, client: LoadClient)] = []
+    var connections: [(channel: any Channel, client: LoadClient)] = []
     for number in 0..<clients {
       let client = LoadClient(number, load, loop)
       do {
-        open.append((try await client.connect(port, on: loop), client))
+        connections.append((try await client.connect(port, on: loop), client))
       } catch {
         client.promise.fail(error)
-        // The others hear of it when their connections end.
-        for (channel, _) in open { try? await channel.close() }
+        // Closing a channel fails its client's promise.
+        for (channel, _) in connections { try? await channel.close() }
         throw error
       }
     }
     let start = Clock.nanoseconds
-    for (channel, client) in open { client.begin(on: channel, until: start + nanoseconds) }
+    for (channel, client) in connections { client.begin(on: channel, until: start + nanoseconds) }
     var total = ClusterSlice()
-    for (_, client) in open { total.merge(try await client.promise.futureResult.get()) }
+    for (_, client) in connections { total.merge(try await client.promise.futureResult.get()) }
     total.nanoseconds = Clock.nanoseconds - start
-    for (channel, _) in open { try await channel.close() }
+    for (channel, _) in connections { try await channel.close() }
     return total
   }
 
@@ -76,9 +74,9 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
       .connect(host: "127.0.0.1", port: port).get()
   }
 
-  private func begin(on channel: any Channel, until end: UInt64) {
+  private func begin(on channel: any Channel, until deadline: UInt64) {
     channel.eventLoop.execute {
-      self.end = end
+      self.end = deadline
       self.send(on: channel)
     }
   }
@@ -92,39 +90,40 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     let bytes = unwrapInboundIn(data)
     guard replies.take(bytes.readableBytesView), replies.count <= pipeline else {
-      return promise.fail(ChildError(reason: "a server answered “\(String(buffer: bytes))”"))
+      return promise.fail(ChildError(reason: "unexpected reply '\(String(buffer: bytes))'"))
     }
     guard replies.count == pipeline else { return }
     let now = Clock.nanoseconds
-    // On a busy machine another node may lead from now on.
+    // Errors are tolerated because the leader can change on a busy host.
     if replies.refused < pipeline { slice.add(now - sent, answers: pipeline - replies.refused) }
     if now < end { send(on: context.channel) } else { promise.succeed(slice) }
   }
 
   func channelInactive(context: ChannelHandlerContext) {
-    promise.fail(ChildError(reason: "a server closed a connection"))
+    promise.fail(ChildError(reason: "the server closed a client connection"))
   }
 }
 
-/// Counts replies as they come, and makes nothing of them.
+/// Counts the RESP replies in a byte stream without decoding their contents.
 private struct ReplyCounter {
   private enum Place {
     case between
-    /// In a line, of a string if that is so long.
+    /// In a reply's first line. For a bulk string, `length` accumulates the digits read so far.
     case line(length: Int?)
+    /// In the body of a bulk string. `remaining` includes the trailing CRLF.
     case string(left: Int)
   }
 
   private(set) var count = 0
-  /// Those of them that are errors.
+  /// The number of error replies, which are also included in `count`.
   private(set) var refused = 0
   private var place = Place.between
 
-  /// - Returns: false if these are no replies.
+  /// Scans `bytes`. Returns `false` for anything but simple strings, errors and bulk strings.
   mutating func take(_ bytes: ByteBufferView) -> Bool {
-    var at = bytes.startIndex
-    while at < bytes.endIndex {
-      let byte = bytes[at]
+    var offset = bytes.startIndex
+    while offset < bytes.endIndex {
+      let byte = bytes[offset]
       switch place {
       case .between:
         guard "+-$".utf8.contains(byte) else { return false }
@@ -135,17 +134,17 @@ private struct ReplyCounter {
           place = length.map { .string(left: $0 + 2) } ?? .between
           if length == nil { count += 1 }
         } else if let length, byte != UInt8(ascii: "\r") {
-          // A key that is not there has the length -1.
+          // This also rejects the length -1, which means that the key does not exist.
           guard (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(byte) else { return false }
           place = .line(length: length * 10 + Int(byte - UInt8(ascii: "0")))
         }
-      case .string(let left):
-        let part = min(left, bytes.endIndex - at)
-        at += part - 1
-        place = part == left ? .between : .string(left: left - part)
-        if part == left { count += 1 }
+      case .string(let remaining):
+        let skipped = min(remaining, bytes.endIndex - offset)
+        offset += skipped - 1
+        place = skipped == remaining ? .between : .string(left: remaining - skipped)
+        if skipped == remaining { count += 1 }
       }
-      at += 1
+      offset += 1
     }
     return true
   }

@@ -1,5 +1,3 @@
-// RedisServer: one Redis, which answers from its memory: what reads are held against.
-
 import RaftClusterTools
 import RaftLogToolSupport
 import SystemPackage
@@ -12,32 +10,35 @@ import SystemPackage
   import Glibc
 #endif
 
+/// A single Redis server without persistence, used as the reference for read throughput.
 struct RedisServer: MeasuredGroup {
   private let process: ChildProcess
   private let port: Int
 
-  /// - Throws: where there is no such program.
+  /// Launches the server. A missing executable is detected later, by `runClientsWhenReady`.
   init(_ program: String) throws {
     let port = try blocking { try await LocalCluster.freePorts(1) }[0]
     self.port = port
-    let nowhere = try FileDescriptor.open(FilePath("/dev/null"), .writeOnly)
-    defer { try? nowhere.close() }
-    // env(1) looks for it in PATH.
+    let devNull = try FileDescriptor.open(FilePath("/dev/null"), .writeOnly)
+    defer { try? devNull.close() }
+    // env(1) searches PATH for the program.
     process = try ChildProcess(
       [program, "--bind", "127.0.0.1", "--port", "\(port)", "--save", "", "--daemonize", "no"],
-      of: "/usr/bin/env", output: nowhere, errors: nowhere)
+      of: "/usr/bin/env", output: devNull, errors: devNull)
   }
 
-  /// The same as `serve`, as soon as it listens; it is over if it does not.
+  /// Like `runClients`, but retries for up to five seconds while the server starts.
+  ///
+  /// If no attempt succeeds, stops the server and throws the last error.
   func serveAtLast(
     _ clients: Int, _ load: Load, for nanoseconds: UInt64
   ) throws -> ClusterSlice {
-    let end = Clock.nanoseconds + 5_000_000_000
+    let deadline = Clock.nanoseconds + 5_000_000_000
     while true {
       do {
         return try serve(clients, load, for: nanoseconds)
       } catch {
-        guard process.isRunning, Clock.nanoseconds < end else {
+        guard process.isRunning, Clock.nanoseconds < deadline else {
           try self.end()
           throw error
         }

@@ -1,25 +1,24 @@
-// ReplicationBaseline: what a replicated log can do on this machine at most: a program in C that does nothing but that.
-//
-// What must always hold: it has as many clients as the group, in the same place: within the leader, or behind sockets.
-
 import CLogProbe
 
+/// A minimal replication program in C, which gives an upper bound on throughput for this host.
 struct ReplicationBaseline {
+  /// Whether clients connect over TCP instead of running in the leader's event loop. For a fair
+  /// comparison, this must match the cluster being measured.
   let overSockets: Bool
 
-  /// The first latencies that are kept.
+  /// The maximum number of latencies to record. Later latencies are dropped.
   private static let latenciesMax = 4 << 20
 
-  /// Nil where there is no such thing: it needs epoll(7).
+  /// Takes one sample. Returns `nil` on platforms without epoll(7).
   ///
-  /// - Parameter burden: nanoseconds of processor time that an answer takes more than it has to.
+  /// The nodes spin for a total of `extraCPUNanoseconds` per operation.
   func run(
     _ clients: Int, _ load: Load, burden: Double = 0, for nanoseconds: UInt64, in directory: String
   ) throws(ProbeError) -> ClusterSlice? {
     var result = cprobe_result()
     var latencies = [UInt32](repeating: 0, count: Self.latenciesMax)
     let status = unsafe latencies.withUnsafeMutableBufferPointer {
-      unsafe cprobe_group(
+      unsafe cprobe_replicate(
         directory, overSockets ? 1 : 0, UInt32(clients), UInt32(load.pipeline), load.bytes,
         UInt64(burden), nanoseconds, $0.baseAddress, $0.count, &result)
     }
@@ -28,10 +27,10 @@ struct ReplicationBaseline {
     } catch  where error.isUnsupported {
       return nil
     }
-    var slice = ClusterSlice(
+    var sample = ClusterSlice(
       answers: Int(result.operations), nanoseconds: result.nanoseconds,
-      processorNanoseconds: result.processor_nanoseconds)
-    for latency in latencies.prefix(slice.answers) { slice.latencies.add(UInt64(latency)) }
-    return slice
+      processorNanoseconds: result.cpu_nanoseconds)
+    for latency in latencies.prefix(sample.answers) { sample.latencies.add(UInt64(latency)) }
+    return sample
   }
 }

@@ -1,45 +1,46 @@
-// logbench core: how many entries a second the protocol decides on, where nothing else costs anything.
-//
-// What must always hold: every entry that is counted was committed by the leader with a majority's
-// acknowledgements; disk and network take no time, and are not skipped.
-
 import ArgumentParser
 import LogFormat
 import Raft
 import RaftLogToolSupport
 
+/// Benchmarks `RaftCore` in isolation.
+///
+/// Writes and messages complete instantly, but no protocol step is skipped: an entry counts only
+/// after a majority has acknowledged it and the leader has committed it.
 struct Core: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Commits batches with nodes in memory, on one thread: no disk, no network.",
+    abstract: "Measures the Raft core alone, on one thread and without disk or network I/O.",
     discussion: """
-      What is measured is the protocol alone: deciding, sending, acknowledging, committing and \
-      applying, on every node. Payloads are no part of it. There is no probe beside it, for there is no \
-      device; compare two builds on one machine, turn and turn about.
+      Covers the protocol logic for proposing, replicating, committing and applying entries on \
+      all nodes. Entries have no payloads. The results are absolute rates, so compare two builds \
+      by running them alternately on the same host.
       """)
 
-  @Option(help: "Nodes of the group, 1 to 9.")
+  @Option(help: "The number of nodes, from 1 to 9.")
   var nodes = 3
 
-  @Option(help: "Entries of a batch.")
+  @Option(help: "The number of entries per batch.")
   var batch = 64
 
-  @Option(help: "Batches that are on their way at any time.")
+  @Option(help: "The number of batches in flight.")
   var depth = 4
 
-  @Option(help: "Entries that a round commits.")
+  @Option(help: "The number of entries to commit per round.")
   var entries = 5_000_000
 
-  @Option(help: "Rounds.")
+  @Option(help: "The number of rounds.")
   var rounds = 5
 
   func validate() throws {
-    guard (1...9).contains(nodes) else { throw ValidationError("--nodes takes 1 to 9.") }
+    guard (1...9).contains(nodes) else { throw ValidationError("--nodes must be between 1 and 9.") }
     guard batch >= 1, batch <= Layout.batchEntriesMax else {
-      throw ValidationError("--batch takes 1 to \(Layout.batchEntriesMax).")
+      throw ValidationError("--batch must be between 1 and \(Layout.batchEntriesMax).")
     }
-    guard (1...200).contains(depth) else { throw ValidationError("--depth takes 1 to 200.") }
+    guard (1...200).contains(depth) else {
+      throw ValidationError("--depth must be between 1 and 200.")
+    }
     guard entries >= batch, rounds >= 1 else {
-      throw ValidationError("--entries takes a batch or more, --rounds 1 or more.")
+      throw ValidationError("--entries must be at least --batch, and --rounds at least 1.")
     }
   }
 
@@ -50,12 +51,12 @@ struct Core: ParsableCommand {
       var report = Report(json: work.json, format: "logbench.core/1", legend: Self.legend)
       let before = workspace.machineTime
       try report.begin(CoreResult.columns)
-      let group = MemoryGroup(nodes)
+      let cluster = MemoryGroup(nodes)
       var result = CoreResult(nodes: nodes, batch: batch, depth: depth)
       for round in 1...rounds {
         report.progress("core: round \(round) of \(rounds)")
         let start = Clock.nanoseconds
-        let committed = group.commit(entries: entries, batch: batch, depth: depth)
+        let committed = cluster.commit(entries: entries, batch: batch, depth: depth)
         result.rates.append(Double(committed) * 1e9 / Double(Clock.nanoseconds - start))
       }
       try report.row(result)
@@ -64,7 +65,7 @@ struct Core: ParsableCommand {
   }
 
   private static let legend = """
-    ns a batch: what all nodes together take to decide on one
+    ns/batch: the time to commit one batch, summed over all nodes
     """
 }
 
@@ -72,7 +73,7 @@ struct CoreResult {
   let nodes: Int
   let batch: Int
   let depth: Int
-  /// Entries a second, by round.
+  /// The entries committed per second in each round.
   var rates: [Double] = []
 
   var nanosecondsPerBatch: Double { 1e9 * Double(batch) / Samples.median(rates) }
@@ -80,8 +81,8 @@ struct CoreResult {
 
 extension CoreResult: Reportable {
   static let columns = [
-    Column("nodes", 5), Column("batch", 7), Column("on their way", 14),
-    Column("million entries/s", 19), Column("min-max", 14), Column("ns a batch", 12),
+    Column("nodes", 5), Column("batch", 7), Column("in flight", 14),
+    Column("million entries/s", 19), Column("min-max", 14), Column("ns/batch", 12),
   ]
 
   var cells: [String] {

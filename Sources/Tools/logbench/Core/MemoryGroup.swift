@@ -1,11 +1,7 @@
-// MemoryGroup: nodes whose disk and network take no time.
-//
-// What must always hold: effects are carried out in order; a message that waits for a write leaves when
-// that write was reported durable, and not before.
-
 import LogFormat
 import Raft
 
+/// A cluster of Raft cores whose writes and messages complete instantly.
 final class MemoryGroup {
   private var nodes: [MemoryNode] = []
   private var inFlight: [Envelope] = []
@@ -15,18 +11,18 @@ final class MemoryGroup {
   init(_ count: Int) {
     let members = (1...NodeID(count)).map { Member(id: $0, incarnation: UID(high: 0, low: $0)) }
     guard let configuration = try? Configuration(members) else {
-      preconditionFailure("a group that cannot be")
+      preconditionFailure("invalid configuration of \(count) members")
     }
     for member in members { nodes.append(MemoryNode(member, configuration)) }
     now = nodes[0].deadline
     step(nodes[0], .deadline)
     deliver()
-    precondition(nodes[0].isLeader, "the group has no leader")
+    precondition(nodes[0].isLeader, "node 1 did not win the initial election")
   }
 
-  /// Commits entries in batches, so many of which are on their way at any time.
+  /// Commits at least `entries` entries, keeping up to `depth` batches in flight.
   ///
-  /// - Returns: how many were committed.
+  /// - Returns: The number of entries committed.
   func commit(entries: Int, batch: Int, depth: Int) -> Int {
     let leader = nodes[0]
     let goal = leader.commit + LogIndex(entries)
@@ -61,7 +57,9 @@ final class MemoryGroup {
   }
 }
 
-/// One core, and what it waits for.
+/// Drives one `RaftCore` and executes its effects in order.
+///
+/// A message that depends on a write is held until that write is reported as durable.
 final class MemoryNode {
   private var core: RaftCore
   private var effects: [Effect] = []
@@ -80,31 +78,31 @@ final class MemoryNode {
   var commit: LogIndex { core.commitIndex }
   var deadline: Duration { core.deadline ?? .seconds(1 << 40) }
 
-  func step(_ event: consuming Event, at now: Duration, _ leaving: inout [Envelope]) {
-    execute(event, at: now, &leaving)
-    // The disk is asked once for all that a step wrote.
+  func step(_ event: consuming Event, at now: Duration, _ outbox: inout [Envelope]) {
+    execute(event, at: now, &outbox)
+    // One `durable` event covers all writes of a step.
     while let write = written {
       written = nil
-      leaving += held
+      outbox += held
       held.removeAll(keepingCapacity: true)
-      execute(.durable(write), at: now, &leaving)
+      execute(.durable(write), at: now, &outbox)
     }
   }
 
-  private func execute(_ event: consuming Event, at now: Duration, _ leaving: inout [Envelope]) {
+  private func execute(_ event: consuming Event, at now: Duration, _ outbox: inout [Envelope]) {
     effects.removeAll(keepingCapacity: true)
     core.step(event, at: now, into: &effects)
     var commit: LogIndex?
     for effect in effects {
       switch effect {
       case .append(let write, _), .save(let write, _): written = write
-      case .send(let envelope, nil): leaving.append(envelope)
+      case .send(let envelope, nil): outbox.append(envelope)
       case .send(let envelope, _): held.append(envelope)
       case .apply(let index): commit = index
       case .halt(let reason): preconditionFailure("\(reason)")
       default: break
       }
     }
-    if let commit { execute(.applied(commit), at: now, &leaving) }
+    if let commit { execute(.applied(commit), at: now, &outbox) }
   }
 }

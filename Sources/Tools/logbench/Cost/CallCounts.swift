@@ -1,20 +1,20 @@
-// CallCounts: what a program did, as callgrind has written it down: instructions, and who was called how often.
-//
-//   fn=(12) malloc          a function, by its number from then on
-//   cfn=(7) swift_retain    whom it calls
-//   calls=40 0              how often
-//   summary: 123456 78 9    instructions and system calls altogether, and the time that those took
-
 import RaftLogToolSupport
 
+/// The instruction and call counts parsed from a callgrind output file.
+///
+/// The parser uses these lines:
+///
+///     fn=(12) malloc          the caller; later lines abbreviate it to "(12)"
+///     cfn=(7) swift_retain    the callee
+///     calls=40 0              the number of calls
+///     summary: 123456 78 9    total instructions, system calls and system call time
 struct CallCounts {
   private(set) var instructions = 0
   private(set) var systemCalls = 0
-  /// What the program has counted itself.
+  /// The counters that the profiled process printed itself, by name.
   private var told: [String: Int] = [:]
   private var calls: [String: Int] = [:]
 
-  /// - Parameter lines: of the file.
   init(_ lines: some Sequence<Substring>) {
     var names: [Substring: Substring] = [:]
     func name(_ text: Substring) -> Substring {
@@ -30,7 +30,7 @@ struct CallCounts {
       } else if line.hasPrefix("cfn=") {
         callee = name(line.dropFirst(4))
       } else if line.hasPrefix("calls="), caller != callee {
-        // The stub of a function has its name, too.
+        // A PLT stub has the same name as its target, so counting self-calls would count twice.
         calls[String(callee), default: 0] += Int(line.dropFirst(6).prefix { $0 != " " }) ?? 0
       } else if line.hasPrefix("summary: ") {
         let sums = line.dropFirst(9).split(separator: " ").map { Int($0) ?? 0 }
@@ -44,26 +44,29 @@ struct CallCounts {
 }
 
 extension CallCounts {
-  /// Counts what a piece of work does, in a process of its own.
+  /// Runs a workload in a child process under callgrind.
   ///
-  /// - Parameter program: this one, without what only a debugger reads: valgrind does not know all of that.
+  /// `program` is a copy of `logbench` without debug information, some of which valgrind cannot
+  /// parse.
   static func of(
-    _ work: CostWork, entries: Int, _ program: String, in workspace: Workspace
+    _ workload: CostWork, entries: Int, _ program: String, in workspace: Workspace
   ) throws -> CallCounts {
     let (file, data) = (workspace.file("counts"), try workspace.directory("data"))
     let output = try Child.output(
       of: [
-        // What is in a dictionary lies in the same order each time.
+        // Deterministic hashing gives dictionaries the same order in every run.
         "SWIFT_DETERMINISTIC_HASHING=1", "SWIFT_BACKTRACE=enable=no", "valgrind", "-q",
         "--tool=callgrind", "--collect-systime=yes", "--callgrind-out-file=\(file)", program,
-        CostOnce.name, work.rawValue,
+        CostOnce.name, workload.rawValue,
         "\(entries)", data,
       ], program: "/usr/bin/env")
     var counts = CallCounts(try TextFile.read(file).split(separator: "\n"))
-    guard counts.instructions > 0 else { throw ChildError(reason: "valgrind counted nothing") }
+    guard counts.instructions > 0 else {
+      throw ChildError(reason: "the callgrind output contains no instruction count")
+    }
     for line in output.split(separator: "\n") {
-      let words = line.split(separator: " ")
-      if words.count == 2, let number = Int(words[1]) { counts.told[String(words[0])] = number }
+      let fields = line.split(separator: " ")
+      if fields.count == 2, let number = Int(fields[1]) { counts.told[String(fields[0])] = number }
     }
     return counts
   }

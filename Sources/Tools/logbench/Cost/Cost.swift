@@ -1,26 +1,23 @@
-// logbench cost: counts instead of timing: what an entry costs is the same on a busy machine.
-//
-// What must always hold: with a budget the status says whether it was kept.
-
 import ArgumentParser
 import RaftLogToolSupport
 
+/// Reports the cost of an entry as event counts, which are reproducible even on a busy host.
 struct Cost: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract:
-      "Counts what an entry costs: instructions, allocations, references, system calls, messages.",
+    abstract: "Counts the instructions, allocations, retains, system calls and messages per entry.",
     discussion: """
-      The work is done under valgrind's callgrind, by one thread: a group on real files, with a clock and a \
-      network that are simulated. What is shown is for all of its nodes. Needs valgrind and strip in PATH.
+      Runs each workload under callgrind. Cluster workloads run on one thread with real files and \
+      a simulated clock and network, and their counts are totals for all nodes. Requires valgrind \
+      and strip in PATH.
       """)
 
-  @Option(help: "A file with what an entry may cost: more than that is an error.")
+  @Option(help: "A budget file. The command fails if a count exceeds its budget.")
   var budget: String?
 
-  @Flag(help: "Print such a file.")
+  @Flag(help: "Print the counts in the format of a budget file.")
   var asBudget = false
 
-  @Option(help: "Count this work only: record, batch, group, crowd, commands or keys.")
+  @Option(help: "Run only this workload.")
   var only: CostWork?
 
   @OptionGroup var work: WorkOptions
@@ -34,21 +31,21 @@ struct Cost: ParsableCommand {
         program: "/usr/bin/env")
       var report = Report(json: work.json, format: "logbench.cost/1", legend: "")
       if !asBudget { try report.begin(EntryCost.columns) }
-      var excesses: [String] = []
-      for work in CostWork.allCases where only == nil || only == work {
-        report.progress("counting: \(work.name)")
-        let cost = try EntryCost.of(work, program, in: workspace)
+      var violations: [String] = []
+      for workload in CostWork.allCases where only == nil || only == workload {
+        report.progress("counting: \(workload.name)")
+        let cost = try EntryCost.of(workload, program, in: workspace)
         if asBudget {
           try StandardOutput.line(String(CostBudget.lines(for: cost).dropLast()))
         } else {
           try report.row(cost)
         }
-        excesses += budget?.excesses(of: cost) ?? []
+        violations += budget?.excesses(of: cost) ?? []
       }
       report.progress("")
-      guard excesses.isEmpty else {
+      guard violations.isEmpty else {
         throw BudgetError(
-          description: "more than the budget allows\n" + excesses.joined(separator: "\n"))
+          description: "cost budget exceeded\n" + violations.joined(separator: "\n"))
       }
     }
   }

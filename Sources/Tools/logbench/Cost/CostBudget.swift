@@ -1,48 +1,48 @@
-// CostBudget: what an entry may cost, as a file that is kept beside the tests: a line for each work and unit, and lines
-// that begin with # for people.
-//
-//   crowd syncs 0.131
-
 import RaftLogToolSupport
 
+/// The limits on the cost of an entry, parsed from a file such as `Tests/Scripts/cost.budget`.
+///
+/// Each line gives a workload, a metric and a limit. Lines that start with `#` are comments.
+///
+///     concurrent syncs 0.131
 struct CostBudget {
   private var limits: [String: Double] = [:]
 
-  /// - Throws: for a line that is none.
+  /// Parses a budget file, throwing `BudgetError` if a line is malformed.
   init(_ text: String) throws {
     for (i, line) in text.split(separator: "\n", omittingEmptySubsequences: false).enumerated() {
-      let words = line.split(separator: " ")
-      if words.isEmpty || words[0].hasPrefix("#") { continue }
-      guard words.count == 3, let limit = Double(words[2]),
-        CostWork(rawValue: String(words[0])) != nil,
-        EntryCost.Unit(rawValue: String(words[1])) != nil
+      let fields = line.split(separator: " ")
+      if fields.isEmpty || fields[0].hasPrefix("#") { continue }
+      guard fields.count == 3, let limit = Double(fields[2]),
+        CostWork(rawValue: String(fields[0])) != nil,
+        EntryCost.Unit(rawValue: String(fields[1])) != nil
       else {
         throw BudgetError(
-          description: "the budget's line \(i + 1) is no work, unit and number: “\(line)”")
+          description: "budget line \(i + 1): expected 'WORKLOAD METRIC LIMIT', found '\(line)'")
       }
-      limits["\(words[0]) \(words[1])"] = limit
+      limits["\(fields[0]) \(fields[1])"] = limit
     }
   }
 
-  /// What costs more than it may, in words.
+  /// Returns a message for each metric that exceeds its limit or is missing from the budget.
   func excesses(of cost: EntryCost) -> [String] {
-    EntryCost.Unit.allCases.compactMap { unit in
-      guard let amount = cost[unit] else { return nil }
-      guard let limit = limits["\(cost.work) \(unit.rawValue)"] else {
-        return "\(cost.work.name): the budget has no \(unit.rawValue)"
+    EntryCost.Unit.allCases.compactMap { metric in
+      guard let amount = cost[metric] else { return nil }
+      guard let limit = limits["\(cost.work) \(metric.rawValue)"] else {
+        return "\(cost.work.name): the budget has no limit for \(metric.rawValue)"
       }
-      // What is hardly ever done may be done once more.
-      guard amount > limit * (1 + cost.work.tolerance(of: unit)) + 0.001 else { return nil }
-      return "\(cost.work.name): \(TextFormat.decimal(amount, 4)) \(unit.rawValue) an entry, and "
-        + "\(TextFormat.decimal(limit, 4)) are in the budget"
+      // The absolute margin keeps one extra occurrence of a rare event from failing the check.
+      guard amount > limit * (1 + cost.work.tolerance(of: metric)) + 0.001 else { return nil }
+      return "\(cost.work.name): \(TextFormat.decimal(amount, 4)) \(metric.rawValue) per entry "
+        + "(budget \(TextFormat.decimal(limit, 4)))"
     }
   }
 
-  /// The lines of a budget in which this is just allowed.
+  /// Returns budget lines whose limits equal `cost`.
   static func lines(for cost: EntryCost) -> String {
-    EntryCost.Unit.allCases.compactMap { unit in
-      cost[unit].map {
-        "\(cost.work) \(unit.rawValue) \(TextFormat.decimal($0, unit == .instructions ? 0 : 4))\n"
+    EntryCost.Unit.allCases.compactMap { metric in
+      cost[metric].map {
+        "\(cost.work) \(metric.rawValue) \(TextFormat.decimal($0, metric == .instructions ? 0 : 4))\n"
       }
     }.joined()
   }

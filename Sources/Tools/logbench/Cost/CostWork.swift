@@ -1,5 +1,3 @@
-// CostWork: work whose cost is counted: entries that come into a log, or into that of a group.
-
 import ArgumentParser
 import LogBuffers
 import LogStorage
@@ -8,21 +6,22 @@ import RESPServer
 import RaftLog
 import RaftLogToolSupport
 
+/// A workload that `logbench cost` profiles. The case names appear in budget files.
 enum CostWork: String, CaseIterable, ExpressibleByArgument {
   case record, batch, group, crowd, commands, keys
 
   var name: String {
     switch self {
-    case .record: "one log, an entry a sync"
-    case .batch: "one log, 64 entries a sync"
-    case .group: "three nodes, 1 client"
-    case .crowd: "three nodes, 64 clients"
-    case .commands: "the same, and their state machine"
-    case .keys: "64 clients of Redis that set keys"
+    case .record: "log, 1 entry per sync"
+    case .batch: "log, 64 entries per sync"
+    case .group: "3 nodes, 1 client"
+    case .crowd: "3 nodes, 64 clients"
+    case .commands: "3 nodes, 64 clients, commands"
+    case .keys: "3 nodes, 64 clients, Redis SET"
     }
   }
 
-  /// False for a log alone: it has threads of its own, and how often one waits for another depends on the machine.
+  /// False for a standalone log, whose background threads make the counts depend on scheduling.
   private var hasOneThread: Bool {
     switch self {
     case .record, .batch: false
@@ -30,20 +29,20 @@ enum CostWork: String, CaseIterable, ExpressibleByArgument {
     }
   }
 
-  /// What is worth counting.
+  /// The metrics that are meaningful for this workload.
   var units: [EntryCost.Unit] {
     hasOneThread
       ? EntryCost.Unit.allCases : [.instructions, .allocations, .retains, .writes, .syncs]
   }
 
-  /// The part by which it may be more on another machine.
-  func tolerance(of unit: EntryCost.Unit) -> Double {
+  /// Returns the fraction by which a metric may exceed its budget, to allow for different hosts.
+  func tolerance(of metric: EntryCost.Unit) -> Double {
     if !hasOneThread { return 0.1 }
-    // Some functions of the system do what the processor is best at.
-    return unit == .instructions ? 0.05 : 0.02
+    // The C library selects implementations of functions such as `memcpy` by CPU model.
+    return metric == .instructions ? 0.05 : 0.02
   }
 
-  /// Entries that are counted: enough of them that what happens now and then has its share.
+  /// The number of entries to write, chosen to be large enough to include periodic work.
   var entries: Int {
     switch self {
     case .record: 1000
@@ -53,7 +52,7 @@ enum CostWork: String, CaseIterable, ExpressibleByArgument {
     }
   }
 
-  /// Does it, so many entries long.
+  /// Writes the given number of entries, keeping all files under `path`.
   func run(_ entries: Int, in path: String) throws {
     let payload = Payloads.noise(count: 1, bytes: 256)[0]
     switch self {
@@ -76,29 +75,29 @@ enum CostWork: String, CaseIterable, ExpressibleByArgument {
   private func commit(
     _ entries: Int, clients: Int, _ payload: Bytes, isAwaited: Bool, _ path: String
   ) throws {
-    let group = try SteadyGroup(in: path) { NoStateMachine() }
-    let (leader, crowd) = (try group.leader().node, WorkloadCounter(entries))
-    for _ in 0..<clients { ClosedLoopClient(crowd, leader, payload, isAwaited: isAwaited).ask() }
-    try group.serve(crowd)
-    try group.tell()
+    let cluster = try SteadyGroup(in: path) { NoStateMachine() }
+    let (leader, counter) = (try cluster.leader().node, WorkloadCounter(entries))
+    for _ in 0..<clients { ClosedLoopClient(counter, leader, payload, isAwaited: isAwaited).ask() }
+    try cluster.serve(counter)
+    try cluster.tell()
   }
 
   private func setKeys(_ entries: Int, clients: Int, _ value: [UInt8], _ path: String) throws {
-    let group = try SteadyGroup(in: path) { KeyspaceMachine() }
-    let (leader, crowd) = (try group.leader(), WorkloadCounter(entries))
+    let cluster = try SteadyGroup(in: path) { KeyspaceMachine() }
+    let (leader, counter) = (try cluster.leader(), WorkloadCounter(entries))
     let service = ClientService(
       leader.node, on: leader.host, ServerOptions(host: "", port: 0),
       logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
     let queue = KeyClient.Queue()
     for i in 1...clients {
-      _ = try KeyClient(i, of: crowd, in: queue, service, value: value)
+      _ = try KeyClient(i, of: counter, in: queue, service, value: value)
     }
-    try group.serve(crowd) { queue.goOn() }
-    try group.tell()
+    try cluster.serve(counter) { queue.goOn() }
+    try cluster.tell()
   }
 }
 
-/// The process whose calls and instructions are counted.
+/// The hidden subcommand that `logbench cost` runs under callgrind.
 struct CostOnce: ParsableCommand {
   static let name = "cost-once"
   static let configuration = CommandConfiguration(commandName: name, shouldDisplay: false)

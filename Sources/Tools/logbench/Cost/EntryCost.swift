@@ -1,10 +1,9 @@
-// EntryCost: what an entry takes of a machine, counted: the same on a busy one.
-
 import RaftLogTesting
 import RaftLogToolSupport
 
+/// The average number of instructions, allocations and other events per entry in a workload.
 struct EntryCost {
-  /// What is counted, and its name in a budget.
+  /// A kind of event to count. The raw value is its name in budget files and reports.
   enum Unit: String, CaseIterable {
     case instructions, allocations, retains, calls, writes, syncs, messages
     case handOffs = "hand-offs"
@@ -29,40 +28,40 @@ struct EntryCost {
   let work: CostWork
   private(set) var amounts: [Unit: Double] = [:]
 
-  init(_ work: CostWork, _ amounts: [Unit: Double]) { (self.work, self.amounts) = (work, amounts) }
+  init(_ workload: CostWork, _ amounts: [Unit: Double]) { (self.work, self.amounts) = (workload, amounts) }
 
-  /// Counts what so many entries more cost: what a program does before the first one is the same.
+  /// Profiles a short and a long run and subtracts their counts, which cancels the startup cost.
   static func of(
-    _ work: CostWork, _ program: String, in workspace: Workspace
+    _ workload: CostWork, _ program: String, in workspace: Workspace
   ) throws -> EntryCost {
-    let (few, many) = (work.entries / 4, work.entries)
-    let before = try CallCounts.of(work, entries: few, program, in: workspace)
-    let after = try CallCounts.of(work, entries: many, program, in: workspace)
+    let (shortCount, longCount) = (workload.entries / 4, workload.entries)
+    let shortRun = try CallCounts.of(workload, entries: shortCount, program, in: workspace)
+    let longRun = try CallCounts.of(workload, entries: longCount, program, in: workspace)
     var amounts: [Unit: Double] = [:]
-    for unit in work.units {
-      amounts[unit] = Double(unit.total(after) - unit.total(before)) / Double(many - few)
+    for metric in workload.units {
+      amounts[metric] = Double(metric.total(longRun) - metric.total(shortRun)) / Double(longCount - shortCount)
     }
-    return EntryCost(work, amounts)
+    return EntryCost(workload, amounts)
   }
 
-  /// Nil for what is not counted of this work.
-  subscript(unit: Unit) -> Double? { amounts[unit] }
+  /// The count per entry, or `nil` if the workload does not measure `metric`.
+  subscript(metric: Unit) -> Double? { amounts[metric] }
 }
 
 extension EntryCost: Reportable {
   static let columns =
-    [Column("an entry costs", 32, .left)]
+    [Column("cost per entry", 32, .left)]
     + Unit.allCases.map { Column($0.rawValue, max(8, $0.rawValue.count + 2)) }
 
   var cells: [String] {
     [work.name]
-      + Unit.allCases.map { unit in
-        self[unit].map { TextFormat.decimal($0, unit == .instructions ? 0 : 2) } ?? ""
+      + Unit.allCases.map { metric in
+        self[metric].map { TextFormat.decimal($0, metric == .instructions ? 0 : 2) } ?? ""
       }
   }
 
   func write(to line: inout JSONWriter) {
-    line.field("work", work.rawValue)
-    for unit in Unit.allCases { line.field(unit.rawValue, self[unit], places: 3) }
+    line.field("workload", work.rawValue)
+    for metric in Unit.allCases { line.field(metric.rawValue, self[metric], places: 3) }
   }
 }

@@ -1,23 +1,20 @@
-// KeyClient: a client of Redis that sets a key, again and again, over a channel that is no socket: what is counted is what a
-// leader does for it beside the calls of a system.
-//
-// What must always hold: each asks again when it has the answer, as on a connection. It lives as long as its channel, which has
-// it in its pipeline.
-
 import NIOCore
 import NIOEmbedded
 import RESPServer
 
+/// A Redis client that repeatedly sets one key, with one request in flight at a time.
+///
+/// It uses an `EmbeddedChannel`, so the counts include the server's request handling but no socket
+/// calls. The channel's pipeline keeps the client alive.
 final class KeyClient: ChannelOutboundHandler {
   typealias OutboundIn = ByteBuffer
 
-  /// Those that have their answer.
+  /// The clients that are ready to send their next request.
   final class Queue {
     private var clients: [KeyClient] = []
 
     fileprivate func add(_ client: KeyClient) { clients.append(client) }
 
-    /// They ask again.
     func goOn() {
       while let client = clients.popLast() { client.ask() }
     }
@@ -30,17 +27,13 @@ final class KeyClient: ChannelOutboundHandler {
 
   private static let answer = ByteBuffer(string: "+OK\r\n")
 
-  /// - Parameters:
-  ///   - number: of the client: each has a key of its own.
-  ///   - crowd: of which it is one.
-  ///   - queue: where it waits until it may ask.
-  ///   - service: whom it asks.
-  ///   - value: what the key is to hold.
+  /// Connects a client to `service` and adds it to `queue`. The client sets `key:NUMBER` to
+  /// `value`.
   init(
-    _ number: Int, of crowd: WorkloadCounter, in queue: Queue, _ service: ClientService,
+    _ number: Int, of counter: WorkloadCounter, in queue: Queue, _ service: ClientService,
     value: [UInt8]
   ) throws {
-    (self.crowd, self.queue) = (crowd, queue)
+    (self.crowd, self.queue) = (counter, queue)
     let key = "key:\(number)"
     var request = ByteBuffer(string: "*3\r\n$3\r\nSET\r\n$\(key.utf8.count)\r\n\(key)\r\n")
     request.writeString("$\(value.count)\r\n")
@@ -58,9 +51,9 @@ final class KeyClient: ChannelOutboundHandler {
     channel.pipeline.fireChannelReadComplete()
   }
 
-  /// The server says something: it is in the middle of its turn.
+  /// Receives the server's reply. The next request is deferred to avoid reentering the server.
   func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
-    precondition(unwrapOutboundIn(data) == Self.answer, "a key was not set")
+    precondition(unwrapOutboundIn(data) == Self.answer, "expected +OK in reply to SET")
     promise?.succeed()
     crowd.answered()
     queue.add(self)

@@ -1,7 +1,3 @@
-// SteadyGroup: three nodes that do the same each time: one thread, simulated time and network, and real files.
-//
-// What must always hold: the same number of entries leads to the same steps.
-
 import LogBuffers
 import LogFormat
 import Logging
@@ -11,45 +7,51 @@ import RaftLogTesting
 import RaftLogToolSupport
 import Synchronization
 
+/// A three-node cluster that runs on one thread with real files and a simulated clock and network.
+///
+/// The same workload always executes the same sequence of steps.
 final class SteadyGroup<Machine: StateMachine> {
   typealias Node = ReplicatedLog<Machine>
 
   private let world = SimulatedWorld(seed: 1)
   private let nodes: [(node: Node, host: SimulatedHost)]
-  /// In nanoseconds since the beginning.
+  /// The simulated time at which a run is considered stuck, in nanoseconds.
   private static var patience: UInt64 { 3600 * 1_000_000_000 }
 
   init(in path: String, machine: () -> sending Machine) throws {
     let peers = (1...3).map { SimulatedWorld.address(of: $0) }
     nodes = try peers.map { [world] peer in
       let host = SimulatedHost(peer.id, in: world)
-      let settings = ReplicatedLogOptions(
+      let options = ReplicatedLogOptions(
         id: peer.id, path: "\(path)/node\(peer.id)", peers: peers,
         logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
-      return (try Node(settings, machine: machine()) { host }, host)
+      return (try Node(options, machine: machine()) { host }, host)
     }
     for (node, _) in nodes { node.begin() }
   }
 
-  /// Goes on until everybody in a crowd has all answers.
-  ///
-  /// - Parameter goOn: called after whatever happens.
-  func serve(_ crowd: WorkloadCounter, _ goOn: () -> Void = {}) throws {
+  /// Runs the simulation until all requests have completed, calling `betweenSteps` before each
+  /// step.
+  func serve(_ counter: WorkloadCounter, _ betweenSteps: () -> Void = {}) throws {
     advance(until: Self.patience) {
-      goOn()
-      return crowd.isDone
+      betweenSteps()
+      return counter.isDone
     }
-    guard crowd.isDone else { throw ChildError(reason: "the group does not go on") }
+    guard counter.isDone else {
+      throw ChildError(reason: "the workload did not finish within one hour of simulated time")
+    }
   }
 
-  /// Prints what its hosts were asked for: a real one does more for that than is done here.
+  /// Prints the number of messages, thread handoffs and timers, for `CallCounts` to parse.
+  ///
+  /// These are counted separately because they cost more on a real host than in the simulation.
   func tell() throws {
-    for errand in SimulatedWorld.CostKind.allCases {
-      try StandardOutput.line("\(errand) \(world.count(of: errand))")
+    for kind in SimulatedWorld.CostKind.allCases {
+      try StandardOutput.line("\(kind) \(world.count(of: kind))")
     }
   }
 
-  /// Waits until somebody leads, and whoever does.
+  /// Runs the simulation until a leader is elected, and returns the leader.
   func leader() throws -> (node: Node, host: SimulatedHost) {
     let found = Mutex<Int?>(nil)
     while world.now < Self.patience {
@@ -61,47 +63,50 @@ final class SteadyGroup<Machine: StateMachine> {
       advance(until: world.now + 10_000_000) { false }
       if let leader = found.withLock({ $0 }) { return nodes[leader] }
     }
-    throw ChildError(reason: "no node leads")
+    throw ChildError(reason: "no leader was elected within one hour of simulated time")
   }
 
-  /// Lets time pass; in nanoseconds.
-  private func advance(until end: UInt64, _ isDone: () -> Bool) {
-    while !isDone(), world.step(until: end) {}
+  /// Runs the simulation until `isDone` returns true or the clock reaches `deadline` nanoseconds.
+  private func advance(until deadline: UInt64, _ isDone: () -> Bool) {
+    while !isDone(), world.step(until: deadline) {}
   }
 }
 
-/// How many entries are still to be asked for, and how many answers to come.
+/// Counts the remaining requests of a workload across all clients.
 final class WorkloadCounter: Sendable {
-  private let left: Mutex<(toAsk: Int, toCome: Int)>
+  private let left: Mutex<(toSend: Int, toComplete: Int)>
 
   init(_ entries: Int) { left = Mutex((entries, entries)) }
 
-  var isDone: Bool { left.withLock { $0.toCome == 0 } }
+  var isDone: Bool { left.withLock { $0.toComplete == 0 } }
 
+  /// Reserves one request for the caller to send. Returns `false` if none remain.
   func mayAsk() -> Bool {
-    left.withLock { left in
-      guard left.toAsk > 0 else { return false }
-      left.toAsk -= 1
+    left.withLock { remaining in
+      guard remaining.toSend > 0 else { return false }
+      remaining.toSend -= 1
       return true
     }
   }
 
-  func answered() { left.withLock { $0.toCome -= 1 } }
+  func answered() { left.withLock { $0.toComplete -= 1 } }
 }
 
-/// A program that asks for the next entry when it has an answer. What it asks with was made before: what is counted is the
-/// group's.
+/// A client that proposes its next entry as soon as the previous proposal completes.
+///
+/// The payload is allocated up front, so that the counts reflect only the cluster's work.
 final class ClosedLoopClient: Sendable {
   private let crowd: WorkloadCounter
   private let node: ReplicatedLog<NoStateMachine>
   private let payloads: [Bytes]
+  /// Whether to wait for the state machine's result rather than only for the commit.
   private let isAwaited: Bool
 
   init(
-    _ crowd: WorkloadCounter, _ node: ReplicatedLog<NoStateMachine>, _ payload: Bytes,
+    _ counter: WorkloadCounter, _ node: ReplicatedLog<NoStateMachine>, _ payload: Bytes,
     isAwaited: Bool
   ) {
-    (self.crowd, self.node, payloads, self.isAwaited) = (crowd, node, [payload], isAwaited)
+    (self.crowd, self.node, payloads, self.isAwaited) = (counter, node, [payload], isAwaited)
   }
 
   func ask() {

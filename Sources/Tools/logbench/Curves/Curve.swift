@@ -1,21 +1,18 @@
-// Curve: how the answers of a group change with one thing, and the model that says why.
-//
-// What must always hold: each model has two numbers, found from all points; a point that it does not explain is seen.
-
 import RaftLogToolSupport
 
-/// What changes from point to point. The time of an answer is a line over `load(at:)`.
+/// The parameter that varies along a curve.
 enum CurveKind: String, CaseIterable {
-  /// What a group of entries costs is shared by all that are in it.
+  /// The number of clients. More clients share the fixed cost of each batch.
   case clients
-  /// Each byte costs something.
+  /// The payload size of an entry.
   case bytes
-  /// And so does each member: here they share the processors.
+  /// The number of nodes, all of which share this host's CPUs.
   case members
-  /// The log has no reason to care how long it is.
+  /// The size of a standalone log in bytes, which should not affect throughput.
   case log
 }
 
+/// Throughput and latency as a function of one parameter.
 struct Curve {
   struct Point {
     let x: Int
@@ -33,25 +30,24 @@ struct Curve {
   mutating func add(_ point: Point) { points.append(point) }
 }
 
-/// A point, with what the model makes of it.
+/// One point of a curve, as a row of the report.
 struct CurveRow: Reportable {
   let kind: CurveKind
   let point: Curve.Point
 
   static let columns = [
-    Column("", 10, .left), Column("", 8), Column("answers/s", 11), Column("min-max", 17),
-    Column("p99 us", 9), Column("ceiling", 11),
-    Column("p99 us", 9),
+    Column("", 10, .left), Column("", 8), Column("ops/s", 11), Column("min-max", 17),
+    Column("p99 us", 9), Column("baseline", 11), Column("p99 us", 9),
   ]
 
   var cells: [String] {
-    let ceiling = point.ceiling
+    let baseline = point.ceiling
     return [
       kind.rawValue, "\(point.x)", TextFormat.decimal(point.rate, 0),
       Text.range(point.own.rates, 0),
       point.own.p99.map { TextFormat.decimal($0, 0) } ?? "",
-      ceiling.map { TextFormat.decimal(Samples.median($0.rates), 0) } ?? "",
-      ceiling?.p99.map { TextFormat.decimal($0, 0) } ?? "",
+      baseline.map { TextFormat.decimal(Samples.median($0.rates), 0) } ?? "",
+      baseline?.p99.map { TextFormat.decimal($0, 0) } ?? "",
     ]
   }
 
@@ -62,7 +58,7 @@ struct CurveRow: Reportable {
     line.field("rates", point.own.rates, places: 1)
     line.field("p99_us", point.own.p99, places: 1)
     line.field(
-      "ceiling_per_second", point.ceiling.map { Samples.median($0.rates) }, places: 1)
-    line.field("ceiling_p99_us", point.ceiling?.p99, places: 1)
+      "baseline_ops_per_second", point.ceiling.map { Samples.median($0.rates) }, places: 1)
+    line.field("baseline_p99_us", point.ceiling?.p99, places: 1)
   }
 }

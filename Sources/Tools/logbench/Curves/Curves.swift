@@ -1,31 +1,31 @@
-// logbench curves: not how fast a group is, but how that changes.
-
 import ArgumentParser
 import RaftLogToolSupport
 
 struct Curves: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Measures how answers change with clients, sizes and members.",
+    abstract: "Measures how throughput and latency scale with load and cluster size.",
     discussion: """
-      A group within this program, beside the ceiling of such a group, and one log as it grows. The model of a \
-      curve has two numbers: what an answer takes, and what it takes besides for each byte or member, or by the \
-      share that it has in a group of entries. So has that of its 99th percentile.
+      The clients, bytes and members parts vary the client count, entry size and node count of an \
+      in-process cluster. The log part appends to a standalone log as it grows to 10 GiB. The \
+      conditions part measures three raftlog processes during a follower outage, catch-up and \
+      snapshots.
       """)
 
-  @Option(help: "Seconds of each slice.")
+  @Option(help: "The duration of each sample, in seconds.")
   var seconds = 1.0
 
-  @Option(help: "Slices of each point.")
+  @Option(help: "The number of samples per point.")
   var rounds = 3
 
-  @Option(help: "Measure this only: clients, bytes, members, log or conditions.")
+  @Option(help: "Run only this part.")
   var only: CurvesPart?
 
   @OptionGroup var work: WorkOptions
 
   func validate() throws {
     guard seconds > 0, seconds <= 600, (1...1000).contains(rounds) else {
-      throw ValidationError("--seconds takes more than 0, up to 600; --rounds 1 to 1000.")
+      throw ValidationError(
+        "--seconds must be greater than 0 and at most 600, and --rounds between 1 and 1000.")
     }
   }
 
@@ -53,11 +53,11 @@ struct Curves: ParsableCommand {
   private func isWanted(_ part: CurvesPart) -> Bool { only == nil || only == part }
 
   private static let legend = """
-    model: answers a second if the time of one is a line over its share in a group of entries, its bytes, or members;
-    and the 99th percentile as a line over the time that all clients' answers take. While something else goes on:
-    answers to undisturbed ones, if the processors are as busy, and each takes its CPU (of nodes and clients)
-    ceiling: a program in C that replicates among three, with group commit and a quorum, and does nothing else; for a
-    lone log raw writes, each of them synced
+    baseline: ops/s of a minimal C program that replicates to three nodes with group commit;
+      for the log curve, raw synced writes per second
+    CPU: CPU time per operation, including all nodes and clients
+    ratio: throughput relative to normal operation
+    by CPU: the ratio to expect from the change in CPU time per operation alone
     """
 
   private func measure(
@@ -71,11 +71,11 @@ struct Curves: ParsableCommand {
         seconds: seconds, rounds: rounds, peers: [])
       try bench.measure(clients, report) {
         try EmbeddedGroup(in: $0, members: members)
-      } _: { cell, _ in
+      } _: { result, _ in
         curve.add(
           Curve.Point(
-            x: kind == .clients ? cell.own.clients : x, own: cell.own,
-            ceiling: members == 3 ? cell.ceiling : nil))
+            x: kind == .clients ? result.own.clients : x, own: result.own,
+            ceiling: members == 3 ? result.ceiling : nil))
       }
     }
     switch kind {

@@ -1,11 +1,10 @@
-// LogSizes: one log that grows, and how fast it takes entries at each size.
-//
-// What must always hold: at every size the log is in the same state when its turn begins, with a segment before it that was
-// made for small entries; the device has its turn right after.
-
 import LogStorage
 import RaftLogToolSupport
 
+/// Measures the append throughput of one log as it grows.
+///
+/// At each size, a warm-up with small writes ensures that the log starts in the same state, with a
+/// segment preallocated for small entries. A device probe follows each sample.
 struct LogSizes {
   let workspace: Workspace
   let rounds: Int
@@ -21,14 +20,14 @@ struct LogSizes {
     let log = try SegmentedLog.open(path, options: options)
     let load = AppendLoad(log: log, cell: Self.cell)
     let filler = LogFiller()
-    let settling = 2 * options.engine.segmentBytes
+    let warmUpBytes = 2 * options.engine.segmentBytes
     var points: [Curve.Point] = []
     var bytes = 0
     for size in Self.sizes {
-      try filler.fill(log, bytes: size - bytes - settling) {
-        report.progress("a log of \(TextFormat.bytes(size)): \(Text.share(bytes + $0, of: size))")
+      try filler.fill(log, bytes: size - bytes - warmUpBytes) {
+        report.progress("\(TextFormat.bytes(size)) log: writing, \(Text.share(bytes + $0, of: size))")
       }
-      try load.warmUp(bytes: settling)
+      try load.warmUp(bytes: warmUpBytes)
       bytes = size
       points.append(try point(size, load, probePath, report))
     }
@@ -41,24 +40,24 @@ struct LogSizes {
   private func point(
     _ size: Int, _ load: AppendLoad, _ probePath: String, _ report: Report
   ) throws -> Curve.Point {
-    var own = ClusterRow(name: "log", clients: 1)
+    var raftlog = ClusterRow(name: "log", clients: 1)
     var device = ClusterRow(name: "device", clients: 1)
     var probe = AppendProbe(path: probePath, writeBytes: Self.cell.probeBytes)
     let nanoseconds = UInt64(seconds * 1e9)
     for round in 1...rounds {
-      report.progress("a log of \(TextFormat.bytes(size)): round \(round) of \(rounds)")
+      report.progress("\(TextFormat.bytes(size)) log: round \(round) of \(rounds)")
       Quiet.wait()
       var latencies = LatencyHistogram()
-      let slice = try load.run(for: nanoseconds, &latencies)
-      own.add(
+      let sample = try load.run(for: nanoseconds, &latencies)
+      raftlog.add(
         ClusterSlice(
-          answers: slice.records, nanoseconds: slice.nanoseconds,
-          processorNanoseconds: slice.processorNanoseconds, latencies: latencies))
+          answers: sample.records, nanoseconds: sample.nanoseconds,
+          processorNanoseconds: sample.processorNanoseconds, latencies: latencies))
       Quiet.wait()
       try probe.run(for: nanoseconds)
     }
     device.rates = probe.measured.better.map(\.syncsPerSecond)
     device.latencies = probe.measured.latencies
-    return Curve.Point(x: size, own: own, ceiling: device)
+    return Curve.Point(x: size, own: raftlog, ceiling: device)
   }
 }

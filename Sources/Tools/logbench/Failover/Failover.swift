@@ -1,25 +1,23 @@
-// logbench failover: how long clients wait after the leader was killed.
-
 import ArgumentParser
 import RaftLogToolSupport
 
 struct Failover: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract:
-      "Kills the leader of three processes, and measures until a write is acknowledged again.",
+    abstract: "Measures how long writes are unavailable after the leader is killed.",
     discussion: """
-      Followers campaign after 150 to 300 ms without a leader; what comes on top of that is the group's. \
-      There is no probe beside it: the time is the protocol's, and not the machine's.
+      Runs a cluster of three processes. The result includes the election timeout of 150 to \
+      300 ms. It depends on the protocol rather than on the hardware, so it is not compared with \
+      the device.
       """)
 
-  @Option(help: "How often the leader is killed.")
+  @Option(help: "The number of times to kill the leader.")
   var rounds = 21
 
   @OptionGroup var work: WorkOptions
 
   func validate() throws {
     guard (1...10_000).contains(rounds) else {
-      throw ValidationError("--rounds takes 1 to 10000.")
+      throw ValidationError("--rounds must be between 1 and 10000.")
     }
   }
 
@@ -35,23 +33,23 @@ struct Failover: ParsableCommand {
   }
 
   private static let legend = """
-    a write waits: from before the leader is killed until another node has acknowledged it
+    failover time: from just before the leader is killed until another node acknowledges a write
     """
 }
 
 struct FailoverResult {
-  /// Of each time.
+  /// The failover time of each round.
   let milliseconds: [Double]
 }
 
 extension FailoverResult: Reportable {
   static let columns = [
-    Column("", 16, .left), Column("median ms", 10), Column("min-max", 12), Column("times", 7),
+    Column("", 16, .left), Column("median ms", 10), Column("min-max", 12), Column("rounds", 7),
   ]
 
   var cells: [String] {
     [
-      "a write waits", TextFormat.decimal(Samples.median(milliseconds), 0),
+      "failover time", TextFormat.decimal(Samples.median(milliseconds), 0),
       Text.range(milliseconds, 0), "\(milliseconds.count)",
     ]
   }

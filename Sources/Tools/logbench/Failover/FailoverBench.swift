@@ -1,54 +1,53 @@
-// FailoverBench: how long a group has no leader after its leader was killed, as its clients see it.
-//
-// What must always hold: time runs from before the kill until another node has acknowledged a write that was asked for
-// after it; then all three are there again.
-
 import LogIO
 import RESPCodec
 import RaftClusterTools
 import RaftLogToolSupport
 
+/// Measures leader failover as clients observe it.
+///
+/// The time runs from just before the leader is killed until another node acknowledges a write sent
+/// after the kill. The old leader is then restarted, so every round begins with three nodes.
 struct FailoverBench {
   let workspace: Workspace
   let rounds: Int
 
-  /// - Returns: milliseconds of each time.
+  /// Returns the failover time of each round, in milliseconds.
   func measure(_ report: Report) throws -> [Double] {
     let path = try workspace.directory("group")
-    let group = try LocalCluster(count: 3, in: path, program: ChildProcess.sibling("raftlog"))
+    let cluster = try LocalCluster(count: 3, in: path, program: ChildProcess.sibling("raftlog"))
     defer {
-      group.end()
+      cluster.end()
       workspace.discard("group")
     }
     return try (1...rounds).map { round in
       report.progress("failover: round \(round) of \(rounds)")
-      return try blocking { try await Self.killLeader(of: group) }
+      return try blocking { try await Self.killLeader(of: cluster) }
     }
   }
 
-  private static func killLeader(of group: LocalCluster) async throws -> Double {
-    let leader = try await group.leader()
-    let others = (1...group.count).filter { $0 != leader }
+  private static func killLeader(of cluster: LocalCluster) async throws -> Double {
+    let leader = try await cluster.leader()
+    let followers = (1...cluster.count).filter { $0 != leader }
     var clients: [RESPClient] = []
-    for node in others { clients.append(try await group.patientClient(of: node)) }
+    for node in followers { clients.append(try await cluster.patientClient(of: node)) }
     for client in clients { try await write(client) }
     let start = Clock.nanoseconds
-    try group.kill(leader)
-    let took = try await withThrowingTaskGroup(of: Void.self) { tasks in
+    try cluster.kill(leader)
+    let milliseconds = try await withThrowingTaskGroup(of: Void.self) { tasks in
       for client in clients { tasks.addTask { try await write(client) } }
       try await tasks.next()
       tasks.cancelAll()
       return Double(Clock.nanoseconds - start) / 1e6
     }
     for client in clients { await client.close() }
-    try group.start(leader)
-    let returned = try await group.patientClient(of: leader)
-    try await write(returned)
-    await returned.close()
-    return took
+    try cluster.start(leader)
+    let restartedClient = try await cluster.patientClient(of: leader)
+    try await write(restartedClient)
+    await restartedClient.close()
+    return milliseconds
   }
 
-  /// Asks until it is done. A node that knows no leader says so at once.
+  /// Retries a write until it succeeds. A node with no known leader rejects it immediately.
   @concurrent
   private static func write(_ client: RESPClient) async throws {
     while true {

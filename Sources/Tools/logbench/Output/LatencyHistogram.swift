@@ -1,13 +1,11 @@
-// Latencies: how long calls took, counted in classes that are 1.6 per cent wide.
-//
-// What must always hold: memory is the same for ten calls and ten million, so that counting does not
-// show up in the peak that is being measured.
-
+/// A latency histogram with a relative error of at most 1.6%.
+///
+/// Its size is fixed, so recording latencies does not inflate the measured peak memory.
 struct LatencyHistogram: Sendable {
   private var counts: [UInt64]
   private(set) var total: UInt64 = 0
 
-  /// Classes below 128 ns are a nanosecond wide; then each power of two has 64.
+  /// Buckets below 128 ns are 1 ns wide. Above that, each power of two has 64 buckets.
   private static let classes = 128 + 57 * 64
 
   init() { counts = [UInt64](repeating: 0, count: Self.classes) }
@@ -22,13 +20,13 @@ struct LatencyHistogram: Sendable {
     total += other.total
   }
 
-  /// The latency in nanoseconds that `percent` of the calls did not exceed; 0 without any.
+  /// Returns the latency at a percentile (0 to 100) in nanoseconds, or 0 if the histogram is empty.
   func percentile(_ percent: Double) -> UInt64 {
-    let wanted = max(1, UInt64((Double(total) * percent / 100).rounded(.up)))
+    let rank = max(1, UInt64((Double(total) * percent / 100).rounded(.up)))
     var seen: UInt64 = 0
     for (i, count) in counts.enumerated() where count > 0 {
       seen += count
-      if seen >= wanted { return Self.lowest(in: i) }
+      if seen >= rank { return Self.lowest(in: i) }
     }
     return 0
   }
@@ -44,9 +42,8 @@ struct LatencyHistogram: Sendable {
   }
 }
 
-/// What a handful of repeated measurements came to.
 enum Samples {
-  /// The middle one; the mean of the two in the middle where their number is even. 0 without any.
+  /// Returns the median, or 0 if `values` is empty.
   static func median(_ values: [Double]) -> Double {
     guard !values.isEmpty else { return 0 }
     let sorted = values.sorted()

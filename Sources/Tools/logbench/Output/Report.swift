@@ -1,8 +1,3 @@
-// Report: what was measured, as a table for people or as a line of JSON for programs.
-//
-// What must always hold: a row is printed as soon as it is known; how far it has come is shown on
-// standard error, on a terminal only, and leaves nothing behind.
-
 import ArgumentParser
 import RaftLogToolSupport
 
@@ -27,18 +22,21 @@ struct Column {
   }
 }
 
-/// One cell's result.
+/// A result that can be printed as a table row or as a JSON object.
 protocol Reportable {
   static var columns: [Column] { get }
   var cells: [String] { get }
   func write(to line: inout JSONWriter)
 }
 
+/// Prints results as a table or as JSON Lines, flushing each row immediately.
+///
+/// If standard error is a terminal, it shows a progress line that is erased before each row.
 struct Report {
   private let json: Bool
-  /// What lines of JSON say that they are.
+  /// The format name and version included in every JSON object.
   private let format: String
-  /// What the columns mean.
+  /// The explanation of the columns, printed after the last table.
   private let legend: String
   private var isFirst = true
 
@@ -46,7 +44,7 @@ struct Report {
     (self.json, self.format, self.legend) = (json, format, legend)
   }
 
-  /// Begins a table.
+  /// Prints a table's heading row. Does nothing in JSON mode.
   mutating func begin(_ columns: [Column]) throws {
     guard !json else { return }
     if !isFirst { try StandardOutput.line("") }
@@ -71,37 +69,36 @@ struct Report {
     try StandardOutput.line(line)
   }
 
-  /// Says what others did to the machine during the whole run.
-  func finish(_ machine: MachineUse) throws {
+  /// Prints the legend and the background load during the run. JSON output omits the legend.
+  func finish(_ load: MachineUse) throws {
     StandardError.progress("")
     if json {
       var line = JSONWriter(format: format)
-      line.field("part", "machine")
-      line.field(machine)
+      line.field("part", "host")
+      line.field(load)
       try StandardOutput.line(line)
       return
     }
     try StandardOutput.line("\n" + legend)
-    try StandardOutput.line(Self.words(machine))
+    try StandardOutput.line(Self.words(load))
   }
 
   func progress(_ text: String) { StandardError.progress(text) }
 
-  private static func words(_ machine: MachineUse) -> String {
-    guard let others = machine.othersCores, let stolen = machine.stolenCores else {
-      return "This system does not say how much of the machine others used."
+  private static func words(_ load: MachineUse) -> String {
+    guard let cores = load.othersCores, let stolen = load.stolenCores else {
+      return "Background load is not available on this platform."
     }
-    let processors =
-      "Others used \(TextFormat.decimal(others, 2)) processors meanwhile (the kernel on nobody's account "
-      + "included), the hypervisor \(TextFormat.decimal(stolen, 2))"
-    guard let written = machine.othersWrittenBytesPerSecond else { return processors + "." }
-    return processors
-      + ";\nothers wrote \(TextFormat.decimal(written / 1e6, 1)) MB a second to this disk."
+    let cpu =
+      "Background CPU load: \(TextFormat.decimal(cores, 2)) cores (other processes and the "
+      + "kernel), \(TextFormat.decimal(stolen, 2)) cores of steal time."
+    guard let written = load.othersWrittenBytesPerSecond else { return cpu }
+    return cpu + "\nBackground writes to this disk: \(TextFormat.decimal(written / 1e6, 1)) MB/s."
   }
 }
 
 enum StandardOutput {
-  /// A line that is printed at once.
+  /// Prints a line and flushes it.
   static func line(_ text: String) throws(OutputError) {
     var output = Output.standard
     try output.line(text)
@@ -116,22 +113,22 @@ enum StandardOutput {
 }
 
 extension JSONWriter {
-  /// What others used of the machine.
-  mutating func field(_ machine: MachineUse) {
-    field("others_cores", machine.othersCores, places: 3)
-    field("stolen_cores", machine.stolenCores, places: 3)
-    field("others_written_bytes_per_second", machine.othersWrittenBytesPerSecond, places: 0)
+  /// Writes the fields that describe the background load.
+  mutating func field(_ load: MachineUse) {
+    field("background_cores", load.othersCores, places: 3)
+    field("stolen_cores", load.stolenCores, places: 3)
+    field("background_written_bytes_per_second", load.othersWrittenBytesPerSecond, places: 0)
   }
 }
 
-/// Runs a command's work; an error becomes a line on standard error and a status.
+/// Runs `body`. If it throws, prints the error to standard error and throws `ExitCode.failure`.
 func exiting(_ body: () throws -> Void) throws {
   do {
     try body()
   } catch {
     Interruption.stopIfUnderWay()
     StandardError.progress("")
-    // Nobody takes what is printed any more; there is no point in measuring on.
+    // The reader closed the output pipe, so exit without a message.
     if let error = error as? OutputError, error.isAbandoned { Program.endAbandoned() }
     StandardError.line("logbench: \(error)")
     throw ExitCode.failure

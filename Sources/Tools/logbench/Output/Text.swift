@@ -1,9 +1,8 @@
-// Text: measured numbers as people read them.
-
 import RaftLogToolSupport
 
+/// Formats numbers for tables and progress messages.
 enum Text {
-  /// The lowest and the highest of `values`.
+  /// Formats the range of `values` as `min-max` with the given number of decimal places.
   static func range(_ values: [Double], _ places: Int) -> String {
     guard let low = values.min(), let high = values.max() else { return "" }
     return "\(TextFormat.decimal(low, places))-\(TextFormat.decimal(high, places))"

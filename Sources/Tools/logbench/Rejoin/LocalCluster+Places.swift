@@ -1,33 +1,33 @@
-// How far the nodes of a group are, as they say themselves.
-
 import RESPCodec
 import RaftClusterTools
 
+// Administrative commands that the benchmarks send to individual nodes.
 extension LocalCluster {
-  /// What a node says of its log (RAFT STATUS).
+  /// A log index reported by `RAFT STATUS`. The raw value is the field name.
   enum Place: String {
     case applied, durable, last
   }
 
-  func place(_ place: Place, of node: Int) async throws -> UInt64 {
+  /// Returns one of a node's log indexes, or 0 if the node has not joined the cluster yet.
+  func place(_ kind: Place, of node: Int) async throws -> UInt64 {
     let client = try await patientClient(of: node)
     let reply = try await client.send(["RAFT", "STATUS"])
     await client.close()
-    // In RESP2 a text comes as a string of bytes; there is none before the node belongs to its group.
+    // RESP2 encodes the status text as a bulk string.
     guard case .bulk(let text) = reply else { return 0 }
     let lines = String(decoding: text, as: UTF8.self).split(whereSeparator: \.isNewline)
-    let line = lines.first { $0.hasPrefix("\(place.rawValue):") }
+    let line = lines.first { $0.hasPrefix("\(kind.rawValue):") }
     return line.flatMap { UInt64($0.drop { $0 != ":" }.dropFirst()) } ?? 0
   }
 
-  /// Returns once a node has so much.
+  /// Polls a node until its index of the given kind reaches `index`.
   ///
-  /// - Throws: if it does not get there in five minutes.
-  func waits(for node: Int, toHave index: UInt64, _ place: Place) async throws {
-    let end = ContinuousClock.now + .seconds(300)
-    while try await self.place(place, of: node) < index {
-      guard ContinuousClock.now < end else {
-        throw ChildError(reason: "node \(node) does not get to entry \(index)")
+  /// - Throws: `BenchmarkError` after five minutes.
+  func waits(for node: Int, toHave index: UInt64, _ kind: Place) async throws {
+    let deadline = ContinuousClock.now + .seconds(300)
+    while try await self.place(kind, of: node) < index {
+      guard ContinuousClock.now < deadline else {
+        throw ChildError(reason: "node \(node) did not reach index \(index) within 300 s")
       }
       try await Task.sleep(for: .milliseconds(5))
     }
@@ -37,6 +37,6 @@ extension LocalCluster {
     let client = try await patientClient(of: node)
     let reply = try await client.send(["RAFT", "SNAPSHOT"])
     await client.close()
-    guard case .integer = reply else { throw ChildError(reason: "no snapshot: \(reply)") }
+    guard case .integer = reply else { throw ChildError(reason: "RAFT SNAPSHOT failed: \(reply)") }
   }
 }

@@ -1,14 +1,12 @@
-// logbench recover, logbench catchup: how long it takes until a node is back.
-
 import ArgumentParser
 import RaftLogToolSupport
 
 struct Recover: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Kills a follower, and measures until it has its state again.",
+    abstract: "Measures how long a killed follower takes to recover its state.",
     discussion: """
-      From the start of its process until its state machine has all that was committed, beside a raw read of \
-      its log.
+      The time runs from process start until the follower has applied all committed entries. It \
+      is compared with a raw read of the follower's log from the page cache.
       """)
 
   @OptionGroup var options: ReturnOptions
@@ -19,10 +17,10 @@ struct Recover: ParsableCommand {
 struct CatchUp: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "catchup",
-    abstract: "Kills a follower, writes, and measures until it has what was written.",
+    abstract: "Measures how long a restarted follower takes to catch up on missed writes.",
     discussion: """
-      From the start of its process until all of it is on its disk, beside raw writes of as many bytes, synced \
-      by mebibytes.
+      The time runs from process start until the missed entries are durable on the follower. It \
+      is compared with writing the same number of bytes to a raw file, with one sync per MiB.
       """)
 
   @OptionGroup var options: ReturnOptions
@@ -30,26 +28,27 @@ struct CatchUp: ParsableCommand {
   func run() throws { try options.run(.catchUp) }
 }
 
+/// The options shared by `logbench recover` and `logbench catchup`.
 struct ReturnOptions: ParsableArguments {
-  @Option(help: "Bytes of values that are written.")
+  @Option(help: "The total size of the values to write, in bytes.")
   var bytes = 256 << 20
 
-  @Option(help: "How often the node is killed.")
+  @Option(help: "The number of times to kill and restart a follower.")
   var rounds = 5
 
   @OptionGroup var work: WorkOptions
 
   func validate() throws {
     guard bytes >= 1 << 20, (1...1000).contains(rounds) else {
-      throw ValidationError("--bytes takes at least \(1 << 20), --rounds 1 to 1000.")
+      throw ValidationError("--bytes must be at least \(1 << 20), and --rounds between 1 and 1000.")
     }
   }
 
   func run(_ kind: RejoinBenchmark.Kind) throws {
     try work.run { workspace in
       var report = Report(
-        json: work.json, format: "logbench.return/1",
-        legend: "ratio: the time of the raw reads or writes to that of the node")
+        json: work.json, format: "logbench.rejoin/1",
+        legend: "ratio: raw I/O time divided by the follower's time; higher is better")
       let before = workspace.machineTime
       try report.begin(ReturnResult.columns)
       let bench = RejoinBenchmark(workspace: workspace, kind: kind, rounds: rounds, bytes: bytes)

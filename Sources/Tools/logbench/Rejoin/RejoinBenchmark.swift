@@ -1,64 +1,64 @@
-// RejoinBenchmark: a node is killed, and comes back: with what it had, or to what was written meanwhile.
-//
-// What must always hold: time runs from the start of its process until it says that it has everything; the probe moves the
-// same bytes, and nothing else.
-
 import RaftClusterTools
 import RaftLogToolSupport
 
+/// Measures how long a killed follower takes to rejoin its cluster.
+///
+/// The time runs from process start until the follower reports that it has reached the leader's
+/// last index. It is compared with a probe that reads or writes the same number of bytes.
 struct RejoinBenchmark {
   enum Kind {
-    /// It has everything on its own disk.
+    /// The follower already has all entries on disk and must replay them.
     case recovery
-    /// It lacks what was written while it was away.
+    /// The follower must fetch the entries that were written while it was down.
     case catchUp
   }
 
   let workspace: Workspace
   let kind: Kind
   let rounds: Int
-  /// Of values that are written: once, or each time that the node is away.
+  /// The total size of the values to write: once for `recovery`, and per round for `catchUp`.
   let bytes: Int
 
   private static let valueBytes = 64 << 10
 
   func measure(_ report: Report) throws -> ReturnResult {
     report.progress("starting three nodes")
-    // Everything is in the logs: snapshots would be less, and as large as they happen to be.
-    let group = try DaemonGroup(in: workspace.file("group"), options: ["--snapshot-every", "off"])
+    // Disable automatic snapshots, which would shrink the data to read or transfer by an
+    // unpredictable amount.
+    let cluster = try DaemonGroup(in: workspace.file("group"), options: ["--snapshot-every", "off"])
     defer {
-      try? group.end()
+      try? cluster.end()
       workspace.discard("group")
     }
     var result = ReturnResult(kind: kind)
-    if kind == .recovery { _ = try write(to: group, report) }
+    if kind == .recovery { _ = try write(to: cluster, report) }
     for round in 1...rounds {
-      let (node, moved) = try kill(in: group, report)
-      Quiet.wait(for: group.processes)
-      report.progress("round \(round) of \(rounds): the node returns")
-      result.seconds.append(try timeOfReturn(of: node, in: group.group))
-      Quiet.wait(for: group.processes)
-      try result.add(moved())
+      let (node, runProbe) = try kill(in: cluster, report)
+      Quiet.wait(for: cluster.processes)
+      report.progress("round \(round) of \(rounds): restarting the follower")
+      result.seconds.append(try timeOfReturn(of: node, in: cluster.group))
+      Quiet.wait(for: cluster.processes)
+      try result.add(runProbe())
     }
     return result
   }
 
-  /// Ends a follower.
+  /// Kills a follower and, for `catchUp`, writes the entries that it will have to fetch.
   ///
-  /// - Returns: the node, and its probe: as many bytes as it has to read then, or to write.
+  /// - Returns: The follower's ID, and a closure that times the equivalent raw reads or writes.
   private func kill(
-    in group: DaemonGroup, _ report: Report
+    in cluster: DaemonGroup, _ report: Report
   ) throws -> (node: Int, probe: () throws -> (bytes: Int, nanoseconds: UInt64)) {
     switch kind {
     case .recovery:
-      let node = try blocking { try await group.group.leader() } % group.group.count + 1
-      try group.group.kill(node)
-      let files = try ReadProbe(log: group.group.directory(of: node))
-      try files.readWarm()
-      return (node, { (files.bytes, try files.readWarm()) })
+      let node = try blocking { try await cluster.group.leader() } % cluster.group.count + 1
+      try cluster.group.kill(node)
+      let probe = try ReadProbe(log: cluster.group.directory(of: node))
+      try probe.readWarm()
+      return (node, { (probe.bytes, try probe.readWarm()) })
     case .catchUp:
-      let node = try group.killFollower()
-      let bytes = try write(to: group, report)
+      let node = try cluster.killFollower()
+      let bytes = try write(to: cluster, report)
       let copy = workspace.file("copy")
       return (
         node,
@@ -70,21 +70,19 @@ struct RejoinBenchmark {
     }
   }
 
-  private func write(to group: DaemonGroup, _ report: Report) throws -> Int {
-    try group.write(bytes, inValuesOf: Self.valueBytes) {
+  private func write(to cluster: DaemonGroup, _ report: Report) throws -> Int {
+    try cluster.write(bytes, inValuesOf: Self.valueBytes) {
       report.progress("writing, \(Text.share($0, of: bytes))")
     }
   }
 
-  /// Starts a node.
-  ///
-  /// - Returns: seconds until it has what the leader had before.
-  private func timeOfReturn(of node: Int, in group: LocalCluster) throws -> Double {
+  /// Restarts a node and returns the time it takes to reach the leader's last index, in seconds.
+  private func timeOfReturn(of node: Int, in cluster: LocalCluster) throws -> Double {
     try blocking {
-      let wanted = try await group.place(.last, of: group.leader())
+      let lastIndex = try await cluster.place(.last, of: cluster.leader())
       let start = Clock.nanoseconds
-      try group.start(node)
-      try await group.waits(for: node, toHave: wanted, kind == .recovery ? .applied : .durable)
+      try cluster.start(node)
+      try await cluster.waits(for: node, toHave: lastIndex, kind == .recovery ? .applied : .durable)
       return Double(Clock.nanoseconds - start) / 1e9
     }
   }
@@ -103,19 +101,19 @@ struct ReturnResult {
     probeSeconds.append(Double(probe.nanoseconds) / 1e9)
   }
 
-  /// The probe's time by the node's, round by round.
+  /// The probe's time divided by the node's time, for each round.
   var ratios: [Double] { zip(probeSeconds, seconds).map { $0 / max($1, 1e-9) } }
   private var speed: Double { Samples.median(zip(bytes, seconds).map { $0 / $1 / 1e6 }) }
 }
 
 extension ReturnResult: Reportable {
   static let columns = [
-    Column("a node that", 34, .left), Column("MB", 8), Column("ms", 8), Column("MB/s", 8),
+    Column("scenario", 34, .left), Column("MB", 8), Column("ms", 8), Column("MB/s", 8),
     Column("ratio", 8), Column("min-max", 14),
   ]
 
   private var name: String {
-    kind == .recovery ? "was killed, and has its state" : "was away, and has what it lacked"
+    kind == .recovery ? "recovery of a killed follower" : "catch-up of a lagging follower"
   }
 
   var cells: [String] {

@@ -1,18 +1,19 @@
-// Child: a program that is run for one measurement; mostly this one, once more.
-
 import RaftLogToolSupport
 import SystemPackage
 
-/// A measurement in a process of its own that came to nothing.
+/// An error that prevented a benchmark from producing a result.
 struct ChildError: Error, CustomStringConvertible {
   let reason: String
-  var description: String { "the process that was started for a measurement failed: \(reason)" }
+  var description: String { "benchmark failed: \(reason)" }
 }
 
+/// Runs a child process to completion and captures its output.
 enum Child {
-  /// What a program prints when it is run with `arguments`, without the line's end.
+  /// Runs a program and returns its standard output without empty lines or a trailing newline.
   ///
-  /// - Parameter program: where it is; nil for this program itself.
+  /// `program` is the path of the executable, or `nil` to run `logbench` itself.
+  ///
+  /// - Throws: `BenchmarkError` if the program cannot be started or does not exit with status 0.
   static func output(of arguments: [String], program: String? = nil) throws -> String {
     let pipe = try FileDescriptor.pipe()
     let child: ChildProcess
@@ -24,10 +25,10 @@ enum Child {
       throw ChildError(reason: "\(error)")
     }
     let output = try pipe.readEnd.closeAfter { try readAll(pipe.readEnd) }
-    let end = try child.wait()
-    guard end == .exited(0) else {
+    let termination = try child.wait()
+    guard termination == .exited(0) else {
       let command = ([program ?? "logbench"] + arguments).joined(separator: " ")
-      throw ChildError(reason: "\(end), of “\(command)”")
+      throw ChildError(reason: "command '\(command)' failed: \(termination)")
     }
     return output.split(separator: "\n").joined(separator: "\n")
   }

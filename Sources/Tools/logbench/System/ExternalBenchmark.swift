@@ -1,16 +1,15 @@
-// Peer: another program that is measured in the same run.
-//
-// What must always hold: its figures are what it prints; without them there is no row.
-
 import ArgumentParser
 import LogIO
 import RaftLogToolSupport
 
+/// A third-party benchmark to compare with, given on the command line as `NAME=COMMAND`.
+///
+/// The program measures itself and prints its results to standard output.
 struct ExternalBenchmark: ExpressibleByArgument {
   struct Outcome {
-    /// Or records.
+    /// Operations or records per second.
     var answersPerSecond: Double
-    /// In microseconds.
+    // Latency percentiles in microseconds, if the program reported them.
     var p50: Double?
     var p99: Double?
     var p999: Double?
@@ -20,42 +19,44 @@ struct ExternalBenchmark: ExpressibleByArgument {
   private let words: [String]
 
   init?(argument: String) {
-    guard let sign = argument.firstIndex(of: "="), sign != argument.startIndex else { return nil }
-    name = String(argument[..<sign])
-    words = argument[argument.index(after: sign)...].split(separator: " ").map(String.init)
+    guard let separator = argument.firstIndex(of: "="), separator != argument.startIndex else { return nil }
+    name = String(argument[..<separator])
+    words = argument[argument.index(after: separator)...].split(separator: " ").map(String.init)
     guard !words.isEmpty else { return nil }
   }
 
-  /// Runs it, up to three times: a group that loses its leader on the way may have measured nothing.
+  /// Runs the benchmark, making up to three attempts because a leader change can fail a run.
   ///
   /// - Parameters:
-  ///   - numbers: what stands for some of its words.
-  ///   - directory: is made for it.
+  ///   - substitutions: The values of placeholder arguments such as `{clients}`.
+  ///   - seconds: The value of `{seconds}`.
+  ///   - directory: The value of `{dir}`. The directory is recreated before each attempt.
   func run(
-    _ numbers: [String: String], seconds: Double, in directory: String
+    _ substitutions: [String: String], seconds: Double, in directory: String
   ) throws -> Outcome {
     for _ in 0..<2 {
-      if let outcome = try? runOnce(numbers, seconds: seconds, in: directory) { return outcome }
+      if let result = try? runOnce(substitutions, seconds: seconds, in: directory) { return result }
       Interruption.stopIfUnderWay()
     }
-    return try runOnce(numbers, seconds: seconds, in: directory)
+    return try runOnce(substitutions, seconds: seconds, in: directory)
   }
 
   private func runOnce(
-    _ numbers: [String: String], seconds: Double, in directory: String
+    _ substitutions: [String: String], seconds: Double, in directory: String
   ) throws -> Outcome {
     DirectoryTree.remove(directory)
     _ = try POSIXDirectory(path: directory, create: true)
-    var words = words.map { numbers[$0] ?? $0 }
-    for (i, word) in words.enumerated() {
-      if word == "{seconds}" { words[i] = "\(seconds)" }
-      // It may want a file in there.
-      if word.hasPrefix("{dir}") { words[i] = directory + word.dropFirst(5) }
+    var arguments = words.map { substitutions[$0] ?? $0 }
+    for (i, argument) in arguments.enumerated() {
+      if argument == "{seconds}" { arguments[i] = "\(seconds)" }
+      // Match a prefix to allow paths such as `{dir}/db`.
+      if argument.hasPrefix("{dir}") { arguments[i] = directory + argument.dropFirst(5) }
     }
-    // env(1) looks for it in PATH.
-    let output = try Child.output(of: words, program: "/usr/bin/env")
+    // env(1) searches PATH for the program.
+    let output = try Child.output(of: arguments, program: "/usr/bin/env")
     guard let rate = Self.value("ops/s", in: output) ?? Self.value("recs/s", in: output) else {
-      throw ChildError(reason: "\(name) printed no ops/s=NUMBER or recs/s=NUMBER: \(output)")
+      throw ChildError(
+        reason: "\(name) did not print ops/s=NUMBER or recs/s=NUMBER; its output was: \(output)")
     }
     return Outcome(
       answersPerSecond: rate, p50: Self.value("p50", in: output),
@@ -63,10 +64,10 @@ struct ExternalBenchmark: ExpressibleByArgument {
       p999: Self.value("p999", in: output))
   }
 
-  /// The number behind `name=`; times in microseconds.
+  /// Parses the number after `name=`, converting milliseconds to microseconds.
   private static func value(_ name: String, in output: String) -> Double? {
-    for word in output.split(whereSeparator: \.isWhitespace) where word.hasPrefix("\(name)=") {
-      let text = word.dropFirst(name.count + 1)
+    for field in output.split(whereSeparator: \.isWhitespace) where field.hasPrefix("\(name)=") {
+      let text = field.dropFirst(name.count + 1)
       let number = Double(text.prefix { $0.isNumber || $0 == "." })
       return text.hasSuffix("ms") ? number.map { $0 * 1000 } : number
     }

@@ -1,7 +1,3 @@
-// Machine: clocks, and what this process and everybody else took of the machine.
-//
-// What must always hold: what cannot be found out is nil, never a number that looks measured.
-
 import CLogPOSIX
 import RaftLogToolSupport
 import SystemPackage
@@ -15,7 +11,7 @@ import SystemPackage
 #endif
 
 enum Clock {
-  /// Time by a clock that only goes forward.
+  /// The current time on the monotonic clock.
   static var nanoseconds: UInt64 { read(CLOCK_MONOTONIC) }
 
   fileprivate static func read(_ clock: clockid_t) -> UInt64 {
@@ -25,11 +21,12 @@ enum Clock {
   }
 }
 
-/// Processor time of all threads of this process, the kernel's work for them included.
+/// The user and system CPU time of a process, summed over its threads.
 enum OwnTime {
+  /// The CPU time of this process.
   static var nanoseconds: UInt64 { Clock.read(CLOCK_PROCESS_CPUTIME_ID) }
 
-  /// That of another process; nil where the system does not say.
+  /// Returns the CPU time of another process, or `nil` if it is unavailable.
   static func nanoseconds(of process: Int32) -> UInt64? {
     #if os(Linux)
       var clock = clockid_t()
@@ -39,7 +36,7 @@ enum OwnTime {
     #endif
   }
 
-  /// That of the processes that it started and that have ended.
+  /// The total CPU time of child processes that have exited and been reaped.
   fileprivate static var childrenNanoseconds: UInt64 {
     var usage = rusage()
     #if canImport(Glibc)
@@ -56,21 +53,22 @@ enum OwnTime {
   }
 }
 
-/// The most memory that was resident.
+/// The peak resident set size (RSS) of a process.
 enum PeakMemory {
-  /// Begins a new peak at what is resident now, where the system lets a process do that.
+  /// Resets this process's peak to its current RSS. Has an effect only on Linux.
   static func reset() {
-    // Linux: 5 resets the high-water mark (proc(5), clear_refs).
+    // Writing 5 resets the high-water mark. See `clear_refs` in proc(5).
     let path = FilePath("/proc/self/clear_refs")
     guard let file = try? FileDescriptor.open(path, .writeOnly) else { return }
     _ = try? file.closeAfter { try file.writeAll("5".utf8) }
   }
 
-  // Unlike getrusage's, this mark neither remembers what was before a reset nor the process that
-  // started this one.
+  /// The peak RSS of this process.
+  ///
+  /// Prefers `VmHWM` to `getrusage`, whose peak survives a reset and is inherited from the parent.
   static var bytes: UInt64 { mark(of: "self") ?? raftlog_peak_resident_bytes() }
 
-  /// The same of another process; nil where the system does not say.
+  /// Returns the peak RSS of another process, or `nil` if it is unavailable.
   static func bytes(of process: Int32) -> UInt64? { mark(of: "\(process)") }
 
   private static func mark(of process: String) -> UInt64? {
@@ -81,9 +79,9 @@ enum PeakMemory {
   }
 }
 
-/// The disk that a directory is on.
+/// The block device that holds a directory.
 struct Disk {
-  /// Its number as /proc/diskstats has it; nil where there is no such thing.
+  /// The device number used in `/proc/diskstats`, or `nil` if it is unavailable.
   private let number: (major: UInt64, minor: UInt64)?
 
   init(of directory: String) {
@@ -93,7 +91,7 @@ struct Disk {
       return
     }
     #if os(Linux)
-      // makedev(3): twelve bits of the major number lie between the minor one's.
+      // See makedev(3): bits 8 to 19 belong to the major number and split the minor number.
       let device = UInt64(status.st_dev)
       number = (
         (device >> 8 & 0xFFF) | (device >> 32 & ~0xFFF), (device & 0xFF) | (device >> 12 & ~0xFF)
@@ -103,17 +101,18 @@ struct Disk {
     #endif
   }
 
-  /// Bytes that others than this process have written to it since the machine was started; only
-  /// differences mean anything.
+  /// The bytes written to the device since the host booted, minus this process's writes.
+  ///
+  /// Only the difference between two readings is meaningful.
   fileprivate var bytesByOthers: Int64? {
     guard let number else { return nil }
     for line in ProcFile.lines("/proc/diskstats") {
-      // major minor name, reads: done merged sectors time, writes: done merged sectors ...
+      // The tenth field is the number of 512-byte sectors written.
       let fields = line.split(separator: " ")
       guard fields.count > 9, UInt64(fields[0]) == number.major, UInt64(fields[1]) == number.minor,
-        let sectors = Int64(fields[9]), let own = Self.ownBytes
+        let sectors = Int64(fields[9]), let ownBytes = Self.ownBytes
       else { continue }
-      return sectors * 512 - own
+      return sectors * 512 - ownBytes
     }
     return nil
   }
@@ -126,11 +125,12 @@ struct Disk {
   }
 }
 
-/// What the whole machine has done, at one moment.
+/// A reading of the host's cumulative CPU and disk counters.
 struct MachineTime {
   private var nanoseconds: UInt64
+  /// The CPU time of this process and its reaped children.
   private var own: UInt64
-  /// Busy and stolen time, in ticks; nil where the system does not say.
+  /// Busy time and steal time in clock ticks, or `nil` if they are unavailable.
   private var ticks: (busy: UInt64, stolen: UInt64)?
   private var bytesByOthers: Int64?
 
@@ -140,7 +140,7 @@ struct MachineTime {
       ticks: readTicks(), bytesByOthers: disk.bytesByOthers)
   }
 
-  /// The first line of /proc/stat: user nice system idle iowait irq softirq steal.
+  /// Parses the first line of `/proc/stat`: `user nice system idle iowait irq softirq steal`.
   private static func readTicks() -> (busy: UInt64, stolen: UInt64)? {
     guard let line = ProcFile.lines("/proc/stat").first, line.hasPrefix("cpu ") else { return nil }
     let values = line.split(separator: " ").compactMap { UInt64($0) }
@@ -148,84 +148,85 @@ struct MachineTime {
     return (values[0] + values[1] + values[2] + values[5] + values[6], values[7])
   }
 
-  /// What others took since `start`.
+  /// Returns the average background load between `start` and this reading.
   func use(since start: MachineTime) -> MachineUse {
     let elapsed = Double(max(nanoseconds - start.nanoseconds, 1))
-    var use = MachineUse()
+    var load = MachineUse()
     if let ticks, let before = start.ticks {
       let tick = 1e9 / Double(max(sysconf(Int32(_SC_CLK_TCK)), 1))
       let busy = Double(ticks.busy - before.busy) * tick
-      use.othersCores = max(0, busy - Double(own - start.own)) / elapsed
-      use.stolenCores = Double(ticks.stolen - before.stolen) * tick / elapsed
+      load.othersCores = max(0, busy - Double(own - start.own)) / elapsed
+      load.stolenCores = Double(ticks.stolen - before.stolen) * tick / elapsed
     }
     if let bytesByOthers, let before = start.bytesByOthers {
-      use.othersWrittenBytesPerSecond = Double(max(0, bytesByOthers - before)) * 1e9 / elapsed
+      load.othersWrittenBytesPerSecond = Double(max(0, bytesByOthers - before)) * 1e9 / elapsed
     }
-    return use
+    return load
   }
 }
 
-/// How much of the machine others used, in processors and in bytes; nil where the system does not
-/// say.
+/// The load on the host from sources other than the benchmark.
+///
+/// A value that the platform does not report is `nil` rather than zero.
 struct MachineUse {
-  /// Other processes, and the kernel on nobody's account (writing back, interrupts).
+  /// CPU cores used by other processes and by kernel work such as writeback and interrupts.
   var othersCores: Double?
-  /// The hypervisor.
+  /// CPU cores lost to the hypervisor (steal time).
   var stolenCores: Double?
-  /// To the disk that is measured: other processes, and the file system's own records.
+  /// The rate of other writes to the measured disk, including file system metadata.
   var othersWrittenBytesPerSecond: Double?
 }
 
-/// Waits until what was asked of the disk is done, or others let go of the machine.
+/// Waits for activity that would distort a measurement to stop.
 enum Quiet {
-  /// Others that use less of a processor are no neighbours.
+  /// The host counts as idle if the background load is at most this number of CPU cores.
   private static let neighbour = 0.15
 
-  /// Returns once others leave the machine alone, or after so many seconds; then it says that they go on.
+  /// Waits until the host is idle. Prints a warning and returns if it is still busy after
+  /// `seconds`.
   static func waitForOthers(_ workspace: Workspace, atMost seconds: Double) {
     let start = Clock.nanoseconds
     while seconds > 0 {
       let before = workspace.machineTime
       _ = poll(nil, 0, 300)
-      guard let others = workspace.machineTime.use(since: before).othersCores, others > neighbour
+      guard let cores = workspace.machineTime.use(since: before).othersCores, cores > neighbour
       else { return StandardError.progress("") }
-      let words = "others use \(TextFormat.decimal(others, 1)) processors"
+      let message = "other processes are using \(TextFormat.decimal(cores, 1)) CPU cores"
       guard Double(Clock.nanoseconds - start) < seconds * 1e9 else {
         StandardError.progress("")
         return StandardError.line(
-          "logbench: \(words), and go on: read the spread before the medians")
+          "logbench: warning: \(message); results may be noisy, so check the min-max ranges")
       }
-      StandardError.progress("waiting: \(words)")
+      StandardError.progress("waiting for an idle host: \(message)")
     }
   }
 
   private static let stepMilliseconds: Int32 = 20
-  /// A log that is let alone is done long before.
+  /// Limits the wait to 10 seconds, far longer than an idle log needs to finish its writes.
   private static let stepsMax = 500
 
-  /// Returns once this process has written nothing for two steps. Where the system does not count
-  /// that, three steps have to do.
+  /// Waits until this process and `children` have written nothing for two polling intervals.
   ///
-  /// - Parameter others: processes that belong to it.
-  static func wait(for others: [Int32] = []) {
-    let files = ["self"] + others.map { "\($0)" }
-    var last: [Substring]?
-    var same = 0
-    for _ in 0..<stepsMax where same < 2 {
-      // poll(2) on nothing: gives the processor away for so long.
+  /// On platforms without per-process I/O counters, sleeps for three intervals.
+  static func wait(for children: [Int32] = []) {
+    let processes = ["self"] + children.map { "\($0)" }
+    var previous: [Substring]?
+    var idlePolls = 0
+    for _ in 0..<stepsMax where idlePolls < 2 {
+      // With no descriptors, poll(2) only sleeps.
       _ = poll(nil, 0, stepMilliseconds)
-      let now = files.flatMap { process in
+      let counters = processes.flatMap { process in
         ProcFile.lines("/proc/\(process)/io").filter { $0.contains("write_bytes") }
       }
-      same = now == last ? same + 1 : 0
-      last = now
+      idlePolls = counters == previous ? idlePolls + 1 : 0
+      previous = counters
     }
   }
 }
 
-/// Files in which Linux tells about itself.
+/// Reads files in Linux's `/proc` file system.
 private enum ProcFile {
-  /// The lines of a file; none if it cannot be read.
+  /// Returns the lines of a file, or an empty array if it cannot be read.
   static func lines(_ path: String) -> [Substring] {
     guard let file = try? FileDescriptor.open(FilePath(path), .readOnly) else { return [] }
     let bytes = try? file.closeAfter { try read(file) }

@@ -1,27 +1,25 @@
-// WorkOptions: where a command measures, and how it prints what it finds.
-//
-// What must always hold: what was made on the way is gone when the command ends, however it does.
-
 import ArgumentParser
 
+/// The command-line options shared by all benchmarks.
 struct WorkOptions: ParsableArguments {
   @Option(
-    help: "Where to work; what is made there is removed. (default: a new directory in this one)")
+    help: "The directory for temporary files, which are deleted on exit. (default: .)")
   var data: String?
 
-  @Flag(help: "Print a JSON object a line.")
+  @Flag(help: "Print one JSON object per line.")
   var json = false
 
-  @Option(help: "Seconds to wait until others leave the machine alone, at most.")
+  @Option(help: "The maximum time to wait for the host to become idle, in seconds.")
   var patience = 30.0
 
   func validate() throws {
-    guard patience >= 0 else { throw ValidationError("--patience takes 0 or more.") }
+    guard patience >= 0 else { throw ValidationError("--idle-wait must not be negative.") }
   }
 
-  /// Runs a command's work; an error becomes a line on standard error and a status.
+  /// Runs `body` in a temporary workspace, which is removed even after an error or an interrupt.
   ///
-  /// - Parameter isTimed: false for what is the same on a busy machine.
+  /// If `waitsForIdle` is true, first waits for the host to become idle. Errors are printed to
+  /// standard error and rethrown as `ExitCode.failure`.
   func run(isTimed: Bool = true, _ body: (Workspace) throws -> Void) throws {
     try exiting {
       let workspace = try Workspace(data)

@@ -1,8 +1,3 @@
-// Workspace: the directory that everything is made in.
-//
-// What must always hold: it is new, so nothing in it is anybody else's; it is gone when the program
-// ends, whether it ends by itself or is interrupted.
-
 import LogIO
 import RaftLogToolSupport
 import Synchronization
@@ -16,16 +11,18 @@ import SystemPackage
   import Glibc
 #endif
 
+/// The temporary directory that holds all files of a benchmark run.
+///
+/// The directory is always newly created, so removing it cannot delete the user's files.
 final class Workspace: Sendable {
-  /// The directory that was made here.
   private let path: String
-  /// Those around it that had to be made too, the innermost first.
+  /// The ancestor directories that `init` had to create, innermost first.
   private let parents: [String]
   private let disk: Disk
 
-  /// Makes a new directory in `data`, or in the current directory.
-  init(_ data: String?) throws {
-    let base = data ?? "."
+  /// Creates a workspace inside `parent`, or inside the current directory if `parent` is `nil`.
+  init(_ parent: String?) throws {
+    let base = parent ?? "."
     parents = Self.missing(base)
     _ = try POSIXDirectory(path: base, create: true)
     path = "\(base)/logbench.\(getpid())"
@@ -35,7 +32,7 @@ final class Workspace: Sendable {
     disk = Disk(of: path)
   }
 
-  /// The directories on the way to `path` that are not there, the innermost first.
+  /// Returns the directories in `path` that do not exist yet, innermost first.
   private static func missing(_ path: String) -> [String] {
     var missing: [String] = []
     var path = FilePath(path)
@@ -47,23 +44,23 @@ final class Workspace: Sendable {
     return missing
   }
 
-  /// What the machine has done until now, the disk of this directory included.
+  /// The current counters for the host's CPUs and the workspace's disk.
   var machineTime: MachineTime { .now(disk) }
 
-  /// The path of a file or directory that is not there yet.
+  /// Returns the path of `name` in the workspace, after deleting anything already at that path.
   func file(_ name: String) -> String {
     discard(name)
     return "\(path)/\(name)"
   }
 
-  /// The path of a new directory.
+  /// Creates an empty directory in the workspace and returns its path.
   func directory(_ name: String) throws -> String {
     let path = file(name)
     _ = try POSIXDirectory(path: path, create: true)
     return path
   }
 
-  /// Removes a file or directory, if it is there.
+  /// Deletes a file or directory if it exists.
   func discard(_ name: String) { DirectoryTree.remove("\(path)/\(name)") }
 
   func remove() {
@@ -71,12 +68,13 @@ final class Workspace: Sendable {
     for parent in parents { _ = unsafe rmdir(parent) }
   }
 
-  /// From now on an interrupted program removes the workspace before it ends. To be called before
-  /// other threads are started: they must not take the signals themselves.
+  /// Starts a thread that handles termination signals by removing the workspace and exiting.
+  ///
+  /// Call this before starting any other thread, so that all threads inherit the signal mask.
   func removeWhenInterrupted() {
     let signals = SignalSet.ending
     signals.block()
-    // Without the thread there is no clean end, but there is one: signals are taken as usual.
+    // If the thread cannot start, unblock the signals so that they still terminate the process.
     let isStarted = BlockingThread.start { self.endWhenInterrupted(signals) }
     if !isStarted { signals.unblock() }
   }
@@ -91,7 +89,7 @@ final class Workspace: Sendable {
   }
 }
 
-/// The end of a program that was interrupted, which one thread brings about.
+/// Tracks whether the signal-handling thread is shutting the process down.
 enum Interruption {
   private static let hasBegun = Atomic(false)
 
@@ -99,8 +97,9 @@ enum Interruption {
 
   fileprivate static func begin() { hasBegun.store(true, ordering: .releasing) }
 
-  /// Returns only if nothing was interrupted: what fails because its files are being taken away is
-  /// nobody's concern any more.
+  /// Blocks forever if a shutdown is in progress.
+  ///
+  /// This keeps the caller from reporting errors caused by the removal of the workspace.
   static func stopIfUnderWay() {
     while isUnderWay { pause() }
   }

@@ -1,30 +1,29 @@
-// logbench all: every target, measured in one run.
-
 import ArgumentParser
 import RaftLogToolSupport
 
 struct All: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Measures everything that has a target, and says which are met.",
+    abstract: "Measures all performance targets and reports which are met.",
     discussion: """
-      Each row is a ratio of two things that took turns in the same run: the log and the raw device, a group \
-      and the ceiling of such a group on this machine, reads and a Redis that answers from its memory. It waits \
-      a little for neighbours who use the machine, and says what they took.
+      Most targets are ratios to a reference measured in the same run. The log is compared with \
+      the raw device, a cluster with a minimal replication program, and reads with an in-memory \
+      Redis server. Each part first waits for the host to become idle. The report ends with the \
+      background load during the run.
       """)
 
-  @Flag(help: "Few and short slices: a few minutes, and a wider spread.")
+  @Flag(help: "Take fewer, shorter samples. Finishes in a few minutes, with noisier results.")
   var quick = false
 
-  @Option(help: "Measure this part only: log, replay, open, embedded, daemons, reads or failover.")
+  @Option(help: "Run only this part.")
   var only: TargetPart?
 
-  @Option(help: "The Redis that reads are held against; looked for in PATH.")
+  @Option(help: "The Redis executable to compare reads with, as a path or a name in PATH.")
   var redis = "redis-server"
 
   @OptionGroup var work: WorkOptions
 
   func run() throws {
-    // Each part waits by itself.
+    // `TargetRun` waits for an idle host before each part.
     try work.run(isTimed: false) { workspace in
       var report = Report(json: work.json, format: "logbench.all/1", legend: Self.legend)
       let before = workspace.machineTime
@@ -37,7 +36,7 @@ struct All: ParsableCommand {
   }
 
   private static let legend = """
-    measured: the median of the rounds' ratios, or of what has a unit; 1 is the device, or the ceiling
-    ceiling: a program in C that replicates among three, with group commit and a quorum, and does nothing else
+    measured: the median of all rounds; values without a unit are ratios to the named reference
+    baseline: a minimal C program that replicates to three nodes with group commit
     """
 }

@@ -1,9 +1,8 @@
-// Target: what the log is to reach, and how far it is. Where the numbers come from Docs/Performance.md says.
-//
-// What must always hold: a target is met by the median of what was measured, or it is not.
-
 import RaftLogToolSupport
 
+/// A performance target, which is met if the median of the measurements is within its bound.
+///
+/// `Docs/Performance.md` explains how the bounds were chosen.
 struct Target {
   enum Aim {
     case atLeast(Double)
@@ -12,7 +11,7 @@ struct Target {
 
   let name: String
   let aim: Aim
-  /// Behind each number; nothing for a ratio.
+  /// The suffix printed after each value. Empty for a ratio.
   var unit = ""
 
   private var places: Int { unit.isEmpty ? 2 : 0 }
@@ -35,29 +34,29 @@ struct Target {
 
   func isMet(by value: Double) -> Bool {
     switch aim {
-    case .atLeast(let least): value >= least
-    case .atMost(let most): value <= most
+    case .atLeast(let minimum): value >= minimum
+    case .atMost(let maximum): value <= maximum
     }
   }
 }
 
 struct TargetResult {
   let target: Target
-  /// One of each round.
+  /// The measurement from each round.
   var values: [Double] = []
-  /// Why there are none.
+  /// The reason the target could not be measured, if any.
   var obstacle: String?
 
   var median: Double { Samples.median(values) }
   var verdict: String {
-    if let obstacle { return "not measured: \(obstacle)" }
+    if let reason = obstacle { return "not measured: \(reason)" }
     return target.isMet(by: median) ? "met" : "missed"
   }
 }
 
 extension TargetResult: Reportable {
   static let columns = [
-    Column("target", 58, .left), Column("wanted", 10), Column("measured", 10),
+    Column("target", 58, .left), Column("goal", 10), Column("measured", 10),
     Column("min-max", 14),
     Column("", 2), Column("verdict", 8, .left),
   ]
@@ -71,11 +70,11 @@ extension TargetResult: Reportable {
 
   func write(to line: inout JSONWriter) {
     line.field("target", target.name)
-    line.field("wanted", target.limit, places: 3)
+    line.field("goal", target.limit, places: 3)
     if case .atMost = target.aim {
-      line.field("is", "at most")
+      line.field("comparison", "at most")
     } else {
-      line.field("is", "at least")
+      line.field("comparison", "at least")
     }
     line.field(
       "unit", target.unit.isEmpty ? "ratio" : target.unit.split(separator: " ")[0].description)

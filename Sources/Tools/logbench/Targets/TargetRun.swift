@@ -1,8 +1,3 @@
-// TargetRun: one run through everything that has a target.
-//
-// What must always hold: each result is printed as soon as it is known; what cannot be measured here has a row that
-// says why.
-
 import ArgumentParser
 import LogStorage
 import RaftLogToolSupport
@@ -11,15 +6,18 @@ enum TargetPart: String, ExpressibleByArgument, CaseIterable {
   case log, replay, open, embedded, daemons, reads, failover
 }
 
+/// Measures the performance targets and prints each result as soon as it is available.
+///
+/// If a reference program cannot run on this host, the target's row gives the reason.
 struct TargetRun {
   let workspace: Workspace
   let report: Report
   let isQuick: Bool
   let redis: String
-  /// Seconds that each part waits for others, at most.
+  /// The maximum time that each part waits for the host to become idle.
   let patience: Double
 
-  /// Of each slice.
+  /// The duration of each sample.
   private var seconds: Double { isQuick ? 1 : 3 }
   private var rounds: Int { isQuick ? 5 : 11 }
   private static let valueBytes = 256
@@ -37,28 +35,28 @@ struct TargetRun {
     }
   }
 
-  private func add(_ name: String, _ aim: Target.Aim, unit: String = "", _ values: [Double]) throws
+  private func add(_ name: String, _ bound: Target.Aim, unit: String = "", _ values: [Double]) throws
   {
-    try report.row(TargetResult(target: Target(name: name, aim: aim, unit: unit), values: values))
+    try report.row(TargetResult(target: Target(name: name, aim: bound, unit: unit), values: values))
   }
 
-  private func add(_ name: String, _ aim: Target.Aim, obstacle: String) throws {
-    try report.row(TargetResult(target: Target(name: name, aim: aim), obstacle: obstacle))
+  private func add(_ name: String, _ bound: Target.Aim, obstacle: String) throws {
+    try report.row(TargetResult(target: Target(name: name, aim: bound), obstacle: obstacle))
   }
 
-  // MARK: One log
+  // MARK: Standalone log
 
   private func appends() throws {
-    let targets: [(cell: String, name: String, least: Double)] = [
-      ("1 KiB x 1", "log: 1 KiB a sync, to the device", 0.95),
-      ("1 KiB x 64", "log: 64 KiB in 64 records a sync, to the device", 0.7),
-      ("1 KiB, 64 tasks", "log: 64 appenders of 1 KiB, to the device", 0.42),
+    let targets: [(scenario: String, name: String, minimum: Double)] = [
+      ("1 KiB x 1", "log: 1 KiB per sync, vs. device", 0.95),
+      ("1 KiB x 64", "log: 64 records of 1 KiB per sync, vs. device", 0.7),
+      ("1 KiB, 64 tasks", "log: 64 appenders of 1 KiB, vs. device", 0.42),
     ]
     for target in targets {
       let bench = AppendBench(
         workspace: workspace, options: LogOptions(), seconds: seconds / 2, rounds: rounds,
-        cells: AppendCell.all.filter { $0.name == target.cell })
-      try bench.measure(report) { try add(target.name, .atLeast(target.least), $0.ratios) }
+        cells: AppendCell.all.filter { $0.name == target.scenario })
+      try bench.measure(report) { try add(target.name, .atLeast(target.minimum), $0.ratios) }
     }
   }
 
@@ -70,11 +68,11 @@ struct TargetRun {
     try bench.measure(report) { result in
       peaks += result.replays.map { Double($0.peakBytes) / 1e6 }
       switch result.cache {
-      case .cold: try add("replay: from the disk, to a raw read", .atLeast(0.75), result.ratios)
-      case .warm: try add("replay: from memory, to a raw read", .atLeast(0.31), result.ratios)
+      case .cold: try add("replay: cold cache, vs. raw read", .atLeast(0.75), result.ratios)
+      case .warm: try add("replay: warm cache, vs. raw read", .atLeast(0.31), result.ratios)
       }
     }
-    try add("replay: memory", .atMost(64), unit: " MB", peaks)
+    try add("replay: peak memory", .atMost(64), unit: " MB", peaks)
   }
 
   private func openings() throws {
@@ -83,16 +81,15 @@ struct TargetRun {
       bytes: isQuick ? 2 << 30 : 10 << 30)
     try bench.measure(report) { result in
       guard result.stop == .kill, !result.ratios.isEmpty else { return }
-      try add(
-        "opening after a kill, to that of a tenth of the log", .atMost(1.5), result.ratios)
+      try add("open: time after a kill, vs. a log of 1/10 the size", .atMost(1.5), result.ratios)
     }
   }
 
-  // MARK: Groups
+  // MARK: Clusters
 
-  private func bench(_ ceiling: ReplicationBaseline?, _ load: Load) -> ClusterBench {
+  private func bench(_ baseline: ReplicationBaseline?, _ load: Load) -> ClusterBench {
     ClusterBench(
-      workspace: workspace, ceiling: ceiling, load: load,
+      workspace: workspace, ceiling: baseline, load: load,
       seconds: seconds, rounds: rounds, peers: [])
   }
 
@@ -100,12 +97,12 @@ struct TargetRun {
     let load = Load(bytes: Self.valueBytes)
     try bench(ReplicationBaseline(overSockets: false), load).measure([1, 16, 64, 256], report) {
       try EmbeddedGroup(in: $0)
-    } _: { cell, _ in
-      try addRate("within a program", cell, .atLeast(cell.own.clients == 1 ? 0.8 : 0.4))
-      guard let ceiling = cell.ceiling else { return }
+    } _: { result, _ in
+      try addRate("embedded", result, .atLeast(result.own.clients == 1 ? 0.8 : 0.4))
+      guard let baseline = result.ceiling else { return }
       try add(
-        "within a program, \(clients(of: cell)): p99, to the ceiling's", .atMost(3),
-        zip(cell.own.p99s, ceiling.p99s).map { $0 / max($1, 1) })
+        "embedded, \(clients(of: result)): p99 latency vs. baseline", .atMost(3),
+        zip(result.own.p99s, baseline.p99s).map { $0 / max($1, 1) })
     }
   }
 
@@ -114,70 +111,70 @@ struct TargetRun {
     var peak: UInt64?
     try bench(ReplicationBaseline(overSockets: true), load).measure([1, 16, 64, 256], report) {
       try DaemonGroup(in: $0)
-    } _: { cell, group in
-      try addRate("processes", cell, .atLeast(cell.own.clients == 1 ? 0.6 : 0.4))
-      peak = max(peak ?? 0, group.peakBytes ?? 0)
+    } _: { result, cluster in
+      try addRate("daemons", result, .atLeast(result.own.clients == 1 ? 0.6 : 0.4))
+      peak = max(peak ?? 0, cluster.peakBytes ?? 0)
     }
     if let peak, peak > 0 {
-      try add("a node under load: memory", .atMost(40), unit: " MB", [Double(peak) / 1e6])
+      try add("daemons: peak memory per node", .atMost(40), unit: " MB", [Double(peak) / 1e6])
     }
     let pipelined = Load(bytes: Self.valueBytes, pipeline: 16)
     try bench(nil, pipelined).measure([64], report) {
       try DaemonGroup(in: $0)
-    } _: { cell, _ in
+    } _: { result, _ in
       try add(
-        "processes, 64 clients that send 16 writes together", .atLeast(200_000), unit: "/s",
-        cell.own.rates)
+        "daemons, 64 clients: throughput with 16 pipelined writes", .atLeast(200_000), unit: "/s",
+        result.own.rates)
     }
   }
 
-  private func clients(of cell: ClusterCell) -> String {
-    TextFormat.plain(cell.own.clients, "client", "clients")
+  private func clients(of result: ClusterCell) -> String {
+    TextFormat.plain(result.own.clients, "client", "clients")
   }
 
-  private func addRate(_ place: String, _ cell: ClusterCell, _ aim: Target.Aim) throws {
-    let name = "\(place), \(clients(of: cell)): answers, to the ceiling's"
-    guard let ceiling = cell.ceiling else {
-      return try add(name, aim, obstacle: "the ceiling needs epoll(7)")
+  private func addRate(_ deployment: String, _ result: ClusterCell, _ bound: Target.Aim) throws {
+    let name = "\(deployment), \(clients(of: result)): throughput vs. baseline"
+    guard let baseline = result.ceiling else {
+      return try add(name, bound, obstacle: "the baseline requires epoll(7)")
     }
-    try add(name, aim, ceiling.ratios)
+    try add(name, bound, baseline.ratios)
   }
 
-  // MARK: Reads and failures
+  // MARK: Reads and failover
 
   private func reads() throws {
-    let name = "linearizable reads, 64 clients, to GET of a Redis"
-    let writing = Load(bytes: Self.valueBytes)
-    let reading = Load(bytes: Self.valueBytes, reads: true)
-    let time = UInt64(seconds * 1e9)
+    let name = "linearizable reads, 64 clients: throughput vs. Redis GET"
+    let writeLoad = Load(bytes: Self.valueBytes)
+    let readLoad = Load(bytes: Self.valueBytes, reads: true)
+    let nanoseconds = UInt64(seconds * 1e9)
     report.progress("reads: starting servers")
-    let group = try DaemonGroup(in: workspace.file("group"))
+    let cluster = try DaemonGroup(in: workspace.file("group"))
     defer {
-      try? group.end()
+      try? cluster.end()
       workspace.discard("group")
     }
     let server: RedisServer
     do {
       server = try RedisServer(redis)
-      // It may take a moment until it listens.
-      _ = try server.serveAtLast(64, writing, for: time / 4)
+      // Create the keys that the clients will read.
+      _ = try server.serveAtLast(64, writeLoad, for: nanoseconds / 4)
     } catch {
-      return try add(name, .atLeast(0.5), obstacle: "\(redis) is not here, see --redis")
+      return try add(name, .atLeast(0.5), obstacle: "cannot run \(redis); set its path with --redis")
     }
     defer { try? server.end() }
-    _ = try group.serve(64, writing, for: time / 4)
+    _ = try cluster.serve(64, writeLoad, for: nanoseconds / 4)
     var ratios: [Double] = []
     for round in 1...rounds {
       report.progress("reads: round \(round) of \(rounds)")
-      let own = try group.serve(64, reading, for: time)
-      let other = try server.serve(64, reading, for: time)
-      ratios.append(own.answersPerSecond / max(other.answersPerSecond, 1))
+      let raftlogSample = try cluster.serve(64, readLoad, for: nanoseconds)
+      let redisSample = try server.serve(64, readLoad, for: nanoseconds)
+      ratios.append(raftlogSample.answersPerSecond / max(redisSample.answersPerSecond, 1))
     }
     try add(name, .atLeast(0.5), ratios)
   }
 
   private func failover() throws {
     let times = try FailoverBench(workspace: workspace, rounds: isQuick ? 11 : 31).measure(report)
-    try add("a write after the leader was killed", .atMost(350), unit: " ms", times)
+    try add("failover: time to first write after killing the leader", .atMost(350), unit: " ms", times)
   }
 }

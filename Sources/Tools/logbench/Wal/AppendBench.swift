@@ -1,22 +1,16 @@
-// AppendBench: synced appends, a slice of the log and a slice of the probe by turns.
-//
-// What must always hold: when the probe's slice begins the log writes nothing any more, and the other
-// way round; the log's preparation of segments ahead is part of the log's slices. The probe writes
-// what a commit carries, rounded up to whole pages: the log's own framing counts against the log.
-
 import LogBuffers
 import LogStorage
 import RaftLogToolSupport
 import Synchronization
 
-/// What is appended, and by whom.
+/// A combination of record size and concurrency to benchmark.
 struct AppendCell {
   enum Appenders {
-    /// One thread; each call appends so many records, and is one commit.
+    /// One thread that commits a batch of `records` records per call.
     case one(records: Int)
-    /// Threads that block, a record a call.
+    /// Threads that each append one record per blocking call.
     case threads(Int)
-    /// Tasks that await, a record a call.
+    /// Tasks that each append one record per async call.
     case tasks(Int)
   }
 
@@ -38,7 +32,7 @@ struct AppendCell {
     }
   }
 
-  /// Records in one commit; with several appenders, if each commit carries one of each.
+  /// The number of records per commit, assuming that every commit includes all appenders.
   var recordsPerCommit: Int {
     switch appenders {
     case .one(let count), .threads(let count), .tasks(let count): count
@@ -52,7 +46,7 @@ struct AppendCell {
     }
   }
 
-  /// What stands for words of a command that does the same.
+  /// The values of the placeholders in an external benchmark's command.
   var numbers: [String: String] {
     let batch = recordsPerCommit / appenderCount
     return [
@@ -60,11 +54,13 @@ struct AppendCell {
     ]
   }
 
-  /// Bytes that the probe writes a sync.
+  /// The size of each probe write: the payload of one commit, rounded up to a multiple of 4 KiB.
+  ///
+  /// Framing is excluded, so it counts as overhead of the log.
   var probeBytes: Int { (recordBytes * recordsPerCommit + 4095) / 4096 * 4096 }
 }
 
-/// What one slice of the log did.
+/// The measurements from one timed run of appends.
 struct AppendSlice {
   var records = 0
   var syncs = 0
@@ -75,33 +71,33 @@ struct AppendSlice {
   var syncsPerSecond: Double { Double(syncs) * 1e9 / Double(nanoseconds) }
 }
 
-/// What a cell's slices came to.
+/// The results of one scenario, over all rounds.
 struct AppendResult {
   let cell: AppendCell
   var slices: [AppendSlice] = []
   var latencies = LatencyHistogram()
   var probe: AppendProbe.Measured
-  /// What the probe did with a part of the log's work, in records a second; empty unless asked for.
+  /// The records per second of each loaded baseline in each round. Empty unless requested.
   var burdened: [LoadedBaseline: [Double]] = [:]
-  /// What other programs did, by name.
+  /// The results of the external benchmarks, by name.
   var others: [String: [ExternalBenchmark.Outcome]] = [:]
-  /// Bytes of the process that were resident at the peak of the log's slices.
+  /// The peak RSS of this process while the log was being measured.
   var peakBytes: UInt64 = 0
   var machine = MachineUse()
 
   var recordsPerSecond: Double { Samples.median(slices.map(\.recordsPerSecond)) }
   var syncsPerSecond: Double { Samples.median(slices.map(\.syncsPerSecond)) }
 
-  /// What the log did of what the probe's syncs could have carried, round by round.
+  /// The log's throughput divided by the probe's, for each round.
   var ratios: [Double] {
-    zip(slices, probe.better).map { slice, probe in
-      slice.recordsPerSecond / (probe.syncsPerSecond * Double(cell.recordsPerCommit))
+    zip(slices, probe.better).map { sample, probe in
+      sample.recordsPerSecond / (probe.syncsPerSecond * Double(cell.recordsPerCommit))
     }
   }
 
-  /// What the probe did with that burden of what it does without, round by round.
-  func shares(_ burden: LoadedBaseline) -> [Double] {
-    zip(burdened[burden] ?? [], probe.better).map {
+  /// Returns a loaded baseline's throughput divided by the probe's, for each round.
+  func shares(_ baseline: LoadedBaseline) -> [Double] {
+    zip(burdened[baseline] ?? [], probe.better).map {
       $0 / ($1.syncsPerSecond * Double(cell.recordsPerCommit))
     }
   }
@@ -113,6 +109,10 @@ struct AppendResult {
   }
 }
 
+/// Compares synced appends to a log with raw synced writes to the device.
+///
+/// The log and the probe alternate and never write at the same time. The log's samples include the
+/// cost of preallocating segments in the background.
 struct AppendBench {
   let workspace: Workspace
   let options: LogOptions
@@ -122,7 +122,7 @@ struct AppendBench {
   var peers: [ExternalBenchmark] = []
   var isBurdened = false
 
-  /// It is written again from its beginning when it is full.
+  /// The size of the probe's file. The probe wraps around when it reaches the end.
   private static let probeFileBytes = 256 << 20
 
   func run(_ report: inout Report) throws {
@@ -131,49 +131,49 @@ struct AppendBench {
     try measure(table) {
       if isBurdened { return try table.row(LoadedBaselineResult(append: $0)) }
       try table.row($0)
-      for peer in peers { try table.row(AppendPeerResult(name: peer.name, append: $0)) }
+      for benchmark in peers { try table.row(AppendPeerResult(name: benchmark.name, append: $0)) }
     }
   }
 
-  /// - Parameter take: is given each cell as soon as it is known.
-  func measure(_ report: Report, _ take: (AppendResult) throws -> Void) throws {
+  /// Measures each scenario and passes its result to `onResult` immediately.
+  func measure(_ report: Report, _ onResult: (AppendResult) throws -> Void) throws {
     report.progress("preparing the probe's file")
     let path = workspace.file("probe")
     try AppendProbe.prepare(path, bytes: Self.probeFileBytes)
-    for cell in cells { try take(measure(cell, path, report)) }
+    for scenario in cells { try onResult(measure(scenario, path, report)) }
     workspace.discard("probe")
     workspace.discard("burdened")
   }
 
   private func measure(
-    _ cell: AppendCell, _ probePath: String, _ report: Report
+    _ scenario: AppendCell, _ probePath: String, _ report: Report
   ) throws -> AppendResult {
     let before = workspace.machineTime
     let name = "append"
     let log = try SegmentedLog.open(workspace.file(name), options: options)
-    var probe = AppendProbe(path: probePath, writeBytes: cell.probeBytes)
-    let load = AppendLoad(log: log, cell: cell)
-    report.progress("append, \(cell.name): growing to whole segments")
+    var probe = AppendProbe(path: probePath, writeBytes: scenario.probeBytes)
+    let load = AppendLoad(log: log, cell: scenario)
+    report.progress("append, \(scenario.name): warming up")
     try load.warmUp(bytes: 2 * options.engine.segmentBytes)
     try settle(log)
-    var result = AppendResult(cell: cell, probe: probe.measured)
+    var result = AppendResult(cell: scenario, probe: probe.measured)
     let nanoseconds = UInt64(seconds * 1e9)
     for round in 1...rounds {
-      report.progress("append, \(cell.name): round \(round) of \(rounds)")
+      report.progress("append, \(scenario.name): round \(round) of \(rounds)")
       PeakMemory.reset()
       result.slices.append(try load.run(for: nanoseconds, &result.latencies))
       result.peakBytes = max(result.peakBytes, PeakMemory.bytes)
       try settle(log)
       try probe.run(for: nanoseconds)
-      for burden in LoadedBaseline.allCases where isBurdened {
-        result.burdened[burden, default: []].append(
-          try burden.run(
-            cell, probe.measured.mode, workspace.file("burdened"),
-            work: result.processorPerRecord * Double(cell.recordsPerCommit), for: nanoseconds))
+      for baseline in LoadedBaseline.allCases where isBurdened {
+        result.burdened[baseline, default: []].append(
+          try baseline.run(
+            scenario, probe.measured.mode, workspace.file("burdened"),
+            work: result.processorPerRecord * Double(scenario.recordsPerCommit), for: nanoseconds))
       }
-      for peer in peers {
-        let outcome = try peer.run(cell.numbers, seconds: seconds, in: workspace.file("beside"))
-        result.others[peer.name, default: []].append(outcome)
+      for benchmark in peers {
+        let measurement = try benchmark.run(scenario.numbers, seconds: seconds, in: workspace.file("beside"))
+        result.others[benchmark.name, default: []].append(measurement)
         workspace.discard("beside")
       }
     }
@@ -184,7 +184,7 @@ struct AppendBench {
     return result
   }
 
-  /// Forgets what was appended, so that the disk's space lasts, and waits until nothing is written.
+  /// Compacts the entire log to free disk space, then waits for background writes to finish.
   private func settle(_ log: SegmentedLog) throws {
     try blocking {
       try await log.sync()
@@ -194,7 +194,7 @@ struct AppendBench {
   }
 }
 
-/// The work of one cell on an open log.
+/// Runs the appenders of one scenario against an open log.
 struct AppendLoad {
   let log: SegmentedLog
   let cell: AppendCell
@@ -206,30 +206,30 @@ struct AppendLoad {
     payloads = Payloads.noise(count: cell.recordsPerCommit, bytes: cell.recordBytes)
   }
 
-  /// Appends so much that segments have the size that they keep.
+  /// Appends about `bytes` of payload so that segments grow to their steady-state size.
   func warmUp(bytes: Int) throws {
     let payloads = Payloads.noise(count: 3, bytes: 16 << 10)
     for _ in 0..<max(1, bytes / (48 << 10)) { try log.appendBlocking(contentsOf: payloads) }
   }
 
   func run(for nanoseconds: UInt64, _ latencies: inout LatencyHistogram) throws -> AppendSlice {
-    var slice = AppendSlice()
+    var sample = AppendSlice()
     let syncs = log.status.syncs
-    let processor = OwnTime.nanoseconds
+    let cpuStart = OwnTime.nanoseconds
     let start = Clock.nanoseconds
-    let end = start + nanoseconds
-    let done: Appended
+    let deadline = start + nanoseconds
+    let stats: Appended
     switch cell.appenders {
-    case .one: done = try appendCommits(until: end)
-    case .threads(let count): done = try appendOnThreads(count, until: end)
-    case .tasks(let count): done = try appendInTasks(count, until: end)
+    case .one: stats = try appendCommits(until: deadline)
+    case .threads(let count): stats = try appendOnThreads(count, until: deadline)
+    case .tasks(let count): stats = try appendInTasks(count, until: deadline)
     }
-    slice.nanoseconds = Clock.nanoseconds - start
-    slice.processorNanoseconds = OwnTime.nanoseconds - processor
-    slice.syncs = log.status.syncs - syncs
-    slice.records = done.records
-    latencies.merge(done.latencies)
-    return slice
+    sample.nanoseconds = Clock.nanoseconds - start
+    sample.processorNanoseconds = OwnTime.nanoseconds - cpuStart
+    sample.syncs = log.status.syncs - syncs
+    sample.records = stats.records
+    latencies.merge(stats.latencies)
+    return sample
   }
 
   private struct Appended: Sendable {
@@ -237,36 +237,36 @@ struct AppendLoad {
     var latencies = LatencyHistogram()
   }
 
-  private func appendCommits(until end: UInt64) throws -> Appended {
-    var done = Appended()
+  private func appendCommits(until deadline: UInt64) throws -> Appended {
+    var stats = Appended()
     var now = Clock.nanoseconds
-    while now < end {
+    while now < deadline {
       try log.appendBlocking(contentsOf: payloads)
       let after = Clock.nanoseconds
-      done.latencies.add(after - now)
-      done.records += payloads.count
+      stats.latencies.add(after - now)
+      stats.records += payloads.count
       now = after
     }
-    return done
+    return stats
   }
 
-  private func appendOnThreads(_ count: Int, until end: UInt64) throws -> Appended {
+  private func appendOnThreads(_ count: Int, until deadline: UInt64) throws -> Appended {
     let total = Mutex(Result<Appended, LogError>.success(Appended()))
     try runThreads(count) { number in
-      let mine = Self.collect { () throws(LogError) in
-        var done = Appended()
+      let threadResult = Self.collect { () throws(LogError) in
+        var stats = Appended()
         let payload = [payloads[number]]
         var now = Clock.nanoseconds
-        while now < end {
+        while now < deadline {
           try log.appendBlocking(contentsOf: payload)
           let after = Clock.nanoseconds
-          done.latencies.add(after - now)
-          done.records += 1
+          stats.latencies.add(after - now)
+          stats.records += 1
           now = after
         }
-        return done
+        return stats
       }
-      total.withLock { $0 = Self.sum($0, mine) }
+      total.withLock { $0 = Self.sum($0, threadResult) }
     }
     return try total.withLock { $0 }.get()
   }
@@ -294,16 +294,16 @@ struct AppendLoad {
     }
   }
 
-  private func appendInTasks(_ count: Int, until end: UInt64) throws -> Appended {
+  private func appendInTasks(_ count: Int, until deadline: UInt64) throws -> Appended {
     try blocking {
       try await withThrowingTaskGroup(of: Appended.self) { group in
         for number in 0..<count {
-          group.addTask { try await self.appendInTask(payloads[number], until: end) }
+          group.addTask { try await self.appendInTask(payloads[number], until: deadline) }
         }
         var total = Appended()
-        for try await done in group {
-          total.records += done.records
-          total.latencies.merge(done.latencies)
+        for try await stats in group {
+          total.records += stats.records
+          total.latencies.merge(stats.latencies)
         }
         return total
       }
@@ -311,17 +311,17 @@ struct AppendLoad {
   }
 
   @concurrent
-  private func appendInTask(_ payload: Bytes, until end: UInt64) async throws -> Appended {
-    var done = Appended()
+  private func appendInTask(_ payload: Bytes, until deadline: UInt64) async throws -> Appended {
+    var stats = Appended()
     var now = Clock.nanoseconds
-    while now < end {
+    while now < deadline {
       try await log.append(payload)
       let after = Clock.nanoseconds
-      done.latencies.add(after - now)
-      done.records += 1
+      stats.latencies.add(after - now)
+      stats.records += 1
       now = after
     }
-    return done
+    return stats
   }
 }
 
@@ -346,16 +346,16 @@ extension AppendResult: Reportable {
 
   func write(to line: inout JSONWriter) {
     line.field("part", "append")
-    line.field("cell", cell.name)
+    line.field("scenario", cell.name)
     line.field("record_bytes", cell.recordBytes)
     switch cell.appenders {
     case .one: line.field("appenders", 1)
     case .threads(let count), .tasks(let count): line.field("appenders", count)
     }
     if case .tasks = cell.appenders {
-      line.field("waits", "async")
+      line.field("api", "async")
     } else {
-      line.field("waits", "blocking")
+      line.field("api", "blocking")
     }
     line.field("records_per_commit", cell.recordsPerCommit)
     line.field("records_per_second", recordsPerSecond, places: 1)
@@ -378,14 +378,14 @@ extension AppendResult: Reportable {
   }
 }
 
-/// What another program did in a cell.
+/// The results of an external benchmark for one scenario.
 struct AppendPeerResult: Reportable {
   let name: String
   let append: AppendResult
 
   private var outcomes: [ExternalBenchmark.Outcome] { append.others[name] ?? [] }
   private var rates: [Double] { outcomes.map(\.answersPerSecond) }
-  /// The log's records to its, by round.
+  /// The log's throughput divided by the external benchmark's, for each round.
   private var ratios: [Double] { zip(append.slices, rates).map { $0.recordsPerSecond / $1 } }
 
   private func median(_ latency: KeyPath<ExternalBenchmark.Outcome, Double?>) -> Double? {
@@ -396,20 +396,20 @@ struct AppendPeerResult: Reportable {
   static var columns: [Column] { AppendResult.columns }
 
   var cells: [String] {
-    func words(_ latency: KeyPath<ExternalBenchmark.Outcome, Double?>) -> String {
+    func format(_ latency: KeyPath<ExternalBenchmark.Outcome, Double?>) -> String {
       median(latency).map { TextFormat.decimal($0, 0) } ?? ""
     }
     return [
       "  " + name, TextFormat.decimal(Samples.median(rates), 0), "", "",
-      TextFormat.decimal(Samples.median(ratios), 2), Text.range(ratios, 2), words(\.p50),
-      words(\.p99),
-      words(\.p999), "", "",
+      TextFormat.decimal(Samples.median(ratios), 2), Text.range(ratios, 2), format(\.p50),
+      format(\.p99),
+      format(\.p999), "", "",
     ]
   }
 
   func write(to line: inout JSONWriter) {
     line.field("part", "append")
-    line.field("cell", append.cell.name)
+    line.field("scenario", append.cell.name)
     line.field("program", name)
     line.field("records_per_second", Samples.median(rates), places: 1)
     line.field("ratio", Samples.median(ratios), places: 4)
@@ -420,31 +420,31 @@ struct AppendPeerResult: Reportable {
   }
 }
 
-/// What of the distance to the device is work that any log would have.
+/// Shows how much of the gap between the log and the device is overhead that any log would have.
 struct LoadedBaselineResult: Reportable {
   let append: AppendResult
 
   static let columns = [
-    Column("append", 18, .left), Column("log", 6), Column("min-max", 12), Column("space", 7),
-    Column("min-max", 12), Column("and work", 9), Column("min-max", 12),
-    Column("and appenders", 14), Column("min-max", 12),
+    Column("append", 18, .left), Column("log", 6), Column("min-max", 12), Column("extent", 7),
+    Column("min-max", 12), Column("+ CPU", 9), Column("min-max", 12),
+    Column("+ threads", 14), Column("min-max", 12),
   ]
 
   var cells: [String] {
-    func words(_ values: [Double]) -> [String] {
+    func format(_ values: [Double]) -> [String] {
       [TextFormat.decimal(Samples.median(values), 2), Text.range(values, 2)]
     }
-    return [append.cell.name] + words(append.ratios)
-      + LoadedBaseline.allCases.flatMap { words(append.shares($0)) }
+    return [append.cell.name] + format(append.ratios)
+      + LoadedBaseline.allCases.flatMap { format(append.shares($0)) }
   }
 
   func write(to line: inout JSONWriter) {
-    line.field("part", "burden")
-    line.field("cell", append.cell.name)
+    line.field("part", "loaded_baseline")
+    line.field("scenario", append.cell.name)
     line.field("ratios", append.ratios, places: 4)
-    line.field("space_ratios", append.shares(.space), places: 4)
-    line.field("work_ratios", append.shares(.work), places: 4)
-    line.field("appenders_ratios", append.shares(.appenders), places: 4)
+    line.field("extent_ratios", append.shares(.space), places: 4)
+    line.field("cpu_ratios", append.shares(.work), places: 4)
+    line.field("threads_ratios", append.shares(.appenders), places: 4)
     line.field(append.machine)
   }
 }

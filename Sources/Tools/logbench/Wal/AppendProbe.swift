@@ -1,12 +1,11 @@
-// AppendProbe: raw writes and syncs, as fast as this device takes them from one thread.
-//
-// What must always hold: each round measures both ways of writing, through the page cache and around
-// it, and the better one is the ceiling, so that the log is never held against a slow probe.
-
 import CLogProbe
 import RaftLogToolSupport
 import SystemPackage
 
+/// Measures the device's rate of raw synced writes from one thread.
+///
+/// Each round measures both buffered and `O_DIRECT` writes. The faster mode is the reference, so
+/// that a slow probe cannot flatter the log.
 struct AppendProbe {
   enum Mode: String, CaseIterable {
     case buffered, direct
@@ -16,17 +15,17 @@ struct AppendProbe {
     var syncsPerSecond: Double
   }
 
-  /// What the probe's slices came to.
+  /// The samples collected so far.
   struct Measured {
     fileprivate(set) var slices: [Mode: [Slice]] = [:]
     fileprivate var latenciesByMode: [Mode: LatencyHistogram] = [:]
 
-    /// Nil for a mode that this file system does not have.
+    /// Returns the median syncs per second, or `nil` if the file system does not support `mode`.
     func median(_ mode: Mode) -> Double? {
       slices[mode].map { Samples.median($0.map(\.syncsPerSecond)) }
     }
 
-    /// The mode that does more.
+    /// The mode with the higher median rate.
     var mode: Mode { median(.direct) ?? 0 > median(.buffered) ?? 0 ? .direct : .buffered }
     var better: [Slice] { slices[mode] ?? [] }
     var syncsPerSecond: Double { median(mode) ?? 0 }
@@ -39,7 +38,7 @@ struct AppendProbe {
   private var isDirectPossible = true
   private(set) var measured = Measured()
 
-  /// No device syncs faster than this.
+  /// An assumed lower bound on sync latency, used to size the latency buffer.
   private static let latencyNanosecondsMin: UInt64 = 10_000
 
   init(path: String, writeBytes: Int) {
@@ -47,21 +46,22 @@ struct AppendProbe {
     self.writeBytes = writeBytes
   }
 
-  /// Makes the file that all probes write to.
+  /// Creates the zero-filled file that probes overwrite.
   static func prepare(_ path: String, bytes: Int) throws(ProbeError) {
     try ProbeError.check(path, unsafe cprobe_prepare(path, UInt64(bytes)))
   }
 
-  /// Writes so many bytes to a file that is made before, a mebibyte a sync, and around the page cache where that is possible.
+  /// Prepares a file and overwrites `bytes` of it with one sync per MiB, using `O_DIRECT` if
+  /// possible.
   ///
-  /// - Returns: nanoseconds.
+  /// - Returns: The elapsed time in nanoseconds, excluding the preparation.
   static func write(_ path: String, bytes: Int) throws(ProbeError) -> UInt64 {
-    let piece = 1 << 20
-    try prepare(path, bytes: bytes + piece)
+    let chunkBytes = 1 << 20
+    try prepare(path, bytes: bytes + chunkBytes)
     var (offset, result) = (UInt64(0), cprobe_result())
     for mode in [Mode.direct, .buffered] {
       let status = unsafe cprobe_append(
-        path, piece, mode == .direct ? 1 : 0, UInt64(bytes / piece), .max, &offset, nil, 0, &result)
+        path, chunkBytes, mode == .direct ? 1 : 0, UInt64(bytes / chunkBytes), .max, &offset, nil, 0, &result)
       do {
         try ProbeError.check(path, status)
         break
@@ -70,7 +70,7 @@ struct AppendProbe {
     return result.nanoseconds
   }
 
-  /// A slice of both modes, half of the time each.
+  /// Takes one sample in each mode, splitting the duration equally.
   mutating func run(for nanoseconds: UInt64) throws(ProbeError) {
     for mode in Mode.allCases { try run(mode, for: nanoseconds / 2) }
   }
@@ -99,64 +99,65 @@ struct AppendProbe {
   }
 }
 
-/// The same device with what a log has to do besides: what is left of the difference is the log's own.
+/// A raw write probe that includes some of a log's overheads, to show what each of them costs.
 enum LoadedBaseline: CaseIterable {
-  /// It writes to space that is only reserved, like a log that grows.
+  /// Writes to preallocated but unwritten extents, as a growing log does.
   case space
-  /// That, and each write uses as much processor time as the log does for one.
+  /// Like `unwrittenExtents`, with the CPU time per write raised to the log's.
   case work
-  /// Space, and each appender is a thread that sleeps until its record is synced.
+  /// Like `unwrittenExtents`, with one thread per appender that blocks until its record is synced.
   case appenders
 
+  /// Takes one sample and returns its throughput in records per second.
+  ///
   /// - Parameters:
-  ///   - cell: what is appended.
-  ///   - mode: how the device does more without it.
-  ///   - path: the file that is written; it is made anew.
-  ///   - work: processor time that the log uses for a write, in nanoseconds.
-  ///   - nanoseconds: for how long.
-  /// - Returns: records a second.
+  ///   - scenario: The record size and concurrency.
+  ///   - mode: The I/O mode that was faster for the plain probe.
+  ///   - path: The file to write. An existing file is truncated.
+  ///   - logCPUPerWrite: The log's CPU time per write, in nanoseconds.
+  ///   - nanoseconds: The duration of the sample.
   func run(
-    _ cell: AppendCell, _ mode: AppendProbe.Mode, _ path: String, work: Double,
+    _ scenario: AppendCell, _ mode: AppendProbe.Mode, _ path: String, work: Double,
     for nanoseconds: UInt64
   ) throws(ProbeError) -> Double {
-    let own = try perform(cell, mode, path, burden: 0, for: nanoseconds / (self == .work ? 2 : 1))
-    guard self == .work else { return own.recordsPerSecond }
-    // Of what the log uses the system has a part, and that is here already.
-    let more = max(0, work - own.processorPerWrite)
-    return try perform(cell, mode, path, burden: UInt64(more), for: nanoseconds / 2)
+    let unloaded = try perform(scenario, mode, path, burden: 0, for: nanoseconds / (self == .work ? 2 : 1))
+    guard self == .work else { return unloaded.recordsPerSecond }
+    // The probe already spends CPU time in system calls, so add only the difference.
+    let extra = max(0, work - unloaded.cpuPerWrite)
+    return try perform(scenario, mode, path, burden: UInt64(extra), for: nanoseconds / 2)
       .recordsPerSecond
   }
 
   private func perform(
-    _ cell: AppendCell, _ mode: AppendProbe.Mode, _ path: String, burden: UInt64,
+    _ scenario: AppendCell, _ mode: AppendProbe.Mode, _ path: String, burden: UInt64,
     for nanoseconds: UInt64
-  ) throws(ProbeError) -> (recordsPerSecond: Double, processorPerWrite: Double) {
-    let count = self == .appenders ? cell.appenderCount : 1
-    let recordsEach = cell.recordsPerCommit / count
+  ) throws(ProbeError) -> (recordsPerSecond: Double, cpuPerWrite: Double) {
+    let count = self == .appenders ? scenario.appenderCount : 1
+    let recordsPerAppender = scenario.recordsPerCommit / count
     var result = cprobe_result()
     let status = unsafe cprobe_shared_append(
-      path, 256 << 20, cell.recordBytes * recordsEach, UInt32(count), mode == .direct ? 1 : 0,
+      path, 256 << 20, scenario.recordBytes * recordsPerAppender, UInt32(count), mode == .direct ? 1 : 0,
       burden, nanoseconds, &result)
     try ProbeError.check(path, status)
     let operations = Double(max(result.operations, 1))
     return (
-      operations * Double(recordsEach) * 1e9 / Double(max(result.nanoseconds, 1)),
-      Double(result.processor_nanoseconds) / operations
+      operations * Double(recordsPerAppender) * 1e9 / Double(max(result.nanoseconds, 1)),
+      Double(result.cpu_nanoseconds) / operations
     )
   }
 }
 
-/// A probe that could not do its work.
+/// A failed system call in a probe.
 struct ProbeError: Error, CustomStringConvertible {
   let path: String
   let errno: Errno
 
-  var description: String { "the probe of \(path) failed: \(errno)" }
+  var description: String { "I/O probe failed on \(path): \(errno)" }
 
-  /// O_DIRECT is not to be had here.
+  /// Whether the platform or file system is missing a required feature, such as `O_DIRECT`.
   var isUnsupported: Bool { errno == .invalidArgument || errno == .notSupported }
 
-  /// Throws the reason of a call that returned a negative number.
+  /// Throws an error with the current `errno` if `status` is negative.
   static func check(_ path: String, _ status: some SignedInteger) throws(ProbeError) {
     if status < 0 { throw ProbeError(path: path, errno: SystemError.last) }
   }

@@ -1,22 +1,22 @@
-// OpenBench: how long a log takes to open, after a clean close and after a kill, and whether its size
-// matters.
-//
-// What must always hold: every file is in the page cache when opening begins; both sizes take turns, and are opened with the
-// same tail, so that only what lies before the tail differs.
-
 import LogFormat
 import LogIO
 import LogStorage
 import RaftLogToolSupport
 
+/// Measures how the time to open a log depends on its size, after a clean close and after a kill.
+///
+/// Each round opens a full-size log and a log of one tenth the size. Both are entirely in the page
+/// cache and have the same tail, so they differ only in the amount of older data.
 struct OpenBench {
   let workspace: Workspace
   let options: LogOptions
   let rounds: Int
   let bytes: Int
 
-  /// After this much, appended to a log that was just opened, the segment that is being written has
-  /// its full size and is about three quarters full: what a kill leaves at its worst, or nearly.
+  /// The payload bytes to append to a newly opened log to create its tail.
+  ///
+  /// This leaves a full-size active segment about three quarters full, which is close to the worst
+  /// case for recovery.
   private var tailBytes: Int { options.engine.segmentBytes / 8 * 9 }
 
   func run(_ report: inout Report) throws {
@@ -25,27 +25,27 @@ struct OpenBench {
     try measure(table) { try table.row($0) }
   }
 
-  /// - Parameter take: is given each result, once all rounds are over.
-  func measure(_ report: Report, _ take: (OpenResult) throws -> Void) throws {
+  /// Runs all rounds, then passes each result to `onResult`.
+  func measure(_ report: Report, _ onResult: (OpenResult) throws -> Void) throws {
     let before = workspace.machineTime
-    var tenth = try trial(of: bytes / 10, in: "tenth", report)
-    var whole = try trial(of: bytes, in: "whole", report)
+    var small = try trial(of: bytes / 10, in: "tenth", report)
+    var large = try trial(of: bytes, in: "whole", report)
     for round in 1...rounds {
       report.progress("open: round \(round) of \(rounds)")
-      try tenth.run()
-      try whole.run()
+      try small.run()
+      try large.run()
     }
     for name in ["tenth", "whole"] { workspace.discard(name) }
-    whole.clean.compare(with: tenth.clean)
-    whole.killed.compare(with: tenth.killed)
-    let machine = workspace.machineTime.use(since: before)
-    for var result in [tenth.clean, tenth.killed, whole.clean, whole.killed] {
-      result.machine = machine
-      try take(result)
+    large.clean.compare(with: small.clean)
+    large.killed.compare(with: small.killed)
+    let load = workspace.machineTime.use(since: before)
+    for var result in [small.clean, small.killed, large.clean, large.killed] {
+      result.machine = load
+      try onResult(result)
     }
   }
 
-  /// Writes a log of that size.
+  /// Creates a log with `bytes` of payload and returns a trial for it.
   private func trial(of bytes: Int, in name: String, _ report: Report) throws -> OpenTrial {
     let (path, filler) = (workspace.file(name), LogFiller())
     try filler.build(path, options: options, bytes: bytes) {
@@ -57,13 +57,13 @@ struct OpenBench {
   }
 }
 
-/// One log that is opened again and again.
+/// Repeatedly opens one log and records the times.
 private struct OpenTrial {
   let path: String
   let options: LogOptions
   let filler: LogFiller
   let tailBytes: Int
-  /// What is more than this is forgotten in between, so that the log keeps its size.
+  /// The number of entries to retain. Compacting older entries keeps the log's size constant.
   let entriesMax: LogIndex
   var clean = OpenResult(stop: .close)
   var killed = OpenResult(stop: .kill)
@@ -85,7 +85,7 @@ private struct OpenTrial {
     try close(try open(&killed))
   }
 
-  /// Replaces the oldest entries by new ones at the end.
+  /// Appends a new tail, compacts the oldest entries and closes the log cleanly.
   private func renew() throws {
     let log = try SegmentedLog.open(path, options: options)
     try filler.fill(log, bytes: tailBytes)
@@ -96,9 +96,10 @@ private struct OpenTrial {
     try close(log)
   }
 
-  /// Appends a tail and lets go of the log in the middle of its life: its threads stop, nothing is
-  /// finished, nothing says that it was closed. What was written is in the page cache, as after
-  /// kill -9.
+  /// Appends a new tail and releases the log without closing it.
+  ///
+  /// The log's threads stop without recording a clean close. As after `kill -9`, the written data
+  /// remains in the page cache.
   private func leaveAsKilled() throws {
     let log = try SegmentedLog.open(path, options: options)
     try filler.fill(log, bytes: tailBytes)
@@ -120,33 +121,33 @@ private struct OpenTrial {
   }
 }
 
-/// What opening a log of one size, left in one way, came to.
+/// The open times for one log size and one kind of shutdown.
 struct OpenResult {
   enum Stop: String {
     case close, kill
   }
 
   let stop: Stop
-  /// Nanoseconds of each opening.
+  /// The open time of each round, in nanoseconds.
   var opens: [Double] = []
   var fileBytes = 0
   var segments = 0
-  /// How many times as long as a log of a tenth of the size, by round; none for that log itself.
+  /// The open time divided by that of the small log, for each round. Empty for the small log.
   private(set) var ratios: [Double] = []
   var machine = MachineUse()
 
   var nanoseconds: Double { Samples.median(opens) }
   var ratio: Double? { ratios.isEmpty ? nil : Samples.median(ratios) }
 
-  mutating func compare(with tenth: OpenResult) {
-    ratios = zip(opens, tenth.opens).map { $0 / max($1, 1) }
+  mutating func compare(with small: OpenResult) {
+    ratios = zip(opens, small.opens).map { $0 / max($1, 1) }
   }
 }
 
 extension OpenResult: Reportable {
   static let columns = [
     Column("open", 24, .left), Column("segments", 9), Column("ms", 8), Column("min-max", 14),
-    Column("to a tenth", 11),
+    Column("vs. 1/10", 11),
   ]
 
   var cells: [String] {
@@ -159,7 +160,7 @@ extension OpenResult: Reportable {
 
   func write(to line: inout JSONWriter) {
     line.field("part", "open")
-    line.field("cell", "after \(stop)")
+    line.field("scenario", "after \(stop)")
     line.field("file_bytes", fileBytes)
     line.field("segments", segments)
     line.field("open_ns", nanoseconds, places: 0)

@@ -1,14 +1,12 @@
-// Payloads: records of noise, and logs that are made of them.
-//
-// What must always hold: no two records of a batch are alike and none has a pattern, so that
-// compression gains nothing and every byte has to be written.
-
 import LogBuffers
 import LogFormat
 import LogStorage
 import RaftLogToolSupport
 
 enum Payloads {
+  /// Returns `count` pseudorandom payloads of `bytes` bytes each.
+  ///
+  /// The payloads are incompressible, even as a batch, so the log has to write every byte.
   static func noise(count: Int, bytes: Int) -> [Bytes] {
     var random = SplitMix64(seed: 1)
     return (0..<count).map { _ in
@@ -19,14 +17,14 @@ enum Payloads {
   }
 }
 
-/// Fills logs with batches of 64 records of a kibibyte.
+/// Fills a log with batches of 64 records of 1 KiB each.
 struct LogFiller {
   private let payloads = Payloads.noise(count: 64, bytes: 1 << 10)
 
-  /// Payload bytes of one batch.
+  /// The total payload size of one batch.
   static let batchBytes = 64 << 10
 
-  /// Appends payloads of `bytes` altogether, or a little more.
+  /// Appends `bytes` of payload, rounded up to a multiple of the batch size.
   func fill(_ log: SegmentedLog, bytes: Int, progress: (Int) -> Void = { _ in }) throws {
     for batch in 0..<(bytes + Self.batchBytes - 1) / Self.batchBytes {
       try log.appendBlocking(contentsOf: payloads)
@@ -34,8 +32,9 @@ struct LogFiller {
     }
   }
 
-  /// Makes a log of `bytes` of payload and closes it. It is synced at the end only: what is measured
-  /// comes later.
+  /// Creates a log with `bytes` of payload and closes it.
+  ///
+  /// This setup is not measured, so the log is synced only on close.
   func build(
     _ path: String, options: LogOptions, bytes: Int, progress: (Int) -> Void
   ) throws {

@@ -1,13 +1,9 @@
-// ReadProbe: the files of a log, read from beginning to end by nobody but the kernel.
-//
-// What must always hold: a cold read finds nothing in the page cache, a warm one finds everything;
-// which it was is checked, not hoped for.
-
 import CLogProbe
 import LogFormat
 import LogIO
 import LogRecovery
 
+/// Measures raw sequential reads of a log's files, and controls whether they are in the page cache.
 struct ReadProbe {
   private struct Piece {
     let path: String
@@ -15,26 +11,26 @@ struct ReadProbe {
   }
 
   private let pieces: [Piece]
-  /// Bytes of all pieces.
+  /// The total number of bytes to read.
   let bytes: Int
 
-  /// Large enough for the device, small enough for the processor's cache.
+  // Cold reads are large enough to saturate the device. Warm reads fit in the CPU cache.
   private static let coldReadBytes = 2 << 20
   private static let warmReadBytes = 256 << 10
 
-  private init(_ pieces: [Piece]) {
-    self.pieces = pieces
-    bytes = pieces.reduce(0) { $0 + $1.bytes }
+  private init(_ files: [Piece]) {
+    self.pieces = files
+    bytes = files.reduce(0) { $0 + $1.bytes }
   }
 
-  /// Every file in a directory, whole.
+  /// Creates a probe that reads every regular file in a directory in full.
   init(files directory: String) throws(StorageError) {
     let files = try POSIXDirectory(path: directory).list().filter(\.isRegular)
     self.init(files.map { Piece(path: "\(directory)/\($0.name)", bytes: $0.size) })
   }
 
-  /// The segments of the log in a directory, as far as they are written: what a replay has to read,
-  /// without the zeros at the end of the last one.
+  /// Creates a probe that reads the same bytes as a replay: all segments of the log, without the
+  /// zeros at the end of the last segment.
   init(log directory: String) throws(StorageError) {
     let evidence = try DirectoryEvidence.gather(POSIXDirectory(path: directory))
     self.init(
@@ -46,7 +42,7 @@ struct ReadProbe {
       })
   }
 
-  /// Reads all pieces around the page cache, or through it where that is not possible.
+  /// Reads all files, with `O_DIRECT` if it is supported, and returns the elapsed nanoseconds.
   func readCold() throws(ProbeError) -> UInt64 {
     do {
       return try read(Self.coldReadBytes, direct: true)
@@ -55,35 +51,36 @@ struct ReadProbe {
     }
   }
 
-  /// Reads all pieces through the page cache.
+  /// Reads all files through the page cache and returns the elapsed nanoseconds.
   @discardableResult
   func readWarm() throws(ProbeError) -> UInt64 { try read(Self.warmReadBytes, direct: false) }
 
-  /// Nanoseconds that reading all pieces takes.
   private func read(_ size: Int, direct: Bool) throws(ProbeError) -> UInt64 {
     var nanoseconds: UInt64 = 0
-    for piece in pieces {
+    for file in pieces {
       var result = cprobe_result()
       let status = unsafe cprobe_read(
-        piece.path, UInt64(piece.bytes), size, direct ? 1 : 0, &result)
-      try ProbeError.check(piece.path, status)
+        file.path, UInt64(file.bytes), size, direct ? 1 : 0, &result)
+      try ProbeError.check(file.path, status)
       nanoseconds += result.nanoseconds
     }
     return nanoseconds
   }
 
-  /// Drops all files from the page cache.
+  /// Evicts all files from the page cache.
   func forget() throws(ProbeError) {
-    for piece in pieces { try ProbeError.check(piece.path, unsafe cprobe_forget(piece.path)) }
+    for file in pieces {
+      try ProbeError.check(file.path, unsafe cprobe_drop_page_cache(file.path))
+    }
   }
 
-  /// The share of the bytes that is in the page cache.
+  /// Returns the fraction of the bytes that are in the page cache, from 0 to 1.
   func cachedShare() throws(ProbeError) -> Double {
     var cached: Int64 = 0
-    for piece in pieces {
-      let more = unsafe cprobe_cached_bytes(piece.path)
-      try ProbeError.check(piece.path, more)
-      cached += min(more, Int64(piece.bytes))
+    for file in pieces {
+      let cachedInFile = unsafe cprobe_cached_bytes(file.path)
+      try ProbeError.check(file.path, cachedInFile)
+      cached += min(cachedInFile, Int64(file.bytes))
     }
     return Double(cached) / Double(max(bytes, 1))
   }

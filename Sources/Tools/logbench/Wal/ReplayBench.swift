@@ -1,8 +1,3 @@
-// ReplayBench: a whole log read back, cold and warm, beside a raw read of the same files.
-//
-// What must always hold: each replay runs in a process of its own, so that its peak memory is its own;
-// it verifies every entry and begins with nothing but a path, as after a restart.
-
 import ArgumentParser
 import LogBuffers
 import LogFormat
@@ -11,6 +6,10 @@ import LogRecovery
 import LogStorage
 import RaftLogToolSupport
 
+/// Compares replaying an entire log with a raw read of its files, with a cold and a warm cache.
+///
+/// Each replay runs in a new process, which isolates its peak memory. As after a restart, it starts
+/// from only the directory path and verifies every entry.
 struct ReplayBench {
   enum Cache: String, CaseIterable {
     case cold, warm
@@ -27,14 +26,14 @@ struct ReplayBench {
     try measure(table) { try table.row($0) }
   }
 
-  /// - Parameter take: is given each cell as soon as it is known.
-  func measure(_ report: Report, _ take: (ReplayResult) throws -> Void) throws {
+  /// Measures each cache state and passes its result to `onResult` immediately.
+  func measure(_ report: Report, _ onResult: (ReplayResult) throws -> Void) throws {
     let path = workspace.file("replay")
     try LogFiller().build(path, options: options, bytes: bytes) {
       report.progress("replay: writing a log, \(Text.share($0, of: bytes))")
     }
     let probe = try ReadProbe(log: path)
-    for cache in Cache.allCases { try take(measure(cache, path, probe, report)) }
+    for cache in Cache.allCases { try onResult(measure(cache, path, probe, report)) }
     workspace.discard("replay")
   }
 
@@ -64,13 +63,13 @@ struct ReplayBench {
   }
 }
 
-/// What one replay did.
+/// The measurements from one replay.
 struct Replay {
   var entries = 0
   var payloadBytes = 0
-  /// Finding out what the directory holds.
+  /// The time spent scanning the directory.
   var gatherNanoseconds: UInt64 = 0
-  /// Reading and verifying its entries.
+  /// The time spent reading and verifying entries.
   var replayNanoseconds: UInt64 = 0
   var processorNanoseconds: UInt64 = 0
   var peakBytes: UInt64 = 0
@@ -84,26 +83,28 @@ struct Replay {
     let directory = try POSIXDirectory(path: path)
     let diagnosis = Diagnosis(try DirectoryEvidence.gather(directory))
     guard let view = LogView(diagnosis, in: directory) else {
-      throw RecoveryError(.noLog, "\(path): there is no log in this directory")
+      throw RecoveryError(.noLog, "\(path): no log found in this directory")
     }
-    let gathered = Clock.nanoseconds
+    let scanEnd = Clock.nanoseconds
     try view.replay { entries in
       replay.entries += entries.count
       for entry in entries { replay.payloadBytes += entry.payload.count }
       return true
     }
-    replay.gatherNanoseconds = gathered - start
-    replay.replayNanoseconds = Clock.nanoseconds - gathered
+    replay.gatherNanoseconds = scanEnd - start
+    replay.replayNanoseconds = Clock.nanoseconds - scanEnd
     replay.processorNanoseconds = OwnTime.nanoseconds
     replay.peakBytes = PeakMemory.bytes
     return replay
   }
 
-  /// Replays the log at `path` in a process of its own.
+  /// Replays the log at `path` in a child process.
   static func inChild(_ path: String) throws -> Replay {
     let output = try Child.output(of: [ReplayOnce.name, path])
     let numbers = output.split(separator: " ").compactMap { UInt64($0) }
-    guard numbers.count == 6 else { throw ChildError(reason: "it printed “\(output)”") }
+    guard numbers.count == 6 else {
+      throw ChildError(reason: "expected 6 numbers from \(ReplayOnce.name), found '\(output)'")
+    }
     return Replay(
       entries: Int(numbers[0]), payloadBytes: Int(numbers[1]), gatherNanoseconds: numbers[2],
       replayNanoseconds: numbers[3], processorNanoseconds: numbers[4], peakBytes: numbers[5])
@@ -115,7 +116,7 @@ struct Replay {
   }
 }
 
-/// The process that one replay has to itself.
+/// The hidden subcommand that runs one replay and prints its measurements.
 struct ReplayOnce: ParsableCommand {
   static let name = "replay-once"
   static let configuration = CommandConfiguration(commandName: name, shouldDisplay: false)
@@ -127,37 +128,37 @@ struct ReplayOnce: ParsableCommand {
   }
 }
 
-/// What a replay cell's rounds came to.
+/// The replay results for one cache state, over all rounds.
 struct ReplayResult {
   let cache: ReplayBench.Cache
-  /// Bytes of the segments, as far as they are written.
+  /// The total size of the segments, excluding unwritten space.
   let logBytes: Int
   var replays: [Replay] = []
-  /// Nanoseconds of the raw read.
+  /// The duration of the raw read in each round.
   var probeNanoseconds: [UInt64] = []
-  /// The part of the files that was in the page cache when each replay began.
+  /// The fraction of the log that was in the page cache at the start of each replay.
   var cachedShares: [Double] = []
   var machine = MachineUse()
 
-  /// The raw read's time by the replay's, round by round: both go through the same files.
+  /// The raw read time divided by the replay time, for each round.
   var ratios: [Double] {
     zip(probeNanoseconds, replays).map { Double($0) / Double($1.nanoseconds) }
   }
 
-  /// What was asked for and, where the cache was not in that state, what it was in.
+  /// The row label. It shows the cached percentage if the cache was not in the intended state.
   private var name: String {
-    let share = Samples.median(cachedShares)
-    let isAsAsked = cache == .cold ? share < 0.01 : share > 0.99
-    return isAsAsked
+    let fraction = Samples.median(cachedShares)
+    let isAsIntended = cache == .cold ? fraction < 0.01 : fraction > 0.99
+    return isAsIntended
       ? "\(cache), \(TextFormat.bytes(logBytes))"
-      : "\(cache), \(TextFormat.decimal(share * 100, 0))% cached"
+      : "\(cache), \(TextFormat.decimal(fraction * 100, 0))% cached"
   }
 
   private func median(_ value: (Replay) -> Double) -> Double {
     Samples.median(replays.map(value))
   }
 
-  /// Megabytes a second.
+  /// Returns the throughput in MB/s.
   private func speed(_ bytes: Int, _ nanoseconds: Double) -> Double {
     Double(bytes) * 1e3 / max(nanoseconds, 1)
   }
@@ -168,7 +169,6 @@ struct ReplayResult {
     Samples.median(probeNanoseconds.map { speed(logBytes, Double($0)) })
   }
   var gatherNanoseconds: Double { median { Double($0.gatherNanoseconds) } }
-  /// Nanoseconds of processor time a kibibyte of payload.
   var processorPerKibibyte: Double {
     median { Double($0.processorNanoseconds) * 1024 / Double(max($0.payloadBytes, 1)) }
   }
@@ -194,17 +194,17 @@ extension ReplayResult: Reportable {
 
   func write(to line: inout JSONWriter) {
     line.field("part", "replay")
-    line.field("cell", cache.rawValue)
+    line.field("scenario", cache.rawValue)
     line.field("entries", replays.first?.entries ?? 0)
     line.field("payload_bytes", replays.first?.payloadBytes ?? 0)
     line.field("log_bytes", logBytes)
-    line.field("cached_share_before", Samples.median(cachedShares), places: 4)
+    line.field("cached_fraction_before", Samples.median(cachedShares), places: 4)
     line.field("payload_megabytes_per_second", payloadSpeed, places: 1)
     line.field("log_megabytes_per_second", logSpeed, places: 1)
     line.field("probe_megabytes_per_second", probeSpeed, places: 1)
     line.field("ratio", Samples.median(ratios), places: 4)
     line.field("ratios", ratios, places: 4)
-    line.field("gather_ns", gatherNanoseconds, places: 0)
+    line.field("scan_ns", gatherNanoseconds, places: 0)
     line.field("cpu_ns_per_kibibyte", processorPerKibibyte, places: 1)
     line.field("peak_resident_bytes", peakBytes)
     line.field(machine)

@@ -1,83 +1,82 @@
-// logbench wal: appending, replaying and opening, each cell beside its raw probe.
-
 import ArgumentParser
 import LogStorage
 import RaftLogToolSupport
 
 struct Wal: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Appends, replays and opens logs, each beside what the device does alone.",
+    abstract: "Measures the append, replay and open performance of a standalone log.",
     discussion: """
-      Slices of the log and of the probe take turns; what is shown are medians, and a ratio is the \
-      median of the rounds' ratios. Compare ratios; times carry over to no other machine, and to \
-      no other day. Run it while the machine has nothing else to do.
+      Appends and replays alternate with a probe that performs the equivalent raw I/O. Results \
+      are medians over all rounds. Compare ratios rather than absolute numbers, which vary between \
+      hosts and from day to day. Run this command on an idle host.
       """)
 
-  @Option(help: "Seconds of each slice of an append cell.")
+  @Option(help: "The duration of each append sample, in seconds.")
   var seconds = 2.0
 
-  @Option(help: "Slices of the log in each cell, and as many of its probe.")
+  @Option(help: "The number of samples per scenario.")
   var rounds = 5
 
-  @Option(help: "Measure this part only: append, replay or open.")
+  @Option(help: "Run only this part.")
   var only: Part?
 
-  @Option(help: "Of the append cells, measure those whose name contains this, such as “threads”.")
+  @Option(help: "Run only the append scenarios whose name contains this text, such as 'threads'.")
   var cell: String?
 
   @Flag(
     help: """
-      Append beside what the device does with a log's work: in space that is only reserved, with its \
-      processor time, and with appenders that are threads.
+      Compare appends with raw writes that include a log's overheads: unwritten extents, CPU time \
+      and appender threads.
       """)
   var burdened = false
 
   @Option(
-    name: .customLong("peer"),
+    name: .customLong("compare"),
     help: """
-      Another log that is measured in the same run: NAME=COMMAND. In its words {bytes}, {batch}, {threads}, \
-      {seconds} and {dir} are replaced; it prints recs/s=NUMBER, and p50=, p99= and p999= if it knows them.
+      A program to compare appends with, as NAME=COMMAND. The arguments {bytes}, {batch}, \
+      {threads}, {seconds} and {dir} in COMMAND are replaced with their values. The program must \
+      print recs/s=NUMBER. It may also print p50=, p99= and p999= with a latency in us or ms.
       """)
   var peers: [ExternalBenchmark] = []
 
-  @Option(help: "Bytes of the log that is replayed.")
+  @Option(help: "The size of the log to replay, in bytes.")
   var replayBytes = 1 << 30
 
   @Option(
     help: """
-      Bytes of the log that is opened; a tenth of it is opened as well. (default: 1 GiB; 10 GiB \
-      with --only open)
+      The size of the log to open, in bytes. It is compared with a log of one tenth the size. \
+      (default: 1 GiB, or 10 GiB with --only open)
       """)
   var openBytes: Int?
 
-  @Option(help: "Compression of batches: auto, none or lz4. Payloads are noise.")
+  @Option(help: "The batch compression: auto, none or lz4. The payloads are incompressible.")
   var codec: CodecChoice = .auto
 
   @OptionGroup var work: WorkOptions
 
   func validate() throws {
     guard !burdened || only == nil || only == .append else {
-      throw ValidationError("--burdened is for appending; leave out --only, or ask for append.")
+      throw ValidationError("--loaded-baseline cannot be used with --only replay or --only open.")
     }
     guard peers.isEmpty || (!burdened && (only == nil || only == .append)) else {
       throw ValidationError(
-        "--peer is for appending: leave out --burdened and --only, or ask for append.")
+        "--compare cannot be used with --loaded-baseline, --only replay or --only open.")
     }
     guard seconds > 0, seconds <= 600 else {
-      throw ValidationError("--seconds takes more than 0, up to 600.")
+      throw ValidationError("--seconds must be greater than 0 and at most 600.")
     }
     guard rounds >= 1, rounds <= 1000 else {
-      throw ValidationError("--rounds takes 1 to 1000.")
+      throw ValidationError("--rounds must be between 1 and 1000.")
     }
     guard !cells.isEmpty else {
       let names = AppendCell.all.map(\.name).joined(separator: "; ")
-      throw ValidationError("--cell: no cell is called that; there are: \(names).")
+      throw ValidationError("--scenario must match one of: \(names).")
     }
     guard replayBytes >= 1 << 20 else {
-      throw ValidationError("--replay-bytes takes at least \(1 << 20).")
+      throw ValidationError("--replay-bytes must be at least \(1 << 20).")
     }
     guard openBytes ?? .max >= 10 << 20 else {
-      throw ValidationError("--open-bytes takes at least \(10 << 20).")
+      throw ValidationError("--open-bytes must be at least \(10 << 20).")
     }
   }
 
@@ -110,23 +109,24 @@ struct Wal: ParsableCommand {
   }
 
   private static let burdens = """
-    log: its share of the records that raw writes and syncs could carry, one thread, the better of buffered and O_DIRECT
-    space: the share that those have left in a new file whose space is only reserved, small writes with zeros behind them
-    and work: the same, and each write uses as much processor time as the log does for one; all of it on one thread
-    and appenders: space, and each appender is a thread that sleeps until its record is synced
+    All values are throughput relative to raw synced overwrites from one thread, buffered or
+    O_DIRECT, whichever is faster.
+    log: raftlog
+    extent: raw writes to the unwritten extents of a new file, with zero fill after small writes
+    + CPU: like extent, with the CPU time per write raised to the log's, on one thread
+    + threads: like extent, with one thread per appender that blocks until its record is synced
     """
 
   private static let legend = """
-    probe: syncs a second of raw writes of the same payload, the better of buffered and O_DIRECT
-    raw: a raw read of the same segments, cold around the page cache, warm through it
-    ratio: the log's share of that, the median of the rounds' ratios; 1 is the device. Of another program: the
-    log's records to its
-    to a tenth: how many times as long as opening a log of a tenth of the size
+    probe: raw synced writes of the same payload, buffered or O_DIRECT, whichever is faster
+    raw: a raw read of the same segments, with O_DIRECT (cold) or from the page cache (warm)
+    ratio: the log's throughput divided by that of the probe, the raw read or the named program
+    vs. 1/10: the open time divided by that of a log of one tenth the size
     """
 
   private var cells: [AppendCell] {
-    guard let cell else { return AppendCell.all }
-    return AppendCell.all.filter { " \($0.name) ".contains(cell) }
+    guard let pattern = cell else { return AppendCell.all }
+    return AppendCell.all.filter { " \($0.name) ".contains(pattern) }
   }
 
   private var options: LogOptions {
@@ -136,7 +136,7 @@ struct Wal: ParsableCommand {
   }
 }
 
-/// The parts of the measurement.
+/// A part of `logbench wal` that `--only` can select.
 enum Part: String, ExpressibleByArgument, CaseIterable {
   case append, replay, open
 }

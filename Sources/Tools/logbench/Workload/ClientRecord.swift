@@ -1,24 +1,23 @@
-// ClientRecord: what clients asked for and were told, and whether that can be.
-
 import RaftSimulation
 
+/// The requests that clients sent and the replies they received.
 struct ClientRecord: Sendable {
   typealias Operation = RaftSimulation.Operation<RegisterModel.Input, RegisterModel.Output>
 
   var operations: [Operation] = []
-  /// Entries of the stream that were acknowledged.
+  /// The values of the acknowledged stream entries.
   var appended: [String] = []
-  /// All that were asked for.
+  /// The number of stream appends attempted, whether or not they were acknowledged.
   var appends = 0
-  /// Answers that no node gives.
+  /// Descriptions of replies that a correct node never sends.
   var faults: [String] = []
 
   var unknown: Int { operations.count { $0.output == nil } }
 
-  /// The longest time in which nobody was told anything, in nanoseconds.
+  /// The longest interval between two completed key operations, in nanoseconds.
   var longestPause: UInt64 {
-    let answers = operations.filter { $0.output != nil }.map(\.end).sorted()
-    return zip(answers, answers.dropFirst()).map { $1 - $0 }.max() ?? 0
+    let replyTimes = operations.filter { $0.output != nil }.map(\.end).sorted()
+    return zip(replyTimes, replyTimes.dropFirst()).map { $1 - $0 }.max() ?? 0
   }
 
   mutating func add(_ other: ClientRecord) {
@@ -28,21 +27,23 @@ struct ClientRecord: Sendable {
     faults += other.faults
   }
 
-  /// - Parameter streams: what each node has.
-  /// - Returns: what is wrong; nil if nothing is.
+  /// Checks that the history is linearizable and that every node has each acknowledged entry once.
+  ///
+  /// - Parameter streams: The final contents of the stream on each node.
+  /// - Returns: A description of the first violation, or `nil` if there is none.
   func fault(in streams: [[String]]) -> String? {
-    if let fault = faults.first { return fault }
+    if let reply = faults.first { return reply }
     if let violation = LinearizabilityChecker(RegisterModel()).violation(in: operations) {
       let last = violation.order.suffix(8).map { "  \(operations[$0])" }
       return "not linearizable: \(violation)\n" + last.joined(separator: "\n")
         + "\n  then \(operations[violation.stuckAt])"
     }
     for (i, stream) in streams.enumerated() {
-      if stream != streams[0] { return "node \(i + 1) has another stream than the first one" }
+      if stream != streams[0] { return "the streams of node 1 and node \(i + 1) differ" }
       let entries = Set(stream)
-      if entries.count != stream.count { return "an entry is twice in the stream" }
+      if entries.count != stream.count { return "the stream contains a duplicate entry" }
       if let lost = appended.first(where: { !entries.contains($0) }) {
-        return "node \(i + 1): entry \(lost) was acknowledged, and is not in the stream"
+        return "node \(i + 1): acknowledged entry \(lost) is missing from the stream"
       }
     }
     return nil

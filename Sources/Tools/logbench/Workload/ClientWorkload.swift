@@ -1,13 +1,13 @@
-// ClientWorkload: clients that want random things of nodes that come and go.
-//
-// What must always hold: what may have been done is in the history as that, and nothing is asked for twice.
-
 import NIOCore
 import RESPCodec
 import RaftClusterTools
 import RaftSimulation
 import Synchronization
 
+/// Runs clients that send random commands to nodes that may fail at any time.
+///
+/// Writes are never retried. A write that may have taken effect is recorded with an unknown
+/// outcome.
 final class ClientWorkload: Sendable {
   typealias Address = (host: String, port: Int)
 
@@ -16,9 +16,9 @@ final class ClientWorkload: Sendable {
   private let isOver = Atomic(false)
   private let start = ContinuousClock.now
 
-  /// Keys that all clients share: few, so that they get in each other's way.
+  /// The number of keys shared by all clients. It is small so that operations conflict often.
   private static let keys = 5
-  /// After that a node counts as dead; what it was asked may have been done.
+  /// After this timeout the node is assumed to be down, and the request's outcome is unknown.
   private static let patience = TimeAmount.seconds(5)
 
   init(name: String, addresses: [Address]) {
@@ -31,9 +31,9 @@ final class ClientWorkload: Sendable {
   func run(clients: Int) async -> ClientRecord {
     await withTaskGroup { group in
       for number in 0..<clients { group.addTask { await self.run(client: number) } }
-      var all = ClientRecord()
-      for await record in group { all.add(record) }
-      return all
+      var merged = ClientRecord()
+      for await history in group { merged.add(history) }
+      return merged
     }
   }
 
@@ -47,81 +47,82 @@ final class ClientWorkload: Sendable {
       host: address.host, port: address.port, patience: Self.patience)
   }
 
-  // MARK: A client
+  // MARK: Client loop
 
   private func run(client number: Int) async -> ClientRecord {
-    var record = ClientRecord()
+    var history = ClientRecord()
     var random = SystemRandomNumberGenerator()
-    var turn = number
+    var addressIndex = number
     var client: RESPClient?
-    // The first one goes on until something was done: a history of nothing proves nothing.
+    // An empty history passes trivially, so client 0 keeps running until it has recorded both an
+    // append and a key operation.
     while !isOver.load(ordering: .relaxed)
-      || (number == 0 && (record.appended.isEmpty || record.operations.isEmpty))
+      || (number == 0 && (history.appended.isEmpty || history.operations.isEmpty))
     {
       if client == nil {
-        turn += 1
-        client = await connect(addresses[turn % addresses.count])
-        // Nobody is there: not at once again.
+        addressIndex += 1
+        client = await connect(addresses[addressIndex % addresses.count])
+        // Back off after a failed connection attempt.
         if client == nil { try? await Task.sleep(for: .milliseconds(10)) }
       }
-      guard let open = client else { continue }
-      let isWell =
+      guard let connection = client else { continue }
+      let succeeded =
         Int.random(in: 0..<8, using: &random) == 0
-        ? await append(as: number, on: open, &record)
-        : await operate(on: open, &record, &random)
-      if !isWell || Int.random(in: 0..<100, using: &random) == 0 {
-        await open.close()
+        ? await append(as: number, on: connection, &history)
+        : await operate(on: connection, &history, &random)
+      if !succeeded || Int.random(in: 0..<100, using: &random) == 0 {
+        await connection.close()
         client = nil
       }
     }
     await client?.close()
-    return record
+    return history
   }
 
-  /// One operation on a key.
+  /// Runs a random operation on a random key and records it.
   ///
-  /// - Returns: false if the node is of no use any more.
+  /// - Returns: `false` if the client should switch to another node.
   private func operate(
-    on client: RESPClient, _ record: inout ClientRecord, _ random: inout some RandomNumberGenerator
+    on client: RESPClient, _ history: inout ClientRecord, _ random: inout some RandomNumberGenerator
   ) async -> Bool {
     let key = "\(name):\(Int.random(in: 0..<Self.keys, using: &random))"
-    // Nobody writes the same twice, so that it is known whose write was read.
+    // Values are effectively unique, so each read identifies the write that it observed.
     let value = UInt64.random(in: 0..<1 << 60, using: &random)
     let input: RegisterModel.Input
-    let words: [String]
+    let command: [String]
     switch Int.random(in: 0..<10, using: &random) {
-    case 0..<4: (input, words) = (.read, ["GET", key])
-    case 4..<6: (input, words) = (.write(value), ["SET", key, "\(value)"])
-    case 6..<8: (input, words) = (.exchange(value), ["GETSET", key, "\(value)"])
-    default: (input, words) = (.increment, ["INCR", key])
+    case 0..<4: (input, command) = (.read, ["GET", key])
+    case 4..<6: (input, command) = (.write(value), ["SET", key, "\(value)"])
+    case 6..<8: (input, command) = (.exchange(value), ["GETSET", key, "\(value)"])
+    default: (input, command) = (.increment, ["INCR", key])
     }
-    let begin = now
-    switch await ask(client, words) {
+    let startTime = now
+    switch await ask(client, command) {
     case .reply(let reply):
       guard let output = RegisterModel.Output(reply) else {
-        record.faults.append("\(words.joined(separator: " ")) was answered with \(reply)")
+        history.faults.append("unexpected reply to \(command.joined(separator: " ")): \(reply)")
         return false
       }
-      record.operations.append(.init(key: key, input, from: begin, to: now, output))
+      history.operations.append(.init(key: key, input, from: startTime, to: now, output))
       return true
     case .unknown:
-      if input != .read { record.operations.append(.init(key: key, input, from: begin)) }
+      if input != .read { history.operations.append(.init(key: key, input, from: startTime)) }
       return false
     case .notDone: return false
     }
   }
 
   private func append(
-    as number: Int, on client: RESPClient, _ record: inout ClientRecord
+    as number: Int, on client: RESPClient, _ history: inout ClientRecord
   ) async -> Bool {
-    record.appends += 1
-    let entry = "\(number).\(record.appends)"
+    history.appends += 1
+    let entry = "\(number).\(history.appends)"
     switch await ask(client, ["XADD", "\(name):all", "*", "entry", entry]) {
     case .reply(.bulk):
-      record.appended.append(entry)
+      history.appended.append(entry)
       return true
     case .reply(let reply):
-      record.faults.append("XADD was answered with \(reply)")
+      history.faults.append("unexpected reply to XADD: \(reply)")
       return false
     case .unknown, .notDone: return false
     }
@@ -133,9 +134,9 @@ final class ClientWorkload: Sendable {
     case notDone
   }
 
-  private func ask(_ client: RESPClient, _ words: [String]) async -> Answer {
+  private func ask(_ client: RESPClient, _ command: [String]) async -> Answer {
     do throws(ClientError) {
-      let reply = try await client.send(words)
+      let reply = try await client.send(command)
       guard case .error(let text) = reply else { return .reply(reply) }
       if text.hasPrefix("UNKNOWNOUTCOME") { return .unknown }
       return text.hasPrefix("CLUSTERDOWN") || text.hasPrefix("OVERLOADED")
@@ -145,9 +146,9 @@ final class ClientWorkload: Sendable {
     }
   }
 
-  // MARK: The end
+  // MARK: Final state
 
-  /// What each node has once it answers: the stream, and the keys.
+  /// Reads the stream and all keys from each node, retrying until every node has replied.
   func look(
     at addresses: [Address]
   ) async -> (streams: [[String]], keys: [ClientRecord.Operation]) {
@@ -156,11 +157,11 @@ final class ClientWorkload: Sendable {
     for address in addresses {
       while true {
         if let client = await connect(address) {
-          let seen = await look(through: client)
+          let state = await look(through: client)
           await client.close()
-          if let seen {
-            streams.append(seen.stream)
-            operations += seen.keys
+          if let state {
+            streams.append(state.stream)
+            operations += state.keys
             break
           }
         }
@@ -170,7 +171,7 @@ final class ClientWorkload: Sendable {
     return (streams, operations)
   }
 
-  /// - Returns: nil unless the node has answered everything.
+  /// Reads the stream and all keys from one node. Returns `nil` if any read fails.
   private func look(
     through client: RESPClient
   ) async -> (stream: [String], keys: [ClientRecord.Operation])? {
@@ -179,18 +180,18 @@ final class ClientWorkload: Sendable {
     else { return nil }
     var operations: [ClientRecord.Operation] = []
     for number in 0..<Self.keys {
-      let (key, begin) = ("\(name):\(number)", now)
+      let (key, startTime) = ("\(name):\(number)", now)
       guard case .reply(let reply) = await ask(client, ["GET", key]),
         let output = RegisterModel.Output(reply)
       else { return nil }
-      operations.append(.init(key: key, .read, from: begin, to: now, output))
+      operations.append(.init(key: key, .read, from: startTime, to: now, output))
     }
     return (entries.map(\.entry), operations)
   }
 }
 
 extension RegisterModel.Output {
-  /// What a node said about a key.
+  /// Converts the reply to a key command. Returns `nil` for an unexpected reply.
   fileprivate init?(_ reply: Reply) {
     switch reply {
     case .null: self = .value(nil)
@@ -203,7 +204,7 @@ extension RegisterModel.Output {
 }
 
 extension Reply {
-  /// The only value of an entry of a stream.
+  /// The value of a single-field stream entry, or the reply's description if it is malformed.
   fileprivate var entry: String {
     guard case .array(let parts) = self, parts.count == 2, case .array(let fields) = parts[1],
       fields.count == 2, case .bulk(let value) = fields[1]

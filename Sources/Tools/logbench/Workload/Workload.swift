@@ -1,29 +1,29 @@
-// raftlog-clients: asks real nodes for things while somebody kills them, and looks at what they said.
-
 import ArgumentParser
 import RaftLog
 import RaftLogToolSupport
 
+/// Generates client load for fault-injection tests and checks the resulting history.
 struct Workload: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "workload",
-    abstract: "Writes to and reads from real nodes, and checks that their answers have an order.",
+    abstract: "Runs clients against a live cluster and checks that the history is linearizable.",
     discussion: """
-      Clients write, read, exchange and count a few keys, and append to a stream, on one node after the \
-      other, until the program is asked to end (SIGINT, SIGTERM). Then every node has to answer. The history must be \
-      linearizable, with what every node then says of the keys in it, and each entry that was acknowledged must be in the stream of every node, once.
+      Clients send GET, SET, GETSET and INCR for a few shared keys and append to a stream, \
+      switching nodes from time to time. On SIGINT or SIGTERM, the clients stop and the final \
+      state is read from every node. The history, including those reads, must be linearizable. \
+      Each acknowledged entry must appear exactly once in every node's stream.
       """)
 
-  @Option(help: "Addresses for clients: HOST:PORT, with commas between them.")
+  @Option(help: "The nodes' client addresses, as a comma-separated list of HOST:PORT.")
   var at: String
 
-  @Option(help: "Whom to ask in the end, where those are others: HOST:PORT, with commas.")
+  @Option(help: "The addresses to read the final state from. (default: the value of --at)")
   var finally: String?
 
-  @Option(help: "What keys begin with; nobody else may use them.")
+  @Option(help: "The key prefix. No other client may use keys with this prefix.")
   var name = "clients"
 
-  @Option(help: "How many clients there are.")
+  @Option(help: "The number of concurrent clients.")
   var clients = 8
 
   private static func addresses(_ text: String) -> [ClientWorkload.Address] {
@@ -32,38 +32,39 @@ struct Workload: ParsableCommand {
 
   func validate() throws {
     guard !Self.addresses(at).isEmpty, !Self.addresses(finally ?? at).isEmpty else {
-      throw ValidationError("--at and --finally take HOST:PORT,HOST:PORT.")
+      throw ValidationError("--at and --verify-at must be comma-separated lists of HOST:PORT.")
     }
-    guard clients > 0 else { throw ValidationError("--clients takes 1 or more.") }
+    guard clients > 0 else { throw ValidationError("--clients must be at least 1.") }
   }
 
   func run() throws {
-    // Before there are other threads.
+    // Block the signals before any other thread starts, so that all threads inherit the mask.
     let signals = SignalSet.ending
     signals.block()
     let workload = ClientWorkload(name: name, addresses: Self.addresses(at))
     let count = clients
-    // Whoever started this knows from here on that it can be asked to end.
+    // The parent process waits for this line before it sends a signal.
     var output = Output.standard
-    try output.line("\(count) clients ask \(at)")
+    try output.line("running \(count) clients against \(at)")
     try output.flush()
-    let work = Task.detached { await workload.run(clients: count) }
+    let task = Task.detached { await workload.run(clients: count) }
     _ = signals.wait()
-    // Asked again, it ends as other programs do.
+    // A second signal terminates the process immediately.
     signals.unblock()
     workload.stop()
-    var record = blocking { await work.value }
-    let pause = record.longestPause
-    let last = Self.addresses(finally ?? at)
-    let (streams, looks) = blocking { await workload.look(at: last) }
-    record.operations += looks
-    if let fault = record.fault(in: streams) {
-      print(fault)
+    var history = blocking { await task.value }
+    let pause = history.longestPause
+    let finalAddresses = Self.addresses(finally ?? at)
+    let (streams, finalReads) = blocking { await workload.look(at: finalAddresses) }
+    history.operations += finalReads
+    if let violation = history.fault(in: streams) {
+      print(violation)
       throw ExitCode(1)
     }
     print(
-      "\(record.operations.count) operations are linearizable, \(record.unknown) of them with an unknown "
-        + "outcome; \(record.appended.count) entries are on \(last.count) nodes; nobody had an answer for up to \(pause / 1_000_000) ms"
+      "\(history.operations.count) operations are linearizable (\(history.unknown) with an "
+        + "unknown outcome); \(history.appended.count) entries verified on "
+        + "\(finalAddresses.count) nodes; unavailable for up to \(pause / 1_000_000) ms"
     )
   }
 }
