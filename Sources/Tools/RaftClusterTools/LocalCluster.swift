@@ -1,7 +1,3 @@
-// LocalCluster: nodes as processes of their own on this machine, for programs that kill or measure them.
-//
-// What must always hold: once `end` has returned no process is left, and none is started any more.
-
 import NIOCore
 import NIOPosix
 import RESPCodec
@@ -17,24 +13,34 @@ import SystemPackage
   import Glibc
 #endif
 
+/// A cluster of `raftlog serve` child processes on the loopback interface, for demos and
+/// benchmarks.
 package final class LocalCluster: Sendable {
+  /// A node did not exit with status 0 after SIGTERM.
+  package struct UncleanExit: Error, CustomStringConvertible {
+    let node: Int
+    let termination: ChildProcess.End
+
+    package var description: String { "node \(node) did not shut down cleanly: \(termination)" }
+  }
+
   private struct Nodes {
     var processes: [Int: ChildProcess] = [:]
     var isOver = false
   }
 
   package let path: String
-  /// Nodes are numbered from 1 on.
+  /// The number of nodes. Their IDs are `1...count`.
   package let count: Int
-  /// What `raftlog` is; nil for this program itself.
+  /// The path of the `raftlog` executable, or `nil` for the current executable.
   private let program: String?
-  /// What each node is started with besides.
+  /// Additional command-line arguments for every node.
   private let options: [String]
   private let peers: String
   private let ports: [Int]
   private let nodes = Mutex(Nodes())
 
-  /// Starts the nodes, each with a directory and a file of its messages in `path`.
+  /// Starts the nodes. Node N stores its data in `path/nodeN` and its output in `path/nodeN.log`.
   package init(
     count: Int, in path: String, program: String? = nil, options: [String] = []
   ) throws {
@@ -53,16 +59,15 @@ package final class LocalCluster: Sendable {
     }
   }
 
-  /// Ports that nobody listens on, and that the system gives to nobody who does not ask for them by number,
-  /// for about a minute: until then the group has them.
+  /// Returns unused ports that the kernel will not assign as ephemeral ports for about a minute.
   package static func freePorts(_ count: Int) async throws -> [Int] {
     var ports: [Int] = []
     for _ in 0..<count { ports.append(try await reservePort()) }
     return ports
   }
 
-  /// A port whose own side was the first to close a connection waits for what may still arrive (TIME_WAIT).
-  /// Whoever reuses addresses may listen on it, and it is drawn for nobody else.
+  /// Reserves a port by leaving a connection on it in `TIME_WAIT`. The kernel does not assign such
+  /// a port automatically, but a listener with `SO_REUSEADDR` can bind it.
   private static func reservePort() async throws -> Int {
     let loops = MultiThreadedEventLoopGroup.singleton
     let server = try await ServerBootstrap(group: loops)
@@ -81,32 +86,33 @@ package final class LocalCluster: Sendable {
   package func directory(of node: Int) -> String { "\(path)/node\(node)" }
 
   package func start(_ node: Int) throws {
-    let errors = try FileDescriptor.open(
+    let logFile = try FileDescriptor.open(
       FilePath("\(path)/node\(node).log"), .writeOnly, options: [.create, .append],
       permissions: .ownerReadWrite)
-    try errors.closeAfter {
+    try logFile.closeAfter {
       try nodes.withLock { nodes in
         guard !nodes.isOver else { return }
         nodes.processes[node] = try ChildProcess(
           [
             "serve", "--id", "\(node)", "--data", directory(of: node), "--peers", peers,
             "--client", "127.0.0.1:\(port(of: node))",
-          ] + options, of: program, without: "RAFTLOG_", output: errors, errors: errors)
+          ] + options, of: program, without: "RAFTLOG_", output: logFile, errors: logFile)
       }
     }
   }
 
-  /// The number of a node's process; nil if none runs.
+  /// Returns the node's process ID, or `nil` if the node has been stopped or killed.
   package func process(of node: Int) -> Int32? { nodes.withLock { $0.processes[node]?.id } }
 
-  /// Ends a node as a crash does.
+  /// Kills a node with SIGKILL and waits for it to exit.
   package func kill(_ node: Int) throws {
     let process = nodes.withLock { $0.processes.removeValue(forKey: node) }
     process?.send(SIGKILL)
     _ = try process?.wait()
   }
 
-  /// Ends all nodes as a crash does.
+  /// Kills all nodes with SIGKILL and waits for them to exit. Later calls to `start` start no
+  /// process.
   package func end() {
     let processes = nodes.withLock { nodes in
       nodes.isOver = true
@@ -117,24 +123,24 @@ package final class LocalCluster: Sendable {
     for process in processes.values { _ = try? process.wait() }
   }
 
-  /// Asks all nodes to end, and waits for them.
+  /// Sends SIGTERM to all nodes and waits for them to exit.
   ///
-  /// - Returns: how one ended that did not do so properly.
-  package func stop() throws -> String? {
+  /// - Throws: `UncleanExit`, after all nodes have exited, if any node did not exit with status 0.
+  package func stop() throws {
     let processes = nodes.withLock { $0.processes }
     for process in processes.values { process.send(SIGTERM) }
-    var complaint: String?
+    var failure: UncleanExit?
     for (node, process) in processes {
-      let end = try process.wait()
+      let termination = try process.wait()
       nodes.withLock { $0.processes[node] = nil }
-      if end != .exited(0) { complaint = "node \(node): \(end)" }
+      if termination != .exited(0) { failure = UncleanExit(node: node, termination: termination) }
     }
-    return complaint
+    if let failure { throw failure }
   }
 
   private func lastWords(of node: Int) -> String {
     let text = (try? TextFile.read("\(path)/node\(node).log")) ?? ""
-    return text.split(whereSeparator: \.isNewline).last.map(String.init) ?? "nothing"
+    return text.split(whereSeparator: \.isNewline).last.map(String.init) ?? "(no output)"
   }
 
   // MARK: Clients
@@ -145,7 +151,7 @@ package final class LocalCluster: Sendable {
     try await .connect(host: "127.0.0.1", port: port(of: node), patience: .seconds(10))
   }
 
-  /// The same of a node that is about to start.
+  /// Connects to a node that may still be starting, retrying for up to 60 seconds.
   package func patientClient(of node: Int) async throws(ClientError) -> RESPClient {
     let deadline = ContinuousClock.now + .seconds(60)
     while true {
@@ -158,19 +164,20 @@ package final class LocalCluster: Sendable {
     }
   }
 
-  /// Who leads, as soon as somebody does.
+  /// Waits until a node reports a leader, and returns the leader's ID.
   ///
-  /// - Throws: if a node has ended by itself, or nobody leads for a minute.
+  /// - Throws: `ClientError` if a node exits unexpectedly or no leader is elected within 60
+  ///   seconds.
   package func leader() async throws(ClientError) -> Int {
     let deadline = ContinuousClock.now + .seconds(60)
     var node = 0
     while true {
-      let ended = nodes.withLock { $0.processes.first { !$0.value.isRunning }?.key }
-      if let ended {
-        throw ClientError("node \(ended) has ended: \(lastWords(of: ended))")
+      let exited = nodes.withLock { $0.processes.first { !$0.value.isRunning }?.key }
+      if let exited {
+        throw ClientError("node \(exited) exited unexpectedly: \(lastWords(of: exited))")
       }
       guard ContinuousClock.now < deadline else {
-        throw ClientError("nobody has led for a minute; node 1 said last: \(lastWords(of: 1))")
+        throw ClientError("no leader after 60 seconds; last output of node 1: \(lastWords(of: 1))")
       }
       node = node % count + 1
       if let client = try? await client(of: node) {

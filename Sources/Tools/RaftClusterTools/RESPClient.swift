@@ -1,8 +1,3 @@
-// RESPClient: a connection to a node, for programs that ask one in the protocol of Redis.
-//
-// What must always hold: replies belong to requests in their order; after a reply that did not come in time the
-// connection is of no use, and ends.
-
 import DequeModule
 import LogBuffers
 package import NIOCore
@@ -10,10 +5,10 @@ import NIOPosix
 package import RESPCodec
 package import RaftTransport
 
-/// Why there is no reply.
+/// A request to a node failed.
 package struct ClientError: Error, Sendable, CustomStringConvertible {
   package let description: String
-  /// True if the node may have done what was asked for.
+  /// Whether the node may have received and executed the request.
   package let wasSent: Bool
 
   package init(_ description: String, wasSent: Bool = false) {
@@ -22,6 +17,10 @@ package struct ClientError: Error, Sendable, CustomStringConvertible {
   }
 }
 
+/// A minimal pipelining client for the Redis protocol (RESP).
+///
+/// Replies are matched to requests by order, so a timeout closes the connection and fails all
+/// pending requests.
 package final class RESPClient: Sendable {
   private let channel: any Channel
   private let handler: ReplyHandler
@@ -31,9 +30,15 @@ package final class RESPClient: Sendable {
     self.handler = handler
   }
 
+  /// Connects to a server.
+  ///
   /// - Parameters:
-  ///   - patience: how long a reply may take; nil without an end.
-  ///   - trust: nil to speak in the clear.
+  ///   - host: The server's host name or IP address.
+  ///   - port: The server's port.
+  ///   - timeout: How long to wait for the connection, and for data while a reply is pending. If
+  ///     `nil`, connecting times out after 10 seconds and replies never time out.
+  ///   - tls: The TLS context, or `nil` for plaintext.
+  ///   - group: The event loop group for the connection.
   package static func connect(
     host: String, port: Int, patience: TimeAmount? = nil, trust: ClientTLS? = nil,
     on group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
@@ -53,16 +58,16 @@ package final class RESPClient: Sendable {
         .connect(host: host, port: port).get()
       return RESPClient(channel, handler)
     } catch {
-      throw ClientError("\(host):\(port) cannot be reached: \(SocketError.reason(of: error))")
+      throw ClientError("cannot connect to \(host):\(port): \(SocketError.reason(of: error))")
     }
   }
 
-  /// Sends a command, and waits for its reply; an error of the node's is a reply.
-  package func send(_ words: [String]) async throws(ClientError) -> Reply {
-    try await send([words.map { Array($0.utf8) }])[0]
+  /// Sends a command and returns its reply. An error reply is returned, not thrown.
+  package func send(_ arguments: [String]) async throws(ClientError) -> Reply {
+    try await send([arguments.map { Array($0.utf8) }])[0]
   }
 
-  /// Sends commands together, and waits for all their replies.
+  /// Pipelines `commands` and returns their replies in order.
   package func send(_ commands: [[[UInt8]]]) async throws(ClientError) -> [Reply] {
     let promise = channel.eventLoop.makePromise(of: [Reply].self)
     channel.eventLoop.execute { [channel, handler] in
@@ -78,7 +83,7 @@ package final class RESPClient: Sendable {
   package func close() async { try? await channel.close() }
 }
 
-/// Touched on its event loop only.
+/// Encodes requests and matches replies to them. Accessed only on the event loop.
 private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   typealias InboundIn = ByteBuffer
 
@@ -92,26 +97,26 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   private var waiting = Deque<Waiting>()
   private var input = ByteBuffer()
   private var isOver = false
-  /// What TLS has against the other side.
-  private var refusal: String?
-  /// Ends the connection unless something arrives.
+  /// The first TLS error on the connection.
+  private var refusal: ClientError?
+  /// Closes the connection if no data arrives within the timeout.
   private var writeStallTimer: Scheduled<Void>?
 
-  init(_ patience: TimeAmount?) { self.patience = patience }
+  init(_ timeout: TimeAmount?) { self.patience = timeout }
 
   func send(
     _ commands: [[[UInt8]]], _ promise: EventLoopPromise<[Reply]>, on channel: any Channel
   ) {
     guard !isOver else {
-      return promise.fail(ClientError("the connection has ended"))
+      return promise.fail(ClientError("the connection is closed"))
     }
     guard !commands.isEmpty else { return promise.succeed([]) }
     var output = ByteBuffer()
     for command in commands {
       output.writeString("*\(command.count)\r\n")
-      for word in command {
-        output.writeString("$\(word.count)\r\n")
-        output.writeBytes(word)
+      for argument in command {
+        output.writeString("$\(argument.count)\r\n")
+        output.writeBytes(argument)
         output.writeString("\r\n")
       }
     }
@@ -123,44 +128,42 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   private func wait(_ channel: any Channel) {
     writeStallTimer?.cancel()
     writeStallTimer = nil
-    guard let patience, !waiting.isEmpty else { return }
-    writeStallTimer = channel.eventLoop.scheduleTask(in: patience) { channel.close(promise: nil) }
+    guard let delay = patience, !waiting.isEmpty else { return }
+    writeStallTimer = channel.eventLoop.scheduleTask(in: delay) { channel.close(promise: nil) }
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     var bytes = unwrapInboundIn(data)
     if input.readableBytes == 0 { input = bytes } else { input.writeBuffer(&bytes) }
-    var taken = 0
+    var consumed = 0
     do throws(ProtocolError) {
       while !waiting.isEmpty,
-        let reply = try Reply(decoding: input.readableBytesSpan, taken: &taken)
+        let reply = try Reply(decoding: input.readableBytesSpan, taken: &consumed)
       {
         waiting[0].replies.append(reply)
         waiting[0].missing -= 1
-        if waiting[0].missing == 0, let done = waiting.popFirst() {
-          done.promise.succeed(done.replies)
+        if waiting[0].missing == 0, let completed = waiting.popFirst() {
+          completed.promise.succeed(completed.replies)
         }
       }
     } catch {
       return context.close(promise: nil)
     }
-    input.moveReaderIndex(forwardBy: taken)
+    input.moveReaderIndex(forwardBy: consumed)
     wait(context.channel)
   }
 
   func channelInactive(context: ChannelHandlerContext) {
     isOver = true
     writeStallTimer?.cancel()
-    // Where TLS came to nothing the node has heard nothing.
-    let error =
-      refusal.map { ClientError($0) }
-      ?? ClientError("the connection ended before the reply", wasSent: true)
+    // A TLS error is assumed to be a failed handshake, in which case the node received no request.
+    let error = refusal ?? ClientError("the connection closed before the reply", wasSent: true)
     for request in waiting { request.promise.fail(error) }
     waiting = []
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
-    refusal = refusal ?? ServerTLS.refusal(error)
+    refusal = refusal ?? ServerTLS.refusal(error).map { ClientError($0) }
     context.close(promise: nil)
   }
 }

@@ -1,20 +1,19 @@
-// Acknowledger: waits for what was enqueued, in order, and prints what has become durable.
-//
-// What must always hold: no index is printed or counted before its entry is durable; when no more can
-// be made durable, or be printed, no more input is taken.
-
 import LogFormat
 import LogStorage
 import RaftLogToolSupport
 
+/// Waits for enqueued entries to become durable, in order, and optionally prints their indices.
+///
+/// An entry is never printed or counted before it is durable. If a log write or printing fails, the
+/// acknowledger stops the input.
 struct Acknowledger {
-  /// What became durable.
+  /// The totals of all durable entries, and any errors.
   struct Sum: Sendable {
     var entries = 0
     var bytes = 0
-    /// Why it was not everything.
+    /// The error that prevented further entries from becoming durable.
     var failure: LogError?
-    /// Why not everything could be printed.
+    /// The error that prevented further indices from being printed.
     var outputFailure: OutputError?
   }
 
@@ -26,31 +25,30 @@ struct Acknowledger {
   private let enqueued: AsyncStream<Enqueued>.Continuation
   private let task: Task<Sum, Never>
 
-  /// - Parameter input: stopped when there is no point in reading on.
   init(_ log: SegmentedLog, _ input: StandardInput, acks: Bool) {
     let (stream, continuation) = AsyncStream.makeStream(of: Enqueued.self)
     enqueued = continuation
     task = Task.detached {
-      var sum = Sum()
+      var summary = Sum()
       for await next in stream {
         do throws(LogError) {
           try await log.waitUntilDurable(next.receipt)
         } catch {
-          sum.failure = error
+          summary.failure = error
           input.stop()
           break
         }
-        sum.entries += next.receipt.indices.count
-        sum.bytes += next.bytes
-        guard acks, sum.outputFailure == nil else { continue }
+        summary.entries += next.receipt.indices.count
+        summary.bytes += next.bytes
+        guard acks, summary.outputFailure == nil else { continue }
         do throws(OutputError) {
           try Self.print(next.receipt.indices)
         } catch {
-          sum.outputFailure = error
+          summary.outputFailure = error
           input.stop()
         }
       }
-      return sum
+      return summary
     }
   }
 
@@ -64,7 +62,7 @@ struct Acknowledger {
     enqueued.yield(Enqueued(receipt: receipt, bytes: bytes))
   }
 
-  /// Waits for everything that was added.
+  /// Blocks until all added entries are durable or the log fails.
   func finish() -> Sum {
     enqueued.finish()
     let task = task

@@ -1,18 +1,19 @@
-// raftlog append: standard input becomes entries, a line an entry.
-
 import ArgumentParser
 import LogFormat
 import LogIO
 import LogStorage
 import RaftLogToolSupport
 
+/// The `raftlog append` command.
 struct Append: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Appends each line of standard input as an entry.",
     discussion: """
-      A last line without LF counts, an empty line is an entry, CR and NUL are data. With --acks \
-      the index of each entry is printed once it is durable: what was printed survives. Asked to \
-      end (SIGINT, SIGTERM, SIGHUP) it finishes what it has read, and closes the log.
+      Creates the log if it does not exist. Lines are separated by LF; all other bytes, including \
+      CR and NUL, are data. Empty lines and a final line without LF also become entries.
+
+      Every entry whose index is printed by --acks survives a crash. On SIGINT, SIGTERM or SIGHUP, \
+      the command appends the complete lines that it has read and closes the log.
       """)
 
   @OptionGroup var data: DataOptions
@@ -20,32 +21,32 @@ struct Append: ParsableCommand {
   @Flag(help: "Print the index of each entry once it is durable.")
   var acks = false
 
-  @Option(help: "Compression of batches: auto, none or lz4.")
+  @Option(help: "The compression codec for batches.")
   var codec: CodecChoice = .auto
 
   @Option(
     help: """
-      When entries are synced: always (before they count as appended), interval (every 50 ms), or \
-      never (when a segment ends and at the end).
+      When to sync: before every append completes (always), every 50 ms (interval), or only when \
+      a segment is sealed and at exit (never).
       """)
   var sync: SyncChoice = .always
 
-  @Option(help: "Bytes at which a segment ends.")
+  @Option(help: "The size of a segment file, in bytes.")
   var segmentBytes = EngineOptions().segmentBytes
 
-  @Option(help: "The longest line that is taken, in bytes.")
+  @Option(help: "The maximum length of a line, in bytes.")
   var maxEntryBytes = EngineOptions().entryBytesMax
 
   func validate() throws {
-    let segments = EngineOptions.segmentBytesMin...Layout.segmentBytesMax
-    guard segments.contains(segmentBytes) else {
+    let allowed = EngineOptions.segmentBytesMin...Layout.segmentBytesMax
+    guard allowed.contains(segmentBytes) else {
       throw ValidationError(
-        "--segment-bytes takes \(segments.lowerBound) to \(segments.upperBound), "
+        "--segment-bytes must be \(allowed.lowerBound) to \(allowed.upperBound), "
           + "not \(segmentBytes).")
     }
     guard maxEntryBytes >= 1, maxEntryBytes <= Layout.entryBytesMax else {
       throw ValidationError(
-        "--max-entry-bytes takes 1 to \(Layout.entryBytesMax), not \(maxEntryBytes).")
+        "--max-entry-bytes must be 1 to \(Layout.entryBytesMax), not \(maxEntryBytes).")
     }
   }
 
@@ -59,7 +60,7 @@ struct Append: ParsableCommand {
       try session.run()
       if let signal = interruption.signal {
         StandardError.line(
-          "raftlog: ended by signal \(signal); what was read up to the last LF is in the log")
+          "raftlog: interrupted by signal \(signal); all complete lines read so far were appended")
         Program.end(by: signal)
       }
       return .clean
@@ -76,11 +77,12 @@ struct Append: ParsableCommand {
       return try SegmentedLog.open(data.path, options: options)
     } catch {
       guard error.storageError?.isNoDirectory == true else { throw error }
-      throw Failure(.usage, "\(error.message); name a directory with --data")
+      throw Failure(.usage, "\(error.message); --data must be a directory")
     }
   }
 }
 
+/// The values of `--sync`.
 enum SyncChoice: String, ExpressibleByArgument, CaseIterable {
   case always, interval, never
 

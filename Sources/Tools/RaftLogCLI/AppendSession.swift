@@ -1,19 +1,19 @@
-// AppendSession: one run of `append`: reads, enqueues, waits until all of it is durable, counts.
-//
-// What must always hold: whatever went wrong, what was taken before is finished and acknowledged
-// first, and the log is closed; what is counted at the end is durable.
-
 import LogBuffers
 import LogFormat
 import LogStorage
 import RaftLogToolSupport
 
+/// One run of `raftlog append`.
+///
+/// Even after an error, the session waits for the entries that it has already enqueued,
+/// acknowledges them and closes the log. The final summary counts only durable entries.
 struct AppendSession {
   private let log: SegmentedLog
   private let input: StandardInput
   private let acknowledger: Acknowledger
   private var splitter: LineSplitter
-  /// The index that the next line must get: lines that follow one that failed are not taken.
+  /// The index that the next line must receive. After a failed append, this check makes the log
+  /// reject all later lines, so the log always holds a prefix of the input.
   private var expected: LogIndex
   private let start = ContinuousClock.now
   private let progress = ProgressLine("appending")
@@ -61,20 +61,21 @@ struct AppendSession {
     acknowledger.add(receipt, bytes: lines.reduce(0) { $0 + $1.count })
   }
 
-  // MARK: The end
+  // MARK: Shutdown
 
   private func finish(after failure: (any Error)?) throws {
     let log = log
     var causes: [(any Error)?] = []
-    // In the other modes nothing would sync the last entries before the log is closed.
+    // With `--sync interval` or `--sync never`, the last entries may still be unsynced.
     let synced = Result { try blocking { try await log.sync() } }
-    let sum = acknowledger.finish()
-    // That later lines were not taken follows from the failure of earlier ones.
-    causes += [sum.failure, synced.failure, sum.outputFailure, failure]
+    let summary = acknowledger.finish()
+    // Only the first error is thrown. `failure` goes last because a rejected enqueue may be a
+    // consequence of an earlier write failure.
+    causes += [summary.failure, synced.failure, summary.outputFailure, failure]
     let syncs = log.status.syncs
     causes.append(Result { try blocking { try await log.close() } }.failure)
     progress.clear()
-    summarize(sum, syncs: syncs)
+    summarize(summary, syncs: syncs)
     if let cause = causes.compactMap({ $0 }).first { throw Self.explained(cause) }
   }
 
@@ -83,24 +84,24 @@ struct AppendSession {
     case let error as LineTooLong:
       Failure(
         .badInput,
-        "line \(error.line) is longer than \(TextFormat.plain(error.limit, "byte", "bytes")); the lines "
-          + "before it are in the log. Raise --max-entry-bytes, or shorten the line.")
+        "line \(error.line) is longer than \(TextFormat.plain(error.limit, "byte", "bytes")); "
+          + "the preceding lines were appended. Raise --max-entry-bytes or shorten the line.")
     case let error as OutputError:
-      // Not quietly, even if it is only that nobody reads them: there may be more input.
+      // Report even a broken pipe, because part of the input may not have been appended.
       Failure(
         .inputOutput,
-        "cannot print acknowledgements: \(error.errno); what was read before is in the log, and "
-          + "nothing behind it")
+        "cannot print acknowledgements: \(error.errno); the lines read so far were appended, "
+          + "but any remaining input was not")
     default: error
     }
   }
 
-  private func summarize(_ sum: Acknowledger.Sum, syncs: Int) {
+  private func summarize(_ summary: Acknowledger.Sum, syncs: Int) {
     let elapsed = (ContinuousClock.now - start).components
     let seconds = Double(elapsed.seconds) + Double(elapsed.attoseconds) / 1e18
     StandardError.line(
-      TextFormat.plain(sum.entries, "entry", "entries") + ", "
-        + TextFormat.plain(sum.bytes, "byte", "bytes")
+      TextFormat.plain(summary.entries, "entry", "entries") + ", "
+        + TextFormat.plain(summary.bytes, "byte", "bytes")
         + ", \(TextFormat.decimal(seconds, 2)) seconds, "
         + TextFormat.plain(syncs, "sync", "syncs"))
   }

@@ -1,17 +1,23 @@
-// raftlog compact, raftlog truncate: the two ends of a log.
-
 import ArgumentParser
 import LogRecovery
 import LogStorage
 import RaftLogToolSupport
 
+/// The `raftlog compact` command.
 struct Compact: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Forgets the entries up to an index, and deletes files that hold nothing else.")
+    abstract: "Permanently deletes all entries up to and including an index.",
+    discussion: """
+      Deletes the OLDEST entries. For example, --through 100 deletes entries 1 to 100 and keeps \
+      entry 101 and all later entries. Segment files that hold only deleted entries are removed.
+
+      WARNING: This cannot be undone. The command takes no snapshot and does not ask for \
+      confirmation. It works only on a standalone log, not on a cluster node's directory.
+      """)
 
   @OptionGroup var data: DataOptions
 
-  @Option(help: "The last index to forget.")
+  @Option(help: .init("The last entry to DELETE. Later entries are kept.", valueName: "index"))
   var through: UInt64
 
   func run() throws {
@@ -25,13 +31,21 @@ struct Compact: ParsableCommand {
   }
 }
 
+/// The `raftlog truncate` command.
 struct Truncate: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Cuts off the entries behind an index.")
+    abstract: "Permanently deletes all entries after an index.",
+    discussion: """
+      Deletes the NEWEST entries. For example, --after 100 deletes entry 101 and all later \
+      entries, and keeps entries 1 to 100.
+
+      WARNING: This cannot be undone. The command deletes even acknowledged entries and does not \
+      ask for confirmation. It works only on a standalone log, not on a cluster node's directory.
+      """)
 
   @OptionGroup var data: DataOptions
 
-  @Option(help: "The last index to keep.")
+  @Option(help: .init("The last entry to KEEP. Later entries are deleted.", valueName: "index"))
   var after: UInt64
 
   func run() throws {
@@ -45,20 +59,20 @@ struct Truncate: ParsableCommand {
   }
 }
 
-/// Opens a log that is there, changes it, and closes it.
+/// Opens an existing log, calls `body` and closes the log.
 private func changing(
-  _ data: DataOptions, _ change: @escaping @Sendable (SegmentedLog) async throws -> Void
+  _ data: DataOptions, _ body: @escaping @Sendable (SegmentedLog) async throws -> Void
 ) throws -> ExitStatus {
   var options = LogOptions()
   options.createsIfMissing = false
   let log = try SegmentedLog.open(data.path, options: options)
   log.reportRecovery()
   do {
-    try blocking { try await change(log) }
+    try blocking { try await body(log) }
   } catch let error as LogError where error.code == .outOfRange || error.code == .compacted {
-    let held = log.held
+    let range = log.held
     try? blocking { try await log.close() }
-    throw Failure(.noLog, "\(error.message); \(data.path) holds \(held)")
+    throw Failure(.noLog, "\(error.message); \(data.path) holds \(range)")
   } catch {
     try? blocking { try await log.close() }
     throw error
@@ -68,9 +82,9 @@ private func changing(
 }
 
 extension SegmentedLog {
-  /// The entries that there are, in words.
+  /// The range of stored entries, for error messages.
   fileprivate var held: String {
     let (first, last) = (firstIndex, appendedIndex)
-    return last < first ? "no entry, the next is \(first)" : RangeFormat.entries(first, last)
+    return last < first ? "no entries (next index \(first))" : RangeFormat.entries(first, last)
   }
 }

@@ -1,15 +1,16 @@
-// Interruption: a signal that asks the program to end becomes the end of its input.
-//
-// What must always hold: asked once, what was read is finished; asked twice, it ends on the spot.
-
 import LogIO
 import RaftLogToolSupport
 import Synchronization
 
+/// Handles SIGINT, SIGTERM and SIGHUP.
+///
+/// The first signal stops standard input so that the command can shut down cleanly. A second signal
+/// terminates the process immediately.
 final class Interruption: Sendable {
   private let number = Atomic<Int32>(0)
 
-  /// Takes the signals for the rest of the program. To be called before other threads are started.
+  /// Installs the handler for the lifetime of the process. Call this before starting other threads,
+  /// so that they inherit the signal mask.
   init(of input: StandardInput) {
     let signals = SignalSet.ending
     signals.block()
@@ -18,11 +19,11 @@ final class Interruption: Sendable {
       input.stop()
       Program.end(by: signals.wait())
     }
-    // Without a thread there is no clean end, but there is one: signals are taken as usual.
+    // Fall back to the default signal actions, so that the process can still be terminated.
     if !isStarted { signals.unblock() }
   }
 
-  /// The signal that came, if one did.
+  /// The first signal received, if any.
   var signal: Int32? {
     let number = number.load(ordering: .acquiring)
     return number == 0 ? nil : number

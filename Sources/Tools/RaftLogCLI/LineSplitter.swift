@@ -1,8 +1,3 @@
-// LineSplitter: cuts a stream of bytes into lines at LF; every other byte is data.
-//
-// What must always hold: a line is a slice of what was read unless it spans two reads; what is kept
-// of an unfinished line never grows past the limit.
-
 import LogBuffers
 
 #if canImport(Darwin)
@@ -13,45 +8,50 @@ import LogBuffers
   import Glibc
 #endif
 
-/// A line that is longer than an entry may be.
+/// An input line exceeds the maximum entry size.
 struct LineTooLong: Error {
-  /// Its number, from 1.
+  /// The line number, starting at 1.
   let line: UInt64
   let limit: Int
 }
 
+/// Splits a byte stream into lines at LF.
+///
+/// A line is copied only if it spans chunks. At most `limit` bytes of an incomplete line are
+/// buffered.
 struct LineSplitter {
   private let limit: Int
   private var rest: [UInt8] = []
   private var hasRest = false
-  /// Lines that were passed on.
+  /// The number of lines returned so far.
   private(set) var count: UInt64 = 0
 
   init(limit: Int) { self.limit = limit }
 
-  /// The lines that `chunk` completes, up to one that is over the limit.
+  /// Returns the lines that end in `chunk`. If a line exceeds the limit, returns the preceding
+  /// lines and an error.
   mutating func lines(in chunk: Bytes) -> (lines: [Bytes], error: LineTooLong?) {
     var lines: [Bytes] = []
     var start = 0
     while let end = Self.firstLF(in: chunk, from: start) {
-      let piece = chunk[start..<end]
-      guard rest.count + piece.count <= limit else { return (lines, tooLong()) }
-      lines.append(hasRest ? Bytes(rest + piece.array) : piece)
+      let fragment = chunk[start..<end]
+      guard rest.count + fragment.count <= limit else { return (lines, tooLong()) }
+      lines.append(hasRest ? Bytes(rest + fragment.array) : fragment)
       rest = []
       hasRest = false
       count += 1
       start = end + 1
     }
     if start < chunk.count {
-      let piece = chunk[start..<chunk.count]
-      guard rest.count + piece.count <= limit else { return (lines, tooLong()) }
-      rest += piece.array
+      let fragment = chunk[start..<chunk.count]
+      guard rest.count + fragment.count <= limit else { return (lines, tooLong()) }
+      rest += fragment.array
       hasRest = true
     }
     return (lines, nil)
   }
 
-  /// The last line, if the input did not end with LF.
+  /// Returns the final line if the input did not end with LF.
   mutating func last() -> Bytes? {
     guard hasRest else { return nil }
     hasRest = false

@@ -1,20 +1,28 @@
-// raftlog: a durable log from the command line.
-//
-// What must always hold: the main thread is nobody's but the command's. It may block, and no task
-// ever waits for it: acknowledgements are printed while it waits for input, on one processor too.
-
 import ArgumentParser
 import RaftLogToolSupport
 
+/// The `raftlog` executable.
+///
+/// Commands run synchronously on the main thread and may block it. Tasks must never depend on the
+/// main thread, so that acknowledgements are printed while it waits for input, even on a single
+/// CPU.
 @main
 struct Raftlog: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "raftlog",
-    abstract: "A durable, append-only log in a directory.",
+    abstract: "A write-ahead log with Raft replication.",
     discussion: """
-      Exit status: 0; 2 damaged; 3 a file is lost; 4 written by a newer program, or another \
-      group's; 5 I/O error; 6 locked by another process; 7 disk full; 64 usage; 65 bad input; \
-      66 no such log or index.
+      Exit status:
+         0  success
+         2  corrupt data
+         3  a required file is lost
+         4  unsupported format, or the directory belongs to another cluster
+         5  I/O error
+         6  the log is locked by another process
+         7  disk full
+        64  invalid usage
+        65  invalid input
+        66  no such log or index
       """,
     version: Program.version,
     subcommands: [
@@ -31,12 +39,12 @@ struct Raftlog: ParsableCommand {
   }
 }
 
-/// The option that every command has.
+/// The `--data` option of commands that access a log directly.
 struct DataOptions: ParsableArguments {
-  @Option(name: .customLong("data"), help: "The log's directory.")
+  @Option(name: .customLong("data"), help: .init("The log directory.", valueName: "directory"))
   var path: String
 
   func validate() throws {
-    if path.isEmpty { throw ValidationError("--data is empty: name a directory.") }
+    if path.isEmpty { throw ValidationError("--data must not be empty.") }
   }
 }

@@ -1,29 +1,29 @@
-// raftlog read: entries to standard output, without a lock.
-//
-// What must always hold: what is printed was verified; what is left out is said, or told by the
-// status.
-
 import ArgumentParser
 import LogFormat
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
 
+/// The `raftlog read` command.
+///
+/// Only entries with valid checksums are printed. Omitted entries are always reported, on standard
+/// error or through the exit status.
 struct Read: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Prints entries, a payload a line.",
+    abstract: "Prints the payload of each entry on its own line.",
     discussion: """
-      Takes no lock and works beside a live append. What cannot be read is said on standard error; \
-      reading stops before it. A lost vote is said too, but it concerns no entry: the status is 0.
+      The command takes no lock, so it can run while another process appends. It stops at the \
+      first unreadable entry and reports the problem on standard error. Lost vote files are also \
+      reported, but they hold no entries and do not affect the exit status.
       """)
 
   @OptionGroup var data: DataOptions
   @OptionGroup var range: RangeOptions
 
-  @Flag(help: "Wait for more entries at the end.")
+  @Flag(help: "At the end of the log, wait for new entries.")
   var follow = false
 
-  @Flag(help: "One JSON object a line: index, term, kind, crc, payload in base64.")
+  @Flag(help: "Print one JSON object per entry, with index, term, kind, crc and base64 payload.")
   var json = false
 
   func run() throws {
@@ -32,50 +32,50 @@ struct Read: ParsableCommand {
 
   private func read() throws -> ExitStatus {
     let directory = try open()
-    let look = try look(directory)
-    let diagnosis = look.diagnosis
+    let scan = try look(directory)
+    let diagnosis = scan.diagnosis
     if diagnosis.isUninitialized {
-      throw RecoveryError(.noLog, "\(data.path): there is no log in this directory")
+      throw RecoveryError(.noLog, "\(data.path): the directory contains no log")
     }
-    if let refusal = look.findings.first(where: { $0.verdict.severity == .refused }) {
-      throw Failure(.refused, "\(data.path): \(refusal); \(refusal.verdict.action)")
+    if let incompatibility = scan.findings.first(where: { $0.verdict.severity == .refused }) {
+      throw Failure(.refused, "\(data.path): \(incompatibility); \(incompatibility.verdict.action)")
     }
-    for finding in look.findings where isNews(finding, isLive: look.isLive) {
+    for finding in scan.findings where isNews(finding, isLive: scan.isLive) {
       let advice = finding.verdict.severity >= .damaged ? advice : ""
       StandardError.line("raftlog: \(data.path): \(finding)\(advice)")
     }
-    guard let view = LogView(look, in: directory) else {
-      if let hidden = look.findings.first(where: { $0.verdict == .inputOutput }) {
-        throw Failure(.inputOutput, "\(data.path): \(hidden); \(hidden.verdict.action)")
+    guard let view = LogView(scan, in: directory) else {
+      if let readError = scan.findings.first(where: { $0.verdict == .inputOutput }) {
+        throw Failure(.inputOutput, "\(data.path): \(readError); \(readError.verdict.action)")
       }
       throw Failure(
         .lost,
-        "\(data.path): the manifest is lost; `walinspect salvage` reads what is readable, "
-          + "`walinspect repair` rebuilds it")
+        "\(data.path): the manifest is lost; run `walinspect salvage` to extract the readable "
+          + "entries, or `walinspect repair` to rebuild the manifest")
     }
     try check(view)
     do {
       try follow ? printForEver(view, directory) : print(view, directory)
     } catch let error as RecoveryError where error.code == .damaged || error.code == .lost {
-      // A follower names the directory by itself.
-      let place = error.message.hasPrefix("\(directory.path): ") ? "" : "\(data.path): "
+      // Errors from `LogTailer` already start with the directory path.
+      let prefix = error.message.hasPrefix("\(directory.path): ") ? "" : "\(data.path): "
       let status: ExitStatus = error.code == .lost ? .lost : .damaged
       throw Failure(
-        max(status, Self.status(look.findings)), place + error.message + advice)
+        max(status, Self.status(scan.findings)), prefix + error.message + advice)
     }
-    return Self.status(look.findings)
+    return Self.status(scan.findings)
   }
 
-  /// What to do about damage.
-  private var advice: String { "; `walinspect explain \(data.path)` says more" }
+  /// The suffix for messages about corrupt or lost data.
+  private var advice: String { "; run `walinspect explain \(data.path)` for details" }
 
-  /// How bad it is for who reads entries: neither a lost vote nor the lock concerns any of them.
+  /// Returns the exit status for the most severe finding that affects entries.
   private static func status(_ findings: [Finding]) -> ExitStatus {
-    let concerning = findings.filter {
+    let relevant = findings.filter {
       $0.verdict != .voteLost && $0.file != DirectoryEvidence.Names.lock
     }
-    let gravest: Verdict.Severity? = concerning.map(\.severity).max()
-    return switch gravest {
+    let worst: Verdict.Severity? = relevant.map(\.severity).max()
+    return switch worst {
     case .damaged: .damaged
     case .lost: .lost
     case .inputOutput: .inputOutput
@@ -83,14 +83,14 @@ struct Read: ParsableCommand {
     }
   }
 
-  // MARK: Looking
+  // MARK: Scanning
 
   private func open() throws -> POSIXDirectory {
     do throws(StorageError) {
       return try POSIXDirectory(path: data.path)
     } catch {
       guard error.isNotFound else { throw error }
-      throw RecoveryError(.noLog, "\(data.path): there is no such directory")
+      throw RecoveryError(.noLog, "\(data.path): no such directory")
     }
   }
 
@@ -98,24 +98,24 @@ struct Read: ParsableCommand {
     try StableScan(directory, pause: { Pause.milliseconds(20) })
   }
 
-  /// What a reader has to know. What opening will tidy up is no part of the log, and beside a writer
-  /// what is not finished yet is the writer's business.
+  /// Returns whether to print a finding. Leftover files are not part of the log. While a writer is
+  /// running, recoverable findings are expected because writes are in progress.
   private func isNews(_ finding: Finding, isLive: Bool) -> Bool {
     finding.severity >= .damaged || (!isLive && finding.verdict != .leftover)
   }
 
-  /// Refuses a range that begins, or lies, before the first entry.
+  /// Throws if `--from` or `--to` refers to a compacted entry.
   private func check(_ view: LogView) throws {
     let first = view.firstIndex
     guard let missing = [range.from, range.to].compactMap({ $0 }).first(where: { $0 < first })
     else { return }
     throw RecoveryError(
-      .compacted, "\(data.path): entry \(missing) was compacted away; the log begins at \(first)")
+      .compacted, "\(data.path): entry \(missing) was compacted; the log begins at \(first)")
   }
 
   // MARK: Printing
 
-  /// Prints the log as it was when it was looked at.
+  /// Prints the requested entries that existed at the time of the scan.
   private func print(_ view: LogView, _ directory: POSIXDirectory) throws {
     var output = Output.standard
     var next = max(range.from ?? 1, view.firstIndex)
@@ -132,7 +132,8 @@ struct Read: ParsableCommand {
     try output.flush()
   }
 
-  /// Whether a file is not there because its entries were compacted away in the meantime.
+  /// Returns a `compacted` error if `error` occurred because a concurrent compaction deleted a
+  /// segment. Otherwise returns `nil`.
   private func compaction(
     of next: LogIndex, behind error: RecoveryError, _ directory: POSIXDirectory
   ) throws -> RecoveryError? {
@@ -141,8 +142,8 @@ struct Read: ParsableCommand {
     else { return nil }
     return RecoveryError(
       .compacted,
-      "\(data.path): compacted away while the log was read: \(RangeFormat.entries(next, first - 1)); "
-        + "it begins at \(first)")
+      "\(data.path): a concurrent compaction deleted \(RangeFormat.entries(next, first - 1)); "
+        + "the log now begins at \(first)")
   }
 
   private func printForEver(_ view: LogView, _ directory: POSIXDirectory) throws {

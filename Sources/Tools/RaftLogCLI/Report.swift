@@ -1,5 +1,3 @@
-// Report: what went wrong, as a line on standard error and a status that scripts can read.
-
 import ArgumentParser
 import LogIO
 import LogRecovery
@@ -7,7 +5,8 @@ import LogStorage
 import RaftLog
 import RaftLogToolSupport
 
-/// Runs a command's work; an error becomes a message and a status.
+/// Runs a command's body. Prints any error to standard error, and throws `ExitCode` if the exit
+/// status is nonzero.
 func exiting(_ body: () throws -> ExitStatus) throws {
   let status: ExitStatus
   do {
@@ -18,7 +17,7 @@ func exiting(_ body: () throws -> ExitStatus) throws {
   if status != .clean { throw ExitCode(status) }
 }
 
-/// Says what happened and returns the status to leave with.
+/// Prints `error` and returns its exit status.
 private func report(_ error: any Error) -> ExitStatus {
   switch error {
   case let error as Failure:
@@ -42,7 +41,7 @@ private func report(_ error: any Error) -> ExitStatus {
 
 private func report(_ error: LogError) -> ExitStatus {
   StandardError.line("raftlog: \(error.message)\(advice(for: error))")
-  // The message has the gravest of them.
+  // The message already contains the most severe finding.
   for finding in error.findings where !error.message.contains("\(finding)") {
     StandardError.line("  \(finding)")
   }
@@ -52,9 +51,9 @@ private func report(_ error: LogError) -> ExitStatus {
   return status(of: error.code)
 }
 
-/// What a message leaves to be said.
+/// Returns a remedy to append to the error's message, or an empty string.
 private func advice(for error: LogError) -> String {
-  if error.code == .noLog { return "; name the directory of a log with --data" }
+  if error.code == .noLog { return "; set --data to the directory of an existing log" }
   if let storage = error.storageError, error.message == "\(storage)" {
     return "; \(storage.advice)"
   }
@@ -85,7 +84,7 @@ private func status(of code: LogError.Code) -> ExitStatus {
 }
 
 extension SegmentedLog {
-  /// Says what opening found; that there was no log yet is no news.
+  /// Prints the findings of crash recovery. Creating a new log is not reported.
   func reportRecovery() {
     for finding in findings where finding.verdict != .uninitialized {
       StandardError.line("recovered: \(finding)")

@@ -54,7 +54,7 @@ struct ClusterCommand: ParsableCommand {
 
   func run() throws {
     if let seed = chosen.seed, trace { return try printTrace(of: seed) }
-    raftlog_tell_seed_on_trap()
+    raftlog_report_seed_on_trap()
     let seeds = chosen.range(upTo: 1000)
     let next = Mutex<UInt64?>(seeds.lowerBound)
     let totals = Mutex(Sum())
@@ -62,7 +62,7 @@ struct ClusterCommand: ParsableCommand {
     let start = ContinuousClock.now
     try runThreads(threads) { _ in
       while let seed = next.withLock({ take(&$0, of: seeds) }) {
-        raftlog_note_seed(seed)
+        raftlog_set_current_seed(seed)
         let explorer = ClusterExplorer(seed: seed, steps: steps)
         let result = explorer.run()
         let completed = totals.withLock { totals in

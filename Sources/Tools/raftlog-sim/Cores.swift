@@ -27,11 +27,11 @@ struct Cores: ParsableCommand {
   }
 
   func run() throws {
-    raftlog_tell_seed_on_trap()
+    raftlog_report_seed_on_trap()
     let seeds = chosen.range(upTo: 1000)
     var failures = 0
     for seed in seeds where failures < 5 {
-      raftlog_note_seed(seed)
+      raftlog_set_current_seed(seed)
       let explorer = CoreExplorer(seed: seed, steps: steps)
       guard let violation = explorer.run() else { continue }
       failures += 1

@@ -1,5 +1,3 @@
-// AdminClient: how commands ask the nodes of a group, over their --client addresses.
-
 import ArgumentParser
 import Configuration
 import NIOCore
@@ -9,15 +7,22 @@ import RaftLog
 import RaftLogToolSupport
 import RaftTransport
 
+/// The options of commands that connect to a running cluster.
 struct GroupOptions: ParsableArguments {
-  @Option(help: "Where the nodes serve clients: HOST:PORT, with commas between them.")
+  @Option(
+    help: .init("The nodes' --client addresses, separated by commas.", valueName: "host:port,..."))
   var at: String
 
   @Option(
-    help: "The nodes' password; RAFTLOG_REQUIREPASS in the environment is not seen by others.")
+    help: .init(
+      """
+      The client password. Other users can see command lines, so prefer the environment variable \
+      RAFTLOG_REQUIREPASS.
+      """, valueName: "password"))
   var requirepass: String?
 
-  @Option(help: "The certificate of whoever signed the nodes' (PEM), where they speak TLS.")
+  @Option(
+    help: .init("Use TLS, and verify the nodes with this CA certificate (PEM).", valueName: "file"))
   var tlsCa: String?
 
   fileprivate var addresses: [(host: String, port: Int)] {
@@ -26,11 +31,12 @@ struct GroupOptions: ParsableArguments {
 
   func validate() throws {
     guard addresses.count == at.split(separator: ",", omittingEmptySubsequences: false).count else {
-      throw ValidationError("--at takes HOST:PORT, with commas between them.")
+      throw ValidationError("--at must be a comma-separated list of HOST:PORT addresses.")
     }
   }
 }
 
+/// Sends administrative commands to the nodes listed in `--at`.
 struct AdminClient: Sendable {
   private let addresses: [(host: String, port: Int)]
   private let password: String?
@@ -51,7 +57,7 @@ struct AdminClient: Sendable {
     }
   }
 
-  /// Asks all nodes how they stand.
+  /// Sends `RAFT STATUS` to all nodes concurrently. The results are in the order of `--at`.
   func ask() async -> [NodeAnswer] {
     await withTaskGroup { group in
       for i in addresses.indices {
@@ -65,9 +71,9 @@ struct AdminClient: Sendable {
           }
         }
       }
-      var answers: [(Int, NodeAnswer)] = []
-      for await answer in group { answers.append(answer) }
-      return answers.sorted { $0.0 < $1.0 }.map(\.1)
+      var reports: [(Int, NodeAnswer)] = []
+      for await report in group { reports.append(report) }
+      return reports.sorted { $0.0 < $1.0 }.map(\.1)
     }
   }
 
@@ -75,19 +81,20 @@ struct AdminClient: Sendable {
 
   func name(of node: Int) -> String { "\(addresses[node].host):\(addresses[node].port)" }
 
-  /// Has a node do something.
+  /// Sends one command over a new connection, authenticating first if a password is set.
   ///
   /// - Parameters:
-  ///   - node: which one, as `--at` names them.
-  ///   - patience: how long its answer may take; nil for as long as it does.
-  /// - Returns: its answer, an error among them.
+  ///   - arguments: The command name and its arguments.
+  ///   - node: The node's zero-based position in `--at`.
+  ///   - timeout: How long to wait for the reply, or `nil` to wait indefinitely.
+  /// - Returns: The reply, which may be an error reply.
   func send(
-    _ words: [String], to node: Int, patience: TimeAmount? = .seconds(2)
+    _ arguments: [String], to node: Int, patience: TimeAmount? = .seconds(2)
   ) async throws(ClientError) -> Reply {
     let (host, port) = addresses[node]
     let client = try await RESPClient.connect(
       host: host, port: port, patience: patience, trust: trust)
-    var commands = [words]
+    var commands = [arguments]
     if let password { commands.insert(["AUTH", password], at: 0) }
     do throws(ClientError) {
       let replies = try await client.send(commands.map { $0.map { Array($0.utf8) } })
@@ -110,12 +117,12 @@ struct AdminClient: Sendable {
       }
       return fields
     case .error(let reason): throw ClientError(reason)
-    default: throw ClientError("this is no node of raftlog")
+    default: throw ClientError("unexpected reply; the server is not a raftlog node")
     }
   }
 }
 
-/// What a node said about itself, or why it said nothing.
+/// A node's `RAFT STATUS` fields, or the error that prevented fetching them.
 struct NodeAnswer: Sendable {
   var address: String
   var answer: Result<[String: String], ClientError>

@@ -1,5 +1,3 @@
-// raftlog status: how the nodes of a group stand, side by side.
-
 import ArgumentParser
 import Configuration
 import NIOCore
@@ -9,32 +7,43 @@ import RaftLog
 import RaftLogToolSupport
 import RaftTransport
 
+/// The `raftlog status` command.
 struct GroupStatus: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "status",
-    abstract: "Shows how the nodes of a group stand.",
+    abstract: "Shows the status of each node in a cluster.",
     discussion: """
-      Asks each node over its --client address. Exit status: 0 if somebody leads; 5 if nobody does, or no \
-      node answers.
+      Columns:
+        FIRST, LAST  the first and last index in the node's log
+        COMMIT       the highest index that the node knows to be committed
+        APPLIED      the highest index applied to the state machine
+        INTACT       "no" if the node may have lost acknowledged entries; it
+                     cannot become leader until it has caught up
+        LAG          the highest LAST of all listed nodes minus this node's LAST
+
+      FIRST, LAST and APPLIED are omitted as needed to fit the terminal. Without a terminal, the \
+      width is $COLUMNS or 80. Scripts should use the RAFT STATUS command.
+
+      The exit status is 0 if one of the nodes reports that it is the leader, and 5 otherwise.
       """)
 
   @OptionGroup var group: GroupOptions
 
-  @Flag(help: "Show it again each second, until interrupted.")
+  @Flag(help: "Refresh every second until interrupted.")
   var watch = false
 
   func run() throws {
     try exiting {
-      let access = try AdminClient(group)
+      let client = try AdminClient(group)
       let terminal = Terminal.output
       while true {
-        let nodes = blocking { await access.ask() }
+        let nodes = blocking { await client.ask() }
         let table = GroupTable(nodes)
         var output = Output.standard
-        // Home, and what is below goes: without a flicker.
-        let start = watch && terminal.isTerminal ? "\u{1B}[H\u{1B}[J" : ""
+        // Clear the screen in the same write as the table, to avoid flicker.
+        let clearScreen = watch && terminal.isTerminal ? "\u{1B}[H\u{1B}[J" : ""
         for (i, line) in table.lines(terminal).enumerated() {
-          try output.line(i == 0 ? start + line : line)
+          try output.line(i == 0 ? clearScreen + line : line)
         }
         try output.flush()
         guard watch else { return table.hasLeader ? .clean : .inputOutput }

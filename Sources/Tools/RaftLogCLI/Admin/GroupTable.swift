@@ -1,7 +1,6 @@
-// GroupTable: nodes as lines of a table, the leader marked.
-
 import RaftLogToolSupport
 
+/// The table printed by `raftlog status`, with one row per node and the leader in bold.
 struct GroupTable {
   private let nodes: [NodeAnswer]
 
@@ -9,31 +8,57 @@ struct GroupTable {
 
   var hasLeader: Bool { nodes.contains { $0["role"] == "leader" } }
 
-  private static let columns: [(title: String, field: String)] = [
+  private struct Column {
+    let title: String
+    /// One value per node.
+    let cells: [String]
+
+    var width: Int { cells.reduce(title.columns) { max($0, $1.columns) } }
+  }
+
+  private static let separator = "  "
+  /// The columns to omit, in this order, while the table is too wide.
+  private static let optionalTitles = ["FIRST", "LAST", "APPLIED"]
+  private static let statusFields = [
     ("NODE", "id"), ("ROLE", "role"), ("TERM", "term"), ("FIRST", "first"), ("COMMIT", "commit"),
-    ("APPLIED", "applied"), ("LAST", "last"), ("WHOLE", "whole"),
+    ("APPLIED", "applied"), ("LAST", "last"), ("INTACT", "intact"),
   ]
 
   func lines(_ terminal: Terminal) -> [String] {
-    let last = nodes.compactMap { $0["last"].flatMap { UInt64($0) } }.max() ?? 0
-    var rows = [["ADDRESS"] + Self.columns.map(\.title) + ["BEHIND"]]
-    for node in nodes {
-      switch node.answer {
-      case .success(let fields):
-        let lag = fields["last"].flatMap { UInt64($0) }.map { "\(last - $0)" }
-        rows.append([node.address] + Self.columns.map { fields[$0.field] ?? "-" } + [lag ?? "-"])
-      case .failure: rows.append([node.address])
+    let columns = visibleColumns(width: terminal.width)
+    func row(_ cells: [String]) -> String {
+      zip(cells, columns).map { $0.padded($1.width) }
+        .joined(separator: Self.separator).withoutTrailingSpaces
+    }
+    var lines = [terminal.paint(row(columns.map(\.title)), .heading)]
+    for (i, node) in nodes.enumerated() {
+      if case .failure(let error) = node.answer {
+        let width = max(terminal.width - columns[0].width - Self.separator.count, 20)
+        for (number, text) in TextFormat.wrapped("\(error)", width: width).enumerated() {
+          lines.append(row([number == 0 ? node.address : "", text]))
+        }
+      } else {
+        let line = row(columns.map { $0.cells[i] })
+        lines.append(terminal.paint(line, node["role"] == "leader" ? .heading : .plain))
       }
     }
-    let widths = rows[0].indices.map { column in
-      rows.compactMap { $0.indices.contains(column) ? $0[column].count : nil }.max() ?? 0
+    return lines
+  }
+
+  private func visibleColumns(width: Int) -> [Column] {
+    let lastIndices = nodes.map { $0["last"].flatMap { UInt64($0) } }
+    let highest = lastIndices.compactMap { $0 }.max() ?? 0
+    let lags = lastIndices.map { last in last.map { "\(highest - $0)" } ?? "-" }
+    var columns = [Column(title: "ADDRESS", cells: nodes.map(\.address))]
+    for (title, field) in Self.statusFields {
+      columns.append(Column(title: title, cells: nodes.map { $0[field] ?? "-" }))
     }
-    return rows.enumerated().map { i, row in
-      var line = zip(row, widths).map { $0.padded($1) }.joined(separator: "  ")
-      if i > 0, case .failure(let error) = nodes[i - 1].answer { line += "  \(error)" }
-      line = line.withoutTrailingSpaces
-      let isLeader = i > 0 && nodes[i - 1]["role"] == "leader"
-      return terminal.hasColour && (i == 0 || isLeader) ? "\u{1B}[1m\(line)\u{1B}[0m" : line
+    columns.append(Column(title: "LAG", cells: lags))
+    for title in Self.optionalTitles {
+      let gaps = (columns.count - 1) * Self.separator.count
+      if columns.map(\.width).reduce(gaps, +) <= width { break }
+      columns.removeAll { $0.title == title }
     }
+    return columns
   }
 }

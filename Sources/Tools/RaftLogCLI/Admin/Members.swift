@@ -1,30 +1,33 @@
-// raftlog members: who belongs to a group, and who comes and goes.
-
 import ArgumentParser
 import LogFormat
 import RaftLog
 import RaftLogToolSupport
 
+/// The `raftlog members` command and its subcommands.
 struct Members: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Shows the members of a group, adds, replaces and removes them.",
+    abstract: "Lists or changes the members of a cluster.",
     discussion: """
-      Start a new node with `raftlog serve --join` first. It is a member as soon as it was added, and votes \
-      once it has the log; the command waits for that. Exit status: 0 if it was done; 5 if nobody leads, \
-      or nobody can say whether it was done; 65 if it cannot be done, with the reason.
+      Start a new node with `raftlog serve --join` before adding it. The node becomes a non-voting \
+      member first, and a voter once it has caught up. --at must include the current leader.
+
+      Exit status:
+         0  success
+         5  the leader is unavailable, or the outcome of the change is unknown
+        65  the leader rejected the change
       """,
     subcommands: [List.self, Add.self, Replace.self, Promote.self, Remove.self],
     defaultSubcommand: List.self)
 
   struct List: ParsableCommand {
-    static let configuration = CommandConfiguration(abstract: "Shows the members.")
+    static let configuration = CommandConfiguration(abstract: "Lists the members.")
 
     @OptionGroup var group: GroupOptions
 
     func run() throws {
       try exiting {
         let members = try MembershipSession(group).members()
-        let rows = [["NODE", "ADDRESS", "SUFFRAGE", "BEHIND"]] + members.map(\.row)
+        let rows = [["NODE", "ADDRESS", "SUFFRAGE", "LAG"]] + members.map(\.row)
         let widths = rows[0].indices.map { column in rows.map { $0[column].count }.max() ?? 0 }
         var output = Output.standard
         for row in rows {
@@ -39,12 +42,12 @@ struct Members: ParsableCommand {
 
   struct Add: ParsableCommand {
     static let configuration = CommandConfiguration(
-      abstract: "Adds a node, and waits until it votes.")
+      abstract: "Adds a node and waits until it is a voter.")
 
-    @Argument(help: "The node: ID=HOST:PORT, where its peers reach it.", transform: peer)
+    @Argument(help: "The new node's ID and peer address, as ID=HOST:PORT.", transform: peer)
     var node: PeerAddress
 
-    @Flag(help: "It receives the log, and does not vote.")
+    @Flag(help: "Add the node as a learner, which replicates the log but does not vote.")
     var learner = false
 
     @OptionGroup var group: GroupOptions
@@ -52,8 +55,8 @@ struct Members: ParsableCommand {
     func run() throws {
       try exiting {
         let session = try MembershipSession(group)
-        let words = ["RAFT", "ADD", "\(node.id)", node.address] + (learner ? ["LEARNER"] : [])
-        try session.change(words)
+        let command = ["RAFT", "ADD", "\(node.id)", node.address] + (learner ? ["LEARNER"] : [])
+        try session.change(command)
         if !learner { try session.waitUntilVotes(node.id) }
         return .clean
       }
@@ -62,12 +65,12 @@ struct Members: ParsableCommand {
 
   struct Replace: ParsableCommand {
     static let configuration = CommandConfiguration(
-      abstract: "Has a new node take the place of a member, and waits until it has.")
+      abstract: "Replaces a member with a new node and waits for completion.")
 
-    @Argument(help: "The member that leaves: its ID.")
+    @Argument(help: "The ID of the member to remove.")
     var old: NodeID
 
-    @Argument(help: "The node that comes: ID=HOST:PORT, with an ID of its own.", transform: peer)
+    @Argument(help: "The new node, as ID=HOST:PORT. It needs a new ID.", transform: peer)
     var node: PeerAddress
 
     @OptionGroup var group: GroupOptions
@@ -84,7 +87,7 @@ struct Members: ParsableCommand {
 
   struct Promote: ParsableCommand {
     static let configuration = CommandConfiguration(
-      abstract: "Has a learner vote, and waits until it does.")
+      abstract: "Promotes a learner to voter and waits for completion.")
 
     @Argument(help: "The learner's ID.")
     var id: NodeID
@@ -103,7 +106,7 @@ struct Members: ParsableCommand {
 
   struct Remove: ParsableCommand {
     static let configuration = CommandConfiguration(
-      abstract: "Takes a member out of the group. Stop its node afterwards.")
+      abstract: "Removes a member from the cluster. Stop its process afterwards.")
 
     @Argument(help: "The member's ID.")
     var id: NodeID
@@ -121,7 +124,7 @@ struct Members: ParsableCommand {
 
 private func peer(_ text: String) throws -> PeerAddress {
   guard let peer = PeerAddress(text) else {
-    throw ValidationError("“\(text)” is no ID=HOST:PORT, such as 4=10.0.0.4:7001.")
+    throw ValidationError("expected ID=HOST:PORT, such as 4=10.0.0.4:7001.")
   }
   return peer
 }

@@ -1,32 +1,31 @@
-// MembershipSession: what an operator wants of a group's members, asked of its leader, and waited for.
-//
-// What must always hold: what may have been done is not asked for again.
-
 import LogFormat
 import NIOCore
 import RESPCodec
 import RaftClusterTools
 import RaftLogToolSupport
 
+/// Sends membership changes to the leader and waits for them to complete.
+///
+/// A change is retried only after `CLUSTERDOWN`, which guarantees that it had no effect.
 struct MembershipSession {
   private let access: AdminClient
-  /// For how long nobody may lead.
+  /// How long to wait for a leader.
   private static let patience = Duration.seconds(15)
-  /// For how long a new member may take nothing.
+  /// How long to wait for a new member whose match index does not advance.
   private static let silence = Duration.seconds(60)
 
   init(_ options: GroupOptions) throws { access = try AdminClient(options) }
 
-  /// A member as its leader knows it.
+  /// A member as reported in the leader's `RAFT STATUS`.
   struct Member {
     var id: NodeID
-    /// `address`, `suffrage`, and `lag` in entries.
+    /// `address` and `suffrage`. Followers also have `state`, `match` and `lag` (in entries).
     var fields: [String: String]
 
     var row: [String] {
       [
         "\(id)", fields["address"] ?? "-", fields["suffrage"] ?? "-",
-        fields["lag"].map { $0 } ?? "leads",
+        fields["lag"] ?? "leader",
       ]
     }
   }
@@ -43,65 +42,68 @@ struct MembershipSession {
     return members.sorted { $0.id < $1.id }
   }
 
-  /// Has the leader change the members.
-  func change(_ words: [String]) throws {
-    let end = ContinuousClock.now + Self.patience
+  /// Sends a membership command to the leader and waits for the reply.
+  func change(_ command: [String]) throws {
+    let deadline = ContinuousClock.now + Self.patience
     while true {
       let leader = try leader()
       let result = Result { () throws(ClientError) in
         try blocking { () async throws(ClientError) in
-          try await access.send(words, to: leader.node, patience: .seconds(60))
+          try await access.send(command, to: leader.node, patience: .seconds(60))
         }
       }
       switch result {
       case .success(.error(let reason))
-      where reason.hasPrefix("CLUSTERDOWN") && ContinuousClock.now < end:
+      where reason.hasPrefix("CLUSTERDOWN") && ContinuousClock.now < deadline:
         Pause.milliseconds(100)
       case .success(.error(let reason)):
         throw Failure(reason.hasPrefix("ERR") ? .badInput : .inputOutput, reason)
       case .success: return
       case .failure(let error) where error.wasSent:
         throw Failure(
-          .inputOutput, "\(error). It may have been done: see `raftlog members` before trying again"
-        )
+          .inputOutput,
+          "\(error); the change may have been applied, so check `raftlog members` before retrying")
       case .failure(let error): throw Failure(.inputOutput, "\(error)")
       }
     }
   }
 
+  /// Waits until the node is a voter in the committed configuration. Returns early for a learner,
+  /// which is not promoted automatically.
   func waitUntilVotes(_ id: NodeID) throws {
-    let progress = ProgressLine("node \(id) receives the log")
-    var (match, since) = ("", ContinuousClock.now)
+    let progress = ProgressLine("node \(id) is catching up")
+    var (match, lastProgress) = ("", ContinuousClock.now)
     while true {
       guard let member = try members().first(where: { $0.id == id }) else {
-        throw Failure(.inputOutput, "node \(id) was removed in the meantime")
+        throw Failure(.inputOutput, "node \(id) was removed before it became a voter")
       }
       if member.fields["suffrage"] == "voter" { break }
       if member.fields["suffrage"] == "learner" {
-        return print("node \(id) is a learner until `raftlog members promote \(id)`")
+        return print("node \(id) is a learner; run `raftlog members promote \(id)` to promote it")
       }
       if member.fields["match"] != match || member.fields["state"] == "snapshot" {
-        (match, since) = (member.fields["match"] ?? "", .now)
+        (match, lastProgress) = (member.fields["match"] ?? "", .now)
       }
-      guard since.duration(to: .now) < Self.silence else {
+      guard lastProgress.duration(to: .now) < Self.silence else {
         throw Failure(
           .inputOutput,
-          "node \(id) has taken nothing for a minute: see whether it runs; it votes as soon as it has the log"
-        )
+          "node \(id) has made no progress for 60 seconds; check that it is running. "
+            + "It will become a voter once it has caught up.")
       }
-      progress.show("\(member.fields["lag"] ?? "all") entries are missing")
+      progress.show("\(member.fields["lag"] ?? "all") entries remaining")
       Pause.milliseconds(100)
     }
     try waitUntilDecided()
   }
 
-  /// Until a change is decided whoever leaves is needed.
+  /// Waits until the leader's current log is committed. Until then, the quorum may still depend on
+  /// the outgoing member.
   private func waitUntilDecided() throws {
     var last = LogIndex.max
     while true {
       let fields = try leader().fields
       func index(_ name: String) -> LogIndex { fields[name].flatMap { LogIndex($0) } ?? 0 }
-      // Another leader may not have the last ones, and then nobody waits for them.
+      // A new leader may have a shorter log. Do not wait for entries that were discarded.
       last = min(last, index("last"))
       if index("commit") >= last { return }
       Pause.milliseconds(20)
@@ -109,20 +111,20 @@ struct MembershipSession {
   }
 
   private func leader() throws -> (node: Int, fields: [String: String]) {
-    let end = ContinuousClock.now + Self.patience
+    let deadline = ContinuousClock.now + Self.patience
     while true {
-      let answers = blocking { await access.ask() }
-      if let i = answers.firstIndex(where: { $0["role"] == "leader" }),
-        let fields = try? answers[i].answer.get()
+      let reports = blocking { await access.ask() }
+      if let i = reports.firstIndex(where: { $0["role"] == "leader" }),
+        let fields = try? reports[i].answer.get()
       {
         return (i, fields)
       }
-      guard ContinuousClock.now < end else {
-        let named = answers.compactMap { $0["leader"] }.first { $0 != "none" }
+      guard ContinuousClock.now < deadline else {
+        let reportedLeader = reports.compactMap { $0["leader"] }.first { $0 != "none" }
         throw Failure(
           .inputOutput,
-          named.map { "node \($0) leads, and --at does not name it, or it does not answer" }
-            ?? "nobody leads: a majority of the members has to be up")
+          reportedLeader.map { "the leader, node \($0), is unreachable or not listed in --at" }
+            ?? "no leader found; check that a majority of the voters is running")
       }
       Pause.milliseconds(100)
     }

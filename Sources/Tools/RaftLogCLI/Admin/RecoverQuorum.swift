@@ -1,7 +1,3 @@
-// raftlog recover-quorum: a group whose majority is gone for good goes on from one of its members.
-//
-// What must always hold: the old directory stays as it is, and the new one has its name only when it is whole.
-
 import ArgumentParser
 import LogFormat
 import LogIO
@@ -13,33 +9,54 @@ import RaftLogToolSupport
 import RaftNode
 import SystemPackage
 
+/// The `raftlog recover-quorum` command.
+///
+/// The source log is never modified. The new directory is written under a staging name and renamed
+/// only when it is complete.
 struct RecoverQuorum: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "recover-quorum",
-    abstract: "Has a group that lost its majority for good go on from one of its members.",
+    abstract: "Creates a new cluster from one surviving node after permanent quorum loss. "
+      + "Can lose acknowledged writes.",
     discussion: """
-      Stop all nodes that are left, and run this on the directory of each: it says what that has, and changes \
-      nothing. Take the one whose last entry has the highest term, and of several the one with the most entries, and \
-      run it there again with --into and a new directory. What only the lost members had is lost. Never start one \
-      of the old group again.
+      WARNING: Use this command only if the old cluster can never regain a quorum. Acknowledged \
+      writes that the chosen node does not have are LOST. Uncommitted entries in its log become \
+      committed.
+
+      1. Stop ALL surviving nodes.
+      2. Run this command without --into on each surviving data directory. This dry
+         run prints the node's last entry and changes nothing. Skip nodes that were
+         removed or replaced earlier, because their logs are out of date.
+      3. Choose the node whose last entry has the highest term. If several nodes
+         have that term, choose the one with the highest index.
+      4. On that ONE node, run the command again with --into. It creates a new
+         single-node cluster in that directory and leaves --data unchanged.
+      5. Start the new node with the printed command, then add empty nodes to it.
+
+      NEVER start a node on an old data directory again. The old nodes could elect their own leader \
+      and accept writes independently of the new cluster (split brain).
       """)
 
   @OptionGroup var data: DataOptions
 
   @Option(
-    help:
-      "Write the first member of the new group into this directory, which is not there yet.")
+    help: .init(
+      """
+      The data directory to create for the new cluster. It must not exist. Without this option, \
+      the command is a dry run.
+      """, valueName: "directory"))
   var into: String?
 
-  @Option(help: "Where its peers reach it: HOST:PORT; where they did before unless this is given.")
+  @Option(
+    help: .init("The node's new peer address. (default: its old address)", valueName: "host:port"))
   var address: String?
 
   func validate() throws {
     if let address, PeerAddress.hostAndPort(address) == nil {
-      throw ValidationError("--address takes HOST:PORT, such as 10.0.0.2:7001.")
+      throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
     }
     if let into, FilePath(into).lexicallyNormalized().lastComponent?.kind != .regular {
-      throw ValidationError("--into takes a directory by its name, such as /var/lib/raftlog.new.")
+      throw ValidationError("--into must end in a directory name, such as /var/lib/raftlog.new.")
     }
   }
 
@@ -47,35 +64,39 @@ struct RecoverQuorum: ParsableCommand {
     try exiting {
       let directory = try POSIXDirectory(path: data.path)
       guard try !directory.isLocked() else {
-        throw Failure(.locked, "\(data.path) is locked: stop its node first")
+        throw Failure(.locked, "\(data.path) is locked; stop the node first")
       }
       let lock = into == nil ? nil : try Self.lock(directory)
       defer { lock?.release() }
-      let old = try QuorumRecovery(from: directory)
-      guard let own = old.members.members.first(where: { $0.incarnation == old.incarnation }) else {
+      let recovery = try QuorumRecovery(from: directory)
+      guard let survivor = recovery.members.members.first(where: { $0.incarnation == recovery.incarnation }) else {
         throw Failure(
           .refused,
-          "\(data.path) is no member's of its group any more: take the directory of one that is")
+          "\(data.path) belongs to a node that is no longer a cluster member; "
+            + "use the directory of a current member")
       }
-      describe(old, own)
+      describe(recovery, survivor)
       guard let into else {
-        print("nothing was changed; with --into DIRECTORY a new group begins with this")
+        print("Dry run: nothing was changed. Add --into DIRECTORY to create the new cluster.")
         return .clean
       }
-      let place = address ?? own.address
+      let peerAddress = address ?? survivor.address
       let target = FilePath(into).lexicallyNormalized()
-      let group = try found(old, own, at: place, in: target)
+      let group = try found(recovery, survivor, at: peerAddress, in: target)
       print(
         """
-        group \(group) is in \(target). Start it, with its other options as before:
-          raftlog serve --id \(own.id) --data \(target) --peers \(own.id)=\(place) --client HOST:PORT
-        Start new nodes with empty directories and --join \(place), then add them: raftlog members add
+        Created cluster \(group) in \(target).
+        Start the node with this command, adding any other options that it had before:
+          raftlog serve --id \(survivor.id) --data \(target) --peers \(survivor.id)=\(peerAddress) --client HOST:PORT
+        Start further nodes with empty directories and --join \(peerAddress),
+        then add them with `raftlog members add`.
         """)
       return .clean
     }
   }
 
-  /// Nobody writes to it meanwhile; nor does anybody to a disk that was saved and takes no writes.
+  /// Locks the directory against writers. Returns `nil` on a read-only file system, such as a
+  /// rescued disk, which needs no lock.
   private static func lock(_ directory: POSIXDirectory) throws -> (any DirectoryLock)? {
     do {
       return try directory.lock()
@@ -84,66 +105,69 @@ struct RecoverQuorum: ParsableCommand {
     }
   }
 
-  private func describe(_ old: QuorumRecovery, _ own: Member) {
-    let others = old.members.members.filter { $0.id != own.id }.map { "\($0.id) at \($0.address)" }
-    let members = ["\(own.id) with \(data.path)"] + others
+  private func describe(_ recovery: QuorumRecovery, _ survivor: Member) {
+    let others = recovery.members.members.filter { $0.id != survivor.id }.map { "\($0.id) at \($0.address)" }
+    let members = ["\(survivor.id) on \(data.path)"] + others
     print(
       """
-      member              \(own.id) of group \(old.group)
-      last entry          \(old.last.index), of term \(old.last.term)
-      as a snapshot       \(old.snapshot.index) of them
-      handed on           all of them, whether they were committed or not
-      lost                entries from \(old.last.index + 1) on, if the others had any: nobody here can say
-      never start again   \(members.joined(separator: ", "))
+      node                \(survivor.id) of cluster \(recovery.group)
+      last entry          index \(recovery.last.index), term \(recovery.last.term)
+      snapshot index      \(recovery.snapshot.index)
+      kept                all entries through \(recovery.last.index), including uncommitted entries
+      lost                any entries that only other nodes have (e.g. after \(recovery.last.index))
+      never start again   \(members.map { "node \($0)" }.joined(separator: ", "))
       """)
   }
 
-  /// A node that is started in the place of a directory that is not whole yet would begin a group without an entry.
+  /// Throws if `path` is missing but its staging directory exists. A node started on `path` would
+  /// bootstrap an empty cluster instead of using the recovered data.
   static func expectNoDraft(of path: String) throws {
-    let draft = "\(FilePath(path).lexicallyNormalized())\(Self.draftSuffix)"
-    guard (try? POSIXDirectory(path: path)) == nil, (try? POSIXDirectory(path: draft)) != nil else {
+    let staging = "\(FilePath(path).lexicallyNormalized())\(Self.draftSuffix)"
+    guard (try? POSIXDirectory(path: path)) == nil, (try? POSIXDirectory(path: staging)) != nil else {
       return
     }
     throw Failure(
-      .usage, "\(draft) is all that there is of \(path): delete it, and run recover-quorum again")
+      .usage,
+      "recover-quorum did not finish creating \(path); delete \(staging) and run recover-quorum again")
   }
 
   private static let draftSuffix = ".unfinished"
 
-  /// Writes the new directory beside its place, and puts it there in the end.
+  /// Writes the new log in a staging directory, renames the directory to `target` and returns the
+  /// new group ID.
   private func found(
-    _ old: QuorumRecovery, _ own: Member, at place: String, in target: FilePath
+    _ recovery: QuorumRecovery, _ survivor: Member, at peerAddress: String, in target: FilePath
   ) throws -> UID {
     let parent = target.removingLastComponent().string
-    let around = try POSIXDirectory(path: parent.isEmpty ? "." : parent, create: true)
+    let parentDirectory = try POSIXDirectory(path: parent.isEmpty ? "." : parent, create: true)
     let name = target.lastComponent!.string
-    guard try !around.list().contains(where: { $0.name == name }) else {
-      throw Failure(.usage, "\(target) is there already: choose a name that is not")
+    guard try !parentDirectory.list().contains(where: { $0.name == name }) else {
+      throw Failure(.usage, "\(target) already exists; choose a new directory for --into")
     }
-    let unfinished = name + Self.draftSuffix
-    let draft = try POSIXDirectory(path: "\(around.path)/\(unfinished)", create: true)
-    guard try draft.list().isEmpty else {
+    let stagingName = name + Self.draftSuffix
+    let staging = try POSIXDirectory(path: "\(parentDirectory.path)/\(stagingName)", create: true)
+    guard try staging.list().isEmpty else {
       throw Failure(
-        .usage, "\(draft.path) is left from a run that was interrupted: delete it first")
+        .usage, "\(staging.path) was left by an interrupted run; delete it and retry")
     }
-    let lock = try draft.lock()
+    let lock = try staging.lock()
     defer { lock.release() }
-    let group = try write(old, own, at: place, in: draft)
-    try around.rename(unfinished, to: name)
-    try around.sync(nil)
+    let group = try write(recovery, survivor, at: peerAddress, in: staging)
+    try parentDirectory.rename(stagingName, to: name)
+    try parentDirectory.sync(nil)
     return group
   }
 
   private func write(
-    _ old: QuorumRecovery, _ own: Member, at place: String, in draft: POSIXDirectory
+    _ recovery: QuorumRecovery, _ survivor: Member, at peerAddress: String, in staging: POSIXDirectory
   ) throws -> UID {
     let progress = ProgressLine("writing the new log")
-    let (first, last) = (old.snapshot.index, old.last.index)
+    let (first, last) = (recovery.snapshot.index, recovery.last.index)
     var logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
     // The target is expected to be empty, which recovery reports at level `info`.
     logger.logLevel = .notice
-    return try old.found(
-      own.id, at: place, in: draft, options: NodeOptions(), seed: .random(in: 0 ... .max),
+    return try recovery.found(
+      survivor.id, at: peerAddress, in: staging, options: NodeOptions(), seed: .random(in: 0 ... .max),
       reporter: StorageReporter(logger)
     ) { progress.show(Int($0 - first), of: Int(last - first)) }
   }

@@ -1,52 +1,58 @@
-// raftlog scrub: has nodes read all of their logs, and mend what is damaged.
-
 import ArgumentParser
 import RESPCodec
 import RaftClusterTools
 import RaftLogToolSupport
 
+/// The `raftlog scrub` command.
 struct Scrub: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Has nodes read every byte of their logs, and mend what is damaged.",
+    abstract: "Verifies the logs of running nodes and repairs corruption.",
     discussion: """
-      One node after the other reads its log from its disk, and gets back from the others what it lacks. Nodes do \
-      that by themselves, too, once a day. Exit status: 0 if all logs are whole now; 2 if one is not; 5 if a node \
-      does not answer.
+      Each node in turn reads its entire log from disk and repairs corrupt entries from its peers. \
+      Nodes also scrub in the background, by default once a day.
+
+      Exit status:
+        0  all logs are intact or were repaired
+        2  a node could not repair its log, or replied with another error
+        5  a node is unreachable; the remaining nodes were not scrubbed
       """)
 
   @OptionGroup var group: GroupOptions
 
   func run() throws {
     try exiting {
-      let access = try AdminClient(group)
+      let client = try AdminClient(group)
       var output = Output.standard
-      var isWhole = true
-      for node in 0..<access.count {
-        let name = access.name(of: node)
+      var allIntact = true
+      for node in 0..<client.count {
+        let name = client.name(of: node)
         let reply = try blocking { () async throws(ClientError) in
-          try await access.send(["RAFT", "SCRUB"], to: node, patience: nil)
+          try await client.send(["RAFT", "SCRUB"], to: node, patience: nil)
         }
         guard case .array(let counts) = reply, counts.count == 2,
-          case .integer(let segments) = counts[0], case .integer(let healed) = counts[1]
+          case .integer(let segments) = counts[0], case .integer(let repaired) = counts[1]
         else {
-          isWhole = false
+          allIntact = false
           try output.line("\(name)  \(reply.reason)")
           try output.flush()
           continue
         }
-        let found =
-          healed == 0 ? "nothing is damaged" : "files that were damaged and are mended: \(healed)"
+        let summary =
+          repaired == 0
+          ? "no corruption found"
+          : "repaired \(TextFormat.count(repaired, "corrupt file", "corrupt files"))"
         try output.line(
-          "\(name)  \(TextFormat.count(Int(segments), "segment", "segments")): \(found)")
+          "\(name)  \(TextFormat.count(Int(segments), "segment", "segments")): \(summary)")
         try output.flush()
       }
-      return isWhole ? .clean : .damaged
+      return allIntact ? .clean : .damaged
     }
   }
 }
 
 extension Reply {
   fileprivate var reason: String {
-    if case .error(let reason) = self { reason } else { "this is no node of raftlog" }
+    if case .error(let reason) = self { return reason }
+    return "unexpected reply; the server is not a raftlog node"
   }
 }

@@ -46,11 +46,11 @@ struct Demo: ParsableCommand {
       signals.block()
       let path = try DirectoryTree.makeTemporary("raftlog-demo")
       defer { if !keep { DirectoryTree.remove(path) } }
-      let group = try LocalCluster(count: nodes, in: path)
-      defer { group.end() }
+      let cluster = try LocalCluster(count: nodes, in: path)
+      defer { cluster.end() }
       _ = BlockingThread.start {
         let signal = signals.wait()
-        group.end()
+        cluster.end()
         if !keep { DirectoryTree.remove(path) }
         Program.end(by: signal)
       }
@@ -59,20 +59,25 @@ struct Demo: ParsableCommand {
         try output.line("\(TextFormat.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)")
         try output.flush()
       }
-      var report = try blocking { try await DemoRun(group, lines).run() }
-      report.logDifference = try difference(in: group)
+      var report = try blocking { try await DemoRun(cluster, lines).run() }
+      report.logDifference = try difference(in: cluster)
       try output.line(json ? report.json : report.table)
       try output.flush()
       return report.isSuccess ? .clean : .damaged
     }
   }
 
-  /// Shuts down all nodes and compares their logs. Returns nil if they are equal.
-  private func difference(in group: LocalCluster) throws -> String? {
-    if let complaint = try group.stop() { return complaint }
-    for node in 1...group.count where node > 1 {
+  /// Shuts down all nodes and compares their logs. Returns the text to report for a mismatch or an
+  /// unclean exit, or `nil` if the logs are equal.
+  private func difference(in cluster: LocalCluster) throws -> String? {
+    do {
+      try cluster.stop()
+    } catch let error as LocalCluster.UncleanExit {
+      return error.description
+    }
+    for node in 1...cluster.count where node > 1 {
       let outcome = InspectionProgram.run([
-        "diff", group.directory(of: 1), group.directory(of: node),
+        "diff", cluster.directory(of: 1), cluster.directory(of: node),
       ])
       guard outcome.status == 0 else {
         return "differ:\n" + String(decoding: outcome.output + outcome.errors, as: UTF8.self)

@@ -1,7 +1,3 @@
-// AdminHTTPServer: answers GET over HTTP, for browsers and for those who collect numbers.
-//
-// What must always hold: whoever says nothing, or does not read, is not kept; nothing can be changed from here.
-
 import Logging
 import NIOCore
 import NIOHTTP1
@@ -9,6 +5,7 @@ import NIOPosix
 import RaftLog
 package import RaftTransport
 
+/// A complete HTTP response.
 package struct Page: Sendable {
   package var status: Int
   package var type: String
@@ -23,6 +20,10 @@ package struct Page: Sendable {
   }
 }
 
+/// A read-only HTTP server for metrics, health checks and the status page.
+///
+/// A connection is closed after 60 seconds without traffic, including when the client has stopped
+/// reading responses.
 package final class AdminHTTPServer: Sendable {
   package typealias Answer = @Sendable (_ path: String) async -> Page?
 
@@ -30,20 +31,21 @@ package final class AdminHTTPServer: Sendable {
   private let answer: Answer
   private let guests = ConnectionLimiter()
 
+  /// Creates a server that is not yet listening.
+  ///
   /// - Parameters:
-  ///   - host: connections live on its loop, and end with it.
-  ///   - answer: the page at a path; nil if there is none.
-  package init(on host: TCPHost, _ answer: @escaping Answer) {
+  ///   - host: Provides the event loop. Connections close when the host shuts down.
+  ///   - responder: Returns the response for a path, or `nil` for 404 Not Found.
+  package init(on host: TCPHost, _ responder: @escaping Answer) {
     self.host = host
-    self.answer = answer
+    self.answer = responder
   }
 
-  /// Begins to listen.
+  /// Starts listening and returns the bound port.
   ///
-  /// - Returns: the port.
-  /// - Throws: `NodeError` if the address cannot be listened on.
+  /// - Throws: `NodeError` if the address cannot be bound.
   package func bind(_ address: String, port: Int) async throws -> Int {
-    let (answer, guests) = (answer, guests)
+    let (responder, limiter) = (answer, guests)
     do {
       let channel = try await ServerBootstrap(group: host.loop, childGroup: host.loop)
         .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
@@ -54,13 +56,14 @@ package final class AdminHTTPServer: Sendable {
         }
         .childChannelInitializer { channel in
           channel.eventLoop.makeCompletedFuture {
-            try guests.take(channel)
+            try limiter.take(channel)
             let pipeline = channel.pipeline.syncOperations
-            // Who asks and does not read is not read either, and then idle.
+            // Backpressure pauses reads from a client that does not read its responses. The idle
+            // timeout then closes the connection.
             try pipeline.addHandler(BackPressureHandler())
             try pipeline.addHandler(IdleStateHandler(allTimeout: .seconds(60)))
             try pipeline.configureHTTPServerPipeline()
-            try pipeline.addHandler(PageHandler(answer))
+            try pipeline.addHandler(PageHandler(responder))
           }
         }
         .bind(host: address, port: port).get()
@@ -69,13 +72,14 @@ package final class AdminHTTPServer: Sendable {
       throw NodeError(
         code: .address,
         message:
-          "cannot listen for browsers on \(address):\(port): \(SocketError.reason(of: error)); see "
-          + "whether another program does")
+          "cannot listen for HTTP on \(address):\(port): \(SocketError.reason(of: error)); "
+          + "check whether another process uses the address")
     }
   }
 }
 
-/// How many are connected: the log needs files, too. Touched on its event loop only.
+/// Limits HTTP connections so that they cannot exhaust the file descriptors that the log needs.
+/// Accessed only on the event loop.
 private final class ConnectionLimiter: @unchecked Sendable {
   private struct TooMany: Error {}
 
@@ -89,7 +93,7 @@ private final class ConnectionLimiter: @unchecked Sendable {
   }
 }
 
-/// Touched on its event loop only.
+/// Responds to the requests on one connection. Accessed only on the event loop.
 private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
   typealias InboundIn = HTTPServerRequestPart
   typealias OutboundOut = HTTPServerResponsePart
@@ -97,7 +101,7 @@ private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
   private let answer: AdminHTTPServer.Answer
   private var head: HTTPRequestHead?
 
-  init(_ answer: @escaping AdminHTTPServer.Answer) { self.answer = answer }
+  init(_ responder: @escaping AdminHTTPServer.Answer) { self.answer = responder }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     switch unwrapInboundIn(data) {
@@ -115,24 +119,24 @@ private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
 
   private func respond(to head: HTTPRequestHead, _ context: ChannelHandlerContext) {
     guard head.method == .GET || head.method == .HEAD else {
-      return write(Page("there is only GET\n", status: 405), to: head, context)
+      return write(Page("method not allowed; use GET or HEAD\n", status: 405), to: head, context)
     }
     let path = String(head.uri.prefix { $0 != "?" })
-    let (answer, context) = (answer, context.loopBound)
-    context.eventLoop.makeFutureWithTask { await answer(path) }.whenSuccess { [self] page in
-      write(page ?? Page("there is no \(path)\n", status: 404), to: head, context.value)
+    let (responder, context) = (answer, context.loopBound)
+    context.eventLoop.makeFutureWithTask { await responder(path) }.whenSuccess { [self] response in
+      write(response ?? Page("not found: \(path)\n", status: 404), to: head, context.value)
     }
   }
 
-  private func write(_ page: Page, to head: HTTPRequestHead, _ context: ChannelHandlerContext) {
-    let body = ByteBuffer(string: page.body)
+  private func write(_ response: Page, to head: HTTPRequestHead, _ context: ChannelHandlerContext) {
+    let body = ByteBuffer(string: response.body)
     let headers: HTTPHeaders = [
-      "content-type": page.type, "content-length": "\(body.readableBytes)",
+      "content-type": response.type, "content-length": "\(body.readableBytes)",
       "cache-control": "no-store", "x-content-type-options": "nosniff",
     ]
-    let response = HTTPResponseHead(
-      version: head.version, status: HTTPResponseStatus(statusCode: page.status), headers: headers)
-    context.write(wrapOutboundOut(.head(response)), promise: nil)
+    let responseHead = HTTPResponseHead(
+      version: head.version, status: HTTPResponseStatus(statusCode: response.status), headers: headers)
+    context.write(wrapOutboundOut(.head(responseHead)), promise: nil)
     if head.method != .HEAD {
       context.write(wrapOutboundOut(.body(.byteBuffer(body))), promise: nil)
     }

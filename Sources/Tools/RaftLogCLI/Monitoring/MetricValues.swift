@@ -1,11 +1,7 @@
-// The numbers behind counters, gauges and histograms.
-//
-// What must always hold: they are changed by any thread at any time, and no count is lost.
-
 import CoreMetrics
 import Synchronization
 
-/// A number with a fraction that many threads add to.
+/// A `Double` with lock-free atomic updates.
 struct AtomicDouble: ~Copyable, Sendable {
   private let bits = Atomic<UInt64>(0)
 
@@ -17,13 +13,14 @@ struct AtomicDouble: ~Copyable, Sendable {
     var old = bits.load(ordering: .relaxed)
     while true {
       let new = (Double(bitPattern: old) + amount).bitPattern
-      let (done, found) = bits.compareExchange(expected: old, desired: new, ordering: .relaxed)
-      if done { return }
-      old = found
+      let (exchanged, current) = bits.compareExchange(expected: old, desired: new, ordering: .relaxed)
+      if exchanged { return }
+      old = current
     }
   }
 }
 
+/// The thread-safe value of a Prometheus counter.
 final class CounterValue: CounterHandler, FloatingPointCounterHandler {
   private let number = AtomicDouble()
 
@@ -33,6 +30,7 @@ final class CounterValue: CounterHandler, FloatingPointCounterHandler {
   func reset() { number.set(0) }
 }
 
+/// The thread-safe value of a Prometheus gauge.
 final class GaugeValue: MeterHandler, RecorderHandler {
   private let number = AtomicDouble()
 
@@ -45,11 +43,14 @@ final class GaugeValue: MeterHandler, RecorderHandler {
   func record(_ value: Double) { number.set(value) }
 }
 
+/// The thread-safe buckets and sum of a Prometheus histogram.
 final class HistogramValue: TimerHandler, RecorderHandler {
-  /// Upper bounds, each twice the one before.
+  /// Bucket bounds for timers, in seconds. They double from 20 µs to about 10 s.
   static let seconds = (0..<20).map { 0.00002 * Double(1 << $0) }
+  /// Bucket bounds for recorders. They double from 1 to 2^29.
   static let sizes = (0..<30).map { Double(1 << $0) }
 
+  /// The inclusive upper bound of each bucket. One extra bucket counts larger values.
   let bounds: [Double]
   private let buckets: [AtomicCount]
   private let total = AtomicDouble()

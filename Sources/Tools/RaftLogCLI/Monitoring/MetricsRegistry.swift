@@ -1,11 +1,9 @@
-// MetricsRegistry: counts for a whole process, as Prometheus reads them.
-//
-// What must always hold: the same label with the same dimensions is the same number, whoever asks for it; counting
-// takes no lock.
-
 package import CoreMetrics
 import Synchronization
 
+/// A swift-metrics backend that exports the Prometheus text format.
+///
+/// Metrics with the same label and dimensions share one value. Updating a value takes no lock.
 package final class MetricsRegistry: MetricsFactory {
   private enum Value {
     case counter(CounterValue)
@@ -21,7 +19,7 @@ package final class MetricsRegistry: MetricsFactory {
     }
   }
 
-  /// By name, and then by labels, as they are written.
+  /// All series, keyed by metric name and then by formatted label set.
   private let values = Mutex<[String: [String: Value]]>([:])
 
   package init() {}
@@ -42,7 +40,7 @@ package final class MetricsRegistry: MetricsFactory {
     }
   }
 
-  /// Letters, digits and underscores.
+  /// Replaces every character other than an ASCII letter or digit with an underscore.
   private static func name(_ label: String) -> String {
     String(label.map { $0.isASCII && ($0.isLetter || $0.isNumber) ? $0 : "_" })
   }
@@ -54,14 +52,14 @@ package final class MetricsRegistry: MetricsFactory {
   private func forget(_ handler: AnyObject) {
     values.withLock { values in
       for (name, series) in values {
-        let rest = series.filter { _, value in
+        let remaining = series.filter { _, value in
           switch value {
           case .counter(let value): value !== handler
           case .gauge(let value): value !== handler
           case .histogram(let value): value !== handler
           }
         }
-        if rest.count != series.count { values[name] = rest.isEmpty ? nil : rest }
+        if remaining.count != series.count { values[name] = remaining.isEmpty ? nil : remaining }
       }
     }
   }
@@ -71,12 +69,12 @@ package final class MetricsRegistry: MetricsFactory {
   private func counter(_ label: String, _ dimensions: [(String, String)]) -> CounterValue {
     guard
       case .counter(let value) = value(label, "_total", dimensions, { .counter(CounterValue()) })
-    else { preconditionFailure("only counters end so") }
+    else { preconditionFailure("the suffix _total is reserved for counters") }
     return value
   }
 
   private func gauge(_ label: String, _ dimensions: [(String, String)]) -> GaugeValue {
-    // One name for two kinds is a mistake; what is counted second is then not shown.
+    // If another metric type already uses this name, return a gauge that is not exported.
     guard case .gauge(let value) = value(label, "", dimensions, { .gauge(GaugeValue()) }) else {
       return GaugeValue()
     }
@@ -124,9 +122,9 @@ package final class MetricsRegistry: MetricsFactory {
   package func destroyRecorder(_ handler: any RecorderHandler) { forget(handler) }
   package func destroyTimer(_ handler: any TimerHandler) { forget(handler) }
 
-  // MARK: For people and machines
+  // MARK: Export
 
-  /// All of it in Prometheus' text format, version 0.0.4.
+  /// All metrics in the Prometheus text exposition format, version 0.0.4.
   package var text: String {
     let values = values.withLock { $0 }
     var text = ""
@@ -152,18 +150,19 @@ package final class MetricsRegistry: MetricsFactory {
   private static func lines(_ name: String, _ labels: String, _ value: HistogramValue) -> String {
     let counts = value.counts
     var text = ""
-    var sum: UInt64 = 0
+    var cumulative: UInt64 = 0
     for (i, count) in counts.enumerated() {
-      sum += count
+      cumulative += count
       let bound = i < value.bounds.count ? "\(value.bounds[i])" : "+Inf"
-      let all = labels + (labels.isEmpty ? "" : ",") + "le=\"\(bound)\""
-      text += line(name + "_bucket", all, Double(sum))
+      let bucketLabels = labels + (labels.isEmpty ? "" : ",") + "le=\"\(bound)\""
+      text += line(name + "_bucket", bucketLabels, Double(cumulative))
     }
     return text + line(name + "_sum", labels, value.sum)
-      + line(name + "_count", labels, Double(sum))
+      + line(name + "_count", labels, Double(cumulative))
   }
 
-  /// Upper bounds of a timer's buckets in seconds, and what is in each; one more for what is above them.
+  /// Returns a timer's bucket bounds in seconds and its non-cumulative counts. The final, extra
+  /// count is for values above the highest bound.
   package func timer(_ label: String) -> (bounds: [Double], counts: [UInt64])? {
     values.withLock { values in
       guard case .histogram(let value)? = values[Self.name(label) + "_seconds"]?.first?.value else {

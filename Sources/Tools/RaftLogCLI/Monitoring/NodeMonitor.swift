@@ -1,21 +1,21 @@
-// NodeMonitor: what a node shows of itself to people and to those who watch it.
-//
-//   /metrics      numbers for Prometheus
-//   /healthz      200 as long as the node works, or stops because it was asked to
-//   /readyz       200 while it can serve: somebody leads, and the node has caught up
-//   /             the status page, which asks for /status once a second
-
 import LogFormat
 import Raft
 package import RaftLog
 import RaftLogToolSupport
 import RaftNode
 
+/// Implements the endpoints of the admin HTTP server.
+///
+/// - `/metrics` returns Prometheus metrics.
+/// - `/healthz` returns 200 while the node is running or shutting down on request.
+/// - `/readyz` returns 200 if the node knows a leader and has caught up with it.
+/// - `/status` returns the node's status as JSON.
+/// - `/` returns the status page, which polls `/status` every second.
 package struct NodeMonitor<Machine: StateMachine>: Sendable {
   private let node: ReplicatedLog<Machine>
   private let metrics: MetricsRegistry
 
-  /// A node that is further behind does not count as ready.
+  /// The maximum number of committed but unapplied entries on a node that counts as ready.
   private static var lagMax: LogIndex { 10_000 }
 
   package init(_ node: ReplicatedLog<Machine>, _ metrics: MetricsRegistry) {
@@ -34,7 +34,7 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
     }
   }
 
-  /// A node whose group is not formed yet is well.
+  /// A node that is still bootstrapping counts as healthy.
   private func health() async -> Page {
     do {
       let halt = try await node.status()?.halt
@@ -46,21 +46,21 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
 
   private func readiness() async -> Page {
     guard let status = try? await node.status() else {
-      return Page("the group is not formed\n", status: 503)
+      return Page("the node is not a cluster member yet\n", status: 503)
     }
     if status.role == .halted { return .halted }
-    if status.leader == nil { return Page("nobody leads\n", status: 503) }
+    if status.leader == nil { return Page("no leader\n", status: 503) }
     guard let commit = status.leaderCommit else {
-      return Page("the leader has not said yet what there is\n", status: 503)
+      return Page("waiting for the leader's commit index\n", status: 503)
     }
     let lag = commit - min(status.applied, commit)
     return lag > Self.lagMax
-      ? Page("\(lag) entries are not applied yet\n", status: 503) : Page("ready\n")
+      ? Page("catching up: \(lag) entries to apply\n", status: 503) : Page("ready\n")
   }
 
   private func status() async -> Page {
     guard let status = try? await node.status(), let storage = try? await node.storage() else {
-      return Page("the group is not formed\n", status: 503)
+      return Page("the node is not a cluster member yet\n", status: 503)
     }
     var json = JSONWriter(format: "raftlog.status/1")
     json.field("id", status.id)
@@ -81,7 +81,7 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
       json.field("suffrage", "\(member.suffrage)")
       json.field("state", peer?.state.rawValue)
       json.field("match", peer?.match)
-      json.field("fileArrived", peer?.delivery?.arrived)
+      json.field("fileBytesReceived", peer?.delivery?.arrived)
       json.field("fileBytes", peer?.delivery?.bytes)
     }
     json.field("bytes", storage.bytes)

@@ -1,5 +1,4 @@
-// StatusPage: a node and its group at a glance. One file that needs nothing from elsewhere.
-
+/// The HTML status page. It polls `/status` every second and loads no external resources.
 enum StatusPage {
   static let text = #"""
     <!doctype html>
@@ -12,36 +11,36 @@ enum StatusPage {
     <style>
     :root {
       color-scheme: light dark;
-      --ink: light-dark(#1c2126, #e6e9ec); --soft: light-dark(#67717b, #98a2ac);
-      --back: light-dark(#f5f6f7, #14171a); --card: light-dark(#fff, #1d2125);
+      --text: light-dark(#1c2126, #e6e9ec); --muted: light-dark(#67717b, #98a2ac);
+      --background: light-dark(#f5f6f7, #14171a); --card: light-dark(#fff, #1d2125);
       --line: light-dark(#dfe3e7, #30363c); --accent: light-dark(#0b6e4f, #4fc79a);
       --warn: light-dark(#b4540a, #f0a35e); --bad: light-dark(#b3261e, #f2887f);
     }
     * { box-sizing: border-box; }
-    body { margin: 0; background: var(--back); color: var(--ink);
+    body { margin: 0; background: var(--background); color: var(--text);
       font: 15px/1.5 system-ui, sans-serif; font-variant-numeric: tabular-nums; }
     main { max-width: 68rem; margin: 0 auto; padding: 1.5rem 1rem 3rem; }
     header { display: flex; flex-wrap: wrap; gap: .25rem 1rem; align-items: baseline; margin-bottom: 1rem; }
     h1 { font-size: 1.5rem; margin: 0; }
-    h2 { font-size: .8rem; font-weight: 600; color: var(--soft); margin: 0 0 .6rem;
+    h2 { font-size: .8rem; font-weight: 600; color: var(--muted); margin: 0 0 .6rem;
       text-transform: uppercase; letter-spacing: .06em; }
-    #state { color: var(--soft); }
+    #state { color: var(--muted); }
     #state.bad { color: var(--bad); font-weight: 600; }
     section { background: var(--card); border: 1px solid var(--line); border-radius: .6rem;
       padding: 1rem; margin-bottom: 1rem; }
     .cards { display: grid; gap: 1rem; grid-template-columns: repeat(auto-fit, minmax(13rem, 1fr)); }
     .cards section { margin: 0 0 1rem; }
     .big { font-size: 1.7rem; line-height: 1.2; }
-    .soft { color: var(--soft); }
+    .muted { color: var(--muted); }
     table { width: 100%; border-collapse: collapse; }
-    th { text-align: left; font-weight: 500; color: var(--soft); font-size: .85rem; padding: 0 .75rem .4rem 0; }
+    th { text-align: left; font-weight: 500; color: var(--muted); font-size: .85rem; padding: 0 .75rem .4rem 0; }
     td { border-top: 1px solid var(--line); padding: .5rem .75rem .5rem 0; }
     td:last-child, th:last-child { padding-right: 0; width: 35%; }
     .role { display: inline-block; border-radius: 1rem; padding: 0 .6rem; border: 1px solid var(--line); }
     .role.leader { background: var(--accent); border-color: var(--accent); color: var(--card); }
     .bar { height: .5rem; border-radius: .25rem; background: var(--line); overflow: hidden; }
     .bar i { display: block; height: 100%; background: var(--accent); }
-    .late .bar i { background: var(--warn); }
+    .lagging .bar i { background: var(--warn); }
     svg { display: block; width: 100%; height: 3rem; margin-top: .5rem; }
     svg path { fill: none; stroke: var(--accent); stroke-width: 1.5; vector-effect: non-scaling-stroke; }
     #segments { display: flex; gap: 2px; height: 1.6rem; }
@@ -52,16 +51,16 @@ enum StatusPage {
     </head>
     <body>
     <main>
-    <header><h1 id="title">raftlog</h1><span id="state" role="status">asking the node …</span></header>
+    <header><h1 id="title">raftlog</h1><span id="state" role="status">Loading…</span></header>
     <section><h2>Members</h2><div class="scroll"><table>
-    <thead><tr><th>Node</th><th>Role</th><th>Address</th><th>Has up to</th><th>Behind</th></tr></thead>
+    <thead><tr><th>Node</th><th>Role</th><th>Address</th><th>Match index</th><th>Lag (entries)</th></tr></thead>
     <tbody id="members"></tbody></table></div></section>
     <div class="cards">
-    <section><h2>Committed a second</h2><div class="big" id="rate">–</div><div class="soft">entries</div><svg id="rates" viewBox="0 0 60 10" preserveAspectRatio="none" aria-hidden="true"><path/></svg></section>
-    <section><h2>Writing to the disk</h2><div class="big" id="sync">–</div><div class="soft" id="slow"></div><svg id="syncs" viewBox="0 0 60 10" preserveAspectRatio="none" aria-hidden="true"><path/></svg></section>
-    <section><h2>Log</h2><div class="big" id="commit">–</div><div class="soft" id="indices"></div></section>
+    <section><h2>Commit rate</h2><div class="big" id="rate">–</div><div class="muted">entries/s</div><svg id="rates" viewBox="0 0 60 10" preserveAspectRatio="none" aria-hidden="true"><path/></svg></section>
+    <section><h2>Median write latency</h2><div class="big" id="sync">–</div><div class="muted" id="p99"></div><svg id="syncs" viewBox="0 0 60 10" preserveAspectRatio="none" aria-hidden="true"><path/></svg></section>
+    <section><h2>Commit index</h2><div class="big" id="commit">–</div><div class="muted" id="indices"></div></section>
     </div>
-    <section><h2>Segments</h2><div id="segments"></div><div class="soft" id="size"></div></section>
+    <section><h2>Segments</h2><div id="segments"></div><div class="muted" id="size"></div></section>
     </main>
     <script>
     const $ = id => document.getElementById(id);
@@ -70,7 +69,7 @@ enum StatusPage {
       return n.toFixed(u && n < 10 ? 1 : 0) + " " + ["B", "KiB", "MiB", "GiB", "TiB"][u]; };
     const time = s => s < 0.001 ? Math.round(s * 1e6) + " µs" : s < 1 ? (s * 1e3).toPrecision(2) + " ms" : s.toFixed(1) + " s";
     const history = { rates: [], syncs: [] };
-    let last, lastAt;
+    let previous, previousTime;
 
     function draw(id, value) {
       const values = history[id];
@@ -80,84 +79,84 @@ enum StatusPage {
       $(id).firstChild.setAttribute("d", values.map((v, i) => (i ? "L" : "M") + (from + i) + " " + (9.5 - 9 * v / top)).join(""));
     }
 
-    // Of what was written since the last time: the bound below which so many were.
-    function quantile(now, before, share) {
+    // Returns an upper bound, in seconds, on a latency quantile of the writes between two polls.
+    function quantile(now, before, fraction) {
       const counts = now.writes.map((n, i) => n - (before ? before.writes[i] ?? 0 : 0));
-      let left = counts.reduce((a, b) => a + b, 0) * share;
-      if (!left) return null;
-      for (let i = 0; i < counts.length; i++) if ((left -= counts[i]) <= 0) return now.writeSeconds[i] ?? Infinity;
+      let remaining = counts.reduce((a, b) => a + b, 0) * fraction;
+      if (!remaining) return null;
+      for (let i = 0; i < counts.length; i++) if ((remaining -= counts[i]) <= 0) return now.writeSeconds[i] ?? Infinity;
     }
 
     function row(member, s) {
-      const leads = member.id === s.leader, own = member.id === s.id;
-      const match = own ? s.durable : member.match;
+      const isLeader = member.id === s.leader, isSelf = member.id === s.id;
+      const match = isSelf ? s.durable : member.match;
       const lag = match == null ? null : Math.max(0, s.last - match);
-      const share = match == null ? 0 : s.last < s.first ? 1 : Math.max(0, (match - s.first + 1) / (s.last - s.first + 1));
+      const fraction = match == null ? 0 : s.last < s.first ? 1 : Math.max(0, (match - s.first + 1) / (s.last - s.first + 1));
       const tr = document.createElement("tr");
-      if (lag > 1000) tr.className = "late";
+      if (lag > 1000) tr.className = "lagging";
       const cells = [
-        member.id + (own ? " (this one)" : ""),
-        leads ? "leader" : ["learner", "joining"].includes(member.suffrage) ? member.suffrage : own ? s.role : "follower",
+        member.id + (isSelf ? " (this node)" : ""),
+        isLeader ? "leader" : ["learner", "joining"].includes(member.suffrage) ? member.suffrage : isSelf ? s.role : "follower",
         member.address, match == null ? "–" : number(match),
-        lag == null ? "the leader knows" : number(lag) +
-          (member.fileBytes ? ", gets a " + member.state + ": " + Math.floor(100 * member.fileArrived / member.fileBytes) + " %" : "")];
+        lag == null ? "shown on the leader" : number(lag) +
+          (member.fileBytes ? ", receiving " + member.state + ": " + Math.floor(100 * member.fileBytesReceived / member.fileBytes) + "%" : "")];
       for (const text of cells) { const td = document.createElement("td"); td.textContent = text; tr.append(td); }
       const role = document.createElement("span");
-      role.className = "role" + (leads ? " leader" : "");
+      role.className = "role" + (isLeader ? " leader" : "");
       role.textContent = cells[1];
       tr.children[1].replaceChildren(role);
       if (lag != null) {
         const bar = document.createElement("div"), fill = document.createElement("i");
         bar.className = "bar";
-        fill.style.width = 100 * share + "%";
+        fill.style.width = 100 * fraction + "%";
         bar.append(fill);
         tr.children[4].append(bar);
       }
       return tr;
     }
 
-    function show(s) {
+    function render(s) {
       const now = performance.now();
       $("title").textContent = "raftlog, node " + s.id;
       document.title = "node " + s.id + ": " + s.role;
       $("state").className = s.leader && s.role !== "halted" ? "" : "bad";
-      $("state").textContent = s.role === "halted" ? "halted: its log says why" :
-        s.leader ? (s.leader === s.id ? "leads" : "follows node " + s.leader) + " in term " + s.term : "nobody leads; term " + s.term;
+      $("state").textContent = s.role === "halted" ? "Halted; see the node's error output" :
+        s.leader ? (s.leader === s.id ? "Leader" : "Following node " + s.leader) + " in term " + s.term : "No leader in term " + s.term;
       $("members").replaceChildren(...s.members.map(m => row(m, s)));
-      const rate = last ? Math.max(0, s.commit - last.commit) / ((now - lastAt) / 1000) : 0;
-      $("rate").textContent = last ? number(rate) : "–";
+      const rate = previous ? Math.max(0, s.commit - previous.commit) / ((now - previousTime) / 1000) : 0;
+      $("rate").textContent = previous ? number(rate) : "–";
       draw("rates", rate);
-      const median = quantile(s, last, 0.5), most = quantile(s, last, 0.99);
+      const median = quantile(s, previous, 0.5), p99 = quantile(s, previous, 0.99);
       $("sync").textContent = median == null ? "idle" : "≤ " + time(median);
-      $("slow").textContent = median == null ? "" : "half of the writes; 99 % ≤ " + time(most);
+      $("p99").textContent = median == null ? "" : "p99 ≤ " + time(p99);
       draw("syncs", median ?? 0);
       $("commit").textContent = number(s.commit);
-      $("indices").textContent = "committed; entries " + number(s.first) + " to " + number(s.last) + ", applied up to " + number(s.applied)
-        + (s.snapshot ? ", snapshot at " + number(s.snapshot) : "") + (s.hasLossRecord ? "; this member may have forgotten something" : "");
-      $("segments").replaceChildren(...s.segments.slice(-200).map(g => {
+      $("indices").textContent = "Entries " + number(s.first) + " to " + number(s.last) + ", applied through " + number(s.applied)
+        + (s.snapshot ? ", snapshot at " + number(s.snapshot) : "") + (s.hasLossRecord ? "; this node may have lost acknowledged entries" : "");
+      $("segments").replaceChildren(...s.segments.slice(-200).map(segment => {
         const i = document.createElement("i");
-        i.style.flexGrow = g.bytes;
-        i.className = g.isSealed ? "" : "open";
-        i.title = (g.last < g.first ? "empty" : number(g.first) + " to " + number(g.last)) + ", " + bytes(g.bytes);
+        i.style.flexGrow = segment.bytes;
+        i.className = segment.isSealed ? "" : "open";
+        i.title = (segment.last < segment.first ? "empty" : number(segment.first) + " to " + number(segment.last)) + ", " + bytes(segment.bytes);
         return i;
       }));
-      $("size").textContent = s.segments.length + (s.segments.length === 1 ? " segment, " : " segments, ") + bytes(s.bytes) + " on the disk";
-      last = s;
-      lastAt = now;
+      $("size").textContent = s.segments.length + (s.segments.length === 1 ? " segment, " : " segments, ") + bytes(s.bytes) + " on disk";
+      previous = s;
+      previousTime = now;
     }
 
-    async function ask() {
+    async function poll() {
       try {
-        const answer = await fetch("status", { signal: AbortSignal.timeout(5000) });
-        if (!answer.ok) throw new Error(await answer.text());
-        show(await answer.json());
+        const response = await fetch("status", { signal: AbortSignal.timeout(5000) });
+        if (!response.ok) throw new Error(await response.text());
+        render(await response.json());
       } catch (error) {
         $("state").className = "bad";
-        $("state").textContent = error instanceof TypeError || error.name === "TimeoutError" ? "the node does not answer" : error.message;
+        $("state").textContent = error instanceof TypeError || error.name === "TimeoutError" ? "The node is unreachable" : error.message;
       }
-      setTimeout(ask, 1000);
+      setTimeout(poll, 1000);
     }
-    ask();
+    poll();
     </script>
     </body>
     </html>

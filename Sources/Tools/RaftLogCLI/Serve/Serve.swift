@@ -1,35 +1,42 @@
-// raftlog serve: a member of a group of nodes that hold the same log.
-
 import ArgumentParser
 import Logging
 import RESPServer
 import RaftLogToolSupport
 import RaftNode
 
+/// The `raftlog serve` command.
 struct Serve: ParsableCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Runs a node of a group that holds one log.",
+    abstract: "Runs one node of a Raft cluster.",
     discussion: """
-      Start each node with its own --id and --data and the same --peers. A new group is formed once all \
-      of them were up at the same time; from then on a majority is enough. With --client any client of \
-      Redis can speak to it. With --stdin each line of standard input is proposed, on whichever node, and \
-      has a line of output, in order: its index once it is committed, or `unknown` where it may have been \
-      or not. Lines are kept until somebody asks for a snapshot. At the end of the input the node goes on. SIGINT, SIGTERM and SIGHUP end it with status 0: \
-      clients get their answers, a leader hands over, and the log is closed. A second one ends it at once.
+      Start each node with its own --id and --data, and the same --peers. To bootstrap a new \
+      cluster, all nodes must be running at the same time. After that, a majority is enough. Use \
+      --client to serve Redis clients.
 
-      Every option can be set in the environment, and in a file that has lines such as RAFTLOG_ID=1 or \
-      RAFTLOG_TLS_CERT=node.pem. The command line is asked first, then the environment, then the file.
+      With --stdin, the node proposes each line of standard input, even if it is not the leader. \
+      For each line, in order, it prints the committed index, or `unknown` if the line may or may \
+      not have been committed. The node keeps running at the end of the input. Snapshots do not \
+      contain these lines, so proposing a line disables automatic snapshots. A manual snapshot \
+      allows the lines to be deleted.
+
+      On SIGINT, SIGTERM or SIGHUP, the node sends pending replies, transfers leadership, closes \
+      the log and exits with status 0. A second signal terminates it immediately.
+
+      Every option that takes a value can also be set in the environment or the --config file, for \
+      example as RAFTLOG_ID=1 or RAFTLOG_TLS_CERT=node.pem. The command line overrides the \
+      environment, which overrides the file.
       """)
 
   @OptionGroup var options: ServeOptions
 
-  @Flag(help: "Propose the lines of standard input, and print their indices.")
+  @Flag(help: "Propose each line of standard input and print its index.")
   var stdin = false
 
   func run() throws {
     try exiting {
       let input = try StandardInput()
-      // Before there are other threads.
+      // Install the handler before any other thread starts, so that all threads inherit the signal
+      // mask.
       _ = Interruption(of: input)
       var settings = try ServeSettings(options)
       try RecoverQuorum.expectNoDraft(of: settings.path)
@@ -42,73 +49,114 @@ struct Serve: ParsableCommand {
   }
 }
 
-/// What may also be said elsewhere, and is therefore not checked here.
+/// The unparsed options of `raftlog serve`. `ServeSettings` validates them after merging in the
+/// environment and the configuration file.
 struct ServeOptions: ParsableArguments {
-  @Option(help: "This node's number, 1 or more.")
+  @Option(help: "This node's ID, a positive integer. Required.")
   var id: String?
 
-  @Option(help: "The node's directory.")
+  @Option(help: .init("This node's data directory. Required.", valueName: "directory"))
   var data: String?
 
-  @Option(help: "All nodes of the group, this one too: ID=HOST:PORT, with commas between them.")
+  @Option(
+    help: .init(
+      "The IDs and peer addresses of all nodes, including this node. Required.",
+      valueName: "id=host:port,..."))
   var peers: String?
 
   @Option(
-    help:
-      "Join a group that is there: HOST:PORT of any of its members, or several with commas between them. --peers names this node alone then, and `raftlog members add` makes it a member."
-  )
+    help: .init(
+      """
+      Join an existing cluster through the peer address of one or more members. List only this \
+      node in --peers, then run `raftlog members add`.
+      """, valueName: "host:port,..."))
   var join: String?
 
-  @Option(help: "Serve clients of Redis on HOST:PORT.")
+  @Option(help: .init("Serve Redis clients on this address.", valueName: "host:port"))
   var client: String?
 
-  @Option(help: "How long a command waits for a leader before it fails with CLUSTERDOWN (3s).")
+  @Option(
+    help: .init(
+      "How long a command waits for a leader before it fails with CLUSTERDOWN. (default: 3s)",
+      valueName: "duration"))
   var leaderTimeout: String?
 
   @Option(
-    help: "The most that its log takes, such as 256MB. Clients wait where that is too little.")
+    help: .init(
+      """
+      The maximum size of the log on disk, such as 256MB. Writes wait while the log is full. \
+      (default: no limit)
+      """, valueName: "size"))
   var logMax: String?
 
-  @Option(help: "Take a snapshot when the log has grown by so much (64MiB), or never: off.")
+  @Option(
+    help: .init(
+      """
+      Take a snapshot when the log has grown by this size or by the size of the last snapshot, \
+      whichever is larger. Use `off` to disable. (default: 64MiB)
+      """, valueName: "size"))
   var snapshotEvery: String?
 
-  @Option(help: "Take one after so many entries, too, such as 1000000.")
+  @Option(
+    help: .init(
+      "Also take a snapshot after this number of entries, such as 1000000.", valueName: "count"))
   var snapshotEntries: String?
 
-  @Option(help: "Entries that stay for nodes that lag, and get a snapshot otherwise (10000).")
+  @Option(
+    help: .init(
+      """
+      The maximum number of entries that compaction retains for lagging followers. A follower \
+      that needs older entries receives a snapshot. (default: 10000)
+      """, valueName: "count"))
   var keepEntries: String?
 
   @Option(
-    help:
-      "Read all of the disk's log once in so much time (24h), to find what has rotted, or never: off."
-  )
+    help: .init(
+      """
+      Check the entire log for corruption once per this interval. Use `off` to disable. \
+      (default: 24h)
+      """, valueName: "duration"))
   var scrubEvery: String?
 
   @Option(
-    help:
-      "Have the leader answer reads without asking the others: no clock of a node gains or loses more than so much on another's (1%). The same on all nodes."
-  )
+    help: .init(
+      """
+      Enable lease reads, which the leader serves without contacting a quorum. The value, such as \
+      1%, is the maximum difference between the clock rates of any two nodes. Greater drift can \
+      cause stale reads. Use the same value on all nodes. (default: no lease reads)
+      """, valueName: "percent"))
   var clockDrift: String?
 
-  @Option(help: "Show the node to browsers and to Prometheus on HOST:PORT.")
+  @Option(
+    help: .init(
+      "Serve Prometheus metrics, health checks and a status page over HTTP on this address.",
+      valueName: "host:port"))
   var metrics: String?
 
-  @Option(help: "What clients have to say first. Others can read a command line: use the file.")
+  @Option(
+    help: .init(
+      """
+      Require clients to authenticate with this password. Other users can see command lines, so \
+      prefer the --config file.
+      """, valueName: "password"))
   var requirepass: String?
 
-  @Option(help: "This node's certificate (PEM): peers and clients are then spoken to with TLS.")
+  @Option(
+    help: .init(
+      "This node's certificate (PEM). Enables TLS for peers and clients.", valueName: "file"))
   var tlsCert: String?
 
-  @Option(help: "Its key (PEM).")
+  @Option(help: .init("The private key for --tls-cert (PEM).", valueName: "file"))
   var tlsKey: String?
 
-  @Option(help: "The certificate of whoever signed those of all nodes (PEM).")
+  @Option(
+    help: .init("The CA certificate that signs all node certificates (PEM).", valueName: "file"))
   var tlsCa: String?
 
-  @Option(help: "A file with more of these.")
+  @Option(help: .init("A file of settings, one RAFTLOG_NAME=value per line.", valueName: "file"))
   var config: String?
 
-  /// What was given, by its name in the environment and in files.
+  /// The settings that were specified on the command line.
   var given: [(name: String, value: String)] {
     [
       ("id", id), ("data", data), ("peers", peers), ("join", join), ("client", client),
@@ -121,7 +169,7 @@ struct ServeOptions: ParsableArguments {
     ].compactMap { name, value in value.map { (name, $0) } }
   }
 
-  /// All names, `config` aside.
+  /// The names of all options except `config`.
   static let names = [
     "id", "data", "peers", "join", "client", "leader-timeout", "metrics", "log-max",
     "snapshot-every", "snapshot-entries", "keep-entries", "scrub-every",

@@ -1,8 +1,3 @@
-// ServeSession: one run of `serve`: the node beside the lines that are proposed.
-//
-// What must always hold: each line has one line of output, in order, and an index is printed only once
-// its entry is committed; a line whose outcome is not known is never proposed again.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -13,12 +8,17 @@ import RaftLog
 import RaftLogToolSupport
 import RaftTransport
 
+/// One run of `raftlog serve`, including the node and its optional Redis and admin servers.
+///
+/// With `--stdin`, each proposed line produces one output line, in order. An index is printed only
+/// after its entry is committed. A line with an unknown outcome is never proposed again.
 struct ServeSession {
-  /// Keys are kept with or without clients: a snapshot of this node may be another's state.
+  /// Even a node without `--client` maintains the keyspace, because its peers may install its
+  /// snapshots.
   typealias Node = ReplicatedLog<KeyspaceMachine>
 
   private let node: Node
-  /// Nil without clients of Redis.
+  /// The Redis server, or `nil` without `--client`.
   private let server: RESPServer?
   private let pages: (server: AdminHTTPServer, host: String, port: Int)?
   private let input: StandardInput
@@ -35,53 +35,57 @@ struct ServeSession {
       id: settings.id, path: settings.path, peers: settings.peers, logger: logger, metrics: metrics)
     node.join = settings.join
     node.node = settings.node
-    // The server and `propose` retry requests themselves, for as long as their client is there.
+    // The server and `propose` implement their own retries, which end when the client goes away.
     node.leaderTimeout = .zero
     self.node = try ReplicatedLog(node, machine: KeyspaceMachine()) {
-      let made = try TCPHost(logger: logger, certificates: settings.certificates)
-      host = made
-      return made
+      let tcpHost = try TCPHost(logger: logger, certificates: settings.certificates)
+      host = tcpHost
+      return tcpHost
     }
     server = settings.server.flatMap { [node = self.node] server in
       host.map { RESPServer(node, on: $0, server, logger: logger) }
     }
     let monitor = NodeMonitor(self.node, metrics)
-    pages = settings.page.flatMap { page in
-      host.map { (AdminHTTPServer(on: $0) { await monitor.page(at: $0) }, page.host, page.port) }
+    pages = settings.page.flatMap { address in
+      host.map { (AdminHTTPServer(on: $0) { await monitor.page(at: $0) }, address.host, address.port) }
     }
     self.logger = logger
     self.input = input
     self.takesLines = takesLines
   }
 
-  /// Serves until a signal comes, or the node stops by itself.
+  /// Runs until a termination signal arrives or the node stops.
   func run() throws {
-    let (node, server, input, pages, logger) = (node, server, input, pages, logger)
-    let end = Task.detached {
-      // Whatever ends the node ends the wait for more lines.
+    let (node, server, input, admin, logger) = (node, server, input, pages, logger)
+    let serving = Task.detached {
+      // Unblock `proposeLines` when the node stops for any reason.
       defer { input.stop() }
-      if let pages {
-        let port = try await pages.server.bind(pages.host, port: pages.port)
-        logger.notice("showing the node", metadata: ["address": "http://\(pages.host):\(port)/"])
+      if let admin {
+        let port = try await admin.server.bind(admin.host, port: admin.port)
+        logger.notice(
+          "admin server listening", metadata: ["address": "http://\(admin.host):\(port)/"])
       }
       try await Self.serve(node, server)
     }
-    // Whoever asks it to end does not wait for lines that nobody answers.
+    // Shut down from a separate thread, because this thread may be blocked on a proposal that
+    // cannot commit.
     _ = BlockingThread.start {
       input.waitUntilStopped()
       if let server { server.stop() } else { node.stop() }
     }
-    let lines = takesLines ? Result { try proposeLines() } : .success(())
-    // At the end of the input the node goes on, until somebody asks it to end.
-    if case .failure = lines { input.stop() }
-    try blocking { try await end.value }
-    try lines.get()
+    let inputResult = takesLines ? Result { try proposeLines() } : .success(())
+    // An error stops the node. Reaching the end of the input does not.
+    if case .failure = inputResult { input.stop() }
+    try blocking { try await serving.value }
+    try inputResult.get()
   }
 
-  /// Clients get their answers before their node ends; and without one, or the other, nothing goes on.
+  /// Runs the node and the server, and stops each when the other exits. On shutdown, the node
+  /// outlives the server so that pending requests can complete.
   private static func serve(_ node: Node, _ server: RESPServer?) async throws {
     guard let server else { return try await node.run() }
-    // An address that cannot be had ends the program before it is a member that comes and goes.
+    // Bind first, so that a node with an unusable client address exits before it contacts its
+    // peers.
     _ = try await server.bind()
     try await withThrowingTaskGroup { group in
       group.addTask {
@@ -108,13 +112,13 @@ struct ServeSession {
       if let error {
         throw Failure(
           .badInput,
-          "line \(error.line) is longer than \(TextFormat.plain(error.limit, "byte", "bytes")); the lines "
-            + "before it were proposed")
+          "line \(error.line) is longer than \(TextFormat.plain(error.limit, "byte", "bytes")); "
+            + "the preceding lines were proposed")
       }
     }
   }
 
-  /// Proposes lines together, until they are taken.
+  /// Proposes `lines` as one batch, retrying after transient rejections.
   private func propose(_ lines: [Bytes]) throws {
     guard !lines.isEmpty else { return }
     while !input.isStopped {
@@ -123,11 +127,11 @@ struct ServeSession {
         return try print(lines.count) { position.index + 1 - LogIndex(lines.count - $0) }
       case .failure(let error) where error.code == .unknownOutcome:
         return try print(lines.count) { _ in nil }
-      // The node says why it ended.
+      // `node.run()` reports why the node stopped.
       case .failure(let error) where error.code == .stopped: return input.stop()
       case .failure(let error) where error.code == .tooLarge:
-        throw Failure(.badInput, "lines are too long: \(error)")
-      // Nothing was done: there is no leader yet, or it has too much to do.
+        throw Failure(.badInput, "cannot propose the input lines: \(error)")
+      // There is no leader, or the leader is overloaded. Nothing was appended, so a retry is safe.
       case .failure: Pause.milliseconds(10)
       }
     }

@@ -1,8 +1,3 @@
-// ServeSettings: what a node is started with, wherever that was said.
-//
-// What must always hold: a value is read in one way, whether it comes from the command line, the environment or a
-// file, and one that means nothing is an error that says where it stood.
-
 import Configuration
 import LogFormat
 import LogStorage
@@ -13,35 +8,39 @@ import RaftLogToolSupport
 import RaftNode
 import RaftTransport
 
+/// The validated settings of `raftlog serve`.
+///
+/// Values from the command line, the environment and the configuration file use the same parsers.
+/// An invalid value causes an error that names the setting.
 struct ServeSettings {
   var id: NodeID
   var path: String
   var peers: [PeerAddress]
-  /// Members of the group that this node is to join; empty for a founder.
+  /// Members of the cluster to join. Empty for an initial member.
   var join: [PeerAddress]
-  /// Nil without clients of Redis.
+  /// The options of the Redis server, or `nil` to disable it.
   var server: ServerOptions?
-  /// Nil for in the clear.
+  /// The TLS certificates, or `nil` for plaintext connections.
   var certificates: Certificates?
-  /// Of the log and its snapshots.
   var node = NodeOptions()
-  /// Where the node shows itself; nil for nowhere.
+  /// The address of the admin HTTP server, or `nil` to disable it.
   var page: (host: String, port: Int)?
 
   init(_ options: ServeOptions) throws {
     let sources = try Sources(options)
     let id = try sources.required("id")
     guard let number = NodeID(id), number > 0 else {
-      throw Failure(.usage, "id: “\(id)” is no number of 1 or more")
+      throw Failure(.usage, "id: invalid node ID '\(id)'; use a positive integer")
     }
     self.id = number
     path = try sources.required("data")
     peers = try Self.peers(try sources.required("peers"), own: number)
-    // Where it is given and empty somebody's variable was: the node would found a group of its own.
-    let places = sources["join"]?.split(separator: ",", omittingEmptySubsequences: false) ?? []
-    join = try places.map { part in
+    // Reject an empty value, which usually comes from an unset shell variable. Ignoring it would
+    // make the node bootstrap a separate cluster.
+    let joinAddresses = sources["join"]?.split(separator: ",", omittingEmptySubsequences: false) ?? []
+    join = try joinAddresses.map { part in
       guard let (host, port) = PeerAddress.hostAndPort(part) else {
-        throw Failure(.usage, "join: “\(part)” is no HOST:PORT, such as 10.0.0.1:7001")
+        throw Failure(.usage, "join: invalid address '\(part)'; use HOST:PORT, such as 10.0.0.1:7001")
       }
       return PeerAddress(id: 0, host: host, port: port)
     }
@@ -58,7 +57,7 @@ struct ServeSettings {
     if files.count == 3 {
       certificates = Certificates(certificate: files[0], key: files[1], authority: files[2])
     } else if !files.isEmpty {
-      throw Failure(.usage, "TLS takes tls-cert, tls-key and tls-ca together")
+      throw Failure(.usage, "tls-cert, tls-key and tls-ca must be set together")
     }
     let leaderTimeout = try sources.duration("leader-timeout")
     server = try sources.address("client").map { host, port in
@@ -70,11 +69,11 @@ struct ServeSettings {
     }
     if server == nil, sources["requirepass"] != nil {
       throw Failure(
-        .usage, "requirepass is for clients, and there is no address for them: set client")
+        .usage, "requirepass applies only to Redis clients; set --client or remove requirepass")
     }
   }
 
-  /// - Returns: nil for what suits the state machine.
+  /// Returns the configured snapshot policy, or `nil` to use the state machine's default.
   private static func snapshots(_ sources: Sources) throws -> SnapshotPolicy? {
     let isOff = sources["snapshot-every"] == "off"
     let bytes = isOff ? nil : try sources.size("snapshot-every")
@@ -90,33 +89,33 @@ struct ServeSettings {
   private static func peers(_ text: String, own id: NodeID) throws -> [PeerAddress] {
     let peers = try text.split(separator: ",", omittingEmptySubsequences: false).map { part in
       guard let peer = PeerAddress(String(part)) else {
-        throw Failure(.usage, "peers: “\(part)” is no ID=HOST:PORT, such as 1=127.0.0.1:7001")
+        throw Failure(.usage, "peers: invalid peer '\(part)'; use ID=HOST:PORT, such as 1=127.0.0.1:7001")
       }
       return peer
     }
-    if let again = peers.first(where: { peer in peers.count { $0.id == peer.id } > 1 }) {
-      throw Failure(.usage, "peers names node \(again.id) more than once")
+    if let duplicate = peers.first(where: { peer in peers.count { $0.id == peer.id } > 1 }) {
+      throw Failure(.usage, "peers: node \(duplicate.id) is listed more than once")
     }
     guard peers.contains(where: { $0.id == id }) else {
-      throw Failure(.usage, "peers does not name node \(id): name all nodes, this one too")
+      throw Failure(.usage, "peers: node \(id) is missing; the list must include this node")
     }
     return peers
   }
 }
 
-/// The command line, the environment, and a file; whoever comes first wins.
+/// Looks up settings on the command line, then in the environment, then in the configuration file.
 private struct Sources {
   private let reader: ConfigReader
 
   init(_ options: ServeOptions) throws {
-    var given: [AbsoluteConfigKey: ConfigValue] = [:]
+    var values: [AbsoluteConfigKey: ConfigValue] = [:]
     for (name, value) in options.given {
-      given[AbsoluteConfigKey([name])] = ConfigValue(
+      values[AbsoluteConfigKey([name])] = ConfigValue(
         .string(value), isSecret: name == "requirepass")
     }
     let environment = EnvironmentVariablesProvider().prefixKeys(with: "raftlog")
     var providers: [any ConfigProvider] = [
-      InMemoryProvider(name: "command line", values: given), environment,
+      InMemoryProvider(name: "command line", values: values), environment,
     ]
     if let path = options.config ?? ConfigReader(provider: environment).string(forKey: "config") {
       providers.append(try Self.file(path))
@@ -129,7 +128,7 @@ private struct Sources {
     do {
       text = try TextFile.read(path)
     } catch {
-      throw Failure(.usage, "config: \(path) cannot be read: \(error)")
+      throw Failure(.usage, "config: cannot read \(path): \(error)")
     }
     var values: [String: String] = [:]
     let names = ServeOptions.names.map(Self.variable)
@@ -141,14 +140,15 @@ private struct Sources {
       guard parts.count == 2, names.contains(String(parts[0])) else {
         throw Failure(
           .usage,
-          "\(path), line \(i + 1): “\(parts[0])” is none of \(names.joined(separator: ", "))")
+          "\(path), line \(i + 1): invalid setting '\(parts[0])'; use NAME=value, where NAME is "
+            + "one of \(names.joined(separator: ", "))")
       }
       values[String(parts[0])] = parts[1].unquoted
     }
     return EnvironmentVariablesProvider(environmentVariables: values).prefixKeys(with: "raftlog")
   }
 
-  /// The name of a setting in the environment and in files.
+  /// Converts an option name such as `tls-ca` to a variable name such as `RAFTLOG_TLS_CA`.
   private static func variable(_ name: String) -> String {
     "RAFTLOG_" + name.replacing("-", with: "_").uppercased()
   }
@@ -160,7 +160,7 @@ private struct Sources {
   func address(_ name: String) throws -> (host: String, port: Int)? {
     guard let text = self[name] else { return nil }
     guard let address = PeerAddress.hostAndPort(text) else {
-      throw Failure(.usage, "\(name): “\(text)” is no HOST:PORT, such as 127.0.0.1:6379")
+      throw Failure(.usage, "\(name): invalid address '\(text)'; use HOST:PORT, such as 127.0.0.1:6379")
     }
     return address
   }
@@ -168,7 +168,7 @@ private struct Sources {
   func size(_ name: String) throws -> Int? {
     guard let text = self[name] else { return nil }
     guard let size = ByteSize(text) else {
-      throw Failure(.usage, "\(name): “\(text)” is no size, such as 64MiB or 250MB")
+      throw Failure(.usage, "\(name): invalid size '\(text)'; use a value such as 64MiB or 250MB")
     }
     return size.bytes
   }
@@ -176,7 +176,7 @@ private struct Sources {
   func count(_ name: String) throws -> UInt64? {
     guard let text = self[name] else { return nil }
     guard let count = UInt64(text), count > 0 else {
-      throw Failure(.usage, "\(name): “\(text)” is no number of entries, such as 10000")
+      throw Failure(.usage, "\(name): invalid entry count '\(text)'; use a positive integer")
     }
     return count
   }
@@ -186,26 +186,26 @@ private struct Sources {
     guard let span = TimeSpan(text) else {
       throw Failure(
         .usage,
-        "\(name): invalid duration “\(text)”; use a positive integer followed by ms, s, m, h or d")
+        "\(name): invalid duration '\(text)'; use a positive integer followed by ms, s, m, h or d")
     }
     return span.duration
   }
 
-  /// A percentage, to the next higher thousandth.
+  /// Parses a percentage and returns it in parts per thousand, rounded up.
   func thousandths(_ name: String) throws -> Int? {
     guard let text = self[name] else { return nil }
-    guard text.hasSuffix("%"), let share = Double(text.dropLast()), (0...100).contains(share) else {
-      throw Failure(.usage, "\(name): “\(text)” is no percentage, such as 1%")
+    guard text.hasSuffix("%"), let percent = Double(text.dropLast()), (0...100).contains(percent) else {
+      throw Failure(.usage, "\(name): invalid percentage '\(text)'; use a value from 0% to 100%")
     }
-    return Int((share * 10).rounded(.up))
+    return Int((percent * 10).rounded(.up))
   }
 
   func required(_ name: String) throws -> String {
     guard let value = self[name], !value.isEmpty else {
       throw Failure(
         .usage,
-        "\(name) is missing: give --\(name), or \(Self.variable(name)) in the environment "
-          + "or the file")
+        "\(name) is required; pass --\(name), or set \(Self.variable(name)) in the environment "
+          + "or the --config file")
     }
     return value
   }
@@ -219,7 +219,7 @@ extension Substring {
     return text
   }
 
-  /// Without the quotes that a shell would take.
+  /// The text without a matching pair of enclosing single or double quotes.
   fileprivate var unquoted: String {
     guard count > 1, let first, first == last, first == "\"" || first == "'" else {
       return String(self)

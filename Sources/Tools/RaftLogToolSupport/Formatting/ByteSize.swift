@@ -1,6 +1,4 @@
-// ByteSize: a count of bytes as people write it.
-
-/// `4096`, `64MiB` (of 1024) or `250 MB` (of 1000).
+/// A byte count with an optional binary or decimal unit, such as `4096`, `64MiB` or `250 MB`.
 package struct ByteSize: Hashable, Sendable {
   package var bytes: Int
 
@@ -9,7 +7,7 @@ package struct ByteSize: Hashable, Sendable {
     ("mb", 1_000_000), ("gb", 1_000_000_000), ("tb", 1_000_000_000_000), ("b", 1),
   ]
 
-  /// - Returns: nil for what is no size, or one that no file has.
+  /// Parses `text`. Returns `nil` if it is malformed or the size overflows `Int`.
   package init?(_ text: String) {
     let digits = text.prefix { $0.isASCII && $0.isNumber }
     let unit = text.dropFirst(digits.count).drop { $0 == " " }.lowercased()

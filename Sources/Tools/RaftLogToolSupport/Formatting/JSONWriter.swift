@@ -1,8 +1,3 @@
-// JSONWriter: one JSON object (RFC 8259) on one line. Pure: values in, bytes out.
-//
-// What must always hold: the line is valid JSON whatever the values are; numbers are numbers,
-// checksums eight lower-case hexadecimal digits, payloads base64.
-
 package import LogBuffers
 package import LogFormat
 
@@ -12,11 +7,15 @@ package import LogFormat
   import Foundation
 #endif
 
+/// Builds a JSON object (RFC 8259) on a single line.
+///
+/// The output is valid JSON for any input. Checksums are written as eight lowercase hexadecimal
+/// digits, and payloads as base64.
 package struct JSONWriter {
   private var bytes: [UInt8] = [UInt8(ascii: "{")]
   private var keys: [String] = []
 
-  /// Begins an object of the given format, `<program>.<command>/<version>`.
+  /// Starts an object whose `format` field names its schema, as `<program>.<command>/<version>`.
   package init(format: String) { field("format", format) }
 
   private init() {}
@@ -36,7 +35,8 @@ package struct JSONWriter {
     raw(value ? "true" : "false")
   }
 
-  /// A number with `places` digits behind the point; null for one that JSON has no form for.
+  /// Writes a number with `places` decimal places. Writes `null` if the value is `nil`, is not
+  /// finite or has a magnitude of at least 1e15.
   package mutating func field(_ name: String, _ value: Double?, places: Int) {
     key(name)
     number(value, places)
@@ -76,7 +76,7 @@ package struct JSONWriter {
     list(name, values) { writer, value in writer.nested { body(&$0, value) } }
   }
 
-  /// The object, without the line's end.
+  /// Closes the object and returns its UTF-8 bytes, without a trailing newline.
   package consuming func finish() -> [UInt8] {
     bytes.append(UInt8(ascii: "}"))
     return bytes
@@ -129,7 +129,7 @@ package struct JSONWriter {
 }
 
 extension JSONWriter {
-  /// An entry of a log, with its payload.
+  /// Starts an object that describes a log entry, including its payload.
   package init(format: String, entry: Entry) {
     self.init(format: format)
     field("index", entry.index)

@@ -1,12 +1,12 @@
-// TextFormat: numbers and foreign bytes as people read them. Pure.
-//
-// What must always hold: nothing that came from a disk reaches a terminal as a control character.
-
 package import LogBuffers
 package import LogFormat
 
+/// Formats numbers and untrusted bytes for display.
+///
+/// Pass all data read from disk through `escaped`, so that it cannot send control characters to a
+/// terminal.
 package enum TextFormat {
-  /// Digits in groups of three.
+  /// Formats an integer with thousands separators.
   package static func count(_ value: some BinaryInteger) -> String {
     let digits = String(value.magnitude)
     var result = value < 0 ? "-" : ""
@@ -17,36 +17,37 @@ package enum TextFormat {
     return result
   }
 
-  /// A number of things, in words: one batch, 3 batches.
-  package static func count(_ value: some BinaryInteger, _ one: String, _ many: String) -> String {
-    "\(count(value)) \(value == 1 ? one : many)"
+  /// Formats a count with a noun, such as "1 batch" or "3,000 batches".
+  package static func count(_ value: some BinaryInteger, _ singular: String, _ plural: String) -> String {
+    "\(count(value)) \(value == 1 ? singular : plural)"
   }
 
-  /// The same without groups, for lines that scripts take numbers from.
-  package static func plain(_ value: some BinaryInteger, _ one: String, _ many: String) -> String {
-    "\(value) \(value == 1 ? one : many)"
+  /// Formats a count with a noun but without thousands separators, for output that scripts parse.
+  package static func plain(_ value: some BinaryInteger, _ singular: String, _ plural: String) -> String {
+    "\(value) \(value == 1 ? singular : plural)"
   }
 
-  /// Bytes in the largest binary unit of which there is at least one; with one decimal where that is
-  /// not exact. It is rounded down: a file that is not quite full never looks full.
+  /// Formats a size in the largest binary unit that fits, with one decimal place if it is inexact.
+  /// Rounds down, so that an almost full file never appears full.
   package static func bytes(_ value: Int) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"]
     var unit = 0
-    var whole = value.magnitude
-    var rest: UInt = 0
+    var quotient = value.magnitude
+    var remainder: UInt = 0
     var isExact = true
-    while whole >= 1024, unit + 1 < units.count {
-      isExact = isExact && rest == 0
-      rest = whole % 1024
-      whole /= 1024
+    while quotient >= 1024, unit + 1 < units.count {
+      isExact = isExact && remainder == 0
+      remainder = quotient % 1024
+      quotient /= 1024
       unit += 1
     }
     let sign = value < 0 ? "-" : ""
-    let tenths = isExact && rest == 0 ? "" : ".\(rest * 10 / 1024)"
-    return "\(sign)\(whole)\(tenths) \(units[unit])"
+    let tenths = isExact && remainder == 0 ? "" : ".\(remainder * 10 / 1024)"
+    return "\(sign)\(quotient)\(tenths) \(units[unit])"
   }
 
-  /// `value` with `places` digits behind the point; `-` for what is no number that can be shown.
+  /// Formats `value` with `places` decimal places. Returns "-" if the value is not finite or has a
+  /// magnitude of at least 1e15.
   package static func decimal(_ value: Double, _ places: Int) -> String {
     guard value.isFinite, value.magnitude < 1e15 else { return "-" }
     var scale = 1.0
@@ -59,30 +60,30 @@ package enum TextFormat {
     return "\(sign)\(scaled / Int(scale)).\(zeros)\(fraction)"
   }
 
-  /// The indices of a range that may be empty.
+  /// Formats an inclusive index range as "3-7", "3" or "none".
   package static func indices(_ first: LogIndex, _ last: LogIndex) -> String {
     if last < first { return "none" }
     return first == last ? "\(first)" : "\(first)-\(last)"
   }
 
-  /// `text` in lines of at most `width`, broken behind commas, and between words where a piece is
-  /// longer than a line; a word that is longer stays whole.
+  /// Wraps `text` to `width` columns, preferring to break after commas. A word longer than `width`
+  /// is not split.
   package static func wrapped(_ text: String, width: Int) -> [String] {
     var lines: [String] = []
-    func add(_ piece: String) {
-      if let last = lines.last, last.columns + 1 + piece.columns <= width {
-        lines[lines.count - 1] += " " + piece
+    func add(_ fragment: String) {
+      if let last = lines.last, last.columns + 1 + fragment.columns <= width {
+        lines[lines.count - 1] += " " + fragment
       } else {
-        lines.append(piece)
+        lines.append(fragment)
       }
     }
     let parts = text.split(separator: ", ", omittingEmptySubsequences: false)
     for (i, part) in parts.enumerated() {
-      let piece = part + (i + 1 < parts.count ? "," : "")
-      if piece.columns <= width {
-        add(String(piece))
+      let fragment = part + (i + 1 < parts.count ? "," : "")
+      if fragment.columns <= width {
+        add(String(fragment))
       } else {
-        for word in piece.split(separator: " ", omittingEmptySubsequences: false) {
+        for word in fragment.split(separator: " ", omittingEmptySubsequences: false) {
           add(String(word))
         }
       }
@@ -90,36 +91,38 @@ package enum TextFormat {
     return lines
   }
 
-  /// Bytes as text in which everything that is not printable UTF-8 is escaped.
+  /// Decodes `bytes` as UTF-8, escaping invalid bytes, unprintable characters, double quotes and
+  /// backslashes.
   package static func escaped(_ bytes: Bytes) -> String { escaped(bytes.array) }
 
+  /// Escapes only the unprintable characters in `text`.
   package static func escaped(_ text: String) -> String { escaped(Array(text.utf8), quotes: false) }
 
   private static func escaped(_ bytes: [UInt8], quotes: Bool = true) -> String {
     var result = ""
-    var at = 0
-    while at < bytes.count {
-      // Most of what is printed is plain, and goes over at once.
-      let plainEnd = bytes[at...].firstIndex { !isPlain($0) } ?? bytes.count
-      result += String(decoding: bytes[at..<plainEnd], as: UTF8.self)
-      at = plainEnd
-      guard at < bytes.count else { break }
+    var offset = 0
+    while offset < bytes.count {
+      // Fast path: copy a run of printable ASCII in one step.
+      let plainEnd = bytes[offset...].firstIndex { !isPlain($0) } ?? bytes.count
+      result += String(decoding: bytes[offset..<plainEnd], as: UTF8.self)
+      offset = plainEnd
+      guard offset < bytes.count else { break }
       var parser = Unicode.UTF8.ForwardParser()
-      var input = bytes[at...].makeIterator()
+      var input = bytes[offset...].makeIterator()
       switch parser.parseScalar(from: &input) {
       case .valid(let encoded):
         append(Unicode.UTF8.decode(encoded), to: &result, quotes: quotes)
-        at += encoded.count
+        offset += encoded.count
       case .error(let length):
-        for byte in bytes[at..<at + length] { result += "\\x" + Hex.string(byte) }
-        at += length
+        for byte in bytes[offset..<offset + length] { result += "\\x" + Hex.string(byte) }
+        offset += length
       case .emptyInput: break
       }
     }
     return result
   }
 
-  /// True for a byte that is printed as it is, whatever stands around it.
+  /// Returns whether `byte` is an ASCII character that never needs escaping.
   private static func isPlain(_ byte: UInt8) -> Bool {
     byte >= 0x20 && byte < 0x7F && byte != UInt8(ascii: "\"") && byte != UInt8(ascii: "\\")
   }
@@ -149,10 +152,10 @@ package enum TextFormat {
 }
 
 extension StringProtocol {
-  /// Columns that it takes on a terminal: marks that stand on another character take none, and wide
-  /// characters (Unicode Standard Annex 11, and pictures) two.
+  /// The width in terminal columns. Combining marks count as zero columns. Wide characters (Unicode
+  /// Standard Annex #11) and emoji count as two.
   package var columns: Int {
-    // Nearly everything is plain.
+    // Fast path for ASCII.
     if utf8.allSatisfy({ $0 < 0x80 }) { return utf8.count }
     return unicodeScalars.reduce(0) { $0 + $1.columns }
   }
@@ -175,12 +178,12 @@ extension Unicode.Scalar {
 }
 
 extension String {
-  /// Filled with spaces on the right.
+  /// Appends spaces to fill `width` columns.
   package func padded(_ width: Int) -> String {
     self + String(repeating: " ", count: max(0, width - columns))
   }
 
-  /// Filled with spaces on the left.
+  /// Prepends spaces to fill `width` columns.
   package func leading(_ width: Int) -> String {
     String(repeating: " ", count: max(0, width - columns)) + self
   }

@@ -1,6 +1,4 @@
-// TimeSpan: a duration as people write it.
-
-/// `500ms`, `90s`, `30m`, `24h` or `7d`.
+/// A duration with a unit, such as `500ms`, `90s`, `30m`, `24h` or `7d`.
 package struct TimeSpan: Hashable, Sendable {
   package var duration: Duration
 
@@ -8,7 +6,7 @@ package struct TimeSpan: Hashable, Sendable {
     ("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000),
   ]
 
-  /// - Returns: nil for what is no duration, for none at all, and for one of more than a thousand years.
+  /// Parses `text`. Returns `nil` if it is malformed, zero or longer than 1,000 years.
   package init?(_ text: String) {
     let digits = text.prefix { $0.isASCII && $0.isNumber }
     let unit = text.dropFirst(digits.count).drop { $0 == " " }

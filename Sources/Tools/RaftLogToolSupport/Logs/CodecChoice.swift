@@ -1,8 +1,7 @@
-// CodecChoice: how batches are compressed, on the command line.
-
 import ArgumentParser
 package import LogFormat
 
+/// The values of `--codec`.
 package enum CodecChoice: String, ExpressibleByArgument, CaseIterable {
   case auto, none, lz4
 

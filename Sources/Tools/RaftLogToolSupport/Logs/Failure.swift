@@ -1,8 +1,7 @@
-// Failure: why a program could not do what it was asked: what happened, where, and what now.
-
 package import LogIO
 import SystemPackage
 
+/// An error that ends a command with a message and an exit status.
 package struct Failure: Error {
   package let status: ExitStatus
   package let message: String
@@ -18,17 +17,16 @@ package struct Failure: Error {
 }
 
 extension StorageError {
-  /// Something is in the place of a directory that is none.
+  /// Whether a path component is not a directory (`ENOTDIR`).
   package var isNoDirectory: Bool { errno == .notDirectory }
 
-  /// What whoever runs a program can do about it.
+  /// A remedy to show to the user.
   package var advice: String {
     switch errno {
-    case .permissionDenied, .notPermitted: "run this as the user that owns the log"
-    case .noSpace, .diskQuotaExceeded: "free some space and run this again"
-    case .ioError:
-      "the device failed: see the kernel's log, and copy the disk before anything else"
-    default: "see that the path is right and the file system healthy, and run this again"
+    case .permissionDenied, .notPermitted: "run the command as the user that owns the log"
+    case .noSpace, .diskQuotaExceeded: "free some disk space and retry"
+    case .ioError: "the device may be failing; copy the disk first, and check the kernel log"
+    default: "check the path and the file system, then retry"
     }
   }
 }

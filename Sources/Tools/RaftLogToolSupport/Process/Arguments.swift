@@ -1,8 +1,3 @@
-// Arguments: the words that a program was started with, as the system handed them over.
-//
-// What must always hold: a word that is not valid UTF-8 is refused. `CommandLine.arguments` repairs
-// it, and a path with repaired characters names another file.
-
 import LogBuffers
 
 #if canImport(Darwin)
@@ -13,31 +8,36 @@ import LogBuffers
   import Glibc
 #endif
 
+/// Validates the encoding of the command-line arguments.
+///
+/// `CommandLine.arguments` silently replaces invalid UTF-8, which would make a path refer to a
+/// different file.
 package enum Arguments {
-  /// Ends the program with status 64 if an argument is not valid UTF-8. To be called before anything
-  /// is made of the arguments.
+  /// Exits with status 64 if an argument is not valid UTF-8. Call this before parsing the
+  /// arguments.
   ///
-  /// - Parameter program: what the message begins with.
+  /// - Parameter program: The program name for the error message.
   package static func requireText(for program: String) {
-    guard let complaint = complaint(about: raw) else { return }
-    StandardError.line("\(program): \(complaint)")
-    exit(ExitStatus.usage.rawValue)
+    do {
+      try validateUTF8(raw)
+    } catch {
+      StandardError.line("\(program): \(error.message)")
+      exit(error.status.rawValue)
+    }
   }
 
-  /// What is wrong with the first argument that is not valid UTF-8, or nil.
-  ///
-  /// - Parameter arguments: the first is the program's own name, which nobody reads.
-  package static func complaint(about arguments: [[UInt8]]) -> String? {
+  /// Throws if an argument is not valid UTF-8. The first element, the program name, is ignored.
+  package static func validateUTF8(_ arguments: [[UInt8]]) throws(Failure) {
     for (i, argument) in arguments.enumerated().dropFirst()
     where String(validating: argument, as: UTF8.self) == nil {
-      return
-        "argument \(i), \(TextFormat.escaped(Bytes(argument))), is not valid UTF-8; nothing was "
-        + "done: rename the file, or name it through a symbolic link"
+      throw Failure(
+        .usage,
+        "argument \(i), \(TextFormat.escaped(Bytes(argument))), is not valid UTF-8; "
+          + "rename the file or use a symbolic link to it")
     }
-    return nil
   }
 
-  /// The arguments, byte for byte.
+  /// The undecoded bytes of each argument.
   private static var raw: [[UInt8]] {
     var arguments: [[UInt8]] = []
     for i in 0..<Int(CommandLine.argc) {

@@ -1,11 +1,7 @@
-// ChildProcess: a program that runs beside this one; mostly this one, once more.
-//
-// What must always hold: whoever starts one waits for it, once.
-
 import Synchronization
 package import SystemPackage
 
-// The environment is a variable of the C library's; nobody changes it here.
+// `@preconcurrency` allows access to the mutable global `environ`, which this package only reads.
 #if canImport(Darwin)
   import Darwin
   import MachO
@@ -15,6 +11,9 @@ package import SystemPackage
   @unsafe @preconcurrency import Glibc
 #endif
 
+/// A child process started with `posix_spawn`.
+///
+/// The owner must call `wait()` exactly once to reap the process.
 package final class ChildProcess: Sendable {
   package enum End: Hashable, Sendable, CustomStringConvertible {
     case exited(Int32)
@@ -28,7 +27,7 @@ package final class ChildProcess: Sendable {
     }
   }
 
-  /// All that run.
+  /// The children that have not been reaped.
   private struct Registry {
     var ids: Set<Int32> = []
     var isOver = false
@@ -37,16 +36,17 @@ package final class ChildProcess: Sendable {
   private static let family = Mutex(Registry())
 
   package let id: Int32
-  /// Once it was waited for its number may be another process's.
+  /// Whether `wait()` has reaped the process, after which the system may reuse its ID.
   private let hasEnded = Mutex(false)
 
-  /// Starts a program.
+  /// Starts a process.
   ///
   /// - Parameters:
-  ///   - program: where it is; nil for this program itself.
-  ///   - prefix: variables of the environment whose names begin so are not for it.
-  ///   - output: where its standard output goes; nil for this process's own.
-  ///   - errors: the same of its standard error.
+  ///   - arguments: The arguments, without the program name.
+  ///   - program: The path of the executable, or `nil` for the current executable.
+  ///   - prefix: The child does not inherit environment variables whose names have this prefix.
+  ///   - output: The child's standard output, or `nil` to inherit it.
+  ///   - errors: The child's standard error, or `nil` to inherit it.
   package init(
     _ arguments: [String], of program: String? = nil, without prefix: String? = nil,
     output: FileDescriptor? = nil,
@@ -67,34 +67,35 @@ package final class ChildProcess: Sendable {
     }
     unsafe posix_spawnattr_init(&attributes)
     defer { unsafe posix_spawnattr_destroy(&attributes) }
-    // This process waits for its signals on a thread; the child takes them as they come.
+    // The parent blocks signals for `sigwait`. The child must not inherit that mask.
     unsafe posix_spawnattr_setflags(&attributes, Int16(POSIX_SPAWN_SETSIGMASK))
     SignalSet.none.withSet { _ = unsafe posix_spawnattr_setsigmask(&attributes, &$0) }
 
-    var words =
+    var argv =
       unsafe ([program ?? CommandLine.arguments[0]] + arguments).map { unsafe strdup($0) } + [nil]
-    defer { unsafe words.forEach { unsafe free($0) } }
-    var variables = unsafe Self.environment(without: prefix)
-    id = try Self.family.withLock { family throws(Errno) in
-      guard !family.isOver else { throw .canceled }
+    defer { unsafe argv.forEach { unsafe free($0) } }
+    var envp = unsafe Self.environment(without: prefix)
+    id = try Self.family.withLock { registry throws(Errno) in
+      guard !registry.isOver else { throw .canceled }
       var child: pid_t = 0
-      let reason = unsafe posix_spawn(
-        &child, program ?? Self.ownPath, &actions, &attributes, &words, &variables)
-      guard reason == 0 else { throw Errno(rawValue: reason) }
-      family.ids.insert(child)
+      let result = unsafe posix_spawn(
+        &child, program ?? Self.ownPath, &actions, &attributes, &argv, &envp)
+      guard result == 0 else { throw Errno(rawValue: result) }
+      registry.ids.insert(child)
       return child
     }
   }
 
-  /// Kills all that run, for a program that is about to end: no more are started.
+  /// Sends SIGKILL to all children and prevents new children from starting. Call this before
+  /// exiting.
   package static func endAll() {
-    family.withLock { family in
-      family.isOver = true
-      for id in family.ids { _ = kill(id, SIGKILL) }
+    family.withLock { registry in
+      registry.isOver = true
+      for id in registry.ids { _ = kill(id, SIGKILL) }
     }
   }
 
-  /// The variables of this process, but those whose names begin with `prefix`.
+  /// Returns the null-terminated environment, without the variables that start with `prefix`.
   private static func environment(without prefix: String?) -> [UnsafeMutablePointer<CChar>?] {
     var next = unsafe environ
     var kept: [UnsafeMutablePointer<CChar>?] = unsafe []
@@ -122,7 +123,7 @@ package final class ChildProcess: Sendable {
     #endif
   }
 
-  /// Where another program of this package is: in the folder of this one.
+  /// Returns the path of the executable `name` in the directory of the current executable.
   package static func sibling(_ name: String) -> String {
     var path = FilePath(ownPath)
     #if os(Linux)
@@ -135,37 +136,37 @@ package final class ChildProcess: Sendable {
     return path.appending(name).string
   }
 
-  /// Sends a signal, unless it has ended.
+  /// Sends a signal unless the process has been reaped.
   package func send(_ signal: Int32) {
-    hasEnded.withLock { hasEnded in
-      if !hasEnded { _ = kill(id, signal) }
+    hasEnded.withLock { isReaped in
+      if !isReaped { _ = kill(id, signal) }
     }
   }
 
-  /// True while it has not come to an end, and nobody has waited for it.
+  /// Whether the process has not yet terminated.
   package var isRunning: Bool {
-    hasEnded.withLock { hasEnded in
-      guard !hasEnded else { return false }
+    hasEnded.withLock { isReaped in
+      guard !isReaped else { return false }
       var information = unsafe siginfo_t()
-      // It stays there, for whoever waits for it.
+      // `WNOWAIT` leaves the process for `wait()` to reap.
       let result = unsafe waitid(P_PID, id_t(id), &information, WEXITED | WNOHANG | WNOWAIT)
       return unsafe result == 0 && information.si_signo == 0
     }
   }
 
-  /// Waits for its end; once.
+  /// Blocks until the process terminates, then reaps it.
   package func wait() throws(Errno) -> End {
-    // It is looked at before its number is given up.
+    // Wait without reaping first, so that `send` and `killAll` cannot signal a reused process ID.
     var information = unsafe siginfo_t()
     while unsafe waitid(P_PID, id_t(id), &information, WEXITED | WNOWAIT) < 0 {
       guard SystemError.last == .interrupted else { throw SystemError.last }
     }
     _ = Self.family.withLock { $0.ids.remove(id) }
-    return try hasEnded.withLock { hasEnded throws(Errno) in
-      hasEnded = true
+    return try hasEnded.withLock { isReaped throws(Errno) in
+      isReaped = true
       var status: Int32 = 0
       guard unsafe waitpid(id, &status, 0) == id else { throw SystemError.last }
-      // wait(2): the low seven bits are a signal's, the next eight the exit status.
+      // The low 7 bits hold the signal number, and bits 8 to 15 hold the exit status.
       let signal = status & 0x7F
       return signal == 0 ? .exited(status >> 8 & 0xFF) : .killed(signal)
     }

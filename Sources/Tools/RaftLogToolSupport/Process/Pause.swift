@@ -1,5 +1,3 @@
-// Pause: waiting a moment for another process, of which the file system tells us nothing.
-
 #if canImport(Darwin)
   import Darwin
 #elseif canImport(Musl)
@@ -8,10 +6,11 @@
   import Glibc
 #endif
 
+/// Sleeps between polls of state that another process changes.
 package enum Pause {
-  /// poll(2) on nothing: gives the processor away for so long.
+  /// Blocks the calling thread for `count` milliseconds.
   package static func milliseconds(_ count: Int32) {
-    // What lies in memory has no other process.
+    // No other process can change in-memory directories, so waiting is pointless.
     if CommandEnvironment.current?.isAlone == true { return }
     _ = poll(nil, 0, count)
   }

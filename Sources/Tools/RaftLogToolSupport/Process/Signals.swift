@@ -1,8 +1,3 @@
-// Signals: those that ask a program to end, taken at a moment that suits it.
-//
-// What must always hold: a signal that whoever started the program has told it to ignore stays
-// ignored (nohup(1), a shell's background jobs).
-
 #if canImport(Darwin)
   package import Darwin
 #elseif canImport(Musl)
@@ -11,12 +6,13 @@
   package import Glibc
 #endif
 
-/// Signals that are blocked, and waited for, together.
+/// A set of signals to block and then receive synchronously with `sigwait`.
 @safe
 package struct SignalSet: @unchecked Sendable {
   private var set = sigset_t()
 
-  /// Those that ask a program to end, as far as they are not ignored.
+  /// SIGINT, SIGTERM and SIGHUP. A signal that the parent set to be ignored, as `nohup` and
+  /// background shell jobs do, is excluded and stays ignored.
   package static let ending = SignalSet([SIGINT, SIGTERM, SIGHUP].filter { !isIgnored($0) })
   package static let none = SignalSet([])
 
@@ -38,7 +34,8 @@ package struct SignalSet: @unchecked Sendable {
     return unsafe unsafeBitCast(handler, to: Int.self) == unsafeBitCast(SIG_IGN, to: Int.self)
   }
 
-  /// To be called before other threads are started: they must not take the signals themselves.
+  /// Blocks the signals on this thread. Call this before starting other threads, so that they
+  /// inherit the mask.
   package func block() { change(SIG_BLOCK) }
   package func unblock() { change(SIG_UNBLOCK) }
 
@@ -47,7 +44,7 @@ package struct SignalSet: @unchecked Sendable {
     unsafe pthread_sigmask(how, &set, nil)
   }
 
-  /// Waits for one of them, all of which are blocked.
+  /// Waits for a signal in the set and returns its number. The signals must be blocked.
   package func wait() -> Int32 {
     var set = set
     var signal: Int32 = 0
@@ -55,16 +52,17 @@ package struct SignalSet: @unchecked Sendable {
     return signal
   }
 
-  /// Lets `body` use the set as the system knows it.
+  /// Calls `body` with a copy of the underlying `sigset_t`.
   package func withSet<T>(_ body: (inout sigset_t) -> T) -> T {
     var set = set
     return body(&set)
   }
 }
 
+/// The current process.
 package enum Program {
-  /// Ends this program as the signal does to one that does not take it, so that whoever started it
-  /// sees what happened. Nothing is printed.
+  /// Terminates the process through the signal's default action, so that the parent sees the signal
+  /// in the wait status.
   package static func end(by number: Int32) -> Never {
     _ = signal(number, SIG_DFL)
     var set = sigset_t()
@@ -75,9 +73,9 @@ package enum Program {
     _exit(128 + number)
   }
 
-  /// Ends a program whose reader went away, as a broken pipe ends one that does nothing about it.
+  /// Terminates the process with SIGPIPE, the usual response to a closed output pipe.
   package static func endAbandoned() -> Never { end(by: SIGPIPE) }
 
-  /// The version of all programs of this package.
+  /// The version shared by all executables in this package.
   package static let version = "0.1.0"
 }

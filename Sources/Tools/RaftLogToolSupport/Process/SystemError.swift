@@ -1,5 +1,3 @@
-// SystemError: why the last system call of this thread failed.
-
 package import SystemPackage
 
 #if canImport(Darwin)
@@ -11,5 +9,6 @@ package import SystemPackage
 #endif
 
 package enum SystemError {
+  /// The calling thread's current `errno`.
   package static var last: Errno { Errno(rawValue: errno) }
 }

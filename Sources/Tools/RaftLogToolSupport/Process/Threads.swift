@@ -1,11 +1,10 @@
-// Threads: the same work on several threads, and a way to wait for tasks from one that may.
-
 import Dispatch
 import LogIO
 import Synchronization
 package import SystemPackage
 
-/// Runs `body` on `count` threads of their own, numbered from 0, and returns when all are done.
+/// Runs `body` on `count` new threads and joins them. Each call receives its zero-based thread
+/// number.
 package func runThreads(_ count: Int, _ body: @escaping @Sendable (Int) -> Void) throws(Errno) {
   var threads: [BlockingThread] = []
   var failure: Errno?
@@ -20,11 +19,12 @@ package func runThreads(_ count: Int, _ body: @escaping @Sendable (Int) -> Void)
   if let failure { throw failure }
 }
 
-/// Runs `body` as a task and waits for it on this thread, which must be none of the tasks' own.
+/// Runs `body` in a task and blocks until it completes. Do not call this from the cooperative
+/// thread pool, where it can deadlock.
 package func blocking<T: Sendable, E: Error>(
   _ body: @escaping @Sendable () async throws(E) -> T
 ) throws(E) -> T {
-  let outcome = Outcome<T, E>()
+  let box = Outcome<T, E>()
   Task.detached {
     let result: Result<T, E>
     do throws(E) {
@@ -32,11 +32,11 @@ package func blocking<T: Sendable, E: Error>(
     } catch {
       result = .failure(error)
     }
-    outcome.value.withLock { $0 = result }
-    outcome.isThere.signal()
+    box.value.withLock { $0 = result }
+    box.isThere.signal()
   }
-  outcome.isThere.wait()
-  return try outcome.value.withLock { $0 }!.get()
+  box.isThere.wait()
+  return try box.value.withLock { $0 }!.get()
 }
 
 private final class Outcome<T: Sendable, E: Error>: Sendable {

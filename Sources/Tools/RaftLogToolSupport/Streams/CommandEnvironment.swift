@@ -1,15 +1,14 @@
-// CommandEnvironment: what a command finds around it that is no process of its own: streams that are kept
-// in memory and, if it is given any, directories that are.
-//
-// What must always hold: they belong to one run on one thread, and are gone when it ends; where there
-// are none, streams and directories are the process's.
-
 package import LogIO
 import Synchronization
 import SystemPackage
 
+/// Captured output and optional in-memory directories for a command that runs inside another
+/// program, such as a test.
+///
+/// The environment is task-local and applies to one run. Without an environment, commands use the
+/// process's standard streams and the file system.
 package final class CommandEnvironment: Sendable {
-  /// Those of the run that is under way on this thread; nil for a program by itself.
+  /// The environment of the current command, or `nil` if the command runs as its own process.
   @TaskLocal package static var current: CommandEnvironment?
 
   private struct Printed {
@@ -20,23 +19,26 @@ package final class CommandEnvironment: Sendable {
   private let printed = Mutex(Printed())
   private let directories: [String: any StorageDirectory]?
 
-  /// - Parameter directories: the only ones there are, by path; nil for those of the file system.
+  /// Creates an environment with no captured output.
+  ///
+  /// - Parameter directories: The only directories that the command can access, keyed by path, or
+  ///   `nil` to use the file system.
   package init(directories: [String: any StorageDirectory]?) { self.directories = directories }
 
-  /// What went to standard output so far.
+  /// The bytes written to standard output so far.
   package var output: [UInt8] { printed.withLock { $0.output } }
-  /// What went to standard error so far.
+  /// The bytes written to standard error so far.
   package var errors: [UInt8] { printed.withLock { $0.errors } }
 
-  /// True when no other process reaches the directories: there is nobody to wait for.
+  /// Whether the directories are in memory, where no other process can modify them.
   var isAlone: Bool { directories != nil }
 
-  /// Takes bytes on their way to a standard stream; false for those that go elsewhere.
+  /// Captures a write to standard output or standard error. Returns `false` for other descriptors.
   func take(_ bytes: RawSpan, for descriptor: Int32) -> Bool {
     guard descriptor == 1 || descriptor == 2 else { return false }
     let copy = unsafe bytes.withUnsafeBytes { unsafe Array($0) }
-    printed.withLock { printed in
-      if descriptor == 1 { printed.output += copy } else { printed.errors += copy }
+    printed.withLock { streams in
+      if descriptor == 1 { streams.output += copy } else { streams.errors += copy }
     }
     return true
   }
@@ -51,8 +53,8 @@ extension CommandEnvironment {
       .open, path: path, errno: file(path) == nil ? .noSuchFileOrDirectory : .notDirectory)
   }
 
-  /// The directory in memory that has the file at `path`, and the file's name in it; nil for any
-  /// other path.
+  /// Resolves `path` to an in-memory directory and a file name. Returns `nil` if no in-memory
+  /// directory contains the file.
   package static func file(_ path: String) -> (directory: any StorageDirectory, name: String)? {
     guard let slash = path.lastIndex(of: "/"),
       let directory = current?.directories?[String(path[..<slash])]

@@ -1,20 +1,18 @@
-// Output: bytes on their way to standard output or a file, gathered into large writes.
-//
-// What must always hold: nothing counts as printed before `flush`; memory is bounded by one buffer
-// and one line.
-
 package import LogBuffers
 package import SystemPackage
 
+/// A buffered writer of lines to standard output or a file.
+///
+/// The caller must call `flush()` to write the final lines. The buffer holds at most 64 KiB plus
+/// one line.
 package struct Output: ~Copyable {
   private let descriptor: FileDescriptor
-  /// What it is, for the message that says that it failed.
+  /// The name of the destination, for error messages.
   private let name: String
   private var buffer = ByteWriter(capacity: Self.bufferBytes)
 
   private static let bufferBytes = 64 << 10
 
-  /// - Parameter name: what messages call it.
   package init(_ descriptor: FileDescriptor, name: String) {
     self.descriptor = descriptor
     self.name = name
@@ -22,7 +20,7 @@ package struct Output: ~Copyable {
 
   package static var standard: Output { Output(.standardOutput, name: "standard output") }
 
-  /// `text` and the line's end.
+  /// Writes `text` and a newline.
   package mutating func line(_ text: String = "") throws(OutputError) {
     let utf8 = Array(text.utf8)
     try unsafe line(utf8.span.bytes)
@@ -40,16 +38,16 @@ package struct Output: ~Copyable {
     try endLine()
   }
 
-  /// A number in decimal, without making a string of it.
+  /// Writes `number` in decimal and a newline, without allocating a string.
   package mutating func line(_ number: UInt64) throws(OutputError) {
     var digits: InlineArray<20, UInt8> = .init(repeating: 0)
     var position = 20
-    var rest = number
+    var remaining = number
     repeat {
       position -= 1
-      digits[position] = UInt8(ascii: "0") + UInt8(rest % 10)
-      rest /= 10
-    } while rest > 0
+      digits[position] = UInt8(ascii: "0") + UInt8(remaining % 10)
+      remaining /= 10
+    } while remaining > 0
     for i in position..<20 { buffer.u8(digits[i]) }
     try endLine()
   }
@@ -59,7 +57,7 @@ package struct Output: ~Copyable {
     if buffer.count >= Self.bufferBytes { try flush() }
   }
 
-  /// Hands everything to the system. What it did not take is not tried again.
+  /// Writes the buffer to the descriptor. On failure, the unwritten bytes are discarded.
   package mutating func flush() throws(OutputError) {
     defer { buffer.truncate(to: 0) }
     do {
@@ -70,19 +68,18 @@ package struct Output: ~Copyable {
   }
 }
 
-/// What was printed did not all arrive.
+/// A write to an `Output` failed.
 package struct OutputError: Error, Hashable, Sendable {
-  /// Where it was on its way to.
+  /// The name of the destination.
   package let name: String
-  /// The system's reason.
   package let errno: Errno
 
-  /// Nobody reads any more: no failure, and nothing to tell anybody.
+  /// Whether the reader closed the pipe, as `head` does. Most commands then exit without a message.
   package var isAbandoned: Bool { errno == .brokenPipe }
 }
 
 extension OutputError: CustomStringConvertible {
   package var description: String {
-    "cannot write to \(name): \(errno); what was printed is incomplete"
+    "cannot write to \(name): \(errno); the output is incomplete"
   }
 }

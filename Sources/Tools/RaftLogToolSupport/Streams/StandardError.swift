@@ -1,20 +1,17 @@
-// StandardError: what a program has to say beside its output.
-//
-// What must always hold: where nobody listens nothing fails; nothing that came from a disk reaches a
-// terminal as a control character.
-
+/// Writes diagnostics to standard error.
 package enum StandardError {
-  /// A line, control characters escaped.
+  /// Writes a line. Control characters are escaped because the text may contain data read from
+  /// disk.
   package static func line(_ text: String) { write(TextFormat.escaped(text) + "\n") }
 
-  /// Replaces the line that the terminal shows; nothing where there is no terminal.
+  /// Overwrites the current line. Does nothing if standard error is not a terminal.
   package static func progress(_ text: String) {
     if Terminal.error.isTerminal { write("\r\u{1B}[K" + text) }
   }
 
   private static func write(_ text: String) {
     let bytes = Array(text.utf8)
-    // Where standard error is gone there is nobody left to tell, and the work goes on.
+    // A failure to write a diagnostic cannot be reported, and must not abort the command.
     try? unsafe StandardStreams.write(bytes.span.bytes, to: 2)
   }
 }

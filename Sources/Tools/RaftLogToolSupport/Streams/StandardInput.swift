@@ -1,7 +1,3 @@
-// StandardInput: what arrives, and a way to stop waiting for more.
-//
-// What must always hold: once it was stopped, nothing more is read, however much is there.
-
 package import LogBuffers
 import SystemPackage
 
@@ -13,8 +9,11 @@ import SystemPackage
   import Glibc
 #endif
 
+/// A blocking reader of standard input that another thread can interrupt.
+///
+/// After `stop()`, reads return `nil` even if more input is available.
 package final class StandardInput: Sendable {
-  /// A pipe that has something to read once the input was stopped.
+  /// A self-pipe that becomes readable when `stop()` is called.
   private let bell: (readEnd: FileDescriptor, writeEnd: FileDescriptor)
 
   package init() throws(InputError) {
@@ -31,32 +30,32 @@ package final class StandardInput: Sendable {
     try? bell.writeEnd.close()
   }
 
-  /// Ends the wait for more, now and for ever. From any thread; calling it again does nothing more.
+  /// Interrupts the current read and all future reads. This method is thread-safe and idempotent.
   package func stop() {
     _ = try? bell.writeEnd.writeAll([0])
   }
 
-  /// True once it was stopped.
   package var isStopped: Bool { isStopped(within: 0) }
 
-  /// Waits until somebody stops it; what arrives meanwhile is not read.
+  /// Blocks until `stop()` is called, without reading any input.
   package func waitUntilStopped() { while !isStopped(within: -1) {} }
 
   private func isStopped(within milliseconds: Int32) -> Bool {
-    var bell = pollfd(fd: bell.readEnd.rawValue, events: Int16(POLLIN), revents: 0)
-    return unsafe poll(&bell, 1, milliseconds) > 0
+    var request = pollfd(fd: bell.readEnd.rawValue, events: Int16(POLLIN), revents: 0)
+    return unsafe poll(&request, 1, milliseconds) > 0
   }
 
-  /// What has arrived, at most `count` bytes: empty at the end of the input, nil once it was stopped.
-  /// Waits until there is something.
+  /// Blocks until input is available and reads up to `count` bytes.
+  ///
+  /// - Returns: The bytes read, an empty buffer at the end of the input, or `nil` after `stop()`.
   package func next(_ count: Int) throws(InputError) -> Bytes? {
     while try waitForMore() {
       var writer = ByteWriter(capacity: count)
       var failure: Int32 = 0
-      unsafe writer.appendUninitialized(limit: count) { room in
-        let got = unsafe read(STDIN_FILENO, room.baseAddress, room.count)
-        failure = got < 0 ? errno : 0
-        return max(got, 0)
+      unsafe writer.appendUninitialized(limit: count) { buffer in
+        let bytesRead = unsafe read(STDIN_FILENO, buffer.baseAddress, buffer.count)
+        failure = bytesRead < 0 ? errno : 0
+        return max(bytesRead, 0)
       }
       if failure == 0 { return writer.finish() }
       if failure != EINTR && failure != EAGAIN { throw InputError(failure) }
@@ -64,16 +63,16 @@ package final class StandardInput: Sendable {
     return nil
   }
 
-  /// False once the input was stopped.
+  /// Blocks until standard input is readable. Returns `false` after `stop()`.
   private func waitForMore() throws(InputError) -> Bool {
-    var waiting = [
+    var requests = [
       pollfd(fd: STDIN_FILENO, events: Int16(POLLIN), revents: 0),
       pollfd(fd: bell.readEnd.rawValue, events: Int16(POLLIN), revents: 0),
     ]
-    while unsafe poll(&waiting, nfds_t(waiting.count), -1) < 0 {
+    while unsafe poll(&requests, nfds_t(requests.count), -1) < 0 {
       if errno != EINTR { throw InputError(errno) }
     }
-    return waiting[1].revents == 0
+    return requests[1].revents == 0
   }
 }
 
@@ -86,7 +85,7 @@ package struct InputError: Error, CustomStringConvertible {
   fileprivate init(_ number: Int32) { reason = "\(Errno(rawValue: number))" }
 
   package var description: String {
-    "cannot read standard input: \(reason); what was read before is kept: see to the input, and give "
-      + "what is left of it again"
+    "cannot read standard input: \(reason); the complete lines read so far were kept, "
+      + "so retry with only the remaining input"
   }
 }

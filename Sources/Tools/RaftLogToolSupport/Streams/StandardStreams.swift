@@ -1,9 +1,3 @@
-// StandardStreams: the three streams that a program is given, made safe before it opens anything.
-//
-// What must always hold: no file of a log ever gets the number of a standard stream, so that nothing
-// that is printed ends up in somebody's data; a reader that went away is a failed write, and never
-// the end of a program in the middle of its work.
-
 #if canImport(Darwin)
   import Darwin
 #elseif canImport(Musl)
@@ -12,40 +6,44 @@
   import Glibc
 #endif
 
+/// Setup and unbuffered writes for the standard streams.
 package enum StandardStreams {
-  /// To be called before anything is opened and before there are other threads.
+  /// Reserves descriptors 0 to 2, and makes failed writes return errors instead of raising signals.
+  ///
+  /// Call this before opening any file or starting any thread.
   package static func prepare() {
-    // A file that is opened gets the lowest number that is free: that of a stream which was closed.
-    // What is opened in its place fails when it is used, as the closed stream would.
+    // If a standard stream is closed, a log file could receive its descriptor and be corrupted by
+    // printed output. Occupy the descriptor with /dev/null in the opposite access mode, so that
+    // using the stream still fails.
     let substitutes = [
       (STDIN_FILENO, O_WRONLY), (STDOUT_FILENO, O_RDONLY), (STDERR_FILENO, O_RDONLY),
     ]
     for (descriptor, access) in substitutes where fcntl(descriptor, F_GETFD) == -1 {
       _ = unsafe open("/dev/null", access)
     }
+    // A closed pipe or the file size limit must not kill the process in the middle of an operation.
     _ = signal(SIGPIPE, SIG_IGN)
-    // So is a file that may not grow any more.
     _ = signal(SIGXFSZ, SIG_IGN)
   }
 }
 
 extension StandardStreams {
-  /// write(2) until everything is written. What a command prints that runs within another program
-  /// is kept for whoever runs it.
+  /// Writes all of `bytes`, retrying partial writes. If a `CommandEnvironment` is active, it
+  /// captures writes to standard output and standard error.
   static func write(_ bytes: RawSpan, to descriptor: Int32) throws(StreamError) {
-    if let surroundings = CommandEnvironment.current, surroundings.take(bytes, for: descriptor) {
+    if let environment = CommandEnvironment.current, environment.take(bytes, for: descriptor) {
       return
     }
     try unsafe bytes.withUnsafeBytes { (source) throws(StreamError) in
-      var done = 0
-      while done < source.count {
-        let put = unsafe Self.put(descriptor, source.baseAddress! + done, source.count - done)
-        if put > 0 {
-          done += put
-        } else if put == 0 {
+      var offset = 0
+      while offset < source.count {
+        let written = unsafe Self.put(descriptor, source.baseAddress! + offset, source.count - offset)
+        if written > 0 {
+          offset += written
+        } else if written == 0 {
           throw StreamError(errno: EIO)
         } else if errno == EAGAIN {
-          // Whoever shares the stream with us asked not to be made to wait; we do wait.
+          // Another process that shares the stream has set `O_NONBLOCK`.
           wait(for: POLLOUT, on: descriptor)
         } else if errno != EINTR {
           throw StreamError(errno: errno)
@@ -64,14 +62,14 @@ extension StandardStreams {
     #endif
   }
 
-  /// poll(2) for one event on one descriptor.
+  /// Blocks until `poll` reports `event` on `descriptor`.
   static func wait(for event: Int32, on descriptor: Int32) {
-    var waiting = pollfd(fd: descriptor, events: Int16(event), revents: 0)
-    _ = unsafe poll(&waiting, 1, -1)
+    var request = pollfd(fd: descriptor, events: Int16(event), revents: 0)
+    _ = unsafe poll(&request, 1, -1)
   }
 }
 
-/// The system's reason for a stream's failure.
+/// A failed `write` call.
 struct StreamError: Error {
   let errno: Int32
 }

@@ -1,8 +1,9 @@
-// TextFile: all of a small file.
-
 import SystemPackage
 
+/// Reads files sequentially.
 package enum TextFile {
+  /// Reads an entire file into memory and decodes it as UTF-8.
+  ///
   /// - Throws: `Errno`.
   package static func read(_ path: String) throws -> String {
     var bytes: [UInt8] = []

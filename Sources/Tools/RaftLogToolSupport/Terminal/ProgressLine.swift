@@ -1,7 +1,7 @@
-// ProgressLine: how far a long work has come, on standard error, on a terminal only.
-//
-// What must always hold: nothing is shown in the first second, and nothing is left behind.
-
+/// A progress indicator on standard error.
+///
+/// The indicator appears only on a terminal and only after the first second. It is erased on
+/// deinitialization.
 package final class ProgressLine {
   private let label: String
   private let terminal: Terminal
@@ -18,13 +18,13 @@ package final class ProgressLine {
 
   deinit { clear() }
 
-  /// A bar, for work of which one knows how much it is.
+  /// Shows a progress bar.
   package func show(_ done: Int, of total: Int) {
     guard total > 0, isDue() else { return }
     StandardError.progress(Self.text(label, done: done, of: total, on: terminal))
   }
 
-  /// Words, for work that may go on for ever.
+  /// Shows a message, for work without a known total.
   package func show(_ text: @autoclosure () -> String) {
     guard isDue() else { return }
     StandardError.progress("\(label): \(text())")
@@ -40,18 +40,18 @@ package final class ProgressLine {
     return true
   }
 
-  /// Takes the line away; whatever is printed next begins at the margin.
+  /// Erases the indicator and moves the cursor to the start of the line.
   package func clear() {
     guard lastShown != nil else { return }
     lastShown = nil
     StandardError.progress("")
   }
 
-  /// The line for `done` of `total`, one column short of the terminal's width.
+  /// Renders the progress bar one column narrower than the terminal, so that it does not wrap.
   static func text(_ label: String, done: Int, of total: Int, on terminal: Terminal) -> String {
-    let share = min(Double(done) / Double(total), 1)
-    let percent = "\(Int(share * 100))%".leading(4)
+    let fraction = min(Double(done) / Double(total), 1)
+    let percent = "\(Int(fraction * 100))%".leading(4)
     let width = max(terminal.width - label.count - percent.count - 3, 1)
-    return "\(label) \(terminal.bar(Int(share * Double(width)), of: width)) \(percent)"
+    return "\(label) \(terminal.bar(Int(fraction * Double(width)), of: width)) \(percent)"
   }
 }

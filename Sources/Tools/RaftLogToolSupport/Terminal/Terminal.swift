@@ -1,8 +1,3 @@
-// Terminal: what the thing that shows our output can do. Asked once, at the start.
-//
-// What must always hold: colour and movement go to a terminal only; a file, a pipe or memory gets
-// text.
-
 #if canImport(Darwin)
   import Darwin
 #elseif canImport(Musl)
@@ -11,19 +6,21 @@
   import Glibc
 #endif
 
-/// The abilities of the terminal, or of what stands in its place.
+/// The display capabilities of an output stream, detected on first use.
+///
+/// Only terminals receive color and cursor movement. Files, pipes and captured output receive plain
+/// text.
 package struct Terminal: Sendable {
   package var isTerminal: Bool
-  /// Columns.
+  /// The width in columns.
   package var width: Int
   package var hasColour: Bool
-  /// True when characters outside ASCII are shown as what they are.
+  /// Whether non-ASCII characters can be displayed.
   package var hasUnicode: Bool
 
-  /// Where nobody says how wide the output is, and in a pipe or a file.
+  /// The width to use if neither the terminal nor `COLUMNS` provides one.
   private static let widthUnknown = 80
   private static let widthMin = 40
-  /// Whatever the environment says, a line is no longer.
   private static let widthMax = 1000
 
   package static var output: Terminal { CommandEnvironment.current == nil ? ofOutput : .none }
@@ -32,7 +29,7 @@ package struct Terminal: Sendable {
   private static let ofOutput = Terminal(descriptor: STDOUT_FILENO)
   private static let ofError = Terminal(descriptor: STDERR_FILENO)
 
-  /// What is printed into memory: the environment has no say in it.
+  /// The capabilities of output captured in memory, which ignore environment variables.
   private static let none = Terminal(
     isTerminal: false, width: widthUnknown, hasColour: false, hasUnicode: true)
 
@@ -55,7 +52,7 @@ package struct Terminal: Sendable {
       hasUnicode: Environment.isUnicode)
   }
 
-  /// ioctl(2) with TIOCGWINSZ.
+  /// Returns the width that the terminal reports, if any.
   private static func columns(_ descriptor: Int32) -> Int? {
     var size = winsize()
     guard unsafe ioctl(descriptor, UInt(TIOCGWINSZ), &size) == 0, size.ws_col > 0 else {
@@ -65,16 +62,16 @@ package struct Terminal: Sendable {
   }
 }
 
-/// The variables that the program goes by.
+/// The environment variables of this process.
 enum Environment {
-  /// The value of a variable that is set and not empty.
+  /// Returns the value of a variable, or `nil` if it is unset or empty.
   static func value(_ name: String) -> String? {
     guard let value = unsafe getenv(name) else { return nil }
     let text = unsafe String(cString: value)
     return text.isEmpty ? nil : text
   }
 
-  /// Whether the locale's characters are encoded in UTF-8; the first variable that is set decides.
+  /// Whether the locale uses UTF-8. Defaults to `true` if no locale is set.
   static var isUnicode: Bool {
     let locale = value("LC_ALL") ?? value("LC_CTYPE") ?? value("LANG") ?? "C.UTF-8"
     let name = locale.lowercased()
@@ -82,7 +79,7 @@ enum Environment {
   }
 }
 
-/// What a piece of text means; how that is coloured is decided here only.
+/// The semantic style of a span of text, which determines its color.
 package enum Tone: Sendable {
   case plain, heading, good, warning, bad, faint
 
@@ -100,15 +97,15 @@ package enum Tone: Sendable {
 }
 
 extension Terminal {
-  /// `text` in the colour of `tone`, where there are colours.
-  package func paint(_ text: String, _ tone: Tone) -> String {
-    guard hasColour, !text.isEmpty, let parameter = tone.parameter else { return text }
+  /// Applies `style` to `text` if the terminal supports color.
+  package func paint(_ text: String, _ style: Tone) -> String {
+    guard hasColour, !text.isEmpty, let parameter = style.parameter else { return text }
     return "\u{1B}[\(parameter)m\(text)\u{1B}[0m"
   }
 
-  /// A bar of `width` cells of which the first `full` are full.
-  func bar(_ full: Int, of width: Int) -> String {
-    paint(String(repeating: hasUnicode ? "█" : "#", count: full), .good)
-      + paint(String(repeating: hasUnicode ? "·" : ".", count: width - full), .faint)
+  /// Renders a bar of `width` cells, with the first `filled` cells highlighted.
+  func bar(_ filled: Int, of width: Int) -> String {
+    paint(String(repeating: hasUnicode ? "█" : "#", count: filled), .good)
+      + paint(String(repeating: hasUnicode ? "·" : ".", count: width - filled), .faint)
   }
 }
