@@ -1,41 +1,46 @@
-// CrashImages: everything that a crash may leave of a DiskState, or a fair sample of it.
-//
-// The model (Durability.md states it): a sector is written whole or not at all; of what was not
-// synced any subset may have arrived, and a sector that was being written may read as zeros or, on a
-// worse disk, as garbage; sizes may be old or new; directory changes arrive in order, or on a weak
-// file system any subset of them.
-
 package import LogFormat
 
-/// What a crash made of something that was not synced: each has to be met by an exploration.
+/// The effect of a crash on an unsynced change. Tests require coverage of every case.
 package enum CrashOutcome: String, Sendable, CaseIterable {
-  /// A sector arrived.
+  /// A sector has its new contents.
   case kept
-  /// A sector did not: it is what it was.
+  /// A sector has its old contents.
   case dropped
-  /// A sector was being written and reads as zeros.
+  /// A sector that was being written reads as zeros.
   case zero
-  /// A sector was being written and reads as what nobody wrote.
+  /// A sector that was being written reads as garbage.
   case garbage
-  /// Of one file some sectors arrived, and others did not.
+  /// Within one file, some sector writes persisted and others were lost.
   case torn
-  /// A file has the size that it had at its last sync.
+  /// A file reverted to its size at the last sync.
   case oldSize
-  /// Changes of the directory did not arrive, not all of them.
+  /// At least one directory change was lost.
   case oldEntries
 }
 
-/// How a crash treats directory changes that were not synced.
+/// Determines which unsynced directory changes can survive a crash.
 package enum DirectoryModel: Sendable {
-  case ordered, weak
+  /// Any prefix of the changes can survive.
+  case ordered
+  /// Any subset of the changes can survive.
+  case weak
 }
 
+/// Generates the disk images that a power loss can produce from a `DiskState`.
+///
+/// The images follow the crash model in `Docs/Durability.md`:
+///
+/// - Any subset of the unsynced sectors may persist. A sector never mixes old and new bytes.
+/// - A sector that was being written may read as zeros or, optionally, as garbage.
+/// - Files may have their old or their new size.
+/// - Directory changes persist according to the `DirectoryModel`.
 package struct CrashImages {
   let state: DiskState
   let directory: DirectoryModel
-  /// Also leaves garbage in sectors that were being written.
+  /// Whether a sector that was being written may contain garbage.
   let garbage: Bool
-  /// Up to this many pending things every subset is tried.
+  /// The maximum number of unsynced sectors for which all subsets are generated. Above this limit,
+  /// subsets are sampled.
   package var exhaustiveMax = 8
 
   package init(state: DiskState, directory: DirectoryModel, garbage: Bool, exhaustiveMax: Int = 8) {
@@ -45,13 +50,12 @@ package struct CrashImages {
     self.exhaustiveMax = exhaustiveMax
   }
 
-  /// One sector of one file that may be old or new.
   private struct Item {
     var inode: Int
     var sector: Int
   }
 
-  /// What becomes of an item.
+  /// The contents of an unsynced sector after the crash.
   private enum Fate {
     case old, new, zero, garbage
 
@@ -65,28 +69,28 @@ package struct CrashImages {
     }
   }
 
-  /// Calls `body` with each image, until it returns false.
+  /// Calls `body` with each image until `body` returns `false`.
   package func forEach(using random: inout SplitMix64, _ body: (DiskImage) -> Bool) {
-    let items = pendingItems
+    let sectors = pendingItems
     let sizes = pendingSizes
     for entries in entryChoices(using: &random) {
-      for fates in fateChoices(items, using: &random) {
-        // Sizes: all new, or (where they differ) all old.
-        guard body(image(entries, items, fates, oldSizes: [])) else { return }
-        guard sizes.isEmpty || body(image(entries, items, fates, oldSizes: sizes)) else { return }
+      for outcomes in fateChoices(sectors, using: &random) {
+        // Either all resized files keep their new size, or all revert to their old size.
+        guard body(image(entries, sectors, outcomes, oldSizes: [])) else { return }
+        guard sizes.isEmpty || body(image(entries, sectors, outcomes, oldSizes: sizes)) else { return }
       }
     }
   }
 
-  /// One of the images, drawn.
+  /// Returns one image, chosen at random.
   package func draw(using random: inout SplitMix64) -> DiskImage {
-    let items = pendingItems
+    let sectors = pendingItems
     let entries = entryChoices(using: &random)
-    let fates = fateChoices(items, using: &random)
+    let outcomes = fateChoices(sectors, using: &random)
     let sizes = random.next() & 1 == 0 ? pendingSizes : []
     return image(
-      entries[Int(random.next() % UInt64(entries.count))], items,
-      fates[Int(random.next() % UInt64(fates.count))], oldSizes: sizes)
+      entries[Int(random.next() % UInt64(entries.count))], sectors,
+      outcomes[Int(random.next() % UInt64(outcomes.count))], oldSizes: sizes)
   }
 
   private var pendingItems: [Item] {
@@ -95,7 +99,7 @@ package struct CrashImages {
     }
   }
 
-  /// Files whose size a crash may take back.
+  /// The inode numbers of files whose size changed since their last sync.
   private var pendingSizes: Set<Int> {
     Set(
       state.inodes.indices.filter {
@@ -115,12 +119,12 @@ package struct CrashImages {
         choices.append(entries)
       }
     case .weak:
-      let all = 1 << min(pending.count, 5)
-      for mask in 0..<all {
+      let subsetCount = 1 << min(pending.count, 5)
+      for mask in 0..<subsetCount {
         var entries = state.durableEntries
         for (i, change) in pending.enumerated() {
-          let arrives = i < 5 ? mask & (1 << i) != 0 : random.next() & 1 == 0
-          if arrives { change.apply(to: &entries) }
+          let persists = i < 5 ? mask & (1 << i) != 0 : random.next() & 1 == 0
+          if persists { change.apply(to: &entries) }
         }
         choices.append(entries)
       }
@@ -128,8 +132,8 @@ package struct CrashImages {
     return choices
   }
 
-  private func fateChoices(_ items: [Item], using random: inout SplitMix64) -> [[Fate]] {
-    let count = items.count
+  private func fateChoices(_ sectors: [Item], using random: inout SplitMix64) -> [[Fate]] {
+    let count = sectors.count
     var choices: [[Fate]] = []
     if count <= exhaustiveMax {
       for mask in 0..<(1 << count) {
@@ -155,18 +159,18 @@ package struct CrashImages {
         choices.append((0..<count).map { $0 == i ? .garbage : .new })
       }
     }
-    return choices + spoiledTogether(items)
+    return choices + spoiledTogether(sectors)
   }
 
-  /// What was being written to two files at once may be spoiled in both: what is kept twice must not
-  /// depend on one of the two.
-  private func spoiledTogether(_ items: [Item]) -> [[Fate]] {
-    let files = Set(items.map(\.inode)).sorted()
+  /// Returns outcomes that corrupt the unsynced sectors of two files at once. These catch code that
+  /// overwrites both copies of redundant data without a sync in between.
+  private func spoiledTogether(_ sectors: [Item]) -> [[Fate]] {
+    let files = Set(sectors.map(\.inode)).sorted()
     var choices: [[Fate]] = []
     for (i, first) in files.enumerated() {
       for second in files[(i + 1)...] {
-        for fate in garbage ? [Fate.zero, .garbage] : [.zero] {
-          choices.append(items.map { $0.inode == first || $0.inode == second ? fate : .new })
+        for outcome in garbage ? [Fate.zero, .garbage] : [.zero] {
+          choices.append(sectors.map { $0.inode == first || $0.inode == second ? outcome : .new })
         }
       }
     }
@@ -174,7 +178,7 @@ package struct CrashImages {
   }
 
   private func image(
-    _ entries: [String: Int], _ items: [Item], _ fates: [Fate], oldSizes: Set<Int>
+    _ entries: [String: Int], _ sectors: [Item], _ outcomes: [Fate], oldSizes: Set<Int>
   ) -> DiskImage {
     var contents: [Int: [UInt8]] = [:]
     for inode in Set(entries.values) {
@@ -187,29 +191,29 @@ package struct CrashImages {
       }
       contents[inode] = content
     }
-    var met: Set<CrashOutcome> = oldSizes.isDisjoint(with: contents.keys) ? [] : [.oldSize]
-    if entries != state.entries { met.insert(.oldEntries) }
-    var byFile: [Int: Set<CrashOutcome>] = [:]
-    for (item, fate) in zip(items, fates) where contents[item.inode] != nil {
-      let size = contents[item.inode]!.count
-      let range = DiskState.range(item.sector, size)
+    var observed: Set<CrashOutcome> = oldSizes.isDisjoint(with: contents.keys) ? [] : [.oldSize]
+    if entries != state.entries { observed.insert(.oldEntries) }
+    var outcomesByFile: [Int: Set<CrashOutcome>] = [:]
+    for (pending, outcome) in zip(sectors, outcomes) where contents[pending.inode] != nil {
+      let size = contents[pending.inode]!.count
+      let range = DiskState.range(pending.sector, size)
       guard !range.isEmpty else { continue }
-      let source = state.inodes[item.inode].content
-      byFile[item.inode, default: []].insert(fate.mark)
-      switch fate {
+      let source = state.inodes[pending.inode].content
+      outcomesByFile[pending.inode, default: []].insert(outcome.mark)
+      switch outcome {
       case .old: break
-      case .new: contents[item.inode]!.replaceSubrange(range, with: source[range])
+      case .new: contents[pending.inode]!.replaceSubrange(range, with: source[range])
       case .zero:
-        contents[item.inode]!.replaceSubrange(range, with: repeatElement(0, count: range.count))
+        contents[pending.inode]!.replaceSubrange(range, with: repeatElement(0, count: range.count))
       case .garbage:
-        contents[item.inode]!.replaceSubrange(range, with: repeatElement(0x5C, count: range.count))
+        contents[pending.inode]!.replaceSubrange(range, with: repeatElement(0x5C, count: range.count))
       }
     }
-    for fates in byFile.values {
-      met.formUnion(fates)
-      if fates.isSuperset(of: [.kept, .dropped]) { met.insert(.torn) }
+    for fileOutcomes in outcomesByFile.values {
+      observed.formUnion(fileOutcomes)
+      if fileOutcomes.isSuperset(of: [.kept, .dropped]) { observed.insert(.torn) }
     }
     let files = entries.sorted { $0.key < $1.key }.map { ($0.key, contents[$0.value]!) }
-    return DiskImage(files: files, hasGarbage: met.contains(.garbage), fates: met)
+    return DiskImage(files: files, hasGarbage: observed.contains(.garbage), fates: observed)
   }
 }

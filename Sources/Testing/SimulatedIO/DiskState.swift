@@ -1,19 +1,12 @@
-// DiskState: a disk between syncs, as a value. What is durable, what is pending, what a crash may
-// leave of it.
-//
-// What must always hold: a sync moves exactly the pending sectors of one file to the durable side;
-// a directory sync moves exactly the pending entries. Copying the value is cheap, so that a crash
-// can be tried at every step.
-
 import LogBuffers
 
-/// A file, whatever names it has.
+/// The cached and durable contents of a simulated file.
 package struct SimulatedInode: Sendable {
-  /// What a reader sees.
+  /// The bytes that reads return, including unsynced writes.
   package var content: [UInt8] = []
-  /// What a crash cannot take away.
+  /// The bytes that have been synced.
   package var durable: [UInt8] = []
-  /// Sectors that were written since the last sync, in order of their first write.
+  /// The sectors written since the last sync, in the order of their first write.
   package var dirty: [Int] = []
 
   mutating func write(_ bytes: RawSpan, at offset: Int) {
@@ -43,15 +36,15 @@ package struct SimulatedInode: Sendable {
 
   private static let zeros = [UInt8](repeating: 0, count: 64 << 10)
 
-  /// In pieces that are copied whole: a debug build goes through other zeros one by one.
+  /// Appends zeros by copying chunks, because debug builds append repeated elements byte by byte.
   private static func extend(_ bytes: inout [UInt8], to size: Int) {
     while bytes.count < size {
       bytes.append(contentsOf: zeros[..<min(size - bytes.count, zeros.count)])
     }
   }
 
-  /// Makes the dirty sectors and the size durable. A sector whose page a failed sync left clean is
-  /// not dirty, and so not written: the lie that follows such a failure.
+  /// Makes the dirty sectors and the file size durable. Sectors that a failed sync marked clean are
+  /// not written.
   mutating func syncPending() {
     let size = content.count
     if durable.count > size { durable.removeLast(durable.count - size) }
@@ -63,7 +56,7 @@ package struct SimulatedInode: Sendable {
     dirty = []
   }
 
-  /// Sectors that a crash may still take back.
+  /// The dirty sectors that differ from their durable contents.
   package var pending: [Int] {
     dirty.filter { sector in
       let range = DiskState.range(sector, content.count)
@@ -74,13 +67,14 @@ package struct SimulatedInode: Sendable {
   }
 }
 
-/// A change of the directory that is not durable yet.
+/// A directory change that is not yet durable.
 enum PendingEntry: Sendable {
   case set(String, Int)
   case remove(String)
   case move(String, String, Int)
 
-  /// The name that says which directory this is in.
+  /// The path that determines which directory must be synced. For a rename, this is the
+  /// destination.
   var name: String {
     switch self {
     case .set(let name, _), .remove(let name), .move(_, let name, _): name
@@ -99,32 +93,37 @@ enum PendingEntry: Sendable {
 }
 
 extension String {
-  /// True for the name of a file in a directory below the log's own.
+  /// Whether this relative path names a file in a subdirectory of the log directory.
   package var isInSubdirectory: Bool { utf8.contains(UInt8(ascii: "/")) }
 }
 
+/// The contents of a simulated disk, split into durable data and unsynced changes.
+///
+/// A file sync persists only that file's data and size. A directory sync persists only that
+/// directory's entries. Copies are cheap, so a test can save the state at every crash point.
 package struct DiskState: Sendable {
   package static let sector = 512
 
-  /// By inode number.
+  /// All files, indexed by inode number.
   package var inodes: [SimulatedInode] = []
-  /// What a reader sees.
+  /// The inode number of each path, including unsynced directory changes.
   package var entries: [String: Int] = [:]
-  /// What a crash cannot take away.
+  /// The directory entries that have been synced.
   var durableEntries: [String: Int] = [:]
   var pendingEntries: [PendingEntry] = []
 
+  /// Returns the byte range of a sector, clamped to the file size.
   package static func range(_ sector: Int, _ size: Int) -> Range<Int> {
     let start = min(sector * Self.sector, size)
     return start..<min((sector + 1) * Self.sector, size)
   }
 
-  /// Those that hold anything but zeros.
+  /// Returns the complete sectors that contain a nonzero byte.
   package static func writtenSectors(_ content: [UInt8]) -> [Int] {
     (0..<content.count / sector).filter { content[range($0, content.count)].contains { $0 != 0 } }
   }
 
-  /// What a power cut leaves if nothing has arrived that was not synced.
+  /// The state after a power loss that discards all unsynced changes.
   package var synced: DiskState {
     let files = durableEntries.sorted { $0.key < $1.key }
     return DiskImage(files: files.map { ($0.key, inodes[$0.value].durable) }).state
@@ -140,23 +139,24 @@ package struct DiskState: Sendable {
     pendingEntries.append(.remove(name))
   }
 
-  /// fsync of the directory that `prefix` names: "" for the log's own, "quarantine/" for that one.
+  /// Simulates `fsync` on a directory. `prefix` is empty for the log directory, or names a
+  /// subdirectory such as `quarantine/`.
   mutating func syncEntries(prefix: String) {
-    var later: [PendingEntry] = []
+    var remaining: [PendingEntry] = []
     for entry in pendingEntries {
-      let belongs = prefix.isEmpty ? !entry.name.isInSubdirectory : entry.name.hasPrefix(prefix)
-      if belongs { entry.apply(to: &durableEntries) } else { later.append(entry) }
+      let isInDirectory = prefix.isEmpty ? !entry.name.isInSubdirectory : entry.name.hasPrefix(prefix)
+      if isInDirectory { entry.apply(to: &durableEntries) } else { remaining.append(entry) }
     }
-    pendingEntries = later
+    pendingEntries = remaining
   }
 }
 
-/// What is on a disk after a crash: files by name, sorted.
+/// The files on a disk after a crash, sorted by name.
 package struct DiskImage: Sendable {
   package var files: [(name: String, content: [UInt8])]
-  /// True when a sector holds what nobody wrote.
+  /// Whether the crash filled a sector with garbage.
   package var hasGarbage = false
-  /// What the crash made of what was not synced.
+  /// The ways in which the crash affected unsynced changes.
   package var fates: Set<CrashOutcome> = []
 
   package init(
@@ -168,7 +168,7 @@ package struct DiskImage: Sendable {
     self.fates = fates
   }
 
-  /// A disk that holds this image, all of it durable.
+  /// A disk state in which all files of this image are durable.
   package var state: DiskState {
     var state = DiskState()
     for (i, file) in files.enumerated() {
@@ -179,7 +179,7 @@ package struct DiskImage: Sendable {
     return state
   }
 
-  /// Tells images apart.
+  /// A hash of the file names and contents, used to deduplicate images.
   package var hash: UInt64 {
     var hash: UInt64 = 0xCBF2_9CE4_8422_2325
     for file in files {

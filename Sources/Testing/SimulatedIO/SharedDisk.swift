@@ -1,18 +1,17 @@
-// SharedDisk: a simulated disk under a log that has threads.
-//
-// What must always hold: calls of all threads come one at a time, that of giving the lock up too.
-
 import LogBuffers
 package import LogIO
 
+/// A thread-safe wrapper around a `SimulatedDisk`, for testing a log that runs its own threads.
+///
+/// One mutex serializes all calls, including file operations and the release of the directory lock.
 package final class SharedDisk: StorageDirectory {
   package let path = "simulated"
-  /// A mutex of the system's threads library: a tool that looks for races sees how it is passed on.
+  /// Uses a pthread mutex so that Thread Sanitizer can see the synchronization.
   private let disk = BargingMutex(SimulatedDisk())
 
   package init() {}
 
-  /// Looks at the disk, or changes its faults, between two calls.
+  /// Runs `body` with exclusive access to the disk, for example to inject faults.
   package func withDisk<T: Sendable>(_ body: (SimulatedDisk) -> T) -> T {
     disk.withLock { body($0) }
   }

@@ -1,49 +1,50 @@
-// SimulatedDisk: the storage seam over a DiskState, with faults.
-//
-// What must always hold: one thread uses it (`SharedDisk` is for more); the same calls with the same
-// faults leave the same state. `onChange` is called before each call that changes something, so that a crash can be tried
-// between any two of them.
-
 import LogBuffers
 package import LogIO
 import SystemPackage
 
-/// What goes wrong, and when.
+/// A fault to inject into a `SimulatedDisk`.
+///
+/// Call numbers start at 1 and count from the creation of the disk. Mutations, writes, file syncs
+/// and reads each have their own counter.
 package enum SimulatedFault: Sendable, Hashable {
-  /// The n-th changing call from now fails, and has done nothing.
+  /// The given mutating call fails and has no effect.
   case fail(call: Int, errno: Int32)
-  /// Every changing call from the n-th on fails, and does nothing.
+  /// The given mutating call and all later mutating calls fail and have no effect.
   case failForGood(from: Int, errno: Int32)
-  /// The n-th write from now writes half of its bytes, then fails.
+  /// The given write stores half of its bytes, then fails with `ENOSPC`.
   case shortWrite(call: Int)
-  /// The n-th sync from now fails; afterwards the pages count as clean: the next sync succeeds and
-  /// writes nothing.
+  /// The given file sync fails with `EIO` and marks the dirty pages clean, as Linux does. A retry
+  /// therefore succeeds without writing those pages.
   case syncLies(call: Int)
-  /// Reads of this sector fail, until all of it is written: then the device puts another one in its
-  /// place. It belongs to the file, and goes where that is renamed to.
+  /// Reads of the sector fail with `EIO` until a write covers the entire sector, which models
+  /// sector remapping. The fault follows the file across renames.
   case unreadable(file: String, sector: Int)
-  /// The n-th read from now fails; the same one, tried again, does not.
+  /// The given read fails. A retry succeeds.
   case failRead(call: Int, errno: Int32)
-  /// The file of this name is there, and does not open; it can be removed, or replaced.
+  /// The file exists but cannot be opened. It can still be removed or replaced.
   case unopenable(file: String, errno: Int32)
 }
 
+/// An in-memory `StorageDirectory` with deterministic fault injection.
+///
+/// This class is not thread-safe. Use `SharedDisk` to access a disk from several threads.
 package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package let path = "simulated"
   package var state: DiskState
-  /// Called before each call that changes the disk, with what it holds until then.
+  /// Receives the current state before each mutating call, so that a test can simulate a crash
+  /// between any two calls.
   package var onChange: ((DiskState) -> Void)?
   package var faults: [SimulatedFault] = []
-  /// Bytes that all files may take; nil for no limit.
+  /// The maximum total size of all files in bytes, or `nil` for no limit.
   package var capacity: Int?
-  /// Calls so far, for placing faults.
+  /// The number of mutating calls: creates, writes, resizes, renames, removals and syncs.
   package private(set) var changes = 0
   package private(set) var writes = 0
   package private(set) var syncs = 0
   package private(set) var reads = 0
-  /// Calls that a fault has made fail.
+  /// The number of calls that failed because of an injected fault or a full disk.
   package private(set) var failures = 0
-  /// Calls that failed because the disk was full.
+  /// The number of calls that failed because they would have exceeded `capacity`.
   package private(set) var refusals = 0
   package private(set) var failedReads = 0
   package private(set) var failedSyncs = 0
@@ -54,15 +55,15 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
 
   package convenience init() { self.init(DiskState()) }
 
-  /// The next sync fails, and the ones behind it lie.
+  /// Makes the next file sync fail and mark its dirty pages clean without writing them.
   package func failNextSync() { faults.append(.syncLies(call: syncs + 1)) }
 
-  /// So many more changes are made, and then none.
+  /// Makes mutating calls fail with `EIO`, starting with the `count`-th call from now.
   package func failForGood(after count: Int) {
     faults.append(.failForGood(from: changes + count, errno: 5))
   }
 
-  /// Nothing goes wrong any more.
+  /// Removes all faults and the capacity limit, and resets the failure counters.
   package func heal() {
     faults = []
     failures = 0
@@ -73,13 +74,13 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     cutWrites = 0
   }
 
-  /// A disk with what was written: whoever wrote has died, and the machine has not.
+  /// Returns a copy of the disk after a process crash, which preserves unsynced writes.
   package func afterCrash() -> SimulatedDisk { SimulatedDisk(state) }
 
-  /// A disk with what was synced and nothing else: the least that a power cut may leave.
+  /// Returns a copy of the disk after a power loss that discards all unsynced changes.
   package func afterPowerCut() -> SimulatedDisk { SimulatedDisk(state.synced) }
 
-  /// Bytes of all files.
+  /// The total size of all files.
   package var usedBytes: Int {
     state.entries.values.reduce(0) { $0 + state.inodes[$1].content.count }
   }
@@ -99,7 +100,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     }
   }
 
-  /// What a call says that a fault makes fail.
+  /// Counts a failed call and returns the error to throw.
   private func failure(
     _ operation: StorageError.Operation, _ name: String, _ errno: Int32, at offset: Int? = nil
   ) -> StorageError {
@@ -148,7 +149,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     state.entries[to] = inode
     dropFaults(of: to)
     moveFaults(from, to: to)
-    // One change: a crash never leaves both names or neither.
+    // Record a single change, so that a crash leaves exactly one of the two names.
     state.pendingEntries.append(.move(from, to, inode))
   }
 
@@ -178,7 +179,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
 
   fileprivate func unlock() { isHeld = false }
 
-  // MARK: Faults of files
+  // MARK: Per-file faults
 
   private func dropFaults(of name: String) {
     faults.removeAll { fault in
@@ -202,8 +203,8 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   private func reviveSectors(of name: String, in written: Range<Int>, size: Int) {
     faults.removeAll { fault in
       guard case .unreadable(let file, let sector) = fault, file == name else { return false }
-      let place = DiskState.range(sector, size)
-      return written.lowerBound <= place.lowerBound && written.upperBound >= place.upperBound
+      let range = DiskState.range(sector, size)
+      return written.lowerBound <= range.lowerBound && written.upperBound >= range.upperBound
     }
   }
 
@@ -247,19 +248,20 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     reviveSectors(of: name, in: offset..<offset + bytes.count, size: size(inode))
   }
 
-  /// Zeros change nothing where there are some. They never meet anything else: it would be gone.
+  /// Traps if zero-filling the range would overwrite data. The range must already be zero, so the
+  /// simulation does not need to write it.
   fileprivate func checkZeros(_ inode: Int, _ name: String, _ offset: Int, _ count: Int) {
-    let room = offset..<min(offset + count, size(inode))
-    guard !room.isEmpty else { return }
+    let range = offset..<min(offset + count, size(inode))
+    guard !range.isEmpty else { return }
     precondition(
-      state.inodes[inode].content[room].allSatisfy { $0 == 0 },
-      "zeros over what was written to \(name)")
+      state.inodes[inode].content[range].allSatisfy { $0 == 0 },
+      "zero fill would overwrite data in \(name)")
   }
 
-  /// Fails when the file would not fit on the disk at `size`.
+  /// Throws `ENOSPC` if growing the file to `size` would exceed `capacity`.
   fileprivate func reserve(_ inode: Int, _ name: String, _ size: Int) throws(StorageError) {
-    let more = max(0, size - state.inodes[inode].content.count)
-    if let capacity, more > 0, usedBytes + more > capacity {
+    let growth = max(0, size - state.inodes[inode].content.count)
+    if let capacity, growth > 0, usedBytes + growth > capacity {
       refusals += 1
       throw failure(.write, name, Errno.noSpace.rawValue)
     }
@@ -270,7 +272,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     syncs += 1
     for fault in faults {
       if case .syncLies(let call) = fault, call == syncs {
-        // The pages are clean now, and were never written.
+        // Mark the pages clean without making them durable.
         state.inodes[inode].dirty = []
         failedSyncs += 1
         throw failure(.sync, name, Errno.ioError.rawValue)

@@ -1,32 +1,32 @@
-// CoreCluster: several cores and what is on its way between them, under the control of a script or of a
-// seed.
-//
-// What must always hold: nothing happens by itself, and after each step the promises of Raft figure 3
-// hold for the group as a whole (`CoreOracle`).
-
 package import LogFormat
 package import Raft
 
+/// A cluster of `CoreNode` instances with a manually controlled network and clock.
+///
+/// The caller decides when messages arrive and when time advances. After each step, a `CoreOracle`
+/// checks the safety properties in Raft figure 3.
 package final class CoreCluster {
   package private(set) var nodes: [CoreNode] = []
   package var now = Duration.zero
-  /// Messages on their way, oldest first.
+  /// The undelivered messages, oldest first.
   package var inFlight: [CorePacket] = []
-  /// Writes, fetches, installs and applies are done at once.
+  /// Whether writes, fetches, installs and applies complete automatically after each step.
   package var isPrompt = true
   package let options: RaftOptions
-  /// Nodes with options of their own.
+  /// Per-node replacements for `options`.
   private let exceptions: [NodeID: RaftOptions]
-  /// Entries that stay in a log behind a snapshot.
+  /// The number of entries covered by a snapshot that compaction keeps in the log.
   package var entriesKept: UInt64 = 10_000
   private let seed: UInt64
-  /// Makes sizes and UIDs of snapshots; one for all of them, so that no two share a UID.
+  /// Generates snapshot sizes and UIDs. All nodes share this generator so that UIDs are unique.
   private var snapshots: SplitMix64
   private(set) var oracle = CoreOracle()
-  /// A number of everything that happened: the same for the same seed, on every machine.
+  /// A hash of the execution so far. The same seed and steps produce the same hash on every
+  /// platform.
   package private(set) var traceHash: UInt64 = 0
 
-  /// A group of members 1 to `voters`, and of `spares` more that belong to nobody yet.
+  /// Creates a cluster. Node IDs start at 1 with the voters, followed by the learners and then the
+  /// spare nodes, which are not yet members.
   package init(
     voters: Int, spares: Int = 0, learners: Int = 0, options: RaftOptions = RaftOptions(),
     exceptions: [NodeID: RaftOptions] = [:], seed: UInt64 = 1
@@ -44,7 +44,7 @@ package final class CoreCluster {
     }
     let count = members.count
     guard let configuration = try? Configuration(members) else {
-      preconditionFailure("a group that cannot be")
+      preconditionFailure("invalid initial cluster configuration")
     }
     let base = ConfigurationEntry(index: 0, configuration: configuration)
     for member in members { add(member, base) }
@@ -61,7 +61,7 @@ package final class CoreCluster {
         seed: seed &* 31 &+ member.id, at: now))
   }
 
-  /// How a node is named in configurations.
+  /// Returns the configuration member that represents a node.
   package static func member(_ id: NodeID) -> Member {
     Member(id: id, incarnation: UID(high: 7, low: id), address: "node-\(id)")
   }
@@ -69,74 +69,73 @@ package final class CoreCluster {
   package func node(_ id: NodeID) -> CoreNode { nodes[Int(id) - 1] }
   package subscript(id: NodeID) -> Status { node(id).status }
 
-  /// The node that leads the latest term that anybody leads.
+  /// The running leader with the highest term, if any.
   package var leader: NodeID? {
     nodes.filter { $0.isUp && $0.status.role == .leader }
       .max { $0.status.hardState.term < $1.status.hardState.term }?.id
   }
 
-  /// What is wrong with the group; nil while nothing is.
+  /// A description of an invariant violation, or `nil` if none has occurred.
   package var finding: String? {
     for node in nodes {
-      if let finding = node.findings.first { return "node \(node.id): \(finding)" }
+      if let violation = node.findings.first { return "node \(node.id): \(violation)" }
     }
     return oracle.finding
   }
 
   // MARK: Steps
 
-  /// Something happens to a node.
+  /// Passes an event to a node.
   package func step(_ id: NodeID, _ event: Event) {
     send(node(id).step(event, at: now))
     settle(id)
   }
 
-  /// The oldest message that `isMeant` is delivered.
-  ///
-  /// - Returns: false if there is none.
+  /// Delivers the oldest matching message. Returns `false` if no message matches.
   @discardableResult
-  package func deliverOne(where isMeant: (Envelope) -> Bool = { _ in true }) -> Bool {
-    guard let i = inFlight.firstIndex(where: { isMeant($0.envelope) }) else { return false }
+  package func deliverOne(where predicate: (Envelope) -> Bool = { _ in true }) -> Bool {
+    guard let i = inFlight.firstIndex(where: { predicate($0.envelope) }) else { return false }
     deliver(inFlight.remove(at: i))
     return true
   }
 
-  package func deliver(_ parcel: CorePacket) {
-    let id = parcel.envelope.to
+  package func deliver(_ packet: CorePacket) {
+    let id = packet.envelope.to
     guard id >= 1, id <= NodeID(nodes.count) else { return }
-    send(node(id).step(.received(parcel.envelope), with: parcel, at: now))
+    send(node(id).step(.received(packet.envelope), with: packet, at: now))
     settle(id)
   }
 
-  /// Delivers until nothing is left of what `isMeant`; the rest stays on its way.
-  package func deliver(where isMeant: (Envelope) -> Bool = { _ in true }) {
-    while deliverOne(where: isMeant) {}
+  /// Delivers matching messages, including newly sent messages, until none remain.
+  package func deliver(where predicate: (Envelope) -> Bool = { _ in true }) {
+    while deliverOne(where: predicate) {}
   }
 
-  package func drop(where isMeant: (Envelope) -> Bool = { _ in true }) {
-    inFlight.removeAll { isMeant($0.envelope) }
+  package func drop(where predicate: (Envelope) -> Bool = { _ in true }) {
+    inFlight.removeAll { predicate($0.envelope) }
   }
 
-  /// The time comes for which a node waits, for it alone.
+  /// Advances the clock to a node's deadline and fires only that node's timer.
   package func expire(_ id: NodeID) {
     guard let deadline = node(id).deadline else { return }
     now = max(now, deadline)
     step(id, .deadline)
   }
 
-  /// Time passes, and each deadline on the way with it, in order; messages that `isMeant` arrive at once.
-  package func pass(_ time: Duration, where isMeant: (Envelope) -> Bool = { _ in true }) {
+  /// Advances the clock and fires all timers in order. Matching messages are delivered without
+  /// delay.
+  package func pass(_ time: Duration, where predicate: (Envelope) -> Bool = { _ in true }) {
     let end = now + time
-    deliver(where: isMeant)
+    deliver(where: predicate)
     while let next = nextDeadline, next.time <= end {
       now = max(now, next.time)
       step(next.id, .deadline)
-      deliver(where: isMeant)
+      deliver(where: predicate)
     }
     now = end
   }
 
-  /// Whose deadline comes first.
+  /// The earliest deadline of any running node.
   package var nextDeadline: (time: Duration, id: NodeID)? {
     var first: (time: Duration, id: NodeID)?
     for node in nodes {
@@ -146,10 +145,10 @@ package final class CoreCluster {
     return first
   }
 
-  /// Sends what leaves, and looks whether all is well.
-  func send(_ parcels: [CorePacket]) { inFlight += parcels }
+  func send(_ packets: [CorePacket]) { inFlight += packets }
 
-  /// Does what a prompt node has to do, until there is no more of it.
+  /// Checks invariants after a step. If `autoCompletes` is set, also completes all of the node's
+  /// pending work.
   private func settle(_ id: NodeID) {
     let node = node(id)
     oracle.look(at: node, in: self)
@@ -203,9 +202,11 @@ package final class CoreCluster {
     settle(id)
   }
 
+  /// Takes a snapshot of a node's state machine.
+  ///
   /// - Parameters:
-  ///   - id: the node that takes it.
-  ///   - bytes: what it takes in messages; nil for some number.
+  ///   - id: The node.
+  ///   - bytes: The simulated size of the snapshot, or `nil` for a random size.
   package func takeSnapshot(_ id: NodeID, bytes: Int? = nil) {
     let bytes = bytes ?? 1 + Int(snapshots.next() % 2000)
     send(

@@ -1,12 +1,8 @@
-// CoreExplorer: random histories of a group of bare cores, each from its seed.
-//
-// What must always hold: a seed alone says what happens; each choice stands for itself, so that a history
-// without some of them is a history as well, and a finding can be shrunk.
-
 import LogFormat
 package import Raft
 
-/// One thing that happens. Numbers are taken modulo what there is to choose from.
+/// One step of a randomized run. Operands that select a node or message are reduced modulo the
+/// number of candidates, so every value is valid.
 package enum CoreAction: Hashable, Sendable {
   case deliver(UInt32)
   case drop(UInt32)
@@ -30,20 +26,23 @@ package enum CoreAction: Hashable, Sendable {
   case lose(UInt32)
 }
 
-/// A group, and what becomes of it.
+/// Runs random actions on a `CoreCluster` and checks safety and liveness.
+///
+/// The seed determines the entire run. Every action is valid in every state, so a failing run can
+/// be shrunk by removing actions.
 package struct CoreExplorer {
-  /// How a seed's group is made, and what happens to it how often.
+  /// The cluster setup and action frequencies derived from a seed.
   package struct Plan {
     package var voters: Int
     package var learners: Int
     package var spares: Int
     package var options: RaftOptions
     package var entriesKept: UInt64
-    /// Relative frequencies, in the order of `CoreAction`.
+    /// The relative frequency of each `CoreAction` case, in declaration order.
     package var weights: [Int]
   }
 
-  /// How many kinds of actions there are.
+  /// The number of `CoreAction` cases.
   package static let kinds = 20
 
   package let seed: UInt64
@@ -54,14 +53,16 @@ package struct CoreExplorer {
     var random = SplitMix64(seed: seed)
     self.seed = seed
     var plan = Self.plan(&random)
-    // Three seeds of four have the histories that they had before entries were lost.
+    // Enable `reportLostEntry` for only one seed in four, so that the other seeds still produce the
+    // runs that they did before this action existed.
     if seed % 4 == 3 { plan.weights[Self.kinds - 1] = 10 }
     self.plan = plan
     let weights = plan.weights
     actions = (0..<steps).map { _ in Self.action(weights, &random) }
   }
 
-  /// A history from elsewhere; the seed says how its group is made.
+  /// Creates an explorer for the given actions, such as fuzzer input. The seed determines the
+  /// cluster setup.
   package init(seed: UInt64, actions: [CoreAction]) {
     var random = SplitMix64(seed: seed)
     self.seed = seed
@@ -84,8 +85,8 @@ package struct CoreExplorer {
     options.commitDelay = .milliseconds([0, 3, 30][options.chunksMax - 1])
     let entriesKept: UInt64 = [0, 5, 10_000][Int(random.next() % 3)]
     options.waitingReadsMax = [2, 100][Int(random.next() % 2)]
-    func weight(_ most: UInt64, _ random: inout SplitMix64) -> Int {
-      random.next() % 4 == 0 ? 0 : Int(1 + random.next() % most)
+    func weight(_ limit: UInt64, _ random: inout SplitMix64) -> Int {
+      random.next() % 4 == 0 ? 0 : Int(1 + random.next() % limit)
     }
     var weights = [400]  // deliver
     weights += [weight(40, &random), weight(40, &random)]  // drop, duplicate
@@ -94,7 +95,7 @@ package struct CoreExplorer {
     weights += [10 + weight(60, &random), weight(60, &random)]  // propose, read
     weights += [weight(6, &random), weight(6, &random)]  // change, transfer
     weights += [weight(8, &random), weight(6, &random), 6, weight(12, &random), 6]
-    weights += [weight(6, &random), 0]  // forget, lose
+    weights += [weight(6, &random), 0]  // loseTail, reportLostEntry
     if options.checkQuorum, random.next() % 2 == 0 { options.clockDriftMax = 0 }
     return Plan(
       voters: 1 + Int(random.next() % 5), learners: Int(random.next() % 2),
@@ -103,17 +104,17 @@ package struct CoreExplorer {
   }
 
   private static func action(_ weights: [Int], _ random: inout SplitMix64) -> CoreAction {
-    var left = Int(random.next() % UInt64(weights.reduce(0, +)))
+    var remaining = Int(random.next() % UInt64(weights.reduce(0, +)))
     var kind = 0
-    while left >= weights[kind] {
-      left -= weights[kind]
+    while remaining >= weights[kind] {
+      remaining -= weights[kind]
       kind += 1
     }
     let a = UInt32(truncatingIfNeeded: random.next())
     return action(kind, a, UInt32(truncatingIfNeeded: random.next()))
   }
 
-  /// An action by the number of its kind, which is below `kinds`.
+  /// Builds an action from a case number in `0..<actionKindCount` and two arbitrary operands.
   package static func action(_ kind: Int, _ a: UInt32, _ b: UInt32) -> CoreAction {
     switch kind {
     case 0: .deliver(a)
@@ -141,106 +142,109 @@ package struct CoreExplorer {
 
   // MARK: Running
 
-  /// Carries the actions out, heals everything, and waits for the group to serve again.
+  /// Executes the actions, removes all faults and waits for the cluster to converge.
   ///
-  /// - Returns: what went wrong; nil if nothing did.
+  /// - Returns: A description of the first violation, or `nil` if the run passed.
   package func run() -> String? { run(actions) }
 
-  package func run(_ actions: [CoreAction]) -> String? { runTraced(actions).finding }
+  package func run(_ actions: [CoreAction]) -> String? { runTraced(actions).violation }
 
-  /// The same, with the number of all that happened.
-  package func runTraced(_ actions: [CoreAction]) -> (finding: String?, traceHash: UInt64) {
-    let group = CoreCluster(
+  /// Runs the actions like `run(_:)`, and also returns the trace hash for determinism checks.
+  package func runTraced(_ actions: [CoreAction]) -> (violation: String?, traceHash: UInt64) {
+    let cluster = CoreCluster(
       voters: plan.voters, spares: plan.spares, learners: plan.learners, options: plan.options,
       seed: seed)
-    group.entriesKept = plan.entriesKept
-    group.isPrompt = false
+    cluster.entriesKept = plan.entriesKept
+    cluster.isPrompt = false
     var links = CoreLinks()
     for (i, action) in actions.enumerated() {
-      execute(action, group, &links)
-      if let finding = group.finding {
-        return ("step \(i), \(action): \(finding)", group.traceHash)
+      execute(action, cluster, &links)
+      if let violation = cluster.finding {
+        return ("step \(i), \(action): \(violation)", cluster.traceHash)
       }
     }
-    return (converge(group), group.traceHash)
+    return (converge(cluster), cluster.traceHash)
   }
 
   private func execute(
-    _ action: CoreAction, _ group: CoreCluster, _ links: inout CoreLinks
+    _ action: CoreAction, _ cluster: CoreCluster, _ links: inout CoreLinks
   ) {
-    func node(_ number: UInt32) -> NodeID { NodeID(number) % NodeID(group.nodes.count) + 1 }
+    func node(_ number: UInt32) -> NodeID { NodeID(number) % NodeID(cluster.nodes.count) + 1 }
     func message(_ number: UInt32) -> Int? {
-      group.inFlight.isEmpty ? nil : Int(number) % min(group.inFlight.count, 16)
+      cluster.inFlight.isEmpty ? nil : Int(number) % min(cluster.inFlight.count, 16)
     }
     switch action {
     case .deliver(let n):
-      guard let i = message(n) else { return group.stepFirstDeadline() }
-      if let parcel = links.pass(group.inFlight.remove(at: i)) { group.deliver(parcel) }
-    case .drop(let n): if let i = message(n) { group.inFlight.remove(at: i) }
-    case .duplicate(let n): if let i = message(n) { group.inFlight.append(group.inFlight[i]) }
-    case .expireFirst: group.stepFirstDeadline()
+      guard let i = message(n) else { return cluster.stepFirstDeadline() }
+      if let packet = links.pass(cluster.inFlight.remove(at: i)) { cluster.deliver(packet) }
+    case .drop(let n): if let i = message(n) { cluster.inFlight.remove(at: i) }
+    case .duplicate(let n): if let i = message(n) { cluster.inFlight.append(cluster.inFlight[i]) }
+    case .expireFirst: cluster.stepFirstDeadline()
     case .expire(let n):
-      // Somebody who does not lead loses patience.
+      // Fire the timer of a node other than the leader, to provoke an election.
       let id = node(n)
-      group.expire(id == group.leader ? id % NodeID(group.nodes.count) + 1 : id)
-    case .write(let n, let count): group.completeWrites(node(n), Int(count))
-    case .fetch(let n, let count): group.completeFetch(node(n), Int(count))
+      cluster.expire(id == cluster.leader ? id % NodeID(cluster.nodes.count) + 1 : id)
+    case .write(let n, let count): cluster.completeWrites(node(n), Int(count))
+    case .fetch(let n, let count): cluster.completeFetch(node(n), Int(count))
     case .install(let n):
-      if n % 8 == 0 { group.failInstall(node(n >> 3)) } else { group.completeInstall(node(n)) }
-    case .apply(let n, let count): group.apply(node(n), Int(count))
+      if n % 8 == 0 { cluster.failInstall(node(n >> 3)) } else { cluster.completeInstall(node(n)) }
+    case .apply(let n, let count): cluster.apply(node(n), Int(count))
     case .propose(let n, let count, let bytes):
-      _ = group.propose(target(n, group), count: Int(count), bytes: Int(bytes))
-    case .read(let n): _ = group.read(n % 2 == 0 ? node(n >> 1) : target(n >> 1, group))
-    case .change(let n, let what): _ = group.change(target(n, group), change(what, group))
-    case .transfer(let n, let to): _ = group.transfer(target(n, group), to: node(to))
-    case .snapshot(let n): group.takeSnapshot(node(n))
-    case .crash(let n): group.crash(node(n))
-    case .start(let n): if !group.node(node(n)).isUp { group.start(node(n)) }
-    case .cut(let a, let b): links.cut(self.links(a, b, group), holds: b & 16 != 0)
-    case .heal: group.inFlight += links.heal()
-    case .forget(let n, let count): forget(node(n), Int(count), group)
-    case .lose(let n): lose(node(n), group)
+      _ = cluster.propose(target(n, cluster), count: Int(count), bytes: Int(bytes))
+    case .read(let n): _ = cluster.read(n % 2 == 0 ? node(n >> 1) : target(n >> 1, cluster))
+    case .change(let n, let selector): _ = cluster.change(target(n, cluster), change(selector, cluster))
+    case .transfer(let n, let to): _ = cluster.transfer(target(n, cluster), to: node(to))
+    case .snapshot(let n): cluster.takeSnapshot(node(n))
+    case .crash(let n): cluster.crash(node(n))
+    case .start(let n): if !cluster.node(node(n)).isUp { cluster.start(node(n)) }
+    case .cut(let a, let b): links.cut(self.links(a, b, cluster), holds: b & 16 != 0)
+    case .heal: cluster.inFlight += links.heal()
+    case .forget(let n, let count): forget(node(n), Int(count), cluster)
+    case .lose(let n): lose(node(n), cluster)
     }
   }
 
-  /// A voter crashes and loses what it had last; one at a time.
-  private func forget(_ id: NodeID, _ count: Int, _ group: CoreCluster) {
-    guard plan.voters >= 3, group.nodes.allSatisfy({ $0.disk.mark == nil }),
-      group[id].configuration.configuration.isVoter(id)
+  /// Crashes a voter and deletes its last entries. At most one node has a loss record at a time.
+  private func forget(_ id: NodeID, _ count: Int, _ cluster: CoreCluster) {
+    guard plan.voters >= 3, cluster.nodes.allSatisfy({ $0.disk.mark == nil }),
+      cluster[id].configuration.configuration.isVoter(id)
     else { return }
-    group.crash(id)
-    group.node(id).forget(count, isKnown: count % 2 == 0)
+    cluster.crash(id)
+    cluster.node(id).forget(count, isKnown: count % 2 == 0)
   }
 
-  /// The disk of a node cannot read what its state machine is to have next; it may be able to again.
-  private func lose(_ id: NodeID, _ group: CoreCluster) {
-    if group.node(id).hasUnapplied { group.step(id, .lacks(group[id].applied + 1)) }
+  /// Reports to a node that its next entry to apply is unreadable. The entry stays in the log, so a
+  /// later read may succeed.
+  private func lose(_ id: NodeID, _ cluster: CoreCluster) {
+    if cluster.node(id).hasUnapplied { cluster.step(id, .lacks(cluster[id].applied + 1)) }
   }
 
-  /// What is cut: all links of the leader or of somebody else, or one link, in one direction or both.
-  private func links(_ a: UInt32, _ b: UInt32, _ group: CoreCluster) -> [(NodeID, NodeID)] {
-    let ids = group.nodes.map(\.id)
-    let one = a % 4 < 2 ? group.leader ?? ids[0] : ids[Int(a >> 8) % ids.count]
+  /// Chooses the links to block: either one link or all links of a node, in one or both directions.
+  /// The choice is biased toward the leader.
+  private func links(_ a: UInt32, _ b: UInt32, _ cluster: CoreCluster) -> [(NodeID, NodeID)] {
+    let ids = cluster.nodes.map(\.id)
+    let source = a % 4 < 2 ? cluster.leader ?? ids[0] : ids[Int(a >> 8) % ids.count]
     let others = b % 4 == 0 ? [ids[Int(b >> 8) % ids.count]] : ids
-    return others.flatMap { b & 8 == 0 ? [(one, $0), ($0, one)] : [(one, $0)] }
+    return others.flatMap { b & 8 == 0 ? [(source, $0), ($0, source)] : [(source, $0)] }
   }
 
-  /// Mostly the leader, sometimes one that does not know yet that it was replaced, or anybody.
-  private func target(_ number: UInt32, _ group: CoreCluster) -> NodeID {
-    let anybody = NodeID(number >> 3) % NodeID(group.nodes.count) + 1
+  /// Chooses the node that receives a request. This is usually the current leader, but sometimes a
+  /// stale leader or an arbitrary node.
+  private func target(_ number: UInt32, _ cluster: CoreCluster) -> NodeID {
+    let anyNode = NodeID(number >> 3) % NodeID(cluster.nodes.count) + 1
     switch number % 8 {
-    case 0: return anybody
+    case 0: return anyNode
     case 1, 2:
-      let leaders = group.nodes.filter { $0.isUp && $0.status.role == .leader }
-      return leaders.isEmpty ? anybody : leaders[Int(number >> 3) % leaders.count].id
-    default: return group.leader ?? anybody
+      let leaders = cluster.nodes.filter { $0.isUp && $0.status.role == .leader }
+      return leaders.isEmpty ? anyNode : leaders[Int(number >> 3) % leaders.count].id
+    default: return cluster.leader ?? anyNode
     }
   }
 
-  private func change(_ number: UInt32, _ group: CoreCluster) -> MembershipChange {
-    func one(_ number: UInt32) -> MemberChange {
-      let id = NodeID(number >> 4) % NodeID(group.nodes.count) + 1
-      let other = NodeID(number >> 7) % NodeID(group.nodes.count + 1)
+  private func change(_ number: UInt32, _ cluster: CoreCluster) -> MembershipChange {
+    func memberChange(_ number: UInt32) -> MemberChange {
+      let id = NodeID(number >> 4) % NodeID(cluster.nodes.count) + 1
+      let other = NodeID(number >> 7) % NodeID(cluster.nodes.count + 1)
       var joining = CoreCluster.member(id)
       if other > 0, other != id { joining.replaced = other }
       return switch number % 4 {
@@ -252,38 +256,41 @@ package struct CoreExplorer {
     }
     return switch number >> 24 & 7 {
     case 0: .leaveJoint
-    case 1: .joint([one(number), one(number >> 8)], .explicit)
-    case 2, 3: .change([one(number), one(number >> 8)])
-    default: .change([one(number)])
+    case 1: .joint([memberChange(number), memberChange(number >> 8)], .explicit)
+    case 2, 3: .change([memberChange(number), memberChange(number >> 8)])
+    default: .change([memberChange(number)])
     }
   }
 
   // MARK: Convergence
 
-  /// With everybody up and every message delivered, a leader is found, commits, and everybody has it all.
+  /// Checks liveness: without faults, the cluster must elect a leader, commit a proposal and apply
+  /// it on every member.
   ///
-  /// Where elections have failed again and again, each takes as long as `electionTimeoutMax` says, and
-  /// twice that at most. Without pre-votes somebody who cannot win may be first more than once.
-  private func converge(_ group: CoreCluster) -> String? {
-    let patience = plan.options.electionTimeoutMax * 10
-    group.heal()
-    let end = group.now + patience
-    while group.now < end {
-      guard group.pass(.seconds(2), messagesMax: 200_000) else {
-        return group.finding ?? "messages without end"
+  /// The timeout allows for several slow elections. After repeated failures, an election takes one
+  /// to two times `electionTimeoutMax`. Without pre-vote, a node that cannot win may also time out
+  /// first more than once.
+  private func converge(_ cluster: CoreCluster) -> String? {
+    let timeout = plan.options.electionTimeoutMax * 10
+    cluster.heal()
+    let end = cluster.now + timeout
+    while cluster.now < end {
+      guard cluster.pass(.seconds(2), messagesMax: 200_000) else {
+        return cluster.finding ?? "livelock: message limit exceeded"
       }
-      if let finding = group.finding { return finding }
-      guard let leader = group.leader else { continue }
-      let proposal = group.propose(leader)
-      guard group.pass(.seconds(1), messagesMax: 200_000) else {
-        return group.finding ?? "messages without end"
+      if let violation = cluster.finding { return violation }
+      guard let leader = cluster.leader else { continue }
+      let proposal = cluster.propose(leader)
+      guard cluster.pass(.seconds(1), messagesMax: 200_000) else {
+        return cluster.finding ?? "livelock: message limit exceeded"
       }
-      if let finding = group.finding { return finding }
-      if case .done? = group.outcome(leader, proposal), group.isOfOneMind(leader) { return nil }
+      if let violation = cluster.finding { return violation }
+      if case .done? = cluster.outcome(leader, proposal), cluster.isOfOneMind(leader) { return nil }
     }
-    // Whoever may have forgotten may be needed for a majority: then an operator has to decide.
-    if group.needsWhoMayHaveForgotten { return nil }
-    return "\(patience) after all was healed, the group does not serve: \(group.summary)"
+    // Unavailability is expected if a quorum needs a node with a loss record. An operator must
+    // intervene in that case.
+    if cluster.needsWhoMayHaveForgotten { return nil }
+    return "the cluster did not converge within \(timeout) after faults ended: \(cluster.summary)"
   }
 }
 
@@ -294,7 +301,7 @@ extension CoreCluster {
     step(next.id, .deadline)
   }
 
-  /// Everybody is up, and nothing is slow.
+  /// Restarts all crashed nodes and makes pending work complete automatically.
   func heal() {
     isPrompt = true
     for node in nodes {
@@ -302,13 +309,14 @@ extension CoreCluster {
     }
   }
 
-  /// Time passes as in `pass`; false if messages beget messages without end.
+  /// Advances the clock and delivers all messages. Returns `false` on a violation or after
+  /// `messagesMax` messages, which indicates a livelock.
   func pass(_ time: Duration, messagesMax: Int) -> Bool {
-    var left = messagesMax
+    var remaining = messagesMax
     let end = now + time
     repeat {
-      while left > 0, deliverOne() { left -= 1 }
-      guard left > 0, finding == nil else { return false }
+      while remaining > 0, deliverOne() { remaining -= 1 }
+      guard remaining > 0, finding == nil else { return false }
       guard let next = nextDeadline, next.time <= end else { break }
       now = max(now, next.time)
       step(next.id, .deadline)
@@ -317,8 +325,9 @@ extension CoreCluster {
     return true
   }
 
-  /// Every member has applied what the leader has, who is one of them, no change is half done, and every
-  /// request has its answer.
+  /// Returns whether all members have applied the leader's entire log and all requests are
+  /// resolved. The leader must be a voter, and no automatic exit from joint consensus may be
+  /// pending.
   func isOfOneMind(_ leader: NodeID) -> Bool {
     let status = self[leader]
     guard status.configuration.configuration.isVoter(leader),
@@ -330,14 +339,16 @@ extension CoreCluster {
     } && status.applied == status.last.index
   }
 
-  /// True if somebody could be elected only with the votes of those who may have forgotten something.
+  /// Whether electing a leader requires the vote of a node that has a loss record.
   var needsWhoMayHaveForgotten: Bool {
     !isAnybodyElectable(byMarked: false)
       && (isAnybodyElectable(byMarked: true) || !hasSoundQuorum)
   }
 
-  /// True if the newest configuration has a quorum without them. Who was about to be the only voter, and forgot, is in none
-  /// that it knows itself.
+  /// Whether the nodes without a loss record form a quorum of the newest configuration.
+  ///
+  /// This covers a case that `hasElectableNode` misses: a node was about to become the only voter,
+  /// but lost the configuration entry that made it a voter.
   private var hasSoundQuorum: Bool {
     let newest = nodes.map(\.status).max { $0.last < $1.last }
     return newest?.configuration.configuration.quorum.result { id in
@@ -345,15 +356,16 @@ extension CoreCluster {
     } == .won
   }
 
-  /// True if a voter has a quorum of its own configuration whose logs are no longer than its own (section 5.4.1).
+  /// Returns whether some voter's log is at least as up to date as the logs of a quorum of its own
+  /// configuration (Raft section 5.4.1).
   private func isAnybodyElectable(byMarked: Bool) -> Bool {
-    func counts(_ node: CoreNode) -> Bool { byMarked || node.disk.mark == nil }
+    func isEligible(_ node: CoreNode) -> Bool { byMarked || node.disk.mark == nil }
     return nodes.contains { candidate in
       let status = candidate.status
       let configuration = status.configuration.configuration
-      return counts(candidate) && configuration.isVoter(candidate.id)
+      return isEligible(candidate) && configuration.isVoter(candidate.id)
         && configuration.quorum.result { id in
-          counts(node(id)) && node(id).status.last <= status.last ? true : nil
+          isEligible(node(id)) && node(id).status.last <= status.last ? true : nil
         } == .won
     }
   }
@@ -364,23 +376,25 @@ extension CoreCluster {
       let members = s.configuration.configuration.members.map { "\($0.id) \($0.suffrage)" }
       return
         "\(node.id): \(s.role) term \(s.hardState.term) commit \(s.commit) last \(s.last) applied "
-        + "\(s.applied) compacted \(s.compacted) mark \(s.mark.map { "\($0)" } ?? "none") members \(members) "
+        + "\(s.applied) compacted \(s.compacted) "
+        + "loss record \(s.mark.map { "\($0)" } ?? "none") members \(members) "
         + s.peers.map { "[\($0.id) \($0.state) match \($0.match) next \($0.next)]" }.joined()
     }.joined(separator: "; ")
   }
 }
 
 extension CoreExplorer {
-  /// The fewest actions of this history that this way of removing them finds to fail still.
+  /// Returns a subsequence of the actions that still fails, found by removing progressively smaller
+  /// chunks. The result is not necessarily minimal.
   package func shrunk() -> [CoreAction] {
     var kept = actions
     var size = max(1, kept.count / 2)
     while size >= 1 {
       var start = 0
       while start < kept.count {
-        var fewer = kept
-        fewer.removeSubrange(start..<min(start + size, kept.count))
-        if run(fewer) != nil { kept = fewer } else { start += size }
+        var candidate = kept
+        candidate.removeSubrange(start..<min(start + size, kept.count))
+        if run(candidate) != nil { kept = candidate } else { start += size }
       }
       size /= 2
     }

@@ -1,15 +1,14 @@
-// CoreLinks: which links between bare cores are cut, and what waits behind them.
-//
-// What must always hold: what is held comes through when the links are healed, however old it is by then.
-
 import LogFormat
 import Raft
 
+/// Simulates network partitions in a `CoreCluster`.
+///
+/// A blocked link either drops messages or delays them until the partition heals.
 struct CoreLinks {
   private struct Cut {
     var from: NodeID
     var to: NodeID
-    /// True if messages wait, false if they are lost.
+    /// Whether messages are delayed instead of dropped.
     var holds: Bool
   }
 
@@ -20,17 +19,18 @@ struct CoreLinks {
     cuts += links.map { Cut(from: $0.0, to: $0.1, holds: holds) }
   }
 
-  /// - Returns: the message, unless its link is cut.
-  mutating func pass(_ parcel: CorePacket) -> CorePacket? {
-    let envelope = parcel.envelope
-    guard let cut = cuts.first(where: { $0.from == envelope.from && $0.to == envelope.to }) else {
-      return parcel
+  /// Returns the packet if its link is open. Otherwise delays or drops the packet and returns
+  /// `nil`.
+  mutating func pass(_ packet: CorePacket) -> CorePacket? {
+    let envelope = packet.envelope
+    guard let link = cuts.first(where: { $0.from == envelope.from && $0.to == envelope.to }) else {
+      return packet
     }
-    if cut.holds { held.append(parcel) }
+    if link.holds { held.append(packet) }
     return nil
   }
 
-  /// - Returns: what has waited.
+  /// Unblocks all links and returns the delayed packets, regardless of their age.
   mutating func heal() -> [CorePacket] {
     defer { self = CoreLinks() }
     return held

@@ -1,31 +1,26 @@
-// CoreNode: one `RaftCore`, with as little around it as it can run on: a log of what its entries mean, a
-// disk that remembers exactly what was synced, and a state machine that is a chain of hashes.
-//
-// What must always hold: effects are carried out in order, in the step that they come from; a message
-// that names a write leaves after it; a crash leaves what is on the disk, and nothing else.
-
 package import LogFormat
 package import Raft
 
-/// What an entry is, where payloads do not matter.
+/// Identifies the contents of a log entry without storing a payload.
 package enum CoreEntry: Hashable, Sendable {
-  /// One of the entries of a proposal: whose, which, and which of them.
+  /// A client entry, identified by the proposing node, the request and its offset in the proposal.
   case proposal(NodeID, RequestID, Int)
   case noop
   case configuration(Configuration)
 }
 
+/// A simulated log entry and its term.
 package struct CoreRecord: Hashable, Sendable {
   package var term: Term
   package var entry: CoreEntry
 
-  /// An entry that a script makes: the same one wherever term and index are the same.
+  /// Returns a synthetic entry for tests. Entries with the same term and index are equal.
   package static func scripted(_ term: Term, at index: LogIndex) -> CoreRecord {
     CoreRecord(term: term, entry: .proposal(0, RequestID(rawValue: index), 0))
   }
 }
 
-/// The state machine: everything that it applied, as one number.
+/// A state machine whose state is a hash chain over all applied entries.
 package struct CoreState: Hashable, Sendable {
   package var applied: LogIndex
   package var chain: UInt64
@@ -36,24 +31,24 @@ package struct CoreState: Hashable, Sendable {
   }
 
   mutating func apply(_ record: CoreRecord, at index: LogIndex) {
-    precondition(index == applied + 1, "applied out of order")
+    precondition(index == applied + 1, "entries must be applied in order")
     applied = index
     var mixed = SplitMix64(seed: chain ^ record.fingerprint ^ index)
     chain = mixed.next()
   }
 }
 
-/// A message with what its carrier attaches to it.
+/// A Raft message and the payload that the transport would attach to it.
 package struct CorePacket: Sendable {
   package var envelope: Envelope
-  /// The entries of an AppendEntries, or of the segment of which this is a chunk.
+  /// The entries of an AppendEntries request or, for a segment chunk, of the entire segment.
   package var records: [CoreRecord] = []
-  /// What the snapshot holds of which this is a chunk.
+  /// For a snapshot chunk, the state in the snapshot.
   package var state: CoreState?
 
   package init(envelope: Envelope) { self.envelope = envelope }
 
-  /// A message from a script, with scripted entries.
+  /// Creates a packet for a handwritten message and attaches matching synthetic entries.
   package init(scripted envelope: Envelope) {
     self.envelope = envelope
     if case .chunk(let chunk) = envelope.message, case .segment(let info) = chunk.shipment {
@@ -74,7 +69,8 @@ package struct CorePacket: Sendable {
 }
 
 extension CorePacket {
-  /// The entries of a segment from a script: all but the last are of the term before them.
+  /// Returns synthetic entries for a segment. All but the last have the term of the entry before
+  /// the segment.
   private static func scripted(_ info: SegmentInfo) -> [CoreRecord] {
     guard info.last.index > info.previous.index, info.last.index < 1000 else { return [] }
     return (info.previous.index + 1...info.last.index).map { index in
@@ -84,7 +80,7 @@ extension CorePacket {
   }
 }
 
-/// A log: what it holds behind the entries that it has forgotten.
+/// An in-memory log. `base` is the position of the last compacted entry.
 struct CoreLog {
   var base = LogPosition()
   var records: [CoreRecord] = []
@@ -95,10 +91,10 @@ struct CoreLog {
     index > base.index && index <= last ? records[Int(index - base.index) - 1] : nil
   }
 
-  mutating func replace(from first: LogIndex, with more: [CoreRecord]) {
-    precondition(first > base.index && first <= last + 1, "a gap in a log")
+  mutating func replace(from first: LogIndex, with newRecords: [CoreRecord]) {
+    precondition(first > base.index && first <= last + 1, "append index is out of range")
     records.removeLast(Int(last - (first - 1)))
-    records += more
+    records += newRecords
   }
 
   mutating func compact(through index: LogIndex) {
@@ -108,7 +104,8 @@ struct CoreLog {
     base = LogPosition(term: term, index: index)
   }
 
-  /// Begins behind `position`; what follows an equal entry stays.
+  /// Resets the log to start after `position`. Later entries are kept only if the log has a
+  /// matching entry at that position.
   mutating func restart(at position: LogPosition) {
     if self[position.index]?.term == position.term {
       compact(through: position.index)
@@ -123,46 +120,51 @@ struct CoreLog {
   }
 }
 
+/// Runs a `RaftCore` with a minimal in-memory log, disk and state machine.
+///
+/// The node handles effects in order, within the step that produced them. Writes stay pending until
+/// the caller completes them, and a message that depends on a write is held until then. Only the
+/// contents of `disk` survive a crash.
 package final class CoreNode {
   package let id: NodeID
   let incarnation: UID
   let options: RaftOptions
   private let seed: UInt64
-  /// Makes ids of requests that are this node's, in all its lives.
+  /// The last request ID. It survives crashes so that IDs are unique across boots.
   private var lastRequest: UInt64 = 0
 
   private var core: RaftCore
-  /// The first entry that is in memory.
+  /// The index of the first entry in the core's cached tail.
   package var tailFirstIndex: LogIndex { core.tailFirstIndex }
-  /// False between a crash and the next start.
+  /// Whether the node is running.
   package private(set) var isUp = true
-  /// This life of the node.
+  /// The node's current boot.
   package var boot: Boot { disk.boot }
 
-  /// What its disk had before it lost something, and the term of that time.
+  /// The durable log and term just before the last injected data loss.
   private var forgotten: (log: CoreLog, term: Term)?
 
-  // What a crash takes.
+  // Volatile state, which a crash discards.
   private(set) var log = CoreLog()
   private(set) var state = CoreState()
   private var writes: [(id: WriteID, change: Change)] = []
-  private var held: [(after: WriteID, parcel: CorePacket)] = []
+  private var held: [(after: WriteID, packet: CorePacket)] = []
   private var received: CoreState?
   private var install: (info: SnapshotInfo, state: CoreState)?
-  /// Entries of the segment that is being received, and that segment once it is whole.
+  /// The entries of the segment being received.
   private var arriving: [CoreRecord] = []
+  /// A fully received segment that awaits verification.
   private var inspection: (info: SegmentInfo, records: [CoreRecord])?
-  /// What is sent as segments.
+  /// The entries of each segment offered to a follower.
   private var sealed: [UID: [CoreRecord]] = [:]
-  /// Reads of older entries, with what they were when they began, and whether a segment would do.
-  private var fetches: [(id: FetchID, after: LogIndex, records: [CoreRecord], orSegment: Bool)] =
-    []
-  /// What the fetch that ends in this step has read.
+  /// The pending log reads. Each holds a copy of the entries from the time the read started.
+  private var fetches: [(id: FetchID, after: LogIndex, records: [CoreRecord], allowsSegment: Bool)] = []
+  /// The result of the fetch that completes in the current step.
   private var fetched: (after: LogIndex, records: [CoreRecord])?
   private var gone: [UID] = []
   private var commit: LogIndex = 0
 
-  // What stays.
+  /// The persistent state, which survives a crash.
   struct Disk {
     var hardState = HardState()
     var log = CoreLog()
@@ -179,32 +181,32 @@ package final class CoreNode {
 
   private(set) var disk: Disk
 
-  /// Requests of this life that have no answer yet.
+  /// The unresolved requests of the current boot.
   private(set) var openRequests: Set<RequestID> = []
-  /// What became of what was asked of this node.
+  /// The results of completed requests other than reads.
   package private(set) var outcomes: [RequestID: RequestOutcome] = [:]
   package private(set) var reads: [RequestID: ReadOutcome] = [:]
-  /// What no correct group does, in the order in which it was seen.
+  /// The violations detected on this node, oldest first.
   package private(set) var findings: [Finding] = []
-  /// The terms that this node came to lead.
+  /// The terms in which this node became leader.
   package private(set) var termsLed: [Term] = []
-  /// Is told of every step.
+  /// Called with the event and the effects of each step.
   var observer: ((Event, [Effect]) -> Void)?
-  /// Effects of the last step.
+  /// The effects of the last step.
   package private(set) var effects: [Effect] = []
 
   package enum Finding: Hashable, Sendable, CustomStringConvertible {
-    /// A peer said what no correct node says.
+    /// A peer sent a message that violates the protocol.
     case misbehaved(NodeID, ProtocolViolation)
     case halted(HaltReason)
-    /// An effect that cannot be right, whatever anybody said.
+    /// The core produced an effect that is invalid for any input.
     case broken(String)
 
     package var description: String {
       switch self {
-      case .misbehaved(let peer, let what): "node \(peer) misbehaved: \(what)"
+      case .misbehaved(let peer, let message): "protocol violation by node \(peer): \(message)"
       case .halted(let reason): "halted: \(reason)"
-      case .broken(let what): what
+      case .broken(let message): message
       }
     }
   }
@@ -239,83 +241,83 @@ package final class CoreNode {
 
   func record(at index: LogIndex) -> CoreRecord? { log[index] }
 
-  /// A name for a request, which nothing else has.
+  /// Returns a request ID that is unique on this node.
   package func newRequest() -> RequestID {
     lastRequest += 1
     let id = RequestID(rawValue: lastRequest)
-    // Nobody answers for a node that is down.
+    // A node that is down never resolves the request.
     if isUp { openRequests.insert(id) }
     return id
   }
 
   // MARK: Stepping
 
-  /// Takes an event, and carries out what follows.
+  /// Passes an event to the core and executes the resulting effects.
   ///
-  /// - Returns: messages that leave now.
+  /// - Returns: The messages that are ready to send.
   package func step(
-    _ event: Event, with parcel: CorePacket? = nil, at now: Duration
+    _ event: Event, with packet: CorePacket? = nil, at now: Duration
   ) -> [CorePacket] {
     guard isUp else { return [] }
     effects.removeAll(keepingCapacity: true)
     core.step(event, at: now, into: &effects)
     observer?(event, effects)
-    var leaving: [CorePacket] = []
-    for effect in effects { execute(effect, parcel, &leaving) }
-    return leaving
+    var outgoing: [CorePacket] = []
+    for effect in effects { execute(effect, packet, &outgoing) }
+    return outgoing
   }
 
   private func execute(
-    _ effect: Effect, _ parcel: CorePacket?, _ leaving: inout [CorePacket]
+    _ effect: Effect, _ packet: CorePacket?, _ outgoing: inout [CorePacket]
   ) {
     switch effect {
-    case .append(let write, let append): self.append(write, append, parcel)
+    case .append(let write, let append): self.append(write, append, packet)
     case .save(let write, let hardState): writes.append((write, .save(hardState)))
     case .send(let envelope, let write):
-      guard let parcel = attached(to: envelope) else { return }
+      guard let packet = attached(to: envelope) else { return }
       if let write {
-        held.append((write, parcel))
+        held.append((write, packet))
       } else {
         check(leaving: envelope)
-        leaving.append(parcel)
+        outgoing.append(packet)
       }
-    case .fetch(let fetch, _, let after, _, let orSegment):
+    case .fetch(let fetch, _, let after, _, let allowsSegment):
       let first = Int(after - log.base.index)
-      fetches.append((fetch, after, Array(log.records[first...]), orSegment))
+      fetches.append((fetch, after, Array(log.records[first...]), allowsSegment))
     case .apply(let index): commit = index
     case .resolve(let id, let outcome):
       openRequests.remove(id)
       if outcomes.updateValue(outcome, forKey: id) != nil { find("\(id) was resolved twice") }
     case .readReady(let id, let index): finish(read: id, .ready(index))
-    case .readFailed(let id, let refusal): finish(read: id, .failed(refusal))
+    case .readFailed(let id, let reason): finish(read: id, .failed(reason))
     case .store:
-      received = parcel?.state
-      arriving = parcel?.records ?? []
+      received = packet?.state
+      arriving = packet?.records ?? []
     case .inspect(let info): inspection = (info, arriving)
     case .install(let info):
-      guard let received else { return find("a snapshot without its content") }
+      guard let received else { return find("cannot install a snapshot that was not received") }
       install = (info, received)
     case .compact(let index):
       log.compact(through: index)
-      // What is being written lies behind it.
+      // Pending writes affect only later entries, so the disk can be compacted immediately.
       disk.base = configuration(upTo: index, in: disk)
       disk.log.compact(through: index)
     case .role(let role, let term, _): if role == .leader { termsLed.append(term) }
     case .resigned: break
-    case .mark(let mark): disk.mark = mark
-    case .misbehaved(let peer, let what): findings.append(.misbehaved(peer, what))
+    case .mark(let lossRecord): disk.mark = lossRecord
+    case .misbehaved(let peer, let message): findings.append(.misbehaved(peer, message))
     case .halt(let reason): findings.append(.halted(reason))
     }
   }
 
-  private func find(_ what: String) { findings.append(.broken(what)) }
+  private func find(_ message: String) { findings.append(.broken(message)) }
 
   private func finish(read id: RequestID, _ outcome: ReadOutcome) {
     openRequests.remove(id)
-    if reads.updateValue(outcome, forKey: id) != nil { find("read \(id) was answered twice") }
+    if reads.updateValue(outcome, forKey: id) != nil { find("read \(id) was resolved twice") }
   }
 
-  private func append(_ write: WriteID, _ append: Append, _ parcel: CorePacket?) {
+  private func append(_ write: WriteID, _ append: Append, _ packet: CorePacket?) {
     let slice = append.entries
     var records: [CoreRecord] = []
     for index in slice.indices {
@@ -332,58 +334,60 @@ package final class CoreNode {
         records.append(
           CoreRecord(term: slice.lastPosition.term, entry: .configuration(configuration)))
       case .received:
-        guard let parcel, case .append(let request) = parcel.envelope.message,
+        guard let packet, case .append(let request) = packet.envelope.message,
           let sent = request.entries, sent.indices.contains(index)
-        else { return find("entries that no message brought") }
-        records.append(parcel.records[Int(index - sent.first)])
+        else { return find("appended entries are missing from the received message") }
+        records.append(packet.records[Int(index - sent.first)])
       case .segment: records.append(arriving[offset])
       }
     }
-    if append.truncates != (slice.first <= log.last) { find("a truncation was not said") }
+    if append.truncates != (slice.first <= log.last) { find("Append.truncates is incorrect") }
     log.replace(from: slice.first, with: records)
     writes.append((write, .append(from: slice.first, records)))
   }
 
-  /// - Returns: nil if what has to be attached is not there any more.
+  /// Attaches the payload to an outgoing message. Returns `nil` if the file to send no longer
+  /// exists.
   private func attached(to envelope: Envelope) -> CorePacket? {
-    var parcel = CorePacket(envelope: envelope)
+    var packet = CorePacket(envelope: envelope)
     switch envelope.message {
     case .append(let request):
       guard let entries = request.entries else { break }
       for index in entries.indices {
-        // What is not in memory was read, and may be what it was then.
+        // Entries before the cached tail come from the fetch, even if the log has changed since.
         let record =
           entries.first < core.tailFirstIndex
           ? fetched.map { $0.records[Int(index - $0.after) - 1] } : log[index]
         guard let record else {
-          find("entry \(index) is sent, and is not at hand")
+          find("entry \(index) was sent but is neither cached nor fetched")
           break
         }
-        parcel.records.append(record)
+        packet.records.append(record)
       }
     case .chunk(let chunk):
       let uid = chunk.shipment.uid
       if let records = sealed[uid] {
-        parcel.records = records
+        packet.records = records
       } else if let snapshot = disk.snapshot, snapshot.info.uid == uid {
-        parcel.state = snapshot.state
+        packet.state = snapshot.state
       } else {
-        // A newer one took its place on the disk.
+        // A newer snapshot has replaced the requested snapshot.
         gone.append(uid)
         return nil
       }
     default: break
     }
-    return parcel
+    return packet
   }
 
-  /// Nothing is said that a crash could make untrue (Raft section 5.1 to 5.3).
+  /// Checks that the term, vote or entries that a message reports are durable (Raft sections 5.1 to
+  /// 5.3).
   private func check(leaving envelope: Envelope) {
-    if envelope.term > disk.hardState.term { find("a message left before its term was durable") }
+    if envelope.term > disk.hardState.term { find("a message was sent before its term was durable") }
     switch envelope.message {
     case .voteReply(let reply) where reply.isGranted:
       if disk.hardState != HardState(term: reply.term, vote: envelope.to) {
-        find("a vote left before it was durable")
+        find("a vote was sent before it was durable")
       }
     case .appendReply(let reply):
       if case .matched(let index) = reply.result, index > disk.log.last {
@@ -395,44 +399,44 @@ package final class CoreNode {
 
   // MARK: Disk
 
-  /// The oldest `count` writes are done.
+  /// Makes the oldest `count` pending writes durable. Returns the messages to send.
   package func completeWrites(_ count: Int = .max, at now: Duration) -> [CorePacket] {
     guard isUp, !writes.isEmpty else { return [] }
-    var leaving: [CorePacket] = []
-    var done = WriteID(rawValue: 0)
+    var outgoing: [CorePacket] = []
+    var lastCompleted = WriteID(rawValue: 0)
     for (id, change) in writes.prefix(count) {
       switch change {
       case .append(let first, let records):
         guard first > disk.log.base.index, first <= disk.log.last + 1 else {
-          find("\(id) writes entry \(first) to \(disk.log.base)...\(disk.log.last)")
+          find("\(id) appends at \(first), outside the log \(disk.log.base)...\(disk.log.last)")
           return []
         }
         disk.log.replace(from: first, with: records)
       case .save(let hardState): disk.hardState = hardState
       }
-      done = id
-      release(id, &leaving)
+      lastCompleted = id
+      release(id, &outgoing)
     }
     writes.removeFirst(min(count, writes.count))
-    return leaving + step(.durable(done), at: now)
+    return outgoing + step(.durable(lastCompleted), at: now)
   }
 
-  /// What waited for a write leaves, and is true now.
-  private func release(_ write: WriteID, _ leaving: inout [CorePacket]) {
-    held.removeAll { after, parcel in
+  /// Releases the messages that were waiting for `write` to become durable.
+  private func release(_ write: WriteID, _ outgoing: inout [CorePacket]) {
+    held.removeAll { after, packet in
       guard after <= write else { return false }
-      check(leaving: parcel.envelope)
-      leaving.append(parcel)
+      check(leaving: packet.envelope)
+      outgoing.append(packet)
       return true
     }
   }
 
-  /// What is being received is on the disk and in the state machine.
+  /// Completes the pending segment verification or snapshot installation.
   package func completeInstall(at now: Duration) -> [CorePacket] {
     if isUp, let (info, records) = inspection.take() { return inspected(info, records, at: now) }
     guard isUp, let (info, state) = install else { return [] }
-    // The log that it takes the place of is written first: one queue leads to the disk.
-    let leaving = completeWrites(at: now)
+    // Disk operations complete in order, so finish earlier log writes first.
+    let outgoing = completeWrites(at: now)
     install = nil
     disk.snapshot = (info, state)
     disk.base = info.configuration
@@ -440,16 +444,16 @@ package final class CoreNode {
     log.restart(at: info.position)
     self.state = state
     commit = info.position.index
-    return leaving + step(.installed(info.uid), at: now)
+    return outgoing + step(.installed(info.uid), at: now)
   }
 
-  /// What is being received turns out not to be what it should.
+  /// Fails the pending segment verification or snapshot installation.
   package func failInstall(at now: Duration) -> [CorePacket] {
     guard let uid = inspection.take()?.info.uid ?? install.take()?.info.uid else { return [] }
     return step(.shipmentFailed(uid), at: now)
   }
 
-  /// A segment that was received is whole.
+  /// Reports to the core that a received segment is valid.
   private func inspected(
     _ info: SegmentInfo, _ records: [CoreRecord], at now: Duration
   ) -> [CorePacket] {
@@ -470,16 +474,17 @@ package final class CoreNode {
     return step(.arrived(info.uid, slice!), at: now)
   }
 
-  /// Entries that were asked for are there, up to `count` of them; or it is seen that a snapshot is not.
+  /// Completes the oldest fetch with up to `count` entries. If a file to send was unavailable,
+  /// reports that instead.
   package func completeFetch(_ count: Int, at now: Duration) -> [CorePacket] {
     guard isUp else { return [] }
     if let uid = gone.popLast() { return step(.fileGone(uid), at: now) }
     guard !fetches.isEmpty else { return [] }
-    let (id, after, records, orSegment) = fetches.removeFirst()
+    let (id, after, records, allowsSegment) = fetches.removeFirst()
     let count = min(count, records.count)
     guard count > 0 else { return [] }
-    // Now and then a segment ends there.
-    if orSegment, count % 2 == 0, let term = log.term(at: after) {
+    // Sometimes pretend that the entries form a sealed segment.
+    if allowsSegment, count % 2 == 0, let term = log.term(at: after) {
       let sent = Array(records.prefix(count))
       let last = LogPosition(term: sent.last!.term, index: after + LogIndex(count))
       let uid = UID(high: id.rawValue, low: disk.boot.counter << 32 | self.id)
@@ -496,27 +501,28 @@ package final class CoreNode {
 
   // MARK: State machine
 
-  /// Applies up to `count` committed entries.
+  /// Applies up to `count` committed entries and calls `onApply` with the state after each entry.
   ///
-  /// - Returns: messages that leave, and the states that were passed.
+  /// - Returns: The messages to send.
   package func apply(
-    _ count: Int = .max, at now: Duration, _ passed: (CoreState) -> Void = { _ in }
+    _ count: Int = .max, at now: Duration, _ onApply: (CoreState) -> Void = { _ in }
   ) -> [CorePacket] {
     guard hasUnapplied else { return [] }
-    var left = count
-    while left > 0, state.applied < commit {
+    var remaining = count
+    while remaining > 0, state.applied < commit {
       guard let record = log[state.applied + 1] else {
-        find("entry \(state.applied + 1) is committed, and is not in the log")
+        find("committed entry \(state.applied + 1) is missing from the log")
         return []
       }
       state.apply(record, at: state.applied + 1)
-      passed(state)
-      left -= 1
+      onApply(state)
+      remaining -= 1
     }
     return step(.applied(state.applied), at: now)
   }
 
-  /// Takes a snapshot of what is applied; `kept` entries stay behind it.
+  /// Takes a snapshot at the applied index and compacts the log, keeping `entriesKept` applied
+  /// entries.
   package func takeSnapshot(
     bytes: Int, kept: UInt64, at now: Duration, using random: inout SplitMix64
   ) -> [CorePacket] {
@@ -546,7 +552,7 @@ package final class CoreNode {
 
   // MARK: Crashes
 
-  /// What is not on the disk is gone.
+  /// Stops the node and discards its pending work.
   package func crash() {
     isUp = false
     openRequests = []
@@ -561,38 +567,44 @@ package final class CoreNode {
     gone = []
   }
 
-  /// The disk of a node that is down loses its last entries, and says so.
+  /// Deletes up to `count` entries from the end of a stopped node's durable log and saves a loss
+  /// record.
   ///
-  /// - Parameter isKnown: it also says which was the last that it may have held.
+  /// If `recordsLastPosition` is `true`, the loss record includes the last position before the
+  /// loss.
   func forget(_ count: Int, isKnown: Bool) {
     precondition(!isUp && disk.mark == nil)
     let last = LogPosition(term: disk.log.term(at: disk.log.last)!, index: disk.log.last)
-    // What a snapshot holds is not lost with the log.
+    // Keep the entries that the snapshot covers.
     let kept = max(disk.log.base.index, disk.snapshot?.info.position.index ?? 0)
     forgotten = (disk.log, disk.hardState.term)
     disk.log.records.removeLast(min(count, Int(disk.log.last - min(kept, disk.log.last))))
     disk.mark = LossRecord(term: disk.hardState.term, mayHaveHeld: isKnown ? last : nil)
   }
 
-  /// True if an entry is on its disk, or was there before it was lost: then only leaders of that time can
-  /// have counted it.
+  /// Returns whether a leader of `leaderTerm` may count this node's copy of an entry toward a
+  /// quorum.
+  ///
+  /// The entry must be on disk. An entry that the node has lost also counts, unless the leader's
+  /// term is later than the term of the loss.
   func held(_ index: LogIndex, of term: Term, before leaderTerm: Term) -> Bool {
-    func holds(_ log: CoreLog) -> Bool { index <= log.base.index || log.term(at: index) == term }
-    if holds(disk.log) { return true }
+    func containsEntry(_ log: CoreLog) -> Bool { index <= log.base.index || log.term(at: index) == term }
+    if containsEntry(disk.log) { return true }
     guard let forgotten, leaderTerm <= forgotten.term else { return false }
-    return holds(forgotten.log)
+    return containsEntry(forgotten.log)
   }
 
-  /// Gives a node that is down another past: scripted entries of these terms.
+  /// Replaces a stopped node's persistent state. The new log has one synthetic entry for each
+  /// element of `terms`.
   package func rewrite(terms: [Term], hardState: HardState, mark: LossRecord? = nil) {
-    precondition(!isUp, "a node that is up has the past that it has")
+    precondition(!isUp, "the node must be stopped before its state is replaced")
     disk.log = CoreLog()
     disk.log.records = terms.enumerated().map { .scripted($1, at: LogIndex($0) + 1) }
     disk.hardState = hardState
     disk.mark = mark
   }
 
-  /// The terms of the entries in the log, from the first one that it has.
+  /// The term of each entry in the log, in index order.
   package var terms: [Term] { log.records.map(\.term) }
 
   package func start(at now: Duration) {
@@ -615,7 +627,7 @@ package final class CoreNode {
 }
 
 extension CoreRecord {
-  /// A number that two different records hardly share.
+  /// A deterministic hash of the term and the entry.
   var fingerprint: UInt64 {
     var mixed = SplitMix64(seed: term)
     switch entry {

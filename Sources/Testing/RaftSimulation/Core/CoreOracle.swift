@@ -1,36 +1,35 @@
-// CoreOracle: what has to hold for a group as a whole, whatever happens to its members (Raft figure 3).
-//
-//   - Election Safety: a term has one leader at most.
-//   - Log Matching, Leader Completeness and State Machine Safety: what anybody finds committed at an index
-//     is the same for everybody, and forever.
-//   - What is committed is on the disks of a quorum.
-//   - Whoever knows a configuration to be committed has it in force, or a later one.
-//   - A read is never told an index that is older than what was committed when it came.
-
 import LogFormat
 import Raft
 
+/// Checks the safety properties of a `CoreCluster`, including those in Raft figure 3.
+///
+/// - Election Safety: each term has at most one leader.
+/// - Log Matching, Leader Completeness and State Machine Safety: all nodes commit the same entry at
+///   each index, and that entry never changes.
+/// - A committed entry is durable on a quorum.
+/// - A node's active configuration is at least as new as the last configuration that it committed.
+/// - A read index is at least the cluster's commit index at the time the read started.
 struct CoreOracle {
   private var leaders: [Term: NodeID] = [:]
-  /// What was committed, by index from 1.
+  /// All committed entries, starting at index 1.
   private var committed: [CoreRecord] = []
-  /// Those of `committed` that are configurations.
+  /// The configuration entries in `committed`.
   private var configurations: [ConfigurationEntry] = []
-  /// The state machine after each index.
+  /// The state machine hash after each applied index.
   private var chains: [LogIndex: UInt64] = [0: 0]
-  /// How far each node's commit index was looked at.
+  /// The commit index through which each node has been checked.
   private var seen: [NodeID: LogIndex] = [:]
-  /// Reads that have no answer yet, and what was committed when they came.
+  /// The pending reads, each with the cluster's commit index at its start.
   private var reads: [(node: NodeID, id: RequestID, commit: LogIndex)] = []
   private(set) var finding: String?
 
-  /// The highest index that anybody knows to be committed.
+  /// The highest commit index observed on any node.
   var commit: LogIndex { LogIndex(committed.count) }
 
-  private mutating func find(_ what: String) { if finding == nil { finding = what } }
+  private mutating func find(_ message: String) { if finding == nil { finding = message } }
 
-  /// Looks at a node that has just done something.
-  mutating func look(at node: CoreNode, in group: CoreCluster) {
+  /// Checks a node after a step.
+  mutating func look(at node: CoreNode, in cluster: CoreCluster) {
     guard node.isUp else {
       seen[node.id] = 0
       return
@@ -39,27 +38,27 @@ struct CoreOracle {
     if status.role == .leader {
       let term = status.hardState.term
       if let other = leaders.updateValue(node.id, forKey: term), other != node.id {
-        find("nodes \(other) and \(node.id) lead in term \(term)")
+        find("nodes \(other) and \(node.id) are both leaders of term \(term)")
       }
     }
-    lookAtCommit(of: node, status, group)
+    lookAtCommit(of: node, status, cluster)
     lookAtConfiguration(of: status)
     lookAtReads(of: node)
   }
 
   private mutating func lookAtCommit(
-    of node: CoreNode, _ status: Status, _ group: CoreCluster
+    of node: CoreNode, _ status: Status, _ cluster: CoreCluster
   ) {
     let from = max(seen[node.id] ?? 0, status.compacted)
     seen[node.id] = status.commit
     guard status.commit > from else { return }
     for index in (from + 1)...status.commit {
       guard let record = node.record(at: index) else {
-        return find("node \(node.id) committed entry \(index) and does not have it")
+        return find("node \(node.id) committed entry \(index), which is missing from its log")
       }
       if index <= commit {
         if committed[Int(index) - 1] != record {
-          find("node \(node.id) has \(record) committed at \(index), and others have another")
+          find("node \(node.id) committed a conflicting entry at index \(index): \(record)")
         }
       } else if index == commit + 1 {
         committed.append(record)
@@ -67,22 +66,22 @@ struct CoreOracle {
           configurations.append(ConfigurationEntry(index: index, configuration: configuration))
         }
       } else {
-        find("node \(node.id) committed \(index) behind \(commit)")
+        find("node \(node.id) committed entry \(index), leaving a gap after entry \(commit)")
       }
     }
-    if status.role == .leader { lookAtQuorum(of: status, group) }
+    if status.role == .leader { lookAtQuorum(of: status, cluster) }
   }
 
-  /// A leader commits what a quorum of its configuration has on its disks.
-  private mutating func lookAtQuorum(of status: Status, _ group: CoreCluster) {
+  /// Checks that the entry at the leader's commit index is durable on a quorum.
+  private mutating func lookAtQuorum(of status: Status, _ cluster: CoreCluster) {
     let term = committed[Int(status.commit) - 1].term
     let quorum = status.configuration.configuration.quorum
     let result = quorum.result {
-      group.node($0).held(status.commit, of: term, before: status.hardState.term)
+      cluster.node($0).held(status.commit, of: term, before: status.hardState.term)
     }
-    // Between a change of members and now, another quorum may have decided.
+    // While a membership change is uncommitted, the previous quorum may have committed the entry.
     if result != .won, status.configuration.index <= status.commit {
-      find("entry \(status.commit) was committed and is not on the disks of a quorum")
+      find("entry \(status.commit) is committed but not durable on a quorum")
     }
   }
 
@@ -90,13 +89,15 @@ struct CoreOracle {
     let latest = status.configuration
     guard let known = configurations.last(where: { $0.index <= status.commit }) else { return }
     if latest.index < known.index || (latest.index == known.index && latest != known) {
-      find("node \(status.id) has the configuration of \(latest.index), not that of \(known.index)")
+      find(
+        "node \(status.id) uses the configuration at index \(latest.index) instead of the "
+          + "committed configuration at index \(known.index)")
     }
   }
 
   mutating func passed(_ state: CoreState, by id: NodeID) {
     if let known = chains.updateValue(state.chain, forKey: state.applied), known != state.chain {
-      find("node \(id) applied something else at \(state.applied)")
+      find("the state machine of node \(id) diverged at index \(state.applied)")
     }
   }
 
@@ -104,16 +105,16 @@ struct CoreOracle {
 
   private mutating func lookAtReads(of node: CoreNode) {
     guard !reads.isEmpty else { return }
-    var open: [(node: NodeID, id: RequestID, commit: LogIndex)] = []
+    var pending: [(node: NodeID, id: RequestID, commit: LogIndex)] = []
     for read in reads {
       guard read.node == node.id, let outcome = node.reads[read.id] else {
-        open.append(read)
+        pending.append(read)
         continue
       }
       if case .ready(let index) = outcome, index < read.commit {
-        find("node \(node.id) reads at \(index), and \(read.commit) was committed before that")
+        find("stale read on node \(node.id): read index \(index), commit index \(read.commit)")
       }
     }
-    reads = open
+    reads = pending
   }
 }

@@ -1,25 +1,23 @@
-// Operation: what a client did: what it asked for, when, and what it was told, when.
-//
-// What must always hold: who was told nothing does not know: what it asked for may be done at any time
-// after that, or never. It never counts as failed.
-
-/// An operation on one object of a model, in the times of one clock.
+/// A client operation in a history. All timestamps in a history must come from the same clock.
+///
+/// An operation without a reply has an unknown outcome. It must not be treated as failed, because
+/// it may take effect at any time after its call.
 package struct Operation<Input: Sendable, Output: Sendable>: Sendable {
-  /// The object; operations on different ones have nothing to do with each other.
+  /// The object that the operation accesses. Operations on different keys are independent.
   package var key: String
   package var input: Input
-  /// When it was asked for.
+  /// The time at which the client sent the request.
   package var begin: UInt64
-  /// What it was told; nil where the outcome is unknown.
+  /// The result, or `nil` if the outcome is unknown.
   package var output: Output?
-  /// When it was told that. Without an output it means nothing.
+  /// The time at which the client received the result. Ignored if `output` is `nil`.
   package var end: UInt64
 
-  /// One that was answered.
+  /// Creates a completed operation.
   package init(
     key: String = "", _ input: Input, from begin: UInt64, to end: UInt64, _ output: Output
   ) {
-    precondition(begin <= end, "an answer before the question")
+    precondition(begin <= end, "an operation cannot end before it begins")
     self.key = key
     self.input = input
     self.begin = begin
@@ -27,7 +25,7 @@ package struct Operation<Input: Sendable, Output: Sendable>: Sendable {
     self.end = end
   }
 
-  /// One whose outcome is unknown.
+  /// Creates an operation with an unknown outcome.
   package init(key: String = "", _ input: Input, from begin: UInt64) {
     self.key = key
     self.input = input
@@ -37,7 +35,7 @@ package struct Operation<Input: Sendable, Output: Sendable>: Sendable {
   }
 }
 
-/// What one object does, one operation after the other.
+/// The sequential specification of an object.
 package protocol SequentialModel: Sendable {
   associatedtype State: Hashable
   associatedtype Input: Sendable
@@ -45,32 +43,33 @@ package protocol SequentialModel: Sendable {
 
   var initial: State { get }
 
-  /// The state behind an operation; nil if it cannot have had that output there.
+  /// Returns the state after an operation, or `nil` if the operation cannot produce `output`.
   ///
   /// - Parameters:
-  ///   - input: what was asked for.
-  ///   - state: the state before it.
-  ///   - output: nil where nobody was told one: then there is always a state.
+  ///   - input: The operation to apply.
+  ///   - state: The state before the operation.
+  ///   - output: The observed result, or `nil` if it is unknown. The model must accept every
+  ///     operation whose result is unknown.
   func state(after input: Input, on state: State, _ output: Output?) -> State?
 }
 
-/// A register: it holds what was written last.
+/// An integer register that is initially empty.
 package struct RegisterModel: SequentialModel {
   package enum Input: Hashable, Sendable {
     case read
     case write(UInt64)
     /// Writes the second value if the register holds the first.
     case compareAndSet(UInt64?, UInt64)
-    /// Writes, and reads what was there.
+    /// Writes a value and returns the previous value.
     case exchange(UInt64)
-    /// Adds one, and reads what that makes; nothing counts as 0.
+    /// Adds 1 and returns the new value. An empty register counts as 0.
     case increment
   }
 
   package enum Output: Hashable, Sendable {
     case value(UInt64?)
     case written
-    /// Whether it was done.
+    /// Whether a compare-and-set succeeded.
     case wasSet(Bool)
   }
 

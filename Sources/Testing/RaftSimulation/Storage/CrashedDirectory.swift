@@ -1,9 +1,3 @@
-// CrashedDirectory: what a crash left of a log's directory, and what a reader has to make of it.
-//
-// What must always hold: a reader that does not open the log gets the entries that opening keeps;
-// statuses and lines are those of the programs' contract, said here a second time and not taken
-// from their code.
-
 import LogBuffers
 package import LogFormat
 package import LogIO
@@ -16,43 +10,50 @@ package import SimulatedIO
   import Foundation
 #endif
 
-/// What stopped a log.
+/// The event that produced a disk image.
 package enum CrashOrigin: String, Sendable, CaseIterable {
+  /// A crash while the workload was running.
   case crash
-  /// A crash while the log was recovered from another one.
+  /// A crash during recovery from an earlier crash.
   case recovery
   /// A clean close.
   case close
 }
 
-/// Is shown what is left of logs, once the simulator has recovered it and found it right.
+/// Receives crash images that the simulator has recovered and checked.
 package protocol CrashVisitor: AnyObject {
-  /// True if one more of this origin is wanted.
+  /// Returns whether the visitor needs another image of this origin.
   func wants(_ origin: CrashOrigin) -> Bool
   func visit(_ crashed: CrashedDirectory)
 }
 
-/// A directory after a crash, and what the simulator says of it.
+/// A log directory after a crash, and the results that the command-line tools must produce for it.
+///
+/// The exit statuses and the output format are deliberately reimplemented here, so that the
+/// expected results do not depend on the tools' code.
 package struct CrashedDirectory: Sendable {
   package let origin: CrashOrigin
-  /// How it came about, for people: a seed and its operations.
+  /// The seed and operations that produced the image, for diagnostics.
   package let history: String
-  /// The entries that the log has once it is open.
+  /// The entries in the log after recovery.
   package let entries: [Entry]
-  /// What the next entry gets.
+  /// The index of the next entry to be appended.
   package let nextIndex: LogIndex
-  /// The term of the last entry, or of the last that was compacted away.
+  /// The term of the last entry or, if the log is empty, of the last compacted entry.
   package let lastTerm: Term
-  /// Exit status that `walinspect verify` owes it.
+  /// The expected exit status of `walinspect verify`.
   package let verifyStatus: Int
-  /// Exit status that `raftlog read` owes it.
+  /// The expected exit status of `raftlog read`.
   package let readStatus: Int
   private let image: DiskImage
 
-  /// What both programs answer where there is no log.
+  /// The exit status of both tools if the directory contains no log.
   package static let noLog = 66
 
-  /// - Parameter disk: the disk on which `image` was recovered.
+  /// Computes the expected results for `image`, which was recovered on `disk`.
+  ///
+  /// Throws if a read-only scan of the image does not return exactly the entries that recovery
+  /// kept.
   init(
     _ image: DiskImage, _ origin: CrashOrigin, _ history: String, recovered: RecoveredImage,
     on disk: SimulatedDisk
@@ -65,20 +66,20 @@ package struct CrashedDirectory: Sendable {
     do {
       let crashed = SimulatedDisk(image.state)
       let diagnosis = Diagnosis(try DirectoryEvidence.gather(crashed))
-      let whole = Diagnosis(try DirectoryEvidence.gather(crashed, depth: .everything))
-      verifyStatus = whole.isUninitialized ? Self.noLog : whole.severity.rawValue
-      // What opening mends is none of a reader's business.
+      let fullScan = Diagnosis(try DirectoryEvidence.gather(crashed, depth: .everything))
+      verifyStatus = fullScan.isUninitialized ? Self.noLog : fullScan.severity.rawValue
+      // `raftlog read` ignores findings that recovery fixes automatically.
       readStatus =
         diagnosis.isUninitialized
         ? Self.noLog : diagnosis.severity > .recoverable ? diagnosis.severity.rawValue : 0
       entries = try Self.entries(Diagnosis(try DirectoryEvidence.gather(disk)), in: disk)
       guard try Self.entries(diagnosis, in: crashed) == entries else {
-        throw SimulationFailure(description: "a reader gets other entries than opening keeps")
+        throw SimulationFailure(description: "a read-only scan and recovery return different entries")
       }
     } catch let failure as SimulationFailure {
       throw failure
     } catch {
-      throw SimulationFailure(description: "a reader cannot read what opening keeps: \(error)")
+      throw SimulationFailure(description: "a read-only scan failed: \(error)")
     }
   }
 
@@ -94,13 +95,13 @@ package struct CrashedDirectory: Sendable {
     return entries
   }
 
-  /// Names of its files, `quarantine/<name>` included.
+  /// The relative paths of all files, including those in `quarantine/`.
   package var fileNames: [String] { image.files.map(\.name) }
 
-  /// A simulated disk that holds it.
+  /// A new simulated disk that contains the image.
   package var disk: SimulatedDisk { SimulatedDisk(image.state) }
 
-  /// Puts its files into an empty directory, byte for byte.
+  /// Writes the files of the image to an empty directory.
   package func write(to directory: any StorageDirectory) throws(StorageError) {
     for file in image.files {
       if let slash = file.name.firstIndex(of: "/") {
@@ -110,9 +111,10 @@ package struct CrashedDirectory: Sendable {
     }
   }
 
-  /// What the programs have to make of it, as lines: `verify STATUS`, `read STATUS`, `next INDEX
-  /// TERM` (what the next entry gets), `from HISTORY`; then what `raftlog read --json` has to print
-  /// of the log once it is open.
+  /// The expected results as text.
+  ///
+  /// The first four lines are `verify STATUS`, `read STATUS`, `next INDEX TERM` and `from HISTORY`.
+  /// The remaining lines are the output of `raftlog read --json` after recovery.
   package var expectation: String {
     var lines = [
       "verify \(verifyStatus)", "read \(readStatus)", "next \(nextIndex) \(lastTerm)",

@@ -1,39 +1,36 @@
-// FaultExplorer: lets every call to the disk fail, one after the other, or lets the disk fill up, and
-// looks at what is left.
-//
-// What must always hold: after a failure the log either goes on, with the failed requests undone, or
-// it stops; what was acknowledged is there after a restart of the process, and after a power cut that
-// follows it. SQLite tests this way: fail the N-th call, for every N.
-
 import LogFormat
 import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
 
+// I/O fault injection. As in SQLite's tests, a workload runs repeatedly and its Nth call fails, for
+// every N.
+//
+// After a fault, the log must either roll back the failed requests and continue, or become
+// poisoned. Acknowledged entries must survive a process restart and a subsequent power loss.
 extension StorageExplorer {
-  /// Kinds of failure that are placed at every call.
   private enum Kind: CaseIterable {
     case ioErrorOnce, ioErrorForGood, fullOnce, fullForGood, shortWrite, syncLies
   }
 
-  /// Runs a sequence of operations once for every call that it makes, failing that call.
+  /// Runs a workload once for each combination of mutating disk call and fault kind.
   ///
   /// - Parameters:
-  ///   - operations: what is done, in this order.
-  ///   - finishesEach: false lets a call fail while other requests wait for the disk.
+  ///   - operations: The workload.
+  ///   - runsSerially: Pass `false` to inject faults while other requests are pending.
   package func exploreFaults(_ operations: [StorageOperation], finishesEach: Bool = true) {
     let seed = drawSeed()
-    let calm = SimulatedDisk()
+    let baseline = SimulatedDisk()
     do {
-      let driver = makeDriver(calm, options, seed: seed, finishesEach: finishesEach)
+      let driver = makeDriver(baseline, options, seed: seed, finishesEach: finishesEach)
       for operation in operations { try driver.perform(operation) }
     } catch {
       fail(error, operations, "without a fault")
       return
     }
     for kind in Kind.allCases {
-      for n in 1...max(calls(of: kind, on: calm), 1) {
+      for n in 1...max(calls(of: kind, on: baseline), 1) {
         guard report.failures.count < 5 else { return }
         let disk = SimulatedDisk()
         disk.faults = [fault(kind, n)]
@@ -57,7 +54,7 @@ extension StorageExplorer {
   }
 
   private func fault(_ kind: Kind, _ n: Int) -> SimulatedFault {
-    // EIO is 5 and ENOSPC 28 on every system this runs on.
+    // EIO is 5 and ENOSPC is 28 on all supported platforms.
     switch kind {
     case .ioErrorOnce: .fail(call: n, errno: 5)
     case .ioErrorForGood: .failForGood(from: n, errno: 5)
@@ -77,7 +74,8 @@ extension StorageExplorer {
     return driver
   }
 
-  /// Runs until the end or until the log cannot even be opened, then restarts on a healthy disk.
+  /// Runs the workload until it ends or the log fails to open, then removes the faults and checks
+  /// recovery.
   private func runWithFaults(
     _ operations: [StorageOperation], _ driver: StorageDriver
   ) throws(SimulationFailure) {
@@ -85,7 +83,7 @@ extension StorageExplorer {
       do {
         try driver.perform(operation)
       } catch {
-        // Opening may fail while the disk does; nothing else may go wrong.
+        // The only acceptable failure is an I/O error while opening the log.
         guard error.isRefusedOpening else { throw error }
         break
       }
@@ -94,22 +92,22 @@ extension StorageExplorer {
     try restart(driver)
   }
 
-  /// What is left is the log, after a restart of the process and after a power cut behind it.
+  /// Checks the log after a process restart, and again after a subsequent power loss.
   private func restart(_ driver: StorageDriver) throws(SimulationFailure) {
     let disk = driver.disk
     driver.crash()
     let expectation = driver.expectation
-    // The process restarts: the page cache may hold what the disk never got.
+    // After a process restart, the page cache may contain data that never reached the disk.
     let recovered = try RecoveredImage.open(disk, options: options, seed: drawSeed())
     try recovered.check(expectation, hasGarbage: false)
-    // Then the power goes: whatever opening relied on must be on the disk by now.
+    // Recovery must have made that data durable, so a power loss must not change the log.
     var random = SplitMix64(seed: drawSeed())
     var failure: SimulationFailure?
-    var left = 40
+    var remaining = 40
     CrashImages(state: disk.state, directory: .ordered, garbage: false, exhaustiveMax: 0)
       .forEach(using: &random) { image in
-        guard failure == nil, left > 0 else { return false }
-        left -= 1
+        guard failure == nil, remaining > 0 else { return false }
+        remaining -= 1
         report.faultStates += 1
         do throws(SimulationFailure) {
           try recheck(image, recovered)
@@ -121,7 +119,7 @@ extension StorageExplorer {
     if let failure { throw failure }
   }
 
-  /// After the power cut the log is the one that was open before.
+  /// Checks that recovering `image` produces the same log and hard state as `before`.
   private func recheck(_ image: DiskImage, _ before: RecoveredImage) throws(SimulationFailure) {
     let disk = SimulatedDisk(image.state)
     let after = try RecoveredImage.open(disk, options: options, seed: drawSeed())
@@ -130,33 +128,33 @@ extension StorageExplorer {
   }
 }
 
-// MARK: Space
+// MARK: Running out of space
 
 extension StorageExplorer {
-  /// What the log runs out of.
   private enum Limit: CaseIterable {
     case cap, disk, both
   }
 
-  /// Runs a sequence of operations under a cap on the log's bytes, on a disk that is too small, and
-  /// with both. Appends fail; what was acknowledged stays, and compaction makes room.
+  /// Runs a workload three times: with a log size quota, on a small disk, and with both limits.
+  ///
+  /// Appends may fail until compaction frees space, but acknowledged entries must survive.
   package func exploreSpace(_ operations: [StorageOperation]) {
     for limit in Limit.allCases {
       guard report.failures.count < 5 else { return }
       var options = options
-      // The least that a log of such segments may have, and a few pages more.
-      let segments = 4 * options.segmentBytesFirst
-      let rest = options.reserveBytes + 2 * (options.manifestRoom + 4096)
-      let cap = segments + rest + Int(drawSeed() % 6) * 4096
-      let capacity = segments + Int(drawSeed() % 6) * 4096
-      if limit != .disk { options.bytesMax = cap }
+      // Use the minimum quota for this segment size, plus up to five pages.
+      let segmentBytes = 4 * options.segmentBytesFirst
+      let overheadBytes = options.reserveBytes + 2 * (options.manifestRoom + 4096)
+      let quota = segmentBytes + overheadBytes + Int(drawSeed() % 6) * 4096
+      let capacity = segmentBytes + Int(drawSeed() % 6) * 4096
+      if limit != .disk { options.bytesMax = quota }
       let disk = SimulatedDisk()
       if limit != .cap { disk.capacity = capacity }
       let driver = makeDriver(disk, options, seed: drawSeed(), finishesEach: false)
       do {
         try runInLittleSpace(operations, driver)
       } catch {
-        fail(error, operations, "\(limit): cap \(cap), disk \(capacity)")
+        fail(error, operations, "limit \(limit): quota \(quota) bytes, disk \(capacity) bytes")
       }
       report.failuresForSpace += driver.failuresForSpace
       report.appendsResumed += driver.appendsResumed
@@ -172,7 +170,8 @@ extension StorageExplorer {
         try driver.perform(operation)
       } catch {
         guard error.isRefusedOpening, let capacity = disk.capacity else { throw error }
-        // Not even opening has room: somebody else's files are deleted, and it is tried again.
+        // Recovery itself ran out of space. Add capacity, as an operator would. The next operation
+        // reopens the log.
         disk.capacity = capacity + 2 * EngineOptions.segmentBytesMin
       }
     }
@@ -180,7 +179,8 @@ extension StorageExplorer {
     try restart(driver)
   }
 
-  /// A sequence that fills the log, makes room and goes on, three times over, drawn.
+  /// Returns a random workload with three rounds of filling the log, compacting it and appending
+  /// again.
   package func spaceSequence() -> [StorageOperation] {
     let filling: [StorageOperation] = [
       .large, .large, .large, .large, .large, .append, .batch, .burst,

@@ -1,10 +1,3 @@
-// FlipExplorer: one flipped bit at every byte of a log's directory, every shorter length of its last
-// segment, and pages of segments in the place of others. Rot is never a crash, and never silent.
-//
-// What must always hold: no reader gets a payload that was not written; an entry that is not
-// delivered is covered by a finding that says so; a log opens only without a loss, or with the loss
-// reported.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -12,34 +5,43 @@ import LogRecovery
 import LogStorage
 import SimulatedIO
 
-/// What flipping came to.
+/// The coverage counters and failures of a `FlipExplorer`.
 package struct FlipReport: Sendable {
+  /// The number of bytes in which a bit was flipped.
   package var bytes = 0
+  /// The number of truncated file lengths tested.
   package var lengths = 0
-  /// Pages that were put in the place of another.
+  /// The number of misdirected pages tested.
   package var pages = 0
-  /// Per verdict, how often it was the gravest one.
+  /// The number of cases, keyed by the letter of their most severe verdict.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
 
   package init() {}
 }
 
+/// Tests that bit flips, truncated files and misdirected pages never cause silent data loss.
+///
+/// The explorer checks these invariants:
+///
+/// - A reader never returns a payload that was not written.
+/// - A finding reports every entry that cannot be read.
+/// - If the log opens, recovery reports every entry that it discarded.
 package struct FlipExplorer {
   private let log: StoppedLog
   package private(set) var report = FlipReport()
 
-  /// Makes a small log with several segments, and stops it.
+  /// Uses a small log with several segments.
   package init(stop: StopKind, seed: UInt64) throws {
     log = try StoppedLog(small: stop, seed: seed)
   }
 
-  /// Makes a log whose segments hold several batches each, one of them rewritten, and stops it.
+  /// Uses a log with several batches per segment and a suffix that was truncated and rewritten.
   package init(misdirecting stop: StopKind, seed: UInt64) throws {
     log = try StoppedLog(manyBatches: stop, seed: seed)
   }
 
-  /// Makes a small log whose last write brought so many batches, and has it die behind that.
+  /// Uses a small log that crashed after a single write of `batches` batches.
   package init(lastWriteOf batches: Int, seed: UInt64) throws {
     log = try StoppedLog(lastWriteOf: batches, seed: seed)
   }
@@ -47,38 +49,38 @@ package struct FlipExplorer {
   private var image: DiskImage { log.image }
   private var model: LogModel { log.model }
 
-  /// Bytes of the directory.
+  /// The total size of all files.
   package var bytes: Int { image.files.reduce(0) { $0 + $1.content.count } }
 
-  /// Flips one bit of every `step`-th byte.
+  /// Tests a single bit flip at every `step`-th byte of each file.
   package mutating func flipAll(every step: Int = 1) {
     for (i, file) in image.files.enumerated() {
       for offset in stride(from: 0, to: file.content.count, by: step) {
         guard report.failures.count < 5 else { return }
-        var rotten = image
-        // Which bit goes round, so that all of them are met.
-        rotten.files[i].content[offset] ^= 1 << UInt8((offset / step) % 8)
+        var corrupted = image
+        // Rotate through all eight bit positions.
+        corrupted.files[i].content[offset] ^= 1 << UInt8((offset / step) % 8)
         report.bytes += 1
-        examine(rotten, "\(file.name) at byte \(offset)")
+        examine(corrupted, "\(file.name) at byte \(offset)")
       }
     }
   }
 
-  /// Shortens the segment that was written last to every `step`-th length.
+  /// Truncates the last segment file to each multiple of `step` bytes in turn.
   package mutating func shortenAll(every step: Int = 1) {
     guard let i = image.files.lastIndex(where: { SegmentName($0.name) != nil }) else { return }
     let file = image.files[i]
     for length in stride(from: 0, to: file.content.count, by: step) {
       guard report.failures.count < 5 else { return }
-      var rotten = image
-      rotten.files[i].content.removeLast(file.content.count - length)
+      var corrupted = image
+      corrupted.files[i].content.removeLast(file.content.count - length)
       report.lengths += 1
-      examine(rotten, "\(file.name) cut to \(length) bytes")
+      examine(corrupted, "\(file.name) truncated to \(length) bytes")
     }
   }
 
-  /// Puts every page of each segment in the place of every other one: what a device leaves that
-  /// writes a page to the wrong place, or reads it from there.
+  /// Simulates misdirected reads and writes by copying each page over each other page of the same
+  /// segment.
   package mutating func misdirectAll() {
     let active = image.files.lastIndex { SegmentName($0.name) != nil }
     for (i, file) in image.files.enumerated() where SegmentName(file.name) != nil {
@@ -86,11 +88,11 @@ package struct FlipExplorer {
       for source in 0..<count where i != active || !isBlank(file, source) {
         for target in 0..<count where target != source {
           guard report.failures.count < 5 else { return }
-          var rotten = image
-          rotten.files[i].content.replaceSubrange(
+          var corrupted = image
+          corrupted.files[i].content.replaceSubrange(
             Self.page(target), with: file.content[Self.page(source)])
           report.pages += 1
-          examine(rotten, "\(file.name), page \(source) in the place of page \(target)")
+          examine(corrupted, "\(file.name), page \(source) copied over page \(target)")
         }
       }
     }
@@ -100,81 +102,81 @@ package struct FlipExplorer {
     number * Layout.page..<(number + 1) * Layout.page
   }
 
-  /// True for a page with zeros in it: in the segment that is being written, where the last batch
-  /// belongs, it is what a write leaves that a power cut interrupted, and nothing tells the two apart.
+  /// Returns whether the page contains a sector of zeros. Copying such a page over the last batch
+  /// of the active segment is indistinguishable from a torn write.
   private func isBlank(_ file: (name: String, content: [UInt8]), _ page: Int) -> Bool {
     stride(from: page * Layout.page, to: (page + 1) * Layout.page, by: Layout.sector).contains {
       file.content[$0..<$0 + Layout.sector].allSatisfy { $0 == 0 }
     }
   }
 
-  private mutating func examine(_ rotten: DiskImage, _ what: String) {
+  private mutating func examine(_ corrupted: DiskImage, _ context: String) {
     do {
-      let verdict = try look(rotten)
+      let verdict = try look(corrupted)
       report.verdicts[verdict?.rawValue ?? "A", default: 0] += 1
-      try open(rotten)
+      try open(corrupted)
     } catch {
-      report.failures.append("\(log.stop) stop, \(what): \(error)")
+      report.failures.append("\(log.stop) stop, \(context): \(error)")
     }
   }
 
-  /// Reads what can be read; the gravest row that fired.
-  private func look(_ rotten: DiskImage) throws -> Verdict? {
-    let disk = SimulatedDisk(rotten.state)
+  /// Checks all readable entries without opening the log. Returns the most severe verdict.
+  private func look(_ corrupted: DiskImage) throws -> Verdict? {
+    let disk = SimulatedDisk(corrupted.state)
     let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk, depth: .everything))
-    let gravest = diagnosis.findings.max { $0.verdict.severity < $1.verdict.severity }?.verdict
+    let mostSevere = diagnosis.findings.max { $0.verdict.severity < $1.verdict.severity }?.verdict
     guard let view = LogView(diagnosis, in: disk) else {
       guard diagnosis.severity >= .damaged else {
-        throw SimulationFailure(description: "no manifest, and verdict \(diagnosis.severity)")
+        throw SimulationFailure(description: "no manifest, but severity is \(diagnosis.severity)")
       }
-      return gravest
+      return mostSevere
     }
-    var delivered: Set<LogIndex> = []
+    var replayed: Set<LogIndex> = []
     var gaps = 0
     try view.replay(onDamage: { _ in gaps += 1 }) { entries in
       for entry in entries {
         guard model.holds(entry) else {
-          throw SimulationFailure(description: "entry \(entry.index) was never written like this")
+          throw SimulationFailure(description: "entry \(entry.index) does not match the model")
         }
-        delivered.insert(entry.index)
+        replayed.insert(entry.index)
       }
       return true
     }
-    let missing = model.indices.filter { !delivered.contains($0) }
+    let missing = model.indices.filter { !replayed.contains($0) }
     for index in missing where !diagnosis.findings.contains(where: { $0.covers(index) }) {
       throw SimulationFailure(
-        description: "entry \(index) is missing, and no finding says so: \(diagnosis.findings)")
+        description: "entry \(index) is missing, but no finding reports it: \(diagnosis.findings)")
     }
-    return gravest
+    return mostSevere
   }
 
-  /// Opening refuses, or has everything, or says what it cut.
-  private func open(_ rotten: DiskImage) throws(SimulationFailure) {
-    let disk = SimulatedDisk(rotten.state)
+  /// Checks that the log refuses to open, opens intact or reports its losses.
+  private func open(_ corrupted: DiskImage) throws(SimulationFailure) {
+    let disk = SimulatedDisk(corrupted.state)
     let plan: RecoveryPlan
     do {
       plan = try LogOpener.open(disk, options: log.options, seed: 1, reporter: .silent)
     } catch {
       guard !error.findings.isEmpty else {
-        throw SimulationFailure(description: "refused without a finding: \(error)")
+        throw SimulationFailure(description: "the log refused to open without a finding: \(error)")
       }
       return
     }
-    // Rot in a sealed segment is met when it is read, not when the log is opened.
+    // Corruption in a sealed segment is detected on read, not during recovery.
     guard let recovered = try RecoveredImage.read(disk, toleratesDamage: true) else { return }
     let lost = model.indices.filter { $0 > recovered.lastIndex || $0 < recovered.firstIndex }
     for index in lost where !plan.findings.contains(where: { $0.covers(index) }) {
       throw SimulationFailure(
-        description: "opened without entry \(index), and no finding says so: \(plan.findings)")
+        description: "recovery lost entry \(index), but no finding reports it: \(plan.findings)")
     }
     let kept = model.entries.prefix(recovered.entries.count)
     guard recovered.firstIndex == model.firstIndex, Array(kept) == recovered.entries else {
-      throw SimulationFailure(description: "opened with other entries")
+      throw SimulationFailure(description: "the recovered entries do not match the model")
     }
     let state = plan.opened.hardState
     let isReported = plan.findings.contains { $0.verdict == .voteLost }
     guard state == log.hardState || isReported else {
-      throw SimulationFailure(description: "opened with \(state), not \(log.hardState)")
+      throw SimulationFailure(description: "recovered \(state), expected \(log.hardState)")
     }
   }
 }

@@ -1,32 +1,34 @@
-// ImageWriter: writes crash images to real directories, so that real programs can be held against
-// what the simulator made of them.
-//
-// What must always hold: image N lies in a directory NNNNN, byte for byte, and NNNNN.expected says
-// what to make of it; nothing is written over. Seeds have even shares; of ten images one is of a
-// clean close, and three are of crashes during a recovery.
-
 import LogBuffers
 package import LogIO
 
+/// Writes simulated crash images to real directories, for testing the command-line tools against
+/// the simulator's results.
+///
+/// Each image goes in a numbered directory such as `00001`, and its expected results go in
+/// `00001.expected`. Existing files are never overwritten. Seeds contribute equal shares. Clean
+/// closes make up 10% of the images, and crashes during recovery make up 30%.
 package final class ImageWriter: CrashVisitor {
   private let path: String
   private let directory: POSIXDirectory
   private let total: Int
-  /// How many images there will be of each origin, and how many there may be by now.
+  /// The target number of images per origin.
   private let totals: [CrashOrigin: Int]
+  /// The part of `totals` allotted to the seeds explored so far.
   private var allowed: [CrashOrigin: Int] = [:]
   package private(set) var written: [CrashOrigin: Int] = [:]
-  /// The call that failed and ended the writing.
+  /// The I/O error that stopped the writer, if any.
   package private(set) var failure: StorageError?
 
-  /// A seed that has given nothing for so many sequences has nothing to give.
+  /// The maximum number of workloads per seed, in case a seed cannot produce its share.
   private static let sequencesMax = 100
 
+  /// Creates a writer.
+  ///
   /// - Parameters:
-  ///   - path: a directory that holds no images; made if it is not there.
-  ///   - count: how many images to write, at least one.
+  ///   - path: The output directory, which is created if necessary. It must not contain images.
+  ///   - count: The number of images to write. Must be positive.
   package init(path: String, count: Int) throws(StorageError) {
-    precondition(count >= 1, "no images to write")
+    precondition(count >= 1, "count must be positive")
     self.path = path
     total = count
     directory = try POSIXDirectory(path: path, create: true)
@@ -34,22 +36,22 @@ package final class ImageWriter: CrashVisitor {
     totals = [.close: close, .recovery: recovery, .crash: count - recovery - close]
   }
 
-  /// How many images were written.
+  /// The number of images written.
   package var count: Int { written.values.reduce(0, +) }
 
-  /// Explores seeds, sparsely, until each has given its share of images.
+  /// Samples crash points from each seed until that seed has produced its share of the images.
   ///
   /// - Parameters:
-  ///   - seeds: explored in their order.
-  ///   - every: a crash is tried at one point in so many.
-  /// - Returns: what was seen on the way, failures included.
+  ///   - seeds: The seeds to explore, in ascending order.
+  ///   - every: The sampling rate. One in this many crash points is tested.
+  /// - Returns: The combined report of all seeds, including failures.
   package func run(seeds: ClosedRange<UInt64>, every: UInt64) -> StorageReport {
     var exploration = StorageExploration()
     exploration.pointsEvery = every
     exploration.imagesPerPoint = 1
     exploration.drawsImages = true
     exploration.recoveryCrashEvery = 1
-    // Of more seeds than images the last ones would have no share.
+    // Use no more seeds than images, because the extra seeds would have no share.
     let last = min(seeds.upperBound - seeds.lowerBound, UInt64(total) - 1)
     var report = StorageReport()
     for number in 0...last {
@@ -65,9 +67,10 @@ package final class ImageWriter: CrashVisitor {
     return report
   }
 
-  /// Gives the first `seeds` of `all` their share; what they leave is for those behind them.
-  private func allow(_ seeds: Int, of all: Int) {
-    allowed = totals.mapValues { ($0 * seeds + all - 1) / all }
+  /// Sets the quotas to the combined share of the first `seeds` seeds. An unused share carries over
+  /// to the next seed.
+  private func allow(_ seeds: Int, of seedCount: Int) {
+    allowed = totals.mapValues { ($0 * seeds + seedCount - 1) / seedCount }
   }
 
   private var wantsAny: Bool { CrashOrigin.allCases.contains(where: wants) }
@@ -80,7 +83,7 @@ package final class ImageWriter: CrashVisitor {
     let number = String(count + 1)
     let name = String(repeating: "0", count: max(0, 5 - number.count)) + number
     do {
-      // First what fails where there is an image already.
+      // Create this file first, because the call fails if the image already exists.
       let expected = try directory.open("\(name).expected", .create)
       try directory.makeDirectory(name)
       try crashed.write(to: POSIXDirectory(path: "\(path)/\(name)"))

@@ -1,13 +1,11 @@
-// LogModel: what a log should be, as a list. The oracle that recovered logs are held against.
-
 import LogBuffers
 import LogFormat
 
-/// A log as plain values; entries are known by the hash of index, term and payload.
+/// An in-memory reference model against which recovered logs are checked.
 struct LogModel: Hashable, Sendable {
   var firstIndex: LogIndex = 1
   var previousTerm: Term = 0
-  /// One hash an entry, with its term.
+  /// The term of each entry, and a hash of its index and payload.
   var entries: [ModelEntry] = []
 
   struct ModelEntry: Hashable, Sendable {
@@ -34,7 +32,8 @@ struct LogModel: Hashable, Sendable {
     firstIndex = index + 1
   }
 
-  /// Begins behind an entry that a snapshot holds; those behind it stay if the log has that very entry.
+  /// Resets the log to start after a snapshot position. Later entries are kept only if the log has
+  /// an entry with this index and term.
   mutating func restart(after index: LogIndex, of term: Term) {
     if index < firstIndex { return }
     if index <= lastIndex, entries[Int(index - firstIndex)].term == term {
@@ -51,10 +50,9 @@ struct LogModel: Hashable, Sendable {
   }
 }
 
-/// What a recovered log may be: one of the states that it went through between what was
-/// acknowledged and what was asked for.
+/// The valid results of recovery: the acknowledged state plus any prefix of the pending requests.
 struct Expectation: Hashable, Sendable {
-  /// The acknowledged state first.
+  /// The valid logs in request order, starting with the acknowledged log.
   var logs: [LogModel]
   var hardStates: [HardState]
 }

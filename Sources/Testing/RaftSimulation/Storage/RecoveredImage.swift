@@ -1,5 +1,3 @@
-// RecoveredImage: a log brought back from a simulated disk, held against what it may be.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -7,13 +5,14 @@ import LogRecovery
 import LogStorage
 import SimulatedIO
 
+/// The result of recovering a log from a simulated disk.
 struct RecoveredImage {
   let plan: RecoveryPlan
   let model: LogModel
 
   var hardState: HardState { plan.opened.hardState }
 
-  /// Opens the log on `disk` as production does, then reads all of it back.
+  /// Runs the production recovery code on `disk`, then reads all entries.
   static func open(
     _ disk: SimulatedDisk, options: EngineOptions, seed: UInt64
   ) throws(SimulationFailure) -> RecoveredImage {
@@ -22,31 +21,32 @@ struct RecoveredImage {
       plan = try LogOpener.open(disk, options: options, seed: seed, reporter: .silent)
     } catch {
       throw SimulationFailure(
-        description: "the log does not open: \(error)",
+        description: "the log failed to open: \(error)",
         isRefusedOpening: error.storageError != nil)
     }
     return RecoveredImage(plan: plan, model: try read(disk))
   }
 
-  /// Reads the log on `disk` without opening it.
+  /// Reads the log on `disk` without running recovery.
   static func read(_ disk: SimulatedDisk) throws(SimulationFailure) -> LogModel {
     guard let model = try read(disk, toleratesDamage: false) else {
-      throw SimulationFailure(description: "the recovered log is damaged")
+      throw SimulationFailure(description: "the recovered log is corrupt")
     }
     return model
   }
 
-  /// Reads the log on `disk`; nil if it is damaged and that is no surprise.
+  /// Reads the log on `disk`. Returns `nil` if an entry is corrupt and `toleratesCorruption` is
+  /// `true`.
   static func read(
     _ disk: SimulatedDisk, toleratesDamage: Bool
   ) throws(SimulationFailure) -> LogModel? {
     do {
       let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk))
       guard let view = LogView(diagnosis, in: disk) else {
-        throw SimulationFailure(description: "there is no manifest after opening")
+        throw SimulationFailure(description: "no manifest exists after recovery")
       }
-      if let wrong = diagnosis.findings.first(where: { $0.verdict.severity > .recoverable }) {
-        throw SimulationFailure(description: "after opening: \(wrong)")
+      if let finding = diagnosis.findings.first(where: { $0.verdict.severity > .recoverable }) {
+        throw SimulationFailure(description: "unexpected finding after recovery: \(finding)")
       }
       var model = LogModel(
         firstIndex: view.firstIndex, previousTerm: view.state.previousTerm, entries: [])
@@ -54,7 +54,7 @@ struct RecoveredImage {
         for entry in entries {
           guard entry.index == model.lastIndex + 1 else {
             throw SimulationFailure(
-              description: "entry \(entry.index) behind entry \(model.lastIndex)")
+              description: "expected entry \(model.lastIndex + 1), found entry \(entry.index)")
           }
           model.append(entry.payload, term: entry.term)
         }
@@ -70,24 +70,24 @@ struct RecoveredImage {
     }
   }
 
-  /// Holds this log against what it may be.
+  /// Checks that the recovered state meets the expectation and that a crash explains every finding.
   func check(_ expectation: Expectation, hasGarbage: Bool) throws(SimulationFailure) {
     guard expectation.logs.contains(model) else {
       throw SimulationFailure(
-        description: "recovered entries \(model.firstIndex)-\(model.lastIndex), acknowledged were "
-          + "\(expectation.logs[0].firstIndex)-\(expectation.logs[0].lastIndex), "
-          + "\(expectation.logs.count) states were possible, this is none of them")
+        description: "recovered entries \(model.firstIndex)-\(model.lastIndex) match none of the "
+          + "\(expectation.logs.count) valid states; the acknowledged entries were "
+          + "\(expectation.logs[0].firstIndex)-\(expectation.logs[0].lastIndex)")
     }
     guard expectation.hardStates.contains(hardState) else {
       throw SimulationFailure(
-        description: "recovered \(hardState), possible were \(expectation.hardStates)")
+        description: "recovered \(hardState), expected one of \(expectation.hardStates)")
     }
     for finding in plan.findings where !isCrash(finding.verdict, hasGarbage: hasGarbage) {
-      throw SimulationFailure(description: "a crash was taken for more: \(finding)")
+      throw SimulationFailure(description: "a crash was misdiagnosed as \(finding)")
     }
   }
 
-  /// True for what a crash without rot may be found to have done.
+  /// Returns whether a crash alone, without corruption of synced data, can produce the verdict.
   private func isCrash(_ verdict: Verdict, hasGarbage: Bool) -> Bool {
     switch verdict {
     case .corruptBatch, .corruptOrder, .corruptManifest, .manifestLost, .voteLost, .lostFile,

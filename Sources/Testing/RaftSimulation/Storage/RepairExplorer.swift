@@ -1,10 +1,3 @@
-// RepairExplorer: damages logs until they refuse to open, repairs them, and tries a crash before every
-// change that the repair makes. What is left is repaired once more, and opened.
-//
-// What must always hold: a second repair asks for no loss that the first did not name, and keeps,
-// byte for byte, what the first promised to keep; every file that was changed or left the log is in
-// quarantine/ as it was, and what was there stays there. The same seed does the same.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -12,23 +5,24 @@ import LogRecovery
 import LogStorage
 import SimulatedIO
 
-/// What exploring repairs came to.
+/// The coverage counters and failures of one or more `RepairExplorer` runs.
 package struct RepairReport: Sendable {
-  /// Repairs that were carried out.
+  /// The number of repairs that ran without a crash.
   package var repairs = 0
-  /// Repairs that gave something up.
+  /// The number of repairs that reported data loss.
   package var repairsWithLoss = 0
-  /// Logs that ended in the middle of a write that was to replace a suffix.
+  /// The number of logs with a torn write that would have replaced a suffix.
   package var tornTails = 0
-  /// Places before such an end that were zeroed.
+  /// The number of byte ranges zeroed before a torn tail.
   package var injuriesBeforeTails = 0
-  /// Places in a repair at which a crash was tried.
+  /// The number of points at which a crash during repair was simulated.
   package var crashPoints = 0
-  /// Images of a crash that were repaired again.
+  /// The number of crash images on which repair ran a second time.
   package var states = 0
-  /// Of these, images from which the first repair was not there yet, and its work was done again.
+  /// The number of crash images in which the first repair had not taken effect, so that the log
+  /// still refused to open.
   package var statesRepeated = 0
-  /// Per row that refused, how many repairs met it.
+  /// The number of damaged logs that refused to open with each verdict letter.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
 
@@ -47,27 +41,35 @@ package struct RepairReport: Sendable {
   }
 }
 
+/// Tests that offline repair is crash-safe.
+///
+/// The explorer damages a log until it refuses to open, repairs it, and simulates a crash before
+/// each disk mutation of the repair. It then repairs each crash image and checks these invariants:
+///
+/// - The second repair reports no loss beyond the losses that the first repair reported.
+/// - The log has exactly the same entries as after an uninterrupted repair.
+/// - `quarantine/` contains the original of every modified or removed file, and quarantined files
+///   never change.
 package struct RepairExplorer {
-  /// What is done to a log.
   private enum InjectedFault: String, CaseIterable {
-    /// A bit of a segment is flipped, behind its header.
+    /// Flips one bit after the header of a segment.
     case flip
-    /// A segment that was written before the last one is gone.
+    /// Deletes a segment other than the last.
     case missing
-    /// The last segment is gone.
+    /// Deletes the last segment.
     case missingLast
-    /// Both manifests are gone, or not readable.
+    /// Deletes or corrupts both copies of the manifest.
     case manifestsMissing, manifestsDamaged
 
     var takesManifests: Bool { self == .manifestsMissing || self == .manifestsDamaged }
   }
 
-  /// A repair that was carried out to its end, and what it came to.
+  /// An uninterrupted repair, which serves as the reference for interrupted repairs.
   private struct Repaired {
     var injured: DiskImage
     var plan: RepairPlan
     var keep: RepairPlan.Keep
-    /// Before each change that was made, and behind the last one.
+    /// The disk state before each mutation, followed by the final state.
     var states: [DiskState]
     var promised: LogModel
     var history: String
@@ -80,31 +82,34 @@ package struct RepairExplorer {
   private var digests: Set<UInt64> = []
   package private(set) var report = RepairReport()
 
+  /// Creates an explorer.
+  ///
   /// - Parameters:
-  ///   - seed: what damage and crashes are drawn from.
-  ///   - imagesPerPoint: images tried at one crash point at most.
+  ///   - seed: Determines the workload, the damage and the crash images.
+  ///   - imagesPerPoint: The maximum number of images to test per crash point.
   package init(seed: UInt64, imagesPerPoint: Int = 8) {
     self.seed = seed
     self.imagesPerPoint = imagesPerPoint
     random = SplitMix64(seed: seed)
     var options = StorageExplorer.tinyOptions(&random)
-    // Requests are finished one by one, so that all of them are acknowledged.
+    // Sync every request, so that all completed requests are durable.
     options.syncMode = .always
     options.reserveBytes = 0
     self.options = options
   }
 
-  /// Makes a log, injures it in `count` ways, and explores the repair of each, either side kept.
+  /// Writes a log, makes up to `count` damaged copies, and tests the repair of each copy with every
+  /// `RepairPlan.Keep` policy.
   package mutating func explore(injuries count: Int = 6) {
     do {
       let written = try write()
       for _ in 0..<count {
-        guard let (injured, what) = try injure(written.image, isTorn: written.isTorn) else {
+        guard let (damaged, description) = try injure(written.image, isTorn: written.isTorn) else {
           continue
         }
         for keep in RepairPlan.Keep.allCases {
-          let history = "seed \(seed), \(what), keep \(keep.rawValue)"
-          try explore(injured, written.model, keep, history)
+          let context = "seed \(seed), \(description), keep \(keep.rawValue)"
+          try explore(damaged, written.model, keep, context)
           if report.failures.count >= 5 { return }
         }
       }
@@ -113,7 +118,7 @@ package struct RepairExplorer {
     }
   }
 
-  // MARK: Making and injuring a log
+  // MARK: Writing and damaging a log
 
   private mutating func write() throws(SimulationFailure)
     -> (image: DiskImage, model: LogModel, isTorn: Bool)
@@ -132,7 +137,7 @@ package struct RepairExplorer {
     if isTorn, let torn = try tear(driver, disk, before) {
       return (torn, before, true)
     }
-    // What was asked for is done.
+    // Finish any pending requests.
     try driver.perform(.idle)
     let model = driver.expectation.logs[0]
     if random.next() % 2 == 0 { try driver.perform(.close) } else { driver.crash() }
@@ -142,14 +147,14 @@ package struct RepairExplorer {
     return (DiskImage(files: files), model, false)
   }
 
-  /// What a crash leaves in the middle of a write that was to replace a suffix; nil if none of several
-  /// tries led to a torn frame. Opening cuts it, and what was there before stands.
+  /// Returns the image of a crash during a write that replaces the last entry, or `nil` if no
+  /// attempt produced a torn frame.
   private mutating func tear(
     _ driver: StorageDriver, _ disk: SimulatedDisk, _ model: LogModel
   ) throws(SimulationFailure) -> DiskImage? {
     try driver.requestReplacement()
     for _ in 0..<40 {
-      // Once it is acknowledged the old suffix is gone.
+      // Stop once the truncation is durable, because recovery can no longer return the old suffix.
       guard driver.expectation.logs[0] == model else { return nil }
       if disk.state.inodes.contains(where: { $0.pending.count > 1 }) {
         for _ in 0..<4 {
@@ -161,7 +166,8 @@ package struct RepairExplorer {
     return nil
   }
 
-  /// What a crash leaves of `state`, if that ends in a torn frame.
+  /// Samples a crash image and returns it if it ends in a torn frame. Checks that recovery discards
+  /// the frame and keeps the previous entries.
   private mutating func tornImage(
     _ state: DiskState, _ model: LogModel
   ) throws(SimulationFailure) -> DiskImage? {
@@ -172,53 +178,57 @@ package struct RepairExplorer {
     let opened = try RecoveredImage.open(
       SimulatedDisk(image.state), options: options, seed: random.next())
     guard opened.model == model else {
-      throw SimulationFailure(description: "a torn frame took something along: \(findings)")
+      throw SimulationFailure(description: "a torn frame changed acknowledged entries: \(findings)")
     }
     report.tornTails += 1
     return image
   }
 
-  /// A copy that refuses to open; nil if none of several tries led to one.
+  /// Returns a damaged copy of the log that refuses to open, or `nil` if ten attempts fail to
+  /// produce one.
   private mutating func injure(
     _ image: DiskImage, isTorn: Bool
-  ) throws(SimulationFailure) -> (DiskImage, what: String)? {
+  ) throws(SimulationFailure) -> (DiskImage, description: String)? {
     for _ in 0..<10 {
-      var injured = image
-      var what: [String] = []
-      var injuries: [InjectedFault] = []
-      // What lies before a torn frame is vouched for by that alone.
-      let before = isTorn && random.next() % 2 == 0 ? injureLast(&injured) : nil
-      if let before {
-        injuries.append(.flip)
-        what.append(before)
+      var damaged = image
+      var descriptions: [String] = []
+      var faults: [InjectedFault] = []
+      // Target the data before a torn frame, because that frame may be the only proof that the data
+      // was durable.
+      let zeroedRange = isTorn && random.next() % 2 == 0 ? injureLast(&damaged) : nil
+      if let zeroedRange {
+        faults.append(.flip)
+        descriptions.append(zeroedRange)
       }
-      for _ in 0..<(what.isEmpty ? 1 : 0) + random.next() % 2 {
-        let injury = InjectedFault.allCases[
+      for _ in 0..<(descriptions.isEmpty ? 1 : 0) + random.next() % 2 {
+        let fault = InjectedFault.allCases[
           Int(random.next() % UInt64(InjectedFault.allCases.count))]
-        // With the manifests gone nothing tells that a file was there.
-        let combines = injuries.allSatisfy { $0 == .flip } || injury == .flip
-        guard combines, let done = inflict(injury, on: &injured) else { continue }
-        injuries.append(injury)
-        what.append(done)
+        // Allow at most one fault other than a bit flip. Without a manifest, a missing segment may
+        // be undetectable.
+        let canCombine = faults.allSatisfy { $0 == .flip } || fault == .flip
+        guard canCombine, let description = inflict(fault, on: &damaged) else { continue }
+        faults.append(fault)
+        descriptions.append(description)
       }
-      let diagnosis = try diagnose(SimulatedDisk(injured.state))
+      let diagnosis = try diagnose(SimulatedDisk(damaged.state))
       guard !diagnosis.refusals.isEmpty else { continue }
-      if before != nil { report.injuriesBeforeTails += 1 }
-      for row in Set(diagnosis.refusals.map(\.verdict.rawValue)) {
-        report.verdicts[row, default: 0] += 1
+      if zeroedRange != nil { report.injuriesBeforeTails += 1 }
+      for letter in Set(diagnosis.refusals.map(\.verdict.rawValue)) {
+        report.verdicts[letter, default: 0] += 1
       }
-      return (injured, what.joined(separator: ", "))
+      return (damaged, descriptions.joined(separator: ", "))
     }
     return nil
   }
 
-  /// Zeros a page of the last segment, or the first part of one, and says so.
+  /// Zeroes a page of the last segment, or only a frame header's worth of bytes at its start.
+  /// Returns a description of the damage.
   private mutating func injureLast(_ image: inout DiskImage) -> String? {
     let segments = image.files.indices.filter { SegmentName(image.files[$0].name) != nil }
     guard let i = segments.last else { return nil }
     let used = image.files[i].content.lastIndex { $0 != 0 } ?? 0
     let pages = (used - Layout.segmentHeader) / Layout.page
-    // The last page is the torn frame's.
+    // Exclude the last used page, which belongs to the torn frame.
     guard pages > 0 else { return nil }
     let start = Layout.segmentHeader + Int(random.next() % UInt64(pages)) * Layout.page
     let count = random.next() % 2 == 0 ? Layout.page : Layout.frame
@@ -227,10 +237,11 @@ package struct RepairExplorer {
     return "\(image.files[i].name) zeroed at bytes \(start)-\(start + count - 1)"
   }
 
-  /// Injures `image`, and says how; nil where there is nothing to injure like that.
-  private mutating func inflict(_ injury: InjectedFault, on image: inout DiskImage) -> String? {
+  /// Applies a fault to `image` and returns its description, or `nil` if the image has no suitable
+  /// target.
+  private mutating func inflict(_ fault: InjectedFault, on image: inout DiskImage) -> String? {
     let segments = image.files.indices.filter { SegmentName(image.files[$0].name) != nil }
-    switch injury {
+    switch fault {
     case .flip:
       guard !segments.isEmpty else { return nil }
       let i = segments[Int(random.next() % UInt64(segments.count))]
@@ -243,7 +254,7 @@ package struct RepairExplorer {
     case .missing, .missingLast:
       guard segments.count > 1 else { return nil }
       let i =
-        injury == .missingLast
+        fault == .missingLast
         ? segments[segments.count - 1]
         : segments[Int(random.next() % UInt64(segments.count - 1))]
       return "\(image.files.remove(at: i).name) removed"
@@ -254,7 +265,7 @@ package struct RepairExplorer {
         image.files[i].content[20] ^= 1
       }
     }
-    return injury.rawValue
+    return fault.rawValue
   }
 
   private func diagnose(_ disk: SimulatedDisk) throws(SimulationFailure) -> Diagnosis {
@@ -268,13 +279,13 @@ package struct RepairExplorer {
   // MARK: Repairing
 
   private mutating func explore(
-    _ injured: DiskImage, _ model: LogModel, _ keep: RepairPlan.Keep, _ history: String
+    _ damaged: DiskImage, _ model: LogModel, _ keep: RepairPlan.Keep, _ context: String
   ) throws(SimulationFailure) {
     let repaired: Repaired
     do throws(SimulationFailure) {
-      repaired = try repair(injured, model, keep, history)
+      repaired = try repair(damaged, model, keep, context)
     } catch {
-      report.failures.append("\(history): \(error)")
+      report.failures.append("\(context): \(error)")
       return
     }
     report.repairs += 1
@@ -291,7 +302,7 @@ package struct RepairExplorer {
         do throws(SimulationFailure) {
           try repairAgain(image, repaired)
         } catch {
-          report.failures.append("\(history), crash at change \(number): \(error)")
+          report.failures.append("\(context), crash at change \(number): \(error)")
           if report.failures.count >= 5 { return }
         }
       }
@@ -310,7 +321,7 @@ package struct RepairExplorer {
         for: diagnosis, in: disk, accepting: accepting, keep: keep, options: sizes,
         using: &generator)
     } catch {
-      throw SimulationFailure(description: "no repair is planned: \(error)")
+      throw SimulationFailure(description: "repair planning failed: \(error)")
     }
   }
 
@@ -321,15 +332,15 @@ package struct RepairExplorer {
     do {
       try executor.run(plan.steps)
     } catch {
-      throw SimulationFailure(description: "a repair cannot be carried out: \(error)")
+      throw SimulationFailure(description: "repair failed: \(error)")
     }
   }
 
-  /// Repairs without a crash, and opens: what is missing afterwards was named.
+  /// Repairs the log without a crash and checks that every lost entry was reported.
   private mutating func repair(
-    _ injured: DiskImage, _ model: LogModel, _ keep: RepairPlan.Keep, _ history: String
+    _ damaged: DiskImage, _ model: LogModel, _ keep: RepairPlan.Keep, _ context: String
   ) throws(SimulationFailure) -> Repaired {
-    let disk = SimulatedDisk(injured.state)
+    let disk = SimulatedDisk(damaged.state)
     let diagnosis = try diagnose(disk)
     let plan = try plan(
       diagnosis, on: disk, accepting: [Loss(first: 1)], keep, seed: random.next())
@@ -338,81 +349,83 @@ package struct RepairExplorer {
     try execute(plan, on: disk)
     disk.onChange = nil
     states.append(disk.state)
-    try expectSaved(injured, on: disk)
+    try expectSaved(damaged, on: disk)
     let opened = try RecoveredImage.open(disk, options: options, seed: random.next())
     for (entry, index) in zip(model.entries, model.firstIndex...) {
-      let isCut = diagnosis.findings.contains {
+      let isInAmbiguousTail = diagnosis.findings.contains {
         $0.verdict == .ambiguousTail && index >= $0.firstIndex ?? 1 && index <= $0.lastIndex ?? .max
       }
-      guard !isCut, !plan.losses.contains(where: { $0.contains(index) }) else { continue }
+      guard !isInAmbiguousTail, !plan.losses.contains(where: { $0.contains(index) }) else { continue }
       guard opened.model.entry(index) == entry else {
         throw SimulationFailure(
-          description: "entry \(index) is not what it was, and was not given up: \(plan.losses)")
+          description: "entry \(index) is missing or changed, but the losses are \(plan.losses)")
       }
     }
     return Repaired(
-      injured: injured, plan: plan, keep: keep, states: states, promised: opened.model,
-      history: history)
+      injured: damaged, plan: plan, keep: keep, states: states, promised: opened.model,
+      history: context)
   }
 
-  /// Repairs what a crash left of a repair, with the acceptance that the first one was given.
+  /// Repairs the image of an interrupted repair, accepting only the losses that the first repair
+  /// reported.
   private mutating func repairAgain(
     _ image: DiskImage, _ first: Repaired
   ) throws(SimulationFailure) {
     let disk = SimulatedDisk(image.state)
     let diagnosis = try diagnose(disk)
-    if diagnosis.isUninitialized { throw SimulationFailure(description: "the log is gone") }
+    if diagnosis.isUninitialized { throw SimulationFailure(description: "the log is missing") }
     if !diagnosis.refusals.isEmpty { report.statesRepeated += 1 }
     let second = try plan(
       diagnosis, on: disk, accepting: first.plan.losses, first.keep,
       seed: random.next())
     guard second.isAccepted else {
       throw SimulationFailure(
-        description: "\(second.losses) would be given up, the first repair named "
+        description: "the second repair would lose \(second.losses), but the first reported "
           + "\(first.plan.losses)")
     }
     try execute(second, on: disk)
     try expectSaved(first.injured, on: disk)
     for file in image.files where file.name.hasPrefix("quarantine/") {
       guard disk.state.content(of: file.name) == file.content else {
-        throw SimulationFailure(description: "\(file.name) is not what it was")
+        throw SimulationFailure(description: "the second repair modified \(file.name)")
       }
     }
     let opened = try RecoveredImage.open(disk, options: options, seed: random.next()).model
     guard opened.firstIndex == first.promised.firstIndex, opened.entries == first.promised.entries
     else {
       throw SimulationFailure(
-        description: "entries \(opened.firstIndex)-\(opened.lastIndex) are left, promised were "
-          + "\(first.promised.firstIndex)-\(first.promised.lastIndex), each as it was")
+        description: "entries \(opened.firstIndex)-\(opened.lastIndex) differ from entries "
+          + "\(first.promised.firstIndex)-\(first.promised.lastIndex) of an uninterrupted repair")
     }
   }
 
-  /// Every file that held something is what it was, or lies in quarantine/ as it was.
+  /// Checks that each manifest and nonempty segment is either unchanged or has an exact copy in
+  /// `quarantine/`.
   private func expectSaved(
-    _ injured: DiskImage, on disk: SimulatedDisk
+    _ damaged: DiskImage, on disk: SimulatedDisk
   ) throws(SimulationFailure) {
-    let saved = disk.state.entries.filter { $0.key.hasPrefix("quarantine/") }
+    let quarantined = disk.state.entries.filter { $0.key.hasPrefix("quarantine/") }
       .map { disk.state.inodes[$0.value].content }
-    // What was dropped holds nothing of the log, and goes.
-    let manifest = try diagnose(SimulatedDisk(injured.state)).evidence.manifest
+    // Segments that the manifest lists as dropped have no live entries and may be deleted.
+    let manifest = try diagnose(SimulatedDisk(damaged.state)).evidence.manifest
     let dropped = Set((manifest?.state.dropped ?? []).map(\.description))
-    for file in injured.files where !dropped.contains(file.name) {
+    for file in damaged.files where !dropped.contains(file.name) {
       let isSegment = SegmentName(file.name) != nil
       guard isSegment || ManifestHeader.names.contains(file.name) else { continue }
-      // A segment without a frame holds nothing.
+      // A segment without frames has no data to preserve.
       if isSegment, file.content.dropFirst(Layout.segmentHeader).allSatisfy({ $0 == 0 }) {
         continue
       }
-      guard disk.state.content(of: file.name) == file.content || saved.contains(file.content)
+      guard disk.state.content(of: file.name) == file.content || quarantined.contains(file.content)
       else {
-        throw SimulationFailure(description: "\(file.name) was changed, and was not saved")
+        throw SimulationFailure(description: "\(file.name) was modified but not quarantined")
       }
     }
   }
 }
 
 extension DiskState {
-  /// What a reader sees of a file; nil if there is none.
+  /// Returns the current contents of a file, or `nil` if the file does not exist.
   fileprivate func content(of name: String) -> [UInt8]? {
     entries[name].map { inodes[$0].content }
   }

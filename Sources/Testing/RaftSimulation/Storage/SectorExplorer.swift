@@ -1,11 +1,3 @@
-// SectorExplorer: one sector after the other of a log's directory that the device does not deliver,
-// files that do not open, and reads that fail once.
-//
-// What must always hold: no reader gets a payload that was not written; what is not delivered is told
-// as an I/O error, and never as rot, as a file that is lost, or as a manifest to be rebuilt; a log
-// opens with everything that was acknowledged or not at all, and then it is all there once the device
-// delivers again.
-
 import LogFormat
 import LogIO
 import LogRecovery
@@ -13,35 +5,46 @@ import LogStorage
 import SimulatedIO
 import SystemPackage
 
-/// What unreadable sectors came to.
+/// The coverage counters and failures of a `SectorExplorer`.
 package struct SectorReport: Sendable {
+  /// The number of sectors made unreadable.
   package var sectors = 0
-  /// Files that did not open.
+  /// The number of injected errors on opening a file.
   package var files = 0
-  /// Reads that failed once.
+  /// The number of injected transient read errors.
   package var reads = 0
-  /// Directories that were not opened, and directories that were.
+  /// The number of cases in which the log refused to open.
   package var refusals = 0
+  /// The number of cases in which the log opened despite the fault.
   package var openings = 0
-  /// Per row, how often it was among the findings.
+  /// The number of cases that produced each verdict letter.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
 
   package init() {}
 }
 
+/// Tests recovery with unreadable sectors, files that cannot be opened and transient read errors.
+///
+/// The explorer checks these invariants:
+///
+/// - A reader never returns a payload that was not written.
+/// - Unreadable data is reported as an I/O error, not as corruption or a missing file. It never
+///   causes a manifest rebuild.
+/// - The log either opens with all acknowledged entries or refuses to open. If it refuses, all
+///   entries are available once the fault is removed.
 package struct SectorExplorer {
   private let log: StoppedLog
-  /// Bytes of each file that the log needs, or looks at.
+  /// The number of leading bytes of each file in which a read error must be reported.
   private let extents: [String: Int]
   package private(set) var report = SectorReport()
 
-  /// Makes a small log with several segments, and stops it.
+  /// Uses a small log with several segments.
   package init(stop: StopKind, seed: UInt64) throws {
     try self.init(StoppedLog(small: stop, seed: seed))
   }
 
-  /// Makes a log whose segments hold several batches each, one of them rewritten, and stops it.
+  /// Uses a log with several batches per segment and a suffix that was truncated and rewritten.
   package init(manyBatches stop: StopKind, seed: UInt64) throws {
     try self.init(StoppedLog(manyBatches: stop, seed: seed))
   }
@@ -55,14 +58,14 @@ package struct SectorExplorer {
       extents[file.name] = file.size
     }
     for segment in evidence.segments {
-      // What lies behind the end of a segment that the log has left is nobody's, until it is sealed.
+      // Until a finished segment is sealed, the bytes after its recorded end are unused.
       let end = segment.record.seal == nil ? segment.record.end?.offset : nil
       extents[segment.record.fileName] = end ?? segment.fileBytes
     }
     self.extents = extents
   }
 
-  /// Sectors of the directory.
+  /// The total number of sectors in all files.
   package var sectors: Int { log.image.files.reduce(0) { $0 + Self.sectors(of: $1.content.count) } }
 
   private static func sectors(of bytes: Int) -> Int {
@@ -73,7 +76,7 @@ package struct SectorExplorer {
     .ioError, .permissionDenied, .isDirectory, .tooManySymbolicLinkLevels,
   ]
 
-  /// All of the below.
+  /// Tests every kind of fault.
   package mutating func exploreAll() {
     hideAll()
     hideCopies()
@@ -81,20 +84,21 @@ package struct SectorExplorer {
     failEachRead()
   }
 
-  /// Hides each sector of each file in turn.
+  /// Makes each sector of each file unreadable in turn.
   package mutating func hideAll() {
     for file in log.image.files {
       for sector in 0..<Self.sectors(of: file.content.count) {
         report.sectors += 1
-        let matters = sector * DiskState.sector < extents[file.name] ?? 0
+        let expectsIOError = sector * DiskState.sector < extents[file.name] ?? 0
         examine(
-          [.unreadable(file: file.name, sector: sector)], matters: matters,
+          [.unreadable(file: file.name, sector: sector)], matters: expectsIOError,
           "\(file.name), sector \(sector)")
       }
     }
   }
 
-  /// Hides each pair of sectors in the two copies of the manifest, and of the hard state.
+  /// Makes one sector unreadable in each copy of the manifest, for every pair of sectors. Repeats
+  /// this for the two copies of the hard state.
   package mutating func hideCopies() {
     for names in [ManifestHeader.names, VoteFile.names] {
       let counts = names.map { Self.sectors(of: extents[$0] ?? 0) }
@@ -111,28 +115,28 @@ package struct SectorExplorer {
     }
   }
 
-  /// Lets each file in turn not open, for each of some reasons.
+  /// Makes each file fail to open in turn, with each error in `openErrors`.
   package mutating func closeAll() {
     for file in log.image.files {
       for errno in Self.openErrors {
         report.files += 1
         examine(
           [.unopenable(file: file.name, errno: errno.rawValue)],
-          matters: extents[file.name] != nil, "\(file.name) does not open: \(errno)")
+          matters: extents[file.name] != nil, "\(file.name) cannot be opened: \(errno)")
       }
     }
   }
 
-  /// Lets each read of an opening in turn fail once.
+  /// Injects a transient error into each read of recovery in turn.
   package mutating func failEachRead() {
-    let calm = SimulatedDisk(log.image.state)
-    guard (try? LogOpener.open(calm, options: log.options, seed: 1, reporter: .silent)) != nil,
-      calm.reads > 0
+    let baseline = SimulatedDisk(log.image.state)
+    guard (try? LogOpener.open(baseline, options: log.options, seed: 1, reporter: .silent)) != nil,
+      baseline.reads > 0
     else {
-      report.failures.append("\(log.stop) stop: the log does not open")
+      report.failures.append("\(log.stop) stop: the log failed to open without any faults")
       return
     }
-    for call in 1...calm.reads {
+    for call in 1...baseline.reads {
       guard report.failures.count < 5 else { return }
       report.reads += 1
       do {
@@ -143,8 +147,9 @@ package struct SectorExplorer {
     }
   }
 
-  /// - Parameter matters: something that is read does not come.
-  private mutating func examine(_ faults: [SimulatedFault], matters: Bool, _ what: String) {
+  /// Scans and opens the log with the given faults. `expectsIOError` is `true` if the faults affect
+  /// data that a full scan must read.
+  private mutating func examine(_ faults: [SimulatedFault], matters: Bool, _ context: String) {
     guard report.failures.count < 5 else { return }
     do {
       let diagnosis = try look(faults, matters: matters)
@@ -153,7 +158,7 @@ package struct SectorExplorer {
       }
       try open(faults)
     } catch {
-      report.failures.append("\(log.stop) stop, \(what): \(error)")
+      report.failures.append("\(log.stop) stop, \(context): \(error)")
     }
   }
 
@@ -163,18 +168,18 @@ package struct SectorExplorer {
     return disk
   }
 
-  /// Rows that say that something is gone which was only not delivered.
+  /// The verdicts that would misreport unreadable data as missing or invalid.
   private static let untrue: Set<Verdict> = [
     .manifestLost, .corruptManifest, .voteLost, .lostFile, .uninitialized, .unsupported, .foreign,
   ]
 
-  /// Reads what can be read, and holds it and the findings against what is known.
+  /// Checks the findings, the readable entries and the repair plan without opening the log.
   private func look(_ faults: [SimulatedFault], matters: Bool) throws -> Diagnosis {
     let disk = disk(faults)
     let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk, depth: .everything))
     if matters, diagnosis.severity != .inputOutput {
       throw SimulationFailure(
-        description: "severity \(diagnosis.severity): \(diagnosis.findings)")
+        description: "expected an I/O error, found \(diagnosis.severity): \(diagnosis.findings)")
     }
     try check(diagnosis)
     try check(Diagnosis(try DirectoryEvidence.gather(disk)))
@@ -185,7 +190,7 @@ package struct SectorExplorer {
 
   private func check(_ diagnosis: Diagnosis) throws(SimulationFailure) {
     for finding in diagnosis.findings where Self.untrue.contains(finding.verdict) {
-      throw SimulationFailure(description: "what was not delivered was taken for \(finding)")
+      throw SimulationFailure(description: "a read error was misdiagnosed as \(finding)")
     }
   }
 
@@ -196,29 +201,29 @@ package struct SectorExplorer {
       }
       return
     }
-    var delivered: Set<LogIndex> = []
+    var replayed: Set<LogIndex> = []
     var errors: [RecoveryError] = []
     try view.replay(onDamage: { errors.append($0) }) { entries in
       for entry in entries {
         guard log.model.holds(entry) else {
-          throw SimulationFailure(description: "entry \(entry.index) was never written like this")
+          throw SimulationFailure(description: "entry \(entry.index) does not match the model")
         }
-        delivered.insert(entry.index)
+        replayed.insert(entry.index)
       }
       return true
     }
     for error in errors where error.code != .storage {
       throw SimulationFailure(description: "\(error.code): \(error)")
     }
-    for index in log.model.indices where !delivered.contains(index) {
+    for index in log.model.indices where !replayed.contains(index) {
       guard diagnosis.findings.contains(where: { $0.covers(index) }) else {
         throw SimulationFailure(
-          description: "entry \(index) is missing, and no finding says so: \(diagnosis.findings)")
+          description: "entry \(index) is missing, but no finding reports it: \(diagnosis.findings)")
       }
     }
   }
 
-  /// A repair may refuse; it never makes a manifest anew where there may be one.
+  /// Checks that repair does not rebuild a manifest that is merely unreadable. Planning may fail.
   private func planRepair(
     _ diagnosis: Diagnosis, _ disk: SimulatedDisk
   ) throws(SimulationFailure) {
@@ -231,11 +236,12 @@ package struct SectorExplorer {
       return
     }
     if let reason = plan.reasons.first(where: { $0.contains("manifest is rebuilt") }) {
-      throw SimulationFailure(description: "a repair was planned in which \(reason)")
+      throw SimulationFailure(description: "repair would replace an unreadable manifest: \(reason)")
     }
   }
 
-  /// Opening refuses and touches nothing, or has everything.
+  /// Checks that the log either opens intact, or refuses to open and leaves the directory
+  /// unchanged.
   private mutating func open(_ faults: [SimulatedFault]) throws {
     let disk = disk(faults)
     let plan: RecoveryPlan
@@ -258,10 +264,10 @@ package struct SectorExplorer {
     _ disk: SimulatedDisk, _ error: LogError
   ) throws(SimulationFailure) {
     guard error.code == .storage, error.findings.isEmpty || error.storageError != nil else {
-      throw SimulationFailure(description: "refused as \(error.code): \(error)")
+      throw SimulationFailure(description: "expected an I/O error, found \(error.code): \(error)")
     }
     guard disk.state.image.hash == log.image.hash else {
-      throw SimulationFailure(description: "refused, and the directory was changed: \(error)")
+      throw SimulationFailure(description: "a failed open modified the directory: \(error)")
     }
   }
 
@@ -270,11 +276,11 @@ package struct SectorExplorer {
   ) throws(SimulationFailure) {
     guard model == log.model else {
       throw SimulationFailure(
-        description: "opened with entries \(model.firstIndex)-\(model.lastIndex), acknowledged "
-          + "were \(log.model.firstIndex)-\(log.model.lastIndex)")
+        description: "recovered entries \(model.firstIndex)-\(model.lastIndex) differ from the "
+          + "acknowledged entries \(log.model.firstIndex)-\(log.model.lastIndex)")
     }
     guard hardState == log.hardState else {
-      throw SimulationFailure(description: "opened with \(hardState), not \(log.hardState)")
+      throw SimulationFailure(description: "recovered \(hardState), expected \(log.hardState)")
     }
   }
 }

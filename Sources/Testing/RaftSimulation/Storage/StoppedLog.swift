@@ -1,35 +1,33 @@
-// StoppedLog: a small log that was written and stopped, for damage to be done to it.
-//
-// What must always hold: everything in it was acknowledged, so nothing of it may be lost in silence.
-
 import LogBuffers
 import LogFormat
 import LogRecovery
 import LogStorage
 import SimulatedIO
 
-/// How a log was left before the damage.
+/// How a log was stopped before faults were injected.
 package enum StopKind: String, Sendable, CaseIterable {
   case clean, crash
 }
 
+/// A small log on a simulated disk, used as a fixture for fault injection.
+///
+/// Every entry was acknowledged, so any loss must be reported.
 struct StoppedLog {
   let stop: StopKind
-  /// The directory.
   let image: DiskImage
-  /// What was acknowledged.
+  /// The acknowledged entries.
   let model: LogModel
   let hardState: HardState
   let options: EngineOptions
 
-  /// A small log with several segments.
+  /// Creates a small log with several segments.
   init(small stop: StopKind, seed: UInt64) throws {
     try self.init(
       stop, seed: seed, segmentBytes: EngineOptions.segmentBytesMin,
       operations: [.append, .hardState, .large, .append])
   }
 
-  /// A log whose segments hold several batches each, one of them rewritten.
+  /// Creates a log with several batches per segment and a suffix that was truncated and rewritten.
   init(manyBatches stop: StopKind, seed: UInt64) throws {
     try self.init(
       stop, seed: seed, segmentBytes: 2 * EngineOptions.segmentBytesMin,
@@ -39,7 +37,7 @@ struct StoppedLog {
       ])
   }
 
-  /// A log whose last write brought so many batches.
+  /// Creates a log that crashed after a single write of `batches` batches.
   init(lastWriteOf batches: Int, seed: UInt64) throws {
     try self.init(
       .crash, seed: seed, segmentBytes: 2 * EngineOptions.segmentBytesMin, operations: [.append],
@@ -61,7 +59,7 @@ struct StoppedLog {
     self.stop = stop
     let disk = SimulatedDisk()
     let driver = StorageDriver(disk: disk, options: options, seed: random.next())
-    // Requests are finished one by one, so that all of them are acknowledged.
+    // Complete each request before the next, so that all requests are acknowledged.
     driver.finishesEach = true
     for operation in operations { try driver.perform(operation) }
     try driver.receive(batches: received)
@@ -76,7 +74,7 @@ struct StoppedLog {
 }
 
 extension DiskState {
-  /// What a reader sees.
+  /// The current files, including unsynced changes.
   var image: DiskImage {
     let files = entries.sorted { $0.key < $1.key }.map {
       (name: $0.key, content: inodes[$0.value].content)
@@ -86,7 +84,7 @@ extension DiskState {
 }
 
 extension Finding {
-  /// True when this finding says that the entry may be unreadable or gone.
+  /// Returns whether this finding reports that the entry may be unreadable or lost.
   func covers(_ index: LogIndex) -> Bool {
     guard verdict.severity >= .damaged else { return false }
     guard let firstIndex else { return true }
@@ -97,7 +95,7 @@ extension Finding {
 extension LogModel {
   var indices: Range<LogIndex> { firstIndex..<lastIndex + 1 }
 
-  /// True for an entry that was written like this.
+  /// Returns whether the model has an entry with the same index, term and payload.
   func holds(_ entry: Entry) -> Bool {
     guard indices.contains(entry.index) else { return false }
     return entries[Int(entry.index - firstIndex)]

@@ -1,9 +1,3 @@
-// StorageDriver: runs a LogEngine on a SimulatedDisk, one step at a time, beside a model of what it
-// should hold.
-//
-// What must always hold: the engine that runs here is the one that runs in production; only who
-// carries the steps out differs. No thread, no task, no clock.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -11,17 +5,17 @@ import LogRecovery
 import LogStorage
 import SimulatedIO
 
-/// Something that a client, the machine or time does to a log.
+/// A step of a storage workload: a request, an idle period or a process exit.
 package enum StorageOperation: String, Sendable, CaseIterable {
   case append, batch, large, truncate, compact, hardState, idle, sync, kill, close
-  /// Several requests at once: the engine has them all before the disk has done anything for one.
+  /// Submits several requests without waiting for disk I/O in between.
   case burst
 }
 
-/// A finding of the simulation: what was expected, and what was there.
+/// A failed check in a simulation.
 package struct SimulationFailure: Error, Sendable, CustomStringConvertible {
   package var description: String
-  /// True when the log did not open because a call failed.
+  /// Whether the log failed to open because of an I/O error.
   var isRefusedOpening = false
 
   init(description: String, isRefusedOpening: Bool = false) {
@@ -30,15 +24,15 @@ package struct SimulationFailure: Error, Sendable, CustomStringConvertible {
   }
 }
 
-/// A change of the log that was asked for.
+/// A log change that was submitted to the engine but is not yet durable.
 private enum PendingChange {
   case append(Bytes, term: Term)
   case truncate(after: LogIndex)
   case compact(through: LogIndex)
   case restart(after: LogIndex, of: Term)
 
-  /// Makes the change. One that has no ground any more, because a request before it failed, changes
-  /// nothing: the engine refuses it when its turn comes.
+  /// Applies the change to the model. If the failure of an earlier request has put the index out of
+  /// range, the model stays unchanged, because the engine will reject the change.
   func apply(to model: inout LogModel) {
     switch self {
     case .append(let payload, let term): model.append(payload, term: term)
@@ -51,53 +45,57 @@ private enum PendingChange {
   }
 }
 
-/// A state of the log: what it is once a request is done.
+/// A pending request and the expected log after it completes.
 private struct PendingState {
   var model: LogModel
   let ticket: Ticket
   let change: PendingChange
-  /// True for an append that was asked for once a compaction had made room.
+  /// Whether this is an append that was submitted after compaction freed space in a full log.
   var isResumed = false
 }
 
-/// Whether the log has run out of room, and whether a compaction has made some since.
+/// Tracks whether the log has run out of space, and whether it has been compacted since.
 private enum Room {
   case enough, none, made
 }
 
+/// Runs a `LogEngine` on a `SimulatedDisk` and checks it against a `LogModel`.
+///
+/// The engine is the production code. The driver replaces only its threads and clock, and executes
+/// disk steps one at a time in an order that the seed determines.
 final class StorageDriver {
   let disk: SimulatedDisk
   private let options: EngineOptions
   private var engine: EngineBox?
   private var random: SplitMix64
-  /// Draws in which form a request is made, apart from everything else: without it a seed does what it
-  /// always did.
+  /// Chooses between variants of a request, such as a plain or a pre-encoded append. A separate
+  /// generator keeps these choices from changing the other random values of existing seeds.
   private var forms: SplitMix64
   private var now: Duration = .zero
   private var writer: LaneState
   private var background: LaneState
 
-  /// The last state that is durable.
+  /// The log as of the last durable request.
   private var durable = LogModel()
-  /// All states since, in order.
+  /// The requests that are not yet durable, oldest first.
   private var states: [PendingState] = []
   private var hardStates: [(state: HardState, ticket: Ticket)] = [(HardState(), 0)]
   private var payloadNumber = 0
-  /// The last truncation that was asked for since the log was opened.
+  /// The ticket of the last truncation since the log was opened.
   private var lastTruncation: Ticket = 0
-  /// Compactions that were asked for while a truncation still waited for the disk.
+  /// The number of compactions submitted before an earlier truncation was written.
   private(set) var compactionsBehindTruncation = 0
-  /// True when the disk has faults: requests may fail, and the log may stop.
+  /// Whether faults are injected, so that requests may fail and the log may become poisoned.
   var expectsFailures = false
-  /// True when the disk work of a request is done before the next request.
+  /// Whether each request finishes its disk I/O before the next request is submitted.
   var finishesEach = false
   private(set) var isPoisoned = false
   private var room = Room.enough
-  /// Times that requests failed for want of space.
+  /// The number of failures caused by a full disk or an exceeded quota.
   private(set) var failuresForSpace = 0
-  /// Appends that were done after such a failure and a compaction behind it.
+  /// The number of appends that succeeded after compaction freed space in a full log.
   private(set) var appendsResumed = 0
-  /// Told what a crash may leave, whenever that changes.
+  /// Called whenever `expectation` changes.
   var onExpectation: ((Expectation) -> Void)?
 
   init(disk: SimulatedDisk, options: EngineOptions, seed: UInt64) {
@@ -109,20 +107,20 @@ final class StorageDriver {
     background = LaneState(.background, disk)
   }
 
-  /// What a crash right now may leave.
+  /// The states that recovery may produce after a crash at this moment.
   var expectation: Expectation {
     Expectation(
       logs: [durable] + states.map(\.model), hardStates: hardStates.map(\.state))
   }
 
-  /// The disk holds this log already.
+  /// Resets the model to a log and hard state that are already durable.
   func expect(_ model: LogModel, _ hardState: HardState) {
     durable = model
     states = []
     hardStates = [(hardState, 0)]
   }
 
-  /// What the log is once everything that was asked for is done.
+  /// The expected log after all pending requests complete.
   private var model: LogModel { states.last?.model ?? durable }
 
   private func expect(_ change: PendingChange, _ ticket: Ticket) {
@@ -135,10 +133,10 @@ final class StorageDriver {
 
   // MARK: Operations
 
-  /// Does one operation, and lets the disk work go some way, or all the way.
+  /// Performs an operation and runs some or all of the pending disk steps.
   func perform(_ operation: StorageOperation) throws(SimulationFailure) {
     if engine == nil { try open() }
-    // A log that stopped refuses everything; somebody restarts it.
+    // A poisoned log rejects all requests, so restart the process instead.
     if isPoisoned { return try kill() }
     switch operation {
     case .append: try append(bytes: 40)
@@ -147,7 +145,7 @@ final class StorageDriver {
     case .large: try append(bytes: 5000)
     case .truncate: try truncate()
     case .compact:
-      // What is asked for is done first, so that there is something to compact.
+      // Finish pending requests first, so that there are durable entries to compact.
       try pump()
       if !isPoisoned { try compact() }
     case .hardState: try saveHardState()
@@ -156,7 +154,7 @@ final class StorageDriver {
       try request { engine throws(LogError) in _ = try engine.sync() }
     case .burst: try burst()
     case .kill:
-      // Some of the work is done when the process dies, the rest never.
+      // Kill the process partway through the pending disk steps.
       try pump(steps: Int(random.next() % 6))
       try kill()
       return
@@ -164,7 +162,7 @@ final class StorageDriver {
       try close()
       return
     }
-    // Whether the next request comes before the disk is done with this one is up to chance.
+    // Sometimes leave disk steps pending, so that the next request overlaps with this one.
     if !finishesEach, random.next() % 4 == 0 {
       try pump(steps: Int(random.next() % 4))
     } else {
@@ -172,7 +170,7 @@ final class StorageDriver {
     }
   }
 
-  /// Asks for the last entry to be replaced, if there is one.
+  /// Submits requests that truncate the last entry, if possible, and append a new entry.
   func requestReplacement() throws(SimulationFailure) {
     let model = self.model
     let lowest = max(model.firstIndex - 1, waitingCompaction)
@@ -180,16 +178,16 @@ final class StorageDriver {
     try append(bytes: 3000)
   }
 
-  /// Has so many batches that others encoded written while none of them is done.
+  /// Queues several pre-encoded batches, as a follower would, and then writes them together.
   func receive(batches: Int) throws(SimulationFailure) {
     for _ in 0..<batches { try append(bytes: 40, isEncoded: true) }
     try pump()
   }
 
-  /// Has one step of what was asked for carried out.
+  /// Runs one pending disk step.
   func step() throws(SimulationFailure) { try pump(steps: 1) }
 
-  /// Closes the log and opens it again.
+  /// Closes and reopens the log, and checks the recovered contents.
   func finish() throws(SimulationFailure) {
     if engine != nil { try close() }
     try open()
@@ -202,7 +200,7 @@ final class StorageDriver {
     do {
       try body(&engine!.engine)
     } catch {
-      throw SimulationFailure(description: "a legal request was refused: \(error)")
+      throw SimulationFailure(description: "a valid request was rejected: \(error)")
     }
   }
 
@@ -215,24 +213,24 @@ final class StorageDriver {
     let payload = writer.finish()
     let model = self.model
     let term = model.lastTerm + (random.next() % 3 == 0 ? 1 : 0)
-    var taken: (index: LogIndex, ticket: Ticket) = (0, 0)
+    var appended: (index: LogIndex, ticket: Ticket) = (0, 0)
     let isEncoded = forms.next() % 3 == 0 || isEncoded
     let skip = Int(forms.next() % 3)
     try request { (engine) throws(LogError) in
-      guard isEncoded else { return taken = try engine.append(payload.span, term: term) }
+      guard isEncoded else { return appended = try engine.append(payload.span, term: term) }
       let first = engine.lastIndex + 1
       let batch = Self.encoded(
         payload, at: first, skip: min(skip, Int(first) - 1), term: term, group: engine.group)
-      taken = (first, try engine.append(batch, from: first))
+      appended = (first, try engine.append(batch, from: first))
     }
-    guard taken.index == model.lastIndex + 1 else {
+    guard appended.index == model.lastIndex + 1 else {
       throw SimulationFailure(
-        description: "an append behind entry \(model.lastIndex) got index \(taken.index)")
+        description: "an append after entry \(model.lastIndex) was assigned index \(appended.index)")
     }
-    expect(.append(payload, term: term), taken.ticket)
+    expect(.append(payload, term: term), appended.ticket)
   }
 
-  /// A batch as another node sends it, with some entries before the one that is wanted.
+  /// Encodes a batch as a leader would send it, with `skip` extra entries before `index`.
   private static func encoded(
     _ payload: Bytes, at index: LogIndex, skip: Int, term: Term, group: UID
   ) -> Batch {
@@ -240,13 +238,15 @@ final class StorageDriver {
     for _ in 0..<skip { builder.append(payload.span, kind: .data, term: term) }
     builder.append(payload.span, kind: .data, term: term)
     let framed = builder.finish(.none)
-    guard let batch = try? Batch(framed.body) else { preconditionFailure("a batch of our own") }
+    guard let batch = try? Batch(framed.body) else {
+      preconditionFailure("BatchBuilder produced an invalid batch")
+    }
     return batch
   }
 
   private func truncate() throws(SimulationFailure) {
     let model = self.model
-    // A compaction that waits counts, even if it is going to be refused.
+    // A pending compaction limits truncation, even if the engine later rejects that compaction.
     let lowest = max(model.firstIndex - 1, waitingCompaction)
     guard lowest <= model.lastIndex else { return }
     try truncate(after: lowest + random.next() % (model.lastIndex - lowest + 1))
@@ -259,7 +259,7 @@ final class StorageDriver {
     expect(.truncate(after: index), ticket)
   }
 
-  /// The highest index that a compaction which is not done yet removes; 0 for none.
+  /// The highest index that a pending compaction removes, or 0 if no compaction is pending.
   private var waitingCompaction: LogIndex {
     states.reduce(0) { highest, state in
       if case .compact(let index) = state.change { max(highest, index) } else { highest }
@@ -268,34 +268,36 @@ final class StorageDriver {
 
   private func compact() throws(SimulationFailure) {
     let model = self.model
-    // A truncation that is not done yet has made the log shorter than what is durable.
+    // After a pending truncation, the last index can be lower than the durable index.
     let last = min(engine!.engine.durableIndex, model.lastIndex)
     guard last >= model.firstIndex else { return }
     let index = model.firstIndex + random.next() % (last - model.firstIndex + 1)
-    let (form, distance) = (forms.next() % 6, forms.next() % 3)
-    if form == 0 { return try restart(from: index, distance) }
+    let (variant, resetVariant) = (forms.next() % 6, forms.next() % 3)
+    if variant == 0 { return try restart(from: index, resetVariant) }
     if lastTruncation > engine!.engine.writtenTicket { compactionsBehindTruncation += 1 }
     var ticket: Ticket = 0
     try request { (engine) throws(LogError) in ticket = try engine.compact(through: index) }
     expect(.compact(through: index), ticket)
   }
 
-  /// Lets the log begin behind an entry: one that it has, one that it has of another term, or one that
-  /// it has not. Nothing else is asked of its entries until that is done.
-  private func restart(from index: LogIndex, _ form: UInt64) throws(SimulationFailure) {
+  /// Resets the log to a snapshot position and waits for completion.
+  ///
+  /// Depending on `variant`, the position matches an entry, conflicts with an entry's term, or is
+  /// past the end of the log.
+  private func restart(from index: LogIndex, _ variant: UInt64) throws(SimulationFailure) {
     let model = self.model
     let entry = model.entries[Int(index - model.firstIndex)]
-    let place: (index: LogIndex, term: Term) =
-      switch form {
+    let position: (index: LogIndex, term: Term) =
+      switch variant {
       case 0: (index, entry.term)
       case 1: (index, model.lastTerm + 1)
       default: (model.lastIndex + 3, model.lastTerm)
       }
     var ticket: Ticket = 0
     try request { (engine) throws(LogError) in
-      ticket = try engine.reset(after: place.index, of: place.term)
+      ticket = try engine.reset(after: position.index, of: position.term)
     }
-    expect(.restart(after: place.index, of: place.term), ticket)
+    expect(.restart(after: position.index, of: position.term), ticket)
     try pump()
   }
 
@@ -327,16 +329,16 @@ final class StorageDriver {
     try request { (engine) throws(LogError) in _ = try engine.close() }
     try pump()
     guard engine!.engine.isClosed else {
-      // A log that stopped does not close cleanly; it is restarted.
+      // A poisoned log cannot close cleanly, so restart the process.
       if isPoisoned { return try kill() }
-      throw SimulationFailure(description: "closing did not come to an end")
+      throw SimulationFailure(description: "the log did not finish closing")
     }
     engine = nil
     reset()
     if !expectsFailures { try expectNothingLeft() }
   }
 
-  /// A clean close leaves nothing to mend.
+  /// Checks that a full scan reports no findings after a clean close.
   private func expectNothingLeft() throws(SimulationFailure) {
     let findings: [Finding]
     do {
@@ -345,20 +347,22 @@ final class StorageDriver {
       throw SimulationFailure(description: "the directory cannot be read: \(error)")
     }
     guard findings.isEmpty else {
-      throw SimulationFailure(description: "after a clean close: \(findings)")
+      throw SimulationFailure(description: "unexpected findings after a clean close: \(findings)")
     }
   }
 
-  /// A process that dies takes nothing along that was written, synced or not; a power cut that comes
-  /// while it is opened again may.
+  /// Kills the process and reopens the log.
+  ///
+  /// Completed writes must survive even if they were not synced. A power loss during the subsequent
+  /// recovery may still lose the unsynced writes.
   private func kill() throws(SimulationFailure) {
     let written = expectsFailures || isPoisoned ? 0 : engine?.engine.writtenTicket ?? 0
-    let gone = states.prefix { $0.ticket <= written }.count
+    let supersededCount = states.prefix { $0.ticket <= written }.count
     crash()
-    try open(withoutFirst: gone)
+    try open(withoutFirst: supersededCount)
   }
 
-  /// The process is gone; the disk has what it has.
+  /// Discards the engine and its pending jobs without changing the disk.
   func crash() {
     engine = nil
     isPoisoned = false
@@ -371,13 +375,14 @@ final class StorageDriver {
     lastTruncation = 0
   }
 
-  /// Recovers the log, checks it against the model, and goes on from what was recovered.
+  /// Recovers the log, checks it against the model and starts a new engine.
   ///
-  /// - Parameter gone: of the states that were possible, so many can no longer be met.
-  private func open(withoutFirst gone: Int = 0) throws(SimulationFailure) {
+  /// - Parameter supersededCount: The number of states at the start of `expectation.logs` that are
+  ///   too old to be a valid result.
+  private func open(withoutFirst supersededCount: Int = 0) throws(SimulationFailure) {
     let opened = try RecoveredImage.open(disk, options: options, seed: random.next())
     var possible = expectation
-    possible.logs.removeFirst(gone)
+    possible.logs.removeFirst(supersededCount)
     try opened.check(possible, hasGarbage: false)
     expect(opened.model, opened.hardState)
     onExpectation?(expectation)
@@ -385,14 +390,15 @@ final class StorageDriver {
       engine: LogEngine(opened.plan.opened, options: options, seed: random.next()))
   }
 
-  // MARK: Disk work
+  // MARK: Disk I/O
 
-  /// Carries out steps, of whichever lane chance picks, until nothing is left or so many are done.
+  /// Runs up to `steps` disk steps, interleaving the lanes at random. Stops when both lanes are
+  /// idle.
   private func pump(steps: Int = .max) throws(SimulationFailure) {
-    var left = steps
-    while left > 0 {
+    var remaining = steps
+    while remaining > 0 {
       for lane in Lane.allCases { take(lane) }
-      // A request may fail before there is any work for the disk.
+      // A request can fail without producing a disk job.
       try takeFailures()
       switch (writer.job == nil, background.job == nil) {
       case (true, true): return
@@ -400,7 +406,7 @@ final class StorageDriver {
       case (true, false): try step(.background)
       case (false, false): try step(random.next() & 1 == 0 ? .writer : .background)
       }
-      left -= 1
+      remaining -= 1
     }
   }
 
@@ -414,8 +420,8 @@ final class StorageDriver {
   }
 
   private func step(_ lane: Lane) throws(SimulationFailure) {
-    guard let done = lane == .writer ? writer.step() : background.step() else { return }
-    engine!.engine.completed(done.id, done.failure, now: now)
+    guard let result = lane == .writer ? writer.step() : background.step() else { return }
+    engine!.engine.completed(result.id, result.failure, now: now)
     try takeFailures()
     isPoisoned = engine!.engine.poison != nil
     acknowledge()
@@ -430,7 +436,8 @@ final class StorageDriver {
     }
   }
 
-  /// Takes back what failed. After a failed sync nobody knows: the states stay possible.
+  /// Removes failed requests from the model. If the log is poisoned, their outcome is unknown, so
+  /// they stay in the expectation.
   private func giveUp(_ failure: FailedRequests) throws(SimulationFailure) {
     switch failure.error.code {
     case .poisoned: return
@@ -439,15 +446,15 @@ final class StorageDriver {
       room = .none
     case .outOfRange where isCompactionWithoutGround(failure): break
     default:
-      throw SimulationFailure(description: "a request failed for no reason: \(failure.error)")
+      throw SimulationFailure(description: "a request failed unexpectedly: \(failure.error)")
     }
     for tickets in failure.tickets {
       states.removeAll { tickets.contains($0.ticket) }
       if hardStates.dropFirst().contains(where: { tickets.contains($0.ticket) }) {
-        throw SimulationFailure(description: "a vote failed, and the log went on")
+        throw SimulationFailure(description: "a hard state write failed without poisoning the log")
       }
     }
-    // What was asked behind it stands, on what is left.
+    // Reapply the remaining requests to the durable log.
     var model = durable
     for i in states.indices {
       states[i].change.apply(to: &model)
@@ -456,8 +463,8 @@ final class StorageDriver {
     onExpectation?(expectation)
   }
 
-  /// True when all that failed is compactions of entries that are gone: a truncation took them, and
-  /// what was to replace them failed.
+  /// Returns whether every failed request is a compaction past the end of the log. This happens if
+  /// entries were truncated and the appends that should have replaced them failed.
   private func isCompactionWithoutGround(_ failure: FailedRequests) -> Bool {
     var before = durable
     for state in states {
@@ -471,7 +478,8 @@ final class StorageDriver {
     return true
   }
 
-  /// Forgets the states that can no longer be the recovered one.
+  /// Advances the durable state past completed requests. Recovery must no longer produce an older
+  /// state.
   private func acknowledge() {
     let last = engine!.engine.durableTicket
     let count = states.prefix { $0.ticket <= last }.count
@@ -489,14 +497,14 @@ final class StorageDriver {
   }
 }
 
-/// Holds the engine, which is not copyable, so that it can be there or not.
+/// Boxes the noncopyable engine so that it is easy to store as an optional.
 private final class EngineBox {
   var engine: LogEngine
 
   init(engine: consuming LogEngine) { self.engine = engine }
 }
 
-/// A lane of the engine, and how far its job has come.
+/// The current job of an engine lane and its progress.
 private struct LaneState: ~Copyable {
   private(set) var job: DiskJob?
   private var next = 0
@@ -511,7 +519,7 @@ private struct LaneState: ~Copyable {
     next = 0
   }
 
-  /// Carries out one step; the job's result once it is over.
+  /// Runs the next step. Returns the result if the job completed or failed.
   mutating func step() -> (id: JobID, failure: StepFailure?)? {
     guard let job else { return nil }
     if next < job.steps.count {

@@ -1,8 +1,3 @@
-// StorageExplorer: tries a crash before every change of the disk, and everything that it may leave.
-//
-// What must always hold: a failure names the operations, the crash and the image, and the same seed
-// finds it again. States are counted as distinct images, by hash, over all reports that are added.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,28 +5,29 @@ import LogRecovery
 import LogStorage
 package import SimulatedIO
 
-/// What an exploration saw.
+/// The coverage counters and failures of one or more `StorageExplorer` runs.
 package struct StorageReport: Sendable {
   package var sequences = 0
-  /// Places in a sequence at which a crash was tried.
+  /// The number of points at which a crash was simulated.
   package var crashPoints = 0
-  /// Distinct disk images that were recovered, by hash.
+  /// The hashes of all recovered disk images. Merging reports removes duplicates.
   package var digests: Set<UInt64> = []
   package var states: Int { digests.count }
-  /// Of these, as each explorer counts its own, images of a crash during the recovery from another.
+  /// The number of images from a crash during recovery. Not deduplicated across explorers.
   package var statesInRecovery = 0
-  /// Compactions that were asked for while a truncation still waited for the disk.
+  /// The number of compactions submitted before an earlier truncation was written.
   package var compactionsBehindTruncation = 0
-  /// Failures of a call that were tried, and images of a power cut after them.
+  /// The number of injected I/O faults.
   package var faults = 0
+  /// The number of images from a power loss after an I/O fault or a run with limited space.
   package var faultStates = 0
-  /// Times that requests failed for want of space.
+  /// The number of failures caused by a full disk or an exceeded quota.
   package var failuresForSpace = 0
-  /// Appends that were done after such a failure and a compaction behind it.
+  /// The number of appends that succeeded after compaction freed space in a full log.
   package var appendsResumed = 0
-  /// Images per row of the decision table.
+  /// The number of findings per verdict letter. An image without findings counts as `A`.
   package var verdicts: [String: Int] = [:]
-  /// Distinct images that show each fate, images of a crash during a recovery included.
+  /// The number of images with each crash outcome, including crashes during recovery.
   package var fates: [CrashOutcome: Int] = [:]
   package var failures: [String] = []
 
@@ -53,25 +49,25 @@ package struct StorageReport: Sendable {
   }
 }
 
-/// How much is tried.
+/// The limits and sampling rates of a `StorageExplorer`.
 package struct StorageExploration: Sendable {
-  /// Images tried at one crash point at most.
+  /// The maximum number of images to recover per crash point.
   package var imagesPerPoint = 600
-  /// One image in so many is crashed again while it is recovered.
+  /// One in this many images is crashed again during recovery.
   package var recoveryCrashEvery: UInt64 = 40
-  /// One image in so many is appended to, closed and opened again after its recovery.
+  /// One in this many recovered logs is also appended to, closed and reopened.
   package var continueEvery: UInt64 = 25
-  /// One operation in so many of a drawn sequence is a burst; 0 for none.
+  /// One in this many operations of a random sequence is a burst. Zero disables bursts.
   package var burstEvery: UInt64 = 4
-  /// A crash is tried at one point in so many, and wherever the log was closed.
+  /// One in this many crash points is tested. Points after a clean close are always tested.
   package var pointsEvery: UInt64 = 1
-  /// True when the images of a point are drawn, and not gone through in order.
+  /// Whether the images of a crash point are sampled at random instead of enumerated in order.
   package var drawsImages = false
 
   package init() {}
 }
 
-/// The states of a disk that a crash is tried on, each with what may be left of the log.
+/// Records the disk state and the valid recovery results at each crash point.
 private final class CrashRecord {
   struct Point {
     var state: DiskState
@@ -87,15 +83,21 @@ private final class CrashRecord {
   }
 }
 
+/// Tests crash recovery by simulating a power loss before every disk mutation of a workload.
+///
+/// The explorer recovers the possible disk images at each crash point and checks them against a
+/// model. Runs are deterministic, and each failure includes the seed and operations that reproduce
+/// it.
 package final class StorageExplorer {
   private let exploration: StorageExploration
   let options: EngineOptions
   private var random: SplitMix64
   private let seed: UInt64
-  /// Draws bursts, apart from everything else: without them a seed does what it always did.
+  /// Chooses which operations become bursts. A separate generator keeps these choices from changing
+  /// the other random values of existing seeds.
   private var bursts: SplitMix64
   package internal(set) var report = StorageReport()
-  /// Shown the images that it wants.
+  /// Receives images that were recovered successfully.
   package var visitor: (any CrashVisitor)?
   private var operations: [StorageOperation] = []
 
@@ -109,7 +111,8 @@ package final class StorageExplorer {
     self.options = options
   }
 
-  /// Options under which everything that happens once in a gigabyte happens every few entries.
+  /// Returns random options with limits so small that rare events, such as segment rollover, occur
+  /// every few entries.
   static func tinyOptions(_ random: inout SplitMix64) -> EngineOptions {
     var options = EngineOptions()
     options.segmentBytes = EngineOptions.segmentBytesMin << Int(random.next() % 2)
@@ -128,20 +131,20 @@ package final class StorageExplorer {
     return options
   }
 
-  /// Runs a sequence of operations, with a crash before every change it makes.
+  /// Runs the operations, then tests recovery from a crash before each disk mutation.
   package func explore(_ operations: [StorageOperation]) {
     report.sequences += 1
     self.operations = operations
     let disk = SimulatedDisk()
     let driver = StorageDriver(disk: disk, options: options, seed: random.next())
-    let record = CrashRecord()
-    disk.onChange = { record.add($0) }
-    driver.onExpectation = { record.expectation = $0 }
+    let recorder = CrashRecord()
+    disk.onChange = { recorder.add($0) }
+    driver.onExpectation = { recorder.expectation = $0 }
     do {
       for operation in operations {
         try driver.perform(operation)
-        record.expectation = driver.expectation
-        record.add(disk.state, operation == .close ? .close : .crash)
+        recorder.expectation = driver.expectation
+        recorder.add(disk.state, operation == .close ? .close : .crash)
       }
       disk.onChange = nil
       try driver.finish()
@@ -150,53 +153,54 @@ package final class StorageExplorer {
       return
     }
     report.compactionsBehindTruncation += driver.compactionsBehindTruncation
-    for point in record.points where point.origin == .close || isTried() {
+    for point in recorder.points where point.origin == .close || isTried() {
       crash(point.state, point.expectation, point.origin)
     }
   }
 
-  /// True for one crash point in `pointsEvery`.
+  /// Returns `true` with a probability of 1 in `pointsEvery`.
   private func isTried() -> Bool {
     exploration.pointsEvery <= 1 || random.next() % exploration.pointsEvery == 0
   }
 
-  /// - Parameter first: the image that a crash during its recovery is tried on, if it is one.
+  /// Recovers and checks the images of one crash point. For a crash during recovery, `original` is
+  /// the image that was being recovered.
   private func crash(
     _ state: DiskState, _ expectation: Expectation, _ origin: CrashOrigin,
-    during first: DiskImage? = nil
+    during original: DiskImage? = nil
   ) {
-    let isNested = first != nil
+    let isNested = original != nil
     report.crashPoints += 1
     let images = CrashImages(
       state: state, directory: random.next() % 2 == 0 ? .ordered : .weak,
       garbage: random.next() % 3 == 0, exhaustiveMax: isNested ? 3 : 8)
-    var left = isNested ? min(24, exploration.imagesPerPoint) : exploration.imagesPerPoint
+    var remaining = isNested ? min(24, exploration.imagesPerPoint) : exploration.imagesPerPoint
     var generator = random.split()
-    func isEnough(with image: DiskImage) -> Bool {
-      guard left > 0, report.failures.count < 5 else { return true }
+    func shouldStop(afterChecking image: DiskImage) -> Bool {
+      guard remaining > 0, report.failures.count < 5 else { return true }
       guard report.digests.insert(image.hash).inserted else { return false }
-      left -= 1
-      for fate in image.fates { report.fates[fate, default: 0] += 1 }
+      remaining -= 1
+      for outcome in image.fates { report.fates[outcome, default: 0] += 1 }
       if isNested { report.statesInRecovery += 1 }
       var image = image
-      // What the first crash made of a sector is still there.
-      image.hasGarbage = image.hasGarbage || first?.hasGarbage == true
+      // Garbage from the first crash may still be on disk.
+      image.hasGarbage = image.hasGarbage || original?.hasGarbage == true
       recover(image, expectation, origin)
-      return left == 0
+      return remaining == 0
     }
     guard exploration.drawsImages else {
-      return images.forEach(using: &generator) { !isEnough(with: $0) }
+      return images.forEach(using: &generator) { !shouldStop(afterChecking: $0) }
     }
-    // What is drawn may have been seen before, and a point may have one image and no more.
-    for _ in 0..<2 * left where isEnough(with: images.draw(using: &generator)) { break }
+    // Limit the attempts, because samples can repeat and a crash point may have only one image.
+    for _ in 0..<2 * remaining where shouldStop(afterChecking: images.draw(using: &generator)) { break }
   }
 
   private func recover(_ image: DiskImage, _ expectation: Expectation, _ origin: CrashOrigin) {
     let disk = SimulatedDisk(image.state)
-    var during: [DiskState] = []
+    var recoveryStates: [DiskState] = []
     let crashesAgain =
       origin != .recovery && random.next() % exploration.recoveryCrashEvery == 0
-    if crashesAgain { disk.onChange = { during.append($0) } }
+    if crashesAgain { disk.onChange = { recoveryStates.append($0) } }
     do {
       let recovered = try RecoveredImage.open(disk, options: options, seed: random.next())
       disk.onChange = nil
@@ -209,8 +213,9 @@ package final class StorageExplorer {
       if random.next() % exploration.continueEvery == 0 {
         try goOn(disk, recovered)
       }
-      // Garbage may be cut with what was asked for, so a second crash allows what the first did.
-      for state in during where isTried() { crash(state, expectation, .recovery, during: image) }
+      // Recovery may truncate unacknowledged entries along with garbage, so check the second crash
+      // against the original expectation.
+      for state in recoveryStates where isTried() { crash(state, expectation, .recovery, during: image) }
     } catch {
       fail(error, image: image)
     }
@@ -226,7 +231,7 @@ package final class StorageExplorer {
         image, origin, "seed \(seed), [\(names)]", recovered: recovered, on: disk))
   }
 
-  /// A log that was recovered takes appends, and has them after another stop.
+  /// Checks that a recovered log accepts appends and retains them across restarts.
   private func goOn(_ disk: SimulatedDisk, _ recovered: RecoveredImage) throws(SimulationFailure) {
     let driver = StorageDriver(disk: disk, options: options, seed: random.next())
     driver.expect(recovered.model, recovered.hardState)
@@ -243,32 +248,32 @@ package final class StorageExplorer {
     fail(failure, operations, files)
   }
 
-  func fail(_ failure: SimulationFailure, _ operations: [StorageOperation], _ where_: String) {
+  func fail(_ failure: SimulationFailure, _ operations: [StorageOperation], _ context: String) {
     let names = operations.map(\.rawValue).joined(separator: " ")
-    report.failures.append("seed \(seed), [\(names)]: \(failure) {\(where_)}")
+    report.failures.append("seed \(seed), [\(names)]: \(failure) {\(context)}")
   }
 }
 
 extension StorageExplorer {
-  /// Every sequence of three operations whose number is in `range`; there are `sequencesOfThree`.
+  /// The number of distinct sequences of three operations.
   package static var sequencesOfThree: Int {
     let count = StorageOperation.allCases.count
     return count * count * count
   }
 
-  /// The sequence of three operations with this number.
+  /// Returns the three-operation sequence with the given number, in `0..<sequencesOfThree`.
   package static func sequence(_ number: Int) -> [StorageOperation] {
     let all = StorageOperation.allCases
     let count = all.count
     return [all[number / count / count % count], all[number / count % count], all[number % count]]
   }
 
-  /// A longer sequence, drawn.
+  /// Returns a random sequence of 4 to 12 operations.
   package func randomSequence() -> [StorageOperation] {
-    let single = StorageOperation.allCases.filter { $0 != .burst }
+    let candidates = StorageOperation.allCases.filter { $0 != .burst }
     let count = 4 + Int(random.next() % 9)
-    let drawn = (0..<count).map { _ in single[Int(random.next() % UInt64(single.count))] }
-    guard exploration.burstEvery > 0 else { return drawn }
-    return drawn.map { bursts.next() % exploration.burstEvery == 0 ? .burst : $0 }
+    let chosen = (0..<count).map { _ in candidates[Int(random.next() % UInt64(candidates.count))] }
+    guard exploration.burstEvery > 0 else { return chosen }
+    return chosen.map { bursts.next() % exploration.burstEvery == 0 ? .burst : $0 }
   }
 }

@@ -1,29 +1,7 @@
-// Scenario: a script for a group of bare cores, and what happened, as text.
-//
-// One statement a line; # begins a comment. Links are written A>B; time as 30ms or 2s.
-//
-//   group voters=3 learners=0 spares=0 [prevote=off] [checkquorum=off] [inflight=N] [message=BYTES]
-//         [tail=BYTES] [kept=N] [chunk=BYTES]     (kept: entries that stay behind a snapshot)
-//   logs 1: 1 1 2              a node begins with entries of these terms
-//   expire 1                   the time comes for which node 1 waits
-//   deliver [1>2 2>1]          everything, or what is on these links, until nothing is left of it
-//   deliver one 1>2            the oldest message of a link
-//   drop [1>2]                 everything, or what is on these links
-//   pass 300ms [without 3]     time passes, messages arrive; those of a node do not
-//   propose 1 [count] as a     read 1 as b      transfer 1 to 2 as c
-//   change 1 +4 -2 .3 [joint explicit|automatic] as d      leave 1 as e
-//   crash 1    start 1    snapshot 1    slow    prompt    write 1 [count]
-//   expect 1 [leader] [term=1] [vote=1] [commit=5] [last=5@1] [applied=5] [compacted=3] [log=1,1,2]
-//            [members=1,2,3+] [leader=2]
-//   expect 1>2 3               so many messages are on a link
-//   expect a done 5@1 | refused | unknown | reads 5 | open
-//
-// What must always hold: a statement that cannot be read, or whose expectation fails, ends the scenario
-// with its line.
-
 import LogFormat
 import Raft
 
+/// A syntax error, failed expectation or invariant violation in a scenario.
 package struct ScenarioError: Error, CustomStringConvertible {
   package let line: Int
   package let statement: String
@@ -32,29 +10,73 @@ package struct ScenarioError: Error, CustomStringConvertible {
   package var description: String { "line \(line), “\(statement)”: \(reason)" }
 }
 
+/// Runs a script on a `CoreCluster` and records a transcript of the events and effects.
+///
+/// A script has one statement per line, and `#` starts a comment. `1>2` is the link from node 1 to
+/// node 2. `5@1` is index 5 in term 1. Durations are written as `30ms` or `2s`. The first statement
+/// creates the cluster:
+///
+///     cluster voters=3 [learners=N] [spares=N] [prevote=off] [checkquorum=off] [inflight=N]
+///             [message=BYTES] [tail=BYTES] [chunk=BYTES] [kept=N]
+///
+/// Spare nodes are not initially members. `kept` is the number of applied entries that stay in the
+/// log after a snapshot. These statements control the cluster:
+///
+///     log 1: 1 1 2               Restarts node 1 with entries of these terms.
+///     timeout 1                  Advances the clock to node 1's deadline and fires its timer.
+///     advance 300ms [without 3]  Advances the clock and delivers messages, optionally
+///                                dropping those to and from one node.
+///     deliver [1>2 2>1]          Delivers messages on these links (or all) until none remain.
+///     deliver one 1>2            Delivers the oldest message on the link.
+///     drop [1>2]                 Drops the messages on these links (or all).
+///     crash 1                    Crashes the node.
+///     start 1                    Restarts a crashed node.
+///     snapshot 1                 Takes a snapshot and compacts the log.
+///     manual-io                  Leaves disk I/O and applies pending.
+///     auto-io                    Completes them after each step. This is the default.
+///     write 1 [COUNT]            Completes the node's pending writes.
+///
+/// A request goes to a node and has a name that expectations can refer to. In `change`, `+` makes a
+/// node a voter, `.` makes it a learner, `!` adds a learner that is promoted once it has caught up,
+/// and `-` removes a node. `leave` exits joint consensus.
+///
+///     propose 1 [COUNT] as NAME
+///     read 1 as NAME
+///     transfer 1 to 2 as NAME
+///     change 1 +4 -2 .3 [joint explicit|automatic] as NAME
+///     leave 1 as NAME
+///
+/// An expectation checks a node's status, the number of messages on a link or a request's outcome.
+/// See `Configuration.transcriptText` for the notation of `members`.
+///
+///     expect 1 [ROLE] [term=1] [vote=1] [leader=2] [commit=5] [durable=5] [applied=5]
+///              [compacted=3] [last=5@1] [log=1,1,2] [members=1,2,3+]
+///     expect 1>2 COUNT
+///     expect NAME done 5@1 | rejected | unknown | read-index 5 | pending
 package final class Scenario {
   private var group = CoreCluster(voters: 1)
   private var hasGroup = false
   private var requests: [String: (node: NodeID, id: RequestID)] = [:]
   private var line = 0
   private var statement = ""
-  /// Statements, and what each led to.
+  /// Each executed statement, followed by the events and effects that it caused.
   package private(set) var transcript = ""
 
   package init() {}
 
+  /// Runs a script, stopping at the first statement that fails.
   package func run(_ text: String) throws(ScenarioError) {
     for (number, raw) in text.split(separator: "\n", omittingEmptySubsequences: false).enumerated()
     {
       let code = raw.split(separator: "#", maxSplits: 1, omittingEmptySubsequences: false)[0]
-      var words = code.split(separator: " ").map(String.init)
-      guard !words.isEmpty else { continue }
+      var tokens = code.split(separator: " ").map(String.init)
+      guard !tokens.isEmpty else { continue }
       line = number + 1
-      statement = words.joined(separator: " ")
+      statement = tokens.joined(separator: " ")
       transcript += "> \(statement)\n"
-      let verb = words.removeFirst()
-      try perform(verb, words)
-      if let finding = group.finding { throw error(finding) }
+      let keyword = tokens.removeFirst()
+      try perform(keyword, tokens)
+      if let violation = group.finding { throw error(violation) }
     }
   }
 
@@ -64,35 +86,35 @@ package final class Scenario {
 
   // MARK: Statements
 
-  private func perform(_ verb: String, _ words: [String]) throws(ScenarioError) {
-    if verb == "group" { return try begin(words) }
-    guard hasGroup else { throw error("a scenario begins with its group") }
-    switch verb {
-    case "logs": try rewrite(words)
-    case "expire": group.expire(try node(words.first))
-    case "deliver": try deliver(words)
+  private func perform(_ keyword: String, _ tokens: [String]) throws(ScenarioError) {
+    if keyword == "cluster" { return try begin(tokens) }
+    guard hasGroup else { throw error("the first statement must be “cluster”") }
+    switch keyword {
+    case "log": try rewrite(tokens)
+    case "timeout": group.expire(try node(tokens.first))
+    case "deliver": try deliver(tokens)
     case "drop":
-      let links = try links(words)
+      let links = try links(tokens)
       group.drop { links.isEmpty || links.contains(Link($0)) }
-    case "pass": try pass(words)
-    case "crash": group.crash(try node(words.first))
-    case "start": group.start(try node(words.first))
-    case "snapshot": group.takeSnapshot(try node(words.first))
-    case "slow": group.isPrompt = false
-    case "prompt": group.isPrompt = true
-    case "write": try write(words)
-    case "propose", "read", "transfer", "change", "leave": try request(verb, words)
-    case "expect": try expect(words)
-    default: throw error("no statement begins with “\(verb)”")
+    case "advance": try pass(tokens)
+    case "crash": group.crash(try node(tokens.first))
+    case "start": group.start(try node(tokens.first))
+    case "snapshot": group.takeSnapshot(try node(tokens.first))
+    case "manual-io": group.isPrompt = false
+    case "auto-io": group.isPrompt = true
+    case "write": try write(tokens)
+    case "propose", "read", "transfer", "change", "leave": try request(keyword, tokens)
+    case "expect": try expect(tokens)
+    default: throw error("unknown statement “\(keyword)”")
     }
   }
 
-  private func begin(_ words: [String]) throws(ScenarioError) {
+  private func begin(_ tokens: [String]) throws(ScenarioError) {
     var options = RaftOptions()
     var (voters, learners, spares) = (1, 0, 0)
     var kept: UInt64 = 10_000
-    for word in words {
-      let (name, value) = try setting(word)
+    for token in tokens {
+      let (name, value) = try setting(token)
       switch name {
       case "voters": voters = try number(value)
       case "learners": learners = try number(value)
@@ -106,11 +128,11 @@ package final class Scenario {
         options.tailBytesKept = options.tailBytesMax / 8
       case "kept": kept = UInt64(try number(value))
       case "chunk": options.chunkBytes = try number(value)
-      default: throw error("a group has no “\(name)”")
+      default: throw error("unknown cluster option “\(name)”")
       }
     }
     guard (1...9).contains(voters), (0...9).contains(learners), (0...9).contains(spares) else {
-      throw error("1 to 9 voters, up to 9 learners and spares")
+      throw error("a cluster must have 1 to 9 voters, at most 9 learners and at most 9 spares")
     }
     do { try options.validate() } catch let invalid { throw error(invalid.message) }
     group = CoreCluster(voters: voters, spares: spares, learners: learners, options: options)
@@ -119,89 +141,89 @@ package final class Scenario {
     for node in group.nodes { node.observer = { [unowned self] in note(node.id, $0, $1) } }
   }
 
-  private func rewrite(_ words: [String]) throws(ScenarioError) {
-    guard let first = words.first, first.hasSuffix(":") else { throw error("logs N: TERM...") }
+  private func rewrite(_ tokens: [String]) throws(ScenarioError) {
+    guard let first = tokens.first, first.hasSuffix(":") else { throw error("usage: log NODE: TERM...") }
     let id = try node(String(first.dropLast()))
     var terms: [Term] = []
-    for word in words.dropFirst() { terms.append(Term(try number(word))) }
+    for token in tokens.dropFirst() { terms.append(Term(try number(token))) }
     group.crash(id)
     group.node(id).rewrite(terms: terms, hardState: HardState(term: terms.last ?? 0))
     group.start(id)
   }
 
-  private func deliver(_ words: [String]) throws(ScenarioError) {
-    if words.first == "one" {
-      let links = try links(Array(words.dropFirst()))
+  private func deliver(_ tokens: [String]) throws(ScenarioError) {
+    if tokens.first == "one" {
+      let links = try links(Array(tokens.dropFirst()))
       guard group.deliverOne(where: { links.isEmpty || links.contains(Link($0)) }) else {
-        throw error("there is no such message")
+        throw error("no matching message is in flight")
       }
     } else {
-      let links = try links(words)
+      let links = try links(tokens)
       group.deliver { links.isEmpty || links.contains(Link($0)) }
     }
   }
 
-  private func pass(_ words: [String]) throws(ScenarioError) {
-    let time = try duration(words.first)
-    var cut: NodeID = 0
-    if words.count == 3, words[1] == "without" {
-      cut = try node(words[2])
-    } else if words.count != 1 {
-      throw error("pass TIME [without N]")
+  private func pass(_ tokens: [String]) throws(ScenarioError) {
+    let time = try duration(tokens.first)
+    var isolated: NodeID = 0
+    if tokens.count == 3, tokens[1] == "without" {
+      isolated = try node(tokens[2])
+    } else if tokens.count != 1 {
+      throw error("usage: advance DURATION [without NODE]")
     }
-    group.pass(time) { $0.from != cut && $0.to != cut }
-    if cut != 0 { group.drop { $0.from == cut || $0.to == cut } }
+    group.pass(time) { $0.from != isolated && $0.to != isolated }
+    if isolated != 0 { group.drop { $0.from == isolated || $0.to == isolated } }
   }
 
-  private func write(_ words: [String]) throws(ScenarioError) {
-    let id = try node(words.first)
-    group.completeWrites(id, words.count > 1 ? try number(words[1]) : .max)
+  private func write(_ tokens: [String]) throws(ScenarioError) {
+    let id = try node(tokens.first)
+    group.completeWrites(id, tokens.count > 1 ? try number(tokens[1]) : .max)
   }
 
-  private func request(_ verb: String, _ words: [String]) throws(ScenarioError) {
-    guard words.count >= 3, words[words.count - 2] == "as" else { throw error("... as NAME") }
-    let id = try node(words[0])
-    let rest = Array(words[1..<words.count - 2])
+  private func request(_ keyword: String, _ tokens: [String]) throws(ScenarioError) {
+    guard tokens.count >= 3, tokens[tokens.count - 2] == "as" else { throw error("usage: \(keyword) NODE ... as NAME") }
+    let id = try node(tokens[0])
+    let rest = Array(tokens[1..<tokens.count - 2])
     let request: RequestID
-    switch verb {
+    switch keyword {
     case "propose": request = group.propose(id, count: rest.isEmpty ? 1 : try number(rest[0]))
     case "read": request = group.read(id)
     case "transfer":
-      guard rest.count == 2, rest[0] == "to" else { throw error("transfer N to M as NAME") }
+      guard rest.count == 2, rest[0] == "to" else { throw error("usage: transfer NODE to NODE as NAME") }
       request = group.transfer(id, to: try node(rest[1]))
     case "leave": request = group.change(id, .leaveJoint)
     default: request = group.change(id, try change(rest))
     }
-    requests[words[words.count - 1]] = (id, request)
+    requests[tokens[tokens.count - 1]] = (id, request)
   }
 
-  private func change(_ words: [String]) throws(ScenarioError) -> MembershipChange {
+  private func change(_ tokens: [String]) throws(ScenarioError) -> MembershipChange {
     var changes: [MemberChange] = []
-    var words = words
-    var leaving: Configuration.JointTransition?
-    if let i = words.firstIndex(of: "joint") {
-      guard i + 2 == words.count else { throw error("joint explicit, or joint automatic") }
-      leaving = words[i + 1] == "explicit" ? .explicit : .automatic
-      words.removeLast(2)
+    var tokens = tokens
+    var transition: Configuration.JointTransition?
+    if let i = tokens.firstIndex(of: "joint") {
+      guard i + 2 == tokens.count else { throw error("expected “joint explicit” or “joint automatic”") }
+      transition = tokens[i + 1] == "explicit" ? .explicit : .automatic
+      tokens.removeLast(2)
     }
-    for word in words {
-      let id = try node(String(word.dropFirst()))
-      switch word.first {
+    for token in tokens {
+      let id = try node(String(token.dropFirst()))
+      switch token.first {
       case "+": changes.append(.voter(CoreCluster.member(id)))
       case ".": changes.append(.learner(CoreCluster.member(id)))
       case "!": changes.append(.joining(CoreCluster.member(id)))
       case "-": changes.append(.remove(id))
-      default: throw error("+N, .N, !N or -N")
+      default: throw error("invalid change “\(token)”; expected +NODE, .NODE, !NODE or -NODE")
       }
     }
-    return leaving.map { .joint(changes, $0) } ?? .change(changes)
+    return transition.map { .joint(changes, $0) } ?? .change(changes)
   }
 
   // MARK: Expectations
 
-  private func expect(_ words: [String]) throws(ScenarioError) {
-    guard let first = words.first else { throw error("expect what?") }
-    let rest = Array(words.dropFirst())
+  private func expect(_ tokens: [String]) throws(ScenarioError) {
+    guard let first = tokens.first else { throw error("“expect” requires a node, link or request name") }
+    let rest = Array(tokens.dropFirst())
     if let request = requests[first] {
       try expect(request, rest.joined(separator: " "))
     } else if first.contains(">") {
@@ -210,32 +232,32 @@ package final class Scenario {
       try check("\(count)", rest.first ?? "", "messages")
     } else {
       let id = try node(first)
-      for word in rest { try expect(group[id], group.node(id).terms, word) }
+      for token in rest { try expect(group[id], group.node(id).terms, token) }
     }
   }
 
   private func expect(
-    _ request: (node: NodeID, id: RequestID), _ wanted: String
+    _ request: (node: NodeID, id: RequestID), _ expected: String
   ) throws(ScenarioError) {
     let actual: String
     if let outcome = group.outcome(request.node, request.id) {
       actual = outcome.words
     } else if case .ready(let index)? = group.readOutcome(request.node, request.id) {
-      actual = "reads \(index)"
-    } else if case .failed(let refusal)? = group.readOutcome(request.node, request.id) {
-      actual = "refused: \(refusal.words)"
+      actual = "read-index \(index)"
+    } else if case .failed(let reason)? = group.readOutcome(request.node, request.id) {
+      actual = "rejected: \(reason.words)"
     } else {
-      actual = "open"
+      actual = "pending"
     }
-    let isMet = actual == wanted || (wanted == "refused" && actual.hasPrefix("refused"))
-    guard isMet else { throw error("it is: \(actual)") }
+    let matches = actual == expected || (expected == "rejected" && actual.hasPrefix("rejected"))
+    guard matches else { throw error("expected \(expected), found \(actual)") }
   }
 
   private func expect(
-    _ status: Status, _ terms: [Term], _ word: String
+    _ status: Status, _ terms: [Term], _ token: String
   ) throws(ScenarioError) {
-    guard word.contains("=") else { return try check(status.role.rawValue, word, "role") }
-    let (name, value) = try setting(word)
+    guard token.contains("=") else { return try check(status.role.rawValue, token, "role") }
+    let (name, value) = try setting(token)
     let actual: String
     switch name {
     case "term": actual = "\(status.hardState.term)"
@@ -249,16 +271,16 @@ package final class Scenario {
     case "log": actual = terms.map { "\($0)" }.joined(separator: ",")
     case "members":
       actual = status.configuration.configuration.words.split(separator: " ").joined(separator: ",")
-    default: throw error("a node has no “\(name)”")
+    default: throw error("unknown status field “\(name)”")
     }
     try check(actual, value, name)
   }
 
-  private func check(_ actual: String, _ wanted: String, _ name: String) throws(ScenarioError) {
-    guard actual == wanted else { throw error("\(name): expected \(wanted), it is \(actual)") }
+  private func check(_ actual: String, _ expected: String, _ name: String) throws(ScenarioError) {
+    guard actual == expected else { throw error("\(name): expected \(expected), found \(actual)") }
   }
 
-  // MARK: Words
+  // MARK: Parsing
 
   private struct Link: Hashable {
     var from: NodeID
@@ -272,45 +294,45 @@ package final class Scenario {
     init(_ envelope: Envelope) { self.init(from: envelope.from, to: envelope.to) }
   }
 
-  private func links(_ words: [String]) throws(ScenarioError) -> [Link] {
+  private func links(_ tokens: [String]) throws(ScenarioError) -> [Link] {
     var links: [Link] = []
-    for word in words {
-      let ends = word.split(separator: ">").map(String.init)
-      guard ends.count == 2 else { throw error("“\(word)” is no link: A>B") }
+    for token in tokens {
+      let ends = token.split(separator: ">").map(String.init)
+      guard ends.count == 2 else { throw error("invalid link “\(token)”; expected FROM>TO") }
       links.append(Link(from: try node(ends[0]), to: try node(ends[1])))
     }
     return links
   }
 
-  private func node(_ word: String?) throws(ScenarioError) -> NodeID {
-    guard let word, let id = NodeID(word), id >= 1, id <= NodeID(group.nodes.count) else {
-      throw error("“\(word ?? "")” is no node of this group")
+  private func node(_ token: String?) throws(ScenarioError) -> NodeID {
+    guard let token, let id = NodeID(token), id >= 1, id <= NodeID(group.nodes.count) else {
+      throw error("unknown node “\(token ?? "")”")
     }
     return id
   }
 
-  private func number(_ word: String) throws(ScenarioError) -> Int {
-    guard let number = Int(word), number >= 0 else { throw error("“\(word)” is no number") }
+  private func number(_ token: String) throws(ScenarioError) -> Int {
+    guard let number = Int(token), number >= 0 else { throw error("invalid number “\(token)”") }
     return number
   }
 
-  private func setting(_ word: String) throws(ScenarioError) -> (name: String, value: String) {
-    let parts = word.split(separator: "=", maxSplits: 1).map(String.init)
-    guard parts.count == 2 else { throw error("“\(word)” is not NAME=VALUE") }
+  private func setting(_ token: String) throws(ScenarioError) -> (name: String, value: String) {
+    let parts = token.split(separator: "=", maxSplits: 1).map(String.init)
+    guard parts.count == 2 else { throw error("invalid setting “\(token)”; expected NAME=VALUE") }
     return (parts[0], parts[1])
   }
 
-  private func duration(_ word: String?) throws(ScenarioError) -> Duration {
-    let word = word ?? ""
-    if word.hasSuffix("ms"), let count = Int(word.dropLast(2)) { return .milliseconds(count) }
-    if word.hasSuffix("s"), let count = Int(word.dropLast()) { return .seconds(count) }
-    throw error("“\(word)” is no time: 30ms, 2s")
+  private func duration(_ token: String?) throws(ScenarioError) -> Duration {
+    let token = token ?? ""
+    if token.hasSuffix("ms"), let count = Int(token.dropLast(2)) { return .milliseconds(count) }
+    if token.hasSuffix("s"), let count = Int(token.dropLast()) { return .seconds(count) }
+    throw error("invalid duration “\(token)”; expected a value such as 30ms or 2s")
   }
 
   // MARK: Transcript
 
   private func note(_ id: NodeID, _ event: Event, _ effects: [Effect]) {
-    // What follows from nothing, and leads to nothing, is left out.
+    // Omit routine events that have no effects.
     if effects.isEmpty {
       switch event {
       case .durable, .applied, .deadline: return

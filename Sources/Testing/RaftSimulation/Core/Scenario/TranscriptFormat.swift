@@ -1,37 +1,34 @@
-// TranscriptFormat: events and effects in a line each, for transcripts.
-//
-// What must always hold: equal things have equal words, on every machine; nothing that a seed does not
-// say is in them.
-
 import LogFormat
 import Raft
 
+// One-line descriptions of events and effects for scenario transcripts. Tests compare transcripts
+// with checked-in files, so the text must be deterministic and the same on every platform.
 extension Event {
   var words: String {
     switch self {
-    case .received(let envelope): "\(envelope.from) says \(envelope.words)"
-    case .deadline: "time"
-    case .propose(let proposal): "propose \(proposal.count) of \(proposal.bytes) bytes"
+    case .received(let envelope): "from \(envelope.from): \(envelope.words)"
+    case .deadline: "timer fired"
+    case .propose(let proposal): "propose count \(proposal.count), \(proposal.bytes) bytes"
     case .durable(let write): "durable \(write)"
     case .storageFailed(let fault): "storage failed: \(fault)"
     case .stop(let reason): "stop: \(reason)"
-    case .hasSpace(let hasSpace): hasSpace ? "space" : "no space"
+    case .hasSpace(let hasSpace): hasSpace ? "disk space available" : "disk full"
     case .applied(let index): "applied \(index)"
     case .fetched(_, let last, _): "fetched through \(last)"
-    case .offered(_, let segment): "offered a segment through \(segment.last)"
+    case .offered(_, let segment): "segment available through \(segment.last)"
     case .read: "read"
     case .changeMembers(_, let change): "change \(change.words)"
-    case .transfer(_, let target): "transfer to \(target)"
-    case .tookSnapshot(let info, _): "took a snapshot at \(info.position)"
+    case .transfer(_, let target): "transfer leadership to \(target)"
+    case .tookSnapshot(let info, _): "snapshot taken at \(info.position)"
     case .compact(let index): "compact through \(index)"
-    case .lacks(let index): "lost \(index)"
-    case .installed: "installed"
-    case .arrived(_, let entries): "arrived \(entries.words)"
-    case .shipmentFailed: "shipment failed"
-    case .snapshotCorrupt: "snapshot rotted"
-    case .fileGone: "file gone"
-    case .notForwarded(let id): "request \(id.rawValue) never left"
-    case .hears(let peer): "hears \(peer)"
+    case .lacks(let index): "entry \(index) lost"
+    case .installed: "snapshot installed"
+    case .arrived(_, let entries): "segment verified \(entries.words)"
+    case .shipmentFailed: "file transfer failed"
+    case .snapshotCorrupt: "snapshot corrupt"
+    case .fileGone: "file unavailable"
+    case .notForwarded(let id): "request \(id.rawValue) not forwarded"
+    case .hears(let peer): "partial message from \(peer)"
     case .unreachable(let peer): "\(peer) unreachable"
     }
   }
@@ -41,25 +38,26 @@ extension Effect {
   var words: String {
     switch self {
     case .append(let write, let append):
-      "\(write) append \(append.entries.words)\(append.truncates ? " instead" : "")\(append.origin.words)"
+      "\(write) \(append.truncates ? "truncate and append" : "append") "
+        + "\(append.entries.words)\(append.origin.words)"
     case .save(let write, let state):
       "\(write) save term \(state.term)\(state.vote.map { " vote \($0)" } ?? "")"
     case .send(let envelope, let write):
       "to \(envelope.to): \(envelope.words)\(write.map { " (after \($0))" } ?? "")"
-    case .fetch(_, let peer, let after, _, _): "fetch for \(peer) behind \(after)"
+    case .fetch(_, let peer, let after, _, _): "fetch for \(peer) after index \(after)"
     case .apply(let index): "apply through \(index)"
     case .resolve(let id, let outcome): "request \(id.rawValue) \(outcome.words)"
-    case .readReady(let id, let index): "request \(id.rawValue) reads at \(index)"
-    case .readFailed(let id, let refusal): "request \(id.rawValue) refused: \(refusal.words)"
+    case .readReady(let id, let index): "request \(id.rawValue) read-index \(index)"
+    case .readFailed(let id, let reason): "request \(id.rawValue) rejected: \(reason.words)"
     case .store(let chunk): "store bytes \(chunk.offset)..<\(chunk.offset + chunk.bytes)"
-    case .install(let info): "install \(info.position)"
-    case .inspect(let info): "inspect the segment through \(info.last)"
+    case .install(let info): "install snapshot \(info.position)"
+    case .inspect(let info): "verify segment through \(info.last)"
     case .compact(let index): "compact through \(index)"
     case .role(let role, let term, let leader):
-      "\(role.rawValue) in term \(term)\(leader.map { " of \($0)" } ?? "")"
-    case .resigned(let reason): "resigns: \(reason)"
-    case .mark(let mark): mark == nil ? "mark lifted" : "marked"
-    case .misbehaved(let peer, let what): "\(peer) misbehaved: \(what)"
+      "became \(role.rawValue) in term \(term)\(leader.map { ", leader \($0)" } ?? "")"
+    case .resigned(let reason): "stepped down: \(reason)"
+    case .mark(let record): record == nil ? "clear loss record" : "save loss record"
+    case .misbehaved(let peer, let message): "protocol violation by \(peer): \(message)"
     case .halt(let reason): "halt: \(reason)"
     }
   }
@@ -69,7 +67,7 @@ extension Append.Origin {
   fileprivate var words: String {
     switch self {
     case .proposal(let id): " request \(id.rawValue)"
-    case .forwarded(let node, let id): " request \(id.rawValue) of \(node)"
+    case .forwarded(let node, let id): " request \(id.rawValue) from \(node)"
     case .noop: " noop"
     case .configuration(let configuration): " members \(configuration.words)"
     case .received: ""
@@ -90,7 +88,9 @@ extension LogSlice {
 }
 
 extension Configuration {
-  /// Members as `1 2 3+ 4- 5~ 6.`: + comes, - goes, ~ becomes a learner, . is one, ! joins.
+  /// The member IDs, such as `1 2 3+`. A voter has no suffix. The suffixes are `+` (incoming
+  /// voter), `-` (outgoing voter), `~` (voter being demoted), `.` (learner) and `!` (learner
+  /// awaiting promotion).
   var words: String {
     let parts = members.map { member in
       switch member.suffrage {
@@ -121,8 +121,8 @@ extension MembershipChange {
     }
     return switch self {
     case .change(let changes): list(changes)
-    case .joint(let changes, let leaving): "\(list(changes)) joint \(leaving)"
-    case .leaveJoint: "leave"
+    case .joint(let changes, let transition): "\(list(changes)) joint \(transition)"
+    case .leaveJoint: "leave joint"
     }
   }
 }
@@ -131,7 +131,7 @@ extension RequestOutcome {
   var words: String {
     switch self {
     case .done(let position): "done \(position)"
-    case .rejected(let refusal): "refused: \(refusal.words)"
+    case .rejected(let reason): "rejected: \(reason.words)"
     case .unknown: "unknown"
     }
   }
@@ -140,18 +140,18 @@ extension RequestOutcome {
 extension RejectionReason {
   var words: String {
     switch self {
-    case .notLeader(let hint): "not leader\(hint.map { ", \($0) is" } ?? "")"
-    case .overloaded(let waiting, let limit, _): "overloaded \(waiting) of \(limit)"
+    case .notLeader(let hint): "not leader\(hint.map { ", try \($0)" } ?? "")"
+    case .overloaded(let pending, let limit, _): "overloaded, \(pending) pending (limit \(limit))"
     case .fenced(let current): "fenced in term \(current)"
     case .transferring(let target): "transferring to \(target)"
-    case .notYetEstablished: "not yet established"
+    case .notYetEstablished: "leader not ready"
     case .changePending(let index): "change pending at \(index)"
     case .invalidChange(let error): "invalid: \(error)"
-    case .noSuchVoter(let id): "\(id) cannot lead"
+    case .noSuchVoter(let id): "\(id) is not an eligible voter"
     case .timedOut: "timed out"
     case .halted: "halted"
-    case .tooLarge(let bytes, let limit): "too large, \(bytes) of \(limit)"
-    case .tooMany(let entries, let limit): "too many, \(entries) of \(limit)"
+    case .tooLarge(let bytes, let limit): "too large, \(bytes) bytes (limit \(limit))"
+    case .tooMany(let entries, let limit): "too many entries, \(entries) (limit \(limit))"
     case .malformed: "malformed"
     case .noSpace: "no space"
     }
@@ -159,34 +159,37 @@ extension RejectionReason {
 }
 
 extension Envelope {
-  var words: String { "\(message.words) in term \(term)" }
+  var words: String { "[term \(term)] \(message.words)" }
 }
 
 extension Message {
   fileprivate var words: String {
     switch self {
-    case .preVote(let request): "pre-vote for \(request.term) with \(request.last)?"
-    case .preVoteReply(let reply): "pre-vote for \(reply.term) \(reply.isGranted ? "yes" : "no")"
+    case .preVote(let request): "pre-vote request for term \(request.term), last \(request.last)"
+    case .preVoteReply(let reply):
+      "pre-vote \(reply.isGranted ? "granted" : "rejected") for term \(reply.term)"
     case .vote(let request):
-      "vote for \(request.term) with \(request.last)\(request.isTransfer ? ", transfer" : "")?"
-    case .voteReply(let reply): "vote for \(reply.term) \(reply.isGranted ? "yes" : "no")"
+      "vote request for term \(request.term), last \(request.last)"
+        + (request.isTransfer ? ", transfer" : "")
+    case .voteReply(let reply):
+      "vote \(reply.isGranted ? "granted" : "rejected") for term \(reply.term)"
     case .append(let request):
       (request.entries.map { "entries \($0.words)" } ?? "heartbeat")
-        + " behind \(request.previous) commit \(request.commit)"
+        + " prev \(request.previous) commit \(request.commit)"
         + (request.round > 0 ? " round \(request.round)" : "")
-        + (request.session.boot == nil ? " to whatever life" : "")
+        + (request.session.boot == nil ? " boot unknown" : "")
     case .appendReply(let reply):
       reply.result.words + (reply.round > 0 ? " round \(reply.round)" : "")
     case .chunk(let chunk):
       "\(chunk.shipment.words) bytes \(chunk.offset)..<\(chunk.offset + chunk.bytes)"
-    case .chunkReply(let reply): reply.received.map { "received \($0)" } ?? "declined"
+    case .chunkReply(let reply): reply.received.map { "received \($0) bytes" } ?? "file declined"
     case .timeoutNow: "timeout now"
-    case .read: "read?"
-    case .readReply(let reply): "read \(reply.index.map { "at \($0)" } ?? "not")"
-    case .propose(let request): "request \(request.proposal.id.rawValue)?"
+    case .read: "read-index request"
+    case .readReply(let reply): "read-index \(reply.index.map { "\($0)" } ?? "rejected")"
+    case .propose(let request): "forward request \(request.proposal.id.rawValue)"
     case .proposeReply(let reply): "request \(reply.id.rawValue) \(reply.outcome.words)"
-    case .lookUp(let request): "look up \(request.first)-\(request.last)"
-    case .lookUpReply(let reply): "looked up \(reply.first)"
+    case .lookUp(let request): "repair request \(request.first)-\(request.last)"
+    case .lookUpReply(let reply): "repair reply \(reply.first)"
     }
   }
 }
@@ -195,7 +198,7 @@ extension TransferFile {
   fileprivate var words: String {
     switch self {
     case .snapshot(let info): "snapshot \(info.position)"
-    case .segment(let info): "segment behind \(info.previous) through \(info.last)"
+    case .segment(let info): "segment after \(info.previous) through \(info.last)"
     }
   }
 }
@@ -204,11 +207,11 @@ extension AppendReply.Result {
   fileprivate var words: String {
     switch self {
     case .matched(let index): "matched \(index)"
-    case .rejected(let previous, let hint): "rejected \(previous), try \(hint)"
-    case .bootMismatch: "this is my life"
-    case .earlierTerm: "that term is over"
+    case .rejected(let previous, let hint): "rejected \(previous), hint \(hint)"
+    case .bootMismatch: "boot mismatch"
+    case .earlierTerm: "stale term"
     case .busy: "busy"
-    case .lacks(let index): "lost \(index)"
+    case .lacks(let index): "entry \(index) lost"
     }
   }
 }
