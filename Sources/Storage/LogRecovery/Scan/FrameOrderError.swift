@@ -26,17 +26,17 @@ extension FrameOrderError: CustomStringConvertible {
   var description: String {
     switch self {
     case .ordinalTooLarge(let ordinal, let limit):
-      "frame \(ordinal) in a file that has room for \(limit)"
-    case .ordinalRegressed(let ordinal, let previous): "frame \(ordinal) behind frame \(previous)"
+      "frame ordinal \(ordinal) exceeds the file's capacity of \(limit) frames"
+    case .ordinalRegressed(let ordinal, let previous): "found frame \(ordinal) after frame \(previous)"
     case .unexpectedOrdinal(let ordinal, let expected):
-      "frame \(ordinal) where \(expected) was expected"
-    case .brokenChain: "the frame is not chained to the one before it"
+      "found frame \(ordinal), expected frame \(expected)"
+    case .brokenChain: "frame is not chained to the previous frame's checksum"
     case .truncationOutOfRange(let index, let lastIndex):
-      "a truncation after \(index) in a log that ends at \(lastIndex)"
-    case .foreignGroup(let group): "a batch of group \(group)"
-    case .allEntriesSkipped: "a batch of which every entry is skipped"
-    case .unexpectedIndex(let index, let expected): "index \(index) where \(expected) was expected"
-    case .termRegressed(let index): "the term falls at index \(index)"
+      "truncation after index \(index) is outside the segment, which ends at \(lastIndex)"
+    case .foreignGroup(let group): "batch has the foreign group ID \(group)"
+    case .allEntriesSkipped: "frame skips every entry of its batch"
+    case .unexpectedIndex(let index, let expected): "batch starts at index \(index), expected \(expected)"
+    case .termRegressed(let index): "term decreases at index \(index)"
     }
   }
 }
