@@ -1,25 +1,29 @@
 #!/usr/bin/env bash
-# Builds the fuzzers and runs each for a while.
+# Builds and runs the fuzzers.
 #
-#   Fuzz/run.sh SECONDS [FUZZER...]      all of them by default, SECONDS each; 0 builds them, and that is all
+#   Fuzz/run.sh SECONDS [FUZZER...]
 #
-# Each fuzzer first runs what is in Regressions/FUZZER. Seeds are written by the fuzzers themselves,
-# from real encodings. FUZZ_CORPUS names a folder in which the corpora live on and crashes are kept;
-# without it both are in a temporary folder, which goes away unless something was found. Ends with a
-# table of executions; exits with 1 if a fuzzer found something, with 64 on wrong use.
+# Runs each FUZZER (default: all) for SECONDS seconds, then prints a table of execution counts. If
+# SECONDS is 0, only builds the fuzzers. Exits with 1 if a fuzzer fails and 64 on a usage error.
 #
-# To repeat a crash (the path of its input is printed, and the seed of the run that found it):
+# Each fuzzer generates its own seed corpus and replays Regressions/FUZZER before it starts fuzzing.
+# Set FUZZ_CORPUS to a directory to keep corpora and crashing inputs between runs. By default they
+# go to a temporary directory, which is deleted unless a fuzzer fails.
+#
+# A failed check prints FOUND and a description to standard error. Any other trap prints the Swift
+# runtime's message. The script then prints the path of the input and the seed of the run.
+#
+# To reproduce a crash:
 #
 #   SWIFT_BACKTRACE=enable=no .build/fuzz/release/FUZZER PATH
 #
-# to make the input smaller first:
+# To minimize the input:
 #
 #   SWIFT_BACKTRACE=enable=no .build/fuzz/release/FUZZER -minimize_crash=1 -runs=100000 PATH
 #
-# and to repeat the run, with the corpus as it was then, add -seed=SEED to its options.
+# To repeat an entire run, start from the same corpus and pass -seed=SEED to the fuzzer.
 #
-# Standard error says FOUND and what, where a check failed, or the runtime's own words where the
-# code trapped. What is mended leaves its input, made smaller, in Regressions/FUZZER.
+# After fixing a bug, add the minimized input to Regressions/FUZZER.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -41,8 +45,8 @@ for fuzzer in "${fuzzers[@]}"; do
   [[ " ${all[*]} " == *" $fuzzer "* ]] || usage
 done
 
-# Longer inputs cost speed and show nothing new.
-longest_input() {
+# Prints a fuzzer's input size limit in bytes. Longer inputs are slower and add no coverage.
+max_input_bytes() {
   case $1 in
     FuzzBatch) echo 16384 ;;
     FuzzSegment) echo 65537 ;;
@@ -61,8 +65,8 @@ folder=$keep
 mkdir -p "$folder"
 folder=$(cd "$folder" && pwd)
 clean_up() {
-  # Fuzzers that still run.
-  # shellcheck disable=SC2046 # several numbers
+  # Stop any fuzzers that are still running.
+  # shellcheck disable=SC2046 # pgrep can print several process IDs
   for job in $(jobs -p); do kill "$job" $(pgrep -P "$job") || true; done 2>/dev/null
   [ -n "$keep" ] || rm -rf "$folder"
 }
@@ -75,41 +79,41 @@ for fuzzer in "${fuzzers[@]}"; do swift build "${options[@]}" --product "$fuzzer
 [ "$seconds" -gt 0 ] || exit 0
 bin=$(swift build "${options[@]}" --show-bin-path)
 
-# With the backtracer a crash hangs behind it, and no input is kept.
+# The Swift backtracer hangs on a crash, which prevents libFuzzer from saving the input.
 export SWIFT_BACKTRACE=enable=no
 
-# The value of one of libFuzzer's final statistics, 0 if it did not get that far.
+# statistic NAME LOG: prints one of libFuzzer's final statistics, or 0 if it is not in LOG.
 statistic() {
   awk -v name="stat::$1:" '$1 == name { value = $2 } END { print value + 0 }' "$2"
 }
 
-# A line of the table: fuzzer, executions, corpus, result.
+# row FUZZER EXECUTIONS CORPUS RESULT: prints one row of the summary table.
 row() {
   printf '%-14s %12d %12d %8d  %s\n' "$1" "$2" $(($2 / seconds)) "$(find "$3" -type f | wc -l)" "$4"
 }
 
-# What a run left that found something: what was said of it, and where; not libFuzzer's statistics.
+# report LOG: prints the error messages and the end of LOG, without libFuzzer's progress output.
 report() {
-  grep -vE '^(#[0-9]|stat::|INFO: |\s*NEW_FUNC)' "$1" >"$1.words" || true
-  grep -E 'FOUND|Fatal error|ERROR: ' "$1.words" | head -n 5 >&2 || true
-  tail -n 30 "$1.words" >&2
+  grep -vE '^(#[0-9]|stat::|INFO: |\s*NEW_FUNC)' "$1" >"$1.filtered" || true
+  grep -E 'FOUND|Fatal error|ERROR: ' "$1.filtered" | head -n 5 >&2 || true
+  tail -n 30 "$1.filtered" >&2
 }
 
-# True if no input that a fuzzer once failed on makes it fail again.
+# Succeeds if the given fuzzer passes all of its regression inputs.
 regressions_pass() {
   local inputs log=$folder/logs/$1-regressions
   inputs=("$here/Regressions/$1"/*)
   [ -e "${inputs[0]}" ] || return 0
   (cd "$folder" && "$bin/$1" -timeout=10 -rss_limit_mb=2048 "${inputs[@]}") >"$log" 2>&1 && return 0
-  echo "--- $1: fails on an input that it must pass" >&2
+  echo "--- $1: regression input failed" >&2
   report "$log"
-  echo "the input: $(sed -n 's/^Running: //p' "$log" | tail -n 1)" >&2
+  echo "input: $(sed -n 's/^Running: //p' "$log" | tail -n 1)" >&2
   return 1
 }
 
-# Runs a fuzzer, and leaves its line of the table; status 1 if there is something to look at.
+# Runs one fuzzer and saves its row of the summary table. Returns 1 on failure.
 fuzz() {
-  local fuzzer=$1 corpus=$folder/$1 log=$folder/logs/$1 known=$here/Regressions/$1 state=ok runs input
+  local fuzzer=$1 corpus=$folder/$1 log=$folder/logs/$1 regressions=$here/Regressions/$1 state=ok runs input
   mkdir -p "$corpus"
   FUZZ_SEEDS=$corpus "$bin/$fuzzer" >"$log" 2>&1 || {
     echo "$fuzzer could not write its seeds:" >&2
@@ -121,10 +125,10 @@ fuzz() {
     row "$fuzzer" 0 "$corpus" REGRESSION >"$folder/rows/$fuzzer"
     return 1
   fi
-  echo "$fuzzer: $seconds seconds from $(find "$corpus" "$known" -type f | wc -l) inputs" >&2
-  # libFuzzer changes nothing but the corpus; it stays out of the checkout.
-  (cd "$folder" && "$bin/$fuzzer" "$corpus" "$known" -max_total_time="$seconds" \
-    -max_len="$(longest_input "$fuzzer")" -rss_limit_mb=2048 -timeout=10 -use_value_profile=1 \
+  echo "$fuzzer: $seconds seconds from $(find "$corpus" "$regressions" -type f | wc -l) inputs" >&2
+  # libFuzzer writes only to the first corpus directory, so the checkout is not modified.
+  (cd "$folder" && "$bin/$fuzzer" "$corpus" "$regressions" -max_total_time="$seconds" \
+    -max_len="$(max_input_bytes "$fuzzer")" -rss_limit_mb=2048 -timeout=10 -use_value_profile=1 \
     -print_final_stats=1 -artifact_prefix="$folder/crashes/$fuzzer-") >"$log" 2>&1 || state=FOUND
   runs=$(statistic number_of_executed_units "$log")
   if [ $state = ok ] && [ "$runs" -eq 0 ]; then state="NEVER RAN"; fi
@@ -133,16 +137,16 @@ fuzz() {
   echo "--- $fuzzer: $state, seed $(sed -n 's/^INFO: Seed: //p' "$log")" >&2
   report "$log"
   input=$(sed -n 's/.*Test unit written to //p' "$log" | tail -n 1)
-  [ -z "$input" ] || echo "repeat it: SWIFT_BACKTRACE=enable=no $bin/$fuzzer $input" >&2
+  [ -z "$input" ] || echo "to reproduce: SWIFT_BACKTRACE=enable=no $bin/$fuzzer $input" >&2
   return 1
 }
 
-# As many at a time as there are processors: all take equally long.
+# Run the fuzzers in batches, one per processor. All fuzzers in a batch finish at the same time.
 mkdir -p "$folder/crashes" "$folder/logs" "$folder/rows"
 failed=()
 names=()
 running=()
-finish() {
+wait_for_batch() {
   local i
   for i in ${running[@]+"${!running[@]}"}; do wait "${running[i]}" || failed+=("${names[i]}"); done
   names=()
@@ -153,15 +157,15 @@ for fuzzer in "${fuzzers[@]}"; do
   fuzz "$fuzzer" &
   running+=($!)
   names+=("$fuzzer")
-  [ ${#running[@]} -lt "$processors" ] || finish
+  [ ${#running[@]} -lt "$processors" ] || wait_for_batch
 done
-finish
-# What was found stays.
+wait_for_batch
+# Keep the crashing inputs and logs after a failure.
 [ ${#failed[@]} -eq 0 ] || keep=$folder
 
-printf '%-14s %12s %12s %8s  %s\n' fuzzer executions "a second" inputs result
+printf '%-14s %12s %12s %8s  %s\n' fuzzer executions "execs/s" inputs result
 for fuzzer in "${fuzzers[@]}"; do cat "$folder/rows/$fuzzer"; done
 if [ ${#failed[@]} -gt 0 ]; then
-  echo "found something: ${failed[*]}; inputs in $folder/crashes, logs in $folder/logs" >&2
+  echo "failed: ${failed[*]}; inputs in $folder/crashes, logs in $folder/logs" >&2
   exit 1
 fi

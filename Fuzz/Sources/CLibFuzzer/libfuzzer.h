@@ -1,4 +1,4 @@
-// What a custom mutator may call. libFuzzer, which every fuzzer here is linked with, defines it.
+// Declares the libFuzzer function that the custom mutators call.
 
 #ifndef RAFTLOG_CLIBFUZZER_H
 #define RAFTLOG_CLIBFUZZER_H
@@ -6,8 +6,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/// Mutates `size` bytes in place with libFuzzer's own mutations; `data` has room for `max_size`.
-/// Returns the new size.
+/// Applies libFuzzer's built-in mutations to the first `size` bytes of `data`, in place.
+/// `max_size` is the capacity of `data`. Returns the new size.
 size_t LLVMFuzzerMutate(uint8_t *data, size_t size, size_t max_size);
 
 #endif

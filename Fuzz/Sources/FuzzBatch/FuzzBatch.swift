@@ -1,36 +1,41 @@
-// FuzzBatch: the bytes of an input as the body of a batch.
+// Fuzzes the batch decoder. The input is an encoded batch body.
 //
-// What must always hold: decoding any bytes ends, without a crash, in a batch or in an error; what
-// it calls valid has every entry that its header promises, is the same read in pieces, survives
-// being framed and taken out again, and says the same when its entries are batched anew.
+// Decoding must return a batch or throw, and never crash. If the batch passes verification:
+// - Its entries match its header.
+// - Decoding a subrange returns the same entries as decoding the entire batch.
+// - Wrapping it in a frame leaves the body unchanged.
+// - Its entries round-trip with every compression setting.
 
 import FuzzSupport
 import LogBuffers
 import LogFormat
 
+/// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   SeedCorpus.begin(BatchSeeds.all)
 }
 
+/// Runs one input and traps if a check fails.
 @c(LLVMFuzzerTestOneInput)
 public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   unsafe fuzz(data, size) { BatchCheck.run(Bytes($0)) }
 }
 
+/// Mutates an input in place and returns its new size in bytes.
 @c(LLVMFuzzerCustomMutator)
 public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
 ) -> Int {
   unsafe Mutation.run(data, size, sizeMax, seed) { mutation in
-    let whole = 0..<mutation.bytes.count
-    if !mutation.oneIn(4), let part = mutation.pick(BatchPatch.parts(mutation.bytes, in: whole)) {
+    let range = 0..<mutation.bytes.count
+    if !mutation.oneIn(4), let part = mutation.pick(BatchPatch.parts(mutation.bytes, in: range)) {
       mutation.mutate(part)
     } else {
       mutation.mutateAll()
     }
-    let repairs = Repairs.drawn(using: &mutation.random)
-    BatchPatch.repair(&mutation.bytes, in: 0..<mutation.bytes.count, repairs)
+    let fixups = Repairs.drawn(using: &mutation.random)
+    BatchPatch.repair(&mutation.bytes, in: 0..<mutation.bytes.count, fixups)
   }
 }
 
@@ -41,16 +46,16 @@ private enum BatchCheck {
     _ = try? BatchHeader(decoding: bytes.span)
     guard let batch = try? Batch(bytes) else { return }
     let header = batch.header
-    expect(batch.bytes.count == header.bodyBytes, "a body of another size than its header says")
-    expect(header.lastIndex >= header.firstIndex, "a batch that ends before it begins")
+    expect(batch.bytes.count == header.bodyBytes, "body size does not match the header")
+    expect(header.lastIndex >= header.firstIndex, "last index is less than first index")
     _ = try? batch.rows()
     _ = try? batch.entries()
-    // The last entry alone: what lies before it is passed over, not believed.
+    // Decode only the last entry, so that the decoder must skip earlier rows that may be invalid.
     _ = try? batch.entries(in: header.lastIndex...header.lastIndex)
     do throws(FormatError) {
       try batch.verify()
     } catch {
-      expect(!error.message.isEmpty, "an error without a reason")
+      expect(!error.message.isEmpty, "error has an empty message")
       return
     }
     checkValid(batch)
@@ -62,22 +67,22 @@ private enum BatchCheck {
       checkEntries(entries, batch)
       let middle = batch.header.firstIndex + LogIndex(entries.count / 2)
       let tail = try batch.entries(in: middle...LogIndex.max)
-      expect(tail == Array(entries[(entries.count / 2)...]), "a part differs from the whole")
+      expect(tail == Array(entries[(entries.count / 2)...]), "partial and full decoding differ")
       try checkFraming(batch)
       for compression in Compression.allCases { try checkAnew(entries, batch, compression) }
     } catch {
-      found("a batch that was valid is not: \(error)")
+      found("verified batch failed to decode: \(error)")
     }
   }
 
   private static func checkEntries(_ entries: [Entry], _ batch: Batch) {
     let header = batch.header
-    expect(entries.map(\.index) == Array(header.indices), "indices are not the header's")
-    expect(entries[0].term == header.firstTerm, "the first term is not the header's")
+    expect(entries.map(\.index) == Array(header.indices), "entry indices do not match the header")
+    expect(entries[0].term == header.firstTerm, "first term does not match the header")
     expect(
-      entries.reduce(0) { $0 + $1.payload.count } == header.rawBytes, "payloads do not add up")
+      entries.reduce(0) { $0 + $1.payload.count } == header.rawBytes, "total payload size does not match the header")
     for (a, b) in zip(entries, entries.dropFirst()) {
-      expect(a.term <= b.term, "the term falls at entry \(b.index)")
+      expect(a.term <= b.term, "term decreases at entry \(b.index)")
     }
     for entry in entries {
       expect(
@@ -86,31 +91,31 @@ private enum BatchCheck {
     }
   }
 
-  /// Framing adds a page's padding, and changes nothing.
+  /// Checks that framing, which pads the batch to a page boundary, leaves the body unchanged.
   private static func checkFraming(_ batch: Batch) throws(FormatError) {
     let frame = Frame(
       kind: .batch, ordinal: 7, durableOrdinal: 3, manifestEdit: 11, previousChecksum: 13)
     let written = try FramedBatch(adopting: batch).framed(frame, seed: seed)
     let read = try Frame(decoding: written.bytes.span, seed: seed)
-    expect(read == written.frame, "a frame is not what was written")
-    expect(written.bytes.count == read.extent, "a frame's extent is not its size")
+    expect(read == written.frame, "frame does not round-trip")
+    expect(written.bytes.count == read.extent, "frame extent does not match the encoded size")
     let body = written.bytes[Layout.frame..<Layout.frame + read.bodyBytes]
-    expect(body == batch.bytes, "a body changed by being framed")
+    expect(body == batch.bytes, "framing changed the batch body")
   }
 
-  /// The same entries, batched anew, say the same.
+  /// Checks that `entries` survive being encoded into a new batch with `compression`.
   private static func checkAnew(
     _ entries: [Entry], _ batch: Batch, _ compression: Compression
   ) throws(FormatError) {
     let bytes = encodedBody(entries, group: batch.header.group, compression)
-    let again = try Batch(bytes)
-    try again.verify()
-    let read = try again.entries()
-    expect(read == entries, "entries changed by being batched anew")
+    let rebuilt = try Batch(bytes)
+    try rebuilt.verify()
+    let decoded = try rebuilt.entries()
+    expect(decoded == entries, "entries do not round-trip")
   }
 }
 
-/// The body of a batch with these entries.
+/// Encodes `entries` as a batch body without a frame.
 private func encodedBody(_ entries: [Entry], group: UID, _ compression: Compression) -> Bytes {
   var builder = BatchBuilder(group: group, firstIndex: entries[0].index)
   for entry in entries { builder.append(entry.payload.span, kind: entry.kind, term: entry.term) }

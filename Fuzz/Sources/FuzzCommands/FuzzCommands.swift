@@ -1,11 +1,17 @@
-// FuzzCommands: an input as what a client of Redis sends, as the state in a snapshot, or as an entry of the log.
+// Fuzzes the RESP request parser, the keyspace, and the encodings of transactions and snapshots.
+//
+// Input layout:
 //
 //   offset size
-//        0    1  0: a state; 2: an entry; anything else: requests
-//        1       its bytes
+//        0    1  0: snapshot chunk; 2: log entry; any other value: client requests
+//        1       encoded content
 //
-// What must always hold: nothing crashes; requests are the same in whatever pieces they arrive; what a command
-// answers can be read by a client; a transaction and a keyspace say the same once they are decoded.
+// Checked properties:
+// - No input causes a crash.
+// - The parser returns the same requests whether the bytes arrive at once or in small chunks.
+// - Every reply is well-formed RESP.
+// - Commands round-trip through a log entry.
+// - A keyspace restored from a snapshot has the same key count and encoded size as the original.
 
 import FuzzSupport
 import LogBuffers
@@ -13,11 +19,13 @@ import LogFormat
 import RESPCodec
 import RESPKeyspace
 
+/// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   SeedCorpus.begin(CommandSamples.seeds)
 }
 
+/// Runs one input and traps if a check fails.
 @c(LLVMFuzzerTestOneInput)
 public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   unsafe fuzz(data, size) { bytes in
@@ -40,7 +48,7 @@ private func checkRequests(_ bytes: [UInt8]) {
   let requests = requests(in: bytes, piecesOf: max(bytes.count, 1))
   expect(
     requests == FuzzCommands.requests(in: bytes, piecesOf: 3),
-    "other requests when they arrive in pieces")
+    "parsing in chunks produced different requests")
   var keyspace = Keyspace()
   for request in requests {
     let transaction = Transaction(
@@ -50,39 +58,39 @@ private func checkRequests(_ bytes: [UInt8]) {
     let command = try? Command(request)
     expect(
       committed?.commands == command.map { Array(repeating: $0, count: 3) },
-      "a command is another one in the log")
+      "command does not round-trip through a log entry")
     let replies = committed.map { keyspace.apply($0) }
     let reply = replies.map { Reply.array($0.map(\.reply)) } ?? Reply.null
     for version in [ProtocolVersion.resp2, .resp3] {
       var writer = ByteWriter(capacity: 64)
       reply.encode(to: &writer, version)
       var rest = writer.finish().array[...]
-      expect(isReply(&rest) && rest.isEmpty, "no client can read \(reply)")
+      expect(isReply(&rest) && rest.isEmpty, "reply is not valid RESP: \(reply)")
     }
   }
   checkState(keyspace)
 }
 
-/// The requests up to the first error.
+/// Feeds `bytes` to a parser in chunks and returns the requests parsed before the first error.
 private func requests(in bytes: [UInt8], piecesOf size: Int) -> [[[UInt8]]] {
   var parser = RequestParser()
-  var found: [[[UInt8]]] = []
-  var waiting: [UInt8] = []
+  var parsed: [[[UInt8]]] = []
+  var pending: [UInt8] = []
   for start in stride(from: 0, to: bytes.count, by: size) {
-    waiting += bytes[start..<min(start + size, bytes.count)]
-    let arrived = Bytes(waiting)
-    var taken = 0
+    pending += bytes[start..<min(start + size, bytes.count)]
+    let buffer = Bytes(pending)
+    var consumed = 0
     do throws(ProtocolError) {
-      while let request = try parser.next(in: arrived.span, taken: &taken) { found.append(request) }
+      while let request = try parser.next(in: buffer.span, taken: &consumed) { parsed.append(request) }
     } catch {
-      return found
+      return parsed
     }
-    waiting.removeFirst(taken)
+    pending.removeFirst(consumed)
   }
-  return found
+  return parsed
 }
 
-/// Takes one reply off the front of `rest`; false if there is none.
+/// Removes one reply from the start of `rest`. Returns `false` if it is malformed or incomplete.
 private func isReply(_ rest: inout ArraySlice<UInt8>) -> Bool {
   guard let kind = rest.popFirst(), let end = rest.firstIndex(of: 0x0D),
     rest.dropFirst(end - rest.startIndex).starts(with: [0x0D, 0x0A])
@@ -105,12 +113,12 @@ private func isReply(_ rest: inout ArraySlice<UInt8>) -> Bool {
 }
 
 private func checkState(_ keyspace: Keyspace) {
-  var again = Keyspace()
-  keyspace.encode { part in
-    expect((try? again.add(part.span)) != nil, "a part of a snapshot is not one")
+  var restored = Keyspace()
+  keyspace.encode { chunk in
+    expect((try? restored.add(chunk.span)) != nil, "snapshot chunk failed to decode")
   }
-  expect(again.count == keyspace.count, "keys are lost in a snapshot")
-  expect(bytes(of: again) == bytes(of: keyspace), "a keyspace has encodings of different sizes")
+  expect(restored.count == keyspace.count, "restored keyspace has a different key count")
+  expect(bytes(of: restored) == bytes(of: keyspace), "restored keyspace has a different encoded size")
 }
 
 private func bytes(of keyspace: Keyspace) -> Int {
@@ -124,8 +132,8 @@ private enum CommandSamples {
     var keyspace = Keyspace()
     var seeds: [SeedCorpus.Seed] = []
     for (i, line) in lines.enumerated() {
-      let words = line.split(separator: " ").map { Array($0.utf8) }
-      let requests: [Request] = [.command(words), .exec([words, words]), .exec([])]
+      let arguments = line.split(separator: " ").map { Array($0.utf8) }
+      let requests: [Request] = [.command(arguments), .exec([arguments, arguments]), .exec([])]
       let entry = Transaction(time: 9, requests: requests).encoded
       seeds.append(("entry-\(i)", [2] + entry.array))
       if let entry = try? CommittedTransaction(decoding: entry.span) { _ = keyspace.apply(entry) }

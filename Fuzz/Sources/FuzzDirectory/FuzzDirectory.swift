@@ -1,27 +1,34 @@
-// FuzzDirectory: an input as a list of things that happen to a real log's directory.
+// Fuzzes recovery and repair by applying a sequence of faults to a sample log directory.
+//
+// Input layout:
 //
 //   offset size
-//        0    1  which sample
-//        1    1  bit 0: a writer is said to be at work; bit 1: repairs keep what is behind damage
-//        2  8*n  what happens, one after the other (see DirectoryMutant)
+//        0    1  sample directory
+//        1    1  bit 0: scan as if a writer were running
+//                bit 1: repair keeps the entries after the damage instead of those before it
+//        2  8*n  fault records, applied in order (see `DirectoryMutant`)
 //
-// What must always hold: whatever becomes of the directory, nothing crashes, and no entry is read
-// from it that was not written; opening it refuses, or leaves a log that goes on. Where the damage
-// is what disks do, a finding covers every entry that is missing.
+// Checked properties:
+// - No input causes a crash, and reads return only entries that were written.
+// - The log either refuses to open or accepts appends after recovery.
+// - If the input contains only detectable disk faults, a finding covers every missing entry.
 
 import FuzzSupport
 import LogRecovery
 
+/// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   SeedCorpus.begin(DirectoryMutant.seeds)
 }
 
+/// Runs one input and traps if a check fails.
 @c(LLVMFuzzerTestOneInput)
 public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   unsafe fuzz(data, size) { DirectoryRun($0)?.run() }
 }
 
+/// Mutates an input in place and returns its new size in bytes.
 @c(LLVMFuzzerCustomMutator)
 public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
@@ -31,7 +38,7 @@ public func mutate(
   }
 }
 
-/// One input on its way.
+/// Runs the checks for one input.
 private struct DirectoryRun {
   private let input: [UInt8]
   private let mutant: DirectoryMutant
@@ -53,10 +60,10 @@ private struct DirectoryRun {
     let findings = outcome.before.diagnosis.findings
     losses.expectExplained(outcome.before, by: findings)
     if let opened = outcome.opened {
-      // What an opening does not look at is found where every byte is read.
-      let all = findings + opened.plan.findings + opened.fully.diagnosis.findings
+      // Recovery does not read every byte, so include the findings of the full scan.
+      let all = findings + opened.plan.findings + opened.fullScan.diagnosis.findings
       losses.expectExplained(opened.after, by: all)
-      losses.expectExplained(opened.fully, by: all)
+      losses.expectExplained(opened.fullScan, by: all)
     }
   }
 }

@@ -1,14 +1,13 @@
-// LossCheck: whether what a disk did to a sample is covered by findings, entry by entry.
-//
-// What must always hold: no loss is excused by a finding about another one. An entry that the sample
-// had and that is not read any more lies in the range of a finding that the sample did not show.
-
 import FuzzSupport
 import LogFormat
 import LogRecovery
 
+/// Checks that recovery reports every entry that disk faults removed from a sample directory.
+///
+/// Each missing entry must be in the index range of a new finding. Findings about other entries do
+/// not count, and neither do findings that the unmodified sample also produces.
 struct LossCheck {
-  /// What the sample shows while nothing has happened to it.
+  /// The contents of the unmodified sample.
   private let baseline: DirectoryReading
   private let known: Set<Finding>
 
@@ -18,71 +17,74 @@ struct LossCheck {
     expect(
       baseline.diagnosis.refusals.isEmpty && baseline.damages == 0
         && !baseline.diagnosis.evidence.segments.isEmpty,
-      "the sample \(sample.name) is no healthy log")
+      "sample \(sample.name) is not a healthy log")
   }
 
   private static let all = SampleDirectory.all.map(LossCheck.init)
 
-  /// The check for the sample that an input's byte names.
+  /// Returns the check for the sample that an input byte selects.
   static func chosen(by byte: UInt8) -> LossCheck { all[Int(byte) % all.count] }
 
-  /// Ends the process unless everything in which `reading` differs from the sample is explained.
-  func expectExplained(_ reading: DirectoryReading, by findings: [Finding]) {
-    guard reading.entries != baseline.entries else { return }
-    let new = findings.filter { $0.verdict.mayLose && !known.contains($0) }
+  /// Traps unless `findings` cover every sample entry that is missing or different in `contents`.
+  func expectExplained(_ contents: DirectoryReading, by findings: [Finding]) {
+    guard contents.entries != baseline.entries else { return }
+    let losses = findings.filter { $0.verdict.mayLose && !known.contains($0) }
     expect(
-      !new.isEmpty,
-      "\(baseline.entries.count) entries became \(reading.entries.count), and no finding says why")
-    let read = Dictionary(uniqueKeysWithValues: reading.entries.map { ($0.index, $0) })
-    for entry in baseline.entries where read[entry.index] != entry {
+      !losses.isEmpty,
+      "entries changed without a finding: had \(baseline.entries.count), "
+        + "now \(contents.entries.count)")
+    let actual = Dictionary(uniqueKeysWithValues: contents.entries.map { ($0.index, $0) })
+    for entry in baseline.entries where actual[entry.index] != entry {
       let file = baseline.segment(of: entry.index) ?? ""
-      let isReplaced = read[entry.index] != nil
+      let isReplaced = actual[entry.index] != nil
       expect(
-        new.contains {
+        losses.contains {
           $0.covers(entry.index, in: file) || (isReplaced && $0.mayBringBackEntries(in: file))
         },
-        "entry \(entry.index) of \(file) is \(isReplaced ? "another one" : "gone"), and no finding "
+        "entry \(entry.index) of \(file) is \(isReplaced ? "different" : "missing") and no finding "
           + "covers it: \(findings)")
     }
   }
 }
 
 extension Finding {
-  /// True when this finding says that the entry at `index`, which was in `file`, may be gone.
+  /// Returns whether this finding reports the possible loss of the entry at `index` in `file`.
   fileprivate func covers(_ index: LogIndex, in file: String) -> Bool {
     guard let firstIndex else {
-      // Nothing of a file that is refused is taken, and nothing without a manifest.
+      // A rejected segment loses all of its entries. A rejected manifest loses the entire log.
       return verdict.refusesOpening && (self.file == file || isOfManifest)
     }
-    // What is cut goes with everything behind it.
+    // Truncating the log also removes all later entries.
     return index >= firstIndex && index <= (verdict.cuts ? .max : lastIndex ?? .max)
   }
 
   private var isOfManifest: Bool { ManifestHeader.names.contains(file) }
 
-  /// True when a frame of `file` is gone that may have taken older entries back: from which index on
-  /// was in that frame alone.
+  /// Returns whether this finding reports a lost frame in `file`.
+  ///
+  /// If that frame recorded a truncation, the truncated entries reappear. The finding cannot give
+  /// their range, because only the lost frame contained the truncation index.
   fileprivate func mayBringBackEntries(in file: String) -> Bool {
     if case .segmentBreak = evidence { self.file == file } else { false }
   }
 }
 
 extension Verdict {
-  /// True when entries may be gone that were there.
+  /// Whether entries may have been lost.
   fileprivate var mayLose: Bool {
     switch self {
     case .tornBody, .tornFrame, .tornSeveral, .ambiguousTail, .corruptBatch, .corruptOrder,
       .corruptManifest, .manifestLost, .lostFile, .unknownContinues, .unsupported, .foreign,
       .inputOutput:
       true
-    // An edit that nothing relies on is torn in one copy, and the other one is whole.
+    // A torn edit loses no entries: no data depends on it, and the other manifest copy is intact.
     case .tornEdit, .clean, .dataAfterClose, .badFooter, .badHeader, .badVoteCopy,
       .badManifestCopy, .unsealed, .voteLost, .orphan, .leftover, .uninitialized, .unusedSpace:
       false
     }
   }
 
-  /// True when opening ends the log in that place.
+  /// Whether recovery truncates the log at the location of the finding.
   fileprivate var cuts: Bool {
     switch self {
     case .tornBody, .tornFrame, .tornSeveral, .ambiguousTail: true

@@ -1,28 +1,38 @@
-// FuzzInspect: walinspect on a directory to which things happened, as in FuzzDirectory.
+// Fuzzes `walinspect` by running its commands on a sample log directory with injected faults.
+//
+// Input layout:
 //
 //   offset size
-//        0    1  which sample
-//        1    1  bit 0: a writer is at work; bit 1: repairs keep what is behind damage; bit 2: one of
-//                the files is looked at by itself too, and bits 3-7 say which
-//        2  8*n  what happens, one after the other (see DirectoryMutant)
+//        0    1  sample directory
+//        1    1  bit 0: a writer holds the directory lock
+//                bit 1: repair keeps the entries after the damage instead of those before it
+//                bits 2-3: commands to run (0: summaries, 1: entries, 2: repair, 3: single file)
+//                bits 4-7: the file to inspect if bits 2-3 are 3
+//        2  8*n  fault records, applied in order (see `DirectoryMutant`)
 //
-// What must always hold: whatever the directory is like, every command ends with a status that it
-// promises, and what it prints is text, or a JSON object a line; no entry is printed that was not
-// written; `verify` calls clean only what lost nothing, and `diff` equal only what is. Nothing but
-// `repair --apply` changes a byte.
+// Checked properties:
+// - Every command exits with one of its documented statuses.
+// - The output is printable text, or one JSON object per line.
+// - Commands print only entries that were written.
+// - `verify` does not report a log as clean if detectable disk faults removed entries.
+// - `diff` does not report logs as equal if their entries differ.
+// - Only `repair --apply` modifies the directory.
 
 import FuzzSupport
 
+/// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   SeedCorpus.begin(InspectInput.seeds)
 }
 
+/// Runs one input and traps if a check fails.
 @c(LLVMFuzzerTestOneInput)
 public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   unsafe fuzz(data, size) { InspectInput($0).map { InspectRun($0).run() } }
 }
 
+/// Mutates an input in place and returns its new size in bytes.
 @c(LLVMFuzzerCustomMutator)
 public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32

@@ -1,27 +1,28 @@
-// InspectAnswer: what a command said, for people and as JSON.
-//
-// What must always hold: both forms end with the same status, one of the command's; a failure says
-// something; text holds no control character; every line of JSON is an object that names the
-// command's format.
-
 import FuzzSupport
 import LogFormat
 import LogIO
 import LogInspection
 
+/// The result of running a `walinspect` command twice, with and without `--json`.
+///
+/// The initializers trap unless all of the following are true:
+/// - Both runs exit with the same status, and that status is allowed for the command.
+/// - A failing command prints output or an error.
+/// - Text output contains no control characters other than newlines.
+/// - Every JSON line is an object whose `format` field matches the command.
 struct InspectAnswer {
   let status: Int32
-  /// Standard output without --json.
+  /// Standard output without `--json`.
   let plain: [UInt8]
-  /// Standard output with --json.
+  /// Standard output with `--json`, parsed line by line.
   let lines: [JSON]
 
-  /// Runs a command that changes nothing.
+  /// Runs a read-only command.
   init(_ command: InspectCommandLine, in directories: [String: any StorageDirectory]) {
     self.init(command, plainly: directories, asJSON: directories)
   }
 
-  /// Runs a command that may change its directory, each time on one of its own.
+  /// Runs a command that may modify the log, using separate directories for the two runs.
   init(
     _ command: InspectCommandLine, plainly: [String: any StorageDirectory],
     asJSON: [String: any StorageDirectory]
@@ -33,9 +34,9 @@ struct InspectAnswer {
     lines = Self.objects(json.output, of: command)
     expect(
       plain.status == json.status,
-      "\(command.arguments) ends with \(plain.status), and with --json with \(json.status)")
+      "\(command.arguments) exited with \(plain.status), but with \(json.status) in JSON mode")
     for outcome in [plain, json] { Self.check(outcome, of: command) }
-    // Payloads go to a file as they are.
+    // `salvage` writes raw payloads, which can contain any byte.
     if command.name != "salvage" { Self.checkText(plain.output, of: command) }
   }
 
@@ -43,29 +44,29 @@ struct InspectAnswer {
     let errors = String(decoding: outcome.errors, as: UTF8.self)
     expect(
       command.statuses.contains(outcome.status),
-      "\(command.arguments) ends with \(outcome.status): \(errors)")
+      "\(command.arguments) exited with unexpected status \(outcome.status): \(errors)")
     expect(
       outcome.status == 0 || !outcome.output.isEmpty || !outcome.errors.isEmpty,
-      "\(command.arguments) ends with \(outcome.status), and says nothing")
+      "\(command.arguments) exited with \(outcome.status) without printing anything")
     checkText(outcome.errors, of: command)
   }
 
-  /// Nothing that came from a disk reaches a terminal as a control character.
+  /// Checks that the output is printable UTF-8, so that bytes on disk cannot control the terminal.
   private static func checkText(_ bytes: [UInt8], of command: InspectCommandLine) {
     expect(
       bytes.last ?? 0x0A == 0x0A && bytes.allSatisfy { $0 == 0x0A || ($0 >= 0x20 && $0 != 0x7F) }
         && String(validating: bytes, as: UTF8.self) != nil,
-      "\(command.arguments) prints what is no text")
+      "\(command.arguments): output is not printable, newline-terminated UTF-8")
   }
 
   private static func objects(_ output: [UInt8], of command: InspectCommandLine) -> [JSON] {
-    expect(output.last ?? 0x0A == 0x0A, "\(command.arguments): the last line has no end")
+    expect(output.last ?? 0x0A == 0x0A, "\(command.arguments): missing final newline")
     return output.split(separator: 0x0A, omittingEmptySubsequences: false).dropLast().map { line in
       do {
         let object = try JSON(line: line)
         expect(
           object.string("format") == "walinspect.\(command.name)/1",
-          "\(command.arguments): a line of format \(object["format"], default: "none")")
+          "\(command.arguments): unexpected format \(object["format"], default: "none")")
         return object
       } catch {
         found("\(command.arguments): \(error): \(String(decoding: line, as: UTF8.self))")
@@ -73,15 +74,15 @@ struct InspectAnswer {
     }
   }
 
-  /// The lines of one type.
+  /// Returns the JSON lines with the given `type` field.
   func lines(_ type: String) -> [JSON] { lines.filter { $0.string("type") == type } }
 }
 
-/// What an entry is told by without its payload.
+/// The fields that identify an entry in `walinspect` output, excluding its payload.
 struct EntryName: Hashable {
   let index: LogIndex
   let term: Term
-  /// In words.
+  /// The name of the entry kind.
   let kind: String
   /// Eight hexadecimal digits.
   let checksum: String
@@ -95,7 +96,7 @@ extension EntryName {
       checksum: String(repeating: "0", count: 8 - digits.count) + digits)
   }
 
-  /// Nil unless the line has all of it.
+  /// Returns `nil` if `line` is missing any of the fields.
   init?(_ line: JSON) {
     guard let index = line.integer("index"), let term = line.integer("term"),
       let kind = line.string("kind"), let checksum = line.string("crc")

@@ -1,12 +1,11 @@
-// InspectCommandLine: a command of walinspect, with the statuses that it may end with.
-
+/// A `walinspect` invocation and its allowed exit statuses.
 struct InspectCommandLine {
   let name: String
   let arguments: [String]
   let statuses: Set<Int32>
 
-  /// Clean; and what every command ends with that finds nothing to work on: damaged, lost, refused,
-  /// failed to read, no log.
+  /// The statuses that any command may return: success (0), corrupt (2), lost (3), refused (4), I/O
+  /// error (5) and log not found (66).
   private static let common: Set<Int32> = [0, 2, 3, 4, 5, 66]
 
   private init(_ arguments: [String], also statuses: Set<Int32> = []) {
@@ -39,14 +38,14 @@ struct InspectCommandLine {
     InspectCommandLine(["repair", path, "--keep", keep])
   }
 
-  /// - Parameter isLocked: a writer holds the directory.
+  /// Returns a repair that accepts any data loss. Status 6 is allowed only if `isLocked` is set.
   static func apply(_ path: String, keep: String, isLocked: Bool) -> InspectCommandLine {
     InspectCommandLine(
       ["repair", path, "--keep", keep, "--accept-loss", "1-\(UInt64.max)", "--apply"],
       also: isLocked ? [6] : [])
   }
 
-  /// What has nothing to be held against.
+  /// Returns the summary commands, for which only the exit status and output format are checked.
   static func others(_ path: String) -> [InspectCommandLine] {
     let commands = [["ls"], ["ls", "--deep"], ["stat"], ["stat", "--deep"], ["terms"]]
     return commands.map { InspectCommandLine($0 + [path]) }

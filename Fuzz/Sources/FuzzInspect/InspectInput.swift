@@ -1,21 +1,20 @@
-// InspectInput: a directory to which things happened, and how it is looked at.
-
 import FuzzSupport
 
+/// A decoded fuzz input, consisting of a damaged directory and the commands to run on it.
 struct InspectInput {
   let mutant: DirectoryMutant
-  /// Which sample the directory was.
+  /// The index of the original directory in `SampleDirectory.all`.
   let sample: Int
-  /// A writer holds the directory.
+  /// Whether a writer holds the directory lock.
   let isLive: Bool
-  /// The side of damage that a repair keeps, as its option has it.
+  /// The value of `repair --keep`.
   let keep: String
-  /// What is asked of it, besides what is wrong with it: not everything each time, for speed's sake.
+  /// The commands to run after `verify` and `explain`. For speed, each input runs only one set.
   let look: Look
 
   enum Look: Equatable {
     case pictures, entries, repair
-    /// One file by itself.
+    /// Inspects a single file without its manifest.
     case file(String)
   }
 
@@ -35,7 +34,7 @@ struct InspectInput {
       }
   }
 
-  /// Those of FuzzDirectory, looked at in all ways.
+  /// Returns the seeds of `FuzzDirectory`, varying the flags to cover every command set.
   static func seeds() -> [SeedCorpus.Seed] {
     DirectoryMutant.seeds().enumerated().map { i, seed in
       var bytes = seed.bytes

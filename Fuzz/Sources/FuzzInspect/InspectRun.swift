@@ -1,24 +1,25 @@
-// InspectRun: every command on one directory, and what they say held against what was written,
-// against the sample, and against each other.
-
 import FuzzSupport
 import LogBuffers
 import LogFormat
 import LogIO
 import SimulatedIO
 
+/// Runs `walinspect` commands on one damaged directory.
+///
+/// Their output is checked against the written entries, the unmodified sample and the output of the
+/// other commands.
 struct InspectRun {
   private let input: InspectInput
   private let disk: SimulatedDisk
   private let directories: [String: any StorageDirectory]
 
-  /// The samples, untouched, and what they show.
+  /// The unmodified sample directories.
   private static let samples = SampleDirectory.all.map { SampleDirectory.disk($0.files) }
   private static let baselines = samples.map { DirectoryReading($0) }
   private static let written = Dictionary(
     SampleDirectory.written.map { (EntryName($0), [$0]) }, uniquingKeysWith: +)
 
-  /// What paths lead to.
+  // The path arguments that refer to the damaged directory and the unmodified sample.
   private static let log = "log"
   private static let sample = "sample"
 
@@ -32,19 +33,19 @@ struct InspectRun {
 
   func run() {
     let lock = input.isLive ? Self.lock(disk) : nil
-    let verified = checkFindings()
+    let verifyStatus = checkFindings()
     switch input.look {
     case .pictures: for command in InspectCommandLine.others(Self.log) { _ = look(command) }
     case .entries:
       checkDump(Self.log)
       let entries = salvage(Self.log)
-      if verified == 0, input.mutant.isPlainRot, !input.isLive { expectComplete(entries) }
+      if verifyStatus == 0, input.mutant.isPlainRot, !input.isLive { expectComplete(entries) }
       checkDiff(entries)
     case .file(let name): checkDetached("\(Self.log)/\(name)")
     case .repair: _ = look(.plan(Self.log, keep: input.keep))
     }
     lock?.release()
-    expectUnchanged(disk, "looking")
+    expectUnchanged(disk, "a read-only command")
     if input.look == .repair { checkRepair() }
   }
 
@@ -52,134 +53,146 @@ struct InspectRun {
     do {
       return try disk.lock()
     } catch {
-      found("a directory that nobody holds is locked: \(error)")
+      found("failed to lock an unlocked directory: \(error)")
     }
   }
 
-  /// Runs a command that changes nothing.
+  /// Runs a read-only command.
   private func look(
-    _ command: InspectCommandLine, in others: [String: any StorageDirectory]? = nil
+    _ command: InspectCommandLine, in overrides: [String: any StorageDirectory]? = nil
   ) -> InspectAnswer {
-    let answer = InspectAnswer(command, in: others ?? directories)
-    expectNoFailure(answer, command)
-    return answer
+    let result = InspectAnswer(command, in: overrides ?? directories)
+    expectNoFailure(result, command)
+    return result
   }
 
-  /// Without a bad sector there is no I/O error.
-  private func expectNoFailure(_ answer: InspectAnswer, _ command: InspectCommandLine) {
-    expect(answer.status != 5 || hasBadSectors, "\(command.arguments) failed on a healthy disk")
+  /// Checks that the command reported an I/O error only if the disk has bad sectors.
+  private func expectNoFailure(_ result: InspectAnswer, _ command: InspectCommandLine) {
+    expect(result.status != 5 || hasBadSectors, "\(command.arguments) failed on a healthy disk")
   }
 
   // MARK: Findings
 
-  /// `verify` and `explain` find the same; returns the status of `verify`.
+  /// Checks that `verify` and `explain` report the same number of findings.
+  ///
+  /// - Returns: The exit status of `verify`.
   private func checkFindings() -> Int32 {
     let verified = verify(Self.log)
     let explained = look(.explain(Self.log))
     if explained.status == 0 {
       expect(
         explained.lines("finding").count == verified.lines("finding").count,
-        "explain and verify do not find the same")
+        "explain and verify report different numbers of findings")
     }
     return verified.status
   }
 
-  /// The words for statuses 0 to 4.
-  private static let severities = ["clean", "mended", "damaged", "lost", "refused"]
+  /// Severity names, indexed by exit status.
+  private static let severities = ["clean", "recoverable", "corrupt", "lost", "refused"]
 
-  /// The last line is the verdict, and says how the program ends: as the gravest finding wants it, or
-  /// because the device failed.
+  /// Runs `verify` and checks that its last line is a verdict that matches the exit status.
+  ///
+  /// The status must be that of the most severe finding, unless an I/O error occurred.
   private func verify(
-    _ path: String, in others: [String: any StorageDirectory]? = nil
+    _ path: String, in overrides: [String: any StorageDirectory]? = nil
   ) -> InspectAnswer {
-    let answer = look(.verify(path), in: others)
-    let text = answer.plain.split(separator: 0x0A).last ?? []
+    let result = look(.verify(path), in: overrides)
+    let text = result.plain.split(separator: 0x0A).last ?? []
     expect(text.starts(with: "verdict: ".utf8), "verify does not end with a verdict")
-    expect(answer.lines.last?.string("type") == "verdict", "verify --json ends without a verdict")
+    expect(result.lines.last?.string("type") == "verdict", "verify --json ends without a verdict")
     expect(
-      answer.lines.last?.integer("status") == UInt64(answer.status), "a verdict of another status")
-    let words = answer.lines("finding").compactMap { $0.string("severity") }
-    if let gravest = words.compactMap(Self.severities.firstIndex(of:)).max() {
+      result.lines.last?.integer("status") == UInt64(result.status),
+      "verdict does not match the exit status")
+    let reported = result.lines("finding").compactMap { $0.string("severity") }
+    if let worst = reported.compactMap(Self.severities.firstIndex(of:)).max() {
       expect(
-        answer.status == gravest || answer.status == 5,
-        "verify ends with \(answer.status) where a finding is \(Self.severities[gravest])")
+        result.status == worst || result.status == 5,
+        "verify exited with \(result.status), but the worst finding is \(Self.severities[worst])")
     }
-    return answer
+    return result
   }
 
   // MARK: Entries
 
-  /// The entries that `salvage` writes: all of them were written, and gaps are not kept quiet.
+  /// Runs `salvage` and returns the entries that it prints.
+  ///
+  /// Every entry must have been written, and any gap must result in a nonzero exit status.
   private func salvage(
-    _ path: String, in others: [String: any StorageDirectory]? = nil
+    _ path: String, in overrides: [String: any StorageDirectory]? = nil
   ) -> [Entry] {
-    let answer = look(.salvage(path), in: others)
+    let result = look(.salvage(path), in: overrides)
     var entries: [Entry] = []
-    for line in answer.lines {
-      guard let entry = entry(line) else { found("salvage printed no entry: \(line)") }
+    for line in result.lines {
+      guard let entry = entry(line) else { found("salvage printed a malformed entry: \(line)") }
       if let last = entries.last {
-        expect(entry.index > last.index, "entry \(entry.index) behind entry \(last.index)")
+        expect(entry.index > last.index, "entry \(entry.index) follows entry \(last.index)")
         expect(
-          entry.index == last.index + 1 || answer.status != 0,
-          "nothing is missing between entries \(last.index) and \(entry.index)")
+          entry.index == last.index + 1 || result.status != 0,
+          "salvage did not report the gap between entries \(last.index) and \(entry.index)")
       }
       entries.append(entry)
     }
     let payloads = entries.map { $0.payload.array + [0x0A] }
-    expect(answer.plain == Array(payloads.joined()), "salvage writes other payloads with --json")
+    expect(result.plain == Array(payloads.joined()), "salvage payloads differ with --json")
     return entries
   }
 
-  /// Frames and tables are believed only with their checksums: whatever they name was written, whether
-  /// its payload can be read or not.
+  /// Checks that `dump` lists only entries that were written.
+  ///
+  /// This includes entries with unreadable payloads, because frames and entry tables have their own
+  /// checksums.
   private func checkDump(_ path: String) {
     for line in look(.dump(path)).lines("entry") {
-      guard let name = EntryName(line), Self.written[name] != nil else {
+      guard let key = EntryName(line), Self.written[key] != nil else {
         found("dump printed an entry that was never written: \(line)")
       }
-      if line["payload"] != .null, entry(line) == nil { found("dump printed no entry: \(line)") }
+      if line["payload"] != .null, entry(line) == nil {
+        found("dump printed a malformed entry: \(line)")
+      }
     }
   }
 
-  /// The entry in a line, with its payload; ends the process if nobody wrote it.
+  /// Returns the entry in a JSON line, or `nil` if a field is missing. Traps if the entry was never
+  /// written.
   private func entry(_ line: JSON) -> Entry? {
-    guard let name = EntryName(line), let payload = line.base64("payload") else { return nil }
-    guard let entry = Self.written[name, default: []].first(where: { $0.payload == payload }) else {
-      found("entry \(name.index) of term \(name.term) was never written: \(line)")
+    guard let key = EntryName(line), let payload = line.base64("payload") else { return nil }
+    guard let entry = Self.written[key, default: []].first(where: { $0.payload == payload }) else {
+      found("entry \(key.index) of term \(key.term) was never written: \(line)")
     }
     return entry
   }
 
-  /// `verify` found nothing: everything that the sample had is there.
+  /// Checks that a log that `verify` reported as clean has exactly the entries of the sample.
   private func expectComplete(_ entries: [Entry]) {
     let baseline = Self.baselines[input.sample].entries
     expect(
       entries == baseline,
-      "verify calls clean what has \(entries.count) entries of \(baseline.count), or others")
+      "clean log differs from the sample (\(entries.count) entries, expected \(baseline.count))")
   }
 
-  /// `diff` found no difference: where both can be read they are the same.
+  /// Runs `diff` against the sample. If it reports no difference, checks that the entries that are
+  /// readable in both logs are equal.
   private func checkDiff(_ entries: [Entry]) {
-    let answer = look(.diff(Self.log, Self.sample))
-    guard answer.status == 0, let summary = answer.lines("summary").first else {
-      expect(answer.status != 0, "diff says nothing")
+    let result = look(.diff(Self.log, Self.sample))
+    guard result.status == 0, let summary = result.lines("summary").first else {
+      expect(result.status != 0, "diff succeeded without printing a summary")
       return
     }
     guard let first = summary.integer("firstIndex"), let last = summary.integer("lastIndex") else {
       return
     }
-    let other = Dictionary(
+    let baseline = Dictionary(
       uniqueKeysWithValues: Self.baselines[input.sample].entries.map { ($0.index, $0) })
     for entry in entries where entry.index >= first && entry.index <= last {
       expect(
-        other[entry.index] == nil || other[entry.index] == entry,
-        "diff calls equal what differs at entry \(entry.index)")
+        baseline[entry.index] == nil || baseline[entry.index] == entry,
+        "diff missed a difference at entry \(entry.index)")
     }
   }
 
-  // MARK: One file
+  // MARK: Single file
 
-  /// A file by itself, of which nobody says where it belongs.
+  /// Runs the read-only commands on a single file without its manifest.
   private func checkDetached(_ path: String) {
     _ = verify(path)
     for command in InspectCommandLine.others(path) { _ = look(command) }
@@ -189,29 +202,30 @@ struct InspectRun {
 
   // MARK: Repair
 
-  /// A repair that ends well leaves a log that opens; one that does not begin changes nothing.
+  /// Checks that a successful repair leaves a clean or recoverable log, and that a repair that was
+  /// not applied leaves the directory unchanged.
   private func checkRepair() {
-    let (disk, other) = (input.mutant.disk(), input.mutant.disk())
-    let locks = input.isLive ? [Self.lock(disk), Self.lock(other)] : []
+    let (disk, jsonDisk) = (input.mutant.disk(), input.mutant.disk())
+    let locks = input.isLive ? [Self.lock(disk), Self.lock(jsonDisk)] : []
     let command = InspectCommandLine.apply(Self.log, keep: input.keep, isLocked: input.isLive)
-    let answer = InspectAnswer(command, plainly: [Self.log: disk], asJSON: [Self.log: other])
-    expectNoFailure(answer, command)
+    let result = InspectAnswer(command, plainly: [Self.log: disk], asJSON: [Self.log: jsonDisk])
+    expectNoFailure(result, command)
     for lock in locks { lock.release() }
-    if answer.lines("result").isEmpty, answer.status != 5 {
-      for disk in [disk, other] { expectUnchanged(disk, "a repair that did nothing") }
+    if result.lines("result").isEmpty, result.status != 5 {
+      for disk in [disk, jsonDisk] { expectUnchanged(disk, "a repair that was not applied") }
     }
     guard !hasBadSectors else { return }
-    for disk in [disk, other] {
+    for disk in [disk, jsonDisk] {
       let status = verify(Self.log, in: [Self.log: disk]).status
-      expect(answer.status != 0 || status <= 1, "a repaired log is not: \(status)")
+      expect(result.status != 0 || status <= 1, "verify exited with \(status) after a repair")
       _ = salvage(Self.log, in: [Self.log: disk])
     }
   }
 
-  private func expectUnchanged(_ disk: SimulatedDisk, _ what: String) {
+  private func expectUnchanged(_ disk: SimulatedDisk, _ operation: String) {
     disk.faults = []
     defer { disk.faults = input.mutant.faults }
     let files = input.mutant.files.sorted { $0.name < $1.name }
-    expect(SampleDirectory.files(on: disk) == files, "\(what) changed the directory")
+    expect(SampleDirectory.files(on: disk) == files, "\(operation) changed the directory")
   }
 }

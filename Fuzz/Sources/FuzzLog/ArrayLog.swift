@@ -1,19 +1,18 @@
-// ArrayLog: what a log is, as an array.
-
 import FuzzSupport
 import LogFormat
 import LogStorage
 
+/// An in-memory reference model of the log.
 struct ArrayLog: Equatable {
   var firstIndex: LogIndex = 1
-  /// The term of the entry before the first.
+  /// The term of the entry at `firstIndex - 1`.
   var previousTerm: Term = 0
   var entries: [Entry] = []
 
   var lastIndex: LogIndex { firstIndex + LogIndex(entries.count) - 1 }
   var lastTerm: Term { entries.last?.term ?? previousTerm }
 
-  /// The term of an index from the one before the first on.
+  /// Returns the term at `index`, which must be in `firstIndex - 1...lastIndex`.
   func term(at index: LogIndex) -> Term {
     index < firstIndex ? previousTerm : entries[Int(index - firstIndex)].term
   }
@@ -29,15 +28,15 @@ struct ArrayLog: Equatable {
 }
 
 extension ArrayLog {
-  /// The log that a directory shows.
-  init(_ reading: DirectoryReading) {
+  /// Creates a model from the entries read from a directory.
+  init(_ contents: DirectoryReading) {
     self.init(
-      firstIndex: reading.firstIndex ?? 1, previousTerm: reading.previousTerm,
-      entries: reading.entries)
+      firstIndex: contents.firstIndex ?? 1, previousTerm: contents.previousTerm,
+      entries: contents.entries)
   }
 }
 
-/// A log with its hard state, and the request after which it is so.
+/// The expected log and hard state after the request with `ticket` has been written.
 struct LogState {
   var log = ArrayLog()
   var hardState = HardState()

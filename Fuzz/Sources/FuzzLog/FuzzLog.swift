@@ -1,25 +1,32 @@
-// FuzzLog: an input as a list of operations, on a log and on an array.
+// Fuzzes `LogEngine` by running the same operations on the engine and on an in-memory model.
+//
+// Input layout (see `LogProgram` for the fields):
 //
 //   offset size
-//        0    2  options (see LogProgram)
-//        2  4*n  operations, one after the other
+//        0    2  engine options and random seed
+//        2  4*n  operations, run in order
 //
-// What must always hold: the log is the array. Whatever was asked, with the disk keeping up or not,
-// it has the same entries; after the process was killed it has every operation up to the last one
-// that was written, and of the others the first few, in order; what no log may do it refuses.
+// Checked properties:
+// - The log matches the model, no matter how far disk I/O lags behind the requests.
+// - After a process kill, the recovered log reflects all written operations and a prefix of the
+//   pending ones.
+// - The engine rejects invalid requests.
 
 import FuzzSupport
 
+/// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   SeedCorpus.begin(LogProgram.seeds)
 }
 
+/// Runs one input and traps if a check fails.
 @c(LLVMFuzzerTestOneInput)
 public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   unsafe fuzz(data, size) { LogProgram($0).map { LogRun($0).run($0) } }
 }
 
+/// Mutates an input in place and returns its new size in bytes.
 @c(LLVMFuzzerCustomMutator)
 public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32

@@ -1,18 +1,23 @@
-// LogProgram: what an input says is to be done.
-//
-//   an operation: offset size
-//                      0    1  what (see `Kind`)
-//                      1    2  how: sizes, indices, terms
-//                      3    1  how far the disk comes afterwards: 0 to 127 all the way, up to 191
-//                              not at all, else as many steps as the low three bits say
-//
-//   options: byte 0, bits 0-1 compression, 2-3 sync mode, 4 segment size, 5 reserve, 6 batch size;
-//            byte 1, what the engine's names are drawn from
-
 import FuzzSupport
 import LogFormat
 import LogStorage
 
+/// The engine options and the sequence of operations decoded from a fuzz input.
+///
+/// The input starts with a header:
+///
+///     offset size
+///          0    1  bits 0-1: compression; bits 2-3: sync mode; bit 4: larger segments;
+///                  bit 5: disk space reserve; bit 6: smaller batches
+///          1    1  seed for UIDs, payloads and I/O scheduling
+///
+/// One record per operation follows:
+///
+///     offset size
+///          0    1  `Kind`
+///          1    2  operands `a` and `b`, which determine sizes, indices and terms
+///          3    1  disk steps to run afterwards (0-127: all; 128-191: none;
+///                  192-255: the number in the low three bits)
 struct LogProgram {
   static let front = 2
   static let recordBytes = 4
@@ -30,6 +35,7 @@ struct LogProgram {
     var pump: Pump
   }
 
+  /// How much pending disk I/O to run after an operation.
   enum Pump {
     case fully, none, steps(Int)
   }
@@ -83,19 +89,19 @@ struct LogProgram {
     var seeds: [SeedCorpus.Seed] = []
     var random = SplitMix64(seed: 3)
     for options in 0..<16 {
-      let front = [UInt8(options * 5 & 0x7F), UInt8(options)]
-      let drawn = (0..<20).flatMap { _ -> [UInt8] in
+      let header = [UInt8(options * 5 & 0x7F), UInt8(options)]
+      let records = (0..<20).flatMap { _ -> [UInt8] in
         (0..<recordBytes).map { _ in UInt8(truncatingIfNeeded: random.next()) }
       }
-      seeds.append(("drawn-\(options)", front + drawn))
-      // Every operation behind a few appends, with the disk keeping up and not.
+      seeds.append(("random-\(options)", header + records))
+      // Run each operation after five appends. Every other set of options leaves its I/O pending.
       for kind in Kind.allCases {
         let appends = (0..<5).flatMap { (i: UInt8) -> [UInt8] in
           [Kind.append.rawValue, i * 40, 1, 0]
         }
         let pump: UInt8 = options % 2 == 0 ? 0 : 130
         let rest = [kind.rawValue, 2, 3, pump, Kind.append.rawValue, 9, 0, pump]
-        seeds.append(("\(kind)-\(options)", front + appends + rest))
+        seeds.append(("\(kind)-\(options)", header + appends + rest))
       }
     }
     return seeds

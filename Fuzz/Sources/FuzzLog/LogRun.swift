@@ -1,5 +1,3 @@
-// LogRun: carries out a program on a LogEngine and on arrays, and compares them.
-
 import FuzzSupport
 import LogBuffers
 import LogFormat
@@ -8,12 +6,13 @@ import LogStorage
 import RaftSimulation
 import SimulatedIO
 
+/// Runs a `LogProgram` on a `LogEngine` and on the `ArrayLog` model, and compares the results.
 final class LogRun {
   private let disk = SimulatedDisk()
   private let options: EngineOptions
   private var running: RunningLog
   private var random: SplitMix64
-  /// The last state that is written, and those that were asked for since.
+  /// The most recently written state, followed by the state after each pending request.
   private var states = [LogState()]
   private var payloadNumber: UInt64 = 0
 
@@ -35,7 +34,7 @@ final class LogRun {
     do {
       return try RunningLog(opening: disk, options: options, seed: seed)
     } catch {
-      found("the log does not open: \(error)")
+      found("failed to open the log: \(error)")
     }
   }
 
@@ -55,7 +54,7 @@ final class LogRun {
     case .illegal: askForTheIllegal(operation.a)
     case .read:
       pump(.fully)
-      expectSame(DirectoryReading(disk, isLive: true), as: [states[0]], "while it is open")
+      expectSame(DirectoryReading(disk, isLive: true), as: [states[0]], "while open")
     }
     pump(operation.pump)
   }
@@ -64,23 +63,23 @@ final class LogRun {
 
   private var last: LogState { states[states.count - 1] }
 
-  /// Asks the engine for what leads to `next`.
+  /// Submits a valid request to the engine and records `next` as the state that it must produce.
   private func request(
-    _ next: LogState, _ ask: (inout LogEngine) throws(LogError) -> Ticket
+    _ next: LogState, _ submit: (inout LogEngine) throws(LogError) -> Ticket
   ) {
     do {
       var next = next
-      next.ticket = try ask(&running.engine)
+      next.ticket = try submit(&running.engine)
       states.append(next)
     } catch {
-      found("a legal request was refused: \(error)")
+      found("valid request was rejected: \(error)")
     }
   }
 
   private func payload(_ count: Int, isUniform: Bool) -> Bytes {
     payloadNumber += 1
     var writer = ByteWriter(capacity: count)
-    // No two of them are the same, if they are long enough to differ.
+    // The counter makes every payload of at least 8 bytes unique.
     writer.u64(payloadNumber)
     while writer.count < count {
       writer.u8(isUniform ? 0x61 : UInt8(truncatingIfNeeded: random.next()))
@@ -89,34 +88,34 @@ final class LogRun {
     return writer.finish()
   }
 
-  private func append(bytes: Int, _ detail: Int, raisesTerm: Bool) {
-    let payload = payload(min(bytes, options.entryBytesMax), isUniform: detail & 1 == 0)
-    // A term may rise further than the table of one batch can say.
-    let rise: Term = !raisesTerm ? 0 : detail == 255 ? 1 << 24 : Term(detail % 4)
-    let term = last.log.lastTerm + rise
-    let kind = EntryKind(rawValue: UInt8(truncatingIfNeeded: detail >> 1))
+  private func append(bytes: Int, _ operand: Int, raisesTerm: Bool) {
+    let payload = payload(min(bytes, options.entryBytesMax), isUniform: operand & 1 == 0)
+    // An increase of 2^24 is too large for the term delta in a batch's entry table.
+    let termIncrease: Term = !raisesTerm ? 0 : operand == 255 ? 1 << 24 : Term(operand % 4)
+    let term = last.log.lastTerm + termIncrease
+    let kind = EntryKind(rawValue: UInt8(truncatingIfNeeded: operand >> 1))
     var next = last
     let index = next.log.lastIndex + 1
     next.log.entries.append(Entry(index: index, term: term, kind: kind, payload: payload))
     request(next) { (engine) throws(LogError) in
-      let taken = try engine.append(payload.span, kind: kind, term: term)
-      expect(taken.index == index, "entry \(index) was taken as \(taken.index)")
-      return taken.ticket
+      let appended = try engine.append(payload.span, kind: kind, term: term)
+      expect(appended.index == index, "append returned index \(appended.index), expected \(index)")
+      return appended.ticket
     }
   }
 
-  private func truncate(_ detail: Int) {
+  private func truncate(_ operand: Int) {
     var next = last
-    let index = next.log.lastIndex - LogIndex(detail % (next.log.entries.count + 1))
+    let index = next.log.lastIndex - LogIndex(operand % (next.log.entries.count + 1))
     next.log.truncate(after: index)
     request(next) { (engine) throws(LogError) in try engine.truncate(after: index) }
   }
 
-  private func compact(_ detail: Int) {
+  private func compact(_ operand: Int) {
     var next = last
     let highest = min(running.engine.durableIndex, next.log.lastIndex)
     guard highest >= next.log.firstIndex else { return }
-    let index = highest - LogIndex(detail) % (highest - next.log.firstIndex + 1)
+    let index = highest - LogIndex(operand) % (highest - next.log.firstIndex + 1)
     next.log.compact(through: index)
     request(next) { (engine) throws(LogError) in try engine.compact(through: index) }
   }
@@ -129,10 +128,10 @@ final class LogRun {
     request(next) { (engine) throws(LogError) in try engine.save(hardState) }
   }
 
-  /// What no log may do is refused, and changes nothing.
-  private func askForTheIllegal(_ detail: Int) {
+  /// Submits an invalid request, which the engine must reject without changing its state.
+  private func askForTheIllegal(_ operand: Int) {
     let log = last.log
-    switch detail % 6 {
+    switch operand % 6 {
     case 0:
       let payload = payload(options.entryBytesMax + 1, isUniform: true)
       refuse(.entryTooLarge) { (engine) throws(LogError) in
@@ -164,18 +163,18 @@ final class LogRun {
   }
 
   private func refuse(
-    _ code: LogError.Code, _ ask: (inout LogEngine) throws(LogError) -> Void
+    _ code: LogError.Code, _ submit: (inout LogEngine) throws(LogError) -> Void
   ) {
     do {
-      try ask(&running.engine)
+      try submit(&running.engine)
     } catch {
-      expect(error.code == code, "refused as \(error.code), not as \(code): \(error)")
+      expect(error.code == code, "expected error \(code), got \(error.code): \(error)")
       return
     }
-    found("what has to be refused as \(code) was not")
+    found("invalid request was accepted, expected error \(code)")
   }
 
-  // MARK: The disk's turn
+  // MARK: Disk I/O
 
   private func pump(_ pump: LogProgram.Pump) {
     let isIdle: Bool
@@ -187,66 +186,67 @@ final class LogRun {
     let written = running.engine.writtenTicket
     while states.count > 1, states[1].ticket <= written { states.removeFirst() }
     let log = last.log
-    expect(running.engine.lastIndex == log.lastIndex, "the last index is not the array's")
-    expect(running.engine.lastTerm == log.lastTerm, "the last term is not the array's")
+    expect(running.engine.lastIndex == log.lastIndex, "last index differs from the model")
+    expect(running.engine.lastTerm == log.lastTerm, "last term differs from the model")
     if isIdle { expectSettled() }
   }
 
-  /// Nothing is left to do, so nothing may be left undone.
+  /// Checks that an idle engine has completed every request and matches the model.
   private func expectSettled() {
-    expect(states.count == 1, "requests were not carried out, and nothing is left to do")
+    expect(states.count == 1, "engine is idle but requests are still pending")
     let log = states[0].log
     let durable = running.engine.durableIndex
-    expect(running.engine.firstIndex == log.firstIndex, "the first index is not the array's")
-    expect(running.engine.writtenIndex == log.lastIndex, "entries are not written")
-    expect(running.engine.hardState == states[0].hardState, "the hard state is not the last one")
-    expect(durable <= log.lastIndex, "more is durable than there is")
+    expect(running.engine.firstIndex == log.firstIndex, "first index differs from the model")
+    expect(running.engine.writtenIndex == log.lastIndex, "idle engine has unwritten entries")
+    expect(running.engine.hardState == states[0].hardState, "hard state differs from the model")
+    expect(durable <= log.lastIndex, "durable index exceeds the last index")
     if options.syncMode == .always { expect(durable == log.lastIndex, "entries are not durable") }
     for index in log.firstIndex - 1...log.lastIndex {
       expect(
         running.engine.terms.term(at: index) == log.term(at: index),
-        "the term of entry \(index) is not the array's")
+        "term of entry \(index) differs from the model")
     }
   }
 
-  // MARK: Stops
+  // MARK: Restarts
 
   private func close() {
     running.close()
     let end = last
     reopen(expecting: [end], "after closing")
-    if let finding = running.plan.findings.first { found("after a clean stop: \(finding)") }
+    if let finding = running.plan.findings.first { found("finding after a clean shutdown: \(finding)") }
   }
 
-  /// The process is gone after some more steps; the disk has what it has.
+  /// Simulates a process kill after up to `steps` more disk steps. Unsynced writes survive.
   private func kill(after steps: Int) {
     pump(.steps(steps))
     reopen(expecting: states, "after a kill")
     for finding in running.plan.findings where finding.verdict.severity > .recoverable {
-      found("a kill was taken for more: \(finding)")
+      found("recovery reported a process kill as unrecoverable damage: \(finding)")
     }
   }
 
-  private func reopen(expecting possible: [LogState], _ moment: String) {
+  private func reopen(expecting candidates: [LogState], _ context: String) {
     running = Self.open(disk, options, random.next())
-    let reading = DirectoryReading(disk, depth: .opening)
-    var state = expectSame(reading, as: possible, moment)
+    let contents = DirectoryReading(disk, depth: .opening)
+    var state = expectSame(contents, as: candidates, context)
     state.ticket = 0
     states = [state]
   }
 
-  /// Ends the process unless the directory holds one of these states; returns which.
+  /// Returns the latest candidate that matches `contents` and the engine's hard state. Traps if
+  /// none matches.
   @discardableResult
   private func expectSame(
-    _ reading: DirectoryReading, as possible: [LogState], _ moment: String
+    _ contents: DirectoryReading, as candidates: [LogState], _ context: String
   ) -> LogState {
-    let log = ArrayLog(reading)
+    let log = ArrayLog(contents)
     let hardState = running.engine.hardState
-    expect(reading.damages == 0, "\(moment): damage on a healthy disk")
-    guard let state = possible.last(where: { $0.log == log && $0.hardState == hardState }) else {
+    expect(contents.damages == 0, "\(context): damage on a healthy disk")
+    guard let state = candidates.last(where: { $0.log == log && $0.hardState == hardState }) else {
       found(
-        "\(moment): entries \(log.firstIndex)-\(log.lastIndex) with \(hardState), but "
-          + "\(possible.map { "\($0.log.firstIndex)-\($0.log.lastIndex) with \($0.hardState)" })")
+        "\(context): got entries \(log.firstIndex)-\(log.lastIndex), \(hardState); expected one of "
+          + "\(candidates.map { "\($0.log.firstIndex)-\($0.log.lastIndex) with \($0.hardState)" })")
     }
     return state
   }

@@ -1,10 +1,9 @@
-// ManifestCheck: two manifest copies, each by itself and both in a directory.
-
 import FuzzSupport
 import LogBuffers
 import LogFormat
 import LogRecovery
 
+/// Checks each manifest copy in isolation, then recovers a directory that contains both.
 enum ManifestCheck {
   static func run(_ input: ManifestInput) {
     for copy in input.copies {
@@ -17,10 +16,10 @@ enum ManifestCheck {
   }
 
   private static func check(_ scan: ManifestScan, _ count: Int) {
-    expect(scan.end <= count && scan.fileBytes == count, "a scan that went past the end")
-    expect(!scan.edits.isEmpty && scan.edits.last?.number == scan.number, "edits out of number")
+    expect(scan.end <= count && scan.fileBytes == count, "scan bounds do not match the file size")
+    expect(!scan.edits.isEmpty && scan.edits.last?.number == scan.number, "scan reports the wrong last edit number")
     for (a, b) in zip(scan.edits, scan.edits.dropFirst()) {
-      expect(a.number + 1 == b.number, "edit \(b.number) behind edit \(a.number)")
+      expect(a.number + 1 == b.number, "edit \(b.number) follows edit \(a.number)")
     }
     for edit in scan.edits { check(edit) }
     checkState(scan.state)
@@ -31,42 +30,43 @@ enum ManifestCheck {
     let written = edit.encoded(previousChecksum: 7)
     let bytes = written.bytes
     guard let read = try? ManifestEdit.decode(bytes.span) else {
-      found("edit \(edit.number), written again, does not decode")
+      found("re-encoded edit \(edit.number) failed to decode")
     }
-    expect(read.edit == edit, "edit \(edit.number) changed by being written again")
+    expect(read.edit == edit, "edit \(edit.number) does not round-trip")
     expect(
       read.previousChecksum == 7 && read.checksum == written.checksum
-        && read.extent == bytes.count, "edit \(edit.number) has another frame")
+        && read.extent == bytes.count, "checksums or size of edit \(edit.number) do not round-trip")
   }
 
-  /// What the comment on `ManifestState` promises.
+  /// Checks the documented invariants of `ManifestState`.
   private static func checkState(_ state: ManifestState) {
-    expect(state.boots.count <= Boot.kept, "\(state.boots.count) boots are remembered")
+    expect(state.boots.count <= Boot.kept, "boot history is too long: \(state.boots.count)")
     for (a, b) in zip(state.segments, state.segments.dropFirst()) {
-      guard let end = a.end else { found("\(a.fileName) has no end, and is not the last") }
+      guard let end = a.end else { found("\(a.fileName) is active but is not the last segment") }
       expect(end.index == b.previousIndex, "\(b.fileName) does not begin where \(a.fileName) ends")
     }
-    expect(state.segments.last.map { $0.end == nil } ?? true, "the last segment has an end")
+    expect(state.segments.last.map { $0.end == nil } ?? true, "last segment is not active")
     for record in state.segments {
       guard let end = record.end else { continue }
       expect(end.index >= record.previousIndex, "\(record.fileName) ends before it begins")
-      // An engine that opens this log builds its table of terms so; nonsense would stop it.
+      // The engine builds its term table this way on open, and invalid term runs would make it
+      // trap.
       var terms = TermTable(firstIndex: record.firstIndex, previousTerm: record.previousTerm)
       terms.append(TermRuns(end.termRuns), through: end.index)
-      expect(terms.lastIndex == end.index, "\(record.fileName): terms do not reach the end")
+      expect(terms.lastIndex == end.index, "\(record.fileName): term table is incomplete")
     }
   }
 
-  /// Opening rewrites the manifest whole: nothing may change or get lost by that.
+  /// Checks that rewriting the entire manifest, as recovery does, preserves its state.
   private static func checkRewriting(_ scan: ManifestScan) {
     let image = ManifestImage(state: scan.state, number: scan.number, room: Layout.sector)
     do throws(FormatError) {
-      let again = try ManifestCopy.scan(image.bytes)
-      expect(again.isClean && again.number == scan.number, "a rewritten manifest is not whole")
-      expect(again.state == scan.state, "a manifest changed by being rewritten")
-      expect(again.end == image.end, "a rewritten manifest ends elsewhere")
+      let rescan = try ManifestCopy.scan(image.bytes)
+      expect(rescan.isClean && rescan.number == scan.number, "rewritten manifest is not intact")
+      expect(rescan.state == scan.state, "manifest state does not round-trip")
+      expect(rescan.end == image.end, "rewritten manifest has the wrong end offset")
     } catch {
-      found("a manifest that decodes was rewritten, and does not decode: \(error)")
+      found("rewritten manifest failed to decode: \(error)")
     }
   }
 }

@@ -1,17 +1,17 @@
-// ManifestInput: two manifest copies, and the sample whose directory they are put into.
-//
-//   offset size
-//        0    1  which sample
-//        1    1  bit 0: no first copy; bit 1: no second copy; bit 2: repairs keep what is behind
-//                damage
-//        2    2  sectors of the first copy
-//        4       the first copy, then the second
-
 import FuzzSupport
 import LogBuffers
 import LogFormat
 import LogRecovery
 
+/// A decoded fuzz input, consisting of two manifest copies and the sample that receives them.
+///
+///     offset size
+///          0    1  sample directory
+///          1    1  bit 0: omit the first copy
+///                  bit 1: omit the second copy
+///                  bit 2: repair keeps the entries after the damage instead of those before it
+///          2    2  size of the first copy in sectors
+///          4       first copy, followed by the second copy
 struct ManifestInput {
   static let front = 4
 
@@ -33,18 +33,18 @@ struct ManifestInput {
       copies: [Array(bytes[Self.front..<split]), Array(bytes[split...])])
   }
 
-  /// The input's bytes; a first copy that ends within a sector is filled up with zeros.
+  /// The encoded input, with the first copy zero-padded to a sector boundary.
   var encoded: [UInt8] {
     let sectors = (copies[0].count + Layout.sector - 1) / Layout.sector
-    let missing = sectors * Layout.sector - copies[0].count
+    let padding = sectors * Layout.sector - copies[0].count
     var bytes = [sampleByte, flags, 0, 0]
     bytes.set(UInt16(min(sectors, Int(UInt16.max))), at: 2)
-    return bytes + copies[0] + Array(repeating: 0, count: missing) + copies[1]
+    return bytes + copies[0] + Array(repeating: 0, count: padding) + copies[1]
   }
 
   var keep: RepairPlan.Keep { flags & 4 == 0 ? .before : .after }
 
-  /// The directory with these copies in it.
+  /// The files of the sample, with its manifests replaced by `copies`.
   var files: [SampleFile] {
     var files = SampleDirectory.chosen(by: sampleByte).files.filter { !$0.isManifest }
     for (i, copy) in copies.enumerated() where flags & 1 << UInt8(i) == 0 {

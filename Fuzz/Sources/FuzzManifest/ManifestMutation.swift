@@ -1,11 +1,10 @@
-// ManifestMutation: changes manifest copies edit by edit and field by field, then mends their
-// checksums.
-
 import FuzzSupport
 import LogBuffers
 import LogFormat
 
+// Structure-aware mutations of manifest files.
 extension Mutation {
+  /// Mutates the bytes, edits or fields of a manifest copy, then applies random checksum fixups.
   mutating func mutateManifests() {
     if oneIn(12) { return mutateAll() }
     guard var input = ManifestInput(bytes) else { return mutateAll() }
@@ -18,8 +17,8 @@ extension Mutation {
     case 4, 5: mutateBytes(&input.copies[i])
     default: mutateEdits(&input.copies[i])
     }
-    let repairs = Repairs.drawn(using: &random)
-    for i in 0..<2 { ManifestPatch(input.copies[i]).repair(&input.copies[i], repairs) }
+    let fixups = Repairs.drawn(using: &random)
+    for i in 0..<2 { ManifestPatch(input.copies[i]).repair(&input.copies[i], fixups) }
     bytes = input.encoded
   }
 
@@ -37,23 +36,23 @@ extension Mutation {
     let header = Array(copy[..<Layout.manifestHeader])
     var edits = Self.edits(of: copy)
     guard !edits.isEmpty else { return }
-    let at = below(edits.count)
+    let position = below(edits.count)
     switch below(8) {
-    case 0: edits.remove(at: at)
-    case 1: edits.insert(edits[at], at: below(edits.count))
-    case 2: edits.swapAt(at, below(edits.count))
-    case 3: edits[at].number = twisted(edits[at].number)
-    default: mutateChanges(&edits[at].changes, from: edits.flatMap(\.changes))
+    case 0: edits.remove(at: position)
+    case 1: edits.insert(edits[position], at: below(edits.count))
+    case 2: edits.swapAt(position, below(edits.count))
+    case 3: edits[position].number = twisted(edits[position].number)
+    default: mutateChanges(&edits[position].changes, from: edits.flatMap(\.changes))
     }
     copy = header
-    var chain = copy.u32(at: 8)
+    var previousChecksum = copy.u32(at: 8)
     for edit in edits {
-      let written = edit.encoded(previousChecksum: chain)
-      chain = written.checksum
+      let written = edit.encoded(previousChecksum: previousChecksum)
+      previousChecksum = written.checksum
       copy += written.bytes.array
     }
-    let room = Layout.pages(copy.count + Layout.sector) - copy.count
-    copy += Array(repeating: 0, count: room)
+    let padding = Layout.pages(copy.count + Layout.sector) - copy.count
+    copy += Array(repeating: 0, count: padding)
   }
 
   private static func edits(of copy: [UInt8]) -> [ManifestEdit] {
@@ -74,17 +73,18 @@ extension Mutation {
   ) {
     guard let other = pick(all) else { return }
     guard !changes.isEmpty else { return changes.append(other) }
-    let at = below(changes.count)
+    let position = below(changes.count)
     switch below(6) {
-    case 0: changes.remove(at: at)
-    case 1: changes.insert(other, at: at)
-    case 2: changes.swapAt(at, below(changes.count))
+    case 0: changes.remove(at: position)
+    case 1: changes.insert(other, at: position)
+    case 2: changes.swapAt(position, below(changes.count))
     case 3: changes.append(related(to: other))
-    default: changes[at] = twisted(changes[at])
+    default: changes[position] = twisted(changes[position])
     }
   }
 
-  /// Another change about what this one is about.
+  /// If `change` adds a segment, returns another change that refers to the same segment. Otherwise
+  /// returns a mutated copy of `change`.
   private mutating func related(to change: ManifestChange) -> ManifestChange {
     guard case .added(let record) = change else { return twisted(change) }
     switch below(6) {
@@ -128,7 +128,7 @@ extension Mutation {
     UInt32(truncatingIfNeeded: twisted(UInt64(value)))
   }
 
-  /// A size that can be encoded, if not decoded.
+  /// Returns a non-negative size, which the encoder accepts but the decoder may reject.
   private mutating func twisted(_ value: Int) -> Int {
     Int(truncatingIfNeeded: twisted(UInt64(value)) & UInt64(Int.max))
   }
@@ -153,8 +153,8 @@ extension Mutation {
       .opened(Boot(counter: twisted(boot.counter), random: boot.random))
     case .closed(let uid, let ordinal): .closed(uid, ordinal: twisted(ordinal))
     case .added(let record): .added(twisted(record))
-    case .ended(let uid, let end, let isCut):
-      .ended(uid, twisted(end), isCut: oneIn(8) ? !isCut : isCut)
+    case .ended(let uid, let end, let hasDiscardedTail):
+      .ended(uid, twisted(end), isCut: oneIn(8) ? !hasDiscardedTail : hasDiscardedTail)
     case .sealed(let uid, let seal): .sealed(uid, twisted(seal))
     case .first(let index, let term):
       oneIn(3)

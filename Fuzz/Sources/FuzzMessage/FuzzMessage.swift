@@ -1,12 +1,16 @@
-// FuzzMessage: an input as a message from a peer, as its greeting, or as the configuration in an entry.
+// Fuzzes the decoders for peer messages, handshakes and cluster configurations.
+//
+// Input layout:
 //
 //   offset size
-//        0    1  0: a message; 2: a greeting; anything else: a configuration
-//        1       its bytes
+//        0    1  0: message; 2: handshake; any other value: configuration
+//        1       encoded content
 //
-// What must always hold: what is taken for a message says again what it said when it is encoded anew, its
-// entries are those of its batches, and its bytes are of the group that was named; a configuration that
-// decodes is one that changes lead to, and encodes to the same bytes.
+// Checked properties, for inputs that decode:
+// - Messages and handshakes round-trip.
+// - The entries of an append request follow its previous index and are present in its batches.
+// - Validating the same handshake twice gives the same result.
+// - A configuration is valid or empty, and encodes to the original bytes.
 
 import FuzzSupport
 import LogBuffers
@@ -14,11 +18,13 @@ import LogFormat
 import Raft
 import RaftNode
 
+/// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   SeedCorpus.begin(MessageSamples.seeds)
 }
 
+/// Runs one input and traps if a check fails.
 @c(LLVMFuzzerTestOneInput)
 public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   unsafe fuzz(data, size) { bytes in
@@ -32,6 +38,7 @@ public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   }
 }
 
+/// Mutates an input in place and returns its new size in bytes.
 @c(LLVMFuzzerCustomMutator)
 public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
@@ -48,31 +55,31 @@ public func mutate(
   }
 }
 
-/// The checksum over header and fields, made right again.
+/// Recomputes the checksum over the header and fields of a mutated message.
 private enum MessagePatch {
   private static let header = 1 + 40
 
   static func repair(_ bytes: inout [UInt8]) {
     guard bytes.count >= header else { return }
-    let fields = (0..<4).reduce(0) { $0 | Int(bytes[1 + 32 + $1]) << (8 * $1) }
-    guard fields <= bytes.count - header else { return }
-    bytes.set(bytes.crc32c(5..<header + fields), at: 1)
+    let fieldBytes = (0..<4).reduce(0) { $0 | Int(bytes[1 + 32 + $1]) << (8 * $1) }
+    guard fieldBytes <= bytes.count - header else { return }
+    bytes.set(bytes.crc32c(5..<header + fieldBytes), at: 1)
   }
 }
 
 private func checkMessage(_ bytes: Bytes) {
   guard let packet = try? Packet(decoding: bytes, group: MessageSamples.group) else { return }
-  guard let again = try? Packet(decoding: packet.encoded, group: MessageSamples.group) else {
-    found("what was decoded does not decode once it is encoded: \(packet.envelope)")
+  guard let decoded = try? Packet(decoding: packet.encoded, group: MessageSamples.group) else {
+    found("re-encoded message failed to decode: \(packet.envelope)")
   }
-  expect(again.envelope == packet.envelope, "a message says something else: \(packet.envelope)")
-  expect(again.chunk == packet.chunk, "a message brings another part of a snapshot")
+  expect(decoded.envelope == packet.envelope, "envelope does not round-trip: \(packet.envelope)")
+  expect(decoded.chunk == packet.chunk, "file chunk does not round-trip")
   expect(
-    again.batches.map(\.bytes) == packet.batches.map(\.bytes), "a message brings other batches")
+    decoded.batches.map(\.bytes) == packet.batches.map(\.bytes), "batches do not round-trip")
   guard case .append(let request) = packet.envelope.message, let entries = request.entries else {
     return
   }
-  expect(entries.first == request.previous.index + 1, "entries that do not follow the one before")
+  expect(entries.first == request.previous.index + 1, "entries do not follow the previous index")
   for index in entries.indices {
     expect(
       packet.batches.contains { $0.header.indices.contains(index) },
@@ -83,12 +90,12 @@ private func checkMessage(_ bytes: Bytes) {
 private func checkHello(_ bytes: Bytes) {
   guard let hello = try? Hello(decoding: bytes.span) else { return }
   expect(
-    (try? Hello(decoding: hello.encoded.span)) == hello, "a greeting says something else: \(hello)")
-  var book = PeerRegistry()
-  let own = PeerIdentity(
+    (try? Hello(decoding: hello.encoded.span)) == hello, "handshake does not round-trip: \(hello)")
+  var registry = PeerRegistry()
+  let identity = PeerIdentity(
     id: 1, incarnation: UID(high: 1, low: 1), group: MessageSamples.group, isFormed: true)
   func rejection() -> HandshakeError? {
-    do { try book.meet(hello, own: own) } catch { return error }
+    do { try registry.meet(hello, own: identity) } catch { return error }
     return nil
   }
   let first = rejection()
@@ -97,10 +104,10 @@ private func checkHello(_ bytes: Bytes) {
 
 private func checkConfiguration(_ bytes: Bytes) {
   guard let configuration = try? Configuration(decoding: bytes.span) else { return }
-  expect(configuration.encoded == bytes, "a configuration has two encodings")
+  expect(configuration.encoded == bytes, "configuration encoding is not canonical")
   expect(
     (try? Configuration(configuration.members, joint: configuration.joint)) == configuration
-      || configuration == Configuration(), "a configuration that no change leads to")
+      || configuration == Configuration(), "decoder accepted an invalid configuration")
 }
 
 private enum MessageSamples {
@@ -130,7 +137,7 @@ private enum MessageSamples {
       let configuration = try? Configuration(
         [member(1, .voter), member(2, .outgoing), member(3, .incoming), member(4, .learner)],
         joint: .explicit)
-    else { found("a sample that is no configuration") }
+    else { found("invalid sample configuration") }
     return configuration
   }
 
@@ -141,26 +148,26 @@ private enum MessageSamples {
     let members = configuration.encoded
     builder.append(members.span, kind: .configuration, term: 5)
     let framed = builder.finish(.none)
-    guard let batch = try? Batch(framed.body) else { found("a sample that is no batch") }
+    guard let batch = try? Batch(framed.body) else { found("invalid sample batch") }
     return batch
   }
 
   private static func messages(_ configuration: Configuration) -> [Packet] {
     let position = LogPosition(term: 4, index: 9)
-    let session = ReplicationEpoch(addedAt: 7, boot: Boot(counter: 3, random: .max))
+    let epoch = ReplicationEpoch(addedAt: 7, boot: Boot(counter: 3, random: .max))
     let batch = batch(10, configuration)
     let slice = LogSlice(
       10...11, runs: [TermRun(firstIndex: 10, term: 4), TermRun(firstIndex: 11, term: 5)],
       bytes: batch.bytes.count,
       configurations: [ConfigurationEntry(index: 11, configuration: configuration)])
     let request = AppendRequest(
-      previous: position, entries: slice, commit: 8, session: session, contact: 6, round: 3)
+      previous: position, entries: slice, commit: 8, session: epoch, contact: 6, round: 3)
     let info = SnapshotInfo(
       position: position,
       configuration: ConfigurationEntry(index: 3, configuration: configuration),
       uid: UID(high: 4, low: 4), bytes: 100)
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: 0, bytes: 5, session: session, contact: 6)
+      shipment: .snapshot(info), offset: 0, bytes: 5, session: epoch, contact: 6)
     let segment = SegmentInfo(
       uid: UID(high: 5, low: 5), previous: position, last: LogPosition(term: 5, index: 20),
       bytes: 100, digest: 7)
@@ -172,16 +179,16 @@ private enum MessageSamples {
     }
     let append = packet(.append(request), [batch])
     let snapshot = packet(.chunk(chunk), chunk: Bytes("chunk"))
-    let shipped = packet(
+    let segmentChunk = packet(
       .chunk(
         FileChunk(
-          shipment: .segment(segment), offset: 5, bytes: 5, session: session, contact: 6)),
+          shipment: .segment(segment), offset: 5, bytes: 5, session: epoch, contact: 6)),
       chunk: Bytes("chunk"))
-    let lookedUp = packet(.lookUpReply(RepairReply(first: 10, compacted: 3)), [batch])
+    let repairReply = packet(.lookUpReply(RepairReply(first: 10, compacted: 3)), [batch])
     var entries = BatchBuilder(group: group, firstIndex: 1)
     entries.append(Bytes("an entry").span, kind: .data, term: 0)
     let framed = entries.finish(.none)
-    guard let forwarded = try? Batch(framed.body) else { found("a sample that is no batch") }
+    guard let forwarded = try? Batch(framed.body) else { found("invalid sample batch") }
     let boot = Boot(counter: 1, random: 2)
     let propose = packet(
       .propose(
@@ -191,14 +198,14 @@ private enum MessageSamples {
       [forwarded])
     let reply = ProposeReply(id: RequestID(rawValue: 3), boot: boot, outcome: .done(position))
     return [
-      append, snapshot, shipped, lookedUp, propose, packet(.proposeReply(reply)),
+      append, snapshot, segmentChunk, repairReply, propose, packet(.proposeReply(reply)),
       packet(.vote(vote)),
       packet(.lookUp(RepairRequest(first: 10, last: 11))),
       packet(.preVote(vote)),
       packet(.voteReply(VoteReply(term: 5, isGranted: true))),
-      packet(.appendReply(AppendReply(.rejected(previous: 9, hint: position), session: session))),
-      packet(.appendReply(AppendReply(.matched(9), session: session, round: 2))),
-      packet(.chunkReply(FileChunkReply(uid: info.uid, received: 5, session: session))),
+      packet(.appendReply(AppendReply(.rejected(previous: 9, hint: position), session: epoch))),
+      packet(.appendReply(AppendReply(.matched(9), session: epoch, round: 2))),
+      packet(.chunkReply(FileChunkReply(uid: info.uid, received: 5, session: epoch))),
       packet(.read(ReadRequest(id: RequestID(rawValue: 1), boot: Boot(counter: 1, random: 2)))),
       packet(.timeoutNow),
     ]

@@ -1,5 +1,3 @@
-// SegmentCheck: a segment file that may be anything, by itself and in a directory.
-
 import FuzzSupport
 import LogBuffers
 import LogFormat
@@ -8,15 +6,16 @@ import LogRecovery
 import LogStorage
 import SimulatedIO
 
+/// Checks an arbitrary segment file, first in isolation and then as part of a log directory.
 struct SegmentCheck {
   private let bytes: Bytes
   private let role: SegmentRole
   private let header: SegmentHeader
-  /// What the file alone says.
+  /// The result of scanning the file without a manifest.
   private let scan: SegmentScan
   private let footer: SegmentFooter?
 
-  /// Nil for an input without a role.
+  /// Returns `nil` if `input` is empty.
   init?(_ input: [UInt8]) {
     guard let last = input.last else { return nil }
     let content = Array(input.dropLast())
@@ -44,32 +43,32 @@ struct SegmentCheck {
     checkDirectory()
   }
 
-  // MARK: The file alone
+  // MARK: In isolation
 
-  /// The chain that a scan reports has no gap and no step back.
+  /// Checks that the valid prefix has contiguous indices and non-decreasing terms.
   private func checkScan() {
     let end = scan.end
-    expect(end.offset % Layout.page == 0, "the chain ends within a page")
-    expect(scan.durableOrdinal <= scan.durableOrdinalAnywhere, "a part vouches for more than all")
-    expect(scan.durableOrdinal < max(end.ordinal, 1), "the chain vouches for what follows it")
+    expect(end.offset % Layout.page == 0, "valid prefix does not end on a page boundary")
+    expect(scan.durableOrdinal <= scan.durableOrdinalAnywhere, "durable ordinal of the valid prefix exceeds that of the file")
+    expect(scan.durableOrdinal < max(end.ordinal, 1), "durable ordinal is not before the last valid frame")
     var next = header.firstIndex
     for batch in scan.batches {
-      expect(batch.firstIndex == next && batch.lastIndex >= next, "a gap at entry \(next)")
+      expect(batch.firstIndex == next && batch.lastIndex >= next, "gap at entry \(next)")
       next = batch.lastIndex + 1
     }
-    expect(next == end.index + 1, "the chain ends at \(end.index), its batches at \(next - 1)")
+    expect(next == end.index + 1, "scan ends at \(end.index), but batches end at \(next - 1)")
     var previous = TermRun(firstIndex: header.firstIndex - 1, term: header.previousTerm)
     for (i, run) in scan.termRuns.enumerated() {
-      expect(run.firstIndex > previous.firstIndex, "term runs go back")
+      expect(run.firstIndex > previous.firstIndex, "term runs are out of order")
       expect(
-        run.term > previous.term || (i == 0 && run.term == previous.term), "the term falls")
+        run.term > previous.term || (i == 0 && run.term == previous.term), "term does not increase between runs")
       previous = run
     }
-    expect(end.term == previous.term, "the chain's last term is not its last run's")
+    expect(end.term == previous.term, "last term does not match the last term run")
     for ordinal in 0...min(end.ordinal, 16) {
       let earlier = scan.end(at: ordinal)
-      expect(earlier.ordinal == ordinal && earlier.offset <= end.offset, "an end out of place")
-      expect(earlier.index <= end.index, "an earlier end is behind the last one")
+      expect(earlier.ordinal == ordinal && earlier.offset <= end.offset, "frame boundary has the wrong ordinal or offset")
+      expect(earlier.index <= end.index, "frame boundary is past the last index")
     }
   }
 
@@ -82,76 +81,77 @@ struct SegmentCheck {
     return try? SegmentFooter(decoding: rest.span, header: header)
   }
 
-  /// A footer that decodes says the same after being written again.
+  /// Checks that the footer round-trips, if the file has a valid footer.
   private func checkFooter() {
     guard let footer else { return }
     let bytes = footer.encoded(header: header)
-    let again = try? SegmentFooter(decoding: bytes.span, header: header)
-    expect(again == footer, "a footer changed by being written again")
+    let decoded = try? SegmentFooter(decoding: bytes.span, header: header)
+    expect(decoded == footer, "footer does not round-trip")
     let offset = try? SegmentFooter.offset(trailer: bytes.span)
-    expect(offset == footer.offset, "a trailer points elsewhere")
+    expect(offset == footer.offset, "trailer does not point to the footer")
   }
 
   // MARK: In a directory
 
-  /// The entries of the unbroken chain, decoded by hand; those that have rotted are left out.
+  /// Decodes the entries of the valid prefix independently of `LogView`, skipping corrupt batches.
   private func chainEntries() -> [Entry] {
     var entries: [Entry] = []
     for location in scan.batches {
       let rest = bytes[min(location.offset, bytes.count)..<bytes.count]
       guard let frame = try? Frame(decoding: rest.span, seed: header.seed) else {
-        found("the scan took a frame at byte \(location.offset) that does not decode")
+        found("scan accepted an invalid frame at offset \(location.offset)")
       }
       guard rest.count >= Layout.frame + frame.bodyBytes,
         let batch = try? Batch(rest[Layout.frame..<Layout.frame + frame.bodyBytes])
-      else { found("the scan took a batch at byte \(location.offset) that does not decode") }
+      else { found("scan accepted an invalid batch at offset \(location.offset)") }
       let range = location.firstIndex...location.lastIndex
-      if let found = try? batch.entries(in: range) { entries += found }
+      if let decoded = try? batch.entries(in: range) { entries += decoded }
     }
     return entries
   }
 
   private func checkDirectory() {
-    let chain = chainEntries()
+    let expected = chainEntries()
     let disk = SampleDirectory.disk(directory())
-    let reading = DirectoryReading(disk)
-    if reading.diagnosis.refusals.isEmpty {
-      expect(reading.entries == chain, "the view shows other entries than the file's chain")
+    let contents = DirectoryReading(disk)
+    if contents.diagnosis.refusals.isEmpty {
+      expect(contents.entries == expected, "entries in the view differ from the valid prefix")
     }
     let running: RunningLog
     do {
       running = try RunningLog(opening: disk, options: .tiny, seed: 1)
     } catch {
-      expect(error.code != .storage, "opening began what it could not finish: \(error)")
+      expect(error.code != .storage, "recovery failed with an I/O error: \(error)")
       return
     }
     let after = DirectoryReading(disk, depth: .opening)
-    if let refusal = after.diagnosis.refusals.first { found("after opening: \(refusal)") }
-    // A footer that was forged with the right checksums is believed: rot does not do that.
-    let isBelieved = role.place == .sealed && footer.map { $0.batches != scan.batches } ?? false
+    if let finding = after.diagnosis.refusals.first { found("after recovery: \(finding)") }
+    // Recovery trusts a footer with valid checksums. The fuzzer can forge such a footer, but bit
+    // rot cannot.
+    let hasForgedFooter = role.place == .sealed && footer.map { $0.batches != scan.batches } ?? false
     expect(
-      isBelieved || after.entries == chain, "opening kept other entries than the file's chain")
+      hasForgedFooter || after.entries == expected, "recovered entries differ from the valid prefix")
     goOn(running, disk, after.entries)
   }
 
   private func goOn(_ running: RunningLog, _ disk: SimulatedDisk, _ entries: [Entry]) {
-    let payload = Bytes("appended behind what was recovered")
+    let payload = Bytes("an entry appended after a recovery")
     let entry: Entry
     do {
       let term = running.engine.lastTerm
       let index = try running.engine.append(payload.span, term: term).index
       entry = Entry(index: index, term: term, payload: payload)
     } catch {
-      expect(error.code == .outOfRange, "a recovered log takes no entry: \(error)")
+      expect(error.code == .outOfRange, "recovered log rejected an append: \(error)")
       return
     }
     running.pump()
     running.close()
     let after = DirectoryReading(disk, depth: .opening)
-    expect(after.entries == entries + [entry], "appending changed the entries before")
+    expect(after.entries == entries + [entry], "unexpected entries after an append")
   }
 
-  /// A directory in which the manifest knows the file, in its role.
+  /// Builds a log directory whose manifest describes the segment according to `role`.
   private func directory() -> [SampleFile] {
     let record = role.record(scan, footer: footer)
     var files = [SampleFile(name: record.fileName, bytes: bytes)]
@@ -169,9 +169,10 @@ struct SegmentCheck {
       files.append(SampleFile(name: active.fileName, bytes: Self.emptySegment(next)))
     }
     state.isClosed = role.place == .closed
-    // An edit that a frame names must be there, unless no log could ever get that far.
-    let number = scan.manifestEdit < 1 << 62 ? max(scan.manifestEdit, 1) : 1
-    let manifest = ManifestImage(state: state, number: number, room: 0)
+    // The manifest must include the latest edit that a frame refers to, unless that edit number is
+    // too large for a real log.
+    let editNumber = scan.manifestEdit < 1 << 62 ? max(scan.manifestEdit, 1) : 1
+    let manifest = ManifestImage(state: state, number: editNumber, room: 0)
     files += ManifestHeader.names.map { SampleFile(name: $0, bytes: manifest.bytes) }
     let vote = VoteFile(
       generation: 1, state: HardState(term: 1), incarnation: state.incarnation,
@@ -182,8 +183,8 @@ struct SegmentCheck {
 
   private static func emptySegment(_ header: SegmentHeader) -> Bytes {
     var writer = ByteWriter(capacity: EngineOptions.segmentBytesMin)
-    let front = header.encoded()
-    writer.bytes(front.span)
+    let encodedHeader = header.encoded()
+    writer.bytes(encodedHeader.span)
     writer.fill(0, count: EngineOptions.segmentBytesMin - writer.count)
     return writer.finish()
   }

@@ -1,9 +1,9 @@
-// SegmentMutation: changes a segment file part by part and page by page, then mends its checksums.
-
 import FuzzSupport
 import LogFormat
 
+// Structure-aware mutations of segment files.
 extension Mutation {
+  /// Mutates a structure or page of a segment file, then applies random checksum fixups.
   mutating func mutateSegment() {
     guard let role = bytes.popLast() else { return mutateAll() }
     switch below(10) {
@@ -22,7 +22,7 @@ extension Mutation {
     if let part = pick(parts) { mutate(part) } else { mutateAll() }
   }
 
-  /// What disks and bugs do to whole pages and sectors.
+  /// Copies, inserts, removes or swaps pages, zeroes a sector, or changes the file size.
   private mutating func movePages() {
     let pages = bytes.count / Layout.page
     guard pages > 0 else { return mutateAll() }

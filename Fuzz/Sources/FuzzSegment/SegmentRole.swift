@@ -1,17 +1,16 @@
-// SegmentRole: what the manifest says of the segment that is fuzzed.
-
 import LogFormat
 import LogRecovery
 
+/// How the manifest describes the fuzzed segment.
 struct SegmentRole {
   enum Place {
-    /// It is being written.
+    /// The segment is receiving appends.
     case active
-    /// As `active`, and the log was closed.
+    /// The segment is active, and the log was shut down cleanly.
     case closed
-    /// The log has left it.
+    /// The log has rolled over to the next segment.
     case ended
-    /// The log has left it, and it has a footer.
+    /// The segment has ended, and the manifest records that it has a footer.
     case sealed
   }
 
@@ -20,9 +19,9 @@ struct SegmentRole {
   }
 
   var place: Place
-  /// Up to which frame an edit vouches for it.
+  /// The last frame that the manifest records as durable.
   var mark: Mark
-  /// The file is shorter than it was made.
+  /// Whether the file is one page shorter than its recorded capacity.
   var isShort: Bool
 
   init(byte: UInt8) {
@@ -42,7 +41,7 @@ struct SegmentRole {
     isShort = byte >> 4 & 7 == 1
   }
 
-  /// The segment's record, for a file in which `scan` was found.
+  /// Returns the manifest record for the scanned file.
   func record(_ scan: SegmentScan, footer: SegmentFooter?) -> SegmentRecord {
     var record = SegmentRecord(
       header: scan.header, capacity: scan.fileBytes + (isShort ? Layout.page : 0))

@@ -1,9 +1,8 @@
-// SegmentSeeds: the segments of real logs, in the roles that they may play.
-
 import FuzzSupport
 import LogBuffers
 import LogFormat
 
+/// Builds the seed corpus by combining each distinct sample segment with several roles.
 enum SegmentSeeds {
   static func all() -> [SeedCorpus.Seed] {
     var seen: Set<Bytes> = []
@@ -18,11 +17,11 @@ enum SegmentSeeds {
     return seeds
   }
 
-  /// The header that stands in where a file's own is not readable, as the manifest's would.
+  /// The header to use if the input's header is invalid. Real recovery falls back on the manifest.
   static let header: SegmentHeader = {
     for file in SampleDirectory.all[0].files where file.isSegment {
       if let header = try? SegmentHeader(decoding: file.bytes.span) { return header }
     }
-    found("a sample without a segment")
+    found("sample has no valid segment")
   }()
 }

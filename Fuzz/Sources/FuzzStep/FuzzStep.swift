@@ -1,22 +1,27 @@
-// FuzzStep: an input as a list of events, for one core or for a group.
+// Fuzzes `RaftCore` with a sequence of events, either in a cluster or against hostile peers.
+//
+// Input layout:
 //
 //   offset size
-//        0    1  0 to 127: a group that delivers its own messages; else one core among hostile peers
-//        1    1  the seed that the group, or the core's options, are made from
-//        2 12*n  events, one after the other (see GroupProgram and HostilePeers)
+//        0    1  0-127: a cluster of correct nodes; 128-255: one node with hostile peers
+//        1    1  seed for the cluster or for the node's options
+//        2 12*n  events, run in order (see `ClusterProgram` and `HostilePeers`)
 //
-// What must always hold: no event, from whomever, makes a core break a rule of its own. A group keeps
-// the promises of Raft and serves again when it is healed. One core among peers that say anything may
-// halt, with a reason that puts the blame elsewhere; it never traps, and what it says stays true after
-// a crash.
+// Checked properties:
+// - No event makes a core trap or violate its internal invariants.
+// - A cluster preserves Raft's safety properties and makes progress once the faults stop.
+// - A node with hostile peers may halt, but only for an external cause. The state that it reports
+//   in its messages survives a crash.
 
 import FuzzSupport
 
+/// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   SeedCorpus.begin(StepInput.seeds)
 }
 
+/// Runs one input and traps if a check fails.
 @c(LLVMFuzzerTestOneInput)
 public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   unsafe fuzz(data, size) { bytes in
@@ -29,6 +34,7 @@ public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   }
 }
 
+/// Mutates an input in place and returns its new size in bytes.
 @c(LLVMFuzzerCustomMutator)
 public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32

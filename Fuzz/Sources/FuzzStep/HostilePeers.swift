@@ -1,13 +1,19 @@
-// HostilePeers: one core whose peers say anything, in any order.
-//
-//   a record: byte 0, what; byte 1, from whom; byte 2, in which term; the rest are its fields: small
-//   numbers, so that they meet what the core has
-
 import FuzzSupport
 import LogFormat
 import Raft
 import RaftSimulation
 
+/// Drives one Raft core with local events and arbitrary peer messages in any order.
+///
+/// Each event is a 12-byte record:
+///
+///     offset size
+///          0    1  event or message type
+///          1    1  sender of the message
+///          2    1  term of the message
+///          3    9  type-specific fields
+///
+/// Most fields are reduced to small numbers, so that they often match the core's terms and indices.
 final class HostilePeers {
   private let group: CoreCluster
   private let id: NodeID = 1
@@ -25,7 +31,7 @@ final class HostilePeers {
   func run(_ records: [ArraySlice<UInt8>]) {
     for record in records {
       perform(Array(record))
-      // What the core says goes nowhere.
+      // Discard the core's outgoing messages.
       group.drop()
       check()
     }
@@ -35,9 +41,9 @@ final class HostilePeers {
     for finding in group.node(id).findings {
       switch finding {
       case .misbehaved: continue
-      case .halted(.invariant(let rule)): found("a broken rule: \(rule)")
+      case .halted(.invariant(let rule)): found("invariant violated: \(rule)")
       case .halted: continue
-      case .broken(let what): found(what)
+      case .broken(let message): found(message)
       }
     }
   }
@@ -57,26 +63,26 @@ final class HostilePeers {
     case 28: group.completeFetch(id, 1 + Int(b[3] % 8))
     case 29:
       if group.node(id).isUp { group.crash(id) } else { group.start(id) }
-    case 30 where b[3] == 77: group.step(id, .storageFailed("no more"))
+    case 30 where b[3] == 77: group.step(id, .storageFailed("injected failure"))
     case 30:
       group.step(id, b[3] & 1 == 0 ? .unreachable(peer(b[4])) : .fileGone(uid(b[4])))
     default: group.failInstall(id)
     }
   }
 
-  // MARK: What peers say
+  // MARK: Peer messages
 
   private func hear(_ b: [UInt8]) {
     let from: NodeID = b[1] == 255 ? 0 : 1 + NodeID(b[1] % 6)
     let term: Term = b[2] == 255 ? .max : Term(b[2] % 8)
     let envelope = Envelope(from: from, to: id, term: term, message(b, term))
-    var parcel = CorePacket(scripted: envelope)
+    var packet = CorePacket(scripted: envelope)
     if case .chunk(let chunk) = envelope.message {
-      // Two snapshots of one position hold the same.
+      // Snapshots at the same position must have the same state, so derive it from the position.
       let position = chunk.shipment.last
-      parcel.state = CoreState(applied: position.index, chain: position.term)
+      packet.state = CoreState(applied: position.index, chain: position.term)
     }
-    group.deliver(parcel)
+    group.deliver(packet)
   }
 
   private func segment(_ b: [UInt8]) -> SegmentInfo {
@@ -187,7 +193,7 @@ final class HostilePeers {
 
   private func uid(_ byte: UInt8) -> UID { UID(high: 9, low: UInt64(byte % 4)) }
 
-  /// Some of members 1 to 4.
+  /// Returns a configuration with the members 1 to 4 that the low four bits of `byte` select.
   private func configuration(_ byte: UInt8) -> Configuration? {
     let ids = (1...4 as ClosedRange<NodeID>).filter { byte >> ($0 - 1) & 1 == 1 }
     return try? Configuration(ids.map { CoreCluster.member($0) })
@@ -207,17 +213,17 @@ final class HostilePeers {
   private func peer(_ byte: UInt8) -> NodeID { 1 + NodeID(byte % 6) }
 
   private func change(_ b: [UInt8]) -> MembershipChange {
-    func one(_ what: UInt8, _ who: UInt8) -> MemberChange {
-      switch what % 4 {
-      case 0: .remove(peer(who))
-      case 1: .learner(CoreCluster.member(peer(who)))
-      default: .voter(CoreCluster.member(peer(who)))
+    func memberChange(_ kind: UInt8, _ target: UInt8) -> MemberChange {
+      switch kind % 4 {
+      case 0: .remove(peer(target))
+      case 1: .learner(CoreCluster.member(peer(target)))
+      default: .voter(CoreCluster.member(peer(target)))
       }
     }
     return switch b[3] % 5 {
     case 0: .leaveJoint
-    case 1: .joint([one(b[4], b[5]), one(b[6], b[7])], .explicit)
-    default: .change([one(b[4], b[5])])
+    case 1: .joint([memberChange(b[4], b[5]), memberChange(b[6], b[7])], .explicit)
+    default: .change([memberChange(b[4], b[5])])
     }
   }
 }

@@ -1,9 +1,8 @@
-// StepInput: the bytes of an input, as records.
-
 import FuzzSupport
 import LogFormat
 import RaftSimulation
 
+/// A fuzz input, split into its header fields and fixed-size event records.
 struct StepInput {
   static let front = 2
   static let recordBytes = 12
@@ -27,26 +26,30 @@ struct StepInput {
     var seeds: [SeedCorpus.Seed] = []
     for seed in 0..<24 as Range<UInt8> {
       let length = 20 + Int(random.next() % 200)
-      let drawn = (0..<length * recordBytes).map { _ in UInt8(truncatingIfNeeded: random.next()) }
-      seeds.append(("drawn-\(seed)", [seed % 2 * 128, seed] + drawn))
+      let records = (0..<length * recordBytes).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+      seeds.append(("random-\(seed)", [seed % 2 * 128, seed] + records))
     }
     return seeds
   }
 }
 
-/// A group under the control of an input.
+/// Runs the records of an input as `CoreExplorer` actions on a simulated cluster.
 ///
-///   a record: byte 0, what; bytes 1-4 and 5-8, which of what there is; the rest is not used
+///     offset size
+///          0    1  action kind
+///          1    4  first operand (big-endian), which selects a node or message
+///          5    4  second operand (big-endian)
+///          9    3  unused
 enum GroupProgram {
   static func run(_ input: StepInput) {
     let actions = input.records.map { record -> CoreAction in
       let bytes = Array(record)
-      func word(_ at: Int) -> UInt32 {
-        bytes[at..<at + 4].reduce(0) { $0 << 8 | UInt32($1) }
+      func operand(_ offset: Int) -> UInt32 {
+        bytes[offset..<offset + 4].reduce(0) { $0 << 8 | UInt32($1) }
       }
-      // Messages are what there is most of.
+      // Message delivery (kind 0) is the most common event, so it gets half of the byte values.
       let kind = bytes[0] < 128 ? 0 : Int(bytes[0]) % CoreExplorer.kinds
-      return CoreExplorer.action(kind, word(1), word(5))
+      return CoreExplorer.action(kind, operand(1), operand(5))
     }
     if let finding = CoreExplorer(seed: input.seed, actions: actions).run() { found(finding) }
   }

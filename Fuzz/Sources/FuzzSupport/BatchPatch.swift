@@ -1,7 +1,6 @@
-// BatchPatch: finds the parts of a batch's body and makes its lengths and checksums right.
-
 import LogFormat
 
+/// Locates the parts of an encoded batch body and fixes its lengths and checksums after a mutation.
 package enum BatchPatch {
   private static let codecAt = 4
   private static let countAt = 40
@@ -10,7 +9,7 @@ package enum BatchPatch {
   private static let payloadChecksumAt = 52
   private static let tableChecksumAt = 56
 
-  /// Header, payload and table of the body that begins at `range`, as far as they lie in it.
+  /// Returns the ranges of the body's header, payload and entry table, clamped to `range`.
   package static func parts(_ bytes: [UInt8], in range: Range<Int>) -> [Range<Int>] {
     guard range.count >= Layout.bodyHeader else { return range.isEmpty ? [] : [range] }
     let payload = range.lowerBound + Layout.bodyHeader
@@ -19,7 +18,7 @@ package enum BatchPatch {
     return [range.lowerBound..<payload, payload..<table, table..<end].filter { !$0.isEmpty }
   }
 
-  /// Bytes that the body claims to have.
+  /// Returns the size of the body in bytes according to its header.
   package static func size(_ bytes: [UInt8], in range: Range<Int>) -> Int {
     Layout.bodyHeader + storedBytes(bytes, range) + count(bytes, range) * Layout.tableRow
   }
@@ -32,46 +31,47 @@ package enum BatchPatch {
     Int(bytes.u32(at: range.lowerBound + storedAt))
   }
 
-  /// Repairs the body that lies in `range`, which may reach further than the body does.
-  package static func repair(_ bytes: inout [UInt8], in range: Range<Int>, _ repairs: Repairs) {
-    let least = Layout.bodyHeader + Layout.tableRow
-    guard range.count >= least, repairs.contains(.body) else { return }
+  /// Applies `fixups` to the body at the start of `range`. The range may extend past the body.
+  package static func repair(_ bytes: inout [UInt8], in range: Range<Int>, _ fixups: Repairs) {
+    let bodyBytesMin = Layout.bodyHeader + Layout.tableRow
+    guard range.count >= bodyBytesMin, fixups.contains(.body) else { return }
     let start = range.lowerBound
-    if repairs.contains(.lengths) { fitLengths(&bytes, in: range) }
+    if fixups.contains(.lengths) { fitLengths(&bytes, in: range) }
     let payload = start + Layout.bodyHeader
     let table = payload + storedBytes(bytes, range)
     let end = start + size(bytes, in: range)
     if end <= range.upperBound {
-      if repairs.contains(.rows), bytes[start + codecAt] == Codec.none.rawValue {
+      if fixups.contains(.rows), bytes[start + codecAt] == Codec.none.rawValue {
         repairRows(&bytes, payload: payload, table: table, end: end)
       }
-      if repairs.contains(.payload) {
+      if fixups.contains(.payload) {
         bytes.set(bytes.crc32c(payload..<table), at: start + payloadChecksumAt)
       }
-      if repairs.contains(.table) {
+      if fixups.contains(.table) {
         bytes.set(bytes.crc32c(table..<end), at: start + tableChecksumAt)
       }
     }
     bytes.set(bytes.crc32c(start + 4..<payload), at: start)
   }
 
-  /// Cuts what the header claims down to what is there, and lets the table add up to it.
+  /// Clamps the sizes in the header to `range`, and adjusts the entry lengths to add up to the
+  /// uncompressed payload size.
   private static func fitLengths(_ bytes: inout [UInt8], in range: Range<Int>) {
     let start = range.lowerBound
-    let room = range.count - Layout.bodyHeader
-    let count = max(1, min(count(bytes, range), room / Layout.tableRow))
-    let stored = min(storedBytes(bytes, range), room - count * Layout.tableRow)
+    let available = range.count - Layout.bodyHeader
+    let count = max(1, min(count(bytes, range), available / Layout.tableRow))
+    let stored = min(storedBytes(bytes, range), available - count * Layout.tableRow)
     bytes.set(UInt32(count), at: start + countAt)
     bytes.set(UInt32(stored), at: start + storedAt)
     if bytes[start + codecAt] == Codec.none.rawValue {
       bytes.set(UInt32(stored), at: start + rawAt)
     }
-    var left = bytes.u32(at: start + rawAt)
+    var remaining = bytes.u32(at: start + rawAt)
     for i in 0..<count {
-      let at = start + Layout.bodyHeader + stored + i * Layout.tableRow + 4
-      let length = i == count - 1 ? left : min(bytes.u32(at: at), left)
-      bytes.set(length, at: at)
-      left -= length
+      let lengthOffset = start + Layout.bodyHeader + stored + i * Layout.tableRow + 4
+      let length = i == count - 1 ? remaining : min(bytes.u32(at: lengthOffset), remaining)
+      bytes.set(length, at: lengthOffset)
+      remaining -= length
     }
   }
 

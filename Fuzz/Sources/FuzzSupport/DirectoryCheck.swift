@@ -1,9 +1,3 @@
-// DirectoryCheck: reads a directory that may be anything, opens or repairs it, and goes on with it.
-//
-// What must always hold: nothing crashes; no entry is read that was not written; opening either
-// refuses, with a reason that is not its own failure, or leaves a log that opens again and takes
-// appends; a repair that is planned can be carried out.
-
 import LogBuffers
 package import LogFormat
 import LogIO
@@ -11,14 +5,21 @@ package import LogRecovery
 import LogStorage
 package import SimulatedIO
 
+/// Reads and opens an arbitrarily damaged log directory.
+///
+/// The check traps unless all of the following are true:
+/// - Reads return only entries that were written.
+/// - Recovery does not fail with an I/O error on a healthy disk.
+/// - If the log opens, it accepts an append and remains recoverable.
+/// - If the log refuses to open and a repair can be planned, every step of the repair succeeds.
 package struct DirectoryCheck {
   private let disk: SimulatedDisk
   private var written: Set<Entry>
-  /// Some sectors cannot be read: opening may fail where it has to copy them.
+  /// Whether the disk has unreadable sectors. Recovery is then allowed to fail with an I/O error.
   package var hasBadSectors = false
-  /// A writer is said to be at work while the directory is read.
+  /// Whether the initial scan assumes that a writer is running.
   package var isLive = false
-  /// Which side of damage a repair keeps.
+  /// Whether a repair keeps the entries before or after the damage.
   package var keep = RepairPlan.Keep.before
 
   package init(_ disk: SimulatedDisk, written: Set<Entry>) {
@@ -26,11 +27,12 @@ package struct DirectoryCheck {
     self.written = written
   }
 
-  /// What was read before opening and, if opening did not refuse, its plan and what was read then:
-  /// as far as an opening looks, and every byte.
+  /// The contents of the directory before and after recovery.
   package struct Outcome {
     package let before: DirectoryReading
-    package let opened: (plan: RecoveryPlan, after: DirectoryReading, fully: DirectoryReading)?
+    /// The recovery plan and the resulting contents, or `nil` if the log refused to open. `after`
+    /// scans only the data that recovery reads, and `fullScan` scans every byte.
+    package let opened: (plan: RecoveryPlan, after: DirectoryReading, fullScan: DirectoryReading)?
   }
 
   package func run() -> Outcome {
@@ -40,16 +42,16 @@ package struct DirectoryCheck {
       if !hasBadSectors { mend() }
       return Outcome(before: before, opened: nil)
     }
-    let after = readAgain("after opening")
-    // Every byte is looked at as well: it must not crash, and may find what opening passes over.
-    let fully = DirectoryReading(disk)
-    fully.expectOnly(written)
+    let after = readAgain("after recovery")
+    // A full scan may find damage in data that recovery does not read.
+    let fullScan = DirectoryReading(disk)
+    fullScan.expectOnly(written)
     expect(
       after.diagnosis.evidence.manifest?.state == running.plan.opened.manifest || hasBadSectors,
-      "the manifest on the disk is not the one that was opened")
-    // Where sectors fail, so may the reading of what is appended to them.
+      "manifest on disk differs from the recovered manifest")
+    // Skip the append if there are bad sectors, because the new entry could be unreadable.
     if !hasBadSectors { goOn(running, after) }
-    return Outcome(before: before, opened: (running.plan, after, fully))
+    return Outcome(before: before, opened: (running.plan, after, fullScan))
   }
 
   private func open() -> RunningLog? {
@@ -58,35 +60,35 @@ package struct DirectoryCheck {
     } catch {
       expect(
         hasBadSectors || error.code != .storage,
-        "opening began what it could not finish: \(error)")
+        "recovery failed with an I/O error on a healthy disk: \(error)")
       expect(
-        error.code != .diskFull && error.code != .invalidOptions, "opening failed: \(error)")
+        error.code != .diskFull && error.code != .invalidOptions, "recovery failed: \(error)")
       return nil
     }
   }
 
-  /// What was opened once is not refused afterwards, and holds only what was written.
-  private func readAgain(_ moment: String) -> DirectoryReading {
-    let reading = DirectoryReading(disk, depth: .opening)
-    if let refusal = reading.diagnosis.refusals.first, !hasBadSectors {
-      found("\(moment): \(refusal)")
+  /// Reads a recovered log and checks that it can still be opened and has only written entries.
+  private func readAgain(_ context: String) -> DirectoryReading {
+    let contents = DirectoryReading(disk, depth: .opening)
+    if let finding = contents.diagnosis.refusals.first, !hasBadSectors {
+      found("\(context): \(finding)")
     }
     expect(
-      !reading.diagnosis.evidence.segments.isEmpty, "\(moment): a log without a segment")
-    reading.expectOnly(written)
-    return reading
+      !contents.diagnosis.evidence.segments.isEmpty, "\(context): log has no segments")
+    contents.expectOnly(written)
+    return contents
   }
 
   private func goOn(_ running: RunningLog, _ before: DirectoryReading) {
-    let payload = Bytes("appended behind what was recovered")
+    let payload = Bytes("an entry appended after a recovery")
     let entry: Entry
     do {
       let term = running.engine.lastTerm
       let index = try running.engine.append(payload.span, term: term).index
       entry = Entry(index: index, term: term, payload: payload)
     } catch {
-      // Indices may be used up, in a directory that says so.
-      expect(error.code == .outOfRange, "a recovered log takes no entry: \(error)")
+      // A forged directory can have a last index that is already the maximum.
+      expect(error.code == .outOfRange, "recovered log rejected an append: \(error)")
       return
     }
     running.pump()
@@ -94,11 +96,11 @@ package struct DirectoryCheck {
     var check = self
     check.written.insert(entry)
     let after = check.readAgain("after appending and closing")
-    expect(after.entries.last == entry, "the entry that was appended is not the last one")
-    expect(after.entries == before.entries + [entry], "appending changed the entries before")
+    expect(after.entries.last == entry, "appended entry is not the last entry")
+    expect(after.entries == before.entries + [entry], "append changed earlier entries")
   }
 
-  /// Repairs what opening refuses, every loss accepted, and tries again.
+  /// Repairs a log that refused to open, accepting any data loss, and then tries to open it again.
   private func mend() {
     var random = SplitMix64(seed: 2)
     let diagnosis = DirectoryReading(disk).diagnosis
@@ -107,16 +109,16 @@ package struct DirectoryCheck {
       plan = try RepairPlan.make(
         for: diagnosis, in: disk, accepting: [Loss(first: 1)], keep: keep, using: &random)
     } catch {
-      expect(!error.message.isEmpty, "a refusal without a reason")
+      expect(!error.message.isEmpty, "repair was rejected with an empty message")
       return
     }
     var executor = DiskExecutor(directory: disk)
     do {
       try executor.run(plan.steps)
     } catch {
-      found("a repair was planned that cannot be carried out: \(error)")
+      found("failed to execute the repair plan: \(error)")
     }
     DirectoryReading(disk).expectOnly(written)
-    if open() != nil { _ = readAgain("after repairing and opening") }
+    if open() != nil { _ = readAgain("after repair and recovery") }
   }
 }

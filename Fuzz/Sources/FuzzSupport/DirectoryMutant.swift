@@ -1,44 +1,46 @@
-// DirectoryMutant: a sample's directory, and what disks, people and bugs do to it.
-//
-//   a record: offset size
-//                  0    1  what happens (see `Event`)
-//                  1    1  to which file
-//                  2    3  `place`: where
-//                  5    3  `detail`: how
-//
-// What must always hold: batches are damaged, moved and repeated, but never forged: a payload that
-// is read was written. Everything around them (headers, frames, footers, manifests, votes) is
-// forged with the right checksums too.
-
 import LogBuffers
 import LogFormat
 import LogStorage
 package import SimulatedIO
 
+/// A sample log directory modified by simulated disk faults, operator errors and software bugs.
+///
+/// Each fault is an 8-byte record in the fuzz input:
+///
+///     offset size
+///          0    1  `FaultKind`
+///          1    1  index of the target file
+///          2    3  location within the file (little-endian)
+///          5    3  operands, whose meaning depends on the kind
+///
+/// A forgery changes a field and recomputes the checksums. Segment headers, frames, footers,
+/// manifests and vote files can be forged. Batch bodies can be corrupted, moved and duplicated but
+/// are never forged, so any payload that passes validation must have been written by the log.
 package struct DirectoryMutant {
-  /// Bytes before the records; the first names the sample.
+  /// The size of the input header that precedes the records. Its first byte selects the sample.
   package static let front = 2
   package static let recordBytes = 8
 
   private enum Event: UInt8, CaseIterable {
-    // What disks do.
+    // Disk faults.
     case flip, zeroSector, garbageSector, truncate, misdirect, copyPage, swapPages, badSector
-    // What people and other programs do.
+    // Changes by an operator or another program.
     case extend, remove, rename, duplicate, exchange, restore
-    // What bugs do.
+    // Software bugs. The two cases are equivalent, which makes forgeries twice as likely.
     case forge, forgeMore
   }
 
   package private(set) var files: [SampleFile]
   package private(set) var faults: [SimulatedFault] = []
-  /// True while nothing happened but what a disk may do to a file or two: then the log must say so.
+  /// Whether the damage is limited to a few disk faults, so that recovery must report every loss.
   package private(set) var isPlainRot = true
   private var flips = 0
   private var wipes = 0
   private var moves = 0
   private var hitManifests: Set<String> = []
 
-  /// What an input makes of the sample that it names; nil for one that is too short.
+  /// Applies the faults in `input` to the sample that it selects. Returns `nil` if `input` is
+  /// shorter than the header.
   package init?(_ input: [UInt8]) {
     guard input.count >= Self.front else { return nil }
     files = SampleDirectory.chosen(by: input[0]).files
@@ -47,7 +49,7 @@ package struct DirectoryMutant {
     for start in starts { apply(Array(input[start..<start + Self.recordBytes])) }
   }
 
-  /// A disk that holds this directory, and fails where it is bad.
+  /// Returns a new simulated disk with the modified files and their unreadable sectors.
   package func disk() -> SimulatedDisk {
     let disk = SampleDirectory.disk(files)
     disk.faults = faults
@@ -56,45 +58,44 @@ package struct DirectoryMutant {
 
   private mutating func apply(_ record: [UInt8]) {
     guard !files.isEmpty else { return }
-    let event = Event.allCases[Int(record[0]) % Event.allCases.count]
+    let kind = Event.allCases[Int(record[0]) % Event.allCases.count]
     let file = Int(record[1]) % files.count
-    let place = Int(record[2]) | Int(record[3]) << 8 | Int(record[4]) << 16
-    let detail = Array(record[5...])
-    note(event, file)
+    let location = Int(record[2]) | Int(record[3]) << 8 | Int(record[4]) << 16
+    let operands = Array(record[5...])
+    note(kind, file)
     defer { isPlainRot = isPlainRot && !isTooMuch }
-    switch event {
-    case .flip, .zeroSector, .garbageSector, .truncate: rot(event, file, place, detail)
-    case .misdirect: misdirect(file, place, from: Int(detail[0]) % files.count)
+    switch kind {
+    case .flip, .zeroSector, .garbageSector, .truncate: rot(kind, file, location, operands)
+    case .misdirect: misdirect(file, location, from: Int(operands[0]) % files.count)
     case .copyPage, .swapPages:
-      let other = detail[2] & 1 == 0 ? file : Int(detail[0]) % files.count
-      movePage(file, place & 0xFFF, from: other, place >> 12, swaps: event == .swapPages)
+      let other = operands[2] & 1 == 0 ? file : Int(operands[0]) % files.count
+      movePage(file, location & 0xFFF, from: other, location >> 12, swaps: kind == .swapPages)
     case .badSector:
       let sectors = max(files[file].bytes.count / Layout.sector, 1)
-      faults.append(.unreadable(file: files[file].name, sector: place % sectors))
+      faults.append(.unreadable(file: files[file].name, sector: location % sectors))
     case .extend:
-      let tail = Array(repeating: detail[0], count: place % (2 * Layout.page))
+      let tail = Array(repeating: operands[0], count: location % (2 * Layout.page))
       edit(file) { $0 += tail }
     case .remove: files.remove(at: file)
-    case .rename: move(file, to: name(detail), keepsOld: false)
-    case .duplicate: move(file, to: name(detail), keepsOld: true)
+    case .rename: move(file, to: name(operands), keepsOld: false)
+    case .duplicate: move(file, to: name(operands), keepsOld: true)
     case .exchange:
-      let other = Int(detail[0]) % files.count
+      let other = Int(operands[0]) % files.count
       let bytes = files[file].bytes
       files[file].bytes = files[other].bytes
       files[other].bytes = bytes
     case .restore:
-      // A copy from another moment, or from another log.
-      let sample = SampleDirectory.chosen(by: detail[0])
-      let source = sample.files[place % sample.files.count]
-      put(source, as: detail[1] & 1 == 0 ? source.name : files[file].name)
-    case .forge, .forgeMore: forge(file, place, detail)
+      // Restore a file from another point in time or from another log.
+      let sample = SampleDirectory.chosen(by: operands[0])
+      let source = sample.files[location % sample.files.count]
+      put(source, as: operands[1] & 1 == 0 ? source.name : files[file].name)
+    case .forge, .forgeMore: forge(file, location, operands)
     }
   }
 
-  /// Keeps count of what happened. A few wipes can take a whole frame or edit away without a trace,
-  /// and so can damage to both copies of the manifest: no log can tell.
-  private mutating func note(_ event: Event, _ file: Int) {
-    switch event {
+  /// Counts a fault toward the limits in `exceedsDetectionLimits`.
+  private mutating func note(_ kind: Event, _ file: Int) {
+    switch kind {
     case .flip: flips += 1
     case .zeroSector, .garbageSector, .truncate: wipes += 1
     case .copyPage, .swapPages: moves += 1
@@ -107,6 +108,10 @@ package struct DirectoryMutant {
     if files[file].isManifest { hitManifests.insert(files[file].name) }
   }
 
+  /// Whether the faults could have caused a loss that no log can detect.
+  ///
+  /// A few wiped sectors can erase an entire frame or manifest edit without a trace. So can damage
+  /// to both manifest copies.
   private var isTooMuch: Bool { flips > 8 || wipes > 3 || moves > 2 || hitManifests.count > 1 }
 
   private mutating func edit(_ file: Int, _ body: (inout [UInt8]) -> Void) {
@@ -115,20 +120,20 @@ package struct DirectoryMutant {
     files[file].bytes = Bytes(bytes)
   }
 
-  // MARK: Disks
+  // MARK: Disk faults
 
-  private mutating func rot(_ event: Event, _ file: Int, _ place: Int, _ detail: [UInt8]) {
+  private mutating func rot(_ kind: Event, _ file: Int, _ location: Int, _ operands: [UInt8]) {
     edit(file) { bytes in
-      if event == .truncate {
-        return bytes.removeLast(bytes.count - place % (bytes.count + 1))
+      if kind == .truncate {
+        return bytes.removeLast(bytes.count - location % (bytes.count + 1))
       }
       guard !bytes.isEmpty else { return }
-      if event == .flip {
-        return bytes[place % bytes.count] ^= 1 << (detail[0] & 7)
+      if kind == .flip {
+        return bytes[location % bytes.count] ^= 1 << (operands[0] & 7)
       }
-      var random = SplitMix64(seed: UInt64(detail[0]))
-      for i in Self.sector(place, of: bytes) {
-        bytes[i] = event == .zeroSector ? 0 : UInt8(truncatingIfNeeded: random.next())
+      var random = SplitMix64(seed: UInt64(operands[0]))
+      for i in Self.sector(location, of: bytes) {
+        bytes[i] = kind == .zeroSector ? 0 : UInt8(truncatingIfNeeded: random.next())
       }
     }
   }
@@ -139,17 +144,16 @@ package struct DirectoryMutant {
     return start..<min(start + Layout.sector, bytes.count)
   }
 
-  /// A sector of one file is written to another one.
-  private mutating func misdirect(_ file: Int, _ place: Int, from other: Int) {
+  /// Simulates a misdirected write by copying a sector of `other` over a sector of `file`.
+  private mutating func misdirect(_ file: Int, _ location: Int, from other: Int) {
     let source = files[other].bytes.array
-    let sector = Array(source[Self.sector(place >> 8, of: source)])
+    let sector = Array(source[Self.sector(location >> 8, of: source)])
     edit(file) { bytes in
-      for (i, value) in zip(Self.sector(place & 0xFF, of: bytes), sector) { bytes[i] = value }
+      for (i, value) in zip(Self.sector(location & 0xFF, of: bytes), sector) { bytes[i] = value }
     }
   }
 
-  /// A page is written to the place of another one, as a device does that misdirects a write, or the
-  /// two change places.
+  /// Copies a page over another page, as a misdirected write does, or swaps the two pages.
   private mutating func movePage(
     _ file: Int, _ target: Int, from other: Int, _ source: Int, swaps: Bool
   ) {
@@ -165,13 +169,13 @@ package struct DirectoryMutant {
   }
 
   private mutating func put(_ page: Bytes, at range: Range<Int>, _ file: Int) {
-    // Zeros in the place of the last batch are what a write leaves that a power cut interrupted:
-    // nothing tells the two apart.
+    // A zeroed sector in the last batch is indistinguishable from a write torn by power loss.
     if Self.hasBlankSector(page) { isPlainRot = false }
     edit(file) { $0.replaceSubrange(range, with: page.array) }
   }
 
-  /// Where a page lies in a file that has any.
+  /// Returns the byte range of page `number` modulo the page count, or `nil` if the file is shorter
+  /// than one page.
   private static func page(_ number: Int, of file: SampleFile) -> Range<Int>? {
     let pages = file.bytes.count / Layout.page
     guard pages > 0 else { return nil }
@@ -186,18 +190,18 @@ package struct DirectoryMutant {
     }
   }
 
-  // MARK: People
+  // MARK: Operator errors
 
-  private func name(_ detail: [UInt8]) -> String {
-    switch detail[0] % 8 {
-    case 0: SegmentName(sequence: UInt64(detail[1]), firstIndex: UInt64(detail[2])).description
-    case 1: SegmentName(sequence: .max - UInt64(detail[1] & 1), firstIndex: 1).description
-    case 2: SegmentName(sequence: 1, firstIndex: .max - UInt64(detail[1] & 1)).description
-    case 3: "spare-\(detail[1])"
+  private func name(_ operands: [UInt8]) -> String {
+    switch operands[0] % 8 {
+    case 0: SegmentName(sequence: UInt64(operands[1]), firstIndex: UInt64(operands[2])).description
+    case 1: SegmentName(sequence: .max - UInt64(operands[1] & 1), firstIndex: 1).description
+    case 2: SegmentName(sequence: 1, firstIndex: .max - UInt64(operands[1] & 1)).description
+    case 3: "spare-\(operands[1])"
     case 4: ManifestHeader.temporaryName
     case 5: "notes.txt"
     case 6: "reserve"
-    default: files[Int(detail[1]) % files.count].name
+    default: files[Int(operands[1]) % files.count].name
     }
   }
 
@@ -212,47 +216,47 @@ package struct DirectoryMutant {
     files.append(SampleFile(name: name, bytes: file.bytes))
   }
 
-  // MARK: Bugs
+  // MARK: Software bugs
 
-  /// Changes a field and makes the checksums right again.
-  private mutating func forge(_ file: Int, _ place: Int, _ detail: [UInt8]) {
-    let kind = files[file]
+  /// Changes a metadata field and recomputes the checksums.
+  private mutating func forge(_ file: Int, _ location: Int, _ operands: [UInt8]) {
+    let target = files[file]
     edit(file) { bytes in
-      let repairs: Repairs =
-        detail[2] & 0x80 == 0 ? .outsideBatches : .outsideBatches.subtracting([.chain, .numbers])
-      if kind.isSegment {
+      let fixups: Repairs =
+        operands[2] & 0x80 == 0 ? .outsideBatches : .outsideBatches.subtracting([.chain, .numbers])
+      if target.isSegment {
         let patch = SegmentPatch(bytes)
-        Self.change(patch.outsideBatches(bytes), place, detail, &bytes)
-        patch.repair(&bytes, repairs.subtracting(.numbers))
-      } else if kind.isManifest {
+        Self.change(patch.outsideBatches(bytes), location, operands, &bytes)
+        patch.repair(&bytes, fixups.subtracting(.numbers))
+      } else if target.isManifest {
         let patch = ManifestPatch(bytes)
-        Self.change(patch.parts(bytes), place, detail, &bytes)
-        patch.repair(&bytes, repairs)
-      } else if kind.isVote {
-        Self.change([0..<min(VotePatch.fieldBytes, bytes.count)], place, detail, &bytes)
-        VotePatch.repair(&bytes, repairs)
+        Self.change(patch.parts(bytes), location, operands, &bytes)
+        patch.repair(&bytes, fixups)
+      } else if target.isVote {
+        Self.change([0..<min(VotePatch.fieldBytes, bytes.count)], location, operands, &bytes)
+        VotePatch.repair(&bytes, fixups)
       }
     }
   }
 
   /// Changes an integer of 1, 2, 4 or 8 bytes in one of `parts`.
   private static func change(
-    _ parts: [Range<Int>], _ place: Int, _ detail: [UInt8], _ bytes: inout [UInt8]
+    _ parts: [Range<Int>], _ location: Int, _ operands: [UInt8], _ bytes: inout [UInt8]
   ) {
     guard !parts.isEmpty else { return }
-    let part = parts[place & 0xFF % parts.count]
+    let part = parts[location & 0xFF % parts.count]
     guard !part.isEmpty else { return }
-    let offset = part.lowerBound + (place >> 8) % part.count
-    // Never past the part: what lies there may be a batch.
-    let width = min(1 << Int(detail[0] & 3), part.upperBound - offset)
+    let offset = part.lowerBound + (location >> 8) % part.count
+    // Stay within the part, because the following bytes may belong to a batch body.
+    let width = min(1 << Int(operands[0] & 3), part.upperBound - offset)
     var value: UInt64 = 0
     for i in 0..<width { value |= UInt64(bytes[offset + i]) << UInt64(i * 8) }
-    value = forged(value, detail[0] >> 2, UInt64(detail[1]))
+    value = forged(value, operands[0] >> 2, UInt64(operands[1]))
     for i in 0..<width { bytes[offset + i] = UInt8(truncatingIfNeeded: value >> UInt64(i * 8)) }
   }
 
-  private static func forged(_ value: UInt64, _ how: UInt8, _ operand: UInt64) -> UInt64 {
-    switch how % 8 {
+  private static func forged(_ value: UInt64, _ operation: UInt8, _ operand: UInt64) -> UInt64 {
+    switch operation % 8 {
     case 0: operand
     case 1: 0
     case 2: .max
@@ -266,16 +270,16 @@ package struct DirectoryMutant {
 
   // MARK: Seeds
 
-  /// Each sample as it is, and with each thing done to one of its files.
+  /// Returns one seed for each unmodified sample, and one for each pair of sample and fault kind.
   package static func seeds() -> [SeedCorpus.Seed] {
     var seeds: [SeedCorpus.Seed] = []
     for (i, sample) in SampleDirectory.all.enumerated() {
       seeds.append((sample.name, [UInt8(i), 0]))
-      for event in Event.allCases {
-        let file = (i + Int(event.rawValue)) % sample.files.count
-        let place = [UInt8(i * 37 & 0xFF), 17, 0]
-        let record = [event.rawValue, UInt8(file)] + place + [UInt8(file), 1, 0]
-        seeds.append(("\(sample.name)-\(event)", [UInt8(i), 0] + record))
+      for kind in Event.allCases {
+        let file = (i + Int(kind.rawValue)) % sample.files.count
+        let location = [UInt8(i * 37 & 0xFF), 17, 0]
+        let record = [kind.rawValue, UInt8(file)] + location + [UInt8(file), 1, 0]
+        seeds.append(("\(sample.name)-\(kind)", [UInt8(i), 0] + record))
       }
     }
     return seeds

@@ -1,25 +1,24 @@
-// DirectoryReading: the log in a directory as evidence, diagnosis and view show it, held against
-// what a view promises whatever the directory is like.
-//
-// What must always hold: entries come in order and inside the view's bounds, each with the payload
-// that its checksum names; every gap between them was reported as damage, one report for each; where
-// there is nothing to read a finding says so.
-
 import LogBuffers
 package import LogFormat
 package import LogRecovery
 package import SimulatedIO
 
+/// The diagnosis and readable entries of a log directory.
+///
+/// The initializer checks the guarantees that `LogView` gives even for a damaged directory:
+/// - Entries are in index order, are within the view's bounds and match their checksums.
+/// - There are at least as many damage reports as gaps in the entries.
+/// - If the log cannot be read at all, the diagnosis has a finding.
 package struct DirectoryReading: Sendable {
   package let diagnosis: Diagnosis
-  /// Nil without a manifest.
+  /// The first index of the log, or `nil` if there is no usable manifest.
   package private(set) var firstIndex: LogIndex?
   package private(set) var previousTerm: Term = 0
   package private(set) var entries: [Entry] = []
-  /// How many ranges were reported as not readable.
+  /// The number of index ranges that were reported as unreadable.
   package private(set) var damages = 0
 
-  /// Reads everything; a directory is never so bad that this fails.
+  /// Scans `disk` and reads all entries. Traps on an error, because damage must not fail the scan.
   package init(
     _ disk: SimulatedDisk, depth: ScanDepth = .everything, isLive: Bool = false
   ) {
@@ -27,15 +26,15 @@ package struct DirectoryReading: Sendable {
       diagnosis = Diagnosis(
         try DirectoryEvidence.gather(disk, depth: depth, isLive: isLive))
       for finding in diagnosis.findings {
-        expect(!finding.detail.isEmpty, "a finding that nothing is said about: \(finding)")
+        expect(!finding.detail.isEmpty, "finding has no detail text: \(finding)")
       }
       if let view = LogView(diagnosis, in: disk) {
         try read(view)
       } else {
-        expect(!diagnosis.findings.isEmpty, "there is no log to read, and no finding says so")
+        expect(!diagnosis.findings.isEmpty, "log is unreadable but there are no findings")
       }
     } catch {
-      found("reading a directory failed: \(error)")
+      found("failed to read the directory: \(error)")
     }
   }
 
@@ -43,34 +42,34 @@ package struct DirectoryReading: Sendable {
     firstIndex = view.firstIndex
     previousTerm = view.state.previousTerm
     var entries: [Entry] = []
-    var damages = 0
+    var damageCount = 0
     let onDamage = { (damage: RecoveryError) in
-      expect(!damage.message.isEmpty, "damage that nothing is said about")
-      damages += 1
+      expect(!damage.message.isEmpty, "damage report has an empty message")
+      damageCount += 1
     }
     try view.replay(onDamage: onDamage) { batch in
-      expect(!batch.isEmpty, "a batch without entries")
+      expect(!batch.isEmpty, "replay returned an empty batch")
       for entry in batch {
-        let least = entries.last.map { $0.index + 1 } ?? view.firstIndex
+        let nextIndex = entries.last.map { $0.index + 1 } ?? view.firstIndex
         expect(
-          entry.index >= least && entry.index <= view.lastIndex,
-          "entry \(entry.index) where \(least) was due, in a log that ends at \(view.lastIndex)")
+          entry.index >= nextIndex && entry.index <= view.lastIndex,
+          "entry \(entry.index) is outside the expected range \(nextIndex)-\(view.lastIndex)")
         expect(
           CRC32C.checksum(entry.payload.span) == entry.checksum,
-          "entry \(entry.index) has a payload that is not its own")
+          "entry \(entry.index) does not match its checksum")
         entries.append(entry)
       }
       return true
     }
     self.entries = entries
-    self.damages = damages
+    self.damages = damageCount
     let gaps = gaps(through: view.lastIndex)
     expect(
-      gaps.count <= damages,
-      "entries \(gaps) were not read, and damage was reported \(damages) times")
+      gaps.count <= damageCount,
+      "entries \(gaps) are missing, but there were only \(damageCount) damage reports")
   }
 
-  /// The indices up to `last` that were not read, from the first one of the log on.
+  /// Returns the ranges of indices from `firstIndex` through `last` that have no readable entry.
   private func gaps(through last: LogIndex) -> [ClosedRange<LogIndex>] {
     guard let firstIndex else { return [] }
     var gaps: [ClosedRange<LogIndex>] = []
@@ -82,12 +81,12 @@ package struct DirectoryReading: Sendable {
     return last >= next ? gaps + [next...last] : gaps
   }
 
-  /// The file that has the log's entry at `index`, or would have it.
+  /// Returns the name of the segment file that should contain the entry at `index`.
   package func segment(of index: LogIndex) -> String? {
     diagnosis.evidence.segments.last { $0.record.firstIndex <= index }?.record.fileName
   }
 
-  /// Ends the process if there is an entry that nobody wrote.
+  /// Traps if any entry is not in `written`.
   package func expectOnly(_ written: Set<Entry>) {
     for entry in entries where !written.contains(entry) {
       found(

@@ -1,12 +1,9 @@
-// EditableBytes: integers and checksums in an array of bytes, for what forges structures.
-//
-// What must always hold: nothing reads or writes past the end. An integer that would reach there
-// reads as 0 and is not written: forged lengths are wrong more often than not.
-
 import LogBuffers
 
+// Access to the fields of encoded structures. The integer accessors tolerate out-of-bounds offsets,
+// because offsets are often computed from mutated lengths.
 extension [UInt8] {
-  /// The little-endian integer at `offset`.
+  /// Returns the little-endian integer at `offset`, or 0 if it is out of bounds.
   package func integer<T: FixedWidthInteger & UnsignedInteger>(
     at offset: Int, as _: T.Type = T.self
   ) -> T {
@@ -20,7 +17,7 @@ extension [UInt8] {
   package func u32(at offset: Int) -> UInt32 { integer(at: offset) }
   package func u64(at offset: Int) -> UInt64 { integer(at: offset) }
 
-  /// Writes a little-endian integer.
+  /// Writes a little-endian integer at `offset`. Does nothing if it would be out of bounds.
   package mutating func set<T: FixedWidthInteger & UnsignedInteger>(_ value: T, at offset: Int) {
     guard offset >= 0, offset <= count - MemoryLayout<T>.size else { return }
     for i in 0..<MemoryLayout<T>.size {
@@ -28,7 +25,7 @@ extension [UInt8] {
     }
   }
 
-  /// The checksum of a range, or of what `crc` covers followed by it.
+  /// Returns the CRC32C of the bytes in `range`, continuing from `crc`.
   package func crc32c(_ range: Range<Int>, extending crc: UInt32 = 0) -> UInt32 {
     unsafe CRC32C.extend(crc, with: span.bytes.extracting(range))
   }

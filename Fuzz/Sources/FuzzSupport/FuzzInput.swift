@@ -1,10 +1,6 @@
-// FuzzInput: what libFuzzer hands over, and how a fuzzer says that it found something.
-//
-// What must always hold: a finding ends the process with its reason on standard error, in a release
-// build too, so that libFuzzer keeps the input that led to it.
-
-/// Does what `LLVMFuzzerTestOneInput` is asked to: `body` gets the bytes of the input, copied, so
-/// that what is checked may keep them.
+/// Implements `LLVMFuzzerTestOneInput` by calling `body` with a copy of the input.
+///
+/// The copy allows the code under test to retain the bytes.
 package func fuzz(_ data: UnsafeRawPointer?, _ size: Int, _ body: ([UInt8]) -> Void) -> CInt {
   guard let data = unsafe data, size > 0 else {
     body([])
@@ -14,10 +10,12 @@ package func fuzz(_ data: UnsafeRawPointer?, _ size: Int, _ body: ([UInt8]) -> V
   return 0
 }
 
-/// Ends the process: something does not hold.
+/// Reports a failed check on standard error and traps, so that libFuzzer saves the input.
+///
+/// Unlike `preconditionFailure`, `fatalError` also prints its message in release builds.
 package func found(_ message: String) -> Never { fatalError("FOUND: \(message)") }
 
-/// Ends the process unless `condition` holds.
+/// Calls `fail` if `condition` is false.
 package func expect(_ condition: Bool, _ message: @autoclosure () -> String) {
   if !condition { found(message()) }
 }

@@ -1,12 +1,12 @@
-// ManifestPatch: finds the parts of a manifest copy; makes its checksums, chain and numbers right.
-
 import LogFormat
 
+/// Locates the edits in a manifest file and fixes their lengths, numbers and checksums after a
+/// mutation.
 package struct ManifestPatch {
   private static let editMagic: UInt32 = 0x3145_4C52
   private static let editFixed = 24
 
-  /// The edits, without their padding.
+  /// The byte range of each edit, excluding padding.
   private var edits: [Range<Int>] = []
 
   package init(_ bytes: [UInt8]) {
@@ -22,26 +22,27 @@ package struct ManifestPatch {
     }
   }
 
+  /// Returns the byte ranges of the header fields and the edits.
   package func parts(_ bytes: [UInt8]) -> [Range<Int>] {
     [0..<min(72, bytes.count)].filter { !$0.isEmpty } + edits
   }
 
-  package func repair(_ bytes: inout [UInt8], _ repairs: Repairs) {
+  package func repair(_ bytes: inout [UInt8], _ fixups: Repairs) {
     guard bytes.count >= Layout.manifestHeader else { return }
-    if repairs.contains(.header) {
+    if fixups.contains(.header) {
       bytes.set(bytes.crc32c(12..<Layout.manifestHeader), at: 8)
     }
-    var previous = bytes.u32(at: 8)
-    let first = bytes.u64(at: 64)
+    var previousChecksum = bytes.u32(at: 8)
+    let firstNumber = bytes.u64(at: 64)
     for (i, edit) in edits.enumerated() {
-      let at = edit.lowerBound
-      if repairs.contains(.lengths) { bytes.set(UInt32(edit.count - Self.editFixed), at: at + 8) }
-      if repairs.contains(.chain) { bytes.set(previous, at: at + 12) }
-      if repairs.contains(.numbers) { bytes.set(first &+ UInt64(i), at: at + 16) }
-      if repairs.contains(.edit) {
-        bytes.set(bytes.crc32c(at + 8..<edit.upperBound), at: at + 4)
+      let offset = edit.lowerBound
+      if fixups.contains(.lengths) { bytes.set(UInt32(edit.count - Self.editFixed), at: offset + 8) }
+      if fixups.contains(.chain) { bytes.set(previousChecksum, at: offset + 12) }
+      if fixups.contains(.numbers) { bytes.set(firstNumber &+ UInt64(i), at: offset + 16) }
+      if fixups.contains(.edit) {
+        bytes.set(bytes.crc32c(offset + 8..<edit.upperBound), at: offset + 4)
       }
-      previous = bytes.u32(at: at + 4)
+      previousChecksum = bytes.u32(at: offset + 4)
     }
   }
 }

@@ -1,18 +1,16 @@
-// Mutation: one call of a custom mutator. It changes structures, not bytes in the dark.
-//
-// What must always hold: the same input and seed give the same result, so that a run can be
-// repeated; the result is never longer than libFuzzer asked for.
-
 import CLibFuzzer
 package import LogFormat
 
+/// The state of one call to a structure-aware custom mutator.
+///
+/// All randomness comes from libFuzzer's seed, so a fuzzing run is reproducible.
 package struct Mutation {
   package var bytes: [UInt8]
-  /// The result may have this many bytes.
+  /// The maximum size of the result. `run` truncates a longer result.
   package let bytesMax: Int
   package var random: SplitMix64
 
-  /// Mutates the input in place as `LLVMFuzzerCustomMutator` is asked to; returns the new size.
+  /// Implements `LLVMFuzzerCustomMutator` by applying `body` to the input. Returns the new size.
   package static func run(
     _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32,
     _ body: (inout Mutation) -> Void
@@ -30,9 +28,9 @@ package struct Mutation {
     return count
   }
 
-  // MARK: Chance
+  // MARK: Random choices
 
-  /// A number from 0 up to `count`, `count` excluded.
+  /// Returns a random number in `0..<count`, or 0 if `count` is 0.
   package mutating func below(_ count: Int) -> Int { Int(random.next() % UInt64(max(count, 1))) }
 
   package mutating func oneIn(_ count: Int) -> Bool { below(count) == 0 }
@@ -43,21 +41,21 @@ package struct Mutation {
     items.isEmpty ? nil : items[below(items.count)]
   }
 
-  // MARK: libFuzzer's own mutations
+  // MARK: Built-in libFuzzer mutations
 
-  /// Mutates a range in place; nothing behind it moves.
+  /// Mutates the bytes in `range` without moving the bytes after it.
   package mutating func mutate(_ range: Range<Int>) {
     let range = range.clamped(to: 0..<bytes.count)
     guard !range.isEmpty else { return }
     unsafe bytes.withUnsafeMutableBytes { buffer in
-      let piece = unsafe UnsafeMutableRawBufferPointer(rebasing: buffer[range])
-      guard let base = piece.baseAddress else { return }
+      let slice = unsafe UnsafeMutableRawBufferPointer(rebasing: buffer[range])
+      guard let base = slice.baseAddress else { return }
       _ = unsafe LLVMFuzzerMutate(
-        base.assumingMemoryBound(to: UInt8.self), piece.count, piece.count)
+        base.assumingMemoryBound(to: UInt8.self), slice.count, slice.count)
     }
   }
 
-  /// Mutates everything; the size may change.
+  /// Mutates the entire input, possibly changing its size.
   package mutating func mutateAll() {
     guard bytesMax > 0 else { return }
     let count = min(bytes.count, bytesMax)
@@ -70,10 +68,11 @@ package struct Mutation {
     bytes.removeLast(bytes.count - min(mutated, bytes.count))
   }
 
-  // MARK: Programs
+  // MARK: Fixed-size records
 
-  /// Mutates a program: `front` bytes of options, then records of `size` bytes each. Records stay
-  /// whole, so that a mutation of one leaves the meaning of the others alone.
+  /// Mutates an input that consists of a header followed by fixed-size records.
+  ///
+  /// Most mutations preserve record boundaries, so that the other records keep their meaning.
   package mutating func mutateRecords(front: Int, size: Int) {
     while bytes.count < front + size, bytes.count < bytesMax {
       bytes.append(byte())
@@ -82,13 +81,13 @@ package struct Mutation {
     guard count > 0 else { return mutateAll() }
     let start = front + below(count) * size
     let other = front + below(count) * size
-    let hasRoom = bytes.count + size <= bytesMax
+    let canGrow = bytes.count + size <= bytesMax
     switch below(8) {
     case 0: mutate(0..<front)
-    case 1 where hasRoom:
+    case 1 where canGrow:
       let record = (0..<size).map { _ in byte() }
       bytes.insert(contentsOf: record, at: start)
-    case 2 where hasRoom:
+    case 2 where canGrow:
       bytes.insert(contentsOf: Array(bytes[other..<other + size]), at: start)
     case 3 where count > 1: bytes.removeSubrange(start..<start + size)
     case 4:

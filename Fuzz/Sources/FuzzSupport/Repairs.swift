@@ -1,43 +1,49 @@
-// Repairs: which checksums, lengths and numbers are made right again after a mutation.
-//
-// Without them nothing gets past the first checksum; with all of them nothing ever tests one.
-
 package import LogFormat
 
+/// The checksums, lengths and sequence numbers to recompute after a mutation.
+///
+/// Without fixups, almost every input would fail at the first checksum. If all fixups were always
+/// applied, checksum failures would go untested. Mutators therefore apply a random subset.
 package struct Repairs: OptionSet, Sendable {
   package let rawValue: UInt64
 
   package init(rawValue: UInt64) { self.rawValue = rawValue }
 
-  /// The header of a file.
+  /// The checksum of a file header.
   package static let header = Repairs(rawValue: 1 << 0)
-  /// The header of a batch; without it nothing in the batch is touched.
+  /// The checksum of a batch header. The other fixups apply to a batch only if this one is set.
   package static let body = Repairs(rawValue: 1 << 1)
+  /// The checksum of a batch's payload section.
   package static let payload = Repairs(rawValue: 1 << 2)
+  /// The checksum of a batch's entry table.
   package static let table = Repairs(rawValue: 1 << 3)
-  /// The checksums of single payloads.
+  /// The payload checksum in each row of the entry table.
   package static let rows = Repairs(rawValue: 1 << 4)
-  /// Lengths and offsets agree with what is there.
+  /// Length and offset fields.
   package static let lengths = Repairs(rawValue: 1 << 5)
+  /// The checksum of each frame.
   package static let frame = Repairs(rawValue: 1 << 6)
-  /// Each frame or edit names the checksum of the one before it.
+  /// The checksum that links each frame or manifest edit to its predecessor.
   package static let chain = Repairs(rawValue: 1 << 7)
-  /// Frames and edits are numbered in order.
+  /// Frame ordinals and manifest edit numbers.
   package static let numbers = Repairs(rawValue: 1 << 8)
+  /// The checksums of a segment footer, and its copy of the header.
   package static let footer = Repairs(rawValue: 1 << 9)
+  /// The checksum of a segment trailer.
   package static let trailer = Repairs(rawValue: 1 << 10)
-  /// The digest in a footer.
+  /// The file digest in a segment footer.
   package static let digest = Repairs(rawValue: 1 << 11)
+  /// The checksum of each manifest edit.
   package static let edit = Repairs(rawValue: 1 << 12)
 
   package static let all = Repairs(rawValue: 1 << 13 - 1)
-  /// Everything but batches: these stay as a log wrote them.
+  /// All fixups that leave batch bodies unchanged.
   package static let outsideBatches = all.subtracting([.body, .payload, .table, .rows])
 
-  /// One time in eight nothing is repaired; else one thing in sixteen is left wrong.
+  /// Returns no fixups with probability 1/8. Otherwise omits each fixup with probability 1/16.
   package static func drawn(using random: inout SplitMix64) -> Repairs {
     if random.next() % 8 == 0 { return [] }
-    let left = random.next() & random.next() & random.next() & random.next()
-    return Repairs(rawValue: all.rawValue & ~left)
+    let omitted = random.next() & random.next() & random.next() & random.next()
+    return Repairs(rawValue: all.rawValue & ~omitted)
   }
 }

@@ -1,25 +1,24 @@
-// RunningLog: a LogEngine on a SimulatedDisk, its jobs carried out a step at a time.
-//
-// What must always hold: the engine is the one that runs in production, opened as production opens
-// it; the disk is healthy, so a request that fails is a finding. No thread, no clock.
-
 import LogFormat
 import LogIO
 package import LogRecovery
 package import LogStorage
 package import SimulatedIO
 
+/// Drives a `LogEngine` on a `SimulatedDisk` one disk step at a time, without threads or a clock.
+///
+/// The engine and its recovery are the production code. The disk must be healthy once the log is
+/// open, so any failed request counts as a bug.
 package final class RunningLog {
-  /// What opening found and did.
+  /// The recovery plan that was executed when the log was opened.
   package let plan: RecoveryPlan
   package var engine: LogEngine
-  /// The time that the engine is told.
+  /// The simulated time passed to the engine.
   package var now: Duration = .zero
   private var random: SplitMix64
   private var writer: LaneRun
   private var background: LaneRun
 
-  /// Recovers the log on `disk`, or starts one there.
+  /// Recovers the log on `disk`, or creates a log if none exists.
   package init(opening disk: SimulatedDisk, options: EngineOptions, seed: UInt64) throws(LogError) {
     var random = SplitMix64(seed: seed)
     plan = try LogOpener.open(disk, options: options, seed: random.next(), reporter: .silent)
@@ -29,40 +28,40 @@ package final class RunningLog {
     background = LaneRun(disk)
   }
 
-  /// Carries out steps, of whichever lane chance picks, until nothing is left or so many are done.
+  /// Runs up to `steps` disk steps, randomly interleaving the writer and background lanes.
   ///
-  /// - Returns: true when nothing is left.
+  /// - Returns: `true` if both lanes are idle.
   @discardableResult
   package func pump(steps: Int = .max) -> Bool {
-    var left = steps
+    var remaining = steps
     while true {
       if writer.isIdle { writer.begin(engine.nextJob(.writer, now: now)) }
       if background.isIdle { background.begin(engine.nextJob(.background, now: now)) }
       if writer.isIdle && background.isIdle { return true }
-      if left == 0 { return false }
-      left -= 1
-      let takesWriter = background.isIdle || (!writer.isIdle && random.next() & 1 == 0)
-      guard let done = takesWriter ? writer.step() : background.step() else { continue }
-      engine.completed(done, nil, now: now)
+      if remaining == 0 { return false }
+      remaining -= 1
+      let runsWriter = background.isIdle || (!writer.isIdle && random.next() & 1 == 0)
+      guard let jobID = runsWriter ? writer.step() : background.step() else { continue }
+      engine.completed(jobID, nil, now: now)
       if let failure = engine.takeFailures().first {
         found("a request failed on a healthy disk: \(failure.error)")
       }
     }
   }
 
-  /// Closes the log; the value is of no use afterwards.
+  /// Shuts the log down cleanly. Do not submit requests afterwards.
   package func close() {
     do {
       _ = try engine.close()
     } catch {
-      found("a healthy log does not close: \(error)")
+      found("failed to close a healthy log: \(error)")
     }
     pump()
-    expect(engine.isClosed, "closing did not come to an end")
+    expect(engine.isClosed, "close did not complete")
   }
 }
 
-/// A lane of the engine, and how far its job has come.
+/// Executes the current job of one engine lane, step by step.
 private struct LaneRun: ~Copyable {
   private var job: DiskJob?
   private var next = 0
@@ -77,7 +76,7 @@ private struct LaneRun: ~Copyable {
     next = 0
   }
 
-  /// Carries out one step; the job's name once it is over.
+  /// Runs the next step. Returns the job's ID if the job is now complete.
   mutating func step() -> JobID? {
     guard let job else { return nil }
     if next < job.steps.count {
@@ -95,7 +94,8 @@ private struct LaneRun: ~Copyable {
 }
 
 extension EngineOptions {
-  /// Options under which everything that happens once in a gigabyte happens every few entries.
+  /// Options with small limits, so that rare events such as segment rollover occur every few
+  /// entries.
   package static var tiny: EngineOptions {
     var options = EngineOptions()
     options.segmentBytes = EngineOptions.segmentBytesMin

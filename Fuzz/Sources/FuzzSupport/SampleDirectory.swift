@@ -1,16 +1,10 @@
-// SampleDirectory: the directories of real logs, at moments of their lives.
-//
-// What must always hold: a real engine wrote every byte of them; the same program makes the same
-// samples each time, so that an input means the same in every run. `written` has every entry that
-// any of the logs ever took: no other may ever be read from a sample, whatever is done to it.
-
 package import LogBuffers
 package import LogFormat
 import LogIO
 import LogStorage
 package import SimulatedIO
 
-/// A file of a directory, in memory.
+/// The name and contents of a file in a log directory.
 package struct SampleFile: Hashable, Sendable {
   package var name: String
   package var bytes: Bytes
@@ -25,6 +19,9 @@ package struct SampleFile: Hashable, Sendable {
   package var isVote: Bool { VoteFile.names.contains(name) }
 }
 
+/// An in-memory copy of a log directory written by the real engine.
+///
+/// Samples are generated deterministically, so a fuzz input has the same meaning in every run.
 package struct SampleDirectory: Sendable {
   package let name: String
   package let files: [SampleFile]
@@ -34,7 +31,7 @@ package struct SampleDirectory: Sendable {
     files = Self.files(on: disk)
   }
 
-  /// The files on a disk that can be read, by name; without what is in quarantine/.
+  /// Returns the files on `disk`, sorted by name and excluding those in `quarantine/`.
   package static func files(on disk: SimulatedDisk) -> [SampleFile] {
     do {
       return try disk.list().map { file in
@@ -42,32 +39,33 @@ package struct SampleDirectory: Sendable {
         return SampleFile(name: file.name, bytes: bytes)
       }
     } catch {
-      found("a directory cannot be read: \(error)")
+      found("failed to read the directory: \(error)")
     }
   }
 
-  /// A healthy disk with these files.
+  /// Returns a healthy simulated disk that contains `files`.
   package static func disk(_ files: [SampleFile]) -> SimulatedDisk {
     let disk = SimulatedDisk()
     do {
       for file in files { try disk.open(file.name, .create).write(file.bytes, at: 0) }
     } catch {
-      found("a healthy disk fails: \(error)")
+      found("write failed on a healthy disk: \(error)")
     }
     return disk
   }
 
-  /// The file of that name, if this directory has it.
   package func file(_ name: String) -> SampleFile? { files.first { $0.name == name } }
 
   package static var all: [SampleDirectory] { Lives.shared.samples }
+  /// Every entry ever appended to a sample log. Reading a sample must never return any other entry,
+  /// regardless of damage.
   package static var written: Set<Entry> { Lives.shared.written }
 
-  /// The sample that an input's byte names.
+  /// Returns the sample that an input byte selects.
   package static func chosen(by byte: UInt8) -> SampleDirectory { all[Int(byte) % all.count] }
 }
 
-/// What the logs left, made once.
+/// All samples and their entries, generated once per process.
 private struct Lives: Sendable {
   var samples: [SampleDirectory] = []
   var written: Set<Entry> = []
@@ -82,16 +80,16 @@ private struct Lives: Sendable {
     options.syncMode = .never
     options.reserveBytes = 4096
     options.segmentBytes = 2 * EngineOptions.segmentBytesMin
-    let packed = Life("packed", options: options, seed: 2)
-    packed.liveWithoutSyncs()
-    for life in [plain, packed] {
-      samples += life.samples
-      written.formUnion(life.written)
+    let compressed = Life("compressed", options: options, seed: 2)
+    compressed.liveWithoutSyncs()
+    for recorder in [plain, compressed] {
+      samples += recorder.samples
+      written.formUnion(recorder.written)
     }
   }
 }
 
-/// One log, from its first opening to its last closing.
+/// Runs a scripted workload on one log and captures its directory at selected points.
 private final class Life {
   private(set) var samples: [SampleDirectory] = []
   private(set) var written: Set<Entry> = []
@@ -115,7 +113,7 @@ private final class Life {
     do {
       return try RunningLog(opening: disk, options: options, seed: seed)
     } catch {
-      found("a healthy log does not open: \(error)")
+      found("failed to open a healthy log: \(error)")
     }
   }
 
@@ -123,7 +121,7 @@ private final class Life {
     settle("new")
     append(3, bytes: 40)
     settle("few")
-    idle("marked")
+    idle("sync-marker")
     vote(for: 2)
     append(6, bytes: 2000)
     settle("rolled")
@@ -132,17 +130,17 @@ private final class Life {
     settle("truncated")
     truncate(after: 2)
     append(2, bytes: 300)
-    settle("cut")
+    settle("truncated-across-segments")
     append(7, bytes: 3000)
     compact(through: running.engine.lastIndex - 3)
     settle("compacted")
-    // The log begins behind everything that its active segment holds.
+    // Move the first index past every entry in the active segment.
     compact(through: running.engine.lastIndex)
     settle("emptied")
     append(2, bytes: 3500, pumps: false)
     running.pump(steps: 2)
     take("killed")
-    reopen("copied")
+    reopen("reopened")
     vote(for: 3)
     append(2, bytes: 10)
     close("closed")
@@ -158,27 +156,27 @@ private final class Life {
     settle("rolled")
     truncate(after: running.engine.lastIndex - 2)
     settle("truncated")
-    reopen("copied")
+    reopen("reopened")
     append(1, bytes: 0)
     close("closed")
   }
 
-  // MARK: What a client does
+  // MARK: Log operations
 
   private func request(_ body: (inout LogEngine) throws(LogError) -> Void) {
     do {
       try body(&running.engine)
     } catch {
-      found("a legal request was refused: \(error)")
+      found("valid request was rejected: \(error)")
     }
   }
 
-  /// Appends entries, each a batch of its own if the disk gets its turn in between.
+  /// Appends `count` entries. If `flushingEach` is set, each entry is written as a separate batch.
   private func append(_ count: Int, bytes: Int, pumps: Bool = true) {
     for _ in 0..<count {
       if random.next() % 4 == 0 { term += 1 }
       var payload = ByteWriter(capacity: bytes)
-      // Half of it compresses well, so that both codecs are used.
+      // Make half of the payload compressible, so that the samples cover both codecs.
       while payload.count < bytes / 2 { payload.u8(UInt8(truncatingIfNeeded: random.next())) }
       payload.fill(UInt8(truncatingIfNeeded: random.next()), count: bytes - payload.count)
       let content = payload.finish()
@@ -209,29 +207,29 @@ private final class Life {
     running.pump()
   }
 
-  // MARK: Moments
+  // MARK: Capturing samples
 
-  private func take(_ moment: String) {
-    samples.append(SampleDirectory("\(name)-\(moment)", copying: disk))
+  private func take(_ label: String) {
+    samples.append(SampleDirectory("\(name)-\(label)", copying: disk))
   }
 
-  private func settle(_ moment: String) {
+  private func settle(_ label: String) {
     running.pump()
-    take(moment)
+    take(label)
   }
 
-  private func idle(_ moment: String) {
+  private func idle(_ label: String) {
     running.now += .milliseconds(50)
-    settle(moment)
+    settle(label)
   }
 
-  private func reopen(_ moment: String) {
+  private func reopen(_ label: String) {
     running = Self.open(disk, options, random.next())
-    settle(moment)
+    settle(label)
   }
 
-  private func close(_ moment: String) {
+  private func close(_ label: String) {
     running.close()
-    take(moment)
+    take(label)
   }
 }

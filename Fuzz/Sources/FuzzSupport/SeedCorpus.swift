@@ -1,8 +1,3 @@
-// SeedCorpus: the inputs that a fuzzer begins with, written by the code that is fuzzed.
-//
-// What must always hold: seeds are made anew by each build, so that a change of the format never
-// leaves stale ones.
-
 import LogBuffers
 import LogIO
 
@@ -14,23 +9,28 @@ import LogIO
   import Glibc
 #endif
 
+/// Writes the initial inputs of a fuzzer.
+///
+/// The code under test generates the seeds on every run, so they always match the current format.
 package enum SeedCorpus {
   package typealias Seed = (name: String, bytes: [UInt8])
 
-  /// Does what `LLVMFuzzerInitialize` is asked to: nothing or, if the variable FUZZ_SEEDS names a
-  /// folder, writes the seeds there and ends the process.
+  /// Implements `LLVMFuzzerInitialize`.
+  ///
+  /// If the environment variable `FUZZ_SEEDS` is set, writes the seeds to that directory and exits.
+  /// Otherwise returns 0.
   package static func begin(_ seeds: () -> [Seed]) -> CInt {
     guard let value = unsafe getenv("FUZZ_SEEDS") else { return 0 }
-    let folder = unsafe String(cString: value)
+    let path = unsafe String(cString: value)
     do {
-      let directory = try POSIXDirectory(path: folder, create: true)
-      let old = Set(try directory.list().map(\.name))
+      let directory = try POSIXDirectory(path: path, create: true)
+      let existing = Set(try directory.list().map(\.name))
       for seed in seeds() {
-        if old.contains(seed.name) { try directory.remove(seed.name) }
+        if existing.contains(seed.name) { try directory.remove(seed.name) }
         try directory.open(seed.name, .create).write(Bytes(seed.bytes), at: 0)
       }
     } catch {
-      found("the seeds cannot be written: \(error)")
+      found("failed to write the seed corpus: \(error)")
     }
     exit(0)
   }

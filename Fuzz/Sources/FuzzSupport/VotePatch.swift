@@ -1,13 +1,12 @@
-// VotePatch: makes the checksum of a vote file right.
-
 import LogFormat
 
+/// Recomputes the checksum of a vote file after a mutation.
 package enum VotePatch {
-  /// Bytes that mean something; zeros follow.
+  /// The size of the fields at the start of the file. The remainder is zero padding.
   package static let fieldBytes = 112
 
-  package static func repair(_ bytes: inout [UInt8], _ repairs: Repairs) {
-    guard bytes.count >= Layout.voteFile, repairs.contains(.header) else { return }
+  package static func repair(_ bytes: inout [UInt8], _ fixups: Repairs) {
+    guard bytes.count >= Layout.voteFile, fixups.contains(.header) else { return }
     bytes.set(bytes.crc32c(12..<Layout.voteFile), at: 8)
   }
 }

@@ -1,14 +1,21 @@
-// FuzzVote: an input as the two vote files of a real log's directory.
+// Fuzzes recovery of the hard state. The input replaces both vote files in a sample log directory.
+//
+// Input layout:
 //
 //   offset size
-//        0    1  which sample
-//        1    1  bit 0: no first file; bit 1: no second file; bit 2: the first is a byte longer
-//        2  512  the first file
-//      514       the second
+//        0    1  sample directory
+//        1    1  bit 0: omit the first file
+//                bit 1: omit the second file
+//                bit 2: append an extra byte to the first file
+//        2  512  first file
+//      514       second file
 //
-// What must always hold: the newer of two usable files counts; where there is none, or they
-// contradict each other, the term goes up, so that no vote is given twice; votes never keep a log
-// from opening, unless a newer program wrote them.
+// Checked properties:
+// - Recovery uses the valid file with the highest generation.
+// - If neither file is valid or the files conflict, recovery advances the term, so that the node
+//   cannot vote twice in one term.
+// - Vote files prevent the log from opening only if they have a newer format, belong to a cluster
+//   member, or conflict at the maximum term.
 
 import FuzzSupport
 import LogBuffers
@@ -17,16 +24,19 @@ import LogRecovery
 import LogStorage
 import SimulatedIO
 
+/// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
   SeedCorpus.begin(VoteInput.seeds)
 }
 
+/// Runs one input and traps if a check fails.
 @c(LLVMFuzzerTestOneInput)
 public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
   unsafe fuzz(data, size) { VoteInput($0).map { VoteCheck($0).run() } }
 }
 
+/// Mutates an input in place and returns its new size in bytes.
 @c(LLVMFuzzerCustomMutator)
 public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
@@ -40,9 +50,9 @@ public func mutate(
     default: mutation.mutate(second..<second + VotePatch.fieldBytes)
     }
     guard var input = VoteInput(mutation.bytes) else { return }
-    let repairs = Repairs.drawn(using: &mutation.random)
-    VotePatch.repair(&input.first, repairs)
-    VotePatch.repair(&input.second, repairs)
+    let fixups = Repairs.drawn(using: &mutation.random)
+    VotePatch.repair(&input.first, fixups)
+    VotePatch.repair(&input.second, fixups)
     mutation.bytes = input.encoded
   }
 }
@@ -66,7 +76,7 @@ private struct VoteInput {
 
   var sample: SampleDirectory { SampleDirectory.chosen(by: options[0]) }
 
-  /// The vote files that the directory gets.
+  /// The vote files that replace those of the sample.
   var files: [SampleFile] {
     var files: [SampleFile] = []
     let flags = options[1]
@@ -85,7 +95,7 @@ private struct VoteInput {
     for (i, sample) in SampleDirectory.all.enumerated() {
       guard let bytes = sample.file(VoteFile.names[0])?.bytes,
         let vote = try? VoteFile(decoding: bytes.span)
-      else { found("the sample \(sample.name) has no vote") }
+      else { found("sample \(sample.name) has no valid vote file") }
       var later = vote
       later.generation += 1
       later.state = HardState(term: vote.state.term + 1, vote: 4)
@@ -95,9 +105,9 @@ private struct VoteInput {
       last.state.term = Layout.indexMax
       for (name, second) in [("same", vote), ("later", later), ("other", other), ("last", last)] {
         for flags: UInt8 in [0, 1, 2] {
-          let front = [UInt8(i), flags]
+          let header = [UInt8(i), flags]
           seeds.append(
-            ("\(sample.name)-\(name)-\(flags)", front + bytes.array + second.encoded().array))
+            ("\(sample.name)-\(name)-\(flags)", header + bytes.array + second.encoded().array))
         }
       }
     }
@@ -126,45 +136,46 @@ private struct VoteCheck {
 
   func run() {
     for file in copies.compactMap(\.file) { checkEncoding(file) }
-    let reading = DirectoryReading(disk)
-    reading.expectOnly(SampleDirectory.written)
-    // A vote file of another directory is no copy of this one's.
-    let own = reading.diagnosis.evidence.votes.compactMap(\.file)
-    guard let running = open(own) else { return }
+    let contents = DirectoryReading(disk)
+    contents.expectOnly(SampleDirectory.written)
+    // The evidence excludes vote files that belong to another directory.
+    let validFiles = contents.diagnosis.evidence.votes.compactMap(\.file)
+    guard let running = open(validFiles) else { return }
     let hardState = running.plan.opened.hardState
-    checkChoice(hardState, of: own, behind: running.plan.opened.active.end.term)
+    checkChoice(hardState, of: validFiles, behind: running.plan.opened.active.end.term)
     let newest = Self.read(disk).compactMap(\.file).max { $0.generation < $1.generation }
-    expect(newest?.state == hardState, "the hard state on the disk is not the one that was opened")
+    expect(newest?.state == hardState, "hard state on disk differs from the recovered hard state")
     goOn(running, hardState)
   }
 
   private func checkEncoding(_ file: VoteFile) {
     do throws(FormatError) {
-      let again = try VoteFile(decoding: file.encoded().span)
-      expect(again == file, "a vote changed by being written again")
+      let decoded = try VoteFile(decoding: file.encoded().span)
+      expect(decoded == file, "vote file does not round-trip")
     } catch {
-      found("a vote that was written again does not decode: \(error)")
+      found("re-encoded vote file failed to decode: \(error)")
     }
   }
 
-  /// True if the newest votes say different things: then nobody knows which one was given.
+  /// Returns whether the files have the same generation but different contents, in which case the
+  /// actual vote is unknown.
   private static func contradict(_ files: [VoteFile]) -> Bool {
     files.count == 2 && files[0].generation == files[1].generation && files[0] != files[1]
   }
 
-  private func open(_ own: [VoteFile]) -> RunningLog? {
+  private func open(_ validFiles: [VoteFile]) -> RunningLog? {
     do {
       return try RunningLog(opening: disk, options: .tiny, seed: 1)
     } catch {
-      let isNewer = copies.contains { if case .unsupported = $0 { true } else { false } }
-      // What only a node of a group says in its vote keeps everybody else away.
+      let hasNewerFormat = copies.contains { if case .unsupported = $0 { true } else { false } }
+      // The directory of a cluster member cannot be opened as a standalone log.
       let isClusterMember = copies.contains { $0.file?.isClusterMember == true }
-      // After votes that contradict each other comes a later term, and there may be none.
-      let isSpent = Self.contradict(own) && own.contains { $0.state.term == Layout.indexMax }
+      // Recovery resolves a conflict by advancing the term, which is impossible at the maximum.
+      let isTermExhausted = Self.contradict(validFiles) && validFiles.contains { $0.state.term == Layout.indexMax }
       expect(
-        isNewer && error.code == .unsupported || isClusterMember && error.code == .foreign
-          || isSpent && error.code == .damaged,
-        "votes kept a log from opening: \(error)")
+        hasNewerFormat && error.code == .unsupported || isClusterMember && error.code == .foreign
+          || isTermExhausted && error.code == .damaged,
+        "vote files prevented the log from opening: \(error)")
       return nil
     }
   }
@@ -173,16 +184,17 @@ private struct VoteCheck {
     _ hardState: HardState, of files: [VoteFile], behind lastTerm: Term
   ) {
     if !Self.contradict(files), let newest = files.max(by: { $0.generation < $1.generation }) {
-      expect(hardState == newest.state, "\(hardState) was opened, the newest is \(newest.state)")
+      expect(hardState == newest.state, "recovered \(hardState), expected \(newest.state)")
       return
     }
     let highest = max(files.map(\.state.term).max() ?? 0, lastTerm)
     expect(
       hardState.term > highest && hardState.vote == nil,
-      "the votes are lost, term \(highest) was reached, and \(hardState) could vote again")
+      "vote was lost in term \(highest), but the recovered \(hardState) allows a second vote")
   }
 
-  /// A later vote is there after the process was killed; behind the last term there is none.
+  /// Checks that a vote in the next term survives a process kill, or is rejected if that term
+  /// exceeds the maximum.
   private func goOn(_ running: RunningLog, _ before: HardState) {
     let later = HardState(term: before.term + 1, vote: 9)
     guard later.term <= Layout.indexMax else {
@@ -192,19 +204,19 @@ private struct VoteCheck {
     do {
       _ = try running.engine.save(later)
       running.pump()
-      let again = try RunningLog(opening: disk, options: .tiny, seed: 3)
-      expect(again.plan.opened.hardState == later, "a vote that was saved is not there")
+      let reopened = try RunningLog(opening: disk, options: .tiny, seed: 3)
+      expect(reopened.plan.opened.hardState == later, "saved vote was lost after a restart")
     } catch {
-      found("a log that was opened does not go on: \(error)")
+      found("failed to save a vote and reopen the log: \(error)")
     }
   }
 
   private func expectRefusal(_ running: RunningLog, _ later: HardState) {
     do {
       _ = try running.engine.save(later)
-      found("term \(later.term) was taken, and no file may hold it")
+      found("term \(later.term) exceeds the maximum but was accepted")
     } catch {
-      expect(error.code == .outOfRange, "term \(later.term) was refused as \(error)")
+      expect(error.code == .outOfRange, "wrong error for term \(later.term): \(error)")
     }
   }
 }
