@@ -1,5 +1,3 @@
-// ByteWriterTests: what was written is what is there, whatever the buffer had to grow through.
-
 import LogBuffers
 import TestSupport
 import Testing
@@ -20,7 +18,7 @@ struct ByteWriterTests {
       ])
   }
 
-  @Test func aWriterAgreesWithAnArray() {
+  @Test func randomOperationsMatchArrayModel() {
     var generator = SeededGenerator(seed: 4)
     for _ in 0..<40 {
       var writer = ByteWriter(capacity: Int(generator.next() % 100))
@@ -30,16 +28,16 @@ struct ByteWriterTests {
         let count = writer.count
         #expect(count == model.count)
       }
-      let isEnough = writer.capacity >= writer.count
-      #expect(isEnough)
-      let inPlace = writer.span.byteCount
-      #expect(inPlace == model.count)
+      let hasCapacity = writer.capacity >= writer.count
+      #expect(hasCapacity)
+      let spanCount = writer.span.byteCount
+      #expect(spanCount == model.count)
       let bytes = writer.finish()
       #expect(bytes.array == model)
     }
   }
 
-  /// One random operation, on both.
+  /// Applies the same random operation to the writer and the model.
   private func write(
     into writer: inout ByteWriter, and model: inout [UInt8], _ generator: inout SeededGenerator
   ) {
@@ -81,7 +79,7 @@ struct ByteWriterTests {
     }
   }
 
-  @Test func paddingAtAMultipleAddsNothing() {
+  @Test func paddingAddsNothingWhenAlreadyAligned() {
     var writer = ByteWriter(capacity: 64)
     writer.pad(to: 16, with: 1)
     writer.fill(2, count: 16)
@@ -90,30 +88,30 @@ struct ByteWriterTests {
     #expect(bytes.array == [UInt8](repeating: 2, count: 16))
   }
 
-  @Test func reservingKeepsWhatIsThere() {
+  @Test func reservePreservesContents() {
     var writer = ByteWriter(capacity: 64)
     writer.u32(0xFEED_BEEF)
     writer.reserve(1 << 20)
-    let isEnough = writer.capacity >= 4 + 1 << 20
-    #expect(isEnough)
+    let hasCapacity = writer.capacity >= 4 + 1 << 20
+    #expect(hasCapacity)
     let bytes = writer.finish()
     #expect(bytes.array == [0xEF, 0xBE, 0xED, 0xFE])
   }
 
-  @Test func largeBuffersStayPageAlignedWhileTheyGrow() {
+  @Test func largeBufferIsPageAlignedAfterGrowing() {
     var writer = ByteWriter(capacity: 64)
     writer.fill(9, count: 10_000)
     let bytes = writer.finish()
     #expect(bytes.address % 4096 == 0)
   }
 
-  @Test func onlyWhatWasWrittenBehindIsTaken() {
+  @Test func appendUninitializedKeepsOnlyInitializedBytes() {
     var writer = ByteWriter(capacity: 64)
     writer.u8(1)
-    unsafe writer.appendUninitialized(limit: 100) { room in
-      unsafe room[0] = 2
-      unsafe room[1] = 3
-      return room.count == 100 ? 2 : 0
+    unsafe writer.appendUninitialized(limit: 100) { buffer in
+      unsafe buffer[0] = 2
+      unsafe buffer[1] = 3
+      return buffer.count == 100 ? 2 : 0
     }
     let bytes = writer.finish()
     #expect(bytes.array == [1, 2, 3])
@@ -121,30 +119,30 @@ struct ByteWriterTests {
 
   private struct Refusal: Error {}
 
-  @Test func aRefusedAppendLeavesNothing() {
+  @Test func appendUninitializedAddsNothingWhenClosureThrows() {
     var writer = ByteWriter(capacity: 64)
     writer.u8(1)
-    var isRefused = false
+    var didThrow = false
     do {
       try unsafe writer.appendUninitialized(limit: 100) {
         (_: UnsafeMutableRawBufferPointer) throws(Refusal) -> Int in throw Refusal()
       }
     } catch {
-      isRefused = true
+      didThrow = true
     }
-    #expect(isRefused)
+    #expect(didThrow)
     let bytes = writer.finish()
     #expect(bytes.array == [1])
   }
 
-  @Test func aChecksumOfARangeIsThatOfItsBytes() {
+  @Test func rangeChecksumMatchesReference() {
     var writer = ByteWriter(capacity: 64)
     writer.fill(0x11, count: 10)
     writer.fill(0x22, count: 10)
-    let range = writer.crc32c(5..<15)
-    let extended = writer.crc32c(15..<20, extending: range)
+    let checksum = writer.crc32c(5..<15)
+    let extended = writer.crc32c(15..<20, extending: checksum)
     let expected: [UInt8] = [UInt8](repeating: 0x11, count: 5) + [UInt8](repeating: 0x22, count: 5)
-    #expect(range == ReferenceCRC.checksum(expected))
+    #expect(checksum == ReferenceCRC.checksum(expected))
     #expect(
       extended == ReferenceCRC.checksum(expected + [UInt8](repeating: 0x22, count: 5)))
   }

@@ -1,11 +1,9 @@
-// BytesTests: slices share, copies do not, and two runs are equal when their bytes are.
-
 import LogBuffers
 import TestSupport
 import Testing
 
 struct BytesTests {
-  @Test func anArrayComesBackAsItWent() {
+  @Test func arrayRoundTrips() {
     var generator = SeededGenerator(seed: 1)
     for count in [0, 1, 2, 63, 64, 65, 4095, 4096, 4097] {
       let array = generator.bytes(count)
@@ -17,33 +15,33 @@ struct BytesTests {
     }
   }
 
-  @Test func aSliceSharesItsStorage() {
-    let whole = Bytes([UInt8](0..<100))
-    let slice = whole[10..<30]
-    #expect(slice.address == whole.address + 10)
+  @Test func sliceSharesStorage() {
+    let original = Bytes([UInt8](0..<100))
+    let slice = original[10..<30]
+    #expect(slice.address == original.address + 10)
     #expect(slice.array == [UInt8](10..<30))
     let inner = slice[5..<7]
-    #expect(inner.address == whole.address + 15)
+    #expect(inner.address == original.address + 15)
     #expect(inner.array == [15, 16])
   }
 
-  @Test func aCopyDoesNotShare() {
-    let whole = Bytes([UInt8](0..<100))
-    let copy = Bytes(copying: whole.span)
-    #expect(copy == whole)
-    #expect(copy.address != whole.address)
+  @Test func copyDoesNotShareStorage() {
+    let original = Bytes([UInt8](0..<100))
+    let copy = Bytes(copying: original.span)
+    #expect(copy == original)
+    #expect(copy.address != original.address)
   }
 
-  @Test func aSliceKeepsTheStorageAlive() {
+  @Test func sliceKeepsStorageAlive() {
     func slice() -> Bytes { Bytes([UInt8](0..<200))[100..<200] }
-    let kept = (0..<50).map { _ in slice() }
-    // Whoever freed the storage too early would find these bytes overwritten.
+    let slices = (0..<50).map { _ in slice() }
+    // If the slices' storage had been freed, these allocations would reuse and overwrite it.
     let others = (0..<50).map { _ in Bytes([UInt8](repeating: 0xFF, count: 200)) }
     #expect(others.count == 50)
-    #expect(kept.allSatisfy { $0.array == [UInt8](100..<200) })
+    #expect(slices.allSatisfy { $0.array == [UInt8](100..<200) })
   }
 
-  @Test func aSliceOutsideTraps() async {
+  @Test func outOfBoundsSliceTraps() async {
     await #expect(processExitsWith: .failure) {
       _ = Bytes([1, 2, 3])[1..<4]
     }
@@ -55,7 +53,7 @@ struct BytesTests {
     }
   }
 
-  @Test func nothingIsNothingHoweverItWasMade() {
+  @Test func emptyValuesAreEqualForAllInitializers() {
     let empties: [Bytes] = [
       Bytes(), [], Bytes([UInt8]()), Bytes(""), Bytes([1, 2, 3])[2..<2],
       ByteWriter(capacity: 0).finish(),
@@ -69,7 +67,7 @@ struct BytesTests {
     }
   }
 
-  @Test func equalityAndHashGoByTheBytesAlone() {
+  @Test func equalityAndHashDependOnlyOnContents() {
     let array = [UInt8](0..<40)
     for misalignment in 0..<9 {
       let same = Bytes.misaligned(array, by: misalignment)
@@ -91,7 +89,7 @@ struct BytesTests {
     #expect(Bytes([0x61, 0xFF, 0x62]).text == "a\u{FFFD}b")
   }
 
-  @Test func aDescriptionDoesNotSpillTheBytes() {
+  @Test func descriptionOmitsContents() {
     #expect("\(Bytes([1, 2, 3]))" == "Bytes(3)")
   }
 }

@@ -1,11 +1,9 @@
-// CRC32CTests: every implementation gives the one answer that is written into files.
-
 import CLogCRC32C
 import LogBuffers
 import TestSupport
 import Testing
 
-/// An implementation that this machine can run.
+/// A CRC32C implementation that the host CPU supports.
 struct CRC32CImplementation: Sendable, CustomTestStringConvertible {
   var rawValue: UInt32
   var testDescription: String
@@ -28,8 +26,9 @@ struct CRC32CImplementation: Sendable, CustomTestStringConvertible {
   }
 }
 
+/// Checksums are stored on disk, so every implementation must produce the same values.
 struct CRC32CTests {
-  /// The examples of RFC 3720 appendix B.4, and the check value that every CRC catalogue gives.
+  /// The test vectors of RFC 3720, appendix B.4, and the standard check value for "123456789".
   private static let vectors: [(bytes: [UInt8], checksum: UInt32)] = [
     ([UInt8](repeating: 0, count: 32), 0x8A91_36AA),
     ([UInt8](repeating: 0xFF, count: 32), 0x62A8_AB43),
@@ -47,7 +46,7 @@ struct CRC32CTests {
     ([], 0),
   ]
 
-  @Test func thePortableImplementationIsAlwaysThereAndTheSelectedOneToo() {
+  @Test func portableAndSelectedImplementationsAreAvailable() {
     let available = CRC32CImplementation.available.map(\.rawValue)
     #expect(available.contains(raftlog_crc32c_implementation_portable.rawValue))
     #expect(available.contains(raftlog_crc32c_selected().rawValue))
@@ -55,7 +54,7 @@ struct CRC32CTests {
   }
 
   @Test(arguments: CRC32CImplementation.available)
-  func knownAnswers(_ implementation: CRC32CImplementation) {
+  func checksumMatchesTestVectors(_ implementation: CRC32CImplementation) {
     for vector in Self.vectors {
       #expect(implementation.extend(0, Bytes(vector.bytes)) == vector.checksum)
       #expect(ReferenceCRC.checksum(vector.bytes) == vector.checksum)
@@ -64,41 +63,41 @@ struct CRC32CTests {
   }
 
   @Test(arguments: CRC32CImplementation.available)
-  func allShortLengthsAtAllAlignments(_ implementation: CRC32CImplementation) {
+  func shortInputsMatchReferenceAtAllAlignments(_ implementation: CRC32CImplementation) {
     var generator = SeededGenerator(seed: 5)
     let source = generator.bytes(300)
     let expected = ReferenceCRC.ofPrefixes(source)
-    var wrong: [String] = []
+    var mismatches: [String] = []
     for misalignment in 0..<16 {
       let bytes = Bytes.misaligned(source, by: misalignment)
       for count in 0...300 where implementation.extend(0, bytes[0..<count]) != expected[count] {
-        wrong.append("\(count) bytes at \(misalignment)")
+        mismatches.append("\(count) bytes at \(misalignment)")
       }
     }
-    #expect(wrong == [])
+    #expect(mismatches == [])
   }
 
-  /// The lengths at which the fast ones change from one loop to the next, and a byte to each side.
+  /// Covers lengths at and around the thresholds at which the accelerated code switches loops.
   @Test(arguments: CRC32CImplementation.available)
-  func longLengthsAndTheirNeighbours(_ implementation: CRC32CImplementation) {
+  func longInputsMatchReferenceAroundLoopThresholds(_ implementation: CRC32CImplementation) {
     var generator = SeededGenerator(seed: 6)
     let source = generator.bytes(70_000)
     let expected = ReferenceCRC.ofPrefixes(source)
-    let steps = [384, 512, 768, 1024, 1536, 2048, 3072, 4096, 6144, 8192, 12288, 24576, 65536]
-    let neighbours = [-9, -8, -1, 0, 1, 7, 8, 100]
-    let counts = steps.flatMap { step in neighbours.map { step + $0 } }
-    var wrong: [String] = []
+    let thresholds = [384, 512, 768, 1024, 1536, 2048, 3072, 4096, 6144, 8192, 12288, 24576, 65536]
+    let deltas = [-9, -8, -1, 0, 1, 7, 8, 100]
+    let counts = thresholds.flatMap { threshold in deltas.map { threshold + $0 } }
+    var mismatches: [String] = []
     for misalignment in [0, 1, 8, 13] {
       let bytes = Bytes.misaligned(source, by: misalignment)
       for count in counts where implementation.extend(0, bytes[0..<count]) != expected[count] {
-        wrong.append("\(count) bytes at \(misalignment)")
+        mismatches.append("\(count) bytes at \(misalignment)")
       }
     }
-    #expect(wrong == [])
+    #expect(mismatches == [])
   }
 
   @Test(arguments: CRC32CImplementation.available)
-  func extendingGoesOnWhereItStopped(_ implementation: CRC32CImplementation) {
+  func extendingPrefixChecksumMatchesReference(_ implementation: CRC32CImplementation) {
     var generator = SeededGenerator(seed: 7)
     let source = generator.bytes(5000)
     let expected = ReferenceCRC.ofPrefixes(source)
@@ -106,9 +105,9 @@ struct CRC32CTests {
     for _ in 0..<300 {
       let middle = Int(generator.next() % 5001)
       let end = middle + Int(generator.next() % UInt64(5001 - middle))
-      let front = implementation.extend(0, bytes[0..<middle])
-      #expect(front == expected[middle])
-      #expect(implementation.extend(front, bytes[middle..<end]) == expected[end])
+      let prefixChecksum = implementation.extend(0, bytes[0..<middle])
+      #expect(prefixChecksum == expected[middle])
+      #expect(implementation.extend(prefixChecksum, bytes[middle..<end]) == expected[end])
     }
   }
 
@@ -118,9 +117,9 @@ struct CRC32CTests {
     for _ in 0..<500 {
       let start = Int(generator.next() % 70_001)
       let middle = start + Int(generator.next() % UInt64(70_001 - start))
-      // Short right sides too: half of them below a kibibyte.
-      let room = generator.next() & 1 == 0 ? 70_000 - middle : min(1024, 70_000 - middle)
-      let end = middle + Int(generator.next() % UInt64(room + 1))
+      // Limit the second range to 1 KiB in half of the iterations to cover short lengths.
+      let lengthMax = generator.next() & 1 == 0 ? 70_000 - middle : min(1024, 70_000 - middle)
+      let end = middle + Int(generator.next() % UInt64(lengthMax + 1))
       let a = CRC32C.checksum(source[start..<middle].span)
       let b = CRC32C.checksum(source[middle..<end].span)
       let both = CRC32C.checksum(source[start..<end].span)
@@ -129,14 +128,14 @@ struct CRC32CTests {
     }
   }
 
-  @Test func combiningWithNothingChangesNothing() {
+  @Test func combiningWithEmptyInputPreservesChecksum() {
     let crc = CRC32C.checksum(Bytes("anything").span)
     #expect(CRC32C.combine(crc, 0, countOfB: 0) == crc)
     #expect(CRC32C.combine(0, crc, countOfB: 8) == crc)
     #expect(CRC32C.extend(crc, with: Bytes().span) == crc)
   }
 
-  /// Lengths that no memory holds: (A B) C must be A (B C).
+  /// Associativity can be checked without data, so this covers lengths that do not fit in memory.
   @Test func combiningIsAssociativeAtAnyLength() {
     var generator = SeededGenerator(seed: 9)
     for _ in 0..<500 {

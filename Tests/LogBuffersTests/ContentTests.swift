@@ -1,11 +1,10 @@
-// ContentTests: the questions that recovery asks of bytes, each held against the plain loop.
-
 import LogBuffers
 import TestSupport
 import Testing
 
+/// Tests the byte comparisons and zero detection that recovery uses.
 struct ContentTests {
-  @Test func sameMeansEveryByte() {
+  @Test func hasSameBytesDetectsDifferenceAtAnyOffset() {
     var generator = SeededGenerator(seed: 2)
     for count in [0, 1, 7, 8, 9, 64, 513] {
       let array = generator.bytes(count)
@@ -21,7 +20,7 @@ struct ContentTests {
   }
 
   @Test(arguments: [0, 0xA5, 0xFF] as [UInt8])
-  func filledMeansEveryByte(_ value: UInt8) {
+  func isFilledDetectsDifferenceAtAnyOffset(_ value: UInt8) {
     #expect(Bytes().isFilled(with: value))
     for count in 1...70 {
       let array = [UInt8](repeating: value, count: count)
@@ -35,26 +34,26 @@ struct ContentTests {
     }
   }
 
-  @Test func zeroIsFilledWithZero() {
+  @Test func isZeroRequiresAllBytesToBeZero() {
     #expect(Bytes([0, 0, 0]).isZero)
     #expect(!Bytes([0, 0, 1]).isZero)
     #expect(Bytes().isZero)
   }
 
-  @Test func firstNonZeroFindsEveryPlace() {
+  @Test func firstNonZeroReturnsOffsetOfFirstNonZeroByte() {
     #expect(Bytes().span.firstNonZero == nil)
     #expect(Bytes([UInt8](repeating: 0, count: 9000)).span.firstNonZero == nil)
-    for place in [0, 1, 7, 8, 4095, 4096, 4097, 8191, 8192, 8999] {
+    for offset in [0, 1, 7, 8, 4095, 4096, 4097, 8191, 8192, 8999] {
       var array = [UInt8](repeating: 0, count: 9000)
-      array[place] = 1
-      #expect(Bytes(array).span.firstNonZero == place)
-      // What follows does not matter.
+      array[offset] = 1
+      #expect(Bytes(array).span.firstNonZero == offset)
+      // A later nonzero byte does not change the result.
       array[8999] = 1
-      #expect(Bytes(array).span.firstNonZero == place)
+      #expect(Bytes(array).span.firstNonZero == offset)
     }
   }
 
-  @Test func aPieceWithOneBitIsBlankButNotZero() {
+  @Test func blockCountsDistinguishZeroOneAndTwoSetBits() {
     var array = [UInt8](repeating: 0, count: 4 * 512)
     array[512 + 511] = 0x40
     array[1024] = 0x01
@@ -66,7 +65,7 @@ struct ContentTests {
     #expect(bytes.span.pieces(of: 512, withAtMostBits: 1) == 2)
   }
 
-  @Test func aShorterLastPieceCountsToo() {
+  @Test func blockCountsIncludePartialLastBlock() {
     #expect(Bytes().span.zeroPieces(of: 512) == 0)
     for tail in [1, 3, 8, 9, 511] {
       var array = [UInt8](repeating: 0, count: 512 + tail)
@@ -77,25 +76,25 @@ struct ContentTests {
     }
   }
 
-  @Test func countsOfPiecesAgreeWithThePlainLoop() {
+  @Test func blockCountsMatchNaiveImplementation() {
     var generator = SeededGenerator(seed: 3)
-    var found = [0, 0]
+    var totals = [0, 0]
     for _ in 0..<400 {
-      let unit = [1, 5, 8, 16, 32][Int(generator.next() % 5)]
+      let blockSize = [1, 5, 8, 16, 32][Int(generator.next() % 5)]
       var array = [UInt8](repeating: 0, count: Int(generator.next() % 200))
       for _ in 0..<generator.next() % 8 where !array.isEmpty {
         array[Int(generator.next() % UInt64(array.count))] |= 1 << UInt8(generator.next() % 8)
       }
       let bytes = Bytes.misaligned(array, by: Int(generator.next() % 8))
       for bits in 0...1 {
-        let expected = stride(from: 0, to: array.count, by: unit).count { start in
-          array[start..<min(start + unit, array.count)].reduce(0) { $0 + $1.nonzeroBitCount }
+        let expected = stride(from: 0, to: array.count, by: blockSize).count { start in
+          array[start..<min(start + blockSize, array.count)].reduce(0) { $0 + $1.nonzeroBitCount }
             <= bits
         }
-        #expect(bytes.span.pieces(of: unit, withAtMostBits: bits) == expected)
-        found[bits] += expected
+        #expect(bytes.span.pieces(of: blockSize, withAtMostBits: bits) == expected)
+        totals[bits] += expected
       }
     }
-    #expect(found[0] > 100 && found[1] > found[0])
+    #expect(totals[0] > 100 && totals[1] > totals[0])
   }
 }

@@ -1,11 +1,8 @@
-// Helpers: what the tests of this target share. The checksum spelled out bit by bit, for the fast
-// ones to be held against.
-
 import LogBuffers
 
-/// CRC32C as the RFC defines it, a bit at a time.
+/// A bitwise implementation of CRC32C (RFC 3720), used to check the optimized implementations.
 enum ReferenceCRC {
-  /// The checksum of each prefix of `bytes`, the empty one first.
+  /// Returns the checksum of every prefix of `bytes`, indexed by prefix length.
   static func ofPrefixes(_ bytes: [UInt8]) -> [UInt32] {
     var register = UInt32.max
     var checksums = [~register]
@@ -21,16 +18,16 @@ enum ReferenceCRC {
 }
 
 extension Bytes {
-  /// Where the first byte lies in memory; 0 without one.
+  /// The base address of the bytes, or 0 if there is no storage.
   var address: UInt {
     unsafe span.withUnsafeBytes { UInt(bitPattern: $0.baseAddress) }
   }
 
-  // Questions to the span, asked here because `#expect` cannot hold one.
+  // These wrappers exist because `#expect` cannot capture a non-escapable span.
   func holdsSame(as other: Bytes) -> Bool { span.isSame(as: other.span) }
   func isFilled(with value: UInt8) -> Bool { span.isFilled(with: value) }
 
-  /// The same bytes, `misalignment` bytes behind the start of their storage.
+  /// Returns a copy of `bytes` that starts `misalignment` bytes into its storage.
   static func misaligned(_ bytes: [UInt8], by misalignment: Int) -> Bytes {
     Bytes([UInt8](repeating: 0xEE, count: misalignment) + bytes)[
       misalignment..<misalignment + bytes.count]

@@ -1,12 +1,10 @@
-// DiskExecutorTests: which files an executor holds on to.
-
 import LogBuffers
 import LogIO
 import SystemPackage
 import TestSupport
 import Testing
 
-/// A directory that counts the files that are open, and whose writes find no space.
+/// A directory that counts its open files and fails writes with `ENOSPC` while `isFull` is set.
 private final class FullDirectory: ForwardingDirectory, @unchecked Sendable {
   let directory: any StorageDirectory
   var isFull = false
@@ -55,7 +53,7 @@ private final class FullDirectory: ForwardingDirectory, @unchecked Sendable {
   }
 
   /// A file that is removed elsewhere gives its space back only once nobody has it open.
-  @Test func theFileOfAFailedStepIsLetGoOf() throws {
+  @Test func executorClosesFileAfterFailedStep() throws {
     let place = TemporaryDirectory()
     let directory = FullDirectory(try POSIXDirectory(path: place.path))
     var executor = DiskExecutor(directory: directory)
@@ -66,7 +64,7 @@ private final class FullDirectory: ForwardingDirectory, @unchecked Sendable {
       try executor.run([.sync("kept"), .write("spare-1", Bytes("header"), at: 0)])
     }
     #expect(error?.isOutOfSpace == true && directory.open == 1)
-    // Another step opens it anew.
+    // A later step reopens the file.
     directory.isFull = false
     try executor.run([.write("spare-1", Bytes("header"), at: 0), .sync("spare-1")])
     #expect(directory.open == 2)

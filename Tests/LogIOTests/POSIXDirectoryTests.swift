@@ -1,5 +1,3 @@
-// POSIXDirectory on a real file system: what its calls do that the simulated disk takes for granted.
-
 import LogBuffers
 import LogIO
 import SystemPackage
@@ -12,12 +10,14 @@ import Testing
   import Glibc
 #endif
 
+/// Checks on a real file system the behavior that the simulated disk assumes.
 @Suite struct POSIXDirectoryTests {
   #if os(Linux)
-    /// `POSIXDirectory.init`, `syncParent`: a directory that may become a log's is relied on only once
-    /// its own name is synced. The process file system has no directory that can be synced: fsync(2)
-    /// of /proc answers EINVAL, and opening what lies in there says so. Without the sync it succeeds.
-    @Test func theNameOfADirectoryIsSyncedWithIt() {
+    /// A new log directory is durable only after its parent has been synced.
+    ///
+    /// The test observes the sync through procfs, on which `fsync` fails with `EINVAL`. Opening
+    /// `/proc/self` would succeed if the initializer did not sync `/proc`.
+    @Test func openingWithCreateSyncsParentDirectory() {
       let directory = TemporaryDirectory()
       let link = "\(directory.path)/link"
       #expect(unsafe symlink("/proc/self", link) == 0)
@@ -29,48 +29,47 @@ import Testing
           .syncDirectory, path: "\(path)/..", errno: .invalidArgument)
         #expect(error == expected)
       }
-      // Who only reads syncs nothing.
+      // Without `create`, the parent is not synced.
       #expect(throws: Never.self) { try POSIXDirectory(path: "/proc/self") }
     }
   #endif
 
-  @Test func missingParentsAreMade() throws {
+  @Test func openingWithCreateCreatesMissingParents() throws {
     let directory = TemporaryDirectory()
     let path = "\(directory.path)/a/b/log"
     try POSIXDirectory(path: path, create: true).makeDirectory("quarantine")
-    // And a directory that is there is taken as it is.
-    let again = try POSIXDirectory(path: path, create: true)
-    #expect(throws: Never.self) { try again.sync("quarantine") }
+    // Opening an existing directory preserves its contents.
+    let reopened = try POSIXDirectory(path: path, create: true)
+    #expect(throws: Never.self) { try reopened.sync("quarantine") }
   }
 
-  /// All of what is written is there, whatever its size, and nothing behind the zeros has changed. They are there where the
-  /// file system lets whole pages go around its cache.
-  @Test(arguments: [1, 512, 4096, 12288]) func zerosBehindAWrite(count: Int) throws {
-    let place = TemporaryDirectory()
-    let file = try POSIXDirectory(path: place.path).open("file", .create)
-    let (old, new, ahead) = (UInt8(9), UInt8(7), 32768)
+  /// The zero fill is optional, except for page-aligned writes on a file system with direct I/O.
+  @Test(arguments: [1, 512, 4096, 12288]) func writeWithTrailingZerosPreservesSurroundingBytes(count: Int) throws {
+    let temporary = TemporaryDirectory()
+    let file = try POSIXDirectory(path: temporary.path).open("file", .create)
+    let (old, new, fillBytes) = (UInt8(9), UInt8(7), 32768)
     try file.write(Bytes([UInt8](repeating: old, count: 1 << 20)), at: 0)
-    try file.write(Bytes([UInt8](repeating: new, count: count)), at: 65536, trailingZeros: ahead)
+    try file.write(Bytes([UInt8](repeating: new, count: count)), at: 65536, trailingZeros: fillBytes)
     try file.sync()
     let read = try file.read(1 << 20, at: 0).array
     #expect(read.count == 1 << 20 && read[..<65536].allSatisfy { $0 == old })
     #expect(read[65536..<65536 + count].allSatisfy { $0 == new })
-    let behind = read[(65536 + count)...]
-    #expect(behind.dropFirst(ahead).allSatisfy { $0 == old })
-    let zeros = behind.prefix(ahead).count { $0 == 0 }
-    #expect(zeros == 0 || zeros == ahead)
+    let tail = read[(65536 + count)...]
+    #expect(tail.dropFirst(fillBytes).allSatisfy { $0 == old })
+    let zeros = tail.prefix(fillBytes).count { $0 == 0 }
+    #expect(zeros == 0 || zeros == fillBytes)
     #if os(Linux) && arch(x86_64)
-      // O_DIRECT, which is no number for Swift.
-      let direct = unsafe open("\(place.path)/file", O_RDWR | 0o40000)
-      if direct >= 0, count % 4096 == 0 { #expect(zeros == ahead) }
+      // 0o40000 is `O_DIRECT`, which Swift does not import.
+      let direct = unsafe open("\(temporary.path)/file", O_RDWR | 0o40000)
+      if direct >= 0, count % 4096 == 0 { #expect(zeros == fillBytes) }
       close(direct)
     #endif
   }
 
-  /// Space that was only reserved is there, and reads as zeros; what was written before it stays.
+  /// Extending a file also preserves its contents and never shrinks it.
   @Test func reservedSpaceReadsAsZeros() throws {
-    let place = TemporaryDirectory()
-    let file = try POSIXDirectory(path: place.path).open("file", .create)
+    let temporary = TemporaryDirectory()
+    let file = try POSIXDirectory(path: temporary.path).open("file", .create)
     try file.write(Bytes("text"), at: 0)
     try file.extendWithZeros(to: 9000)
     try file.extendWithZeros(to: 4096)
@@ -82,14 +81,13 @@ import Testing
     #expect(try file.read(4, at: 8000) == Bytes("more"))
   }
 
-  /// What is no regular file has a name all the same, and a name that is not UTF-8 is one.
-  @Test func everythingIsListedByItsKind() throws {
-    let place = TemporaryDirectory()
-    let directory = try POSIXDirectory(path: place.path)
+  @Test func listReportsKindOfEveryDirectoryEntry() throws {
+    let temporary = TemporaryDirectory()
+    let directory = try POSIXDirectory(path: temporary.path)
     try directory.open("file", .create).extendWithZeros(to: 5)
     try directory.makeDirectory("directory")
-    #expect(unsafe symlink("file", "\(place.path)/link") == 0)
-    #expect(unsafe mkfifo("\(place.path)/pipe", 0o600) == 0)
+    #expect(unsafe symlink("file", "\(temporary.path)/link") == 0)
+    #expect(unsafe mkfifo("\(temporary.path)/pipe", 0o600) == 0)
     let expected = [
       FileInfo(name: "directory", size: 0, kind: .directory), FileInfo(name: "file", size: 5),
       FileInfo(name: "link", size: 0, kind: .symbolicLink),
@@ -100,37 +98,38 @@ import Testing
   }
 
   #if os(Linux)
-    /// Not asked for by its repaired name, which no file has.
-    @Test func aNameThatIsNotUTF8IsListed() throws {
-      let place = TemporaryDirectory()
-      let name = Array("\(place.path)/caf".utf8CString.dropLast()) + [CChar(bitPattern: 0xE9), 0]
+    /// `list` must pass the raw name to `stat`. The decoded name contains U+FFFD and does not
+    /// exist.
+    @Test func listIncludesFileWithInvalidUTF8Name() throws {
+      let temporary = TemporaryDirectory()
+      let name = Array("\(temporary.path)/caf".utf8CString.dropLast()) + [CChar(bitPattern: 0xE9), 0]
       let descriptor = unsafe name.withUnsafeBufferPointer {
         unsafe open($0.baseAddress!, O_WRONLY | O_CREAT, 0o600)
       }
       try #require(descriptor >= 0)
       #expect(unsafe write(descriptor, "text", 4) == 4)
       close(descriptor)
-      let files = try POSIXDirectory(path: place.path).list()
+      let files = try POSIXDirectory(path: temporary.path).list()
       #expect(files == [FileInfo(name: "caf\u{FFFD}", size: 4)])
-      // The directory's own removal goes by repaired names too.
+      // Unlink by the raw name, so that cleanup does not depend on decoding it.
       unsafe name.withUnsafeBufferPointer { _ = unsafe unlink($0.baseAddress!) }
     }
   #endif
 
-  /// Nobody waits for the other end of a pipe, nobody takes a lock that is none, and nobody holds it.
+  /// Locking must not block on a FIFO or follow a symbolic link. The directory counts as unlocked.
   @Test(arguments: [
     (S_IFIFO, Errno.noSuchAddressOrDevice), (S_IFDIR, .isDirectory),
     (S_IFLNK, .tooManySymbolicLinkLevels),
   ])
-  func aLockThatIsNoFileIsAnError(kind: mode_t, errno: Errno) throws {
-    let place = TemporaryDirectory()
-    let path = "\(place.path)/LOCK"
+  func lockFailsIfLockFileIsNotRegular(kind: mode_t, errno: Errno) throws {
+    let temporary = TemporaryDirectory()
+    let path = "\(temporary.path)/LOCK"
     switch kind {
     case S_IFIFO: #expect(unsafe mkfifo(path, 0o600) == 0)
     case S_IFDIR: #expect(unsafe mkdir(path, 0o700) == 0)
     default: #expect(unsafe symlink("elsewhere", path) == 0)
     }
-    let directory = try POSIXDirectory(path: place.path)
+    let directory = try POSIXDirectory(path: temporary.path)
     #expect(try !directory.isLocked())
     let error = #expect(throws: StorageError.self) { try directory.lock() }
     #expect(error == StorageError(.lock, path: path, errno: errno))

@@ -1,5 +1,3 @@
-// ShortWriteTests: a write that the system cuts short on a real file.
-
 import LogBuffers
 import LogIO
 import SystemPackage
@@ -16,12 +14,14 @@ import Testing
   private let fileSize = __rlimit_resource_t(RLIMIT_FSIZE.rawValue)
 #endif
 
+/// Tests short writes to a real file.
+///
+/// With `RLIMIT_FSIZE` set, `pwrite` writes up to the limit and returns a short count. Only the
+/// next call fails. The limit applies to the entire process, so each test runs in a child process.
 @Suite struct ShortWriteTests {
   private static let bytes = Bytes([UInt8](repeating: 0xA5, count: 8192))
 
-  /// A limit on file sizes makes pwrite(2) write up to the limit and say so; only the call behind it
-  /// fails. In a process of its own, which the limit ends with.
-  @Test func aShortWriteIsContinuedAndItsErrorIsMet() async {
+  @Test func shortWriteIsResumedAndReportsError() async {
     await #expect(processExitsWith: .success) {
       try Self.withFile(ofAtMost: 6000) { (file: any StorageFile) throws in
         let error = #expect(throws: StorageError.self) { try file.write(Self.bytes, at: 0) }
@@ -31,8 +31,8 @@ import Testing
     }
   }
 
-  /// The same where zeros are to follow: what counts is how much of the bytes is there.
-  @Test func aShortWriteWithZerosBehindItIsContinued() async {
+  /// A write succeeds if its data fits, even if the trailing zeros do not.
+  @Test func shortWriteWithTrailingZerosFailsOnlyIfDataIsIncomplete() async {
     await #expect(processExitsWith: .success) {
       try Self.withFile(ofAtMost: 12288) { (file: any StorageFile) throws in
         try file.write(Self.bytes, at: 0, trailingZeros: 65536)
@@ -45,7 +45,7 @@ import Testing
     }
   }
 
-  /// Limits this process for good.
+  /// Calls `body` with a new file. The file size limit stays in effect until the process exits.
   private static func withFile(
     ofAtMost bytes: UInt, _ body: (any StorageFile) throws -> Void
   ) throws {
@@ -56,7 +56,7 @@ import Testing
   }
 }
 
-/// No file of this process grows beyond so many bytes; false if the system refuses.
+/// Sets the soft `RLIMIT_FSIZE` of this process. Returns `false` on failure.
 private func limitFiles(to bytes: UInt) -> Bool {
   var limit = rlimit()
   guard unsafe getrlimit(fileSize, &limit) == 0 else { return false }

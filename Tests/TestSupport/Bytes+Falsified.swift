@@ -1,20 +1,18 @@
-// Bytes that somebody changed: by accident, or with the checksum put right again as a hostile writer
-// would.
-
 package import LogBuffers
 
+// Helpers that corrupt encoded data, optionally recomputing its checksum as an attacker would.
 extension Bytes {
   package var checksum: UInt32 { CRC32C.checksum(span) }
   package var isZero: Bool { span.isZero }
 
-  /// With one bit of the byte at `offset` turned over; which one changes from byte to byte.
+  /// Returns a copy with bit `offset % 8` of the byte at `offset` flipped.
   package func flipped(at offset: Int) -> Bytes {
     var array = self.array
     array[offset] ^= 1 << UInt8(offset % 8)
     return Bytes(array)
   }
 
-  /// With the integer at `offset` replaced.
+  /// Returns a copy with `value` written at `offset` in little-endian order.
   package func replacing(at offset: Int, with value: some FixedWidthInteger) -> Bytes {
     var array = self.array
     for i in 0..<value.bitWidth / 8 {
@@ -23,7 +21,7 @@ extension Bytes {
     return Bytes(array)
   }
 
-  /// With the checksum at `offset` put right for `range`, or for a seed followed by it.
+  /// Returns a copy with the CRC32C of `range`, continued from `seed`, written at `offset`.
   package func sealed(at offset: Int, covering range: Range<Int>, seed: UInt32 = 0) -> Bytes {
     replacing(at: offset, with: CRC32C.extend(seed, with: span.extracting(range)))
   }

@@ -1,5 +1,3 @@
-// EnvironmentVariable: what whoever started the tests has set.
-
 #if canImport(Darwin)
   import Darwin
 #elseif canImport(Musl)
@@ -8,8 +6,9 @@
   import Glibc
 #endif
 
+/// Reads the environment of the test process.
 package enum EnvironmentVariable {
-  /// The value of a variable; nil if there is none of that name.
+  /// Returns the value of the variable, or `nil` if it is not set.
   package static func value(of name: String) -> String? {
     guard let value = unsafe getenv(name) else { return nil }
     return unsafe String(cString: value)

@@ -1,10 +1,9 @@
-// ForwardingDirectory: a directory in front of another one. What a test does not care about goes
-// straight through, so that a test's own directory says only what is different about it.
-
 package import LogBuffers
 package import LogIO
 
-/// A directory that does what `directory` does, unless the type says otherwise.
+/// A wrapper that forwards operations to `directory` by default.
+///
+/// A test double that conforms to this protocol implements only the operations that it intercepts.
 package protocol ForwardingDirectory: StorageDirectory {
   var directory: any StorageDirectory { get }
 }
@@ -30,7 +29,7 @@ extension ForwardingDirectory {
   package func isLocked() throws(StorageError) -> Bool { try directory.isLocked() }
 }
 
-/// A file that does what `file` does, unless the type says otherwise.
+/// A wrapper that forwards operations to `file` by default.
 package protocol ForwardingFile: StorageFile {
   var file: any StorageFile { get }
 }

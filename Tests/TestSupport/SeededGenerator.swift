@@ -1,6 +1,4 @@
-// SeededGenerator: random numbers for tests that have to repeat.
-
-/// SplitMix64: the same seed gives the same numbers on every machine.
+/// A SplitMix64 generator for reproducible tests. A seed yields the same sequence on all platforms.
 package struct SeededGenerator: RandomNumberGenerator {
   private var state: UInt64
 
@@ -14,7 +12,7 @@ package struct SeededGenerator: RandomNumberGenerator {
     return z ^ (z >> 31)
   }
 
-  /// A number from 0 up to, and without, `bound`.
+  /// Returns a random number in `0..<bound`.
   package mutating func below(_ bound: Int) -> Int { Int(next() % UInt64(bound)) }
 
   package mutating func bytes(_ count: Int) -> [UInt8] {
