@@ -117,7 +117,7 @@ struct ByteWriterTests {
     #expect(bytes.array == [1, 2, 3])
   }
 
-  private struct Refusal: Error {}
+  private struct TestError: Error {}
 
   @Test func appendUninitializedAddsNothingWhenClosureThrows() {
     var writer = ByteWriter(capacity: 64)
@@ -125,7 +125,7 @@ struct ByteWriterTests {
     var didThrow = false
     do {
       try unsafe writer.appendUninitialized(limit: 100) {
-        (_: UnsafeMutableRawBufferPointer) throws(Refusal) -> Int in throw Refusal()
+        (_: UnsafeMutableRawBufferPointer) throws(TestError) -> Int in throw TestError()
       }
     } catch {
       didThrow = true

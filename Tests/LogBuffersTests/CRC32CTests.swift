@@ -66,7 +66,7 @@ struct CRC32CTests {
   func shortInputsMatchReferenceAtAllAlignments(_ implementation: CRC32CImplementation) {
     var generator = SeededGenerator(seed: 5)
     let source = generator.bytes(300)
-    let expected = ReferenceCRC.ofPrefixes(source)
+    let expected = ReferenceCRC.prefixChecksums(source)
     var mismatches: [String] = []
     for misalignment in 0..<16 {
       let bytes = Bytes.misaligned(source, by: misalignment)
@@ -82,7 +82,7 @@ struct CRC32CTests {
   func longInputsMatchReferenceAroundLoopThresholds(_ implementation: CRC32CImplementation) {
     var generator = SeededGenerator(seed: 6)
     let source = generator.bytes(70_000)
-    let expected = ReferenceCRC.ofPrefixes(source)
+    let expected = ReferenceCRC.prefixChecksums(source)
     let thresholds = [384, 512, 768, 1024, 1536, 2048, 3072, 4096, 6144, 8192, 12288, 24576, 65536]
     let deltas = [-9, -8, -1, 0, 1, 7, 8, 100]
     let counts = thresholds.flatMap { threshold in deltas.map { threshold + $0 } }
@@ -100,7 +100,7 @@ struct CRC32CTests {
   func extendingPrefixChecksumMatchesReference(_ implementation: CRC32CImplementation) {
     var generator = SeededGenerator(seed: 7)
     let source = generator.bytes(5000)
-    let expected = ReferenceCRC.ofPrefixes(source)
+    let expected = ReferenceCRC.prefixChecksums(source)
     let bytes = Bytes(source)
     for _ in 0..<300 {
       let middle = Int(generator.next() % 5001)

@@ -9,12 +9,12 @@ struct ContentTests {
     for count in [0, 1, 7, 8, 9, 64, 513] {
       let array = generator.bytes(count)
       let bytes = Bytes(array)
-      #expect(bytes.holdsSame(as: Bytes.misaligned(array, by: 3)))
-      #expect(!bytes.holdsSame(as: Bytes(array + [0])))
+      #expect(bytes.hasSameBytes(as: Bytes.misaligned(array, by: 3)))
+      #expect(!bytes.hasSameBytes(as: Bytes(array + [0])))
       for i in array.indices {
         var other = array
         other[i] ^= 0x80
-        #expect(!bytes.holdsSame(as: Bytes(other)), "byte \(i) of \(count)")
+        #expect(!bytes.hasSameBytes(as: Bytes(other)), "byte \(i) of \(count)")
       }
     }
   }
@@ -60,19 +60,19 @@ struct ContentTests {
     array[1024 + 300] = 0x01
     array[1536] = 0x03
     let bytes = Bytes(array)
-    #expect(bytes.span.zeroPieces(of: 512) == 1)
-    #expect(bytes.span.pieces(of: 512, withAtMostBits: 0) == 1)
-    #expect(bytes.span.pieces(of: 512, withAtMostBits: 1) == 2)
+    #expect(bytes.span.countZeroBlocks(ofSize: 512) == 1)
+    #expect(bytes.span.countBlocks(ofSize: 512, withAtMostBits: 0) == 1)
+    #expect(bytes.span.countBlocks(ofSize: 512, withAtMostBits: 1) == 2)
   }
 
   @Test func blockCountsIncludePartialLastBlock() {
-    #expect(Bytes().span.zeroPieces(of: 512) == 0)
+    #expect(Bytes().span.countZeroBlocks(ofSize: 512) == 0)
     for tail in [1, 3, 8, 9, 511] {
       var array = [UInt8](repeating: 0, count: 512 + tail)
-      #expect(Bytes(array).span.zeroPieces(of: 512) == 2)
+      #expect(Bytes(array).span.countZeroBlocks(ofSize: 512) == 2)
       array[512 + tail - 1] = 0x80
-      #expect(Bytes(array).span.zeroPieces(of: 512) == 1)
-      #expect(Bytes(array).span.pieces(of: 512, withAtMostBits: 1) == 2)
+      #expect(Bytes(array).span.countZeroBlocks(ofSize: 512) == 1)
+      #expect(Bytes(array).span.countBlocks(ofSize: 512, withAtMostBits: 1) == 2)
     }
   }
 
@@ -91,7 +91,7 @@ struct ContentTests {
           array[start..<min(start + blockSize, array.count)].reduce(0) { $0 + $1.nonzeroBitCount }
             <= bits
         }
-        #expect(bytes.span.pieces(of: blockSize, withAtMostBits: bits) == expected)
+        #expect(bytes.span.countBlocks(ofSize: blockSize, withAtMostBits: bits) == expected)
         totals[bits] += expected
       }
     }

@@ -3,7 +3,7 @@ import LogBuffers
 /// A bitwise implementation of CRC32C (RFC 3720), used to check the optimized implementations.
 enum ReferenceCRC {
   /// Returns the checksum of every prefix of `bytes`, indexed by prefix length.
-  static func ofPrefixes(_ bytes: [UInt8]) -> [UInt32] {
+  static func prefixChecksums(_ bytes: [UInt8]) -> [UInt32] {
     var register = UInt32.max
     var checksums = [~register]
     for byte in bytes {
@@ -14,7 +14,7 @@ enum ReferenceCRC {
     return checksums
   }
 
-  static func checksum(_ bytes: [UInt8]) -> UInt32 { ofPrefixes(bytes).last! }
+  static func checksum(_ bytes: [UInt8]) -> UInt32 { prefixChecksums(bytes).last! }
 }
 
 extension Bytes {
@@ -24,7 +24,7 @@ extension Bytes {
   }
 
   // These wrappers exist because `#expect` cannot capture a non-escapable span.
-  func holdsSame(as other: Bytes) -> Bool { span.isSame(as: other.span) }
+  func hasSameBytes(as other: Bytes) -> Bool { span.hasSameBytes(as: other.span) }
   func isFilled(with value: UInt8) -> Bool { span.isFilled(with: value) }
 
   /// Returns a copy of `bytes` that starts `misalignment` bytes into its storage.

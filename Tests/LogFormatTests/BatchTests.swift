@@ -223,7 +223,7 @@ struct BatchTests {
   private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
     _ body: Bytes, at offset: Int, with value: T
   ) -> Bytes {
-    body.replacing(at: offset, with: value).sealed(at: 0, covering: 4..<Layout.bodyHeader)
+    body.replacing(at: offset, with: value).updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader)
   }
 
   @Test func everyLengthIsBoundedBeforeItIsBelieved() throws {
@@ -284,8 +284,8 @@ struct BatchTests {
     let table = Layout.bodyHeader + header.storedBytes
     let changed = sample.body
       .replacing(at: table + row * Layout.tableRow + offset, with: value)
-      .sealed(at: 56, covering: table..<sample.body.count)
-    return try Batch(changed.sealed(at: 0, covering: 4..<Layout.bodyHeader))
+      .updatingChecksum(at: 56, covering: table..<sample.body.count)
+    return try Batch(changed.updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader))
   }
 
   @Test func aTableThatContradictsItselfIsRefused() throws {
@@ -319,9 +319,9 @@ struct BatchTests {
     for length in [4999, 5001, UInt32(Layout.entryBytesMax)] {
       let lying = sample.body
         .replacing(at: table + 4, with: length)
-        .sealed(at: 56, covering: table..<sample.body.count)
+        .updatingChecksum(at: 56, covering: table..<sample.body.count)
         .replacing(at: 44, with: length)
-        .sealed(at: 0, covering: 4..<Layout.bodyHeader)
+        .updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader)
       let batch = try Batch(lying)
       #expect(try batch.rows().map(\.length) == [Int(length)])
       #expect(refusal { try batch.entries() } == .inconsistent, "\(length) bytes")
@@ -340,8 +340,8 @@ struct BatchTests {
       let offset = payload.lowerBound + generator.below(stored)
       let hostile = sample.body
         .replacing(at: offset, with: UInt8(truncatingIfNeeded: generator.next()))
-        .sealed(at: 52, covering: payload)
-        .sealed(at: 0, covering: 4..<Layout.bodyHeader)
+        .updatingChecksum(at: 52, covering: payload)
+        .updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader)
       guard let entries = try? Batch(hostile).entries() else { continue }
       // Whatever it decompresses to is the payload, or its own checksum refuses it.
       #expect(entries == sample.entries)

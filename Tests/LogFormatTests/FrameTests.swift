@@ -129,7 +129,7 @@ struct FrameTests {
     let zero = Self.frame(.marker).encoded(seed: FrameSeed(salt: 0))
     #expect(try decode(zero.bytes, seed: FrameSeed(salt: 0)) == zero.frame)
     #expect(refusal { try decode(zero.bytes) } == .badChecksum)
-    let unsalted = zero.bytes.sealed(at: 4, covering: 8..<Layout.frame)
+    let unsalted = zero.bytes.updatingChecksum(at: 4, covering: 8..<Layout.frame)
     #expect(refusal { try decode(unsalted, seed: FrameSeed(salt: 0)) } == .badChecksum)
   }
 
@@ -195,7 +195,7 @@ struct FrameTests {
     salt.u64(Sample.salt)
     let seed = salt.finish().checksum
     return bytes.replacing(at: offset, with: value)
-      .sealed(at: 4, covering: 8..<Layout.frame, seed: seed)
+      .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: seed)
   }
 
   @Test func whatIsNoFrameSaysSo() {

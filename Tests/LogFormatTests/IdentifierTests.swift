@@ -35,10 +35,10 @@ struct IdentifierTests {
   }
 
   @Test func pagesAreRoundedUp() {
-    #expect(Layout.pages(0) == 0)
-    #expect(Layout.pages(1) == 4096)
-    #expect(Layout.pages(4096) == 4096)
-    #expect(Layout.pages(4097) == 8192)
+    #expect(Layout.roundUpToPage(0) == 0)
+    #expect(Layout.roundUpToPage(1) == 4096)
+    #expect(Layout.roundUpToPage(4096) == 4096)
+    #expect(Layout.roundUpToPage(4097) == 8192)
   }
 
   @Test func kindsHaveNames() {

@@ -8,14 +8,14 @@ import Testing
 struct ManifestFileTests {
   /// A record with each combination of what it may hold.
   private static let records: [SegmentRecord] = (0..<8).map { i in
-    let purposes: [SegmentPurpose] = [.roll, .copyForward, .rebuilt, .healed]
+    let purposes: [SegmentPurpose] = [.roll, .copyForward, .rebuilt, .repaired]
     // Every other one was made by another member.
     var record = SegmentRecord(
-      header: Sample.header(purpose: purposes[i / 2]), as: i % 2 == 0 ? nil : 99,
+      header: Sample.header(purpose: purposes[i / 2]), localSequence: i % 2 == 0 ? nil : 99,
       capacity: 1 << 20, durableThrough: UInt32(i))
     if i & 1 != 0 { record.end = Sample.end(UInt32(i), index: 150) }
     if i & 2 != 0 { record.seal = SegmentSeal(size: 8192 * i, digest: 0xBEEF_0000 + UInt32(i)) }
-    record.isCut = i & 4 != 0
+    record.hasDiscardedTail = i & 4 != 0
     return record
   }
 
@@ -25,13 +25,13 @@ struct ManifestFileTests {
       .identity(group: Sample.group, incarnation: Sample.incarnation),
       .opened(Boot(counter: 3, random: 0xB007)),
       .closed(UID(high: 3, low: 4), ordinal: 17),
-      .ended(UID(high: 3, low: 4), Sample.end(9, index: 130), isCut: false),
-      .ended(UID(high: 3, low: 4), Sample.end(9, index: 130), isCut: true),
+      .ended(UID(high: 3, low: 4), Sample.end(9, index: 130), hasDiscardedTail: false),
+      .ended(UID(high: 3, low: 4), Sample.end(9, index: 130), hasDiscardedTail: true),
       .sealed(UID(high: 3, low: 4), SegmentSeal(size: 1 << 30, digest: 1)),
-      .first(120, previousTerm: 6),
+      .logStart(120, previousTerm: 6),
       .dropped(UID(high: 3, low: 4)),
       .droppedName(SegmentName(sequence: 4, firstIndex: 44)),
-      .forgotten(SegmentName(sequence: 4, firstIndex: 44)),
+      .deleted(SegmentName(sequence: 4, firstIndex: 44)),
     ] + records.map { .added($0) } + records.map { .replaced(UID(high: 3, low: 4), by: $0) }
 
   private func encoded(_ changes: [ManifestChange], number: UInt64 = 30) -> Bytes {
@@ -93,7 +93,7 @@ struct ManifestFileTests {
   ) -> Bytes {
     let bytes = encoded([change])
     let end = 24 + Int(bytes.u32(at: 8))
-    return bytes.replacing(at: 24 + offset, with: value).sealed(at: 4, covering: 8..<end)
+    return bytes.replacing(at: 24 + offset, with: value).updatingChecksum(at: 4, covering: 8..<end)
   }
 
   @Test func anEditLongerThanAnyIsRefused() {
@@ -147,7 +147,7 @@ struct ManifestFileTests {
       let count = Int(bytes.u32(at: 8))
       for shorter in 1..<count {
         let cut = bytes.replacing(at: 8, with: UInt32(shorter))
-          .sealed(at: 4, covering: 8..<24 + shorter)
+          .updatingChecksum(at: 4, covering: 8..<24 + shorter)
         #expect(refusal { try decode(cut) } != nil, "\(shorter) bytes of \(change)")
       }
     }
@@ -198,12 +198,12 @@ struct ManifestFileTests {
   // MARK: The header
 
   private static let header = ManifestHeader(
-    group: Sample.group, incarnation: Sample.incarnation, firstNumber: 30)
+    group: Sample.group, incarnation: Sample.incarnation, firstEditNumber: 30)
 
   /// The header as it stands at the front of a file.
   private static let front: Bytes = {
     let state = ManifestState(group: Sample.group, incarnation: Sample.incarnation)
-    return ManifestImage(state: state, number: 30, room: 0).bytes[0..<Layout.manifestHeader]
+    return ManifestImage(state: state, number: 30, headroom: 0).bytes[0..<Layout.manifestHeader]
   }()
 
   private func decodeHeader(_ bytes: Bytes) throws -> ManifestHeader {
@@ -214,7 +214,7 @@ struct ManifestFileTests {
     at offset: Int, with value: T
   ) -> Bytes {
     Self.front.replacing(at: offset, with: value)
-      .sealed(at: 8, covering: 12..<Layout.manifestHeader)
+      .updatingChecksum(at: 8, covering: 12..<Layout.manifestHeader)
   }
 
   @Test func aHeaderComesBackAsItWent() throws {
@@ -242,7 +242,7 @@ struct ManifestFileTests {
     }
     // An incompatible bit outweighs the others.
     let both = FeatureBits(compatible: 1, readOnlyCompatible: 1, incompatible: 1)
-    #expect(both.access(major: FormatVersion.major) == .refuse)
+    #expect(both.access(major: FormatVersion.major) == .unsupported)
     #expect(FeatureBits.known.access(major: FormatVersion.major) == .readWrite)
   }
 

@@ -35,7 +35,7 @@ struct ManifestStateTests {
     try state([
       .opened(Boot(counter: 1, random: 1)),
       .added(Self.record(Self.a, firstIndex: 1, sequence: 1)),
-      .ended(Self.a, Self.end(5, index: 10), isCut: false),
+      .ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: false),
       .added(Self.record(Self.b, firstIndex: 11, sequence: 2)),
     ])
   }
@@ -66,7 +66,7 @@ struct ManifestStateTests {
     var state = try twoSegments()
     // "Ends at frame 5" says that frame 5 was durable.
     #expect(state.segments[0].durableThrough == 5)
-    try state.apply(.ended(Self.a, Self.end(3, index: 6), isCut: false))
+    try state.apply(.ended(Self.a, Self.end(3, index: 6), hasDiscardedTail: false))
     #expect(state.segments[0].durableThrough == 5)
     #expect(state.segments[0].end?.index == 6)
     try state.apply(.closed(Self.b, ordinal: 4))
@@ -76,9 +76,9 @@ struct ManifestStateTests {
 
   @Test func aCutStaysACut() throws {
     var state = try twoSegments()
-    try state.apply(.ended(Self.a, Self.end(5, index: 10), isCut: true))
-    try state.apply(.ended(Self.a, Self.end(5, index: 10), isCut: false))
-    #expect(state.segments[0].isCut)
+    try state.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true))
+    try state.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: false))
+    #expect(state.segments[0].hasDiscardedTail)
   }
 
   @Test func openingEndsTheCleanClose() throws {
@@ -96,19 +96,19 @@ struct ManifestStateTests {
       try state.apply(.opened(Boot(counter: counter, random: counter * 7)))
     }
     #expect(state.boots.map(\.counter) == Array(25...40))
-    #expect(state.boots.count == Boot.kept)
+    #expect(state.boots.count == Boot.historyMax)
   }
 
   @Test func aDroppedFileIsRememberedUntilItIsGone() throws {
     var state = try twoSegments()
-    try state.apply(.first(11, previousTerm: 1))
+    try state.apply(.logStart(11, previousTerm: 1))
     try state.apply(.dropped(Self.a))
     let name = SegmentName(sequence: 1, firstIndex: 1)
     #expect(state.segments.map(\.uid) == [Self.b])
     #expect(state.dropped == [name])
     #expect(state.firstIndex == 11 && state.previousTerm == 1)
     try state.apply(.droppedName(SegmentName(sequence: 9, firstIndex: 9)))
-    try state.apply(.forgotten(name))
+    try state.apply(.deleted(name))
     #expect(state.dropped == [SegmentName(sequence: 9, firstIndex: 9)])
   }
 
@@ -154,7 +154,7 @@ struct ManifestStateTests {
     expectRefusal(of: third, by: try twoSegments())
     for (index, fits) in [(19, false), (20, true), (21, false)] as [(LogIndex, Bool)] {
       var state = try twoSegments()
-      try state.apply(.ended(Self.b, Self.end(7, index: index), isCut: false))
+      try state.apply(.ended(Self.b, Self.end(7, index: index), hasDiscardedTail: false))
       if fits {
         #expect(refusal { try state.apply(third) } == nil)
         #expect(state.active?.uid == Self.c)
@@ -165,10 +165,12 @@ struct ManifestStateTests {
   }
 
   @Test func aSegmentEndsAtItsBeginningAtTheEarliest() throws {
-    expectRefusal(of: .ended(Self.b, Self.end(0, index: 9), isCut: false), by: try twoSegments())
-    expectRefusal(of: .ended(Self.c, Self.end(0, index: 20), isCut: false), by: try twoSegments())
+    expectRefusal(
+      of: .ended(Self.b, Self.end(0, index: 9), hasDiscardedTail: false), by: try twoSegments())
+    expectRefusal(
+      of: .ended(Self.c, Self.end(0, index: 20), hasDiscardedTail: false), by: try twoSegments())
     var state = try twoSegments()
-    try state.apply(.ended(Self.b, Self.end(0, index: 10), isCut: false))
+    try state.apply(.ended(Self.b, Self.end(0, index: 10), hasDiscardedTail: false))
     #expect(state.segments[1].end?.index == 10)
   }
 
@@ -180,10 +182,10 @@ struct ManifestStateTests {
     #expect(refusal { try state.apply(.sealed(Self.a, seal)) } == nil)
     #expect(state.segments[0].seal == seal)
     var cut = try twoSegments()
-    try cut.apply(.ended(Self.a, Self.end(5, index: 10), isCut: true))
+    try cut.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true))
     expectRefusal(of: .sealed(Self.a, seal), by: cut)
     // Nor is what was sealed cut: the manifest could not be written whole again.
-    expectRefusal(of: .ended(Self.a, Self.end(5, index: 10), isCut: true), by: state)
+    expectRefusal(of: .ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true), by: state)
   }
 
   /// A generator that was seeded as in the life before gives the same UID once more.
@@ -198,10 +200,10 @@ struct ManifestStateTests {
 
   @Test func theFirstIndexNeverGoesBack() throws {
     var state = try twoSegments()
-    try state.apply(.first(8, previousTerm: 1))
-    expectRefusal(of: .first(7, previousTerm: 1), by: state)
-    expectRefusal(of: .first(0, previousTerm: 0), by: try twoSegments())
-    #expect(refusal { try state.apply(.first(8, previousTerm: 1)) } == nil)
+    try state.apply(.logStart(8, previousTerm: 1))
+    expectRefusal(of: .logStart(7, previousTerm: 1), by: state)
+    expectRefusal(of: .logStart(0, previousTerm: 0), by: try twoSegments())
+    #expect(refusal { try state.apply(.logStart(8, previousTerm: 1)) } == nil)
   }
 
   /// A writer gives each segment a name and a UID of its own: with one of them twice, what is said of
@@ -211,7 +213,7 @@ struct ManifestStateTests {
     let next = Self.end(1, index: 20)
     for (uid, first, sequence) in [(Self.a, 21, 3), (Self.b, 21, 3)] as [(UID, LogIndex, UInt64)] {
       var state = state
-      try state.apply(.ended(Self.b, next, isCut: false))
+      try state.apply(.ended(Self.b, next, hasDiscardedTail: false))
       #expect(throws: FormatError.self) {
         try state.apply(.added(Self.record(uid, firstIndex: first, sequence: sequence)))
       }
@@ -220,10 +222,10 @@ struct ManifestStateTests {
     let name = SegmentName(sequence: 3, firstIndex: 21)
     var dropped = state
     try dropped.apply(.droppedName(name))
-    try dropped.apply(.ended(Self.b, next, isCut: false))
+    try dropped.apply(.ended(Self.b, next, hasDiscardedTail: false))
     let third = Self.record(Self.c, firstIndex: 21, sequence: 3)
     #expect(throws: FormatError.self) { try dropped.apply(.added(third)) }
-    try dropped.apply(.forgotten(name))
+    try dropped.apply(.deleted(name))
     try dropped.apply(.added(third))
     #expect(throws: FormatError.self) { try dropped.apply(.droppedName(name)) }
   }
@@ -232,7 +234,7 @@ struct ManifestStateTests {
     var sealed = Self.record(Self.a, firstIndex: 1, sequence: 1)
     sealed.seal = SegmentSeal(size: 9000, digest: 1)
     var cut = Self.record(Self.a, firstIndex: 1, sequence: 1)
-    cut.isCut = true
+    cut.hasDiscardedTail = true
     var both = cut
     both.end = Self.end(5, index: 10)
     both.seal = sealed.seal
@@ -255,13 +257,13 @@ struct ManifestStateTests {
     var closed = try twoSegments()
     try closed.apply(.closed(Self.b, ordinal: 6))
     var compacted = try twoSegments()
-    try compacted.apply(.first(11, previousTerm: 1))
+    try compacted.apply(.logStart(11, previousTerm: 1))
     try compacted.apply(.dropped(Self.a))
     for counter in 2...30 as ClosedRange<UInt64> {
       try compacted.apply(.opened(Boot(counter: counter, random: 0)))
     }
     var cut = try twoSegments()
-    try cut.apply(.ended(Self.b, Self.end(2, index: 15), isCut: true))
+    try cut.apply(.ended(Self.b, Self.end(2, index: 15), hasDiscardedTail: true))
     try cut.apply(.added(Self.record(Self.c, firstIndex: 16, sequence: 3)))
     try cut.apply(.sealed(Self.a, SegmentSeal(size: 12_288, digest: 5)))
     return [try state([]), try twoSegments(), closed, compacted, cut]
@@ -274,9 +276,9 @@ struct ManifestStateTests {
   @Test func anImageSaysEverythingInOneEdit() throws {
     for expected in try states() {
       for room in [0, 1, 4096, 32 << 10] {
-        let image = ManifestImage(state: expected, number: 77, room: room)
+        let image = ManifestImage(state: expected, number: 77, headroom: room)
         let header = try ManifestHeader(decoding: image.bytes.span)
-        #expect(header.firstNumber == 77 && header.group == expected.group)
+        #expect(header.firstEditNumber == 77 && header.group == expected.group)
         #expect(header.incarnation == expected.incarnation)
         let rest = image.bytes[Layout.manifestHeader..<image.bytes.count]
         let first = try ManifestEdit.decode(rest.span)

@@ -98,7 +98,7 @@ struct SegmentFooterTests {
   private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
     _ bytes: Bytes, at offset: Int, with value: T
   ) -> Bytes {
-    bytes.replacing(at: offset, with: value).sealed(at: 8, covering: 12..<168 + 16 * 3)
+    bytes.replacing(at: offset, with: value).updatingChecksum(at: 8, covering: 12..<168 + 16 * 3)
   }
 
   @Test func countsAreBoundedBeforeTheyAreBelieved() {
@@ -115,7 +115,8 @@ struct SegmentFooterTests {
     for offset in [UInt64.max, UInt64(Layout.segmentBytesMax) + 1] {
       #expect(refusal { try decode(falsified(bytes, at: 24, with: offset)) } == .outOfRange)
       let at = bytes.count - 16
-      let trailer = bytes.replacing(at: at, with: offset).sealed(at: at + 8, covering: at..<at + 8)
+      let trailer = bytes.replacing(at: at, with: offset).updatingChecksum(
+        at: at + 8, covering: at..<at + 8)
       #expect(refusal { try trailerOffset(trailer) } == .outOfRange)
     }
   }
@@ -124,8 +125,10 @@ struct SegmentFooterTests {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     let index = 168 + 16 * 3
     let changed = bytes.replacing(at: index + 16 + 12, with: UInt32(0))
-      .sealed(at: 20, covering: index..<index + 16 * 5)
-    #expect(refusal { try decode(changed.sealed(at: 8, covering: 12..<index)) } == .inconsistent)
+      .updatingChecksum(at: 20, covering: index..<index + 16 * 5)
+    #expect(
+      refusal { try decode(changed.updatingChecksum(at: 8, covering: 12..<index)) } == .inconsistent
+    )
   }
 
   @Test func everyShorterFooterIsTruncated() {

@@ -15,7 +15,7 @@ struct SegmentHeaderTests {
     at offset: Int, with value: T
   ) -> Bytes {
     Sample.header().encoded().replacing(at: offset, with: value)
-      .sealed(at: 8, covering: 12..<Layout.segmentHeader)
+      .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
   }
 
   @Test(arguments: SegmentPurpose.allCases)
@@ -84,7 +84,7 @@ struct SegmentHeaderTests {
   /// A later minor version may use what is zero in this one.
   @Test func aLaterMinorVersionIsRead() throws {
     let bytes = falsified(at: 14, with: UInt16(3)).replacing(at: 200, with: UInt8(1))
-      .sealed(at: 8, covering: 12..<Layout.segmentHeader)
+      .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
     let header = try decode(bytes)
     #expect(header.minor == 3 && header.features.access(major: header.major) == .readWrite)
   }

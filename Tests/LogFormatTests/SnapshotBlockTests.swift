@@ -27,7 +27,7 @@ import Testing
     let header = try SnapshotHeader(decoding: bytes.span)
     let start = max(header.bytes, bytes.count - SnapshotFooter.bytes)
     let end = try SnapshotFooter(decoding: bytes[start..<bytes.count].span, at: start)
-    var decoder = SnapshotDecoder(header: bytes[0..<header.bytes].span, end: end)
+    var decoder = SnapshotDecoder(header: bytes[0..<header.bytes].span, footer: end)
     var state = ""
     #expect(decoder.remaining == end.stateBytes)
     while let block = try decoder.block(bytes[decoder.offset..<bytes.count].span) {

@@ -22,7 +22,7 @@ struct VoteFileTests {
     at offset: Int, with value: T
   ) -> Bytes {
     file(HardState(term: 7, vote: 3)).encoded().replacing(at: offset, with: value)
-      .sealed(at: 8, covering: 12..<Layout.voteFile)
+      .updatingChecksum(at: 8, covering: 12..<Layout.voteFile)
   }
 
   @Test(arguments: states)
@@ -33,12 +33,12 @@ struct VoteFileTests {
   }
 
   @Test(arguments: [
-    LossRecord(term: 7, mayHaveHeld: nil), LossRecord(term: 0, mayHaveHeld: LogPosition()),
-    LossRecord(term: 7, mayHaveHeld: LogPosition(term: 6, index: Layout.indexMax)),
+    LossRecord(term: 7, upperBound: nil), LossRecord(term: 0, upperBound: LogPosition()),
+    LossRecord(term: 7, upperBound: LogPosition(term: 6, index: Layout.indexMax)),
   ])
   func aMarkComesBackWithIt(_ mark: LossRecord) throws {
     var marked = file(HardState(term: 7, vote: 3))
-    marked.mark = mark
+    marked.lossRecord = mark
     #expect(try decode(marked.encoded()) == marked)
     #expect(refusal { try decode(falsified(at: 80, with: UInt8(3))) } == .inconsistent)
   }

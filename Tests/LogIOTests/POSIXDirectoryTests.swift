@@ -44,12 +44,15 @@ import Testing
   }
 
   /// The zero fill is optional, except for page-aligned writes on a file system with direct I/O.
-  @Test(arguments: [1, 512, 4096, 12288]) func writeWithTrailingZerosPreservesSurroundingBytes(count: Int) throws {
+  @Test(arguments: [1, 512, 4096, 12288]) func writeWithTrailingZerosPreservesSurroundingBytes(
+    count: Int
+  ) throws {
     let temporary = TemporaryDirectory()
     let file = try POSIXDirectory(path: temporary.path).open("file", .create)
     let (old, new, fillBytes) = (UInt8(9), UInt8(7), 32768)
     try file.write(Bytes([UInt8](repeating: old, count: 1 << 20)), at: 0)
-    try file.write(Bytes([UInt8](repeating: new, count: count)), at: 65536, trailingZeros: fillBytes)
+    try file.write(
+      Bytes([UInt8](repeating: new, count: count)), at: 65536, trailingZeros: fillBytes)
     try file.sync()
     let read = try file.read(1 << 20, at: 0).array
     #expect(read.count == 1 << 20 && read[..<65536].allSatisfy { $0 == old })
@@ -102,7 +105,8 @@ import Testing
     /// exist.
     @Test func listIncludesFileWithInvalidUTF8Name() throws {
       let temporary = TemporaryDirectory()
-      let name = Array("\(temporary.path)/caf".utf8CString.dropLast()) + [CChar(bitPattern: 0xE9), 0]
+      let name =
+        Array("\(temporary.path)/caf".utf8CString.dropLast()) + [CChar(bitPattern: 0xE9), 0]
       let descriptor = unsafe name.withUnsafeBufferPointer {
         unsafe open($0.baseAddress!, O_WRONLY | O_CREAT, 0o600)
       }

@@ -11,7 +11,7 @@ import Testing
 #else
   import Glibc
 
-  private let fileSize = __rlimit_resource_t(RLIMIT_FSIZE.rawValue)
+  private let fileSizeResource = __rlimit_resource_t(RLIMIT_FSIZE.rawValue)
 #endif
 
 /// Tests short writes to a real file.
@@ -23,7 +23,7 @@ import Testing
 
   @Test func shortWriteIsResumedAndReportsError() async {
     await #expect(processExitsWith: .success) {
-      try Self.withFile(ofAtMost: 6000) { (file: any StorageFile) throws in
+      try Self.withFile(sizeLimit: 6000) { (file: any StorageFile) throws in
         let error = #expect(throws: StorageError.self) { try file.write(Self.bytes, at: 0) }
         #expect(error?.errno == .fileTooLarge && error?.offset == 6000)
         #expect(try file.size() == 6000)
@@ -34,7 +34,7 @@ import Testing
   /// A write succeeds if its data fits, even if the trailing zeros do not.
   @Test func shortWriteWithTrailingZerosFailsOnlyIfDataIsIncomplete() async {
     await #expect(processExitsWith: .success) {
-      try Self.withFile(ofAtMost: 12288) { (file: any StorageFile) throws in
+      try Self.withFile(sizeLimit: 12288) { (file: any StorageFile) throws in
         try file.write(Self.bytes, at: 0, trailingZeros: 65536)
         #expect(try file.read(8192, at: 0) == Self.bytes)
         let error = #expect(throws: StorageError.self) {
@@ -47,19 +47,19 @@ import Testing
 
   /// Calls `body` with a new file. The file size limit stays in effect until the process exits.
   private static func withFile(
-    ofAtMost bytes: UInt, _ body: (any StorageFile) throws -> Void
+    sizeLimit bytes: UInt, _ body: (any StorageFile) throws -> Void
   ) throws {
     _ = signal(SIGXFSZ, SIG_IGN)
-    #expect(limitFiles(to: bytes))
+    #expect(setFileSizeLimit(to: bytes))
     let directory = TemporaryDirectory()
     try body(try POSIXDirectory(path: directory.path).open("file", .create))
   }
 }
 
 /// Sets the soft `RLIMIT_FSIZE` of this process. Returns `false` on failure.
-private func limitFiles(to bytes: UInt) -> Bool {
+private func setFileSizeLimit(to bytes: UInt) -> Bool {
   var limit = rlimit()
-  guard unsafe getrlimit(fileSize, &limit) == 0 else { return false }
+  guard unsafe getrlimit(fileSizeResource, &limit) == 0 else { return false }
   limit.rlim_cur = rlim_t(bytes)
-  return unsafe setrlimit(fileSize, &limit) == 0
+  return unsafe setrlimit(fileSizeResource, &limit) == 0
 }

@@ -52,7 +52,7 @@ import Testing
     let (first, second) = (ManifestHeader.names[0], ManifestHeader.names[1])
     try log.disk.flip(first, at: 100)
     let newer = try log.disk.bytes(of: second).replacing(at: 12, with: UInt16(2))
-      .sealed(at: 8, covering: 12..<Layout.manifestHeader)
+      .updatingChecksum(at: 8, covering: 12..<Layout.manifestHeader)
     try log.disk.write(newer, to: second, at: 0)
     let finding = try #require(try log.diagnose().findings.first { $0.verdict == .unsupported })
     #expect(finding.file == second && finding.offset == 12)

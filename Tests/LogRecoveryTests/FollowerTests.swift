@@ -32,7 +32,7 @@ extension LogTailer {
 private func small() -> LogOptions {
   var options = LogOptions()
   options.engine.segmentBytes = 32 << 10
-  options.engine.segmentBytesFirst = 16 << 10
+  options.engine.initialSegmentBytes = 16 << 10
   options.engine.batchBytesMax = 4 << 10
   options.engine.entryBytesMax = 16 << 10
   options.engine.reserveBytes = 0
@@ -125,7 +125,7 @@ private func small() -> LogOptions {
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.active.record.uid != uid)
     #expect(try follower.take() == Taken())
-    #expect(follower.next == 9)
+    #expect(follower.nextIndex == 9)
     // The copy is known as such from now on.
     #expect(try follower.take() == Taken())
   }
@@ -134,7 +134,7 @@ private func small() -> LogOptions {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: small(), seed: 1)
     for i in 1...40 { try await log.append(Bytes("entry \(i)")) }
-    #expect(log.status.segments > 2)
+    #expect(log.status.segmentCount > 2)
     var follower = LogTailer(disk, from: 1)
     #expect(try follower.take().indices == Array(1...40))
     try await log.truncate(after: 4)

@@ -22,7 +22,7 @@ import Testing
     let scan = try segment.scan()
     #expect(scan.breaks.contains { $0.offset == first.offset })
     #expect(
-      scan.batches.isEmpty && !scan.batchesBehindBreak.contains { $0.offset == forged.offset })
+      scan.batches.isEmpty && !scan.batchesAfterBreak.contains { $0.offset == forged.offset })
     // In the chain, too.
     try segment.restore(first)
     let chained = try segment.scan()

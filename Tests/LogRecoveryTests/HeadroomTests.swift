@@ -1,5 +1,5 @@
 // Numbers near their end: a directory that claims them is refused, and left as it is, before anything
-// is written that could not be read back (`RecoveryPlan.requireSound`).
+// is written that could not be read back (`RecoveryPlan.requireValid`).
 
 import LogBuffers
 import LogFormat
@@ -53,7 +53,7 @@ import Testing
     case .boot: #expect(opened.boot.counter == last)
     }
     for value in [last + 1, max - 1, max] {
-      try log(number, reaching: value).expectRefusal(.damaged)
+      try log(number, reaching: value).expectRefusal(.corrupt)
     }
   }
 
@@ -64,7 +64,7 @@ import Testing
     var state = log.state
     state.dropped = [SegmentName(sequence: Layout.sequenceMax, firstIndex: 1)]
     try log.rewrite(state)
-    try log.expectRefusal(.damaged)
+    try log.expectRefusal(.corrupt)
   }
 
   /// An edit of the highest number, where opening has to write two.
@@ -74,7 +74,7 @@ import Testing
     try log.segment.entry()
     try log.segment.marker()
     try log.rewrite(log.state, number: Layout.indexMax)
-    try log.expectRefusal(.damaged)
+    try log.expectRefusal(.corrupt)
   }
 
   /// The votes are lost, and the term that may not be used again is the highest there is: the next
@@ -86,7 +86,7 @@ import Testing
       try log.segment.marker()
       for name in VoteFile.names { try log.disk.flip(name, at: 30) }
       if isRefused {
-        try log.expectRefusal(.damaged)
+        try log.expectRefusal(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.hardState == HardState(term: term + 1))
       }
@@ -111,7 +111,7 @@ import Testing
       state.previousTerm = 1
       try log.rewrite(state)
       if isRefused {
-        try log.expectRefusal(.damaged)
+        try log.expectRefusal(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.active.end.index == index)
       }
@@ -153,7 +153,7 @@ import Testing
       state.segments[1] = SegmentRecord(header: header, capacity: log.segment.capacity)
       try log.rewrite(state)
       if isRefused {
-        try log.expectRefusal(.damaged)
+        try log.expectRefusal(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.active.end.index == ended.lastIndex)
       }
@@ -175,7 +175,7 @@ import Testing
     if term == (first == 3 ? 1 : 2) {
       #expect(try LogFixture.open(log.disk).opened.manifest.previousTerm == term)
     } else {
-      try log.expectRefusal(.damaged)
+      try log.expectRefusal(.corrupt)
     }
   }
 
@@ -211,7 +211,7 @@ import Testing
     var generator = SeededGenerator(seed: 3)
     let plan = { (generator: inout SeededGenerator) throws in
       try RepairPlan.make(
-        for: try log.diagnose(.everything), in: log.disk, accepting: [Loss(2...3)], keep: .before,
+        for: try log.diagnose(.full), in: log.disk, accepting: [Loss(2...3)], keep: .before,
         options: LogFixture.options, using: &generator)
     }
     if isRefused {

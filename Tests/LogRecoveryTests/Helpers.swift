@@ -202,11 +202,12 @@ struct SegmentFixture {
 extension SegmentBreak {
   /// The row that this break gets in the last segment, above its mark.
   func row(
-    _ stop: BreakFacts.Stop = .unclean, mark: BreakFacts.WatermarkPosition = .above,
-    place: BreakFacts.Place = .active
+    _ stop: BreakFacts.Shutdown = .unclean, mark: BreakFacts.WatermarkPosition = .above,
+    place: BreakFacts.SegmentState = .active
   ) -> Verdict {
     Verdict.decide(
-      .segmentBreak(BreakFacts(shape: shape, later: later, mark: mark, place: place, stop: stop)))
+      .segmentBreak(
+        BreakFacts(shape: shape, later: later, watermark: mark, segment: place, shutdown: stop)))
   }
 }
 
@@ -215,8 +216,8 @@ extension SegmentBreak {
 /// A whole log: manifest, votes, and a segment that frames are put into.
 struct LogFixture {
   static let options = RecoveryOptions(
-    group: SegmentFixture.group, segmentBytes: 64 << 10, copyWholeBytesMax: 32 << 10,
-    manifestRoom: 8 << 10)
+    group: SegmentFixture.group, segmentBytes: 64 << 10, fullCopyBytesMax: 32 << 10,
+    manifestHeadroomBytes: 8 << 10)
 
   let disk: SimulatedDisk
   private(set) var state: ManifestState
@@ -248,12 +249,12 @@ struct LogFixture {
   }
 
   static func diagnose(
-    _ disk: SimulatedDisk, depth: ScanDepth = .opening, isLive: Bool = false
+    _ disk: SimulatedDisk, depth: ScanDepth = .recovery, isLive: Bool = false
   ) throws -> Diagnosis {
-    Diagnosis(try DirectoryEvidence.gather(disk, depth: depth, isLive: isLive))
+    Diagnosis(try DirectoryEvidence.collect(disk, depth: depth, isLive: isLive))
   }
 
-  func diagnose(_ depth: ScanDepth = .opening) throws -> Diagnosis {
+  func diagnose(_ depth: ScanDepth = .recovery) throws -> Diagnosis {
     try Self.diagnose(disk, depth: depth)
   }
 
@@ -288,7 +289,7 @@ struct LogFixture {
   mutating func rewrite(_ state: ManifestState, number: UInt64? = nil) throws {
     self.state = state
     let number = number ?? position.number + 1
-    let image = ManifestImage(state: state, number: number, room: 8 << 10)
+    let image = ManifestImage(state: state, number: number, headroom: 8 << 10)
     for name in ManifestHeader.names {
       try disk.remove(name)
       try disk.make(name, image.bytes)
@@ -320,7 +321,7 @@ struct LogFixture {
     let scan = try ended.scan()
     let next = try nextSegment()
     try edit([
-      .ended(ended.header.uid, scan.end(at: scan.end.ordinal), isCut: false),
+      .ended(ended.header.uid, scan.end(at: scan.end.ordinal), hasDiscardedTail: false),
       .added(SegmentRecord(header: next.header, capacity: next.capacity)),
     ])
     segment = next

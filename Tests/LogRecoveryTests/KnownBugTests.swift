@@ -32,10 +32,10 @@ struct KnownBugTests {
     try log.roll(isSealed: false)
     try log.segment.entry()
     try log.close()
-    #expect(verdicts(try log.diagnose(.everything)) == [.unsealed])
+    #expect(verdicts(try log.diagnose(.full)) == [.unsealed])
     #expect(try log.indices == [1, 2, 3, 4, 5, 6])
     try LogFixture.open(log.disk)
-    #expect(try log.diagnose(.everything).findings.isEmpty)
+    #expect(try log.diagnose(.full).findings.isEmpty)
     #expect(try log.indices == [1, 2, 3, 4, 5, 6])
   }
 
@@ -51,7 +51,7 @@ struct KnownBugTests {
     #expect(found.verdict == .corruptBatch && found.offset == second.offset)
     #expect(found.firstIndex == 2 && found.lastIndex == 2)
     #expect(try log.indices == [1, 3, 4, 5])
-    try log.expectRefusal(.damaged)
+    try log.expectRefusal(.corrupt)
   }
 
   /// Only the length, and everything behind it untouched.
@@ -60,7 +60,7 @@ struct KnownBugTests {
     let second = log.segment.frames[1]
     try log.segment.zero(second.offset + 12..<second.offset + 16)
     #expect(verdicts(try log.diagnose()) == [.corruptBatch])
-    try log.expectRefusal(.damaged)
+    try log.expectRefusal(.corrupt)
   }
 
   // MARK: 2. raft-engine, Redpanda, memgraph#4528
@@ -74,14 +74,14 @@ struct KnownBugTests {
     try log.segment.marker()
     // To the byte what a torn write leaves at the end of the last segment.
     try ended.zero(ended.frames[2].range)
-    let diagnosis = try log.diagnose(.everything)
-    let found = try #require(diagnosis.refusals.first)
+    let diagnosis = try log.diagnose(.full)
+    let found = try #require(diagnosis.blockingFindings.first)
     #expect(found.verdict == .corruptBatch && found.file == ended.name)
     #expect(found.firstIndex == 3 && found.lastIndex == 3)
     let readable = try log.readable()
     #expect(readable.entries.map(\.index) == [1, 2, 4] && readable.damage == 1)
     // A sealed segment is not read on opening; one that is not must be, to be sealed.
-    if !isSealed { try log.expectRefusal(.damaged) }
+    if !isSealed { try log.expectRefusal(.corrupt) }
   }
 
   /// An earlier segment is shorter than the manifest says.
@@ -91,8 +91,8 @@ struct KnownBugTests {
     let ended = try log.roll(isSealed: isSealed)
     try log.segment.entry()
     try ended.cut(to: ended.frames[2].offset)
-    #expect(try log.diagnose().refusals.map(\.verdict) == [.corruptBatch])
-    try log.expectRefusal(.damaged)
+    #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.corruptBatch])
+    try log.expectRefusal(.corrupt)
   }
 
   // MARK: 3. raft-engine, raft-wal
@@ -118,7 +118,8 @@ struct KnownBugTests {
     }
     let front = try log.disk.bytes(of: name)[0..<covered.upperBound]
     try log.disk.write(
-      front.replacing(at: offset, with: value).sealed(at: 8, covering: covered), to: name, at: 0)
+      front.replacing(at: offset, with: value).updatingChecksum(at: 8, covering: covered), to: name,
+      at: 0)
   }
 
   /// A newer version was reported as corruption, or cut off.
@@ -150,7 +151,8 @@ struct KnownBugTests {
     let edit = ManifestEdit(
       number: other.position.number + 1, changes: [.opened(Boot(counter: 5, random: 5))]
     ).encoded(previousChecksum: other.position.checksum).bytes
-    let newer = edit.replacing(at: 24, with: UInt8(99)).sealed(at: 4, covering: 8..<24 + 17)
+    let newer = edit.replacing(at: 24, with: UInt8(99)).updatingChecksum(
+      at: 4, covering: 8..<24 + 17)
     for name in ManifestHeader.names {
       try other.disk.write(newer, to: name, at: other.position.end)
     }
@@ -172,7 +174,7 @@ struct KnownBugTests {
   func aHeaderWithWhatMayBeIgnoredIsStillTheHeader(_ offset: Int) throws {
     var log = try LogFixture()
     let newer = log.segment.header.encoded().replacing(at: offset, with: UInt16(1))
-      .sealed(at: 8, covering: 12..<Layout.segmentHeader)
+      .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
     let header = try SegmentHeader(decoding: newer.span)
     var state = log.state
     state.segments[0].headerChecksum = header.checksum
@@ -195,7 +197,7 @@ struct KnownBugTests {
       let name = ManifestHeader.names[structure == .manifest ? 0 : 1]
       let bytes = try log.disk.bytes(of: name)
       let header = try ManifestHeader(decoding: bytes.span)
-      let edit = ManifestEdit(number: header.firstNumber, changes: log.state.changes)
+      let edit = ManifestEdit(number: header.firstEditNumber, changes: log.state.changes)
         .encoded(previousChecksum: header.checksum)
       try log.disk.write(edit.bytes, to: name, at: Layout.manifestHeader)
     }
@@ -217,7 +219,7 @@ struct KnownBugTests {
     #expect(found.verdict == .corruptBatch && found.offset == damaged.offset)
     #expect(found.firstIndex == index && found.lastIndex == index)
     #expect(try log.indices == [1, 2, 3, 4, 5].filter { $0 != index })
-    try log.expectRefusal(.damaged)
+    try log.expectRefusal(.corrupt)
   }
 
   /// Opening trusts a sealed segment's footer; a read never does.
@@ -230,7 +232,7 @@ struct KnownBugTests {
     #expect(readable.entries.map(\.index) == [1, 3] && readable.damage == 1)
     let view = try #require(LogView(try log.diagnose(), in: log.disk))
     #expect(throws: RecoveryError.self) { try view.replay { _ in true } }
-    #expect(verdicts(try log.diagnose(.everything)) == [.corruptBatch])
+    #expect(verdicts(try log.diagnose(.full)) == [.corruptBatch])
   }
 
   // MARK: 5. raft-wal#31
@@ -240,10 +242,10 @@ struct KnownBugTests {
     var log = try log(3)
     var next = try log.nextSegment()
     try next.entry()
-    let found = try #require(try log.diagnose().refusals.first)
-    #expect(found.verdict == .unknownContinues && found.file == next.name)
+    let found = try #require(try log.diagnose().blockingFindings.first)
+    #expect(found.verdict == .unlistedContinuation && found.file == next.name)
     #expect(found.firstIndex == 4 && found.lastIndex == 4)
-    try log.expectRefusal(.damaged)
+    try log.expectRefusal(.corrupt)
   }
 
   @Test func aSegmentThatIsNotThereIsLostWithItsExactRange() throws {
@@ -254,16 +256,16 @@ struct KnownBugTests {
     let second = try log.roll(isSealed: false)
     try log.segment.entry()
     try log.disk.remove(second.name)
-    let found = try #require(try log.diagnose().refusals.first)
+    let found = try #require(try log.diagnose().blockingFindings.first)
     #expect(found.verdict == .lostFile && found.file == second.name)
     #expect(found.firstIndex == 4 && found.lastIndex == 5)
-    #expect(found.indices == "entries 4-5")
+    #expect(found.rangeDescription == "entries 4-5")
     #expect(try log.indices == [1, 2, 3, 6])
     try log.expectRefusal(.lost)
 
     // Another file under its name is not it.
     try log.disk.make(second.name, try log.disk.bytes(of: first.name))
-    #expect(try log.diagnose().refusals.map(\.verdict) == [.lostFile])
+    #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.lostFile])
     try log.expectRefusal(.lost)
   }
 
@@ -284,7 +286,7 @@ struct KnownBugTests {
   @Test func aLogWithoutItsManifestsDoesNotStartAnew() throws {
     let log = try log(3)
     for name in ManifestHeader.names { try log.disk.remove(name) }
-    #expect(try log.diagnose().refusals.map(\.verdict).contains(.manifestLost))
+    #expect(try log.diagnose().blockingFindings.map(\.verdict).contains(.manifestLost))
     try log.expectRefusal(.lost)
   }
 
@@ -359,8 +361,8 @@ struct KnownBugTests {
     }
     #expect(earlier.frames[2].offset == log.segment.end)
     let scan = try log.segment.scan()
-    #expect(scan.end.ordinal == 2 && scan.batchesBehindBreak.isEmpty)
-    #expect(scan.breaks.map(\.shape) == [.frameDamaged])
+    #expect(scan.end.ordinal == 2 && scan.batchesAfterBreak.isEmpty)
+    #expect(scan.breaks.map(\.shape) == [.frameCorrupt])
     #expect(scan.breaks[0].resumesAt == nil)
     // Files are never reused here, so it is evidence, saved aside before it is cut.
     #expect(verdicts(try log.diagnose()) == [.ambiguousTail])
@@ -487,7 +489,7 @@ struct KnownBugTests {
     // Any that is refused, and the largest that is not: with checksums that are right.
     for bytes in [UInt32.max, UInt32(Layout.bodyBytesMax) + 1, UInt32(Layout.bodyBytesMax)] {
       let hostile = last.bytes.replacing(at: 12, with: bytes)
-        .sealed(at: 4, covering: 8..<Layout.frame, seed: seed)
+        .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: seed)
       try log.disk.write(hostile, to: log.segment.name, at: last.offset)
       let scan = try log.segment.scan()
       #expect(scan.end.ordinal == 1, "\(bytes) bytes")
@@ -552,26 +554,26 @@ struct KnownBugTests {
     let second = try log.roll(isSealed: true)
     try log.segment.entry()
     // Within the second segment: the first is dropped, half of the second is.
-    try log.edit([.first(5, previousTerm: 0), .dropped(first.header.uid)])
+    try log.edit([.logStart(5, previousTerm: 0), .dropped(first.header.uid)])
     try log.close()
     // The file that was dropped may still be there, or be gone.
-    #expect(verdicts(try log.diagnose(.everything)) == [.leftover])
+    #expect(verdicts(try log.diagnose(.full)) == [.leftover])
     #expect(try log.indices == [5, 6])
     try log.disk.remove(first.name)
-    #expect(try log.diagnose(.everything).findings.isEmpty)
+    #expect(try log.diagnose(.full).findings.isEmpty)
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.manifest.firstIndex == 5 && opened.manifest.segments[0].uid == second.header.uid)
-    #expect(try log.diagnose(.everything).findings.isEmpty)
+    #expect(try log.diagnose(.full).findings.isEmpty)
     #expect(try log.indices == [5, 6])
   }
 
   @Test func aLogThatWasCompactedToItsEndIsSound() throws {
     var log = try log(3)
     let ended = try log.roll(isSealed: true)
-    try log.edit([.first(4, previousTerm: 0), .dropped(ended.header.uid)])
+    try log.edit([.logStart(4, previousTerm: 0), .dropped(ended.header.uid)])
     try log.close()
     try log.disk.remove(ended.name)
-    #expect(try log.diagnose(.everything).findings.isEmpty)
+    #expect(try log.diagnose(.full).findings.isEmpty)
     #expect(try log.indices == [])
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.active.end.index == 3)
@@ -581,15 +583,15 @@ struct KnownBugTests {
   /// vouched for. The next entry got its number from the manifest, in a segment that ended before.
   @Test func aLogThatEndsBeforeItBeginsGoesOnWhereItBegins() throws {
     var log = try log(3)
-    try log.edit([.first(5, previousTerm: 0)])
+    try log.edit([.logStart(5, previousTerm: 0)])
     try log.close()
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.active.end.index == 4 && opened.active.record.firstIndex == 5)
-    #expect(try log.diagnose(.everything).refusals.isEmpty)
+    #expect(try log.diagnose(.full).blockingFindings.isEmpty)
     let written = try WrittenLog(log.disk)
     try written.append(2)
     try written.close()
-    #expect(try log.diagnose(.everything).findings.isEmpty)
+    #expect(try log.diagnose(.full).findings.isEmpty)
     #expect(try log.indices == [5, 6])
   }
 
@@ -605,9 +607,9 @@ struct KnownBugTests {
     try log.segment.zeroSector(0, of: log.segment.frames[4])
     let scan = try log.segment.scan()
     #expect(scan.breaks.map(\.ordinal).starts(with: [2, 4]))
-    #expect(scan.breaks.allSatisfy { $0.later != .vouching })
+    #expect(scan.breaks.allSatisfy { $0.later != .proveDurable })
     let diagnosis = try log.diagnose()
-    #expect(verdicts(diagnosis) == [.tornSeveral])
+    #expect(verdicts(diagnosis) == [.tornMultiple])
     #expect(diagnosis.findings[0].offset == log.segment.frames[1].offset)
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.active.end.index == 1)
@@ -635,7 +637,7 @@ struct KnownBugTests {
         rows.formUnion(verdicts(diagnosis))
         let readable = try log.readable()
         let isWhole = readable.entries == entries && readable.damage == 0
-        #expect(isWhole || !diagnosis.refusals.isEmpty, "byte \(offset)")
+        #expect(isWhole || !diagnosis.blockingFindings.isEmpty, "byte \(offset)")
         #expect(isWhole == !data.contains(offset), "byte \(offset)")
         // What is left is what was there, less what is reported.
         #expect(readable.entries.allSatisfy { entries.contains($0) }, "byte \(offset)")

@@ -30,11 +30,12 @@ import Testing
     _ log: LogFixture, _ range: ClosedRange<LogIndex>?,
     sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
-    let diagnosis = try log.diagnose(.everything)
-    let found = try #require(diagnosis.refusals.first, sourceLocation: sourceLocation)
-    #expect(diagnosis.refusals.last?.uncertain == range, sourceLocation: sourceLocation)
+    let diagnosis = try log.diagnose(.full)
+    let found = try #require(diagnosis.blockingFindings.first, sourceLocation: sourceLocation)
+    #expect(
+      diagnosis.blockingFindings.last?.possiblyTruncated == range, sourceLocation: sourceLocation)
     let words = "may have been taken back"
-    let isSaid = diagnosis.refusals.contains { $0.detail.contains(words) }
+    let isSaid = diagnosis.blockingFindings.contains { $0.detail.contains(words) }
     #expect(isSaid == (range != nil), sourceLocation: sourceLocation)
     #expect(found.verdict == .corruptBatch, sourceLocation: sourceLocation)
     let view = try #require(LogView(diagnosis, in: log.disk), sourceLocation: sourceLocation)
@@ -80,7 +81,7 @@ import Testing
         }
         Issue.record("entries were served as certain")
       } catch let error as RecoveryError {
-        #expect(error.code == .damaged)
+        #expect(error.code == .corrupt)
         #expect(error.message.contains("entries 1-18 may have been taken back"))
       }
       #expect(indices == Array(1...min(to, 18)))
@@ -132,7 +133,7 @@ import Testing
     try log.segment.flip(at: frame.offset + 17)
     var generator = SeededGenerator(seed: 3)
     let plan = try RepairPlan.make(
-      for: try log.diagnose(.everything), in: log.disk, accepting: [Loss(first: 19)], keep: .before,
+      for: try log.diagnose(.full), in: log.disk, accepting: [Loss(first: 19)], keep: .before,
       using: &generator)
     #expect(plan.notes.contains { $0.contains("entries 1-18 may have been taken back") })
   }

@@ -41,17 +41,17 @@ import Testing
       let index = last.previousIndex + LogIndex(generator.below(4))
       let term = last.previousTerm + (index < last.firstIndex ? 0 : Term(generator.below(2)))
       return [
-        .ended(last.uid, end(last, index, term), isCut: generator.below(2) == 0),
+        .ended(last.uid, end(last, index, term), hasDiscardedTail: generator.below(2) == 0),
         .added(record(number, index + 1, term)),
       ]
     case 6:
       guard let first = state.segments.first else { return [] }
       var changes: [ManifestChange] = []
-      if let end = first.end { changes.append(.first(end.index + 1, previousTerm: end.term)) }
+      if let end = first.end { changes.append(.logStart(end.index + 1, previousTerm: end.term)) }
       return changes + [.dropped(first.uid)]
     case 7: return some.map { [.dropped($0.uid)] } ?? []
     case 8:
-      return name.map { [.forgotten($0)] } ?? [
+      return name.map { [.deleted($0)] } ?? [
         .droppedName(SegmentName(sequence: 3, firstIndex: 1))
       ]
     case 9: return some.map { [.sealed($0.uid, SegmentSeal(size: 9000, digest: 1))] } ?? []
@@ -65,7 +65,8 @@ import Testing
       if generator.below(4) == 0 { other.end?.index += 1 }
       return [.replaced(some.uid, by: other)]
     default:
-      return some.map { [.ended($0.uid, end($0, $0.previousIndex + 1, 2), isCut: true)] } ?? []
+      return some.map { [.ended($0.uid, end($0, $0.previousIndex + 1, 2), hasDiscardedTail: true)] }
+        ?? []
     }
   }
 
@@ -100,7 +101,7 @@ import Testing
       }
       guard isTaken else { continue }
       // What was taken can be written whole, and says the same: an opening rewrites manifests.
-      let image = ManifestImage(state: after, number: number, room: 4096)
+      let image = ManifestImage(state: after, number: number, headroom: 4096)
       #expect(try ManifestCopy.scan(image.bytes).state == after, "edit \(number) of seed \(seed)")
       state = after
       edits.append(edit)
@@ -112,7 +113,7 @@ import Testing
   @Test func halfAnEditLeavesNothing() throws {
     var state = ManifestState(group: Self.group, incarnation: Self.incarnation)
     state.segments = [record(1, 1, 0)]
-    let image = ManifestImage(state: state, number: 5, room: 4096)
+    let image = ManifestImage(state: state, number: 5, headroom: 4096)
     let wrong = ManifestEdit(
       number: 6,
       changes: [.opened(Boot(counter: 4, random: 4)), .dropped(UID(high: 77, low: 77))]
@@ -121,6 +122,6 @@ import Testing
     writer.bytes(image.bytes[0..<image.end].span)
     writer.bytes(wrong.bytes.span)
     let scan = try ManifestCopy.scan(writer.finish())
-    #expect(scan.state == state && scan.number == 5 && !scan.isClean)
+    #expect(scan.state == state && scan.lastEditNumber == 5 && !scan.isClean)
   }
 }

@@ -33,7 +33,7 @@ import Testing
       try view.replay { _ in true }
       Issue.record("a hole was passed over")
     } catch let error as RecoveryError {
-      #expect(error.code == .damaged)
+      #expect(error.code == .corrupt)
       #expect(error.message.contains("\(sealed.name) at byte \(sealed.frames[3].offset)"))
       #expect(error.message.contains("entry 4 cannot be read"))
     }

@@ -47,7 +47,7 @@ private final class OddDirectory: ForwardingDirectory {
     _ directory: any StorageDirectory, _ odd: [FileInfo]
   ) throws -> (directory: any StorageDirectory, diagnosis: Diagnosis) {
     let directory = OddDirectory(directory, odd)
-    return (directory, Diagnosis(try DirectoryEvidence.gather(directory)))
+    return (directory, Diagnosis(try DirectoryEvidence.collect(directory)))
   }
 
   private func refusal(_ directory: any StorageDirectory, _ diagnosis: Diagnosis) -> RecoveryError?
@@ -66,8 +66,8 @@ private final class OddDirectory: ForwardingDirectory {
     let disk = SimulatedDisk()
     try disk.make(name, Bytes("years of work"))
     let (directory, diagnosis) = try diagnose(disk, [])
-    #expect(diagnosis.evidence.strangers.map(\.name) == [name])
-    #expect(diagnosis.evidence.unknown.isEmpty)
+    #expect(diagnosis.evidence.unrecognizedFiles.map(\.name) == [name])
+    #expect(diagnosis.evidence.unlistedFiles.isEmpty)
     #expect(refusal(directory, diagnosis)?.code == .notALogDirectory)
     // Beside a log it is let alone.
     let log = try LogFixture()
@@ -100,9 +100,9 @@ private final class OddDirectory: ForwardingDirectory {
     #expect(diagnosis.findings.first?.file == name)
     let error = try #require(diagnosis.findings.first?.failure?.error)
     #expect(error.errno == StorageError(opening: odd, in: log.disk.path).errno)
-    #expect(error.isNoLockFile == (name == "LOCK"))
+    #expect(error.isInvalidLockFile == (name == "LOCK"))
     let refused = refusal(directory, diagnosis)?.storageError
-    #expect(refused?.isNoRegularFile == true || refused?.isNoLockFile == true)
+    #expect(refused?.isNotRegularFile == true || refused?.isInvalidLockFile == true)
   }
 
   /// What the log can do without is somebody else's, and in nobody's way.
@@ -115,7 +115,7 @@ private final class OddDirectory: ForwardingDirectory {
     let log = try LogFixture()
     let odd = FileInfo(name: name, size: 0, kind: kind)
     let (directory, diagnosis) = try diagnose(log.disk, [odd])
-    #expect(diagnosis.refusals.isEmpty && diagnosis.evidence.strangers == [odd])
+    #expect(diagnosis.blockingFindings.isEmpty && diagnosis.evidence.unrecognizedFiles == [odd])
     var generator = SeededGenerator(seed: 3)
     let plan = try RecoveryPlan.make(
       for: diagnosis, in: directory, options: RecoveryOptions(), using: &generator)
@@ -132,7 +132,7 @@ private final class OddDirectory: ForwardingDirectory {
     var state = opened.manifest
     let name = SegmentName(sequence: 9, firstIndex: 1)
     state.dropped = [name]
-    let image = ManifestImage(state: state, number: opened.manifestPosition.number + 1, room: 0)
+    let image = ManifestImage(state: state, number: opened.manifestPosition.number + 1, headroom: 0)
     var executor = DiskExecutor(directory: disk)
     try executor.run(RecoveryPlan.replaceManifests(image))
     try disk.makeDirectory(name.description)
@@ -159,8 +159,8 @@ private final class OddDirectory: ForwardingDirectory {
       case S_IFLNK: #expect(unsafe symlink("elsewhere", path) == 0)
       default: #expect(unsafe mkfifo(path, 0o600) == 0)
       }
-      let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk))
-      #expect(diagnosis.refusals.isEmpty && diagnosis.severity == .inputOutput)
+      let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk))
+      #expect(diagnosis.blockingFindings.isEmpty && diagnosis.severity == .inputOutput)
       if isRepair {
         var generator = SeededGenerator(seed: 3)
         let plan = try RepairPlan.make(
@@ -170,7 +170,7 @@ private final class OddDirectory: ForwardingDirectory {
       } else {
         _ = try LogOpener.open(disk, options: options, seed: 2, reporter: .silent)
       }
-      #expect(Diagnosis(try DirectoryEvidence.gather(disk)).findings.isEmpty)
+      #expect(Diagnosis(try DirectoryEvidence.collect(disk)).findings.isEmpty)
     }
     let aside = try POSIXDirectory(path: "\(place.path)/quarantine").list()
     let copies = aside.filter { [name, "\(name).2"].contains($0.name) }
@@ -207,7 +207,7 @@ private final class OddDirectory: ForwardingDirectory {
     let names = ["lost+found", "quarantine"]
     let odd = names.map { FileInfo(name: $0, size: 0, kind: .directory) }
     let (directory, diagnosis) = try diagnose(SimulatedDisk(), odd)
-    #expect(diagnosis.evidence.strangers.isEmpty && diagnosis.isUninitialized)
+    #expect(diagnosis.evidence.unrecognizedFiles.isEmpty && diagnosis.isUninitialized)
     var generator = SeededGenerator(seed: 3)
     #expect(throws: Never.self) {
       try RecoveryPlan.make(

@@ -32,10 +32,10 @@ import Testing
       try counting.open(segment.name, .read), header: segment.header, capacity: segment.capacity)
     #expect(scan.batches.map(\.ordinal) == [1])
     let damaged = (1...150).map { UInt32(2 * $0) }
-    #expect(scan.batchesBehindBreak.map(\.ordinal) == damaged.map { $0 + 1 })
+    #expect(scan.batchesAfterBreak.map(\.ordinal) == damaged.map { $0 + 1 })
     let breaks = scan.breaks.filter { $0.shape != .zeros }
     #expect(breaks.map(\.ordinal) == damaged)
-    #expect(breaks.allSatisfy { $0.later == .notVouching })
+    #expect(breaks.allSatisfy { $0.later == .inconclusive })
     #expect(breaks.allSatisfy { $0.resumesAt == $0.offset + Layout.page })
     #expect(
       breaks.allSatisfy { $0.firstIndex == LogIndex($0.ordinal) && $0.lastIndex == $0.firstIndex })
@@ -58,14 +58,14 @@ import Testing
   func openingReadsTwoPagesOfASealedSegment(_ count: Int) throws {
     let (log, sealed) = try log(count)
     let counting = CountingDirectory(log.disk)
-    let evidence = try DirectoryEvidence.gather(counting)
+    let evidence = try DirectoryEvidence.collect(counting)
     #expect(Diagnosis(evidence).findings.isEmpty)
     let footer = try #require(evidence.segments.first?.footer)
     #expect(footer.lastIndex == LogIndex(count) && footer.batches.isEmpty)
     let read = try #require(counting.bytesRead[sealed.name])
     #expect(read <= Layout.segmentHeader + Layout.page + 16, "\(read) bytes")
     // Who wants to know where the batches lie says so.
-    let more = try DirectoryEvidence.gather(log.disk, depth: .batchIndexes)
+    let more = try DirectoryEvidence.collect(log.disk, depth: .batchIndexes)
     #expect(more.segments.first?.footer?.batches.count == count)
     #expect(try log.indices == Array(1...LogIndex(count) + 1))
   }
@@ -88,7 +88,7 @@ import Testing
     try sealed.flip(at: sealed.end + 168 + 16 + 5)
     #expect(try log.diagnose().findings.isEmpty)
     #expect(try log.diagnose(.batchIndexes).findings.map(\.verdict) == [.badFooter])
-    #expect(try log.diagnose(.everything).findings.map(\.verdict) == [.badFooter])
+    #expect(try log.diagnose(.full).findings.map(\.verdict) == [.badFooter])
     let readable = try log.readable()
     #expect(readable.entries.map(\.index) == [1, 2, 3, 4, 5, 6] && readable.damage == 0)
   }

@@ -33,7 +33,7 @@ import Testing
   private func diagnose(_ log: LogFixture, _ faults: [SimulatedFault]) throws -> Diagnosis {
     log.disk.faults = faults
     defer { log.disk.faults = [] }
-    return try log.diagnose(.everything)
+    return try log.diagnose(.full)
   }
 
   /// Opening refuses as an I/O error and writes nothing.
@@ -82,7 +82,7 @@ import Testing
       #expect(found.file == name && found.offset == sector * Layout.sector)
       #expect(found.unreadable == [sector * Layout.sector..<(sector + 1) * Layout.sector])
       #expect("\(found)".contains("bytes \(sector * 512)-\(sector * 512 + 511)"))
-      #expect(diagnosis.severity == .inputOutput && diagnosis.refusals.isEmpty)
+      #expect(diagnosis.severity == .inputOutput && diagnosis.blockingFindings.isEmpty)
       log.disk.faults = faults
       try LogFixture.open(log.disk)
       // The copy was made anew.
@@ -110,7 +110,7 @@ import Testing
     let faults = ManifestHeader.names.map { SimulatedFault.unreadable(file: $0, sector: last) }
     let diagnosis = try diagnose(log, faults)
     #expect(diagnosis.findings.allSatisfy { $0.verdict == .inputOutput })
-    #expect(diagnosis.hidesManifest)
+    #expect(diagnosis.isManifestUnreadable)
     #expect(LogView(diagnosis, in: log.disk) == nil)
     try expectRefusal(log, faults)
     try expectNoRepair(log, faults)
@@ -146,17 +146,17 @@ import Testing
     let (log, sealed) = try twoSegments()
     let header = try diagnose(log, [bad(sealed.name, at: 1024)])
     #expect(header.findings.map(\.verdict) == [.badHeader])
-    #expect(header.findings[0].evidence == .header(.undelivered))
+    #expect(header.findings[0].evidence == .header(.unreadable))
     #expect(header.findings[0].unreadable == [1024..<1536])
     #expect(header.severity == .inputOutput)
     let footer = try diagnose(log, [bad(sealed.name, at: sealed.end)])
     #expect(footer.findings.map(\.verdict) == [.badFooter])
-    #expect(footer.findings[0].evidence == .footer(.undelivered))
+    #expect(footer.findings[0].evidence == .footer(.unreadable))
     #expect(footer.findings[0].unreadable.first?.lowerBound == sealed.end)
     #expect(footer.severity == .inputOutput)
     // Rot of the same bytes is no I/O error.
     try sealed.flip(at: 1024)
-    #expect(try log.diagnose(.everything).severity == .recoverable)
+    #expect(try log.diagnose(.full).severity == .recoverable)
   }
 
   @Test func aSealedBodyThatDoesNotComeIsAnInputOutputError() throws {
@@ -203,7 +203,7 @@ import Testing
     let faults = [bad(sealed.name, at: frame.end - 1)]
     let diagnosis = try diagnose(log, faults)
     #expect(diagnosis.findings.map(\.verdict) == [.unusedSpace])
-    #expect(diagnosis.severity == .inputOutput && diagnosis.refusals.isEmpty)
+    #expect(diagnosis.severity == .inputOutput && diagnosis.blockingFindings.isEmpty)
     log.disk.faults = faults
     try LogFixture.open(log.disk)
     log.disk.faults = []
@@ -241,13 +241,13 @@ import Testing
     for offset in [last.bodyEnd - 40, last.offset + 17] {
       try log.segment.flip(at: offset)
       #expect(try log.diagnose().findings.map(\.verdict) == [.ambiguousTail])
-      #expect(try diagnose(log, hidden).refusals.map(\.verdict) == [.inputOutput])
+      #expect(try diagnose(log, hidden).blockingFindings.map(\.verdict) == [.inputOutput])
       try expectRefusal(log, hidden)
       try log.segment.flip(at: offset)
     }
     try log.segment.zero(last.offset..<last.offset + Layout.sector)
     #expect(try log.diagnose().findings.map(\.verdict) == [.tornFrame])
-    #expect(try diagnose(log, hidden).refusals.map(\.verdict) == [.inputOutput])
+    #expect(try diagnose(log, hidden).blockingFindings.map(\.verdict) == [.inputOutput])
     try expectRefusal(log, hidden)
   }
 
@@ -260,7 +260,7 @@ import Testing
       let first = try log.segment.entry(5000)
       let second = try log.segment.entry(5000)
       let diagnosis = try log.diagnose()
-      #expect(diagnosis.refusals.isEmpty)
+      #expect(diagnosis.blockingFindings.isEmpty)
       switch change {
       case .rot: try log.segment.flip(at: second.offset + 3000)
       case .hiddenPayload: log.disk.faults = [bad(log.segment.name, at: second.offset + 3000)]
@@ -286,7 +286,7 @@ import Testing
     try log.segment.flip(at: last.offset + 17)
     #expect(try log.diagnose().findings.map(\.verdict) == [.ambiguousTail])
     let faults = [bad(log.segment.name, at: last.offset + sector * Layout.sector)]
-    #expect(try diagnose(log, faults).refusals.map(\.verdict) == [.inputOutput])
+    #expect(try diagnose(log, faults).blockingFindings.map(\.verdict) == [.inputOutput])
     try expectRefusal(log, faults)
   }
 
@@ -306,7 +306,7 @@ import Testing
     #expect(diagnosis.findings.count == 1)
     #expect(found.verdict == .inputOutput && found.evidence == .unopenable(reason))
     #expect(found.file == sealed.name && found.firstIndex == 1 && found.lastIndex == 2)
-    #expect(found.failure?.error.number == Int(errno) && found.unreadable.isEmpty)
+    #expect(found.failure?.error.errorNumber == Int(errno) && found.unreadable.isEmpty)
     // The others are looked at all the same.
     #expect(diagnosis.evidence.segments[1].scan?.end.index == 3)
     try expectRefusal(log, faults)
@@ -336,7 +336,7 @@ import Testing
     let log = try twoSegments().log
     for names in [ManifestHeader.names, VoteFile.names] {
       let faults = names.map { SimulatedFault.unopenable(file: $0, errno: Self.denied) }
-      #expect(try diagnose(log, [faults[1]]).refusals.isEmpty)
+      #expect(try diagnose(log, [faults[1]]).blockingFindings.isEmpty)
       #expect(try diagnose(log, [faults[1]]).severity == .inputOutput)
       #expect(try diagnose(log, faults).findings.allSatisfy { $0.verdict == .inputOutput })
       try expectRefusal(log, faults)
@@ -352,7 +352,7 @@ import Testing
       SimulatedFault.unopenable(file: next.name, errno: Self.denied), bad(next.name, at: 0),
       bad(next.name, at: frame.offset),
     ] {
-      let found = try #require(try diagnose(log, [fault]).refusals.first)
+      let found = try #require(try diagnose(log, [fault]).blockingFindings.first)
       #expect(found.verdict == .inputOutput && found.file == next.name)
       try expectRefusal(log, [fault])
     }

@@ -18,7 +18,7 @@ import Testing
     let sealed = try log.roll(isSealed: true)
     let record = log.state.segments[0]
     let file = try log.disk.open(sealed.name, .read)
-    let whole = try SegmentIndex.load(record, header: sealed.header, from: file).complete()
+    let whole = try SegmentIndex.load(record, header: sealed.header, from: file).requireComplete()
     #expect(whole.map(\.ordinal) == [1, 2, 3, 4, 5])
 
     var footer = try sealed.scan(limit: record.end?.offset).footer

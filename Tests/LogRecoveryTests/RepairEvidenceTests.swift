@@ -16,7 +16,7 @@ import Testing
   ) throws -> RepairPlan {
     var generator = SeededGenerator(seed: 17)
     let plan = try RepairPlan.make(
-      for: try LogFixture.diagnose(disk, depth: .everything), in: disk, accepting: accepting,
+      for: try LogFixture.diagnose(disk, depth: .full), in: disk, accepting: accepting,
       keep: keep, using: &generator)
     var executor = DiskExecutor(directory: disk)
     try executor.run(plan.steps)
@@ -38,7 +38,7 @@ import Testing
     for name in VoteFile.names { try disk.make(name, generation.encoded()) }
     let header = SegmentFixture.header(firstIndex: 2001, previousTerm: 3, sequence: 4)
     _ = try SegmentFixture(on: disk, header: header)
-    #expect(try LogFixture.diagnose(disk).refusals.map(\.verdict) == [.manifestLost])
+    #expect(try LogFixture.diagnose(disk).blockingFindings.map(\.verdict) == [.manifestLost])
     #expect(throws: RecoveryError.self) { try LogFixture.open(disk) }
     #expect(try repair(disk).isAccepted)
     let opened = try LogFixture.open(disk).opened
@@ -51,10 +51,10 @@ import Testing
     let names = [
       SegmentName(sequence: 2, firstIndex: 1), SegmentName(sequence: 1, firstIndex: 9),
     ].map(\.description)
-    for name in names + [DirectoryEvidence.Names.reserve] {
+    for name in names + [DirectoryEvidence.FileNames.reserve] {
       let disk = SimulatedDisk()
       try disk.make(name, .zeros(8192))
-      let verdicts = try LogFixture.diagnose(disk).refusals.map(\.verdict)
+      let verdicts = try LogFixture.diagnose(disk).blockingFindings.map(\.verdict)
       #expect(verdicts == [.manifestLost], "\(name)")
     }
   }
@@ -164,7 +164,7 @@ import Testing
       let disk = log.disk
       var generator = SeededGenerator(seed: 17)
       let plan = try RepairPlan.make(
-        for: try LogFixture.diagnose(disk, depth: .everything), in: disk,
+        for: try LogFixture.diagnose(disk, depth: .full), in: disk,
         accepting: [Loss(4...5)], keep: .before, using: &generator)
       var executor = DiskExecutor(directory: disk)
       try executor.run(Array(plan.steps.prefix(stop)))
@@ -257,9 +257,9 @@ import Testing
     try sealed.flip(at: sealed.frames[0].end - 1)
     try LogFixture.open(log.disk)
     let found = try #require(
-      try log.diagnose(.everything).findings.first { $0.verdict == .badFooter })
+      try log.diagnose(.full).findings.first { $0.verdict == .badFooter })
     #expect(found.verdict.action.contains("`walinspect repair` does"))
     #expect(try repair(log.disk).losses.isEmpty)
-    #expect(try log.diagnose(.everything).findings.isEmpty)
+    #expect(try log.diagnose(.full).findings.isEmpty)
   }
 }

@@ -118,15 +118,15 @@ private enum InjectedFault: CaseIterable {
   ) throws -> RepairPlan {
     var generator = SeededGenerator(seed: 17)
     return try RepairPlan.make(
-      for: try LogFixture.diagnose(disk, depth: .everything), in: disk, accepting: accepting,
+      for: try LogFixture.diagnose(disk, depth: .full), in: disk, accepting: accepting,
       keep: keep, using: &generator)
   }
 
   /// Opens the log and reads it.
   private func opened(_ disk: SimulatedDisk, _ place: String) throws -> [Entry] {
     try LogFixture.open(disk)
-    let diagnosis = try LogFixture.diagnose(disk, depth: .everything)
-    #expect(diagnosis.refusals.isEmpty, "\(place): \(diagnosis.refusals)")
+    let diagnosis = try LogFixture.diagnose(disk, depth: .full)
+    #expect(diagnosis.blockingFindings.isEmpty, "\(place): \(diagnosis.blockingFindings)")
     let view = try #require(LogView(diagnosis, in: disk))
     var entries: [Entry] = []
     try view.replay { more in

@@ -18,8 +18,8 @@ final class WrittenLog {
   static var options: EngineOptions {
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
-    options.segmentBytesFirst = 64 << 10
-    options.manifestRoom = 8 << 10
+    options.initialSegmentBytes = 64 << 10
+    options.manifestHeadroomBytes = 8 << 10
     options.reserveBytes = 0
     options.compression = .none
     return options
@@ -125,7 +125,7 @@ struct RepairTests {
   ) throws -> RepairPlan {
     var generator = SeededGenerator(seed: 17)
     let plan = try RepairPlan.make(
-      for: try LogFixture.diagnose(disk, depth: .everything), in: disk, accepting: accepting,
+      for: try LogFixture.diagnose(disk, depth: .full), in: disk, accepting: accepting,
       keep: keep, using: &generator)
     var executor = DiskExecutor(directory: disk)
     try executor.run(plan.steps)
@@ -133,7 +133,7 @@ struct RepairTests {
   }
 
   private func entries(
-    _ disk: SimulatedDisk, _ depth: ScanDepth = .opening
+    _ disk: SimulatedDisk, _ depth: ScanDepth = .recovery
   ) throws -> [Entry] {
     let diagnosis = try LogFixture.diagnose(disk, depth: depth)
     let view = try #require(LogView(diagnosis, in: disk))
@@ -154,10 +154,10 @@ struct RepairTests {
     let state = try #require(evidence.manifest?.state, sourceLocation: sourceLocation)
     try state.validate()
     let last = try #require(state.segments.last, sourceLocation: sourceLocation)
-    let isOpen = last.end == nil && !last.isCut && last.seal == nil
+    let isOpen = last.end == nil && !last.hasDiscardedTail && last.seal == nil
     #expect(isOpen, "\(comment)", sourceLocation: sourceLocation)
     for record in state.segments.dropLast() {
-      let isSound = record.end != nil && (record.seal == nil || !record.isCut)
+      let isSound = record.end != nil && (record.seal == nil || !record.hasDiscardedTail)
       #expect(isSound, "\(comment)", sourceLocation: sourceLocation)
     }
   }
@@ -172,7 +172,7 @@ struct RepairTests {
     let rolls = log.rolls
     #expect(rolls > 3, "\(comment)", sourceLocation: sourceLocation)
     try log.close()
-    let findings = try LogFixture.diagnose(disk, depth: .everything).findings
+    let findings = try LogFixture.diagnose(disk, depth: .full).findings
     #expect(findings.isEmpty, "\(comment)", sourceLocation: sourceLocation)
     let after = try entries(disk)
     #expect(Array(after.prefix(kept.count)) == kept, "\(comment)", sourceLocation: sourceLocation)
@@ -197,7 +197,7 @@ struct RepairTests {
   @Test(arguments: Wound.allCases, RepairPlan.Keep.allCases)
   func whatIsRepairedGoesOn(_ wound: Wound, _ keep: RepairPlan.Keep) throws {
     let log = try wounded(wound)
-    let readable = try entries(log.disk, .everything)
+    let readable = try entries(log.disk, .full)
     if isLost(wound) { try loseManifests(log.disk) }
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk, keep)
@@ -267,8 +267,8 @@ struct RepairTests {
   func aBodyWithoutItsFrameSaysWhatIsGone(_ hasLossRecord: Bool) throws {
     let log = try batchOfAHundred(hasLossRecord: hasLossRecord)
     try log.segment.flip(at: log.segment.frames[10].offset + 40)
-    let found = try #require(try log.diagnose().refusals.first)
-    #expect(found.verdict == .corruptBatch && found.indices == "entries 11-110")
+    let found = try #require(try log.diagnose().blockingFindings.first)
+    #expect(found.verdict == .corruptBatch && found.rangeDescription == "entries 11-110")
     #expect(try repair(log.disk).losses == [Loss(11...110)])
     #expect(try !repair(log.disk, accepting: [Loss(11...109)]).isAccepted)
     #expect(try repair(log.disk, accepting: [Loss(11...110)]).isAccepted)
@@ -282,8 +282,8 @@ struct RepairTests {
     let log = try batchOfAHundred(hasLossRecord: hasLossRecord)
     try log.segment.flip(at: log.segment.frames[10].offset + 40)
     try log.segment.flip(at: log.segment.frames[10].offset + Layout.frame + 24)
-    let found = try #require(try log.diagnose().refusals.first)
-    #expect(found.verdict == .corruptBatch && found.indices == "entries from 11 on")
+    let found = try #require(try log.diagnose().blockingFindings.first)
+    #expect(found.verdict == .corruptBatch && found.rangeDescription == "entries from 11 on")
     #expect(try log.readable().damage == 1)
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk)
@@ -311,8 +311,8 @@ struct RepairTests {
       kind: .batch, ordinal: 11, durableOrdinal: 10, manifestEdit: 1, previousChecksum: 0)
     let other = builder.finish(.none).framed(frame, seed: FrameSeed(salt: 1))
     try log.disk.write(other.bytes, to: log.segment.name, at: broken.offset)
-    let found = try #require(try log.diagnose().refusals.first)
-    #expect(found.indices == "entries from 11 on")
+    let found = try #require(try log.diagnose().blockingFindings.first)
+    #expect(found.rangeDescription == "entries from 11 on")
     #expect(try repair(log.disk).losses == [Loss(first: 11)])
   }
 
@@ -325,7 +325,7 @@ struct RepairTests {
     try log.segment.entry(durable: 7)
     try log.segment.marker()
     try log.segment.flip(at: replaced.offset + 40)
-    #expect(try log.diagnose().refusals.first?.indices == "entries 5-6")
+    #expect(try log.diagnose().blockingFindings.first?.rangeDescription == "entries 5-6")
     #expect(try log.indices == [1, 2, 3, 4, 7])
     #expect(try repair(log.disk).losses == [Loss(5...7)])
     #expect(try repair(log.disk, .after).losses == [Loss(1...6)])
@@ -343,7 +343,7 @@ struct RepairTests {
     try log.segment.zero(gone.range)
     // The last frame is torn, and with it goes what would say which entry it began with.
     try log.segment.zeroSector(0, of: log.segment.frames[5])
-    #expect(try log.diagnose().refusals.first?.indices == "entries from 4 on")
+    #expect(try log.diagnose().blockingFindings.first?.rangeDescription == "entries from 4 on")
     #expect(try repair(log.disk).losses == [Loss(first: 4)])
   }
 
@@ -351,8 +351,8 @@ struct RepairTests {
   @Test func zerosBelowTheMarkAreALossWithoutAnEnd() throws {
     let log = try batchOfAHundred(hasLossRecord: false)
     try log.segment.zero(log.segment.frames[10].range)
-    let found = try #require(try log.diagnose().refusals.first)
-    #expect(found.verdict == .corruptBatch && found.indices == "entries from 11 on")
+    let found = try #require(try log.diagnose().blockingFindings.first)
+    #expect(found.verdict == .corruptBatch && found.rangeDescription == "entries from 11 on")
     #expect(try repair(log.disk).losses == [Loss(first: 11)])
     // A reader says it too, and does not end as if the log did.
     let readable = try log.readable()
@@ -413,7 +413,7 @@ struct RepairTests {
       }
     }
     log.disk.faults = []
-    #expect(try repair(log.disk).isNothing)
+    #expect(try repair(log.disk).isNoOp)
     log.disk.faults = [.unreadable(file: log.segment.name, sector: failed)]
     let plan = try repair(log.disk, .after, accepting: [Loss(1...2)])
     #expect(plan.isAccepted && plan.losses == [Loss(1...2)])
@@ -447,12 +447,12 @@ struct RepairTests {
     let failed = (last.end + Layout.page) / Layout.sector + sector
     log.disk.faults = [.unreadable(file: log.segment.name, sector: failed)]
     if sector == 0 {
-      #expect(try log.diagnose().refusals.map(\.verdict) == [.inputOutput])
+      #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.inputOutput])
       #expect(throws: RecoveryError.self) { try repair(log.disk) }
       let plan = try repair(log.disk, accepting: [Loss(first: 2)])
       #expect(plan.isAccepted && plan.losses == [Loss(first: 2)])
     } else {
-      #expect(try log.diagnose().refusals.isEmpty)
+      #expect(try log.diagnose().blockingFindings.isEmpty)
       #expect(try log.diagnose().findings.map(\.verdict) == [.tornBody])
       let faults = log.disk.faults
       let image = log.disk
@@ -508,7 +508,7 @@ struct RepairTests {
     #expect(state.segments.map(\.end) == log.state.segments.map(\.end))
     // Sealed, to be sealed, and to be written on: as they were.
     #expect(state.segments.map(\.seal) == log.state.segments.map(\.seal))
-    #expect(state.segments.map(\.isCut) == [false, false, false])
+    #expect(state.segments.map(\.hasDiscardedTail) == [false, false, false])
     #expect(state.incarnation == log.state.incarnation)
     try expectToGoOn(log.disk, with: kept)
   }
@@ -583,7 +583,7 @@ struct RepairTests {
   @Test func aLostManifestIsReportedOnce() throws {
     let log = try wounded(.lostManifest)
     try loseManifests(log.disk)
-    #expect(try log.diagnose(.everything).findings.map(\.verdict) == [.manifestLost])
+    #expect(try log.diagnose(.full).findings.map(\.verdict) == [.manifestLost])
   }
 
   // MARK: Edits that are gone
@@ -605,7 +605,7 @@ struct RepairTests {
     }
     let before = try disk.contents()
     #expect(before[copy] != nil)
-    #expect(try LogFixture.diagnose(disk).refusals.map(\.verdict) == [.corruptManifest])
+    #expect(try LogFixture.diagnose(disk).blockingFindings.map(\.verdict) == [.corruptManifest])
     #expect(throws: LogError.self) {
       _ = try LogOpener.open(disk, options: WrittenLog.options, seed: 5, reporter: .silent)
     }
@@ -685,7 +685,7 @@ struct RepairTests {
       header: SegmentFixture.header(
         firstIndex: 6, salt: 6, sequence: next.header.sequence + 1, group: log.state.group))
     try third.entry()
-    #expect(try log.diagnose().refusals.map(\.verdict) == [.unknownContinues])
+    #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.unlistedContinuation])
     #expect(try repair(log.disk).losses.isEmpty)
     try expectSoundState(log.disk)
     let kept = try entries(log.disk)
@@ -749,9 +749,9 @@ struct RepairTests {
     try log.segment.marker()
     try sealed.flip(at: sealed.frames[1].end - 1)
     #expect(try log.diagnose().findings.isEmpty)
-    #expect(try log.diagnose(.everything).findings.map(\.verdict) == [.badFooter])
+    #expect(try log.diagnose(.full).findings.map(\.verdict) == [.badFooter])
     _ = try repair(log.disk)
-    #expect(try log.diagnose(.everything).findings.isEmpty)
+    #expect(try log.diagnose(.full).findings.isEmpty)
     #expect(try log.indices == [1, 2, 3, 4])
   }
 
@@ -768,7 +768,10 @@ struct RepairTests {
     try log.disk.make("spare-4", .zeros(100))
     try log.disk.make(ManifestHeader.temporaryName, .zeros(100))
     #expect(try LogFixture.diagnose(log.disk, isLive: true).findings.isEmpty)
-    #expect(try log.diagnose().refusals.map(\.verdict) == [.corruptManifest, .unknownContinues])
+    #expect(
+      try log.diagnose().blockingFindings.map(\.verdict) == [
+        .corruptManifest, .unlistedContinuation,
+      ])
   }
 
   /// A newer program allows to read a segment and not to write it.
@@ -776,7 +779,7 @@ struct RepairTests {
   func aReadOnlySegmentIsReadAndNotWritten(_ isActive: Bool) throws {
     var log = try LogFixture()
     let newer = log.segment.header.encoded().replacing(at: 20, with: UInt32(1) << 4)
-      .sealed(at: 8, covering: 12..<Layout.segmentHeader)
+      .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
     let header = try SegmentHeader(decoding: newer.span)
     #expect(header.isReadOnly)
     var state = log.state
@@ -800,6 +803,6 @@ struct RepairTests {
       return
     }
     // Nothing is wrong with it, so there is nothing to repair, but for what only opening writes.
-    #expect(try log.diagnose(.everything).findings.isEmpty)
+    #expect(try log.diagnose(.full).findings.isEmpty)
   }
 }

@@ -37,11 +37,12 @@ struct ScanTests {
     #expect(scan.termRuns == [TermRun(firstIndex: 1, term: 2), TermRun(firstIndex: 4, term: 5)])
     #expect(scan.end.ordinal == 3 && scan.end.index == 4 && scan.end.term == 5)
     #expect(scan.end.offset == marker.end && scan.end.checksum == marker.frame.checksum)
-    #expect(scan.durableOrdinal == 2 && scan.durableOrdinalAnywhere == 2)
+    #expect(scan.durableOrdinal == 2 && scan.highestDurableOrdinal == 2)
     #expect(scan.manifestEdit == 1)
     #expect(scan.breaks.map(\.shape) == [.zeros] && scan.breaks[0].offset == marker.end)
     #expect(scan.breaks[0].ordinal == 4 && scan.breaks[0].firstIndex == 5)
-    #expect(scan.batchesBehindBreak == [] && scan.paddingDamage == [] && scan.unsupported == nil)
+    #expect(
+      scan.batchesAfterBreak == [] && scan.corruptPaddingOffsets == [] && scan.unsupported == nil)
     let whole = try segment.disk.bytes(of: segment.name)
     #expect(scan.digest == whole[0..<marker.end].checksum)
   }
@@ -78,7 +79,7 @@ struct ScanTests {
     let scan = try segment.scan(limit: second.end)
     #expect(scan.end.ordinal == 2 && scan.end.offset == second.end)
     #expect(scan.breaks.isEmpty)
-    #expect(try segment.scan().breaks.map(\.shape) == [.bodyDamaged])
+    #expect(try segment.scan().breaks.map(\.shape) == [.bodyCorrupt])
   }
 
   @Test func aScanGoesOnWhereItEnded() throws {
@@ -144,7 +145,7 @@ struct ScanTests {
     let last = try segment.batch([.filler(2000), .filler(2000), .filler(2000)])
     try segment.zeroSector(5, of: last)
     let found = try #require(try segment.scan().breaks.first)
-    #expect(found.shape == .bodyCutByZeros && found.row() == .tornBody)
+    #expect(found.shape == .bodyTorn && found.row() == .tornBody)
     // The body's header is in the first sector, and says how many entries there are.
     #expect(found.firstIndex == 2 && found.lastIndex == 4)
     try segment.zeroSector(0, of: last)
@@ -165,11 +166,11 @@ struct ScanTests {
     #expect(try segment.scan().end.ordinal == 1)
     // The last data sector holds the table.
     try segment.zeroSector(11, of: last)
-    #expect(try segment.scan().breaks.first?.shape == .bodyCutByZeros)
+    #expect(try segment.scan().breaks.first?.shape == .bodyTorn)
     // Rot is no tear, however many zeros there are.
     try segment.restore(last)
     try segment.flip(at: last.offset + 3000)
-    #expect(try segment.scan().breaks.first?.shape == .bodyDamaged)
+    #expect(try segment.scan().breaks.first?.shape == .bodyCorrupt)
   }
 
   /// A sector with one bit set counts as blank, so that a flip of that bit never looks like a tear.
@@ -184,7 +185,7 @@ struct ScanTests {
     #expect(last.frame.blankSectors == 1)
     try segment.flip(at: last.offset + 3 * Layout.sector + 9, bit: 4)
     let found = try #require(try segment.scan().breaks.first)
-    #expect(found.shape == .bodyDamaged && found.row() == .ambiguousTail)
+    #expect(found.shape == .bodyCorrupt && found.row() == .ambiguousTail)
   }
 
   // MARK: Rot
@@ -198,7 +199,7 @@ struct ScanTests {
       try segment.flip(at: offset, bit: bit)
       let scan = try segment.scan()
       #expect(scan.end.ordinal == 1, "byte \(offset)")
-      #expect(scan.breaks.map(\.shape) == [.frameDamaged], "byte \(offset)")
+      #expect(scan.breaks.map(\.shape) == [.frameCorrupt], "byte \(offset)")
       #expect(scan.breaks.first?.row() == .ambiguousTail)
       try segment.flip(at: offset, bit: bit)
     }
@@ -215,7 +216,7 @@ struct ScanTests {
       try segment.flip(at: offset, bit: bit)
       let scan = try segment.scan()
       #expect(scan.end.ordinal == 1, "byte \(offset)")
-      #expect(scan.breaks.map(\.shape) == [.bodyDamaged], "byte \(offset)")
+      #expect(scan.breaks.map(\.shape) == [.bodyCorrupt], "byte \(offset)")
       #expect(scan.breaks.first?.row() == .ambiguousTail)
       try segment.flip(at: offset, bit: bit)
     }
@@ -229,11 +230,11 @@ struct ScanTests {
     for offset in stride(from: first.bodyEnd, to: first.end, by: 13) {
       try segment.flip(at: offset, bit: offset % 8)
       let scan = try segment.scan()
-      #expect(scan.end.ordinal == 2 && scan.paddingDamage == [first.offset])
+      #expect(scan.end.ordinal == 2 && scan.corruptPaddingOffsets == [first.offset])
       #expect(scan.breaks.map(\.shape) == [.zeros])
       try segment.flip(at: offset, bit: offset % 8)
     }
-    #expect(try segment.scan().paddingDamage == [])
+    #expect(try segment.scan().corruptPaddingOffsets == [])
   }
 
   @Test func bytesBehindTheEndAreEvidence() throws {
@@ -241,8 +242,8 @@ struct ScanTests {
     let last = try segment.entry()
     // In the next frame's sector, where no torn write explains it; further on, where one does.
     for (offset, shape, row) in [
-      (last.end, BreakShape.frameDamaged, Verdict.ambiguousTail),
-      (last.end + 511, .frameDamaged, .ambiguousTail),
+      (last.end, BreakShape.frameCorrupt, Verdict.ambiguousTail),
+      (last.end + 511, .frameCorrupt, .ambiguousTail),
       (last.end + 512, .frameMissing, .tornFrame),
       (segment.capacity - 1, .frameMissing, .tornFrame),
     ] {
@@ -267,13 +268,13 @@ struct ScanTests {
     let scan = try segment.scan()
     #expect(scan.end.ordinal == 1 && scan.end.index == 1)
     let found = try #require(scan.breaks.first)
-    #expect(found.shape == .bodyCutByZeros && found.later == .notVouching)
-    #expect(found.row() == .tornSeveral)
+    #expect(found.shape == .bodyTorn && found.later == .inconclusive)
+    #expect(found.row() == .tornMultiple)
     #expect(found.firstIndex == 2 && found.lastIndex == 2 && found.resumesAt == third.offset)
-    #expect(scan.batchesBehindBreak.map(\.ordinal) == [3, 4])
-    #expect(scan.batchesBehindBreak.map(\.firstIndex) == [3, 4])
+    #expect(scan.batchesAfterBreak.map(\.ordinal) == [3, 4])
+    #expect(scan.batchesAfterBreak.map(\.firstIndex) == [3, 4])
     #expect(scan.breaks.dropFirst().map(\.shape) == [.zeros])
-    #expect(scan.durableOrdinal == 0 && scan.durableOrdinalAnywhere == 1)
+    #expect(scan.durableOrdinal == 0 && scan.highestDurableOrdinal == 1)
   }
 
   @Test func aLostFrameIsSearchedBehindPageByPage() throws {
@@ -284,7 +285,7 @@ struct ScanTests {
     // Its length is lost with the frame: the next one may be on any page.
     try segment.zero(second.range)
     let found = try #require(try segment.scan().breaks.first)
-    #expect(found.shape == .frameMissing && found.later == .notVouching)
+    #expect(found.shape == .frameMissing && found.later == .inconclusive)
     #expect(found.resumesAt == third.offset)
     #expect(found.firstIndex == 2 && found.lastIndex == 2)
   }
@@ -300,9 +301,9 @@ struct ScanTests {
     try segment.zeroSector(4, of: second)
     let scan = try segment.scan()
     let found = try #require(scan.breaks.first)
-    #expect(found.later == .vouching)
-    for stop in BreakFacts.Stop.allCases { #expect(found.row(stop) == .corruptBatch) }
-    #expect(scan.durableOrdinalAnywhere >= 2 && scan.durableOrdinal == 0)
+    #expect(found.later == .proveDurable)
+    for stop in BreakFacts.Shutdown.allCases { #expect(found.row(stop) == .corruptBatch) }
+    #expect(scan.highestDurableOrdinal >= 2 && scan.durableOrdinal == 0)
     #expect(found.firstIndex == 2 && found.lastIndex == 2)
   }
 
@@ -316,12 +317,12 @@ struct ScanTests {
     try segment.flip(at: second.offset + 150)
     try segment.flip(at: third.offset + 150)
     let scan = try segment.scan()
-    #expect(scan.breaks.map(\.shape) == [.bodyDamaged, .bodyDamaged, .zeros])
+    #expect(scan.breaks.map(\.shape) == [.bodyCorrupt, .bodyCorrupt, .zeros])
     #expect(scan.breaks.map(\.ordinal) == [2, 3, 5])
-    #expect(scan.breaks.map(\.later) == [.vouching, .notVouching, .none])
+    #expect(scan.breaks.map(\.later) == [.proveDurable, .inconclusive, .none])
     #expect(scan.breaks.map(\.firstIndex) == [2, 3, 5])
     #expect(scan.breaks[0].lastIndex == 2 && scan.breaks[1].lastIndex == 3)
-    #expect(scan.batchesBehindBreak.map(\.firstIndex) == [4])
+    #expect(scan.batchesAfterBreak.map(\.firstIndex) == [4])
   }
 
   /// Each break is told by the frames behind it alone, however many there are of either.
@@ -347,11 +348,11 @@ struct ScanTests {
       let behind = whole.filter { $0.offset > found.offset }
       #expect(found.resumesAt == behind.first?.offset)
       let isVouched = behind.contains { $0.frame.durableOrdinal >= found.ordinal }
-      #expect(found.later == (isVouched ? .vouching : .notVouching))
+      #expect(found.later == (isVouched ? .proveDurable : .inconclusive))
       breaks += 1
     }
     #expect(breaks >= 3)
-    #expect(scan.batches.count + scan.batchesBehindBreak.count == whole.count)
+    #expect(scan.batches.count + scan.batchesAfterBreak.count == whole.count)
   }
 
   /// Repair gives up what is reported as damaged and keeps the rest: between the two nothing may be
@@ -374,7 +375,7 @@ struct ScanTests {
         }
       }
       let scan = try segment.scan()
-      let readable = (scan.batches + scan.batchesBehindBreak).flatMap {
+      let readable = (scan.batches + scan.batchesAfterBreak).flatMap {
         $0.firstIndex...$0.lastIndex
       }
       let known = scan.breaks.dropLast().flatMap { found in
@@ -398,9 +399,9 @@ struct ScanTests {
     try segment.entry(durable: 4)
     try segment.flip(at: marker.offset + 20)
     let scan = try segment.scan()
-    #expect(scan.batchesBehindBreak.map(\.firstIndex) == [3, 4])
+    #expect(scan.batchesAfterBreak.map(\.firstIndex) == [3, 4])
     let found = try #require(scan.breaks.first)
-    #expect(found.ordinal == 3 && found.later == .vouching && found.firstIndex == 3)
+    #expect(found.ordinal == 3 && found.later == .proveDurable && found.firstIndex == 3)
     #expect(found.lastIndex == 2, "entry 3 can be read, and is reported as damaged")
   }
 
@@ -600,14 +601,14 @@ struct ScanTests {
       let whole = segment.frames.count { $0.bodyEnd <= size }
       #expect(scan.end.ordinal == UInt32(whole), "cut to \(size)")
     }
-    #expect(shapes.contains(.fileEnds))
+    #expect(shapes.contains(.fileTruncated))
   }
 
   @Test func aFileThatEndsWhereItsFramesDoIsStillTooShort() throws {
     var segment = try SegmentFixture()
     let last = try segment.entry()
     try segment.cut(to: last.end)
-    #expect(try segment.scan().breaks.map(\.shape) == [.fileEnds])
+    #expect(try segment.scan().breaks.map(\.shape) == [.fileTruncated])
     // Nobody said how large this one was made.
     let file = try segment.disk.open(segment.name, .read)
     let detached = try SegmentScan.scan(file, header: segment.header)
@@ -630,8 +631,8 @@ struct ScanTests {
     try segment.entry(durable: 2)
     // The frame's own sector.
     let frame = try scan(segment, unreadable: second.offset)
-    #expect(frame.breaks.first?.shape == .unreadable && frame.breaks.first?.later == .vouching)
-    #expect(frame.batches.count == 1 && frame.batchesBehindBreak.count == 1)
+    #expect(frame.breaks.first?.shape == .unreadable && frame.breaks.first?.later == .proveDurable)
+    #expect(frame.batches.count == 1 && frame.batchesAfterBreak.count == 1)
     // In the body: it must not look like the zeros of a torn write.
     for sector in 1..<12 {
       let body = try scan(segment, unreadable: second.offset + sector * Layout.sector)
@@ -639,11 +640,11 @@ struct ScanTests {
       let start = second.offset + sector * Layout.sector
       #expect(body.unreadable == [start..<start + Layout.sector])
       #expect(body.breaks.first?.row() == .corruptBatch)
-      #expect(body.end.ordinal == 1 && body.batchesBehindBreak.count == 1)
+      #expect(body.end.ordinal == 1 && body.batchesAfterBreak.count == 1)
     }
     // In padding: harmless, and said.
     let padding = try scan(segment, unreadable: second.end - 1)
-    #expect(padding.end.ordinal == 3 && padding.paddingDamage == [second.offset])
+    #expect(padding.end.ordinal == 3 && padding.corruptPaddingOffsets == [second.offset])
   }
 
   @Test func anUnreadableTailIsNeverTakenForFreeSpace() throws {
@@ -685,7 +686,7 @@ struct ScanTests {
     var salt = ByteWriter(capacity: 8)
     salt.u64(segment.header.salt)
     return change(placed.bytes)
-      .sealed(at: 4, covering: 8..<Layout.frame, seed: salt.finish().checksum)
+      .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: salt.finish().checksum)
   }
 
   /// A sound checksum over what this program does not know: the program is too old, not the disk
@@ -717,7 +718,7 @@ struct ScanTests {
       let last = try segment.entry()
       let body = Layout.frame + 4..<Layout.frame + Layout.bodyHeader
       let changed = last.bytes.replacing(at: Layout.frame + offset, with: UInt8(7))
-        .sealed(at: Layout.frame, covering: body)
+        .updatingChecksum(at: Layout.frame, covering: body)
       let newer = forged(last, of: segment) { _ in
         changed.replacing(at: 36, with: CRC32C.checksum(changed.span.extracting(body)))
       }
@@ -728,7 +729,7 @@ struct ScanTests {
       // A body that is not the one that its frame names was never written so.
       try segment.disk.write(changed, to: segment.name, at: last.offset)
       let other = try segment.scan()
-      #expect(other.unsupported == nil && other.breaks.map(\.shape) == [.bodyDamaged])
+      #expect(other.unsupported == nil && other.breaks.map(\.shape) == [.bodyCorrupt])
     }
   }
 
@@ -742,7 +743,7 @@ struct ScanTests {
     try segment.flip(at: last.bodyEnd - 30)
     let scan = try segment.scan()
     let found = try #require(scan.breaks.first)
-    #expect(found.later == .vouching && found.firstIndex == 3 && found.lastIndex == 4)
+    #expect(found.later == .proveDurable && found.firstIndex == 3 && found.lastIndex == 4)
     #expect(scan.readableBatches.map(\.lastIndex) == [1, 2])
     // The unbroken chain is what it was: the write may not have been durable.
     #expect(scan.end.index == 4)

@@ -29,7 +29,7 @@ import Testing
       guard name == VoteFile.names[0], !isDone else { return }
       isDone = true
       do {
-        try compacted.edit([.first(3, previousTerm: 0), .dropped(first.header.uid)])
+        try compacted.edit([.logStart(3, previousTerm: 0), .dropped(first.header.uid)])
         try log.disk.remove(first.name)
       } catch {
         Issue.record(error)

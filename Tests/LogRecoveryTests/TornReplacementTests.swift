@@ -31,7 +31,7 @@ import Testing
   ) throws -> RepairPlan {
     var generator = SeededGenerator(seed: 17)
     let plan = try RepairPlan.make(
-      for: try log.diagnose(.everything), in: log.disk, accepting: accepting, keep: keep,
+      for: try log.diagnose(.full), in: log.disk, accepting: accepting, keep: keep,
       using: &generator)
     var executor = DiskExecutor(directory: log.disk)
     try executor.run(plan.steps)
@@ -75,7 +75,7 @@ import Testing
     let (log, frame) = try replaced()
     try log.segment.flip(at: frame.bodyEnd - 40)
     let finding = try #require(try log.diagnose().findings.first)
-    #expect(finding.verdict == .ambiguousTail && finding.uncertain == 4...6)
+    #expect(finding.verdict == .ambiguousTail && finding.possiblyTruncated == 4...6)
     #expect(finding.firstIndex == 4 && finding.lastIndex == 6)
     #expect(finding.detail.contains("may have been taken back"))
     #expect(try repair(log, .before).losses == [Loss(4...6)])
@@ -93,7 +93,7 @@ import Testing
     let findings = try log.diagnose().findings
     #expect(findings.map(\.verdict) == [.ambiguousTail])
     #expect(findings.first?.firstIndex == 4 && findings.first?.lastIndex == 7)
-    #expect(findings.first?.uncertain == 4...6)
+    #expect(findings.first?.possiblyTruncated == 4...6)
     #expect(try repair(log, .before).losses == [Loss(4...7)])
     try LogFixture.open(log.disk)
     #expect(try log.indices == Array(1...6))
@@ -110,7 +110,7 @@ import Testing
     try log.segment.zero(torn.bodyEnd - 1200..<torn.end)
     try log.segment.zero(log.segment.frames[4].range)
     let findings = try log.diagnose().findings
-    #expect(findings.map(\.verdict.refusesOpening) == [true, false])
+    #expect(findings.map(\.verdict.preventsOpen) == [true, false])
     #expect(findings[0].firstIndex == 5 && findings[0].lastIndex == nil)
     #expect(try log.readable().entries.map(\.index) == Array(1...4))
     #expect(try log.readable().damage == 1)
@@ -140,8 +140,8 @@ import Testing
     try log.segment.zero(torn.bodyEnd - 1200..<torn.end)
     try log.segment.flip(at: log.segment.frames[4].offset + 17)
     let findings = try log.diagnose().findings
-    #expect(findings.map(\.verdict.refusesOpening) == [true, false])
-    #expect(findings[0].uncertain == 3...4)
+    #expect(findings.map(\.verdict.preventsOpen) == [true, false])
+    #expect(findings[0].possiblyTruncated == 3...4)
   }
 
   /// The frame is gone and the body tells what it brought: it took the place of more than that.
@@ -151,7 +151,7 @@ import Testing
     try log.segment.flip(at: frame.offset + 17)
     if hasManifest {
       let finding = try #require(try log.diagnose().findings.first)
-      #expect(finding.verdict == .ambiguousTail && finding.uncertain == 4...6)
+      #expect(finding.verdict == .ambiguousTail && finding.possiblyTruncated == 4...6)
       #expect(finding.firstIndex == 4 && finding.lastIndex == 6)
     } else {
       for name in ManifestHeader.names { try log.disk.remove(name) }
@@ -194,7 +194,7 @@ import Testing
   @Test func noRepairIsPlannedThatWouldNotOpen() throws {
     var log = try LogFixture()
     try log.segment.batch([.filler(80)], manifestEdit: Layout.indexMax - 10)
-    #expect(try log.diagnose().refusals.map(\.verdict) == [.corruptManifest])
+    #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.corruptManifest])
     let before = try log.disk.contents()
     let error = #expect(throws: RecoveryError.self) {
       try repair(log, .before, accepting: [Loss(first: 1)])
@@ -209,7 +209,7 @@ import Testing
     for _ in 1...3 { try log.segment.entry() }
     try log.close()
     try log.segment.zero(log.segment.frames[2].range)
-    #expect(try log.diagnose().refusals.first?.verdict == .corruptBatch)
+    #expect(try log.diagnose().blockingFindings.first?.verdict == .corruptBatch)
     var follower = LogTailer(log.disk, from: 100)
     #expect(throws: RecoveryError.self) {
       _ = try follower.poll(onTruncation: { _ in }, into: { _ in true })

@@ -13,8 +13,8 @@ import Testing
   /// Large enough that a crash cuts a segment, and does not copy all of it.
   private static func grow(_ options: inout EngineOptions) {
     options.segmentBytes = 256 << 10
-    options.segmentBytesFirst = 256 << 10
-    options.recentBytesMax = 0
+    options.initialSegmentBytes = 256 << 10
+    options.tailCacheBytesMax = 0
   }
 
   /// A log of 41 entries whose writer died; opened again, and then entry 5 rots.
@@ -31,7 +31,7 @@ import Testing
     let bench = try EngineFixture(on: disk, seed: 3, Self.grow)
     let segments = bench.engine.manifest.segments
     let cut = try #require(segments.first)
-    #expect(segments.count == 2 && cut.isCut && cut.end.map { $0.index > 8 } == true)
+    #expect(segments.count == 2 && cut.hasDiscardedTail && cut.end.map { $0.index > 8 } == true)
     let file = try disk.open(cut.fileName, .update)
     let place = batches[4].offset + Layout.frame + Layout.bodyHeader
     #expect(try file.read(7, at: place) == Bytes("entry 5"))
@@ -42,26 +42,26 @@ import Testing
   @Test func aNodeReadsUpToTheDamage() throws {
     let disk = SimulatedDisk()
     let bench = try rotten(disk)
-    let (before, damaged) = (bench.engine.place(of: 3), bench.engine.place(of: 5))
+    let (before, damaged) = (bench.engine.readRequest(from: 3), bench.engine.readRequest(from: 5))
     #expect(try before?.read(bytesMax: 1 << 20, in: disk).map(\.indices) == [3...3, 4...4])
     let error = #expect(throws: LogError.self) { try damaged?.read(bytesMax: 1 << 20, in: disk) }
-    #expect(error?.code == .damaged)
+    #expect(error?.code == .corrupt)
   }
 
   /// A log of gigabytes is read in pieces, and a crash leaves the last segment without a footer.
   @Test func whoReadsOnDoesNotLookForTheBatchesAgain() throws {
     let disk = SimulatedDisk()
     let bench = try rotten(disk)
-    let index = BatchIndex()
+    let index = BatchIndexCache()
     func reads(for entry: LogIndex) throws -> Int {
-      let before = disk.reads
-      let place = bench.engine.place(of: entry)
+      let before = disk.readCount
+      let place = bench.engine.readRequest(from: entry)
       #expect(try place?.read(bytesMax: 1, in: disk, index).map(\.indices) == [entry...entry])
-      return disk.reads - before
+      return disk.readCount - before
     }
     let first = try reads(for: 3)
     #expect(try reads(for: 4) < first)
-    index.forget()
+    index.clear()
     #expect(try reads(for: 4) == first)
   }
 
@@ -69,7 +69,7 @@ import Testing
   @Test func aDamageThatGoesAwayIsForgotten() throws {
     let disk = SimulatedDisk()
     let bench = try rotten(disk)
-    let (index, place) = (BatchIndex(), bench.engine.place(of: 5))
+    let (index, place) = (BatchIndexCache(), bench.engine.readRequest(from: 5))
     #expect(throws: LogError.self) { try place?.read(bytesMax: 1, in: disk, index) }
     let name = try #require(bench.engine.manifest.segments.first?.fileName)
     let file = try disk.open(name, .update)
@@ -94,7 +94,7 @@ import Testing
     #expect(
       try log.read(1...4, bytesMax: .max).map(\.payload.text) == (1...4).map { "entry \($0)" })
     let error = #expect(throws: LogError.self) { try log.read(3...8, bytesMax: .max) }
-    #expect(error?.code == .damaged)
+    #expect(error?.code == .corrupt)
     #expect(
       try log.read(6...8, bytesMax: .max).map(\.payload.text) == (6...8).map { "entry \($0)" })
     try await log.close()

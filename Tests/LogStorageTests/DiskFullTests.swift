@@ -120,7 +120,7 @@ extension SimulatedDisk {
     #expect(error?.code == .diskFull)
   }
 
-  /// `RecoveryPlanner.makeRoom`: what an opening or a spare left behind goes before anything is made.
+  /// `RecoveryPlanner.removeLeftovers`: what an opening or a spare left behind goes before anything is made.
   /// Without it, or if it came later, the new segment would find no room.
   @Test(arguments: ["spare-7", "MANIFEST.tmp", "0000000009-00000000000000000002.wal"])
   func leftoversGoBeforeAnythingIsMade(_ leftover: String) throws {

@@ -25,7 +25,7 @@ final class EngineFixture {
     self.disk = disk
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
-    options.segmentBytesFirst = 64 << 10
+    options.initialSegmentBytes = 64 << 10
     options.reserveBytes = 0
     change(&options)
     let plan = try LogOpener.open(disk, options: options, seed: seed, reporter: .silent)

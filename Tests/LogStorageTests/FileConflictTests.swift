@@ -20,7 +20,7 @@ private final class ObstructedLog {
   init(reserve: Int = 0) throws {
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
-    options.segmentBytesFirst = 64 << 10
+    options.initialSegmentBytes = 64 << 10
     options.reserveBytes = reserve
     disk = try POSIXDirectory(path: place.path)
     let plan = try LogOpener.open(disk, options: options, seed: 1, reporter: .silent)
@@ -47,7 +47,7 @@ private final class ObstructedLog {
   func append(_ text: String, _ lanes: [Lane] = [.writer, .background]) throws -> LogError? {
     _ = try engine.append([Bytes(text)])
     settle(lanes)
-    return engine.takeFailures().first?.error
+    return engine.drainFailures().first?.error
   }
 
   var isClosed: Bool { engine.isClosed }

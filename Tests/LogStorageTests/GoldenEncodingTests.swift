@@ -192,7 +192,7 @@ import Testing
     first.seal = seal
     var second = SegmentRecord(header: cut, capacity: 28_672, durableThrough: 1)
     second.end = emptyEnd
-    second.isCut = true
+    second.hasDiscardedTail = true
     state.segments = [first, second]
     state.segments.append(SegmentRecord(header: active, capacity: 65_536, durableThrough: 2))
     state.dropped = [SegmentName(sequence: 11, firstIndex: 90)]
@@ -220,11 +220,11 @@ import Testing
       00005a00 00000000 000003c1 00000000 000000c2 00000000 00000002 000000 a5..1024
       00..4096
       """)
-    let image = ManifestImage(state: Self.state, number: 30, room: 0)
+    let image = ManifestImage(state: Self.state, number: 30, headroom: 0)
     #expect(rows(image.bytes) == rows(golden))
     let scan = try ManifestCopy.scan(golden)
     #expect(scan.state == Self.state)
-    #expect(scan.number == 30 && scan.isClean && scan.isWritable)
+    #expect(scan.lastEditNumber == 30 && scan.isClean && scan.isWritable)
   }
 
   /// The changes that a rewritten manifest does not begin with.
@@ -242,11 +242,11 @@ import Testing
     let edit = ManifestEdit(
       number: 31,
       changes: [
-        .ended(Self.sealed.uid, Self.end, isCut: false),
-        .ended(Self.cut.uid, Self.emptyEnd, isCut: true),
+        .ended(Self.sealed.uid, Self.end, hasDiscardedTail: false),
+        .ended(Self.cut.uid, Self.emptyEnd, hasDiscardedTail: true),
         .sealed(Self.sealed.uid, Self.seal),
         .dropped(Self.sealed.uid),
-        .forgotten(SegmentName(sequence: 11, firstIndex: 90)),
+        .deleted(SegmentName(sequence: 11, firstIndex: 90)),
       ])
     #expect(rows(edit.encoded(previousChecksum: 0xCAFE_F00D).bytes) == rows(golden))
     let decoded = try ManifestEdit.decode(golden.span)

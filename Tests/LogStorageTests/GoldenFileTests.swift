@@ -18,7 +18,7 @@ import Testing
     // A directory that is not taken for a log must not pass as the place for a new one.
     options.createsIfMissing = false
     options.engine.segmentBytes = 32 << 10
-    options.engine.segmentBytesFirst = 16 << 10
+    options.engine.initialSegmentBytes = 16 << 10
     options.engine.reserveBytes = 4 << 10
     return options
   }
@@ -34,7 +34,7 @@ import Testing
     let golden = try GoldenDirectory(name)
     #expect(try golden.files() == golden.lines("file"))
 
-    let evidence = try DirectoryEvidence.gather(golden.directory, depth: .everything)
+    let evidence = try DirectoryEvidence.collect(golden.directory, depth: .full)
     let diagnosis = Diagnosis(evidence)
     #expect(["severity \(diagnosis.severity)"] == golden.lines("severity"))
     #expect([Self.rows(diagnosis.findings)] == golden.lines("rows"))
@@ -77,7 +77,7 @@ import Testing
     try await log.close()
 
     let directory = try POSIXDirectory(path: copy.path)
-    let evidence = try DirectoryEvidence.gather(directory, depth: .everything)
+    let evidence = try DirectoryEvidence.collect(directory, depth: .full)
     #expect(Diagnosis(evidence).findings.map(\.description) == [])
     let again = try SegmentedLog.open(copy.path, options: Self.options())
     #expect(again.findings.isEmpty)
@@ -101,7 +101,7 @@ import Testing
     var firstIndex: LogIndex = 0
 
     init(_ directory: any StorageDirectory) throws {
-      let evidence = try DirectoryEvidence.gather(directory, depth: .everything)
+      let evidence = try DirectoryEvidence.collect(directory, depth: .full)
       let view = try #require(LogView(Diagnosis(evidence), in: directory))
       firstIndex = view.firstIndex
       seals = view.state.segments.map { $0.seal != nil }
@@ -142,7 +142,7 @@ import Testing
     #expect(golden.lines("severity") == ["severity clean"])
 
     let voted = try GoldenDirectory("voted")
-    let votes = try DirectoryEvidence.gather(voted.directory).votes.map { $0.file?.state }
+    let votes = try DirectoryEvidence.collect(voted.directory).votes.map { $0.file?.state }
     #expect(votes == [HardState(term: 6, vote: 4), HardState(term: 3, vote: 2)])
     #expect(try Contents(voted.directory).seals == [false, false])
     #expect(voted.lines("severity") == ["severity mended"])
@@ -154,7 +154,7 @@ import Testing
   func aScriptMakesWhatItAsksFor(_ name: String) throws {
     let script = try GoldenScript(name)
     let disk = script.bench.disk
-    let view = try #require(LogView(Diagnosis(try DirectoryEvidence.gather(disk)), in: disk))
+    let view = try #require(LogView(Diagnosis(try DirectoryEvidence.collect(disk)), in: disk))
     var entries: [Entry] = []
     try view.replay { batch in
       entries += batch

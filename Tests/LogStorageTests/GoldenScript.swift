@@ -51,7 +51,7 @@ final class GoldenScript {
     try EngineFixture(on: disk, seed: 0x601D_0000 + 16 * session) {
       // Five small batches a segment.
       $0.segmentBytes = 32 << 10
-      $0.segmentBytesFirst = 32 << 10
+      $0.initialSegmentBytes = 32 << 10
       $0.compression = compression
     }
   }
@@ -195,7 +195,7 @@ final class GoldenScript {
 
   /// What has to be found, in the lines of a file `NAME.expected`.
   func expected() throws -> [String] {
-    let diagnosis = Diagnosis(try DirectoryEvidence.gather(bench.disk, depth: .everything))
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(bench.disk, depth: .full))
     var lines = [
       "severity \(diagnosis.severity)",
       (["rows"] + diagnosis.findings.map(\.verdict.rawValue)).joined(separator: " "),

@@ -69,7 +69,7 @@ import Testing
     #expect(bench.engine.poison?.code == .poisoned)
     #expect(bench.next() == nil)
     #expect(bench.engine.durableIndex == 0)
-    #expect(bench.engine.takeFailures().count == 1)
+    #expect(bench.engine.drainFailures().count == 1)
     #expect(throws: LogError.self) { try bench.append("later") }
   }
 
@@ -87,7 +87,7 @@ import Testing
   @Test(arguments: [false, true])
   func failedStepDecidesWhetherAFullDiskPoisonsTheLog(failsInManifest: Bool) throws {
     let fixture = try EngineFixture()
-    _ = try fixture.engine.reset(after: 10, of: 1)
+    _ = try fixture.engine.reset(after: 10, term: 1)
     #expect(fixture.next() == nil)
     let preallocation = fixture.engine.nextJob(.background, now: .zero)
     try fixture.execute(#require(preallocation), .background)
@@ -97,7 +97,7 @@ import Testing
     let misleadingPath = failsInManifest ? "/log/spare-1" : "unrelated"
     let error = StorageError(.write, path: misleadingPath, errno: .noSpace)
     fixture.engine.completed(job.id, StepFailure(step: step, error: error), now: .zero)
-    let codes = fixture.engine.takeFailures().map(\.error.code)
+    let codes = fixture.engine.drainFailures().map(\.error.code)
     #expect(codes == [failsInManifest ? .poisoned : .diskFull])
   }
 
@@ -136,7 +136,7 @@ import Testing
     let bench = try EngineFixture {
       $0.syncMode = .interval(interval)
       $0.segmentBytes = 4 << 20
-      $0.segmentBytesFirst = 4 << 20
+      $0.initialSegmentBytes = 4 << 20
     }
     var now = Duration.zero
     var oldestUnsynced: Duration?
@@ -172,7 +172,7 @@ import Testing
 
   @Test func segmentsRollAndAreSealed() throws {
     let bench = try EngineFixture {
-      $0.segmentBytes = 16 << 10; $0.segmentBytesFirst = 16 << 10
+      $0.segmentBytes = 16 << 10; $0.initialSegmentBytes = 16 << 10
     }
     for i in 1...20 {
       _ = try bench.append("entry \(i)")
@@ -232,7 +232,7 @@ import Testing
     let second = try bench.engine.truncate(after: 3)
     fail(bench, frame)
     try bench.settle()
-    let failed = bench.engine.takeFailures().flatMap(\.tickets).contains { $0.contains(second) }
+    let failed = bench.engine.drainFailures().flatMap(\.tickets).contains { $0.contains(second) }
     let last = bench.engine.lastIndex
     #expect(failed == (last == 5), "the log ends at \(last)")
     // Where nothing is in doubt it is no more than a sync.
@@ -244,7 +244,7 @@ import Testing
   @Test func theNextSegmentIsMadeInTime() throws {
     let bench = try EngineFixture {
       $0.segmentBytes = 256 << 10
-      $0.segmentBytesFirst = 256 << 10
+      $0.initialSegmentBytes = 256 << 10
     }
     func write() throws {
       _ = try bench.append("entry")
@@ -265,8 +265,8 @@ import Testing
   @Test func smallWritesBringZeros() throws {
     let bench = try EngineFixture {
       $0.segmentBytes = 1 << 20
-      $0.segmentBytesFirst = 1 << 20
-      $0.zerosAheadBytes = 16 << 10
+      $0.initialSegmentBytes = 1 << 20
+      $0.zeroFillBytes = 16 << 10
       $0.compression = .none
     }
     /// Zeros behind each write of so many bytes of payload, until the segment is left.
@@ -294,7 +294,7 @@ import Testing
     try bench.settle()
     let marker = bench.engine.deadline
     try bench.settle(at: try #require(marker))
-    let next = try EngineFixture(on: bench.disk.afterCrash(), seed: 3)
+    let next = try EngineFixture(on: bench.disk.afterProcessCrash(), seed: 3)
     let segments = [bench.engine.active.record.uid, next.engine.active.record.uid]
     #expect(segments[0] == segments[1], "the log goes on elsewhere")
     _ = try next.append("behind")
@@ -325,7 +325,7 @@ import Testing
     #expect(bench.next() == nil)
     bench.engine.completed(made.id, nil, now: .zero)
     #expect(bench.next() == nil)
-    #expect(bench.engine.takeFailures().map(\.error.code) == [.quotaExceeded])
+    #expect(bench.engine.drainFailures().map(\.error.code) == [.quotaExceeded])
     let spare = bench.engine.nextJob(.background, now: .zero)
     #expect(spare == nil)
     #expect(try bench.append("a") == 3)
@@ -341,7 +341,7 @@ import Testing
   @Test(arguments: [5000, 2000, 100, 8000])
   func aFullSegmentHasRoomForTheMarker(_ bytes: Int) throws {
     let bench = try EngineFixture {
-      $0.segmentBytes = 16 << 10; $0.segmentBytesFirst = 16 << 10; $0.compression = .none
+      $0.segmentBytes = 16 << 10; $0.initialSegmentBytes = 16 << 10; $0.compression = .none
     }
     let payload = Bytes([UInt8](repeating: 7, count: bytes))
     for _ in 1...12 {
@@ -359,7 +359,7 @@ import Testing
   /// Each entry of a term of its own: their terms take room in the footer, too.
   @Test func manyTermsInABatchLeaveRoomForMarkerAndFooter() throws {
     let bench = try EngineFixture {
-      $0.segmentBytes = 64 << 10; $0.segmentBytesFirst = 64 << 10; $0.compression = .none
+      $0.segmentBytes = 64 << 10; $0.initialSegmentBytes = 64 << 10; $0.compression = .none
     }
     var term: Term = 1
     for _ in 1...12 {
@@ -446,7 +446,7 @@ import Testing
   @Test func whatACrashLeftMakesRoomAtTheCap() throws {
     let change: (inout EngineOptions) -> Void = {
       $0.compression = .none
-      $0.bytesMax = 4 * (64 << 10) + 2 * ($0.manifestRoom + (8 << 10))
+      $0.bytesMax = 4 * (64 << 10) + 2 * ($0.manifestHeadroomBytes + (8 << 10))
     }
     let first = try EngineFixture(change)
     let payload = Bytes([UInt8](repeating: 7, count: 5000))
@@ -458,7 +458,7 @@ import Testing
     while appended < 100 {
       _ = try bench.engine.append(payload.span, term: 0)
       try bench.settle()
-      if let failure = bench.engine.takeFailures().first {
+      if let failure = bench.engine.drainFailures().first {
         #expect(failure.error.code == .quotaExceeded)
         break
       }
@@ -488,13 +488,13 @@ import Testing
   @Test func emptyEntriesFillTheQueueToo() throws {
     let bench = try EngineFixture { $0.pendingBytesMax = 10_000 }
     var taken = 0
-    while bench.engine.hasRoom, taken < 10_000 {
+    while bench.engine.hasQueueCapacity, taken < 10_000 {
       _ = try bench.append("")
       taken += 1
     }
     #expect(taken < 1000)
     try bench.settle()
-    let hasRoom = bench.engine.hasRoom
+    let hasRoom = bench.engine.hasQueueCapacity
     #expect(hasRoom)
   }
 }

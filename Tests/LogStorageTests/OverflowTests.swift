@@ -93,7 +93,7 @@ import Testing
     for term in Term(8)...11 {
       _ = try again.engine.save(HardState(term: term, vote: 3))
       try again.settle()
-      let evidence = try DirectoryEvidence.gather(bench.disk)
+      let evidence = try DirectoryEvidence.collect(bench.disk)
       let saved = HardState(term: term, vote: 3)
       #expect(evidence.votes.map(\.file?.state) == [saved, saved])
     }
@@ -104,14 +104,15 @@ import Testing
   /// Sizes that cannot work are refused by name; none of them traps, or makes a log that nobody opens.
   @Test func optionsThatCannotWorkAreRefused() throws {
     let changes: [(inout EngineOptions) -> Void] = [
-      { $0.segmentBytes = .max }, { $0.segmentBytes = 0 }, { $0.segmentBytesFirst = .max },
-      { $0.segmentBytesFirst = .min }, { $0.manifestRoom = .max }, { $0.manifestRoom = 512 << 20 },
-      { $0.manifestRoom = -1 }, { $0.reserveBytes = .max }, { $0.reserveBytes = -1 },
+      { $0.segmentBytes = .max }, { $0.segmentBytes = 0 }, { $0.initialSegmentBytes = .max },
+      { $0.initialSegmentBytes = .min }, { $0.manifestHeadroomBytes = .max },
+      { $0.manifestHeadroomBytes = 512 << 20 },
+      { $0.manifestHeadroomBytes = -1 }, { $0.reserveBytes = .max }, { $0.reserveBytes = -1 },
       { $0.entryBytesMax = .max }, { $0.entryBytesMax = 0 }, { $0.batchBytesMax = 0 },
-      { $0.pendingBytesMax = 0 }, { $0.recentBytesMax = -1 }, { $0.bytesMax = 0 },
-      { $0.bytesMax = .min }, { $0.zerosAheadBytes = -1 },
-      { $0.zerosAheadBytes = EngineOptions.zerosAheadBytesMax + 1 },
-      { $0.markerDelay = .zero }, { $0.syncMode = .interval(.zero) },
+      { $0.pendingBytesMax = 0 }, { $0.tailCacheBytesMax = -1 }, { $0.bytesMax = 0 },
+      { $0.bytesMax = .min }, { $0.zeroFillBytes = -1 },
+      { $0.zeroFillBytes = EngineOptions.zeroFillBytesMax + 1 },
+      { $0.syncMarkerDelay = .zero }, { $0.syncMode = .interval(.zero) },
     ]
     for (i, change) in changes.enumerated() {
       var options = EngineOptions()
@@ -127,7 +128,9 @@ import Testing
 
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
   func theLargestManifestRoomCanBeReadBack() throws {
-    let bench = try EngineFixture { $0.manifestRoom = EngineOptions.manifestRoomMax }
+    let bench = try EngineFixture {
+      $0.manifestHeadroomBytes = EngineOptions.manifestHeadroomBytesMax
+    }
     _ = try bench.append("kept")
     try bench.settle()
     let plan = try LogOpener.open(
@@ -140,7 +143,7 @@ import Testing
     for longest in [Duration.seconds(Int64.max), .seconds(Int64.max / 2)] {
       var options = LogOptions()
       options.engine.syncMode = .interval(longest)
-      options.engine.markerDelay = longest
+      options.engine.syncMarkerDelay = longest
       let log = try SegmentedLog.open(SharedDisk(), options: options, seed: 1)
       for i in 1...3 { try await log.append(Bytes("entry \(i)")) }
       #expect(log.appendedIndex == 3 && log.durableIndex == 0)

@@ -49,7 +49,7 @@ import Testing
     try bench.execute(job, .writer)
     #expect(bench.engine.durableIndex == 38 && bench.engine.lastIndex == 38)
     for index in 1...38 as ClosedRange<LogIndex> {
-      let found = bench.engine.place(of: index)
+      let found = bench.engine.readRequest(from: index)
       let stored = try #require(found).read(bytesMax: 1, in: bench.disk)[0]
       #expect(
         try stored.batch.entries(in: index...index).map(\.payload) == [Bytes("entry \(index)")])
@@ -63,7 +63,7 @@ import Testing
     _ = try bench.engine.append(try batch(bench, 2...6), from: 4)
     try bench.settle()
     #expect(bench.engine.lastIndex == 6)
-    let found = bench.engine.place(of: 4)
+    let found = bench.engine.readRequest(from: 4)
     let place = try #require(found)
     let stored = try place.read(bytesMax: 1 << 20, in: bench.disk)
     #expect(stored.map(\.indices) == [4...6])
@@ -91,7 +91,7 @@ import Testing
     let bench = try EngineFixture()
     for i in 1...5 { _ = try bench.append("entry \(i)") }
     try bench.settle()
-    _ = try bench.engine.reset(after: 4, of: 7)
+    _ = try bench.engine.reset(after: 4, term: 7)
     #expect(throws: LogError.self) { _ = try bench.append("too early") }
     try bench.settle()
     #expect(bench.engine.firstIndex == 5)
@@ -104,7 +104,7 @@ import Testing
     let bench = try EngineFixture()
     for i in 1...5 { _ = try bench.append("entry \(i)") }
     try bench.settle()
-    _ = try bench.engine.reset(after: 4, of: bench.engine.terms.term(at: 4)!)
+    _ = try bench.engine.reset(after: 4, term: bench.engine.terms.term(at: 4)!)
     try bench.settle()
     #expect(bench.engine.firstIndex == 5)
     #expect(bench.engine.lastIndex == 5)
@@ -113,15 +113,15 @@ import Testing
   @Test func aMarkIsKeptWithTermAndVote() throws {
     let bench = try EngineFixture()
     _ = try bench.engine.save(HardState(term: 3, vote: 1))
-    let mark = LossRecord(term: 3, mayHaveHeld: LogPosition(term: 3, index: 9))
-    _ = try bench.engine.save(mark: mark)
+    let mark = LossRecord(term: 3, upperBound: LogPosition(term: 3, index: 9))
+    _ = try bench.engine.save(lossRecord: mark)
     _ = try bench.engine.save(HardState(term: 4))
     try bench.settle()
-    #expect(bench.engine.mark == mark)
+    #expect(bench.engine.lossRecord == mark)
     #expect(bench.engine.hardState == HardState(term: 4))
-    _ = try bench.engine.save(mark: nil)
+    _ = try bench.engine.save(lossRecord: nil)
     try bench.settle()
-    #expect(bench.engine.mark == nil)
+    #expect(bench.engine.lossRecord == nil)
     #expect(bench.engine.hardState == HardState(term: 4))
   }
 }

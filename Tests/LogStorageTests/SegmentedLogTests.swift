@@ -15,7 +15,7 @@ private func payloads(_ range: ClosedRange<Int>) -> [Bytes] { range.map { Bytes(
 private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOptions {
   var options = LogOptions()
   options.engine.segmentBytes = 32 << 10
-  options.engine.segmentBytesFirst = 16 << 10
+  options.engine.initialSegmentBytes = 16 << 10
   options.engine.batchBytesMax = 4 << 10
   options.engine.entryBytesMax = 16 << 10
   options.engine.reserveBytes = 4 << 10
@@ -50,7 +50,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
   @Test func rangesAreReadAcrossSegmentsAndClampedByBytes() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     for i in 1...300 { try await log.append(Bytes("entry \(i)")) }
-    #expect(log.status.segments > 3)
+    #expect(log.status.segmentCount > 3)
     let all = try log.read(1...300, bytesMax: .max)
     #expect(all.map(\.index) == Array(1...300))
     #expect(all.map(\.payload.text) == (1...300).map { "entry \($0)" })
@@ -95,7 +95,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
       #expect(seen.count == 32 * each)
     }
     // Group commit: far fewer syncs than entries.
-    #expect(log.status.syncs < 32 * each)
+    #expect(log.status.syncCount < 32 * each)
     var next = Array(repeating: 0, count: 32)
     for entry in try log.read(1...LogIndex(32 * each), bytesMax: .max) {
       let parts = entry.payload.text.split(separator: " ").compactMap { Int($0) }
@@ -160,7 +160,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
   @Test func truncationReachesBelowTheActiveSegment() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     for i in 1...60 { try await log.append(Bytes("entry \(i)")) }
-    #expect(log.status.segments > 4)
+    #expect(log.status.segmentCount > 4)
     try await log.truncate(after: 4)
     #expect(log.appendedIndex == 4)
     try await log.append(Bytes("five"))
@@ -179,13 +179,13 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     try await log.compact(through: 50)
     #expect(log.firstIndex == 51)
     #expect(log.term(at: 50) == 0)
-    #expect(log.status.segments < before.segments)
+    #expect(log.status.segmentCount < before.segmentCount)
     let error = #expect(throws: LogError.self) { try log.read(50) }
     #expect(error?.code == .compacted)
     #expect(try log.read(51).payload.text == "entry 51")
     try await log.close()
     let files = try POSIXDirectory(path: directory.path).list().filter { $0.name.hasSuffix(".wal") }
-    #expect(files.count < before.segments)
+    #expect(files.count < before.segmentCount)
     let again = try SegmentedLog.open(directory.path, options: small())
     #expect(again.firstIndex == 51)
     try await again.close()
@@ -425,7 +425,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
   @Test func aCrashLoopCostsLittle() async throws {
     let disk = SharedDisk()
     let options = small {
-      $0.segmentBytesFirst = 64 << 10; $0.segmentBytes = 64 << 10
+      $0.initialSegmentBytes = 64 << 10; $0.segmentBytes = 64 << 10
     }
     for i in 1...300 {
       // Dropped without a close: the process is gone.

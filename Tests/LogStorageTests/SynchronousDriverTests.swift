@@ -9,7 +9,7 @@ import Testing
     let fixture = try EngineFixture()
     var driver = SynchronousDriver(directory: fixture.disk, onFailure: .abort)
     // A reset waits for the background lane to preallocate a segment.
-    let ticket = try fixture.engine.reset(after: 10, of: 1)
+    let ticket = try fixture.engine.reset(after: 10, term: 1)
     try driver.run(&fixture.engine, untilDurable: ticket)
     #expect(fixture.engine.durableIndex == 10)
   }

@@ -149,15 +149,15 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
 }
 
 @Suite struct GateTests {
-  @Test(arguments: [Latch.Opening.done, .lookAgain])
-  func anOpenGateStaysOpen(_ opening: Latch.Opening) async {
+  @Test(arguments: [Latch.Reason.done, .recheck])
+  func anOpenGateStaysOpen(_ opening: Latch.Reason) async {
     let (gate, passed) = (Latch(), Tally())
-    let body: @Sendable () -> Void = { if gate.pass() == opening { passed.add() } }
+    let body: @Sendable () -> Void = { if gate.wait() == opening { passed.add() } }
     await onThreads(Array(repeating: body, count: 4) + [{ gate.open(opening) }])
     #expect(passed.value == 4)
     // And lets through who comes later.
-    #expect(gate.pass() == opening)
-    #expect(gate.pass() == opening)
+    #expect(gate.wait() == opening)
+    #expect(gate.wait() == opening)
   }
 
   /// Two threads open gates for each other in turn, and two more pass all of them: everybody sees
@@ -169,8 +169,8 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
     let (turn, wrong) = (Plain(), Tally())
     let watcher: @Sendable () -> Void = {
       for (ping, pong) in zip(ping, pong) {
-        if ping.pass() != .done { wrong.add() }
-        if pong.pass() != .lookAgain { wrong.add() }
+        if ping.wait() != .done { wrong.add() }
+        if pong.wait() != .recheck { wrong.add() }
       }
     }
     await onThreads([
@@ -179,15 +179,15 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
           if turn.value != 2 * i { wrong.add() }
           turn.value += 1
           ping[i].open(.done)
-          if pong[i].pass() != .lookAgain { wrong.add() }
+          if pong[i].wait() != .recheck { wrong.add() }
         }
       },
       {
         for i in 0..<rounds {
-          if ping[i].pass() != .done { wrong.add() }
+          if ping[i].wait() != .done { wrong.add() }
           if turn.value != 2 * i + 1 { wrong.add() }
           turn.value += 1
-          pong[i].open(.lookAgain)
+          pong[i].open(.recheck)
         }
       },
       watcher, watcher,
@@ -203,19 +203,19 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
     #expect(house.isEmpty)
     let first = house.join(1)
     #expect(house.join(2) === first)
-    house.shut()
+    house.endBatch()
     let second = house.join(3)
     #expect(second !== first)
     #expect(house.join(4) === second)
     // Not before all of a gate's tickets are done.
-    #expect(house.takeDone(through: 1).latches.isEmpty)
-    let done = house.takeDone(through: 3)
+    #expect(house.removeCompleted(through: 1).latches.isEmpty)
+    let done = house.removeCompleted(through: 3)
     #expect(done.latches.map(ObjectIdentifier.init) == [ObjectIdentifier(first)])
     #expect(done.waiting == 2)
     // Without a job in between the second one is still open to others.
     #expect(house.join(5) === second)
-    #expect(house.takeDone(through: 4).latches.isEmpty)
-    let rest = house.takeDone(through: 9)
+    #expect(house.removeCompleted(through: 4).latches.isEmpty)
+    let rest = house.removeCompleted(through: 9)
     #expect(rest.latches.map(ObjectIdentifier.init) == [ObjectIdentifier(second)])
     #expect(rest.waiting == 3)
     #expect(house.isEmpty)
@@ -227,11 +227,11 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
     var gates: [ObjectIdentifier] = []
     for ticket in Ticket(1)...5 {
       gates.append(ObjectIdentifier(house.join(ticket)))
-      house.shut()
+      house.endBatch()
     }
-    #expect(house.takeAll().map(ObjectIdentifier.init) == gates)
+    #expect(house.removeAll().map(ObjectIdentifier.init) == gates)
     #expect(house.isEmpty)
-    #expect(house.takeDone(through: .max).latches.isEmpty)
+    #expect(house.removeCompleted(through: .max).latches.isEmpty)
   }
 }
 
@@ -288,9 +288,9 @@ private struct Hall {
           return (hall.last, hall.house.join(hall.last))
         }
         parker.wake()
-        switch gate.pass() {
+        switch gate.wait() {
         case .done: if hall.withLock({ $0.written }) < ticket { early.add() }
-        case .lookAgain:
+        case .recheck:
           failures.add()
           if hall.withLock({ $0.failed }) < ticket { early.add() }
         }
@@ -304,7 +304,7 @@ private struct Hall {
         // Who joins behind this waits for the next job.
         let job = hall.withLock { hall -> Ticket? in
           guard hall.last > hall.written else { return nil }
-          hall.house.shut()
+          hall.house.endBatch()
           return hall.last
         }
         guard let job else {
@@ -315,11 +315,11 @@ private struct Hall {
         let fails = jobs % 16 == 0
         let gates = hall.withLock { hall in
           hall.written = fails ? hall.last : job
-          guard fails else { return hall.house.takeDone(through: job).latches }
+          guard fails else { return hall.house.removeCompleted(through: job).latches }
           hall.failed = hall.last
-          return hall.house.takeAll()
+          return hall.house.removeAll()
         }
-        for gate in gates { gate.open(fails ? .lookAgain : .done) }
+        for gate in gates { gate.open(fails ? .recheck : .done) }
       }
     }
     await onThreads(Array(repeating: appender, count: threads) + [writer])

@@ -14,11 +14,11 @@ import Testing
 private func small() -> LogOptions {
   var options = LogOptions()
   options.engine.segmentBytes = 32 << 10
-  options.engine.segmentBytesFirst = 16 << 10
+  options.engine.initialSegmentBytes = 16 << 10
   options.engine.batchBytesMax = 4 << 10
   options.engine.entryBytesMax = 16 << 10
   options.engine.reserveBytes = 0
-  options.engine.recentBytesMax = 0
+  options.engine.tailCacheBytesMax = 0
   return options
 }
 
@@ -127,7 +127,7 @@ private final class PausedFile: ForwardingFile {
     let disk = PausedDisk()
     var options = small()
     options.engine.segmentBytes = size
-    options.engine.segmentBytesFirst = size
+    options.engine.initialSegmentBytes = size
     let log = try SegmentedLog.open(disk, options: options, seed: 1)
     for i in 1...count { try await log.append(Bytes("entry \(i)")) }
     let names = try disk.list().map(\.name).filter { $0.hasSuffix(".wal") }
@@ -207,12 +207,12 @@ private final class PausedFile: ForwardingFile {
   @Test func aSegmentOfManyBatchesIsReadWhole() async throws {
     var options = small()
     options.engine.segmentBytes = 16 << 20
-    options.engine.segmentBytesFirst = 16 << 20
+    options.engine.initialSegmentBytes = 16 << 20
     options.engine.syncMode = .never
     let directory = TemporaryDirectory()
     let log = try SegmentedLog.open(directory.path, options: options)
     for i in 1...2_500 { try await log.append(Bytes("entry \(i)")) }
-    #expect(log.status.segments == 1)
+    #expect(log.status.segmentCount == 1)
     let texts = try log.read(1...2_500, bytesMax: .max).map(\.payload.text)
     #expect(texts == (1...2_500).map { "entry \($0)" })
     #expect(try log.read(1_020...1_030, bytesMax: .max).map(\.index) == Array(1_020...1_030))

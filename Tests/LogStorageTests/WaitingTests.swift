@@ -9,22 +9,22 @@ import Testing
   @Test func theLowestGoalComesFirstAndThenWhoCameFirst() {
     var line = WaitQueue<Int, String>()
     for (i, (goal, name)) in [(5, "a"), (3, "b"), (5, "c"), (1, "d"), (3, "e")].enumerated() {
-      line.add(name, for: goal, number: UInt64(i))
+      line.add(name, for: goal, id: UInt64(i))
     }
     #expect(line.count == 5)
     #expect(line.waiters == ["d", "b", "e", "a", "c"])
-    #expect(line.remove(1, goal: 3) == "b")
-    #expect(line.remove(1, goal: 3) == nil)
-    #expect(line.remove(0, goal: 3) == nil)
-    #expect(line.firstGoal == 1)
+    #expect(line.remove(1, target: 3) == "b")
+    #expect(line.remove(1, target: 3) == nil)
+    #expect(line.remove(0, target: 3) == nil)
+    #expect(line.firstTarget == 1)
     #expect(line.removeFirst() == "d")
-    #expect(line.firstGoal == 3)
+    #expect(line.firstTarget == 3)
     let taken = line.removeAll { $0 == 5 ? $0 * 2 : nil }
     #expect(taken.map(\.waiter) == ["a", "c"])
     #expect(taken.map(\.result) == [10, 10])
     #expect(line.waiters == ["e"])
     #expect(line.removeFirst() == "e")
-    #expect(line.isEmpty && line.firstGoal == nil)
+    #expect(line.isEmpty && line.firstTarget == nil)
   }
 
   /// Taken out from the front, from the middle and in between, a line is what a sorted array is.
@@ -35,14 +35,14 @@ import Testing
     for number in UInt64(0)..<20_000 {
       switch random.next() % 5 {
       case 0 where !model.isEmpty:
-        #expect(line.firstGoal == model[0].goal)
+        #expect(line.firstTarget == model[0].goal)
         #expect(line.removeFirst() == model.removeFirst().number)
       case 1 where !model.isEmpty:
         let out = model.remove(at: Int(random.next() % UInt64(model.count)))
-        #expect(line.remove(out.number, goal: out.goal) == out.number)
+        #expect(line.remove(out.number, target: out.goal) == out.number)
       default:
         let goal = Int(number) + Int(random.next() % 50)
-        line.add(number, for: goal, number: number)
+        line.add(number, for: goal, id: number)
         model.insert((goal, number), at: model.firstIndex { $0.goal > goal } ?? model.count)
       }
       #expect(line.count == model.count)
@@ -56,12 +56,12 @@ import Testing
   @Test func thoseWhoWaitNoMoreAreNotKept() {
     final class Visitor {}
     var line = WaitQueue<Int, Visitor>()
-    line.add(Visitor(), for: 1, number: 0)
+    line.add(Visitor(), for: 1, id: 0)
     for number in UInt64(1)...20_000 {
-      line.add(Visitor(), for: 2, number: number)
-      #expect(line.remove(number, goal: 2) != nil)
+      line.add(Visitor(), for: 2, id: number)
+      #expect(line.remove(number, target: 2) != nil)
       #expect(line.count == 1)
-      #expect(line.places <= 2 * line.count + 512)
+      #expect(line.slotCount <= 2 * line.count + 512)
     }
   }
 }
@@ -83,7 +83,7 @@ import Testing
       }
     }
     #expect(codes == expected)
-    #expect(failed.isFresh)
+    #expect(failed.hasNewFailures)
   }
 
   @Test func neighboursAreOne() {
@@ -118,7 +118,7 @@ import Testing
     for i in 0..<500 {
       // Rising on the whole, so that many stay in force.
       let index = LogIndex(i * 10) + random.next() % 100
-      history.note(after: index)
+      history.record(after: index)
       all.append(index)
       #expect(history.count == all.count)
       for known in [0, all.count / 2, all.count - 1] {

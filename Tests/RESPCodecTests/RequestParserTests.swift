@@ -19,7 +19,7 @@ import Testing
       var taken = 0
       let arrived = buffer
       let input = arrived.rawSpan
-      while let request = try parser.next(in: input, taken: &taken) {
+      while let request = try parser.next(in: input, consumed: &taken) {
         found.append(request.map { String(decoding: $0, as: UTF8.self) })
       }
       buffer.removeFirst(taken)

@@ -32,7 +32,7 @@ import Testing
     shell.keyspace.encode { parts.append($0) }
     #expect(parts.count > 1)
     var other = Shell()
-    for part in parts { try other.keyspace.add(part.span) }
+    for part in parts { try other.keyspace.restoreRecord(part.span) }
     for line in [
       "DBSIZE", "GET key499", "XRANGE stream1 - +", "XREVRANGE stream2 + -", "XLEN stream0",
       "XADD stream0 3000 n m", "XADD stream0 * n m", "MGET key1 key2 key3",
@@ -55,7 +55,7 @@ import Testing
         damaged[Int(random.next() % UInt64(damaged.count))] ^= UInt8(1 << (random.next() % 8))
       }
       var keyspace = Keyspace()
-      do throws(FormatError) { try keyspace.add(damaged.rawSpan) } catch { refused += 1 }
+      do throws(FormatError) { try keyspace.restoreRecord(damaged.rawSpan) } catch { refused += 1 }
     }
     #expect(refused > 100)
   }

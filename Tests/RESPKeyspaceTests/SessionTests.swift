@@ -66,7 +66,7 @@ import Testing
     shell.keyspace.encode { parts.append($0) }
     #expect(parts.count > 2)
     var other = Shell()
-    for part in parts { try other.keyspace.add(part.span) }
+    for part in parts { try other.keyspace.restoreRecord(part.span) }
     for i in [1, 1500, 3000] {
       let line = "RAFT SESSION \(i) 1 APPEND text x"
       #expect(other.run(line) == shell.run(line) && other.run(line) != "")
@@ -90,18 +90,18 @@ import Testing
     var table = SessionTable<Int>()
     let first = table.open()
     for _ in 1..<SessionTable<Int>.countMax { _ = table.open() }
-    table.finish(1, in: first, with: 7)
+    table.record(1, in: first, reply: 7)
     let last = table.open()
     #expect(table.count < SessionTable<Int>.countMax)
-    guard case .done(7) = table.standing(of: 1, in: first) else {
+    guard case .duplicate(7) = table.status(of: 1, in: first) else {
       Issue.record("one that was used is gone")
       return
     }
-    guard case .expired = table.standing(of: 1, in: first + 1) else {
+    guard case .expired = table.status(of: 1, in: first + 1) else {
       Issue.record("one that was not used is there")
       return
     }
-    guard case .new = table.standing(of: 1, in: last) else {
+    guard case .new = table.status(of: 1, in: last) else {
       Issue.record("the newest one is gone")
       return
     }

@@ -131,14 +131,15 @@ import Testing
   /// A question that is asked again later does not forget what "now" was.
   @Test mutating func aReadThatWaitsIsPinned() throws {
     _ = shell.run("XADD s 5 f v")
-    guard case .query(.read(let read)) = try Command(Shell.words("XREAD BLOCK 0 STREAMS s t $ $"))
+    guard
+      case .read(.streamRead(let read)) = try Command(Shell.words("XREAD BLOCK 0 STREAMS s t $ $"))
     else { return }
-    let pinned = shell.keyspace.pinned(read)
-    #expect(shell.keyspace.answer(.read(pinned)) == .nullArray)
+    let pinned = shell.keyspace.resolvePositions(read)
+    #expect(shell.keyspace.execute(.streamRead(pinned)) == .nullArray)
     _ = shell.run("XADD t 1 f v")
     _ = shell.run("XADD s 6 f v")
     #expect(
-      Shell.text(shell.keyspace.answer(.read(pinned)))
+      Shell.text(shell.keyspace.execute(.streamRead(pinned)))
         == "*2 *2 $1 s *1 *2 $3 6-0 *2 $1 f $1 v *2 $1 t *1 *2 $3 1-0 *2 $1 f $1 v")
   }
 

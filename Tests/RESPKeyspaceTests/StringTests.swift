@@ -216,11 +216,11 @@ import Testing
     let transaction = Transaction(time: 5, requests: requests)
     var other = shell.keyspace
     let pending = try shell.keyspace.apply(transaction)
-    let isHeld = pending.map { if case .query = $0 { true } else { false } }
+    let isHeld = pending.map { if case .deferred = $0 { true } else { false } }
     #expect(isHeld.count { $0 } == 1 && isHeld.last == true)
     #expect(pending[998].reply == .integer(1 << 20 + 499), "the order stays")
     #expect(try other.apply(transaction, isAwaited: false).isEmpty)
-    #expect(other.answer(.length(Array("long".utf8))) == pending[1000].reply)
+    #expect(other.execute(.length(Array("long".utf8))) == pending[1000].reply)
   }
 
   /// What was too long once is not looked at again and again.

@@ -15,7 +15,7 @@ extension Transaction {
 extension Keyspace {
   func replies(to requests: [Request], bytesMax: Int = .max) -> [Reply] {
     var replies: [Reply] = []
-    answer(requests, bytesMax: bytesMax) { replies.append($0) }
+    execute(requests, bytesMax: bytesMax) { replies.append($0) }
     return replies
   }
 
@@ -48,7 +48,7 @@ struct Shell {
     var taken = 0
     let input = Array((line + "\n").utf8)
     let bytes = input.rawSpan
-    guard let words = try? parser.next(in: bytes, taken: &taken) else {
+    guard let words = try? parser.next(in: bytes, consumed: &taken) else {
       preconditionFailure("no command: \(line)")
     }
     return words

@@ -258,7 +258,7 @@ import Testing
   /// What a client makes the server keep has a bound, and others go on.
   @Test func whoHasTooMuchKeptIsCutOff() async throws {
     try await withServer {
-      $0.heldBytesMax = 2 << 20
+      $0.memoryBytesMax = 2 << 20
     } _: { port in
       try await Client.with(port) { quiet in
         try await quiet.expect("PING\n+PONG")

@@ -21,7 +21,7 @@ import Testing
       group[node], on: group.host(of: node), ServerOptions(host: "", port: 0),
       logger: Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() })
     let channel = EmbeddedChannel()
-    try channel.pipeline.syncOperations.addHandlers([Line(), service.handler()])
+    try channel.pipeline.syncOperations.addHandlers([Line(), service.makeHandler()])
     try channel.connect(to: SocketAddress(unixDomainSocketPath: "client")).wait()
     return channel
   }

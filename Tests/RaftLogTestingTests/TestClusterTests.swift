@@ -229,7 +229,7 @@ import Testing
   /// A snapshot of the first entries would leave the others to each start that follows.
   @Test func whoComesBackIsDoneWithItsLogBeforeItTakesASnapshot() async throws {
     var options = NodeOptions.small
-    (options.engine.segmentBytes, options.engine.segmentBytesFirst) = (1 << 20, 1 << 20)
+    (options.engine.segmentBytes, options.engine.initialSegmentBytes) = (1 << 20, 1 << 20)
     var policy = SnapshotPolicy()
     policy.logBytes = 3 << 19
     options.snapshots = policy

@@ -12,7 +12,7 @@ import Testing
 
   @Test func theFirstWordThatIsNoTextIsNamed() throws {
     let arguments = [Array("raftlog".utf8), Array("read".utf8), [0x61, 0xFF, 0x62], [0xC3]]
-    let error = try #require(throws: Failure.self) { try Arguments.validateUTF8(arguments) }
+    let error = try #require(throws: CommandFailure.self) { try Arguments.validateUTF8(arguments) }
     #expect(error.message.hasPrefix("argument 2, a\\xffb, is not valid UTF-8"))
   }
 

@@ -35,7 +35,7 @@ import Testing
   @Test func whatIsPrintedIntoMemoryHasNoColour() {
     CommandEnvironment.$current.withValue(CommandEnvironment(directories: nil)) {
       #expect(!Terminal.output.isTerminal && !Terminal.error.isTerminal)
-      #expect(Terminal.output.paint("text", .bad) == "text")
+      #expect(Terminal.output.styled("text", .bad) == "text")
     }
   }
 

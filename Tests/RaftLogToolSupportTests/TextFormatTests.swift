@@ -13,8 +13,8 @@ import Testing
     #expect(TextFormat.count(UInt64.max) == "18,446,744,073,709,551,615")
     #expect(TextFormat.count(1, "batch", "batches") == "1 batch")
     #expect(TextFormat.count(2, "batch", "batches") == "2 batches")
-    #expect(TextFormat.plain(1, "entry", "entries") == "1 entry")
-    #expect(TextFormat.plain(12345, "entry", "entries") == "12345 entries")
+    #expect(TextFormat.ungroupedCount(1, "entry", "entries") == "1 entry")
+    #expect(TextFormat.ungroupedCount(12345, "entry", "entries") == "12345 entries")
   }
 
   @Test func bytesHaveADecimalOnlyWhereTheyAreNotExact() {
@@ -59,11 +59,11 @@ import Testing
 
   /// What a terminal makes of it, and not how many characters there are.
   @Test func columnsAreATerminals() {
-    #expect("plain".columns == 5 && "".columns == 0)
-    #expect("長い名前".columns == 8 && "한글".columns == 4)
-    #expect("naïve".columns == 5 && "nai\u{308}ve".columns == 5)
-    #expect("📁".columns == 2)
-    #expect("長い".padded(6) == "長い  " && "長い".leading(6) == "  長い")
+    #expect("plain".displayWidth == 5 && "".displayWidth == 0)
+    #expect("長い名前".displayWidth == 8 && "한글".displayWidth == 4)
+    #expect("naïve".displayWidth == 5 && "nai\u{308}ve".displayWidth == 5)
+    #expect("📁".displayWidth == 2)
+    #expect("長い".padded(6) == "長い  " && "長い".leftPadded(6) == "  長い")
     #expect("長い名前".padded(3) == "長い名前")
     #expect(TextFormat.wrapped("長い 名前", width: 8) == ["長い", "名前"])
   }

@@ -22,7 +22,8 @@ import Testing
   }
 
   private mutating func formingFile(in disk: SimulatedDisk) throws -> BootstrapFile {
-    guard case .forming(let file) = try NodeOpener.belonging(of: disk, using: &random) else {
+    guard case .bootstrapping(let file) = try NodeOpener.bootstrapState(of: disk, using: &random)
+    else {
       throw LogError(.unexpectedIndex, "an empty directory belongs to somebody")
     }
     return file
@@ -37,7 +38,8 @@ import Testing
     let disk = SimulatedDisk()
     let file = try formingFile(in: disk)
     #expect(try formingFile(in: disk) == file)
-    let agreed = BootstrapFile(incarnation: file.incarnation, founders: try founders(file))
+    let agreed = BootstrapFile(
+      incarnation: file.incarnation, initialConfiguration: try founders(file))
     try agreed.write(in: disk)
     #expect(try formingFile(in: disk) == agreed)
   }
@@ -51,18 +53,20 @@ import Testing
       var disk = SimulatedDisk()
       let file = try formingFile(in: disk)
       let founders = try founders(file)
-      let group = UID(ofGroupOf: founders)
-      try BootstrapFile(incarnation: file.incarnation, founders: founders).write(in: disk)
-      disk.failForGood(after: call)
+      let group = UID(initialConfiguration: founders)
+      try BootstrapFile(incarnation: file.incarnation, initialConfiguration: founders).write(
+        in: disk)
+      disk.failPersistently(after: call)
       let isDone =
-        (try? NodeOpener.form(
+        (try? NodeOpener.bootstrap(
           founders, file, in: disk, options: options, seed: 3, reporter: .silent)) != nil
-      disk.heal()
-      if isPowerCut { disk = disk.afterPowerCut() }
-      switch try NodeOpener.belonging(of: disk, using: &random) {
-      case .forming(let found):
-        #expect(!isDone && found.founders == founders)
-        try NodeOpener.form(founders, found, in: disk, options: options, seed: 4, reporter: .silent)
+      disk.clearFaults()
+      if isPowerCut { disk = disk.afterPowerLoss() }
+      switch try NodeOpener.bootstrapState(of: disk, using: &random) {
+      case .bootstrapping(let found):
+        #expect(!isDone && found.initialConfiguration == founders)
+        try NodeOpener.bootstrap(
+          founders, found, in: disk, options: options, seed: 4, reporter: .silent)
       case .member(let found): #expect(found == group)
       }
       let opened = try NodeOpener.open(
@@ -85,14 +89,14 @@ import Testing
     while true {
       var disk = SimulatedDisk()
       let file = try formingFile(in: disk)
-      disk.failForGood(after: call)
+      disk.failPersistently(after: call)
       let isDone =
         (try? NodeOpener.join(group, file, in: disk, options: options, seed: 3, reporter: .silent))
         != nil
-      disk.heal()
-      if isPowerCut { disk = disk.afterPowerCut() }
-      switch try NodeOpener.belonging(of: disk, using: &random) {
-      case .forming(let found):
+      disk.clearFaults()
+      if isPowerCut { disk = disk.afterPowerLoss() }
+      switch try NodeOpener.bootstrapState(of: disk, using: &random) {
+      case .bootstrapping(let found):
         #expect(!isDone && found == file)
         try NodeOpener.join(group, found, in: disk, options: options, seed: 4, reporter: .silent)
       case .member(let found): #expect(found == group)
@@ -111,11 +115,11 @@ import Testing
   @Test mutating func whatBelongsToOthersIsRefused() throws {
     let alone = SimulatedDisk()
     _ = try LogOpener.open(alone, options: options.engine, seed: 1, reporter: .silent)
-    let isForeign = code { _ = try NodeOpener.belonging(of: alone, using: &random) }
+    let isForeign = code { _ = try NodeOpener.bootstrapState(of: alone, using: &random) }
     #expect(isForeign == .foreign)
     let strange = SimulatedDisk()
     _ = try strange.open("letters.txt", .create)
-    let isStrange = code { _ = try NodeOpener.belonging(of: strange, using: &random) }
+    let isStrange = code { _ = try NodeOpener.bootstrapState(of: strange, using: &random) }
     #expect(isStrange == .notALogDirectory)
     #expect(try strange.list().map(\.name) == ["letters.txt"])
   }
@@ -127,11 +131,11 @@ import Testing
     while !isDone {
       call += 1
       let disk = SimulatedDisk()
-      disk.failForGood(after: call)
+      disk.failPersistently(after: call)
       isDone = (try? formingFile(in: disk)) != nil
-      disk.heal()
+      disk.clearFaults()
       let found = try formingFile(in: disk)
-      #expect(try formingFile(in: disk.afterPowerCut()) == found)
+      #expect(try formingFile(in: disk.afterPowerLoss()) == found)
     }
     #expect(call > 4, "the disk never failed")
   }
@@ -155,10 +159,11 @@ import Testing
   @Test mutating func whatItSaidIsThereAfterAPowerCut() throws {
     let disk = SimulatedDisk()
     let file = try formingFile(in: disk)
-    #expect(try formingFile(in: disk.afterPowerCut()) == file)
-    let agreed = BootstrapFile(incarnation: file.incarnation, founders: try founders(file))
+    #expect(try formingFile(in: disk.afterPowerLoss()) == file)
+    let agreed = BootstrapFile(
+      incarnation: file.incarnation, initialConfiguration: try founders(file))
     try agreed.write(in: disk)
-    #expect(try formingFile(in: disk.afterPowerCut()) == agreed)
+    #expect(try formingFile(in: disk.afterPowerLoss()) == agreed)
   }
 
   /// Others count on what a member's log holds: nobody appends to it behind its node's back.
@@ -180,8 +185,8 @@ import Testing
     let disk = SimulatedDisk()
     let file = try formingFile(in: disk)
     let founders = try founders(file)
-    try NodeOpener.form(founders, file, in: disk, options: options, seed: 3, reporter: .silent)
-    return (disk, UID(ofGroupOf: founders))
+    try NodeOpener.bootstrap(founders, file, in: disk, options: options, seed: 3, reporter: .silent)
+    return (disk, UID(initialConfiguration: founders))
   }
 
   /// Puts an entry into the log, and lets the process end there.
@@ -203,7 +208,7 @@ import Testing
       _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5, reporter: .silent)
         .incarnation
     }
-    #expect(code == .damaged)
+    #expect(code == .corrupt)
     #expect(try disk.list().contains { $0.name == "snapshot-0-0" }, "it was moved")
   }
 
@@ -229,8 +234,8 @@ import Testing
     let (disk, group) = try member()
     try append(to: disk)
     for name in ["MANIFEST-0", "MANIFEST-1"] { try disk.remove(name) }
-    let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk))
-    #expect(!diagnosis.refusals.isEmpty)
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk))
+    #expect(!diagnosis.blockingFindings.isEmpty)
     let plan = try RepairPlan.make(
       for: diagnosis, in: disk, accepting: [], keep: .before, using: &random)
     #expect(plan.isAccepted)
@@ -239,7 +244,7 @@ import Testing
     let opened = try NodeOpener.open(
       1, disk, group: group, options: options, seed: 5, reporter: .silent)
     let node = opened.start(applied: 0, seed: 6, at: .zero)
-    #expect(node.mark != nil)
+    #expect(node.lossRecord != nil)
     #expect(node.boot.counter > 1 << 40, "a life that peers know may come again")
   }
 }

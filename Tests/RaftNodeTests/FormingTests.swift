@@ -47,7 +47,7 @@ private struct Nursery {
       switch effect {
       case .save(let founders): nodes[i].unsaved = founders
       case .announce: break
-      case .form(let founders): nodes[i].formed = founders
+      case .complete(let founders): nodes[i].formed = founders
       case .fail(let error): nodes[i].failure = error
       }
     }
@@ -55,21 +55,21 @@ private struct Nursery {
 
   /// What a node tells others, also once it is formed.
   func announcement(_ i: Int) -> PeerIdentity {
-    var announcement = nodes[i].forming.announcement
-    announcement.isFormed = nodes[i].formed != nil
+    var announcement = nodes[i].forming.identity
+    announcement.isBootstrapped = nodes[i].formed != nil
     return announcement
   }
 
   mutating func tell(_ from: Int, _ to: Int) {
     let announcement = announcement(from)
-    take(nodes[to].forming.hear(announcement), to)
+    take(nodes[to].forming.receive(announcement), to)
   }
 
   mutating func save(_ i: Int) {
     guard let founders = nodes[i].unsaved else { return }
-    nodes[i].file.founders = founders
+    nodes[i].file.initialConfiguration = founders
     nodes[i].unsaved = nil
-    take(nodes[i].forming.saved(), i)
+    take(nodes[i].forming.didSave(), i)
   }
 
   /// What was not saved is gone; a group that was formed is there.
@@ -107,7 +107,7 @@ private struct Nursery {
           for b in nursery.nodes.indices where a != b { nursery.tell(a, b) }
         }
       }
-      let groups = Set(nursery.nodes.compactMap(\.formed).map(UID.init(ofGroupOf:)))
+      let groups = Set(nursery.nodes.compactMap(\.formed).map(UID.init(initialConfiguration:)))
       #expect(groups.count <= 1, "seed \(seed)")
       guard !wipes else { continue }
       #expect(nursery.nodes.allSatisfy { $0.formed != nil && $0.failure == nil }, "seed \(seed)")
@@ -126,9 +126,9 @@ private struct Nursery {
 
   @Test func itIsKnownWhoIsMissing() throws {
     var nursery = try Nursery(3, seed: 1)
-    #expect(nursery.nodes[0].forming.missing == [2, 3])
+    #expect(nursery.nodes[0].forming.missingPeers == [2, 3])
     nursery.tell(2, 0)
-    #expect(nursery.nodes[0].forming.missing == [2])
+    #expect(nursery.nodes[0].forming.missingPeers == [2])
   }
 
   /// Somebody made a directory anew after others had agreed to the old one.
@@ -157,7 +157,7 @@ private struct Nursery {
     try nursery.wipe(1)
     nursery.tell(0, 1)
     let error = try #require(nursery.nodes[1].failure)
-    #expect(error.code == .otherGroup && error.message.contains("take its place"))
+    #expect(error.code == .foreignCluster && error.message.contains("take its place"))
   }
 
   @Test func peersThatAreNoGroupAreRefused() {
@@ -170,9 +170,9 @@ private struct Nursery {
         return error.code
       }
     }
-    #expect(code([(2, "a:1")]) == .badPeers)
-    #expect(code([(1, "a:1"), (1, "b:1")]) == .badPeers)
-    #expect(code([]) == .badPeers)
+    #expect(code([(2, "a:1")]) == .invalidPeers)
+    #expect(code([(1, "a:1"), (1, "b:1")]) == .invalidPeers)
+    #expect(code([]) == .invalidPeers)
     #expect(code([(1, "a:1"), (2, "b:1")]) == nil)
   }
 }

@@ -17,9 +17,9 @@ import Testing
   private static var options: NodeOptions {
     var options = NodeOptions()
     options.engine.segmentBytes = 32 << 10
-    options.engine.segmentBytesFirst = 32 << 10
+    options.engine.initialSegmentBytes = 32 << 10
     options.engine.reserveBytes = 0
-    options.engine.recentBytesMax = 0
+    options.engine.tailCacheBytesMax = 0
     options.raft.tailBytesMax = 1
     var policy = SnapshotPolicy.onRequest
     (policy.entriesKept, policy.bytesKept) = (0, 0)
@@ -45,7 +45,7 @@ import Testing
     let request = AppendRequest(
       previous: previous,
       entries: LogSlice(index...index, term: 1, bytes: batch.bytes.count), commit: index,
-      session: session, contact: 20)
+      epoch: session, firstContactIndex: 20)
     lone.hear(.append(request), from: peer, term: 1, batches: [batch])
   }
 
@@ -63,14 +63,14 @@ import Testing
 
   /// What was asked for last.
   private var lookedUp: RepairRequest? {
-    guard case .lookUp(let request)? = lone.sent.last else { return nil }
+    guard case .repair(let request)? = lone.sent.last else { return nil }
     return request
   }
 
   private func answer(_ batches: [Batch], compacted: LogIndex = 0) throws {
     let first = try #require(lookedUp).first
     lone.hear(
-      .lookUpReply(RepairReply(first: first, compacted: compacted)), from: peer, term: 1,
+      .repairReply(RepairReply(first: first, compacted: compacted)), from: peer, term: 1,
       batches: batches)
   }
 
@@ -89,7 +89,7 @@ import Testing
   private func expectWholeWithoutManifest() throws {
     lone.step(.close)
     for name in ManifestHeader.names { try lone.disk.remove(name) }
-    let diagnosis = Diagnosis(try DirectoryEvidence.gather(lone.disk, depth: .everything))
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(lone.disk, depth: .full))
     var random = SplitMix64(seed: 1)
     let plan = try RepairPlan.make(
       for: diagnosis, in: lone.disk, accepting: [], keep: .before, using: &random)
@@ -138,7 +138,7 @@ import Testing
     let first = try #require(SegmentName(names[1])?.firstIndex)
     let last = try #require(SegmentName(names[2])?.firstIndex) - 1
     try lone.disk.remove(names[1])
-    lone.step(.unreadable(first, isVital: true))
+    lone.step(.entryUnreadable(first, isRequired: true))
     #expect(lookedUp == RepairRequest(first: first, last: last))
     // Not all of it at once.
     try answer([try batch(first)])
@@ -188,14 +188,14 @@ import Testing
     let first = try #require(SegmentName(damaged)?.firstIndex)
     try #require(first > 21)
     try flip(damaged, at: 4096 + 130)
-    lone.step(.unreadable(first, isVital: true))
+    lone.step(.entryUnreadable(first, isRequired: true))
     try answer([], compacted: 35)
     // It goes on as it was until it is sure of that, and then takes nothing else.
     try receive(41)
-    #expect(answered == .lacks(first) && lone.node.lastPosition.index == 40)
+    #expect(answered == .entryLost(first) && lone.node.lastPosition.index == 40)
     let (info, file) = try lone.snapshot(at: SnapshotName(index: 35, term: 1), Bytes([1]))
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: 0, bytes: file.count, session: session, contact: 20)
+      file: .snapshot(info), offset: 0, bytes: file.count, epoch: session, firstContactIndex: 20)
     lone.hear(.chunk(chunk), from: peer, term: 1, chunk: file)
     #expect(lone.node.applied == 35 && lone.node.firstIndex == 36 && lone.node.commitIndex == 40)
     try receive(41)
@@ -208,7 +208,7 @@ import Testing
   @Test func aSnapshotOfWhatIsCommittedHereIsNotTaken() throws {
     let (info, file) = try lone.snapshot(at: SnapshotName(index: 10, term: 1), Bytes([1]))
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: 0, bytes: file.count, session: session, contact: 20)
+      file: .snapshot(info), offset: 0, bytes: file.count, epoch: session, firstContactIndex: 20)
     lone.hear(.chunk(chunk), from: peer, term: 1, chunk: file)
     #expect(answered == .matched(20) && lone.node.firstIndex == 1)
     #expect(try snapshots == ["snapshot-0-0"])
@@ -226,14 +226,14 @@ import Testing
     let names = try alone.disk.list().map(\.name).filter { $0.hasSuffix(".wal") }
     let first = try #require(SegmentName(names[1])?.firstIndex)
     // It is there, whatever somebody says.
-    alone.step(.unreadable(first, isVital: true))
+    alone.step(.entryUnreadable(first, isRequired: true))
     #expect(alone.halt == nil && alone.damages.isEmpty)
     try alone.flip(names[1], at: 4096 + 130)
     alone.step(.scrub)
-    #expect(alone.halt == nil && alone.damages.count == 1 && !alone.node.isHealing)
-    alone.step(.unreadable(first, isVital: true))
+    #expect(alone.halt == nil && alone.damages.count == 1 && !alone.node.isScrubbingOrRepairing)
+    alone.step(.entryUnreadable(first, isRequired: true))
     alone.pass(.seconds(2))
-    guard case .damaged(let reason)? = alone.halt else {
+    guard case .corrupt(let reason)? = alone.halt else {
       Issue.record("\(String(describing: alone.halt))")
       return
     }
@@ -302,7 +302,7 @@ import Testing
     lone.step(.scrub)
     #expect(lone.damages.count == 1 && lone.captures == captures + 1 && lone.healed.isEmpty)
     lone.capture(Bytes([1, 2, 3]), at: 20)
-    #expect(lone.healed == [name] && !lone.node.isHealing)
+    #expect(lone.healed == [name] && !lone.node.isScrubbingOrRepairing)
     lone.step(.scrub)
     #expect(lone.damages.count == 1)
   }
@@ -350,7 +350,7 @@ import Testing
     try lead()
     try #require(chunks == 1)
     let decline = Message.chunkReply(
-      FileChunkReply(uid: file.info.uid, received: nil, session: other))
+      FileChunkReply(uid: file.info.uid, received: nil, epoch: other))
     hear(decline)
     #expect(lone.damages.isEmpty)
     try flip("snapshot-20-1", at: -40)
@@ -360,7 +360,7 @@ import Testing
     // The peer is there all the time.
     func goOn() {
       lone.wait()
-      hear(.appendReply(AppendReply(.busy, session: other)))
+      hear(.appendReply(AppendReply(.busy, epoch: other)))
     }
     for _ in 0..<100 { goOn() }
     #expect(chunks == sent)
@@ -388,23 +388,23 @@ import Testing
       default: lone.wait()
       }
     }
-    hear(.appendReply(AppendReply(.bootMismatch, session: other)))
+    hear(.appendReply(AppendReply(.bootMismatch, epoch: other)))
     for previous: LogIndex in [20, 10] {
       let result = AppendReply.Result.rejected(previous: previous, hint: LogPosition())
-      hear(.appendReply(AppendReply(result, session: other)))
+      hear(.appendReply(AppendReply(result, epoch: other)))
     }
   }
 
   /// Whoever has the entries answers, and says what it has let go of.
   @Test func othersAreAnswered() throws {
-    lone.hear(.lookUp(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
-    guard case .lookUpReply(let reply)? = lone.sent.last else {
+    lone.hear(.repair(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
+    guard case .repairReply(let reply)? = lone.sent.last else {
       Issue.record("no answer")
       return
     }
     #expect(reply == RepairReply(first: 3, compacted: 0))
-    lone.hear(.lookUp(RepairRequest(first: 21, last: 25)), from: peer, term: 1)
-    #expect(lone.sent.last == .lookUpReply(RepairReply(first: 21, compacted: 0)))
+    lone.hear(.repair(RepairRequest(first: 21, last: 25)), from: peer, term: 1)
+    #expect(lone.sent.last == .repairReply(RepairReply(first: 21, compacted: 0)))
   }
 
   /// A leader that is to be no member any more leads on until that is committed (Raft dissertation, section 4.2.2), and
@@ -420,13 +420,13 @@ import Testing
       entries: LogSlice(
         21...21, term: 1, bytes: change.bytes.count,
         configurations: [ConfigurationEntry(index: 21, configuration: remaining)]),
-      commit: 20, session: session, contact: 21)
+      commit: 20, epoch: session, firstContactIndex: 21)
     lone.hear(.append(request), from: peer, term: 1, batches: [change])
     #expect(lone.node.status.configuration.configuration == remaining)
     // And it is asked: until then this node is not alone.
-    let isAlone = lone.node.isAlone
+    let isAlone = lone.node.isSoleMember
     #expect(!isAlone)
-    lone.hear(.lookUp(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
-    #expect(lone.sent.last == .lookUpReply(RepairReply(first: 3, compacted: 0)))
+    lone.hear(.repair(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
+    #expect(lone.sent.last == .repairReply(RepairReply(first: 3, compacted: 0)))
   }
 }

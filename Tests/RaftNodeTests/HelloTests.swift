@@ -14,12 +14,13 @@ import Testing
   ) -> Hello {
     Hello(
       PeerIdentity(
-        id: id, incarnation: UID(high: 9, low: id), group: group ?? self.group, isFormed: isFormed),
+        id: id, incarnation: UID(high: 9, low: id), group: group ?? self.group,
+        isBootstrapped: isFormed),
       boots: boots.map { Boot(counter: $0, random: $0 * 7 + ($0 == boots.upperBound ? copy : 0)) })
   }
 
   private var own: PeerIdentity {
-    PeerIdentity(id: 1, incarnation: UID(high: 9, low: 1), group: group, isFormed: true)
+    PeerIdentity(id: 1, incarnation: UID(high: 9, low: 1), group: group, isBootstrapped: true)
   }
 
   @Test func whatIsSaidIsWhatIsHeard() throws {
@@ -27,7 +28,7 @@ import Testing
     placed.address = "node-1.example:7001"
     let stranger = Hello(PeerIdentity(id: 4, incarnation: UID(high: 1, low: 2)))
     var knowing = hello()
-    knowing.heard = 12
+    knowing.observedTerm = 12
     for hello in [hello(), hello(isFormed: false, boots: 1...16), stranger, knowing, placed] {
       let bytes = hello.encoded
       #expect(try Hello(decoding: bytes.span) == hello)
@@ -77,7 +78,7 @@ import Testing
   /// A directory whose vote is not what it was is told so by whoever heard it in a later term.
   @Test func theLatestTermIsRemembered() throws {
     var book = PeerRegistry()
-    let incarnation = hello().announcement.incarnation
+    let incarnation = hello().identity.incarnation
     #expect(book.heard(from: incarnation) == 0)
     try book.meet(hello(), own: own)
     book.hear(7, from: incarnation)

@@ -44,7 +44,7 @@ import Testing
     let seal = try #require(made.record.seal)
     let disk = SimulatedDisk()
     var executor = DiskExecutor(directory: disk)
-    try executor.run(made.writing + made.naming)
+    try executor.run(made.writeSteps + made.renameSteps)
     let info = SegmentInfo(
       uid: header.uid, previous: LogPosition(term: term, index: indices.lowerBound - 1),
       last: LogPosition(term: 1, index: indices.upperBound), bytes: seal.size, digest: seal.digest)
@@ -55,8 +55,8 @@ import Testing
     for start in stride(from: 0, to: file.count, by: 10_000) {
       let range = start..<min(start + 10_000, file.count)
       let chunk = FileChunk(
-        shipment: .segment(info), offset: range.lowerBound, bytes: range.count, session: session,
-        contact: 10)
+        file: .segment(info), offset: range.lowerBound, bytes: range.count, epoch: session,
+        firstContactIndex: 10)
       lone.hear(.chunk(chunk), from: leader, term: 1, chunk: file[range])
     }
   }
@@ -74,8 +74,8 @@ import Testing
       let entries = try found.flatMap { try $0.batch.entries(in: index...index) }
       #expect(entries.map(\.index) == [index])
     }
-    let diagnosis = Diagnosis(try DirectoryEvidence.gather(lone.disk, depth: .everything))
-    #expect(diagnosis.refusals.isEmpty)
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(lone.disk, depth: .full))
+    #expect(diagnosis.blockingFindings.isEmpty)
     // Room that was prepared, and not used yet.
     #expect(diagnosis.findings.allSatisfy { $0.verdict == .leftover })
   }
@@ -88,9 +88,9 @@ import Testing
     // The number that this log gives next, and the same one again.
     let second = try segment(6...9, number: 3, members: members)
     send(first.info, first.file)
-    #expect(last == .appendReply(AppendReply(.matched(5), session: session)))
+    #expect(last == .appendReply(AppendReply(.matched(5), epoch: session)))
     send(second.info, second.file)
-    #expect(last == .appendReply(AppendReply(.matched(9), session: session)))
+    #expect(last == .appendReply(AppendReply(.matched(9), epoch: session)))
     #expect(lone.node.applied == 9 && lone.node.status.configuration.index == 9)
     for file in [first.file, second.file] {
       let name = try #require(try name(of: file))
@@ -104,7 +104,7 @@ import Testing
     let batch = try Batch(builder.finish(.none).body)
     let request = AppendRequest(
       previous: second.info.last, entries: LogSlice(10...10, term: 1, bytes: batch.bytes.count),
-      commit: 10, session: session, contact: 10)
+      commit: 10, epoch: session, firstContactIndex: 10)
     lone.hear(.append(request), from: leader, term: 1, batches: [batch])
     #expect(lone.node.applied == 10)
     try lone.reopen()
@@ -120,7 +120,7 @@ import Testing
     send(second.info, second.file)
     lone.step(.close)
     for name in ManifestHeader.names { try lone.disk.remove(name) }
-    let diagnosis = Diagnosis(try DirectoryEvidence.gather(lone.disk, depth: .everything))
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(lone.disk, depth: .full))
     var random = SplitMix64(seed: 1)
     let plan = try RepairPlan.make(
       for: diagnosis, in: lone.disk, accepting: [], keep: .before, using: &random)
@@ -134,7 +134,7 @@ import Testing
     var bytes = file.array
     bytes[offset < 0 ? bytes.count + offset : offset] ^= 4
     send(info, Bytes(bytes))
-    #expect(last == .chunkReply(FileChunkReply(uid: info.uid, received: nil, session: session)))
+    #expect(last == .chunkReply(FileChunkReply(uid: info.uid, received: nil, epoch: session)))
     #expect(lone.node.lastPosition.index == 0 && lone.halt == nil)
     #expect(try !lone.disk.list().contains { $0.name.hasSuffix(".tmp") })
     send(info, file)
@@ -152,7 +152,7 @@ import Testing
   /// A log with a cap of its own could have no room for it, ever: it takes the entries.
   @Test func whatIsTooLargeForTheLogIsDeclined() throws {
     var options = NodeOptions()
-    options.engine.segmentBytesFirst = 64 << 10
+    options.engine.initialSegmentBytes = 64 << 10
     options.engine.reserveBytes = 0
     options.engine.bytesMax = 400 << 10
     let small = try IncomingSegmentTests(options)
@@ -164,7 +164,7 @@ import Testing
     info.uid = UID(high: 9, low: 9)
     info.bytes = 101 << 10
     small.send(info, file)
-    let decline = FileChunkReply(uid: info.uid, received: nil, session: small.session)
+    let decline = FileChunkReply(uid: info.uid, received: nil, epoch: small.session)
     #expect(small.last == .chunkReply(decline))
   }
 
@@ -180,7 +180,7 @@ import Testing
     // Another leader's begins with the same entry, and is not taken for this one.
     let other = try segment(1...7, behind: 0, number: 8)
     send(other.info, other.file)
-    #expect(last == .appendReply(AppendReply(.matched(0), session: session)))
+    #expect(last == .appendReply(AppendReply(.matched(0), epoch: session)))
     lone.disk.capacity = nil
     for _ in 0..<40 where lone.node.applied < 5 {
       lone.pass(.milliseconds(300))

@@ -28,7 +28,7 @@ import Testing
     let many = [Bytes](repeating: Bytes(), count: Layout.batchEntriesMax + 1)
     #expect(
       lone.propose(many)
-        == .rejected(.tooMany(entries: many.count, limit: Layout.batchEntriesMax)))
+        == .rejected(.tooManyEntries(entries: many.count, limit: Layout.batchEntriesMax)))
     let large = Bytes([UInt8](repeating: 0, count: (4 << 20) + 1))
     #expect(
       lone.propose([large]) == .rejected(.tooLarge(bytes: large.count, limit: large.count - 1)))
@@ -58,7 +58,7 @@ import Testing
     let jobs = lone.jobs
     lone.step(.close)
     #expect(lone.isClosed && lone.jobs == jobs)
-    let evidence = try DirectoryEvidence.gather(lone.disk)
+    let evidence = try DirectoryEvidence.collect(lone.disk)
     #expect(evidence.manifest?.state.isClosed == false)
   }
 
@@ -70,16 +70,16 @@ import Testing
     // Nothing is wrong with the log.
     lone.step(.close)
     #expect(lone.isClosed)
-    #expect(try DirectoryEvidence.gather(lone.disk).manifest?.state.isClosed == true)
+    #expect(try DirectoryEvidence.collect(lone.disk).manifest?.state.isClosed == true)
   }
 
   /// It may have voted in that term, and would again.
   @Test func aNodeThatForgotItsTermStops() throws {
     let lone = try SingleNodeFixture()
-    lone.step(.wasHeard(1))
+    lone.step(.peerObservedTerm(1))
     #expect(lone.halt == nil)
-    lone.step(.wasHeard(2))
-    #expect(lone.halt == .voteLost(heard: 2, stored: 1))
+    lone.step(.peerObservedTerm(2))
+    #expect(lone.halt == .voteLost(observed: 2, stored: 1))
   }
 
   /// Whom it voted for nobody can say, nor whether its log is all that it had: that is noted with the vote.
@@ -130,7 +130,7 @@ import Testing
     var options = NodeOptions()
     options.engine.compression = .none
     options.engine.segmentBytes = 1 << 20
-    options.engine.segmentBytesFirst = 1 << 20
+    options.engine.initialSegmentBytes = 1 << 20
     return (try SingleNodeFixture(options), Bytes([UInt8](repeating: 7, count: 200 << 10)))
   }
 
@@ -167,7 +167,7 @@ import Testing
     let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
     let lone = try SingleNodeFixture(peers: [leader])
     let session = ReplicationEpoch(boot: lone.node.boot)
-    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, session: session)
+    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, epoch: session)
     lone.hear(.append(heartbeat), from: leader, term: 1)
     #expect(lone.propose([Bytes("an entry")]) == nil)
     guard case .propose(let request)? = lone.sent.last else {
@@ -204,7 +204,7 @@ import Testing
     if isReadable {
       try lone.disk.open("snapshot-4-1", .update).write(Bytes([0xFF]), at: 30)
     } else {
-      lone.disk.faults = [.failRead(call: lone.disk.reads + 1, errno: 5)]
+      lone.disk.faults = [.failRead(call: lone.disk.readCount + 1, errno: 5)]
     }
     try lone.reopen()
     #expect(lone.node.lastPosition.index == 4 && lone.node.status.halt == nil)
@@ -244,7 +244,7 @@ import Testing
   private func capped() -> NodeOptions {
     var options = NodeOptions()
     options.engine.segmentBytes = 64 << 10
-    options.engine.segmentBytesFirst = 16 << 10
+    options.engine.initialSegmentBytes = 16 << 10
     options.engine.reserveBytes = 16 << 10
     options.engine.bytesMax = 2 << 20
     options.snapshots = SnapshotPolicy()

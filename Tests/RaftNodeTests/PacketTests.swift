@@ -43,7 +43,7 @@ import Testing
       [member(1), member(2, .outgoing), member(3, .incoming), member(4, .learner)],
       joint: .explicit)
     let vote = VoteRequest(
-      term: 5, last: position, voter: UID(high: 8, low: 9), isTransfer: true)
+      term: 5, last: position, voterIncarnation: UID(high: 8, low: 9), isTransfer: true)
     let boot = Boot(counter: 1, random: 2)
     let snapshot = SnapshotInfo(
       position: position,
@@ -56,30 +56,30 @@ import Testing
       bytes: batches.reduce(0) { $0 + $1.bytes.count },
       configurations: [ConfigurationEntry(index: 13, configuration: configuration)])
     let request = AppendRequest(
-      previous: position, entries: entries, commit: 8, session: session, contact: 6,
+      previous: position, entries: entries, commit: 8, epoch: session, firstContactIndex: 6,
       acknowledged: LogPosition(term: 2, index: 3), round: 11)
-    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, session: ReplicationEpoch())
+    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, epoch: ReplicationEpoch())
     let chunk = FileChunk(
-      shipment: .snapshot(snapshot), offset: 99, bytes: 5, session: session, contact: 1)
+      file: .snapshot(snapshot), offset: 99, bytes: 5, epoch: session, firstContactIndex: 1)
     let segment = SegmentInfo(
       uid: UID(high: 6, low: 6), previous: position, last: LogPosition(term: 5, index: 20),
       bytes: 64 << 20, digest: 0xD16E_5701)
     let part = FileChunk(
-      shipment: .segment(segment), offset: 99, bytes: 5, session: session, contact: 1)
+      file: .segment(segment), offset: 99, bytes: 5, epoch: session, firstContactIndex: 1)
     let id = RequestID(rawValue: .max)
     let plain: [Message] = [
       .preVote(vote), .vote(vote), .preVoteReply(VoteReply(term: 5, isGranted: false)),
       .voteReply(VoteReply(term: 5, isGranted: true)), .append(heartbeat),
-      .appendReply(AppendReply(.matched(12), session: session, round: 4)),
-      .appendReply(AppendReply(.rejected(previous: 12, hint: position), session: session)),
-      .appendReply(AppendReply(.bootMismatch, session: ReplicationEpoch(boot: boot))),
-      .appendReply(AppendReply(.earlierTerm, session: session)),
-      .appendReply(AppendReply(.busy, session: session)),
-      .appendReply(AppendReply(.lacks(7), session: session)),
-      .chunkReply(FileChunkReply(uid: snapshot.uid, received: 77, session: session)),
+      .appendReply(AppendReply(.matched(12), epoch: session, round: 4)),
+      .appendReply(AppendReply(.rejected(previous: 12, hint: position), epoch: session)),
+      .appendReply(AppendReply(.bootMismatch, epoch: ReplicationEpoch(boot: boot))),
+      .appendReply(AppendReply(.staleTerm, epoch: session)),
+      .appendReply(AppendReply(.busy, epoch: session)),
+      .appendReply(AppendReply(.entryLost(7), epoch: session)),
+      .chunkReply(FileChunkReply(uid: snapshot.uid, received: 77, epoch: session)),
       .timeoutNow, .read(ReadRequest(id: id, boot: boot)),
-      .lookUp(RepairRequest(first: 3, last: 1 << 40)),
-      .lookUpReply(RepairReply(first: 3, compacted: 70)),
+      .repair(RepairRequest(first: 3, last: 1 << 40)),
+      .repairReply(RepairReply(first: 3, compacted: 70)),
       .readReply(ReadReply(id: id, boot: boot, index: 5)),
       .readReply(ReadReply(id: id, boot: boot, index: nil)),
     ]
@@ -94,9 +94,9 @@ import Testing
       Packet(envelope(.append(request)), batches: batches),
       Packet(envelope(.chunk(chunk)), chunk: Bytes("chunk")),
       Packet(envelope(.chunk(part)), chunk: Bytes("parts")),
-      Packet(envelope(.lookUpReply(RepairReply(first: 10, compacted: 2))), batches: batches),
+      Packet(envelope(.repairReply(RepairReply(first: 10, compacted: 2))), batches: batches),
       Packet(
-        envelope(.propose(ProposeRequest(proposal: proposal, boot: boot, number: 8))),
+        envelope(.propose(ProposeRequest(proposal: proposal, boot: boot, sequence: 8))),
         batches: [batch(1, [0, 0, 0])]),
     ]
       + outcomes.map {
@@ -147,7 +147,7 @@ import Testing
     func code(_ batches: [Batch], through last: LogIndex, group: UID? = nil) -> FormatError.Code? {
       let entries = LogSlice(10...last, term: 4, bytes: 0)
       let request = AppendRequest(
-        previous: position, entries: entries, commit: 8, session: session)
+        previous: position, entries: entries, commit: 8, epoch: session)
       let packet = Packet(Envelope(from: 1, to: 2, term: 5, .append(request)), batches: batches)
       do {
         _ = try Packet(decoding: packet.encoded, group: group ?? self.group)

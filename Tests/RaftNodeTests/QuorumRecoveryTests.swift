@@ -27,12 +27,12 @@ import Testing
     #expect(old.last == LogPosition(term: 1, index: 9) && old.members.members.map(\.id) == [1])
     #expect(old.snapshot.index == snapshot ?? 0)
     let disk = SimulatedDisk()
-    let group = try old.found(
+    let group = try old.createCluster(
       7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
     #expect(try lone.disk.list() == files && group != old.group)
     // As a program that starts finds it.
     var random = SplitMix64(seed: 1)
-    #expect(try NodeOpener.belonging(of: disk, using: &random) == .member(of: group))
+    #expect(try NodeOpener.bootstrapState(of: disk, using: &random) == .member(of: group))
     let opened = try NodeOpener.open(
       7, disk, group: group, options: NodeOptions(), seed: 4, reporter: .silent)
     #expect(opened.snapshotIndex == snapshot ?? 0)
@@ -50,7 +50,7 @@ import Testing
   @Test func theNewStateKnowsTheNewMember() throws {
     let old = try QuorumRecovery(from: try member(snapshotAt: 5).disk)
     let disk = SimulatedDisk()
-    let group = try old.found(
+    let group = try old.createCluster(
       7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
     let name = try #require(try disk.list().map(\.name).first { SnapshotName($0) != nil })
     let file = try SnapshotFile(name, group: group, in: disk)

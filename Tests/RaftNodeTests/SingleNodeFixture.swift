@@ -44,13 +44,15 @@ final class SingleNodeFixture {
   init(_ options: NodeOptions = NodeOptions(), peers: [Member] = []) throws {
     self.options = options
     var random = SplitMix64(seed: 1)
-    guard case .forming(let file) = try NodeOpener.belonging(of: disk, using: &random) else {
+    guard case .bootstrapping(let file) = try NodeOpener.bootstrapState(of: disk, using: &random)
+    else {
       preconditionFailure("an empty directory belongs to somebody")
     }
     let founders = try Configuration([Member(id: 1, incarnation: file.incarnation)] + peers)
-    try NodeOpener.form(founders, file, in: disk, options: options, seed: 2, reporter: .silent)
+    try NodeOpener.bootstrap(founders, file, in: disk, options: options, seed: 2, reporter: .silent)
     node = try NodeOpener.open(
-      1, disk, group: UID(ofGroupOf: founders), options: options, seed: 3, reporter: .silent
+      1, disk, group: UID(initialConfiguration: founders), options: options, seed: 3,
+      reporter: .silent
     ).start(applied: 0, seed: 4, at: now)
     while peers.isEmpty, node.roleKind != .leader { wait() }
   }
@@ -127,7 +129,7 @@ final class SingleNodeFixture {
   /// A snapshot is taken of this state.
   func capture(_ state: Bytes, at index: LogIndex) {
     captured = state
-    step(.captured(index))
+    step(.snapshotCaptured(index))
   }
 
   func step(_ event: NodeEvent) {
@@ -147,29 +149,29 @@ final class SingleNodeFixture {
       waiting.append(job)
     case .send(let packet): sent.append(packet.envelope.message)
     case .sendChunk(let envelope, _): sent.append(envelope.message)
-    case .restore(_, let uid): return .restored(uid)
+    case .restoreSnapshot(_, let uid): return .snapshotRestored(uid)
     case .apply(let index): return applies ? .applied(index) : nil
-    case .capture: captures += 1
-    case .save(let header): return .saved(header.uid, Result { try save(header) })
-    case .verify(let file, let info):
-      let isSound = SnapshotFile.holds(info, file, group: node.group, in: disk)
-      return .verified(info.uid, isSound: isSound)
+    case .captureSnapshot: captures += 1
+    case .saveSnapshot(let header): return .snapshotSaved(header.uid, Result { try save(header) })
+    case .verifySnapshot(let file, let info):
+      let isSound = SnapshotFile.isValid(info, file, group: node.group, in: disk)
+      return .snapshotVerified(info.uid, isValid: isSound)
     case .fetch(let fetch, let source, let bytesMax):
       return .fetched(
         fetch, Result { () throws(LogError) in try source.read(bytesMax: bytesMax, in: disk) })
-    case .examine(let uid, let examination):
+    case .scrubSegment(let uid, let examination):
       do { try beforeLook() } catch { preconditionFailure("the disk cannot be changed: \(error)") }
-      return .examined(
+      return .segmentScrubbed(
         uid, Result { () throws(LogError) in try examination.run(in: disk) })
-    case .inspect(let arrival):
-      return .inspected(
+    case .verifySegment(let arrival):
+      return .segmentVerified(
         arrival.info.uid, Result { () throws(LogError) in try arrival.run(in: disk) })
-    case .report(.damaged(let file, let fault, _)): damages.append("\(file): \(fault)")
-    case .report(.healed(let file)): healed.append(file)
+    case .report(.corrupt(let file, let fault, _)): damages.append("\(file): \(fault)")
+    case .report(.repaired(let file)): healed.append(file)
     case .resolve(let id, let outcome): outcomes[id] = outcome
     case .halt(let reason): halt = reason
     case .closed: isClosed = true
-    case .report(.fullDisk): isFull = true
+    case .report(.diskFull): isFull = true
     default: break
     }
     return nil
@@ -191,6 +193,6 @@ final class SingleNodeFixture {
   private func execute(_ job: DiskJob) -> NodeEvent {
     jobs += 1
     var executor = DiskExecutor(directory: disk)
-    return .finished(job.id, executor.execute(job.steps))
+    return .jobCompleted(job.id, executor.execute(job.steps))
   }
 }

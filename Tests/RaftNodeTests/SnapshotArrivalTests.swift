@@ -29,8 +29,8 @@ import Testing
     var info = info
     info.uid = uid ?? info.uid
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: range.lowerBound, bytes: range.count, session: session,
-      contact: 10)
+      file: .snapshot(info), offset: range.lowerBound, bytes: range.count, epoch: session,
+      firstContactIndex: 10)
     lone.hear(.chunk(chunk), from: leader, term: 1, chunk: file[range])
   }
 
@@ -109,7 +109,7 @@ import Testing
       .append(
         AppendRequest(
           previous: LogPosition(), entries: LogSlice(1...1, term: 1, bytes: 1), commit: 1,
-          session: session, contact: 10)), from: leader, term: 1, batches: [batch])
+          epoch: session, firstContactIndex: 10)), from: leader, term: 1, batches: [batch])
     lone.isPrompt = false
     send(0..<file.count)
     lone.work()
@@ -125,14 +125,15 @@ import Testing
   }
 
   private var heartbeat: Message {
-    .append(AppendRequest(previous: LogPosition(), commit: 0, session: session, contact: 10))
+    .append(
+      AppendRequest(previous: LogPosition(), commit: 0, epoch: session, firstContactIndex: 10))
   }
 
   /// A log that has all that it may take begins anew behind a snapshot all the same, for it lets go of more than it needs.
   @Test func aLogAtItsCapTakesASnapshot() throws {
     var options = NodeOptions()
     options.engine.segmentBytes = 64 << 10
-    options.engine.segmentBytesFirst = 16 << 10
+    options.engine.initialSegmentBytes = 16 << 10
     options.engine.reserveBytes = 16 << 10
     options.engine.bytesMax = 1 << 20
     options.snapshots = .onRequest
@@ -147,14 +148,14 @@ import Testing
       capped.hear(
         .append(
           AppendRequest(
-            previous: previous, entries: slice, commit: previous.index, session: session,
-            contact: 10)), from: leader, term: 1, batches: [batch])
+            previous: previous, entries: slice, commit: previous.index, epoch: session,
+            firstContactIndex: 10)), from: leader, term: 1, batches: [batch])
     }
     try #require(capped.isFull)
     let index = capped.node.lastPosition.index + 10
     let (info, file) = try capped.snapshot(at: SnapshotName(index: index, term: 1), Bytes([1]))
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: 0, bytes: file.count, session: session, contact: 10)
+      file: .snapshot(info), offset: 0, bytes: file.count, epoch: session, firstContactIndex: 10)
     capped.hear(.chunk(chunk), from: leader, term: 1, chunk: file)
     #expect(capped.node.applied == index && capped.halt == nil)
     try capped.reopen()
@@ -171,7 +172,7 @@ import Testing
       .append(
         AppendRequest(
           previous: LogPosition(), entries: LogSlice(1...1, term: 1, bytes: 3 << 20), commit: 0,
-          session: session, contact: 10)), from: leader, term: 1, batches: [batch])
+          epoch: session, firstContactIndex: 10)), from: leader, term: 1, batches: [batch])
     try #require(lone.isFull, "the disk was never full")
     send(0..<file.count - 1)
     lone.isPrompt = false

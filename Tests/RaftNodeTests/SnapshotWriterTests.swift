@@ -51,7 +51,7 @@ import Testing
     var executor = DiskExecutor(directory: disk)
     try executor.run(steps)
     let file = try SnapshotFile(SnapshotWriter.file, group: Self.group, in: disk)
-    var blocks = file.state
+    var blocks = file.stateReader
     var read = ByteWriter(capacity: bytes)
     while let block = try blocks.next() { read.bytes(block.span) }
     #expect(read.finish() == state)

@@ -23,7 +23,8 @@ import Testing
 
   private mutating func call(from id: NodeID, at address: String, as other: UID? = nil) {
     book.call(
-      from: PeerIdentity(id: id, incarnation: other ?? incarnation(id), isFormed: true), at: address
+      from: PeerIdentity(id: id, incarnation: other ?? incarnation(id), isBootstrapped: true),
+      at: address
     )
   }
 
@@ -105,7 +106,7 @@ import Testing
     #expect(changes() == "-3 3=d:1|hint3:7")
     func validate(_ incarnation: UID) throws {
       try book.validateIncarnation(
-        of: PeerIdentity(id: 3, incarnation: incarnation, isFormed: true))
+        of: PeerIdentity(id: 3, incarnation: incarnation, isBootstrapped: true))
     }
     #expect(throws: HandshakeError.incarnationMismatch(3)) { try validate(incarnation(3)) }
     try validate(other)

@@ -34,10 +34,10 @@ import Testing
     var entries: [Entry] = []
 
     init(_ directory: any StorageDirectory, _ depth: ScanDepth) throws {
-      let evidence = try DirectoryEvidence.gather(directory, depth: depth)
+      let evidence = try DirectoryEvidence.collect(directory, depth: depth)
       let diagnosis = Diagnosis(evidence)
       files = evidence.files
-      strangers = evidence.strangers
+      strangers = evidence.unrecognizedFiles
       findings = diagnosis.findings
       isUninitialized = diagnosis.isUninitialized
       manifest = evidence.manifest?.state
@@ -53,10 +53,10 @@ import Testing
   }
 
   @Test func aRealDirectoryReadsLikeTheSimulatedOne() throws {
-    var exploration = StorageExploration()
+    var exploration = ExplorationOptions()
     exploration.pointsEvery = 20
     exploration.imagesPerPoint = 1
-    exploration.drawsImages = true
+    exploration.samplesImages = true
     exploration.recoveryCrashEvery = 1
     let collector = Collector()
     for seed in UInt64(1)...40 where !collector.isFull {
@@ -79,7 +79,7 @@ import Testing
         #expect(
           try a.read(size, at: 0) == b.read(size, at: 0), "\(name), \(crashed.history)")
       }
-      for depth in [ScanDepth.opening, .everything] {
+      for depth in [ScanDepth.recovery, .full] {
         let (there, here) = (try Reading(real, depth), try Reading(simulated, depth))
         #expect(there == here, "\(crashed.history)")
         #expect(there.entries == crashed.entries, "\(crashed.history)")
@@ -102,8 +102,8 @@ import Testing
       let file = try directory.open(name, .read)
       let lines = try file.read(file.size(), at: 0).text.split(separator: "\n")
       let image = try POSIXDirectory(path: "\(path)/\(name.prefix(5))")
-      let reading = try Reading(image, .everything)
-      let status = reading.isUninitialized ? CrashedDirectory.noLog : severity(reading)
+      let reading = try Reading(image, .full)
+      let status = reading.isUninitialized ? CrashedDirectory.noLogStatus : severity(reading)
       #expect(lines[0] == "verify \(status)")
       #expect(lines.count == 4 + reading.entries.count)
     }

@@ -19,7 +19,7 @@ import Testing
   /// compression and segment sizes. Below the floor the exploration itself is broken.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...4)
   func sequencesOfThreeSurviveEveryCrash(seed: UInt64) {
-    var exploration = StorageExploration()
+    var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 40
     let explorer = StorageExplorer(seed: seed, exploration: exploration)
     for number in stride(from: Int(seed), to: StorageExplorer.sequencesOfThree, by: 93) {
@@ -27,27 +27,28 @@ import Testing
     }
     let report = explorer.report
     #expect(report.failures.isEmpty, "\(report.failures)")
-    #expect(report.states >= 1_500, "only \(report.states) distinct states")
-    #expect(report.statesInRecovery >= 150, "only \(report.statesInRecovery) during recovery")
+    #expect(report.images >= 1_500, "only \(report.images) distinct states")
+    #expect(
+      report.imagesDuringRecovery >= 150, "only \(report.imagesDuringRecovery) during recovery")
   }
 
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(11)...14)
   func longerSequencesSurviveEveryCrash(seed: UInt64) {
-    var exploration = StorageExploration()
+    var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 40
     let explorer = StorageExplorer(seed: seed, exploration: exploration)
     for _ in 0..<4 { explorer.explore(explorer.randomSequence()) }
     #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
-    #expect(explorer.report.states >= 1_000, "only \(explorer.report.states) distinct states")
+    #expect(explorer.report.images >= 1_000, "only \(explorer.report.images) distinct states")
   }
 
   /// Gone through in order, the first images of a point with many pending sectors have each sector
   /// as it was or as it should be. Drawn, those that read as zeros or as garbage are among them.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...4)
   func everyFateOfASectorIsMetAndSurvived(seed: UInt64) {
-    var exploration = StorageExploration()
+    var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 12
-    exploration.drawsImages = true
+    exploration.samplesImages = true
     let explorer = StorageExplorer(seed: seed, exploration: exploration)
     for number in stride(from: Int(seed) * 13, to: StorageExplorer.sequencesOfThree, by: 61) {
       explorer.explore(StorageExplorer.sequence(number))
@@ -55,7 +56,7 @@ import Testing
     let report = explorer.report
     #expect(report.failures.isEmpty, "\(report.failures)")
     for fate in CrashOutcome.allCases {
-      #expect(report.fates[fate, default: 0] > 0, "no image shows the fate \(fate)")
+      #expect(report.crashOutcomes[fate, default: 0] > 0, "no image shows the fate \(fate)")
     }
   }
 
@@ -63,9 +64,9 @@ import Testing
   /// the disk yet; compactions that come behind a truncation are among them.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
   func requestsThatWaitForNothingSurviveEveryCrash() {
-    var exploration = StorageExploration()
+    var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 4
-    exploration.drawsImages = true
+    exploration.samplesImages = true
     var report = StorageReport()
     for seed in UInt64(31)...42 {
       let explorer = StorageExplorer(seed: seed, exploration: exploration)
@@ -74,15 +75,15 @@ import Testing
       report.add(explorer.report)
     }
     #expect(report.failures.isEmpty, "\(report.failures)")
-    #expect(report.states >= 3_000, "only \(report.states) distinct states")
-    #expect(report.compactionsBehindTruncation > 0)
+    #expect(report.images >= 3_000, "only \(report.images) distinct states")
+    #expect(report.compactionsDuringTruncation > 0)
   }
 
   /// The rows that a crash can lead to are all met, so none of them goes untested here; the rarest
   /// ends the search.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
   func everyRowOfACrashIsMet() {
-    var exploration = StorageExploration()
+    var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 40
     var missing: Set = ["A", "B", "C", "D", "E", "K", "L", "M", "N", "T", "U", "V"]
     for seed in UInt64(21)...220 where !missing.isEmpty {
@@ -106,7 +107,7 @@ import Testing
   func aFailedCallIsSurvivedWithRequestsBehindIt(seed: UInt64) {
     let explorer = StorageExplorer(seed: seed)
     explorer.exploreFaults(
-      [.batch, .burst, .large, .burst, .sync, .burst, .close, .burst], finishesEach: false)
+      [.batch, .burst, .large, .burst, .sync, .burst, .close, .burst], runsSerially: false)
     #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
     #expect(explorer.report.faults >= 100, "only \(explorer.report.faults) calls failed")
   }
@@ -117,31 +118,31 @@ import Testing
     var report = StorageReport()
     for seed in UInt64(61)...68 {
       let explorer = StorageExplorer(seed: seed)
-      explorer.exploreSpace(explorer.spaceSequence())
+      explorer.exploreSpaceLimits(explorer.diskFillingSequence())
       report.add(explorer.report)
     }
     #expect(report.failures.isEmpty, "\(report.failures)")
-    #expect(report.failuresForSpace >= 8, "space ran out \(report.failuresForSpace) times")
+    #expect(report.outOfSpaceFailures >= 8, "space ran out \(report.outOfSpaceFailures) times")
     #expect(report.appendsResumed >= 8, "\(report.appendsResumed) appends after a compaction")
   }
 
   @Test func theSameSeedDoesTheSame() {
     func run() -> StorageReport {
-      var exploration = StorageExploration()
+      var exploration = ExplorationOptions()
       exploration.imagesPerPoint = 10
       let explorer = StorageExplorer(seed: 5, exploration: exploration)
       explorer.explore(explorer.randomSequence())
       return explorer.report
     }
     let (a, b) = (run(), run())
-    #expect(a.digests == b.digests)
+    #expect(a.imageHashes == b.imageHashes)
     #expect(a.crashPoints == b.crashPoints)
     #expect(a.verdicts == b.verdicts)
-    #expect(a.fates == b.fates)
+    #expect(a.crashOutcomes == b.crashOutcomes)
     // A state that both have seen is one state.
     var both = a
     both.add(b)
-    #expect(both.states == a.states)
+    #expect(both.images == a.images)
     #expect(both.crashPoints == 2 * a.crashPoints)
   }
 }
@@ -161,17 +162,17 @@ import Testing
     let explorer = StorageExplorer(seed: 24)
     for _ in 0..<6 { explorer.explore(explorer.randomSequence()) }
     #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
-    #expect(explorer.report.fates[.garbage] ?? 0 > 0)
+    #expect(explorer.report.crashOutcomes[.garbage] ?? 0 > 0)
   }
 
   /// Explores a seed as it was when there were no bursts.
   private func explore(seed: UInt64, sequences: Int) {
-    var exploration = StorageExploration()
+    var exploration = ExplorationOptions()
     exploration.burstEvery = 0
     let explorer = StorageExplorer(seed: seed, exploration: exploration)
     for _ in 0..<sequences { explorer.explore(explorer.randomSequence()) }
     #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
-    #expect(explorer.report.states > 0)
+    #expect(explorer.report.images > 0)
   }
 }
 
@@ -183,7 +184,7 @@ import Testing
     var explorer = try FlipExplorer(stop: stop, seed: 1)
     #expect(explorer.bytes <= 64 << 10)
     explorer.flipAll()
-    explorer.shortenAll()
+    explorer.truncateAll()
     let report = explorer.report
     #expect(report.failures.isEmpty, "\(report.failures)")
     #expect(report.bytes == explorer.bytes)
@@ -233,7 +234,7 @@ import Testing
     #expect(report.failures.isEmpty, "\(report.failures)")
     #expect(report.sectors > explorer.sectors && report.files >= 4 * 6 && report.reads >= 8)
     // Both ends are met: what is not needed does not keep a log from opening, what is does.
-    #expect(report.openings > 0 && report.refusals > 0)
+    #expect(report.successfulOpens > 0 && report.failedOpens > 0)
     for row in ["F", "I", "J", "K", "L", "Y", "Z"] {
       #expect(report.verdicts[row] ?? 0 > 0, "row @\(row) was never met")
     }
@@ -243,7 +244,7 @@ import Testing
   func noSectorOfManyBatchesIsALoss(stop: StopKind) throws {
     for seed in UInt64(2)...3 {
       var explorer = try SectorExplorer(manyBatches: stop, seed: seed)
-      explorer.hideAll()
+      explorer.failEachSector()
       #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
       #expect(explorer.report.sectors == explorer.sectors)
     }
@@ -265,8 +266,8 @@ import Testing
         _ = try directory.open(name, .read)
         Issue.record("\(name) was opened")
       } catch {
-        #expect(error.operation == .open && error.isNoRegularFile, "\(name): \(error)")
-        #expect(!error.isNotFound && error.concernsFile, "\(name)")
+        #expect(error.operation == .open && error.isNotRegularFile, "\(name): \(error)")
+        #expect(!error.isNotFound && error.isFileSpecific, "\(name)")
         #expect(error.isSymbolicLink == (name == "link" || name == "dangling"))
       }
     }

@@ -29,10 +29,11 @@ import Testing
   @Test func anotherDirectoryIsAnotherMember() throws {
     let three = try stable(1...3)
     let wiped = member(3, incarnation: 2)
-    #expect(refusal { try three.applying([.voter(wiped)]) } == .otherIncarnation)
-    #expect(refusal { try three.applying([.learner(wiped)]) } == .otherIncarnation)
+    #expect(refusal { try three.applying([.voter(wiped)]) } == .incarnationMismatch)
+    #expect(refusal { try three.applying([.learner(wiped)]) } == .incarnationMismatch)
     #expect(
-      refusal { try three.entering([.voter(wiped)], leaving: .automatic) } == .otherIncarnation)
+      refusal { try three.enteringJoint([.voter(wiped)], transition: .automatic) }
+        == .incarnationMismatch)
     let replaced = try three.applying([.remove(3)]).applying([.voter(wiped)])
     #expect(replaced[3]?.incarnation == wiped.incarnation)
   }
@@ -43,8 +44,8 @@ import Testing
     let wiped = member(3, incarnation: 2)
     let three = try stable(1...3)
     #expect(
-      refusal { try three.entering([.remove(3), .voter(wiped)], leaving: .automatic) }
-        == .otherIncarnation)
+      refusal { try three.enteringJoint([.remove(3), .voter(wiped)], transition: .automatic) }
+        == .incarnationMismatch)
   }
 
   /// A voter stays one, and nobody takes the place of one that came later under the same id.
@@ -56,9 +57,9 @@ import Testing
     let four = try three.applying([.joining(joining)])
     #expect(four.quorum == three.quorum && four[4]?.replaced == 3 && four[4]?.suffrage == .joining)
     #expect(try four.applying([.remove(3)])[4]?.replaced == nil)
-    let joint = try four.entering([.voter(joining), .remove(3)], leaving: .automatic)
+    let joint = try four.enteringJoint([.voter(joining), .remove(3)], transition: .automatic)
     #expect(joint[4]?.suffrage == .incoming && joint[3]?.suffrage == .outgoing)
-    #expect(try joint.leaving().members.map(\.id) == [1, 2, 4])
+    #expect(try joint.leavingJoint().members.map(\.id) == [1, 2, 4])
     var own = member(4)
     own.replaced = 4
     #expect(refusal { try three.applying([.joining(own)]) } == .malformed)
@@ -86,7 +87,7 @@ import Testing
     let ids = Array(Set([a, b].flatMap { $0.incoming.voters + $0.outgoing.voters })).sorted()
     return (0..<1 << ids.count).contains { side in
       func wins(_ quorum: Quorum, _ isIn: (Int) -> Bool) -> Bool {
-        quorum.result { id in isIn(ids.firstIndex(of: id)!) } == .won
+        quorum.voteResult { id in isIn(ids.firstIndex(of: id)!) } == .won
       }
       return wins(a) { side & 1 << $0 != 0 } && wins(b) { side & 1 << $0 == 0 }
     }
@@ -110,12 +111,12 @@ import Testing
       let next: Configuration
       do {
         if configuration.isJoint {
-          next = try configuration.leaving()
+          next = try configuration.leavingJoint()
         } else if generator.below(2) == 0 {
           next = try configuration.applying(changes)
           made.simple += 1
         } else {
-          next = try configuration.entering(changes, leaving: .automatic)
+          next = try configuration.enteringJoint(changes, transition: .automatic)
           made.joint += 1
         }
       } catch {

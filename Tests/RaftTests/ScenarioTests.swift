@@ -33,10 +33,12 @@ import Testing
     arguments: [
       ("timeout 1", "must be “cluster”"), ("cluster voters=0", "1 to 9 voters"),
       ("cluster voters=x", "invalid number"), ("cluster wings=2", "unknown cluster option “wings”"),
-      ("cluster voters=3\ntimeout 4", "unknown node"), ("cluster voters=3\nfly 1", "unknown statement"),
+      ("cluster voters=3\ntimeout 4", "unknown node"),
+      ("cluster voters=3\nfly 1", "unknown statement"),
       ("cluster voters=3\nexpect 1 leader", "expected leader, found follower"),
       ("cluster voters=3\nexpect 1 term=2", "expected 2, found 0"),
-      ("cluster voters=3\nadvance 3", "invalid duration"), ("cluster voters=3\ndeliver one 1>2", "no matching message"),
+      ("cluster voters=3\nadvance 3", "invalid duration"),
+      ("cluster voters=3\ndeliver one 1>2", "no matching message"),
       ("cluster voters=3\npropose 1", "as NAME"), ("cluster voters=3\ndrop 12", "invalid link"),
       ("cluster voters=3\npropose 1 as a\nexpect a pending", "found rejected"),
     ])

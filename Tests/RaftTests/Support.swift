@@ -12,11 +12,12 @@ extension CoreCluster {
     exceptions: [NodeID: RaftOptions] = [:]
   ) {
     self.init(
-      voters: logs.count - learners, learners: learners, options: options, exceptions: exceptions)
+      voters: logs.count - learners, learners: learners, options: options,
+      optionOverrides: exceptions)
     for (i, log) in logs.enumerated() {
       let id = NodeID(i) + 1
       crash(id)
-      node(id).rewrite(
+      node(id).replaceState(
         terms: log, hardState: HardState(term: max(terms?[i] ?? 0, log.last ?? 0)))
       start(id)
     }
@@ -27,10 +28,10 @@ extension CoreCluster {
 
   /// Lets a node's time come, and everything be delivered: it has to win.
   func elect(_ id: NodeID, sourceLocation: SourceLocation = #_sourceLocation) throws {
-    expire(id)
+    fireTimer(id)
     deliver()
     try #require(self[id].role == .leader, "not elected", sourceLocation: sourceLocation)
-    try #require(finding == nil, sourceLocation: sourceLocation)
+    try #require(violation == nil, sourceLocation: sourceLocation)
   }
 
   /// Something says this to a node.
@@ -62,7 +63,7 @@ extension CoreCluster {
     return .append(
       AppendRequest(
         previous: previous, entries: entries, commit: commit,
-        session: ReplicationEpoch(boot: node(id).boot)))
+        epoch: ReplicationEpoch(boot: node(id).boot)))
   }
 
   /// A vote request that names the node as the group knows it.
@@ -70,7 +71,7 @@ extension CoreCluster {
     of id: NodeID, term: Term, last: LogPosition, isTransfer: Bool = false
   ) -> VoteRequest {
     VoteRequest(
-      term: term, last: last, voter: Self.member(id).incarnation, isTransfer: isTransfer)
+      term: term, last: last, voterIncarnation: Self.member(id).incarnation, isTransfer: isTransfer)
   }
 }
 

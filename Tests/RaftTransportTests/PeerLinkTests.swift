@@ -73,7 +73,7 @@ import Testing
   private let heartbeat = Packet(
     Envelope(
       from: 1, to: 2, term: 1,
-      .append(AppendRequest(previous: LogPosition(), commit: 0, session: ReplicationEpoch()))))
+      .append(AppendRequest(previous: LogPosition(), commit: 0, epoch: ReplicationEpoch()))))
 
   @Test func aGreetingThatIsAnsweredOpensIt() throws {
     let node = Node()
@@ -211,7 +211,8 @@ import Testing
       configuration: ConfigurationEntry(index: 0, configuration: Configuration()),
       uid: UID(high: 1, low: 1), bytes: 16 << 20)
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: 0, bytes: 16 << 20, session: ReplicationEpoch(), contact: 0
+      file: .snapshot(info), offset: 0, bytes: 16 << 20, epoch: ReplicationEpoch(),
+      firstContactIndex: 0
     )
     let packet = Packet(
       Envelope(from: 1, to: 2, term: 1, .chunk(chunk)),

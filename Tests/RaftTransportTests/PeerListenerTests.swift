@@ -262,7 +262,7 @@ extension Hello {
   /// The greeting of one of several directories.
   fileprivate func encoded(_ directory: Int) -> Bytes {
     var hello = self
-    hello.announcement.incarnation = UID(high: 1, low: UInt64(directory))
+    hello.identity.incarnation = UID(high: 1, low: UInt64(directory))
     return hello.encoded
   }
 }

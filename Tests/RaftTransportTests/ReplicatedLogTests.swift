@@ -20,7 +20,7 @@ import Testing
 
   /// Addresses for a group, on ports that the kernel chose.
   static func addresses(_ count: Int) async throws -> [PeerAddress] {
-    try await LocalCluster.freePorts(count).enumerated().map {
+    try await LocalCluster.reservePorts(count).enumerated().map {
       PeerAddress(id: NodeID($0.offset + 1), host: "127.0.0.1", port: $0.element)
     }
   }
@@ -103,7 +103,7 @@ import Testing
     }
     #expect(error?.code == .stopped)
     node.stop()
-    let evidence = try DirectoryEvidence.gather(POSIXDirectory(path: directory.path))
+    let evidence = try DirectoryEvidence.collect(POSIXDirectory(path: directory.path))
     #expect(evidence.manifest?.state.isClosed == true)
   }
 
@@ -170,7 +170,8 @@ import Testing
     _ = try await Self.append("first", to: node)
     let stranger = Hello(
       PeerIdentity(
-        id: 9, incarnation: UID(high: 1, low: 9), group: UID(high: 1, low: 1), isFormed: true))
+        id: 9, incarnation: UID(high: 1, low: 9), group: UID(high: 1, low: 1), isBootstrapped: true)
+    )
     let answer = try await greet(peers[0], with: stranger)
     guard case .refusal(let reason)? = answer else {
       Issue.record("it was greeted: \(String(describing: answer))")
@@ -191,7 +192,7 @@ import Testing
     async let end: Void = node.run()
     _ = try await Self.append("second", to: node)
     var forged = hello(2)
-    forged.heard = 1 << 40
+    forged.observedTerm = 1 << 40
     let answer = try await greet(peers[0], with: forged)
     guard case .hello? = answer else {
       Issue.record("it was not greeted: \(String(describing: answer))")
@@ -222,7 +223,7 @@ import Testing
       return
     }
     let answer = try Hello(decoding: bytes.span)
-    #expect(answer.heard < term)
+    #expect(answer.observedTerm < term)
     node.stop()
     try await end
   }

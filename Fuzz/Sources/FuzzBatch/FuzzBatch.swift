@@ -13,7 +13,7 @@ import LogFormat
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(BatchSeeds.all)
+  SeedCorpus.writeIfRequested(BatchSeeds.all)
 }
 
 /// Runs one input and traps if a check fails.
@@ -34,8 +34,8 @@ public func mutate(
     } else {
       mutation.mutateAll()
     }
-    let fixups = Repairs.drawn(using: &mutation.random)
-    BatchPatch.repair(&mutation.bytes, in: 0..<mutation.bytes.count, fixups)
+    let fixups = Fixups.random(using: &mutation.random)
+    BatchPatch.fixUp(&mutation.bytes, in: 0..<mutation.bytes.count, fixups)
   }
 }
 
@@ -69,9 +69,9 @@ private enum BatchCheck {
       let tail = try batch.entries(in: middle...LogIndex.max)
       expect(tail == Array(entries[(entries.count / 2)...]), "partial and full decoding differ")
       try checkFraming(batch)
-      for compression in Compression.allCases { try checkAnew(entries, batch, compression) }
+      for compression in Compression.allCases { try checkRoundTrip(entries, batch, compression) }
     } catch {
-      found("verified batch failed to decode: \(error)")
+      fail("verified batch failed to decode: \(error)")
     }
   }
 
@@ -80,7 +80,8 @@ private enum BatchCheck {
     expect(entries.map(\.index) == Array(header.indices), "entry indices do not match the header")
     expect(entries[0].term == header.firstTerm, "first term does not match the header")
     expect(
-      entries.reduce(0) { $0 + $1.payload.count } == header.rawBytes, "total payload size does not match the header")
+      entries.reduce(0) { $0 + $1.payload.count } == header.rawBytes,
+      "total payload size does not match the header")
     for (a, b) in zip(entries, entries.dropFirst()) {
       expect(a.term <= b.term, "term decreases at entry \(b.index)")
     }
@@ -104,7 +105,7 @@ private enum BatchCheck {
   }
 
   /// Checks that `entries` survive being encoded into a new batch with `compression`.
-  private static func checkAnew(
+  private static func checkRoundTrip(
     _ entries: [Entry], _ batch: Batch, _ compression: Compression
   ) throws(FormatError) {
     let bytes = encodedBody(entries, group: batch.header.group, compression)

@@ -22,7 +22,7 @@ import RESPKeyspace
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(CommandSamples.seeds)
+  SeedCorpus.writeIfRequested(CommandSamples.seeds)
 }
 
 /// Runs one input and traps if a check fails.
@@ -34,20 +34,21 @@ public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
     let content = Bytes(rest)
     var keyspace = Keyspace()
     switch kind {
-    case 0: if (try? keyspace.add(content.span)) != nil { checkState(keyspace) }
+    case 0:
+      if (try? keyspace.restoreRecord(content.span)) != nil { checkSnapshotRoundTrip(keyspace) }
     case 2:
       guard let entry = try? CommittedTransaction(decoding: content.span) else { return }
       _ = keyspace.apply(entry).map(\.reply)
-      checkState(keyspace)
+      checkSnapshotRoundTrip(keyspace)
     default: checkRequests(rest)
     }
   }
 }
 
 private func checkRequests(_ bytes: [UInt8]) {
-  let requests = requests(in: bytes, piecesOf: max(bytes.count, 1))
+  let requests = requests(in: bytes, chunkSize: max(bytes.count, 1))
   expect(
-    requests == FuzzCommands.requests(in: bytes, piecesOf: 3),
+    requests == FuzzCommands.requests(in: bytes, chunkSize: 3),
     "parsing in chunks produced different requests")
   var keyspace = Keyspace()
   for request in requests {
@@ -65,14 +66,14 @@ private func checkRequests(_ bytes: [UInt8]) {
       var writer = ByteWriter(capacity: 64)
       reply.encode(to: &writer, version)
       var rest = writer.finish().array[...]
-      expect(isReply(&rest) && rest.isEmpty, "reply is not valid RESP: \(reply)")
+      expect(consumeReply(&rest) && rest.isEmpty, "reply is not valid RESP: \(reply)")
     }
   }
-  checkState(keyspace)
+  checkSnapshotRoundTrip(keyspace)
 }
 
 /// Feeds `bytes` to a parser in chunks and returns the requests parsed before the first error.
-private func requests(in bytes: [UInt8], piecesOf size: Int) -> [[[UInt8]]] {
+private func requests(in bytes: [UInt8], chunkSize size: Int) -> [[[UInt8]]] {
   var parser = RequestParser()
   var parsed: [[[UInt8]]] = []
   var pending: [UInt8] = []
@@ -81,7 +82,9 @@ private func requests(in bytes: [UInt8], piecesOf size: Int) -> [[[UInt8]]] {
     let buffer = Bytes(pending)
     var consumed = 0
     do throws(ProtocolError) {
-      while let request = try parser.next(in: buffer.span, taken: &consumed) { parsed.append(request) }
+      while let request = try parser.next(in: buffer.span, consumed: &consumed) {
+        parsed.append(request)
+      }
     } catch {
       return parsed
     }
@@ -91,7 +94,7 @@ private func requests(in bytes: [UInt8], piecesOf size: Int) -> [[[UInt8]]] {
 }
 
 /// Removes one reply from the start of `rest`. Returns `false` if it is malformed or incomplete.
-private func isReply(_ rest: inout ArraySlice<UInt8>) -> Bool {
+private func consumeReply(_ rest: inout ArraySlice<UInt8>) -> Bool {
   guard let kind = rest.popFirst(), let end = rest.firstIndex(of: 0x0D),
     rest.dropFirst(end - rest.startIndex).starts(with: [0x0D, 0x0A])
   else { return false }
@@ -106,22 +109,24 @@ private func isReply(_ rest: inout ArraySlice<UInt8>) -> Bool {
     return true
   }
   guard "*~%".utf8.contains(kind) else { return false }
-  for _ in 0..<max(0, count * (kind == UInt8(ascii: "%") ? 2 : 1)) where !isReply(&rest) {
+  for _ in 0..<max(0, count * (kind == UInt8(ascii: "%") ? 2 : 1)) where !consumeReply(&rest) {
     return false
   }
   return true
 }
 
-private func checkState(_ keyspace: Keyspace) {
+private func checkSnapshotRoundTrip(_ keyspace: Keyspace) {
   var restored = Keyspace()
   keyspace.encode { chunk in
-    expect((try? restored.add(chunk.span)) != nil, "snapshot chunk failed to decode")
+    expect((try? restored.restoreRecord(chunk.span)) != nil, "snapshot chunk failed to decode")
   }
   expect(restored.count == keyspace.count, "restored keyspace has a different key count")
-  expect(bytes(of: restored) == bytes(of: keyspace), "restored keyspace has a different encoded size")
+  expect(
+    encodedSize(of: restored) == encodedSize(of: keyspace),
+    "restored keyspace has a different encoded size")
 }
 
-private func bytes(of keyspace: Keyspace) -> Int {
+private func encodedSize(of keyspace: Keyspace) -> Int {
   var bytes = 0
   keyspace.encode { bytes += $0.count }
   return bytes

@@ -19,7 +19,7 @@ import LogRecovery
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(DirectoryMutant.seeds)
+  SeedCorpus.writeIfRequested(DirectoryMutant.seeds)
 }
 
 /// Runs one input and traps if a check fails.
@@ -34,7 +34,8 @@ public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
 ) -> Int {
   unsafe Mutation.run(data, size, sizeMax, seed) { mutation in
-    mutation.mutateRecords(front: DirectoryMutant.front, size: DirectoryMutant.recordBytes)
+    mutation.mutateRecords(
+      headerBytes: DirectoryMutant.headerBytes, recordBytes: DirectoryMutant.recordBytes)
   }
 }
 
@@ -55,15 +56,15 @@ private struct DirectoryRun {
     check.keep = input[1] & 2 == 0 ? .before : .after
     check.hasBadSectors = !mutant.faults.isEmpty
     let outcome = check.run()
-    guard mutant.isPlainRot, !check.isLive else { return }
-    let losses = LossCheck.chosen(by: input[0])
+    guard mutant.isDamageDetectable, !check.isLive else { return }
+    let losses = LossCheck.selected(by: input[0])
     let findings = outcome.before.diagnosis.findings
-    losses.expectExplained(outcome.before, by: findings)
+    losses.expectLossesCovered(outcome.before, by: findings)
     if let opened = outcome.opened {
       // Recovery does not read every byte, so include the findings of the full scan.
       let all = findings + opened.plan.findings + opened.fullScan.diagnosis.findings
-      losses.expectExplained(opened.after, by: all)
-      losses.expectExplained(opened.fullScan, by: all)
+      losses.expectLossesCovered(opened.after, by: all)
+      losses.expectLossesCovered(opened.fullScan, by: all)
     }
   }
 }

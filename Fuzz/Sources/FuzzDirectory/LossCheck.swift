@@ -8,14 +8,14 @@ import LogRecovery
 /// not count, and neither do findings that the unmodified sample also produces.
 struct LossCheck {
   /// The contents of the unmodified sample.
-  private let baseline: DirectoryReading
-  private let known: Set<Finding>
+  private let baseline: DirectoryContents
+  private let baselineFindings: Set<Finding>
 
   private init(_ sample: SampleDirectory) {
-    baseline = DirectoryReading(SampleDirectory.disk(sample.files))
-    known = Set(baseline.diagnosis.findings)
+    baseline = DirectoryContents(SampleDirectory.disk(sample.files))
+    baselineFindings = Set(baseline.diagnosis.findings)
     expect(
-      baseline.diagnosis.refusals.isEmpty && baseline.damages == 0
+      baseline.diagnosis.blockingFindings.isEmpty && baseline.damageCount == 0
         && !baseline.diagnosis.evidence.segments.isEmpty,
       "sample \(sample.name) is not a healthy log")
   }
@@ -23,12 +23,12 @@ struct LossCheck {
   private static let all = SampleDirectory.all.map(LossCheck.init)
 
   /// Returns the check for the sample that an input byte selects.
-  static func chosen(by byte: UInt8) -> LossCheck { all[Int(byte) % all.count] }
+  static func selected(by byte: UInt8) -> LossCheck { all[Int(byte) % all.count] }
 
   /// Traps unless `findings` cover every sample entry that is missing or different in `contents`.
-  func expectExplained(_ contents: DirectoryReading, by findings: [Finding]) {
+  func expectLossesCovered(_ contents: DirectoryContents, by findings: [Finding]) {
     guard contents.entries != baseline.entries else { return }
-    let losses = findings.filter { $0.verdict.mayLose && !known.contains($0) }
+    let losses = findings.filter { $0.verdict.mayLoseEntries && !baselineFindings.contains($0) }
     expect(
       !losses.isEmpty,
       "entries changed without a finding: had \(baseline.entries.count), "
@@ -39,7 +39,8 @@ struct LossCheck {
       let isReplaced = actual[entry.index] != nil
       expect(
         losses.contains {
-          $0.covers(entry.index, in: file) || (isReplaced && $0.mayBringBackEntries(in: file))
+          $0.covers(entry.index, in: file)
+            || (isReplaced && $0.mayRestoreTruncatedEntries(in: file))
         },
         "entry \(entry.index) of \(file) is \(isReplaced ? "different" : "missing") and no finding "
           + "covers it: \(findings)")
@@ -52,29 +53,29 @@ extension Finding {
   fileprivate func covers(_ index: LogIndex, in file: String) -> Bool {
     guard let firstIndex else {
       // A rejected segment loses all of its entries. A rejected manifest loses the entire log.
-      return verdict.refusesOpening && (self.file == file || isOfManifest)
+      return verdict.preventsOpen && (self.file == file || isAboutManifest)
     }
     // Truncating the log also removes all later entries.
-    return index >= firstIndex && index <= (verdict.cuts ? .max : lastIndex ?? .max)
+    return index >= firstIndex && index <= (verdict.truncatesLog ? .max : lastIndex ?? .max)
   }
 
-  private var isOfManifest: Bool { ManifestHeader.names.contains(file) }
+  private var isAboutManifest: Bool { ManifestHeader.names.contains(file) }
 
   /// Returns whether this finding reports a lost frame in `file`.
   ///
   /// If that frame recorded a truncation, the truncated entries reappear. The finding cannot give
   /// their range, because only the lost frame contained the truncation index.
-  fileprivate func mayBringBackEntries(in file: String) -> Bool {
+  fileprivate func mayRestoreTruncatedEntries(in file: String) -> Bool {
     if case .segmentBreak = evidence { self.file == file } else { false }
   }
 }
 
 extension Verdict {
   /// Whether entries may have been lost.
-  fileprivate var mayLose: Bool {
+  fileprivate var mayLoseEntries: Bool {
     switch self {
-    case .tornBody, .tornFrame, .tornSeveral, .ambiguousTail, .corruptBatch, .corruptOrder,
-      .corruptManifest, .manifestLost, .lostFile, .unknownContinues, .unsupported, .foreign,
+    case .tornBody, .tornFrame, .tornMultiple, .ambiguousTail, .corruptBatch, .corruptOrder,
+      .corruptManifest, .manifestLost, .lostFile, .unlistedContinuation, .unsupported, .foreign,
       .inputOutput:
       true
     // A torn edit loses no entries: no data depends on it, and the other manifest copy is intact.
@@ -85,9 +86,9 @@ extension Verdict {
   }
 
   /// Whether recovery truncates the log at the location of the finding.
-  fileprivate var cuts: Bool {
+  fileprivate var truncatesLog: Bool {
     switch self {
-    case .tornBody, .tornFrame, .tornSeveral, .ambiguousTail: true
+    case .tornBody, .tornFrame, .tornMultiple, .ambiguousTail: true
     default: false
     }
   }

@@ -23,7 +23,7 @@ import FuzzSupport
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(InspectInput.seeds)
+  SeedCorpus.writeIfRequested(InspectInput.seeds)
 }
 
 /// Runs one input and traps if a check fails.
@@ -38,6 +38,7 @@ public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
 ) -> Int {
   unsafe Mutation.run(data, size, sizeMax, seed) { mutation in
-    mutation.mutateRecords(front: DirectoryMutant.front, size: DirectoryMutant.recordBytes)
+    mutation.mutateRecords(
+      headerBytes: DirectoryMutant.headerBytes, recordBytes: DirectoryMutant.recordBytes)
   }
 }

@@ -2,20 +2,20 @@
 struct InspectCommandLine {
   let name: String
   let arguments: [String]
-  let statuses: Set<Int32>
+  let allowedStatuses: Set<Int32>
 
   /// The statuses that any command may return: success (0), corrupt (2), lost (3), refused (4), I/O
   /// error (5) and log not found (66).
-  private static let common: Set<Int32> = [0, 2, 3, 4, 5, 66]
+  private static let commonStatuses: Set<Int32> = [0, 2, 3, 4, 5, 66]
 
-  private init(_ arguments: [String], also statuses: Set<Int32> = []) {
+  private init(_ arguments: [String], alsoAllowing statuses: Set<Int32> = []) {
     name = arguments[0]
     self.arguments = arguments
-    self.statuses = Self.common.union(statuses)
+    self.allowedStatuses = Self.commonStatuses.union(statuses)
   }
 
   static func verify(_ path: String) -> InspectCommandLine {
-    InspectCommandLine(["verify", path], also: [1])
+    InspectCommandLine(["verify", path], alsoAllowing: [1])
   }
 
   static func explain(_ path: String) -> InspectCommandLine {
@@ -31,22 +31,22 @@ struct InspectCommandLine {
   }
 
   static func diff(_ a: String, _ b: String) -> InspectCommandLine {
-    InspectCommandLine(["diff", a, b], also: [1])
+    InspectCommandLine(["diff", a, b], alsoAllowing: [1])
   }
 
-  static func plan(_ path: String, keep: String) -> InspectCommandLine {
+  static func planRepair(_ path: String, keep: String) -> InspectCommandLine {
     InspectCommandLine(["repair", path, "--keep", keep])
   }
 
   /// Returns a repair that accepts any data loss. Status 6 is allowed only if `isLocked` is set.
-  static func apply(_ path: String, keep: String, isLocked: Bool) -> InspectCommandLine {
+  static func applyRepair(_ path: String, keep: String, isLocked: Bool) -> InspectCommandLine {
     InspectCommandLine(
       ["repair", path, "--keep", keep, "--accept-loss", "1-\(UInt64.max)", "--apply"],
-      also: isLocked ? [6] : [])
+      alsoAllowing: isLocked ? [6] : [])
   }
 
   /// Returns the summary commands, for which only the exit status and output format are checked.
-  static func others(_ path: String) -> [InspectCommandLine] {
+  static func summaries(_ path: String) -> [InspectCommandLine] {
     let commands = [["ls"], ["ls", "--deep"], ["stat"], ["stat", "--deep"], ["terms"]]
     return commands.map { InspectCommandLine($0 + [path]) }
   }

@@ -4,16 +4,16 @@ import FuzzSupport
 struct InspectInput {
   let mutant: DirectoryMutant
   /// The index of the original directory in `SampleDirectory.all`.
-  let sample: Int
+  let sampleIndex: Int
   /// Whether a writer holds the directory lock.
   let isLive: Bool
   /// The value of `repair --keep`.
   let keep: String
   /// The commands to run after `verify` and `explain`. For speed, each input runs only one set.
-  let look: Look
+  let commandSet: CommandSet
 
-  enum Look: Equatable {
-    case pictures, entries, repair
+  enum CommandSet: Equatable {
+    case summaries, entries, repair
     /// Inspects a single file without its manifest.
     case file(String)
   }
@@ -21,13 +21,13 @@ struct InspectInput {
   init?(_ bytes: [UInt8]) {
     guard let mutant = DirectoryMutant(bytes) else { return nil }
     self.mutant = mutant
-    sample = Int(bytes[0]) % SampleDirectory.all.count
+    sampleIndex = Int(bytes[0]) % SampleDirectory.all.count
     isLive = bytes[1] & 1 != 0
     keep = bytes[1] & 2 == 0 ? "before" : "after"
     let files = mutant.files
-    look =
+    commandSet =
       switch bytes[1] >> 2 & 3 {
-      case 0: .pictures
+      case 0: .summaries
       case 1: .entries
       case 2: .repair
       default: files.isEmpty ? .repair : .file(files[Int(bytes[1] >> 4) % files.count].name)

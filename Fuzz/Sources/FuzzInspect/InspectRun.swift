@@ -15,18 +15,18 @@ struct InspectRun {
 
   /// The unmodified sample directories.
   private static let samples = SampleDirectory.all.map { SampleDirectory.disk($0.files) }
-  private static let baselines = samples.map { DirectoryReading($0) }
+  private static let baselines = samples.map { DirectoryContents($0) }
   private static let written = Dictionary(
-    SampleDirectory.written.map { (EntryName($0), [$0]) }, uniquingKeysWith: +)
+    SampleDirectory.written.map { (EntryKey($0), [$0]) }, uniquingKeysWith: +)
 
   // The path arguments that refer to the damaged directory and the unmodified sample.
-  private static let log = "log"
-  private static let sample = "sample"
+  private static let logPath = "log"
+  private static let samplePath = "sample"
 
   init(_ input: InspectInput) {
     self.input = input
     disk = input.mutant.disk()
-    directories = [Self.log: disk, Self.sample: Self.samples[input.sample]]
+    directories = [Self.logPath: disk, Self.samplePath: Self.samples[input.sampleIndex]]
   }
 
   private var hasBadSectors: Bool { !input.mutant.faults.isEmpty }
@@ -34,40 +34,43 @@ struct InspectRun {
   func run() {
     let lock = input.isLive ? Self.lock(disk) : nil
     let verifyStatus = checkFindings()
-    switch input.look {
-    case .pictures: for command in InspectCommandLine.others(Self.log) { _ = look(command) }
+    switch input.commandSet {
+    case .summaries:
+      for command in InspectCommandLine.summaries(Self.logPath) { _ = runCommand(command) }
     case .entries:
-      checkDump(Self.log)
-      let entries = salvage(Self.log)
-      if verifyStatus == 0, input.mutant.isPlainRot, !input.isLive { expectComplete(entries) }
+      checkDump(Self.logPath)
+      let entries = salvage(Self.logPath)
+      if verifyStatus == 0, input.mutant.isDamageDetectable, !input.isLive {
+        expectComplete(entries)
+      }
       checkDiff(entries)
-    case .file(let name): checkDetached("\(Self.log)/\(name)")
-    case .repair: _ = look(.plan(Self.log, keep: input.keep))
+    case .file(let name): checkDetached("\(Self.logPath)/\(name)")
+    case .repair: _ = runCommand(.planRepair(Self.logPath, keep: input.keep))
     }
     lock?.release()
     expectUnchanged(disk, "a read-only command")
-    if input.look == .repair { checkRepair() }
+    if input.commandSet == .repair { checkRepair() }
   }
 
   private static func lock(_ disk: SimulatedDisk) -> any DirectoryLock {
     do {
       return try disk.lock()
     } catch {
-      found("failed to lock an unlocked directory: \(error)")
+      fail("failed to lock an unlocked directory: \(error)")
     }
   }
 
   /// Runs a read-only command.
-  private func look(
+  private func runCommand(
     _ command: InspectCommandLine, in overrides: [String: any StorageDirectory]? = nil
-  ) -> InspectAnswer {
-    let result = InspectAnswer(command, in: overrides ?? directories)
-    expectNoFailure(result, command)
+  ) -> InspectResult {
+    let result = InspectResult(command, in: overrides ?? directories)
+    expectNoSpuriousIOError(result, command)
     return result
   }
 
   /// Checks that the command reported an I/O error only if the disk has bad sectors.
-  private func expectNoFailure(_ result: InspectAnswer, _ command: InspectCommandLine) {
+  private func expectNoSpuriousIOError(_ result: InspectResult, _ command: InspectCommandLine) {
     expect(result.status != 5 || hasBadSectors, "\(command.arguments) failed on a healthy disk")
   }
 
@@ -77,8 +80,8 @@ struct InspectRun {
   ///
   /// - Returns: The exit status of `verify`.
   private func checkFindings() -> Int32 {
-    let verified = verify(Self.log)
-    let explained = look(.explain(Self.log))
+    let verified = verify(Self.logPath)
+    let explained = runCommand(.explain(Self.logPath))
     if explained.status == 0 {
       expect(
         explained.lines("finding").count == verified.lines("finding").count,
@@ -95,9 +98,9 @@ struct InspectRun {
   /// The status must be that of the most severe finding, unless an I/O error occurred.
   private func verify(
     _ path: String, in overrides: [String: any StorageDirectory]? = nil
-  ) -> InspectAnswer {
-    let result = look(.verify(path), in: overrides)
-    let text = result.plain.split(separator: 0x0A).last ?? []
+  ) -> InspectResult {
+    let result = runCommand(.verify(path), in: overrides)
+    let text = result.textOutput.split(separator: 0x0A).last ?? []
     expect(text.starts(with: "verdict: ".utf8), "verify does not end with a verdict")
     expect(result.lines.last?.string("type") == "verdict", "verify --json ends without a verdict")
     expect(
@@ -120,10 +123,10 @@ struct InspectRun {
   private func salvage(
     _ path: String, in overrides: [String: any StorageDirectory]? = nil
   ) -> [Entry] {
-    let result = look(.salvage(path), in: overrides)
+    let result = runCommand(.salvage(path), in: overrides)
     var entries: [Entry] = []
     for line in result.lines {
-      guard let entry = entry(line) else { found("salvage printed a malformed entry: \(line)") }
+      guard let entry = entry(line) else { fail("salvage printed a malformed entry: \(line)") }
       if let last = entries.last {
         expect(entry.index > last.index, "entry \(entry.index) follows entry \(last.index)")
         expect(
@@ -133,7 +136,7 @@ struct InspectRun {
       entries.append(entry)
     }
     let payloads = entries.map { $0.payload.array + [0x0A] }
-    expect(result.plain == Array(payloads.joined()), "salvage payloads differ with --json")
+    expect(result.textOutput == Array(payloads.joined()), "salvage payloads differ with --json")
     return entries
   }
 
@@ -142,12 +145,12 @@ struct InspectRun {
   /// This includes entries with unreadable payloads, because frames and entry tables have their own
   /// checksums.
   private func checkDump(_ path: String) {
-    for line in look(.dump(path)).lines("entry") {
-      guard let key = EntryName(line), Self.written[key] != nil else {
-        found("dump printed an entry that was never written: \(line)")
+    for line in runCommand(.dump(path)).lines("entry") {
+      guard let key = EntryKey(line), Self.written[key] != nil else {
+        fail("dump printed an entry that was never written: \(line)")
       }
       if line["payload"] != .null, entry(line) == nil {
-        found("dump printed a malformed entry: \(line)")
+        fail("dump printed a malformed entry: \(line)")
       }
     }
   }
@@ -155,16 +158,16 @@ struct InspectRun {
   /// Returns the entry in a JSON line, or `nil` if a field is missing. Traps if the entry was never
   /// written.
   private func entry(_ line: JSON) -> Entry? {
-    guard let key = EntryName(line), let payload = line.base64("payload") else { return nil }
+    guard let key = EntryKey(line), let payload = line.base64("payload") else { return nil }
     guard let entry = Self.written[key, default: []].first(where: { $0.payload == payload }) else {
-      found("entry \(key.index) of term \(key.term) was never written: \(line)")
+      fail("entry \(key.index) of term \(key.term) was never written: \(line)")
     }
     return entry
   }
 
   /// Checks that a log that `verify` reported as clean has exactly the entries of the sample.
   private func expectComplete(_ entries: [Entry]) {
-    let baseline = Self.baselines[input.sample].entries
+    let baseline = Self.baselines[input.sampleIndex].entries
     expect(
       entries == baseline,
       "clean log differs from the sample (\(entries.count) entries, expected \(baseline.count))")
@@ -173,7 +176,7 @@ struct InspectRun {
   /// Runs `diff` against the sample. If it reports no difference, checks that the entries that are
   /// readable in both logs are equal.
   private func checkDiff(_ entries: [Entry]) {
-    let result = look(.diff(Self.log, Self.sample))
+    let result = runCommand(.diff(Self.logPath, Self.samplePath))
     guard result.status == 0, let summary = result.lines("summary").first else {
       expect(result.status != 0, "diff succeeded without printing a summary")
       return
@@ -182,7 +185,7 @@ struct InspectRun {
       return
     }
     let baseline = Dictionary(
-      uniqueKeysWithValues: Self.baselines[input.sample].entries.map { ($0.index, $0) })
+      uniqueKeysWithValues: Self.baselines[input.sampleIndex].entries.map { ($0.index, $0) })
     for entry in entries where entry.index >= first && entry.index <= last {
       expect(
         baseline[entry.index] == nil || baseline[entry.index] == entry,
@@ -195,7 +198,7 @@ struct InspectRun {
   /// Runs the read-only commands on a single file without its manifest.
   private func checkDetached(_ path: String) {
     _ = verify(path)
-    for command in InspectCommandLine.others(path) { _ = look(command) }
+    for command in InspectCommandLine.summaries(path) { _ = runCommand(command) }
     checkDump(path)
     _ = salvage(path)
   }
@@ -207,18 +210,20 @@ struct InspectRun {
   private func checkRepair() {
     let (disk, jsonDisk) = (input.mutant.disk(), input.mutant.disk())
     let locks = input.isLive ? [Self.lock(disk), Self.lock(jsonDisk)] : []
-    let command = InspectCommandLine.apply(Self.log, keep: input.keep, isLocked: input.isLive)
-    let result = InspectAnswer(command, plainly: [Self.log: disk], asJSON: [Self.log: jsonDisk])
-    expectNoFailure(result, command)
+    let command = InspectCommandLine.applyRepair(
+      Self.logPath, keep: input.keep, isLocked: input.isLive)
+    let result = InspectResult(
+      command, textDirectories: [Self.logPath: disk], jsonDirectories: [Self.logPath: jsonDisk])
+    expectNoSpuriousIOError(result, command)
     for lock in locks { lock.release() }
     if result.lines("result").isEmpty, result.status != 5 {
       for disk in [disk, jsonDisk] { expectUnchanged(disk, "a repair that was not applied") }
     }
     guard !hasBadSectors else { return }
     for disk in [disk, jsonDisk] {
-      let status = verify(Self.log, in: [Self.log: disk]).status
+      let status = verify(Self.logPath, in: [Self.logPath: disk]).status
       expect(result.status != 0 || status <= 1, "verify exited with \(status) after a repair")
-      _ = salvage(Self.log, in: [Self.log: disk])
+      _ = salvage(Self.logPath, in: [Self.logPath: disk])
     }
   }
 

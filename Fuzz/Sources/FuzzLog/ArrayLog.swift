@@ -29,7 +29,7 @@ struct ArrayLog: Equatable {
 
 extension ArrayLog {
   /// Creates a model from the entries read from a directory.
-  init(_ contents: DirectoryReading) {
+  init(_ contents: DirectoryContents) {
     self.init(
       firstIndex: contents.firstIndex ?? 1, previousTerm: contents.previousTerm,
       entries: contents.entries)

@@ -17,7 +17,7 @@ import FuzzSupport
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(LogProgram.seeds)
+  SeedCorpus.writeIfRequested(LogProgram.seeds)
 }
 
 /// Runs one input and traps if a check fails.
@@ -32,6 +32,6 @@ public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
 ) -> Int {
   unsafe Mutation.run(data, size, sizeMax, seed) { mutation in
-    mutation.mutateRecords(front: LogProgram.front, size: LogProgram.recordBytes)
+    mutation.mutateRecords(headerBytes: LogProgram.headerBytes, recordBytes: LogProgram.recordBytes)
   }
 }

@@ -19,13 +19,13 @@ import LogStorage
 ///          3    1  disk steps to run afterwards (0-127: all; 128-191: none;
 ///                  192-255: the number in the low three bits)
 struct LogProgram {
-  static let front = 2
+  static let headerBytes = 2
   static let recordBytes = 4
   private static let operationsMax = 256
 
   enum Kind: UInt8, CaseIterable {
-    case append, appendTerm, appendBurst, truncate, compact, hardState, idle, sync, kill, close
-    case illegal, read
+    case append, appendInNewTerm, appendBurst, truncate, compact, hardState, idle, sync, kill, close
+    case invalidRequest, read
   }
 
   struct Operation {
@@ -37,7 +37,7 @@ struct LogProgram {
 
   /// How much pending disk I/O to run after an operation.
   enum Pump {
-    case fully, none, steps(Int)
+    case untilIdle, none, steps(Int)
   }
 
   let options: EngineOptions
@@ -45,15 +45,15 @@ struct LogProgram {
   let operations: [Operation]
 
   init?(_ bytes: [UInt8]) {
-    guard bytes.count >= Self.front else { return nil }
+    guard bytes.count >= Self.headerBytes else { return nil }
     options = Self.options(bytes[0])
     seed = UInt64(bytes[1])
     let starts = stride(
-      from: Self.front, through: bytes.count - Self.recordBytes, by: Self.recordBytes)
+      from: Self.headerBytes, through: bytes.count - Self.recordBytes, by: Self.recordBytes)
     operations = starts.prefix(Self.operationsMax).map { start in
       let pump: Pump =
         switch bytes[start + 3] {
-        case 0..<128: .fully
+        case 0..<128: .untilIdle
         case 128..<192: .none
         default: .steps(Int(bytes[start + 3] & 7))
         }

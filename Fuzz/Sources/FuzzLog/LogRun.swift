@@ -34,34 +34,34 @@ final class LogRun {
     do {
       return try RunningLog(opening: disk, options: options, seed: seed)
     } catch {
-      found("failed to open the log: \(error)")
+      fail("failed to open the log: \(error)")
     }
   }
 
   private func perform(_ operation: LogProgram.Operation) {
     switch operation.kind {
     case .append: append(bytes: operation.a * operation.a / 8, operation.b, raisesTerm: false)
-    case .appendTerm: append(bytes: operation.a, operation.b, raisesTerm: true)
+    case .appendInNewTerm: append(bytes: operation.a, operation.b, raisesTerm: true)
     case .appendBurst:
       for i in 0...operation.a % 8 { append(bytes: 10 * i, operation.b, raisesTerm: false) }
     case .truncate: truncate(operation.a)
     case .compact: compact(operation.a)
     case .hardState: saveHardState(operation.a, operation.b)
     case .idle: running.now += .milliseconds(50)
-    case .sync: request(last) { (engine) throws(LogError) in try engine.sync() }
+    case .sync: request(latestState) { (engine) throws(LogError) in try engine.sync() }
     case .kill: return kill(after: operation.a % 8)
     case .close: return close()
-    case .illegal: askForTheIllegal(operation.a)
+    case .invalidRequest: submitInvalidRequest(operation.a)
     case .read:
-      pump(.fully)
-      expectSame(DirectoryReading(disk, isLive: true), as: [states[0]], "while open")
+      pump(.untilIdle)
+      expectSame(DirectoryContents(disk, isLive: true), as: [states[0]], "while open")
     }
     pump(operation.pump)
   }
 
   // MARK: Requests
 
-  private var last: LogState { states[states.count - 1] }
+  private var latestState: LogState { states[states.count - 1] }
 
   /// Submits a valid request to the engine and records `next` as the state that it must produce.
   private func request(
@@ -72,7 +72,7 @@ final class LogRun {
       next.ticket = try submit(&running.engine)
       states.append(next)
     } catch {
-      found("valid request was rejected: \(error)")
+      fail("valid request was rejected: \(error)")
     }
   }
 
@@ -92,9 +92,9 @@ final class LogRun {
     let payload = payload(min(bytes, options.entryBytesMax), isUniform: operand & 1 == 0)
     // An increase of 2^24 is too large for the term delta in a batch's entry table.
     let termIncrease: Term = !raisesTerm ? 0 : operand == 255 ? 1 << 24 : Term(operand % 4)
-    let term = last.log.lastTerm + termIncrease
+    let term = latestState.log.lastTerm + termIncrease
     let kind = EntryKind(rawValue: UInt8(truncatingIfNeeded: operand >> 1))
-    var next = last
+    var next = latestState
     let index = next.log.lastIndex + 1
     next.log.entries.append(Entry(index: index, term: term, kind: kind, payload: payload))
     request(next) { (engine) throws(LogError) in
@@ -105,14 +105,14 @@ final class LogRun {
   }
 
   private func truncate(_ operand: Int) {
-    var next = last
+    var next = latestState
     let index = next.log.lastIndex - LogIndex(operand % (next.log.entries.count + 1))
     next.log.truncate(after: index)
     request(next) { (engine) throws(LogError) in try engine.truncate(after: index) }
   }
 
   private func compact(_ operand: Int) {
-    var next = last
+    var next = latestState
     let highest = min(running.engine.durableIndex, next.log.lastIndex)
     guard highest >= next.log.firstIndex else { return }
     let index = highest - LogIndex(operand) % (highest - next.log.firstIndex + 1)
@@ -121,7 +121,7 @@ final class LogRun {
   }
 
   private func saveHardState(_ a: Int, _ b: Int) {
-    var next = last
+    var next = latestState
     next.hardState.term += Term(a % 3)
     next.hardState.vote = b & 1 == 0 ? nil : NodeID(b)
     let hardState = next.hardState
@@ -129,40 +129,40 @@ final class LogRun {
   }
 
   /// Submits an invalid request, which the engine must reject without changing its state.
-  private func askForTheIllegal(_ operand: Int) {
-    let log = last.log
+  private func submitInvalidRequest(_ operand: Int) {
+    let log = latestState.log
     switch operand % 6 {
     case 0:
       let payload = payload(options.entryBytesMax + 1, isUniform: true)
-      refuse(.entryTooLarge) { (engine) throws(LogError) in
+      expectRejection(.entryTooLarge) { (engine) throws(LogError) in
         _ = try engine.append(payload.span, term: log.lastTerm)
       }
     case 1 where log.lastTerm > 0:
-      refuse(.termRegressed) { (engine) throws(LogError) in
+      expectRejection(.termRegressed) { (engine) throws(LogError) in
         _ = try engine.append(Bytes().span, term: log.lastTerm - 1)
       }
     case 2:
-      refuse(.outOfRange) { (engine) throws(LogError) in
+      expectRejection(.outOfRange) { (engine) throws(LogError) in
         _ = try engine.truncate(after: log.lastIndex + 1)
       }
     case 3 where log.firstIndex > 1:
-      refuse(.compacted) { (engine) throws(LogError) in
+      expectRejection(.compacted) { (engine) throws(LogError) in
         _ = try engine.truncate(after: log.firstIndex - 2)
       }
     case 4:
-      refuse(.outOfRange) { (engine) throws(LogError) in
+      expectRejection(.outOfRange) { (engine) throws(LogError) in
         _ = try engine.compact(through: log.lastIndex + 1)
       }
-    case 5 where last.hardState.term > 0:
-      let term = last.hardState.term - 1
-      refuse(.termRegressed) { (engine) throws(LogError) in
+    case 5 where latestState.hardState.term > 0:
+      let term = latestState.hardState.term - 1
+      expectRejection(.termRegressed) { (engine) throws(LogError) in
         _ = try engine.save(HardState(term: term))
       }
     default: break
     }
   }
 
-  private func refuse(
+  private func expectRejection(
     _ code: LogError.Code, _ submit: (inout LogEngine) throws(LogError) -> Void
   ) {
     do {
@@ -171,7 +171,7 @@ final class LogRun {
       expect(error.code == code, "expected error \(code), got \(error.code): \(error)")
       return
     }
-    found("invalid request was accepted, expected error \(code)")
+    fail("invalid request was accepted, expected error \(code)")
   }
 
   // MARK: Disk I/O
@@ -179,20 +179,20 @@ final class LogRun {
   private func pump(_ pump: LogProgram.Pump) {
     let isIdle: Bool
     switch pump {
-    case .fully: isIdle = running.pump()
+    case .untilIdle: isIdle = running.pump()
     case .none: isIdle = false
     case .steps(let steps): isIdle = running.pump(steps: steps)
     }
     let written = running.engine.writtenTicket
     while states.count > 1, states[1].ticket <= written { states.removeFirst() }
-    let log = last.log
+    let log = latestState.log
     expect(running.engine.lastIndex == log.lastIndex, "last index differs from the model")
     expect(running.engine.lastTerm == log.lastTerm, "last term differs from the model")
-    if isIdle { expectSettled() }
+    if isIdle { checkIdleState() }
   }
 
   /// Checks that an idle engine has completed every request and matches the model.
-  private func expectSettled() {
+  private func checkIdleState() {
     expect(states.count == 1, "engine is idle but requests are still pending")
     let log = states[0].log
     let durable = running.engine.durableIndex
@@ -212,9 +212,11 @@ final class LogRun {
 
   private func close() {
     running.close()
-    let end = last
+    let end = latestState
     reopen(expecting: [end], "after closing")
-    if let finding = running.plan.findings.first { found("finding after a clean shutdown: \(finding)") }
+    if let finding = running.plan.findings.first {
+      fail("finding after a clean shutdown: \(finding)")
+    }
   }
 
   /// Simulates a process kill after up to `steps` more disk steps. Unsynced writes survive.
@@ -222,13 +224,13 @@ final class LogRun {
     pump(.steps(steps))
     reopen(expecting: states, "after a kill")
     for finding in running.plan.findings where finding.verdict.severity > .recoverable {
-      found("recovery reported a process kill as unrecoverable damage: \(finding)")
+      fail("recovery reported a process kill as unrecoverable damage: \(finding)")
     }
   }
 
   private func reopen(expecting candidates: [LogState], _ context: String) {
     running = Self.open(disk, options, random.next())
-    let contents = DirectoryReading(disk, depth: .opening)
+    let contents = DirectoryContents(disk, depth: .recovery)
     var state = expectSame(contents, as: candidates, context)
     state.ticket = 0
     states = [state]
@@ -238,13 +240,13 @@ final class LogRun {
   /// none matches.
   @discardableResult
   private func expectSame(
-    _ contents: DirectoryReading, as candidates: [LogState], _ context: String
+    _ contents: DirectoryContents, as candidates: [LogState], _ context: String
   ) -> LogState {
     let log = ArrayLog(contents)
     let hardState = running.engine.hardState
-    expect(contents.damages == 0, "\(context): damage on a healthy disk")
+    expect(contents.damageCount == 0, "\(context): damage on a healthy disk")
     guard let state = candidates.last(where: { $0.log == log && $0.hardState == hardState }) else {
-      found(
+      fail(
         "\(context): got entries \(log.firstIndex)-\(log.lastIndex), \(hardState); expected one of "
           + "\(candidates.map { "\($0.log.firstIndex)-\($0.log.lastIndex) with \($0.hardState)" })")
     }

@@ -11,7 +11,7 @@ import FuzzSupport
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(ManifestInput.seeds)
+  SeedCorpus.writeIfRequested(ManifestInput.seeds)
 }
 
 /// Runs one input and traps if a check fails.

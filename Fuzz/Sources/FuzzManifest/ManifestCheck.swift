@@ -17,7 +17,9 @@ enum ManifestCheck {
 
   private static func check(_ scan: ManifestScan, _ count: Int) {
     expect(scan.end <= count && scan.fileBytes == count, "scan bounds do not match the file size")
-    expect(!scan.edits.isEmpty && scan.edits.last?.number == scan.number, "scan reports the wrong last edit number")
+    expect(
+      !scan.edits.isEmpty && scan.edits.last?.number == scan.lastEditNumber,
+      "scan reports the wrong last edit number")
     for (a, b) in zip(scan.edits, scan.edits.dropFirst()) {
       expect(a.number + 1 == b.number, "edit \(b.number) follows edit \(a.number)")
     }
@@ -30,7 +32,7 @@ enum ManifestCheck {
     let written = edit.encoded(previousChecksum: 7)
     let bytes = written.bytes
     guard let read = try? ManifestEdit.decode(bytes.span) else {
-      found("re-encoded edit \(edit.number) failed to decode")
+      fail("re-encoded edit \(edit.number) failed to decode")
     }
     expect(read.edit == edit, "edit \(edit.number) does not round-trip")
     expect(
@@ -40,9 +42,9 @@ enum ManifestCheck {
 
   /// Checks the documented invariants of `ManifestState`.
   private static func checkState(_ state: ManifestState) {
-    expect(state.boots.count <= Boot.kept, "boot history is too long: \(state.boots.count)")
+    expect(state.boots.count <= Boot.historyMax, "boot history is too long: \(state.boots.count)")
     for (a, b) in zip(state.segments, state.segments.dropFirst()) {
-      guard let end = a.end else { found("\(a.fileName) is active but is not the last segment") }
+      guard let end = a.end else { fail("\(a.fileName) is active but is not the last segment") }
       expect(end.index == b.previousIndex, "\(b.fileName) does not begin where \(a.fileName) ends")
     }
     expect(state.segments.last.map { $0.end == nil } ?? true, "last segment is not active")
@@ -59,14 +61,17 @@ enum ManifestCheck {
 
   /// Checks that rewriting the entire manifest, as recovery does, preserves its state.
   private static func checkRewriting(_ scan: ManifestScan) {
-    let image = ManifestImage(state: scan.state, number: scan.number, room: Layout.sector)
+    let image = ManifestImage(
+      state: scan.state, number: scan.lastEditNumber, headroom: Layout.sector)
     do throws(FormatError) {
       let rescan = try ManifestCopy.scan(image.bytes)
-      expect(rescan.isClean && rescan.number == scan.number, "rewritten manifest is not intact")
+      expect(
+        rescan.isClean && rescan.lastEditNumber == scan.lastEditNumber,
+        "rewritten manifest is not intact")
       expect(rescan.state == scan.state, "manifest state does not round-trip")
       expect(rescan.end == image.end, "rewritten manifest has the wrong end offset")
     } catch {
-      found("rewritten manifest failed to decode: \(error)")
+      fail("rewritten manifest failed to decode: \(error)")
     }
   }
 }

@@ -13,7 +13,7 @@ import LogRecovery
 ///          2    2  size of the first copy in sectors
 ///          4       first copy, followed by the second copy
 struct ManifestInput {
-  static let front = 4
+  static let headerBytes = 4
 
   var sampleByte: UInt8
   var flags: UInt8
@@ -26,11 +26,11 @@ struct ManifestInput {
   }
 
   init?(_ bytes: [UInt8]) {
-    guard bytes.count >= Self.front else { return nil }
-    let split = min(Self.front + Int(bytes.u16(at: 2)) * Layout.sector, bytes.count)
+    guard bytes.count >= Self.headerBytes else { return nil }
+    let split = min(Self.headerBytes + Int(bytes.u16(at: 2)) * Layout.sector, bytes.count)
     self.init(
       sampleByte: bytes[0], flags: bytes[1],
-      copies: [Array(bytes[Self.front..<split]), Array(bytes[split...])])
+      copies: [Array(bytes[Self.headerBytes..<split]), Array(bytes[split...])])
   }
 
   /// The encoded input, with the first copy zero-padded to a sector boundary.
@@ -46,7 +46,7 @@ struct ManifestInput {
 
   /// The files of the sample, with its manifests replaced by `copies`.
   var files: [SampleFile] {
-    var files = SampleDirectory.chosen(by: sampleByte).files.filter { !$0.isManifest }
+    var files = SampleDirectory.selected(by: sampleByte).files.filter { !$0.isManifest }
     for (i, copy) in copies.enumerated() where flags & 1 << UInt8(i) == 0 {
       files.append(SampleFile(name: ManifestHeader.names[i], bytes: Bytes(copy)))
     }
@@ -57,7 +57,7 @@ struct ManifestInput {
     SampleDirectory.all.enumerated().flatMap { i, sample in
       let copies = ManifestHeader.names.map { name -> [UInt8] in
         if let file = sample.file(name) { return file.bytes.array }
-        found("the sample \(sample.name) has no \(name)")
+        fail("the sample \(sample.name) has no \(name)")
       }
       return [UInt8(0), 1, 2].map { flags in
         let input = ManifestInput(sampleByte: UInt8(i), flags: flags, copies: copies)

@@ -21,7 +21,7 @@ import RaftNode
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(MessageSamples.seeds)
+  SeedCorpus.writeIfRequested(MessageSamples.seeds)
 }
 
 /// Runs one input and traps if a check fails.
@@ -45,9 +45,9 @@ public func mutate(
 ) -> Int {
   unsafe Mutation.run(data, size, sizeMax, seed) { mutation in
     mutation.mutateAll()
-    guard mutation.below(8) != 0 else { return }
+    guard mutation.randomBelow(8) != 0 else { return }
     switch mutation.bytes.first {
-    case 0: MessagePatch.repair(&mutation.bytes)
+    case 0: MessagePatch.fixUp(&mutation.bytes)
     case 2 where mutation.bytes.count > 5:
       mutation.bytes.set(mutation.bytes.crc32c(5..<mutation.bytes.count), at: 1)
     default: break
@@ -57,20 +57,20 @@ public func mutate(
 
 /// Recomputes the checksum over the header and fields of a mutated message.
 private enum MessagePatch {
-  private static let header = 1 + 40
+  private static let fieldsOffset = 1 + 40
 
-  static func repair(_ bytes: inout [UInt8]) {
-    guard bytes.count >= header else { return }
+  static func fixUp(_ bytes: inout [UInt8]) {
+    guard bytes.count >= fieldsOffset else { return }
     let fieldBytes = (0..<4).reduce(0) { $0 | Int(bytes[1 + 32 + $1]) << (8 * $1) }
-    guard fieldBytes <= bytes.count - header else { return }
-    bytes.set(bytes.crc32c(5..<header + fieldBytes), at: 1)
+    guard fieldBytes <= bytes.count - fieldsOffset else { return }
+    bytes.set(bytes.crc32c(5..<fieldsOffset + fieldBytes), at: 1)
   }
 }
 
 private func checkMessage(_ bytes: Bytes) {
   guard let packet = try? Packet(decoding: bytes, group: MessageSamples.group) else { return }
   guard let decoded = try? Packet(decoding: packet.encoded, group: MessageSamples.group) else {
-    found("re-encoded message failed to decode: \(packet.envelope)")
+    fail("re-encoded message failed to decode: \(packet.envelope)")
   }
   expect(decoded.envelope == packet.envelope, "envelope does not round-trip: \(packet.envelope)")
   expect(decoded.chunk == packet.chunk, "file chunk does not round-trip")
@@ -93,7 +93,7 @@ private func checkHello(_ bytes: Bytes) {
     (try? Hello(decoding: hello.encoded.span)) == hello, "handshake does not round-trip: \(hello)")
   var registry = PeerRegistry()
   let identity = PeerIdentity(
-    id: 1, incarnation: UID(high: 1, low: 1), group: MessageSamples.group, isFormed: true)
+    id: 1, incarnation: UID(high: 1, low: 1), group: MessageSamples.group, isBootstrapped: true)
   func rejection() -> HandshakeError? {
     do { try registry.meet(hello, own: identity) } catch { return error }
     return nil
@@ -124,7 +124,7 @@ private enum MessageSamples {
 
   private static var hello: Hello {
     Hello(
-      PeerIdentity(id: 2, incarnation: UID(high: 3, low: 2), group: group, isFormed: true),
+      PeerIdentity(id: 2, incarnation: UID(high: 3, low: 2), group: group, isBootstrapped: true),
       boots: [Boot(counter: 1, random: 5), Boot(counter: 2, random: 6)])
   }
 
@@ -137,7 +137,7 @@ private enum MessageSamples {
       let configuration = try? Configuration(
         [member(1, .voter), member(2, .outgoing), member(3, .incoming), member(4, .learner)],
         joint: .explicit)
-    else { found("invalid sample configuration") }
+    else { fail("invalid sample configuration") }
     return configuration
   }
 
@@ -148,7 +148,7 @@ private enum MessageSamples {
     let members = configuration.encoded
     builder.append(members.span, kind: .configuration, term: 5)
     let framed = builder.finish(.none)
-    guard let batch = try? Batch(framed.body) else { found("invalid sample batch") }
+    guard let batch = try? Batch(framed.body) else { fail("invalid sample batch") }
     return batch
   }
 
@@ -161,17 +161,17 @@ private enum MessageSamples {
       bytes: batch.bytes.count,
       configurations: [ConfigurationEntry(index: 11, configuration: configuration)])
     let request = AppendRequest(
-      previous: position, entries: slice, commit: 8, session: epoch, contact: 6, round: 3)
+      previous: position, entries: slice, commit: 8, epoch: epoch, firstContactIndex: 6, round: 3)
     let info = SnapshotInfo(
       position: position,
       configuration: ConfigurationEntry(index: 3, configuration: configuration),
       uid: UID(high: 4, low: 4), bytes: 100)
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: 0, bytes: 5, session: epoch, contact: 6)
+      file: .snapshot(info), offset: 0, bytes: 5, epoch: epoch, firstContactIndex: 6)
     let segment = SegmentInfo(
       uid: UID(high: 5, low: 5), previous: position, last: LogPosition(term: 5, index: 20),
       bytes: 100, digest: 7)
-    let vote = VoteRequest(term: 5, last: position, voter: UID(high: 8, low: 9))
+    let vote = VoteRequest(term: 5, last: position, voterIncarnation: UID(high: 8, low: 9))
     func packet(
       _ message: Message, _ batches: [Batch] = [], chunk: Bytes = Bytes()
     ) -> Packet {
@@ -182,30 +182,31 @@ private enum MessageSamples {
     let segmentChunk = packet(
       .chunk(
         FileChunk(
-          shipment: .segment(segment), offset: 5, bytes: 5, session: epoch, contact: 6)),
+          file: .segment(segment), offset: 5, bytes: 5, epoch: epoch, firstContactIndex: 6)),
       chunk: Bytes("chunk"))
-    let repairReply = packet(.lookUpReply(RepairReply(first: 10, compacted: 3)), [batch])
+    let repairReply = packet(.repairReply(RepairReply(first: 10, compacted: 3)), [batch])
     var entries = BatchBuilder(group: group, firstIndex: 1)
     entries.append(Bytes("an entry").span, kind: .data, term: 0)
     let framed = entries.finish(.none)
-    guard let forwarded = try? Batch(framed.body) else { found("invalid sample batch") }
+    guard let forwarded = try? Batch(framed.body) else { fail("invalid sample batch") }
     let boot = Boot(counter: 1, random: 2)
     let propose = packet(
       .propose(
         ProposeRequest(
-          proposal: Proposal(id: RequestID(rawValue: 3), count: 1, bytes: 0), boot: boot, number: 4)
+          proposal: Proposal(id: RequestID(rawValue: 3), count: 1, bytes: 0), boot: boot,
+          sequence: 4)
       ),
       [forwarded])
     let reply = ProposeReply(id: RequestID(rawValue: 3), boot: boot, outcome: .done(position))
     return [
       append, snapshot, segmentChunk, repairReply, propose, packet(.proposeReply(reply)),
       packet(.vote(vote)),
-      packet(.lookUp(RepairRequest(first: 10, last: 11))),
+      packet(.repair(RepairRequest(first: 10, last: 11))),
       packet(.preVote(vote)),
       packet(.voteReply(VoteReply(term: 5, isGranted: true))),
-      packet(.appendReply(AppendReply(.rejected(previous: 9, hint: position), session: epoch))),
-      packet(.appendReply(AppendReply(.matched(9), session: epoch, round: 2))),
-      packet(.chunkReply(FileChunkReply(uid: info.uid, received: 5, session: epoch))),
+      packet(.appendReply(AppendReply(.rejected(previous: 9, hint: position), epoch: epoch))),
+      packet(.appendReply(AppendReply(.matched(9), epoch: epoch, round: 2))),
+      packet(.chunkReply(FileChunkReply(uid: info.uid, received: 5, epoch: epoch))),
       packet(.read(ReadRequest(id: RequestID(rawValue: 1), boot: Boot(counter: 1, random: 2)))),
       packet(.timeoutNow),
     ]

@@ -12,7 +12,7 @@ import FuzzSupport
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(SegmentSeeds.all)
+  SeedCorpus.writeIfRequested(SegmentSeeds.all)
 }
 
 /// Runs one input and traps if a check fails.

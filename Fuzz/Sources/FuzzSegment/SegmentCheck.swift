@@ -22,7 +22,7 @@ struct SegmentCheck {
     let role = SegmentRole(byte: last)
     let bytes = Bytes(content)
     let decoded = try? SegmentHeader(decoding: bytes.span)
-    let header = decoded ?? SegmentSeeds.header
+    let header = decoded ?? SegmentSeeds.fallbackHeader
     self.bytes = bytes
     self.header = header
     self.role = role
@@ -32,7 +32,7 @@ struct SegmentCheck {
       let file = try disk.open("segment", .read)
       scan = try SegmentScan.scan(file, header: header, capacity: capacity)
     } catch {
-      found("scanning failed: \(error)")
+      fail("scanning failed: \(error)")
     }
     footer = Self.decodedFooter(bytes, header)
   }
@@ -49,8 +49,12 @@ struct SegmentCheck {
   private func checkScan() {
     let end = scan.end
     expect(end.offset % Layout.page == 0, "valid prefix does not end on a page boundary")
-    expect(scan.durableOrdinal <= scan.durableOrdinalAnywhere, "durable ordinal of the valid prefix exceeds that of the file")
-    expect(scan.durableOrdinal < max(end.ordinal, 1), "durable ordinal is not before the last valid frame")
+    expect(
+      scan.durableOrdinal <= scan.highestDurableOrdinal,
+      "durable ordinal of the valid prefix exceeds that of the file")
+    expect(
+      scan.durableOrdinal < max(end.ordinal, 1),
+      "durable ordinal is not before the last valid frame")
     var next = header.firstIndex
     for batch in scan.batches {
       expect(batch.firstIndex == next && batch.lastIndex >= next, "gap at entry \(next)")
@@ -61,13 +65,16 @@ struct SegmentCheck {
     for (i, run) in scan.termRuns.enumerated() {
       expect(run.firstIndex > previous.firstIndex, "term runs are out of order")
       expect(
-        run.term > previous.term || (i == 0 && run.term == previous.term), "term does not increase between runs")
+        run.term > previous.term || (i == 0 && run.term == previous.term),
+        "term does not increase between runs")
       previous = run
     }
     expect(end.term == previous.term, "last term does not match the last term run")
     for ordinal in 0...min(end.ordinal, 16) {
       let earlier = scan.end(at: ordinal)
-      expect(earlier.ordinal == ordinal && earlier.offset <= end.offset, "frame boundary has the wrong ordinal or offset")
+      expect(
+        earlier.ordinal == ordinal && earlier.offset <= end.offset,
+        "frame boundary has the wrong ordinal or offset")
       expect(earlier.index <= end.index, "frame boundary is past the last index")
     }
   }
@@ -94,16 +101,16 @@ struct SegmentCheck {
   // MARK: In a directory
 
   /// Decodes the entries of the valid prefix independently of `LogView`, skipping corrupt batches.
-  private func chainEntries() -> [Entry] {
+  private func validPrefixEntries() -> [Entry] {
     var entries: [Entry] = []
     for location in scan.batches {
       let rest = bytes[min(location.offset, bytes.count)..<bytes.count]
       guard let frame = try? Frame(decoding: rest.span, seed: header.seed) else {
-        found("scan accepted an invalid frame at offset \(location.offset)")
+        fail("scan accepted an invalid frame at offset \(location.offset)")
       }
       guard rest.count >= Layout.frame + frame.bodyBytes,
         let batch = try? Batch(rest[Layout.frame..<Layout.frame + frame.bodyBytes])
-      else { found("scan accepted an invalid batch at offset \(location.offset)") }
+      else { fail("scan accepted an invalid batch at offset \(location.offset)") }
       let range = location.firstIndex...location.lastIndex
       if let decoded = try? batch.entries(in: range) { entries += decoded }
     }
@@ -111,10 +118,10 @@ struct SegmentCheck {
   }
 
   private func checkDirectory() {
-    let expected = chainEntries()
-    let disk = SampleDirectory.disk(directory())
-    let contents = DirectoryReading(disk)
-    if contents.diagnosis.refusals.isEmpty {
+    let expected = validPrefixEntries()
+    let disk = SampleDirectory.disk(makeDirectory())
+    let contents = DirectoryContents(disk)
+    if contents.diagnosis.blockingFindings.isEmpty {
       expect(contents.entries == expected, "entries in the view differ from the valid prefix")
     }
     let running: RunningLog
@@ -124,17 +131,19 @@ struct SegmentCheck {
       expect(error.code != .storage, "recovery failed with an I/O error: \(error)")
       return
     }
-    let after = DirectoryReading(disk, depth: .opening)
-    if let finding = after.diagnosis.refusals.first { found("after recovery: \(finding)") }
+    let after = DirectoryContents(disk, depth: .recovery)
+    if let finding = after.diagnosis.blockingFindings.first { fail("after recovery: \(finding)") }
     // Recovery trusts a footer with valid checksums. The fuzzer can forge such a footer, but bit
     // rot cannot.
-    let hasForgedFooter = role.place == .sealed && footer.map { $0.batches != scan.batches } ?? false
+    let hasForgedFooter =
+      role.state == .sealed && footer.map { $0.batches != scan.batches } ?? false
     expect(
-      hasForgedFooter || after.entries == expected, "recovered entries differ from the valid prefix")
-    goOn(running, disk, after.entries)
+      hasForgedFooter || after.entries == expected, "recovered entries differ from the valid prefix"
+    )
+    checkAppend(running, disk, after.entries)
   }
 
-  private func goOn(_ running: RunningLog, _ disk: SimulatedDisk, _ entries: [Entry]) {
+  private func checkAppend(_ running: RunningLog, _ disk: SimulatedDisk, _ entries: [Entry]) {
     let payload = Bytes("an entry appended after a recovery")
     let entry: Entry
     do {
@@ -147,12 +156,12 @@ struct SegmentCheck {
     }
     running.pump()
     running.close()
-    let after = DirectoryReading(disk, depth: .opening)
+    let after = DirectoryContents(disk, depth: .recovery)
     expect(after.entries == entries + [entry], "unexpected entries after an append")
   }
 
   /// Builds a log directory whose manifest describes the segment according to `role`.
-  private func directory() -> [SampleFile] {
+  private func makeDirectory() -> [SampleFile] {
     let record = role.record(scan, footer: footer)
     var files = [SampleFile(name: record.fileName, bytes: bytes)]
     var state = ManifestState(group: header.group, incarnation: UID(high: 3, low: 4))
@@ -168,11 +177,11 @@ struct SegmentCheck {
       state.segments.append(active)
       files.append(SampleFile(name: active.fileName, bytes: Self.emptySegment(next)))
     }
-    state.isClosed = role.place == .closed
+    state.isClosed = role.state == .closed
     // The manifest must include the latest edit that a frame refers to, unless that edit number is
     // too large for a real log.
     let editNumber = scan.manifestEdit < 1 << 62 ? max(scan.manifestEdit, 1) : 1
-    let manifest = ManifestImage(state: state, number: editNumber, room: 0)
+    let manifest = ManifestImage(state: state, number: editNumber, headroom: 0)
     files += ManifestHeader.names.map { SampleFile(name: $0, bytes: manifest.bytes) }
     let vote = VoteFile(
       generation: 1, state: HardState(term: 1), incarnation: state.incarnation,

@@ -3,7 +3,7 @@ import LogRecovery
 
 /// How the manifest describes the fuzzed segment.
 struct SegmentRole {
-  enum Place {
+  enum State {
     /// The segment is receiving appends.
     case active
     /// The segment is active, and the log was shut down cleanly.
@@ -14,29 +14,29 @@ struct SegmentRole {
     case sealed
   }
 
-  enum Mark {
-    case none, chain, chainAndOneMore
+  enum Watermark {
+    case none, lastValidFrame, pastLastValidFrame
   }
 
-  var place: Place
+  var state: State
   /// The last frame that the manifest records as durable.
-  var mark: Mark
+  var watermark: Watermark
   /// Whether the file is one page shorter than its recorded capacity.
   var isShort: Bool
 
   init(byte: UInt8) {
-    place =
+    state =
       switch byte & 3 {
       case 0: .active
       case 1: .closed
       case 2: .ended
       default: .sealed
       }
-    mark =
+    watermark =
       switch byte >> 2 & 3 {
       case 0, 1: .none
-      case 2: .chain
-      default: .chainAndOneMore
+      case 2: .lastValidFrame
+      default: .pastLastValidFrame
       }
     isShort = byte >> 4 & 7 == 1
   }
@@ -45,13 +45,13 @@ struct SegmentRole {
   func record(_ scan: SegmentScan, footer: SegmentFooter?) -> SegmentRecord {
     var record = SegmentRecord(
       header: scan.header, capacity: scan.fileBytes + (isShort ? Layout.page : 0))
-    switch mark {
+    switch watermark {
     case .none: break
-    case .chain: record.durableThrough = scan.end.ordinal
-    case .chainAndOneMore: record.durableThrough = scan.end.ordinal + 1
+    case .lastValidFrame: record.durableThrough = scan.end.ordinal
+    case .pastLastValidFrame: record.durableThrough = scan.end.ordinal + 1
     }
-    if place == .ended || place == .sealed { record.end = scan.end(at: scan.end.ordinal) }
-    if place == .sealed {
+    if state == .ended || state == .sealed { record.end = scan.end(at: scan.end.ordinal) }
+    if state == .sealed {
       record.seal = SegmentSeal(size: scan.fileBytes, digest: footer?.digest ?? scan.digest)
     }
     return record

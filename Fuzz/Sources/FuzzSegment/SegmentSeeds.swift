@@ -18,10 +18,10 @@ enum SegmentSeeds {
   }
 
   /// The header to use if the input's header is invalid. Real recovery falls back on the manifest.
-  static let header: SegmentHeader = {
+  static let fallbackHeader: SegmentHeader = {
     for file in SampleDirectory.all[0].files where file.isSegment {
       if let header = try? SegmentHeader(decoding: file.bytes.span) { return header }
     }
-    found("sample has no valid segment")
+    fail("sample has no valid segment")
   }()
 }

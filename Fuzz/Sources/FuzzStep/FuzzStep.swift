@@ -18,7 +18,7 @@ import FuzzSupport
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(StepInput.seeds)
+  SeedCorpus.writeIfRequested(StepInput.seeds)
 }
 
 /// Runs one input and traps if a check fails.
@@ -29,7 +29,7 @@ public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
     if input.isHostile {
       HostilePeers(seed: input.seed).run(input.records)
     } else {
-      GroupProgram.run(input)
+      ClusterProgram.run(input)
     }
   }
 }
@@ -40,6 +40,6 @@ public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
 ) -> Int {
   unsafe Mutation.run(data, size, sizeMax, seed) { mutation in
-    mutation.mutateRecords(front: StepInput.front, size: StepInput.recordBytes)
+    mutation.mutateRecords(headerBytes: StepInput.headerBytes, recordBytes: StepInput.recordBytes)
   }
 }

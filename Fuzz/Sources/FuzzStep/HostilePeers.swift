@@ -15,7 +15,7 @@ import RaftSimulation
 ///
 /// Most fields are reduced to small numbers, so that they often match the core's terms and indices.
 final class HostilePeers {
-  private let group: CoreCluster
+  private let cluster: CoreCluster
   private let id: NodeID = 1
 
   init(seed: UInt64) {
@@ -23,66 +23,66 @@ final class HostilePeers {
     options.preVote = seed & 1 == 0
     options.checkQuorum = seed & 2 == 0
     options.tailBytesMax = seed & 8 == 0 ? 1 : 1 << 20
-    group = CoreCluster(voters: seed & 16 == 0 ? 3 : 1, spares: 4, options: options, seed: seed)
-    group.entriesKept = seed & 4 == 0 ? 0 : 10_000
-    group.isPrompt = false
+    cluster = CoreCluster(voters: seed & 16 == 0 ? 3 : 1, spares: 4, options: options, seed: seed)
+    cluster.entriesKept = seed & 4 == 0 ? 0 : 10_000
+    cluster.autoCompletes = false
   }
 
   func run(_ records: [ArraySlice<UInt8>]) {
     for record in records {
       perform(Array(record))
       // Discard the core's outgoing messages.
-      group.drop()
+      cluster.drop()
       check()
     }
   }
 
   private func check() {
-    for finding in group.node(id).findings {
+    for finding in cluster.node(id).violations {
       switch finding {
-      case .misbehaved: continue
-      case .halted(.invariant(let rule)): found("invariant violated: \(rule)")
+      case .protocolViolation: continue
+      case .halted(.invariant(let rule)): fail("invariant violated: \(rule)")
       case .halted: continue
-      case .broken(let message): found(message)
+      case .invalidEffect(let message): fail(message)
       }
     }
   }
 
   private func perform(_ b: [UInt8]) {
     switch b[0] % 32 {
-    case 0..<18: hear(b)
-    case 18, 19: group.completeWrites(id, 1 + Int(b[3] % 4))
-    case 20: group.apply(id, 1 + Int(b[3] % 8))
-    case 21: group.expire(id)
-    case 22: _ = group.propose(id, count: 1 + Int(b[3] % 3), bytes: Int(b[4]))
-    case 23: _ = group.read(id)
-    case 24: _ = group.change(id, change(b))
-    case 25: _ = group.transfer(id, to: peer(b[3]))
-    case 26: group.takeSnapshot(id)
-    case 27: group.completeInstall(id)
-    case 28: group.completeFetch(id, 1 + Int(b[3] % 8))
+    case 0..<18: deliverMessage(b)
+    case 18, 19: cluster.completeWrites(id, 1 + Int(b[3] % 4))
+    case 20: cluster.apply(id, 1 + Int(b[3] % 8))
+    case 21: cluster.fireTimer(id)
+    case 22: _ = cluster.propose(id, count: 1 + Int(b[3] % 3), bytes: Int(b[4]))
+    case 23: _ = cluster.read(id)
+    case 24: _ = cluster.changeMembers(id, change(b))
+    case 25: _ = cluster.transferLeadership(id, to: peer(b[3]))
+    case 26: cluster.takeSnapshot(id)
+    case 27: cluster.completeInstall(id)
+    case 28: cluster.completeFetch(id, 1 + Int(b[3] % 8))
     case 29:
-      if group.node(id).isUp { group.crash(id) } else { group.start(id) }
-    case 30 where b[3] == 77: group.step(id, .storageFailed("injected failure"))
+      if cluster.node(id).isUp { cluster.crash(id) } else { cluster.start(id) }
+    case 30 where b[3] == 77: cluster.step(id, .storageFailed("injected failure"))
     case 30:
-      group.step(id, b[3] & 1 == 0 ? .unreachable(peer(b[4])) : .fileGone(uid(b[4])))
-    default: group.failInstall(id)
+      cluster.step(id, b[3] & 1 == 0 ? .unreachable(peer(b[4])) : .fileUnavailable(uid(b[4])))
+    default: cluster.failInstall(id)
     }
   }
 
   // MARK: Peer messages
 
-  private func hear(_ b: [UInt8]) {
+  private func deliverMessage(_ b: [UInt8]) {
     let from: NodeID = b[1] == 255 ? 0 : 1 + NodeID(b[1] % 6)
     let term: Term = b[2] == 255 ? .max : Term(b[2] % 8)
     let envelope = Envelope(from: from, to: id, term: term, message(b, term))
     var packet = CorePacket(scripted: envelope)
     if case .chunk(let chunk) = envelope.message {
       // Snapshots at the same position must have the same state, so derive it from the position.
-      let position = chunk.shipment.last
-      packet.state = CoreState(applied: position.index, chain: position.term)
+      let position = chunk.file.last
+      packet.state = CoreState(applied: position.index, chainHash: position.term)
     }
-    group.deliver(packet)
+    cluster.deliver(packet)
   }
 
   private func segment(_ b: [UInt8]) -> SegmentInfo {
@@ -98,15 +98,15 @@ final class HostilePeers {
     case 2: .preVoteReply(VoteReply(term: Term(b[3] % 8), isGranted: b[4] & 1 == 0))
     case 3: .voteReply(VoteReply(term: Term(b[3] % 8), isGranted: b[4] & 1 == 0))
     case 4...8: .append(append(b))
-    case 9, 10: .appendReply(AppendReply(result(b), session: session(b), round: UInt64(b[8] % 6)))
+    case 9, 10: .appendReply(AppendReply(result(b), epoch: epoch(b), round: UInt64(b[8] % 6)))
     case 11, 12:
       .chunk(
         FileChunk(
-          shipment: b[0] & 32 == 0 ? .snapshot(snapshot(b)) : .segment(segment(b)),
-          offset: number(b[8]), bytes: number(b[9]), session: session(b),
-          contact: LogIndex(b[7] % 16)))
+          file: b[0] & 32 == 0 ? .snapshot(snapshot(b)) : .segment(segment(b)),
+          offset: number(b[8]), bytes: number(b[9]), epoch: epoch(b),
+          firstContactIndex: LogIndex(b[7] % 16)))
     case 13:
-      .chunkReply(FileChunkReply(uid: uid(b[3]), received: number(b[8]), session: session(b)))
+      .chunkReply(FileChunkReply(uid: uid(b[3]), received: number(b[8]), epoch: epoch(b)))
     case 14: .timeoutNow
     case 15: .read(ReadRequest(id: RequestID(rawValue: UInt64(b[3])), boot: boot(b[10])))
     case 16 where b[4] & 1 == 0:
@@ -115,7 +115,7 @@ final class HostilePeers {
           proposal: Proposal(
             id: RequestID(rawValue: UInt64(b[3])), count: number(b[5]), bytes: number(b[6]),
             fence: b[7] < 128 ? nil : Term(b[7] % 8)),
-          boot: boot(b[10]), number: UInt64(b[8] % 8)))
+          boot: boot(b[10]), sequence: UInt64(b[8] % 8)))
     case 16:
       .proposeReply(
         ProposeReply(
@@ -142,10 +142,10 @@ final class HostilePeers {
   }
 
   private func boot(_ byte: UInt8) -> Boot {
-    byte < 200 ? group.node(id).boot : Boot(counter: UInt64(byte % 4), random: UInt64(byte % 3))
+    byte < 200 ? cluster.node(id).boot : Boot(counter: UInt64(byte % 4), random: UInt64(byte % 3))
   }
 
-  private func session(_ b: [UInt8]) -> ReplicationEpoch {
+  private func epoch(_ b: [UInt8]) -> ReplicationEpoch {
     ReplicationEpoch(
       addedAt: b[11] < 200 ? 0 : LogIndex(b[11] % 8), boot: b[10] == 255 ? nil : boot(b[10]))
   }
@@ -153,18 +153,19 @@ final class HostilePeers {
   private func vote(_ b: [UInt8], _ term: Term) -> VoteRequest {
     VoteRequest(
       term: term, last: position(b[3], b[4]),
-      voter: CoreCluster.member(b[5] < 250 ? id : 2).incarnation, isTransfer: b[6] & 1 == 0)
+      voterIncarnation: CoreCluster.member(b[5] < 250 ? id : 2).incarnation,
+      isTransfer: b[6] & 1 == 0)
   }
 
   private func append(_ b: [UInt8]) -> AppendRequest {
     let previous = position(b[3], b[4])
     return AppendRequest(
-      previous: previous, entries: entries(behind: previous, b), commit: LogIndex(b[7] % 20),
-      session: session(b), contact: LogIndex(b[9] % 16),
+      previous: previous, entries: entries(after: previous, b), commit: LogIndex(b[7] % 20),
+      epoch: epoch(b), firstContactIndex: LogIndex(b[9] % 16),
       acknowledged: b[9] < 240 ? nil : position(b[9], b[8]), round: UInt64(b[8]))
   }
 
-  private func entries(behind previous: LogPosition, _ b: [UInt8]) -> LogSlice? {
+  private func entries(after previous: LogPosition, _ b: [UInt8]) -> LogSlice? {
     let count = LogIndex(b[5] % 5)
     guard count > 0, previous.index < .max - 8 else { return nil }
     var runs: TermRuns = [TermRun(firstIndex: previous.index + 1, term: Term(b[6] % 8))]
@@ -185,7 +186,7 @@ final class HostilePeers {
     switch b[3] % 4 {
     case 0, 1: .matched(b[4] == 255 ? .max : LogIndex(b[4] % 20))
     case 2: .rejected(previous: LogIndex(b[4] % 20), hint: position(b[5], b[6]))
-    default: [.bootMismatch, .earlierTerm, .busy][Int(b[4] % 3)]
+    default: [.bootMismatch, .staleTerm, .busy][Int(b[4] % 3)]
     }
   }
 

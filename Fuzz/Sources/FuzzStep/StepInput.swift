@@ -4,7 +4,7 @@ import RaftSimulation
 
 /// A fuzz input, split into its header fields and fixed-size event records.
 struct StepInput {
-  static let front = 2
+  static let headerBytes = 2
   static let recordBytes = 12
   private static let recordsMax = 300
 
@@ -13,11 +13,11 @@ struct StepInput {
   let records: [ArraySlice<UInt8>]
 
   init?(_ bytes: [UInt8]) {
-    guard bytes.count >= Self.front else { return nil }
+    guard bytes.count >= Self.headerBytes else { return nil }
     isHostile = bytes[0] >= 128
     seed = UInt64(bytes[1])
     records = stride(
-      from: Self.front, through: bytes.count - Self.recordBytes, by: Self.recordBytes
+      from: Self.headerBytes, through: bytes.count - Self.recordBytes, by: Self.recordBytes
     ).prefix(Self.recordsMax).map { bytes[$0..<$0 + Self.recordBytes] }
   }
 
@@ -40,7 +40,7 @@ struct StepInput {
 ///          1    4  first operand (big-endian), which selects a node or message
 ///          5    4  second operand (big-endian)
 ///          9    3  unused
-enum GroupProgram {
+enum ClusterProgram {
   static func run(_ input: StepInput) {
     let actions = input.records.map { record -> CoreAction in
       let bytes = Array(record)
@@ -48,9 +48,9 @@ enum GroupProgram {
         bytes[offset..<offset + 4].reduce(0) { $0 << 8 | UInt32($1) }
       }
       // Message delivery (kind 0) is the most common event, so it gets half of the byte values.
-      let kind = bytes[0] < 128 ? 0 : Int(bytes[0]) % CoreExplorer.kinds
+      let kind = bytes[0] < 128 ? 0 : Int(bytes[0]) % CoreExplorer.actionKindCount
       return CoreExplorer.action(kind, operand(1), operand(5))
     }
-    if let finding = CoreExplorer(seed: input.seed, actions: actions).run() { found(finding) }
+    if let finding = CoreExplorer(seed: input.seed, actions: actions).run() { fail(finding) }
   }
 }

@@ -29,28 +29,28 @@ package struct DirectoryCheck {
 
   /// The contents of the directory before and after recovery.
   package struct Outcome {
-    package let before: DirectoryReading
+    package let before: DirectoryContents
     /// The recovery plan and the resulting contents, or `nil` if the log refused to open. `after`
     /// scans only the data that recovery reads, and `fullScan` scans every byte.
-    package let opened: (plan: RecoveryPlan, after: DirectoryReading, fullScan: DirectoryReading)?
+    package let opened: (plan: RecoveryPlan, after: DirectoryContents, fullScan: DirectoryContents)?
   }
 
   package func run() -> Outcome {
-    let before = DirectoryReading(disk, isLive: isLive)
+    let before = DirectoryContents(disk, isLive: isLive)
     before.expectOnly(written)
     guard let running = open() else {
-      if !hasBadSectors { mend() }
+      if !hasBadSectors { checkRepair() }
       return Outcome(before: before, opened: nil)
     }
-    let after = readAgain("after recovery")
+    let after = readRecoveredLog("after recovery")
     // A full scan may find damage in data that recovery does not read.
-    let fullScan = DirectoryReading(disk)
+    let fullScan = DirectoryContents(disk)
     fullScan.expectOnly(written)
     expect(
       after.diagnosis.evidence.manifest?.state == running.plan.opened.manifest || hasBadSectors,
       "manifest on disk differs from the recovered manifest")
     // Skip the append if there are bad sectors, because the new entry could be unreadable.
-    if !hasBadSectors { goOn(running, after) }
+    if !hasBadSectors { checkAppend(running, after) }
     return Outcome(before: before, opened: (running.plan, after, fullScan))
   }
 
@@ -68,10 +68,10 @@ package struct DirectoryCheck {
   }
 
   /// Reads a recovered log and checks that it can still be opened and has only written entries.
-  private func readAgain(_ context: String) -> DirectoryReading {
-    let contents = DirectoryReading(disk, depth: .opening)
-    if let finding = contents.diagnosis.refusals.first, !hasBadSectors {
-      found("\(context): \(finding)")
+  private func readRecoveredLog(_ context: String) -> DirectoryContents {
+    let contents = DirectoryContents(disk, depth: .recovery)
+    if let finding = contents.diagnosis.blockingFindings.first, !hasBadSectors {
+      fail("\(context): \(finding)")
     }
     expect(
       !contents.diagnosis.evidence.segments.isEmpty, "\(context): log has no segments")
@@ -79,7 +79,7 @@ package struct DirectoryCheck {
     return contents
   }
 
-  private func goOn(_ running: RunningLog, _ before: DirectoryReading) {
+  private func checkAppend(_ running: RunningLog, _ before: DirectoryContents) {
     let payload = Bytes("an entry appended after a recovery")
     let entry: Entry
     do {
@@ -95,15 +95,15 @@ package struct DirectoryCheck {
     running.close()
     var check = self
     check.written.insert(entry)
-    let after = check.readAgain("after appending and closing")
+    let after = check.readRecoveredLog("after appending and closing")
     expect(after.entries.last == entry, "appended entry is not the last entry")
     expect(after.entries == before.entries + [entry], "append changed earlier entries")
   }
 
   /// Repairs a log that refused to open, accepting any data loss, and then tries to open it again.
-  private func mend() {
+  private func checkRepair() {
     var random = SplitMix64(seed: 2)
-    let diagnosis = DirectoryReading(disk).diagnosis
+    let diagnosis = DirectoryContents(disk).diagnosis
     let plan: RepairPlan
     do {
       plan = try RepairPlan.make(
@@ -116,9 +116,9 @@ package struct DirectoryCheck {
     do {
       try executor.run(plan.steps)
     } catch {
-      found("failed to execute the repair plan: \(error)")
+      fail("failed to execute the repair plan: \(error)")
     }
-    DirectoryReading(disk).expectOnly(written)
-    if open() != nil { _ = readAgain("after repair and recovery") }
+    DirectoryContents(disk).expectOnly(written)
+    if open() != nil { _ = readRecoveredLog("after repair and recovery") }
   }
 }

@@ -18,34 +18,34 @@ package import SimulatedIO
 /// are never forged, so any payload that passes validation must have been written by the log.
 package struct DirectoryMutant {
   /// The size of the input header that precedes the records. Its first byte selects the sample.
-  package static let front = 2
+  package static let headerBytes = 2
   package static let recordBytes = 8
 
-  private enum Event: UInt8, CaseIterable {
+  private enum FaultKind: UInt8, CaseIterable {
     // Disk faults.
-    case flip, zeroSector, garbageSector, truncate, misdirect, copyPage, swapPages, badSector
+    case flipBit, zeroSector, garbageSector, truncate, misdirect, copyPage, swapPages, badSector
     // Changes by an operator or another program.
     case extend, remove, rename, duplicate, exchange, restore
     // Software bugs. The two cases are equivalent, which makes forgeries twice as likely.
-    case forge, forgeMore
+    case forge, forgeAlias
   }
 
   package private(set) var files: [SampleFile]
   package private(set) var faults: [SimulatedFault] = []
   /// Whether the damage is limited to a few disk faults, so that recovery must report every loss.
-  package private(set) var isPlainRot = true
-  private var flips = 0
-  private var wipes = 0
-  private var moves = 0
-  private var hitManifests: Set<String> = []
+  package private(set) var isDamageDetectable = true
+  private var bitFlipCount = 0
+  private var wipeCount = 0
+  private var pageMoveCount = 0
+  private var damagedManifests: Set<String> = []
 
   /// Applies the faults in `input` to the sample that it selects. Returns `nil` if `input` is
   /// shorter than the header.
   package init?(_ input: [UInt8]) {
-    guard input.count >= Self.front else { return nil }
-    files = SampleDirectory.chosen(by: input[0]).files
+    guard input.count >= Self.headerBytes else { return nil }
+    files = SampleDirectory.selected(by: input[0]).files
     let starts = stride(
-      from: Self.front, through: input.count - Self.recordBytes, by: Self.recordBytes)
+      from: Self.headerBytes, through: input.count - Self.recordBytes, by: Self.recordBytes)
     for start in starts { apply(Array(input[start..<start + Self.recordBytes])) }
   }
 
@@ -58,14 +58,14 @@ package struct DirectoryMutant {
 
   private mutating func apply(_ record: [UInt8]) {
     guard !files.isEmpty else { return }
-    let kind = Event.allCases[Int(record[0]) % Event.allCases.count]
+    let kind = FaultKind.allCases[Int(record[0]) % FaultKind.allCases.count]
     let file = Int(record[1]) % files.count
     let location = Int(record[2]) | Int(record[3]) << 8 | Int(record[4]) << 16
     let operands = Array(record[5...])
-    note(kind, file)
-    defer { isPlainRot = isPlainRot && !isTooMuch }
+    countFault(kind, file)
+    defer { isDamageDetectable = isDamageDetectable && !exceedsDetectionLimits }
     switch kind {
-    case .flip, .zeroSector, .garbageSector, .truncate: rot(kind, file, location, operands)
+    case .flipBit, .zeroSector, .garbageSector, .truncate: corrupt(kind, file, location, operands)
     case .misdirect: misdirect(file, location, from: Int(operands[0]) % files.count)
     case .copyPage, .swapPages:
       let other = operands[2] & 1 == 0 ? file : Int(operands[0]) % files.count
@@ -77,8 +77,8 @@ package struct DirectoryMutant {
       let tail = Array(repeating: operands[0], count: location % (2 * Layout.page))
       edit(file) { $0 += tail }
     case .remove: files.remove(at: file)
-    case .rename: move(file, to: name(operands), keepsOld: false)
-    case .duplicate: move(file, to: name(operands), keepsOld: true)
+    case .rename: move(file, to: fileName(operands), keepingOriginal: false)
+    case .duplicate: move(file, to: fileName(operands), keepingOriginal: true)
     case .exchange:
       let other = Int(operands[0]) % files.count
       let bytes = files[file].bytes
@@ -86,33 +86,35 @@ package struct DirectoryMutant {
       files[other].bytes = bytes
     case .restore:
       // Restore a file from another point in time or from another log.
-      let sample = SampleDirectory.chosen(by: operands[0])
+      let sample = SampleDirectory.selected(by: operands[0])
       let source = sample.files[location % sample.files.count]
       put(source, as: operands[1] & 1 == 0 ? source.name : files[file].name)
-    case .forge, .forgeMore: forge(file, location, operands)
+    case .forge, .forgeAlias: forge(file, location, operands)
     }
   }
 
   /// Counts a fault toward the limits in `exceedsDetectionLimits`.
-  private mutating func note(_ kind: Event, _ file: Int) {
+  private mutating func countFault(_ kind: FaultKind, _ file: Int) {
     switch kind {
-    case .flip: flips += 1
-    case .zeroSector, .garbageSector, .truncate: wipes += 1
-    case .copyPage, .swapPages: moves += 1
-    default: isPlainRot = false
+    case .flipBit: bitFlipCount += 1
+    case .zeroSector, .garbageSector, .truncate: wipeCount += 1
+    case .copyPage, .swapPages: pageMoveCount += 1
+    default: isDamageDetectable = false
     }
-    noteHit(file)
+    recordDamage(file)
   }
 
-  private mutating func noteHit(_ file: Int) {
-    if files[file].isManifest { hitManifests.insert(files[file].name) }
+  private mutating func recordDamage(_ file: Int) {
+    if files[file].isManifest { damagedManifests.insert(files[file].name) }
   }
 
   /// Whether the faults could have caused a loss that no log can detect.
   ///
   /// A few wiped sectors can erase an entire frame or manifest edit without a trace. So can damage
   /// to both manifest copies.
-  private var isTooMuch: Bool { flips > 8 || wipes > 3 || moves > 2 || hitManifests.count > 1 }
+  private var exceedsDetectionLimits: Bool {
+    bitFlipCount > 8 || wipeCount > 3 || pageMoveCount > 2 || damagedManifests.count > 1
+  }
 
   private mutating func edit(_ file: Int, _ body: (inout [UInt8]) -> Void) {
     var bytes = files[file].bytes.array
@@ -122,13 +124,15 @@ package struct DirectoryMutant {
 
   // MARK: Disk faults
 
-  private mutating func rot(_ kind: Event, _ file: Int, _ location: Int, _ operands: [UInt8]) {
+  private mutating func corrupt(
+    _ kind: FaultKind, _ file: Int, _ location: Int, _ operands: [UInt8]
+  ) {
     edit(file) { bytes in
       if kind == .truncate {
         return bytes.removeLast(bytes.count - location % (bytes.count + 1))
       }
       guard !bytes.isEmpty else { return }
-      if kind == .flip {
+      if kind == .flipBit {
         return bytes[location % bytes.count] ^= 1 << (operands[0] & 7)
       }
       var random = SplitMix64(seed: UInt64(operands[0]))
@@ -164,13 +168,13 @@ package struct DirectoryMutant {
     let replaced = files[file].bytes[to]
     put(moved, at: to, file)
     guard swaps else { return }
-    noteHit(other)
+    recordDamage(other)
     put(replaced, at: from, other)
   }
 
   private mutating func put(_ page: Bytes, at range: Range<Int>, _ file: Int) {
     // A zeroed sector in the last batch is indistinguishable from a write torn by power loss.
-    if Self.hasBlankSector(page) { isPlainRot = false }
+    if Self.hasZeroSector(page) { isDamageDetectable = false }
     edit(file) { $0.replaceSubrange(range, with: page.array) }
   }
 
@@ -183,7 +187,7 @@ package struct DirectoryMutant {
     return start..<start + Layout.page
   }
 
-  private static func hasBlankSector(_ page: Bytes) -> Bool {
+  private static func hasZeroSector(_ page: Bytes) -> Bool {
     let bytes = page.array
     return stride(from: 0, to: bytes.count, by: Layout.sector).contains { start in
       bytes[start..<start + Layout.sector].allSatisfy { $0 == 0 }
@@ -192,7 +196,7 @@ package struct DirectoryMutant {
 
   // MARK: Operator errors
 
-  private func name(_ operands: [UInt8]) -> String {
+  private func fileName(_ operands: [UInt8]) -> String {
     switch operands[0] % 8 {
     case 0: SegmentName(sequence: UInt64(operands[1]), firstIndex: UInt64(operands[2])).description
     case 1: SegmentName(sequence: .max - UInt64(operands[1] & 1), firstIndex: 1).description
@@ -205,9 +209,9 @@ package struct DirectoryMutant {
     }
   }
 
-  private mutating func move(_ file: Int, to name: String, keepsOld: Bool) {
+  private mutating func move(_ file: Int, to name: String, keepingOriginal: Bool) {
     let moved = files[file]
-    if !keepsOld { files.remove(at: file) }
+    if !keepingOriginal { files.remove(at: file) }
     put(moved, as: name)
   }
 
@@ -222,25 +226,25 @@ package struct DirectoryMutant {
   private mutating func forge(_ file: Int, _ location: Int, _ operands: [UInt8]) {
     let target = files[file]
     edit(file) { bytes in
-      let fixups: Repairs =
+      let fixups: Fixups =
         operands[2] & 0x80 == 0 ? .outsideBatches : .outsideBatches.subtracting([.chain, .numbers])
       if target.isSegment {
         let patch = SegmentPatch(bytes)
-        Self.change(patch.outsideBatches(bytes), location, operands, &bytes)
-        patch.repair(&bytes, fixups.subtracting(.numbers))
+        Self.mutateField(patch.metadataRanges(bytes), location, operands, &bytes)
+        patch.fixUp(&bytes, fixups.subtracting(.numbers))
       } else if target.isManifest {
         let patch = ManifestPatch(bytes)
-        Self.change(patch.parts(bytes), location, operands, &bytes)
-        patch.repair(&bytes, fixups)
+        Self.mutateField(patch.parts(bytes), location, operands, &bytes)
+        patch.fixUp(&bytes, fixups)
       } else if target.isVote {
-        Self.change([0..<min(VotePatch.fieldBytes, bytes.count)], location, operands, &bytes)
-        VotePatch.repair(&bytes, fixups)
+        Self.mutateField([0..<min(VotePatch.fieldBytes, bytes.count)], location, operands, &bytes)
+        VotePatch.fixUp(&bytes, fixups)
       }
     }
   }
 
   /// Changes an integer of 1, 2, 4 or 8 bytes in one of `parts`.
-  private static func change(
+  private static func mutateField(
     _ parts: [Range<Int>], _ location: Int, _ operands: [UInt8], _ bytes: inout [UInt8]
   ) {
     guard !parts.isEmpty else { return }
@@ -275,7 +279,7 @@ package struct DirectoryMutant {
     var seeds: [SeedCorpus.Seed] = []
     for (i, sample) in SampleDirectory.all.enumerated() {
       seeds.append((sample.name, [UInt8(i), 0]))
-      for kind in Event.allCases {
+      for kind in FaultKind.allCases {
         let file = (i + Int(kind.rawValue)) % sample.files.count
         let location = [UInt8(i * 37 & 0xFF), 17, 0]
         let record = [kind.rawValue, UInt8(file)] + location + [UInt8(file), 1, 0]

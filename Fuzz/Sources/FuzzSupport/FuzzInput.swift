@@ -13,9 +13,9 @@ package func fuzz(_ data: UnsafeRawPointer?, _ size: Int, _ body: ([UInt8]) -> V
 /// Reports a failed check on standard error and traps, so that libFuzzer saves the input.
 ///
 /// Unlike `preconditionFailure`, `fatalError` also prints its message in release builds.
-package func found(_ message: String) -> Never { fatalError("FOUND: \(message)") }
+package func fail(_ message: String) -> Never { fatalError("FOUND: \(message)") }
 
 /// Calls `fail` if `condition` is false.
 package func expect(_ condition: Bool, _ message: @autoclosure () -> String) {
-  if !condition { found(message()) }
+  if !condition { fail(message()) }
 }

@@ -31,14 +31,16 @@ package struct Mutation {
   // MARK: Random choices
 
   /// Returns a random number in `0..<count`, or 0 if `count` is 0.
-  package mutating func below(_ count: Int) -> Int { Int(random.next() % UInt64(max(count, 1))) }
+  package mutating func randomBelow(_ count: Int) -> Int {
+    Int(random.next() % UInt64(max(count, 1)))
+  }
 
-  package mutating func oneIn(_ count: Int) -> Bool { below(count) == 0 }
+  package mutating func oneIn(_ count: Int) -> Bool { randomBelow(count) == 0 }
 
-  package mutating func byte() -> UInt8 { UInt8(truncatingIfNeeded: random.next()) }
+  package mutating func randomByte() -> UInt8 { UInt8(truncatingIfNeeded: random.next()) }
 
   package mutating func pick<T>(_ items: [T]) -> T? {
-    items.isEmpty ? nil : items[below(items.count)]
+    items.isEmpty ? nil : items[randomBelow(items.count)]
   }
 
   // MARK: Built-in libFuzzer mutations
@@ -73,30 +75,31 @@ package struct Mutation {
   /// Mutates an input that consists of a header followed by fixed-size records.
   ///
   /// Most mutations preserve record boundaries, so that the other records keep their meaning.
-  package mutating func mutateRecords(front: Int, size: Int) {
-    while bytes.count < front + size, bytes.count < bytesMax {
-      bytes.append(byte())
+  package mutating func mutateRecords(headerBytes: Int, recordBytes: Int) {
+    while bytes.count < headerBytes + recordBytes, bytes.count < bytesMax {
+      bytes.append(randomByte())
     }
-    let count = max(0, (bytes.count - front) / size)
+    let count = max(0, (bytes.count - headerBytes) / recordBytes)
     guard count > 0 else { return mutateAll() }
-    let start = front + below(count) * size
-    let other = front + below(count) * size
-    let canGrow = bytes.count + size <= bytesMax
-    switch below(8) {
-    case 0: mutate(0..<front)
+    let start = headerBytes + randomBelow(count) * recordBytes
+    let other = headerBytes + randomBelow(count) * recordBytes
+    let canGrow = bytes.count + recordBytes <= bytesMax
+    switch randomBelow(8) {
+    case 0: mutate(0..<headerBytes)
     case 1 where canGrow:
-      let record = (0..<size).map { _ in byte() }
+      let record = (0..<recordBytes).map { _ in randomByte() }
       bytes.insert(contentsOf: record, at: start)
     case 2 where canGrow:
-      bytes.insert(contentsOf: Array(bytes[other..<other + size]), at: start)
-    case 3 where count > 1: bytes.removeSubrange(start..<start + size)
+      bytes.insert(contentsOf: Array(bytes[other..<other + recordBytes]), at: start)
+    case 3 where count > 1: bytes.removeSubrange(start..<start + recordBytes)
     case 4:
-      let record = Array(bytes[start..<start + size])
-      bytes.replaceSubrange(start..<start + size, with: Array(bytes[other..<other + size]))
-      bytes.replaceSubrange(other..<other + size, with: record)
+      let record = Array(bytes[start..<start + recordBytes])
+      bytes.replaceSubrange(
+        start..<start + recordBytes, with: Array(bytes[other..<other + recordBytes]))
+      bytes.replaceSubrange(other..<other + recordBytes, with: record)
     case 5 where oneIn(4): mutateAll()
-    case 6: bytes[start] = byte()
-    default: mutate(start..<start + size)
+    case 6: bytes[start] = randomByte()
+    default: mutate(start..<start + recordBytes)
     }
   }
 }

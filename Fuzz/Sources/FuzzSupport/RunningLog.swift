@@ -15,8 +15,8 @@ package final class RunningLog {
   /// The simulated time passed to the engine.
   package var now: Duration = .zero
   private var random: SplitMix64
-  private var writer: LaneRun
-  private var background: LaneRun
+  private var writer: LaneExecutor
+  private var background: LaneExecutor
 
   /// Recovers the log on `disk`, or creates a log if none exists.
   package init(opening disk: SimulatedDisk, options: EngineOptions, seed: UInt64) throws(LogError) {
@@ -24,8 +24,8 @@ package final class RunningLog {
     plan = try LogOpener.open(disk, options: options, seed: random.next(), reporter: .silent)
     engine = LogEngine(plan.opened, options: options, seed: random.next())
     self.random = random
-    writer = LaneRun(disk)
-    background = LaneRun(disk)
+    writer = LaneExecutor(disk)
+    background = LaneExecutor(disk)
   }
 
   /// Runs up to `steps` disk steps, randomly interleaving the writer and background lanes.
@@ -43,8 +43,8 @@ package final class RunningLog {
       let runsWriter = background.isIdle || (!writer.isIdle && random.next() & 1 == 0)
       guard let jobID = runsWriter ? writer.step() : background.step() else { continue }
       engine.completed(jobID, nil, now: now)
-      if let failure = engine.takeFailures().first {
-        found("a request failed on a healthy disk: \(failure.error)")
+      if let failure = engine.drainFailures().first {
+        fail("a request failed on a healthy disk: \(failure.error)")
       }
     }
   }
@@ -54,7 +54,7 @@ package final class RunningLog {
     do {
       _ = try engine.close()
     } catch {
-      found("failed to close a healthy log: \(error)")
+      fail("failed to close a healthy log: \(error)")
     }
     pump()
     expect(engine.isClosed, "close did not complete")
@@ -62,9 +62,9 @@ package final class RunningLog {
 }
 
 /// Executes the current job of one engine lane, step by step.
-private struct LaneRun: ~Copyable {
+private struct LaneExecutor: ~Copyable {
   private var job: DiskJob?
-  private var next = 0
+  private var nextStep = 0
   private var executor: DiskExecutor
 
   init(_ disk: SimulatedDisk) { executor = DiskExecutor(directory: disk) }
@@ -73,21 +73,21 @@ private struct LaneRun: ~Copyable {
 
   mutating func begin(_ job: DiskJob?) {
     self.job = job
-    next = 0
+    nextStep = 0
   }
 
   /// Runs the next step. Returns the job's ID if the job is now complete.
   mutating func step() -> JobID? {
     guard let job else { return nil }
-    if next < job.steps.count {
+    if nextStep < job.steps.count {
       do {
-        try executor.run(job.steps[next])
+        try executor.run(job.steps[nextStep])
       } catch {
-        found("a step failed on a healthy disk: \(error)")
+        fail("a step failed on a healthy disk: \(error)")
       }
-      next += 1
+      nextStep += 1
     }
-    guard next >= job.steps.count else { return nil }
+    guard nextStep >= job.steps.count else { return nil }
     self.job = nil
     return job.id
   }
@@ -99,10 +99,10 @@ extension EngineOptions {
   package static var tiny: EngineOptions {
     var options = EngineOptions()
     options.segmentBytes = EngineOptions.segmentBytesMin
-    options.segmentBytesFirst = EngineOptions.segmentBytesMin
+    options.initialSegmentBytes = EngineOptions.segmentBytesMin
     options.entryBytesMax = 8 << 10
     options.batchBytesMax = 8 << 10
-    options.manifestRoom = 1 << 10
+    options.manifestHeadroomBytes = 1 << 10
     options.reserveBytes = 0
     options.compression = .none
     return options

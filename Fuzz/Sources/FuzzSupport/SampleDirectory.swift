@@ -39,7 +39,7 @@ package struct SampleDirectory: Sendable {
         return SampleFile(name: file.name, bytes: bytes)
       }
     } catch {
-      found("failed to read the directory: \(error)")
+      fail("failed to read the directory: \(error)")
     }
   }
 
@@ -49,39 +49,39 @@ package struct SampleDirectory: Sendable {
     do {
       for file in files { try disk.open(file.name, .create).write(file.bytes, at: 0) }
     } catch {
-      found("write failed on a healthy disk: \(error)")
+      fail("write failed on a healthy disk: \(error)")
     }
     return disk
   }
 
   package func file(_ name: String) -> SampleFile? { files.first { $0.name == name } }
 
-  package static var all: [SampleDirectory] { Lives.shared.samples }
+  package static var all: [SampleDirectory] { SampleSet.shared.samples }
   /// Every entry ever appended to a sample log. Reading a sample must never return any other entry,
   /// regardless of damage.
-  package static var written: Set<Entry> { Lives.shared.written }
+  package static var written: Set<Entry> { SampleSet.shared.written }
 
   /// Returns the sample that an input byte selects.
-  package static func chosen(by byte: UInt8) -> SampleDirectory { all[Int(byte) % all.count] }
+  package static func selected(by byte: UInt8) -> SampleDirectory { all[Int(byte) % all.count] }
 }
 
 /// All samples and their entries, generated once per process.
-private struct Lives: Sendable {
+private struct SampleSet: Sendable {
   var samples: [SampleDirectory] = []
   var written: Set<Entry> = []
 
-  static let shared = Lives()
+  static let shared = SampleSet()
 
   init() {
-    let plain = Life("plain", options: .tiny, seed: 1)
-    plain.liveFully()
+    let plain = SampleRecorder("plain", options: .tiny, seed: 1)
+    plain.runSyncedWorkload()
     var options = EngineOptions.tiny
     options.compression = .lz4
     options.syncMode = .never
     options.reserveBytes = 4096
     options.segmentBytes = 2 * EngineOptions.segmentBytesMin
-    let compressed = Life("compressed", options: options, seed: 2)
-    compressed.liveWithoutSyncs()
+    let compressed = SampleRecorder("compressed", options: options, seed: 2)
+    compressed.runUnsyncedWorkload()
     for recorder in [plain, compressed] {
       samples += recorder.samples
       written.formUnion(recorder.written)
@@ -90,7 +90,7 @@ private struct Lives: Sendable {
 }
 
 /// Runs a scripted workload on one log and captures its directory at selected points.
-private final class Life {
+private final class SampleRecorder {
   private(set) var samples: [SampleDirectory] = []
   private(set) var written: Set<Entry> = []
   private let name: String
@@ -113,52 +113,52 @@ private final class Life {
     do {
       return try RunningLog(opening: disk, options: options, seed: seed)
     } catch {
-      found("failed to open a healthy log: \(error)")
+      fail("failed to open a healthy log: \(error)")
     }
   }
 
-  func liveFully() {
-    settle("new")
+  func runSyncedWorkload() {
+    flushAndCapture("new")
     append(3, bytes: 40)
-    settle("few")
-    idle("sync-marker")
+    flushAndCapture("few")
+    idleAndCapture("sync-marker")
     vote(for: 2)
     append(6, bytes: 2000)
-    settle("rolled")
+    flushAndCapture("rolled")
     truncate(after: running.engine.lastIndex - 1)
     append(1, bytes: 100)
-    settle("truncated")
+    flushAndCapture("truncated")
     truncate(after: 2)
     append(2, bytes: 300)
-    settle("truncated-across-segments")
+    flushAndCapture("truncated-across-segments")
     append(7, bytes: 3000)
     compact(through: running.engine.lastIndex - 3)
-    settle("compacted")
+    flushAndCapture("compacted")
     // Move the first index past every entry in the active segment.
     compact(through: running.engine.lastIndex)
-    settle("emptied")
-    append(2, bytes: 3500, pumps: false)
+    flushAndCapture("emptied")
+    append(2, bytes: 3500, flushingEach: false)
     running.pump(steps: 2)
-    take("killed")
-    reopen("reopened")
+    capture("killed")
+    reopenAndCapture("reopened")
     vote(for: 3)
     append(2, bytes: 10)
-    close("closed")
+    closeAndCapture("closed")
   }
 
-  func liveWithoutSyncs() {
+  func runUnsyncedWorkload() {
     append(5, bytes: 3000)
-    settle("unsynced")
+    flushAndCapture("unsynced")
     request { (engine) throws(LogError) in _ = try engine.sync() }
-    idle("synced")
+    idleAndCapture("synced")
     append(12, bytes: 4000)
     vote(for: 1)
-    settle("rolled")
+    flushAndCapture("rolled")
     truncate(after: running.engine.lastIndex - 2)
-    settle("truncated")
-    reopen("reopened")
+    flushAndCapture("truncated")
+    reopenAndCapture("reopened")
     append(1, bytes: 0)
-    close("closed")
+    closeAndCapture("closed")
   }
 
   // MARK: Log operations
@@ -167,12 +167,12 @@ private final class Life {
     do {
       try body(&running.engine)
     } catch {
-      found("valid request was rejected: \(error)")
+      fail("valid request was rejected: \(error)")
     }
   }
 
   /// Appends `count` entries. If `flushingEach` is set, each entry is written as a separate batch.
-  private func append(_ count: Int, bytes: Int, pumps: Bool = true) {
+  private func append(_ count: Int, bytes: Int, flushingEach: Bool = true) {
     for _ in 0..<count {
       if random.next() % 4 == 0 { term += 1 }
       var payload = ByteWriter(capacity: bytes)
@@ -186,7 +186,7 @@ private final class Life {
         index = try engine.append(content.span, term: term).index
       }
       written.insert(Entry(index: index, term: term, payload: content))
-      if pumps { running.pump() }
+      if flushingEach { running.pump() }
     }
   }
 
@@ -209,27 +209,27 @@ private final class Life {
 
   // MARK: Capturing samples
 
-  private func take(_ label: String) {
+  private func capture(_ label: String) {
     samples.append(SampleDirectory("\(name)-\(label)", copying: disk))
   }
 
-  private func settle(_ label: String) {
+  private func flushAndCapture(_ label: String) {
     running.pump()
-    take(label)
+    capture(label)
   }
 
-  private func idle(_ label: String) {
+  private func idleAndCapture(_ label: String) {
     running.now += .milliseconds(50)
-    settle(label)
+    flushAndCapture(label)
   }
 
-  private func reopen(_ label: String) {
+  private func reopenAndCapture(_ label: String) {
     running = Self.open(disk, options, random.next())
-    settle(label)
+    flushAndCapture(label)
   }
 
-  private func close(_ label: String) {
+  private func closeAndCapture(_ label: String) {
     running.close()
-    take(label)
+    capture(label)
   }
 }

@@ -19,7 +19,7 @@ package enum SeedCorpus {
   ///
   /// If the environment variable `FUZZ_SEEDS` is set, writes the seeds to that directory and exits.
   /// Otherwise returns 0.
-  package static func begin(_ seeds: () -> [Seed]) -> CInt {
+  package static func writeIfRequested(_ seeds: () -> [Seed]) -> CInt {
     guard let value = unsafe getenv("FUZZ_SEEDS") else { return 0 }
     let path = unsafe String(cString: value)
     do {
@@ -30,7 +30,7 @@ package enum SeedCorpus {
         try directory.open(seed.name, .create).write(Bytes(seed.bytes), at: 0)
       }
     } catch {
-      found("failed to write the seed corpus: \(error)")
+      fail("failed to write the seed corpus: \(error)")
     }
     exit(0)
   }

@@ -4,17 +4,17 @@ import LogFormat
 package struct SegmentPatch {
   private static let frameMagic: UInt32 = 0x3146_4C52
   private static let footerMagic: UInt64 = 0x0152_544F_4F46_4C52
-  private static let footerFixed = 168
+  private static let footerFixedBytes = 168
   private static let headerCopy = 8..<96
   private static let trailerBytes = 16
 
-  private struct Place {
+  private struct FrameLocation {
     var offset: Int
     /// The byte range of the frame body, clamped to the end of the file.
     var body: Range<Int>
   }
 
-  private var frames: [Place] = []
+  private var frames: [FrameLocation] = []
   private var footer: Int?
 
   /// Locates the frames and the footer by searching for their magic numbers at page boundaries.
@@ -24,8 +24,8 @@ package struct SegmentPatch {
       if bytes.u32(at: offset) == Self.frameMagic {
         let body = offset + Layout.frame
         let size = min(Int(bytes.u32(at: offset + 12)), bytes.count - body)
-        frames.append(Place(offset: offset, body: body..<body + size))
-        offset += Layout.pages(Layout.frame + size)
+        frames.append(FrameLocation(offset: offset, body: body..<body + size))
+        offset += Layout.roundUpToPage(Layout.frame + size)
       } else if bytes.u64(at: offset) == Self.footerMagic {
         footer = offset
         return
@@ -36,13 +36,13 @@ package struct SegmentPatch {
   }
 
   /// Returns the byte ranges of the segment header, frame headers, footer and trailer.
-  package func outsideBatches(_ bytes: [UInt8]) -> [Range<Int>] {
+  package func metadataRanges(_ bytes: [UInt8]) -> [Range<Int>] {
     var parts = [0..<min(96, bytes.count)]
     parts += frames.map { $0.offset..<$0.offset + Layout.frame }
     if let footer {
       let runs = Int(bytes.u32(at: footer + 12))
       let batches = Int(bytes.u32(at: footer + 16))
-      let end = min(footer + Self.footerFixed + 16 * (runs + batches), bytes.count)
+      let end = min(footer + Self.footerFixedBytes + 16 * (runs + batches), bytes.count)
       parts.append(footer..<max(footer, end))
       parts.append(max(footer, bytes.count - Self.trailerBytes)..<bytes.count)
     }
@@ -50,11 +50,11 @@ package struct SegmentPatch {
   }
 
   /// Returns the byte ranges of the header, payload and entry table of every batch.
-  package func batches(_ bytes: [UInt8]) -> [Range<Int>] {
+  package func batchRanges(_ bytes: [UInt8]) -> [Range<Int>] {
     frames.flatMap { BatchPatch.parts(bytes, in: $0.body) }
   }
 
-  package func repair(_ bytes: inout [UInt8], _ fixups: Repairs) {
+  package func fixUp(_ bytes: inout [UInt8], _ fixups: Fixups) {
     guard bytes.count >= Layout.segmentHeader else { return }
     if fixups.contains(.header) {
       bytes.set(bytes.crc32c(12..<Layout.segmentHeader), at: 8)
@@ -63,18 +63,18 @@ package struct SegmentPatch {
     let seed = bytes.crc32c(64..<72)
     var previous = bytes.u32(at: 8)
     for (i, frame) in frames.enumerated() {
-      repair(frame, number: UInt32(i + 1), previous: previous, seed: seed, &bytes, fixups)
+      fixUp(frame, number: UInt32(i + 1), previous: previous, seed: seed, &bytes, fixups)
       previous = bytes.u32(at: frame.offset + 4)
     }
-    if let footer { repairFooter(at: footer, &bytes, fixups) }
+    if let footer { fixUpFooter(at: footer, &bytes, fixups) }
   }
 
-  private func repair(
-    _ frame: Place, number: UInt32, previous: UInt32, seed: UInt32, _ bytes: inout [UInt8],
-    _ fixups: Repairs
+  private func fixUp(
+    _ frame: FrameLocation, number: UInt32, previous: UInt32, seed: UInt32, _ bytes: inout [UInt8],
+    _ fixups: Fixups
   ) {
     if fixups.contains(.body), frame.body.count >= Layout.bodyHeader {
-      BatchPatch.repair(&bytes, in: frame.body, fixups)
+      BatchPatch.fixUp(&bytes, in: frame.body, fixups)
       if fixups.contains(.lengths) {
         let size = BatchPatch.size(bytes, in: frame.body)
         bytes.set(UInt32(min(size, frame.body.count)), at: frame.offset + 12)
@@ -89,10 +89,10 @@ package struct SegmentPatch {
     }
   }
 
-  private func repairFooter(at footer: Int, _ bytes: inout [UInt8], _ fixups: Repairs) {
+  private func fixUpFooter(at footer: Int, _ bytes: inout [UInt8], _ fixups: Fixups) {
     if fixups.contains(.digest) { bytes.set(bytes.crc32c(0..<footer), at: footer + 56) }
     let runs = Int(bytes.u32(at: footer + 12))
-    let index = footer + Self.footerFixed + 16 * runs
+    let index = footer + Self.footerFixedBytes + 16 * runs
     let end = index + 16 * Int(bytes.u32(at: footer + 16))
     if fixups.contains(.footer), end <= bytes.count {
       if fixups.contains(.lengths) { bytes.set(UInt64(footer), at: footer + 24) }

@@ -27,7 +27,7 @@ import SimulatedIO
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
 public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?) -> CInt {
-  SeedCorpus.begin(VoteInput.seeds)
+  SeedCorpus.writeIfRequested(VoteInput.seeds)
 }
 
 /// Runs one input and traps if a check fails.
@@ -42,39 +42,40 @@ public func mutate(
   _ data: UnsafeMutableRawPointer?, _ size: Int, _ sizeMax: Int, _ seed: UInt32
 ) -> Int {
   unsafe Mutation.run(data, size, sizeMax, seed) { mutation in
-    let second = VoteInput.front + Layout.voteFile
-    switch mutation.below(8) {
+    let second = VoteInput.headerBytes + Layout.voteFile
+    switch mutation.randomBelow(8) {
     case 0: mutation.mutateAll()
-    case 1: mutation.mutate(0..<VoteInput.front)
-    case 2, 3, 4: mutation.mutate(VoteInput.front..<VoteInput.front + VotePatch.fieldBytes)
+    case 1: mutation.mutate(0..<VoteInput.headerBytes)
+    case 2, 3, 4:
+      mutation.mutate(VoteInput.headerBytes..<VoteInput.headerBytes + VotePatch.fieldBytes)
     default: mutation.mutate(second..<second + VotePatch.fieldBytes)
     }
     guard var input = VoteInput(mutation.bytes) else { return }
-    let fixups = Repairs.drawn(using: &mutation.random)
-    VotePatch.repair(&input.first, fixups)
-    VotePatch.repair(&input.second, fixups)
+    let fixups = Fixups.random(using: &mutation.random)
+    VotePatch.fixUp(&input.first, fixups)
+    VotePatch.fixUp(&input.second, fixups)
     mutation.bytes = input.encoded
   }
 }
 
 private struct VoteInput {
-  static let front = 2
+  static let headerBytes = 2
 
   var options: [UInt8]
   var first: [UInt8]
   var second: [UInt8]
 
   init?(_ bytes: [UInt8]) {
-    guard bytes.count >= Self.front else { return nil }
-    let split = min(Self.front + Layout.voteFile, bytes.count)
-    options = Array(bytes[..<Self.front])
-    first = Array(bytes[Self.front..<split])
+    guard bytes.count >= Self.headerBytes else { return nil }
+    let split = min(Self.headerBytes + Layout.voteFile, bytes.count)
+    options = Array(bytes[..<Self.headerBytes])
+    first = Array(bytes[Self.headerBytes..<split])
     second = Array(bytes[split...])
   }
 
   var encoded: [UInt8] { options + first + second }
 
-  var sample: SampleDirectory { SampleDirectory.chosen(by: options[0]) }
+  var sample: SampleDirectory { SampleDirectory.selected(by: options[0]) }
 
   /// The vote files that replace those of the sample.
   var files: [SampleFile] {
@@ -95,7 +96,7 @@ private struct VoteInput {
     for (i, sample) in SampleDirectory.all.enumerated() {
       guard let bytes = sample.file(VoteFile.names[0])?.bytes,
         let vote = try? VoteFile(decoding: bytes.span)
-      else { found("sample \(sample.name) has no valid vote file") }
+      else { fail("sample \(sample.name) has no valid vote file") }
       var later = vote
       later.generation += 1
       later.state = HardState(term: vote.state.term + 1, vote: 4)
@@ -129,23 +130,23 @@ private struct VoteCheck {
       do {
         return try VoteCopy.read(name, in: disk)
       } catch {
-        found("reading \(name) failed: \(error)")
+        fail("reading \(name) failed: \(error)")
       }
     }
   }
 
   func run() {
     for file in copies.compactMap(\.file) { checkEncoding(file) }
-    let contents = DirectoryReading(disk)
+    let contents = DirectoryContents(disk)
     contents.expectOnly(SampleDirectory.written)
     // The evidence excludes vote files that belong to another directory.
     let validFiles = contents.diagnosis.evidence.votes.compactMap(\.file)
     guard let running = open(validFiles) else { return }
     let hardState = running.plan.opened.hardState
-    checkChoice(hardState, of: validFiles, behind: running.plan.opened.active.end.term)
+    checkRecoveredState(hardState, from: validFiles, lastTerm: running.plan.opened.active.end.term)
     let newest = Self.read(disk).compactMap(\.file).max { $0.generation < $1.generation }
     expect(newest?.state == hardState, "hard state on disk differs from the recovered hard state")
-    goOn(running, hardState)
+    checkNextVote(running, hardState)
   }
 
   private func checkEncoding(_ file: VoteFile) {
@@ -153,13 +154,13 @@ private struct VoteCheck {
       let decoded = try VoteFile(decoding: file.encoded().span)
       expect(decoded == file, "vote file does not round-trip")
     } catch {
-      found("re-encoded vote file failed to decode: \(error)")
+      fail("re-encoded vote file failed to decode: \(error)")
     }
   }
 
   /// Returns whether the files have the same generation but different contents, in which case the
   /// actual vote is unknown.
-  private static func contradict(_ files: [VoteFile]) -> Bool {
+  private static func hasConflict(_ files: [VoteFile]) -> Bool {
     files.count == 2 && files[0].generation == files[1].generation && files[0] != files[1]
   }
 
@@ -171,19 +172,20 @@ private struct VoteCheck {
       // The directory of a cluster member cannot be opened as a standalone log.
       let isClusterMember = copies.contains { $0.file?.isClusterMember == true }
       // Recovery resolves a conflict by advancing the term, which is impossible at the maximum.
-      let isTermExhausted = Self.contradict(validFiles) && validFiles.contains { $0.state.term == Layout.indexMax }
+      let isTermExhausted =
+        Self.hasConflict(validFiles) && validFiles.contains { $0.state.term == Layout.indexMax }
       expect(
         hasNewerFormat && error.code == .unsupported || isClusterMember && error.code == .foreign
-          || isTermExhausted && error.code == .damaged,
+          || isTermExhausted && error.code == .corrupt,
         "vote files prevented the log from opening: \(error)")
       return nil
     }
   }
 
-  private func checkChoice(
-    _ hardState: HardState, of files: [VoteFile], behind lastTerm: Term
+  private func checkRecoveredState(
+    _ hardState: HardState, from files: [VoteFile], lastTerm: Term
   ) {
-    if !Self.contradict(files), let newest = files.max(by: { $0.generation < $1.generation }) {
+    if !Self.hasConflict(files), let newest = files.max(by: { $0.generation < $1.generation }) {
       expect(hardState == newest.state, "recovered \(hardState), expected \(newest.state)")
       return
     }
@@ -195,10 +197,10 @@ private struct VoteCheck {
 
   /// Checks that a vote in the next term survives a process kill, or is rejected if that term
   /// exceeds the maximum.
-  private func goOn(_ running: RunningLog, _ before: HardState) {
+  private func checkNextVote(_ running: RunningLog, _ before: HardState) {
     let later = HardState(term: before.term + 1, vote: 9)
     guard later.term <= Layout.indexMax else {
-      expectRefusal(running, later)
+      expectRejection(running, later)
       return
     }
     do {
@@ -207,14 +209,14 @@ private struct VoteCheck {
       let reopened = try RunningLog(opening: disk, options: .tiny, seed: 3)
       expect(reopened.plan.opened.hardState == later, "saved vote was lost after a restart")
     } catch {
-      found("failed to save a vote and reopen the log: \(error)")
+      fail("failed to save a vote and reopen the log: \(error)")
     }
   }
 
-  private func expectRefusal(_ running: RunningLog, _ later: HardState) {
+  private func expectRejection(_ running: RunningLog, _ later: HardState) {
     do {
       _ = try running.engine.save(later)
-      found("term \(later.term) exceeds the maximum but was accepted")
+      fail("term \(later.term) exceeds the maximum but was accepted")
     } catch {
       expect(error.code == .outOfRange, "wrong error for term \(later.term): \(error)")
     }

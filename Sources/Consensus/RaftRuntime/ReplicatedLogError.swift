@@ -95,7 +95,7 @@ extension ReplicatedLogError {
     case .transferring(let target):
       self.init(.notLeader, "leadership is being handed to node \(target)", leader: target)
       isDuringTransfer = true
-    case .notYetEstablished: self.init(.notLeader, "the leader has only just been elected")
+    case .leaderNotReady: self.init(.notLeader, "the leader has only just been elected")
     case .timedOut: self.init(.notLeader, "the leader did not answer in time")
     case .overloaded(let waiting, let limit, let unit):
       self.init(
@@ -104,7 +104,7 @@ extension ReplicatedLogError {
     case .fenced(let current): self.init(.fenced, "the term is \(current)")
     case .tooLarge(let bytes, let limit):
       self.init(.tooLarge, "\(bytes) bytes, and the log takes \(limit)")
-    case .tooMany(let entries, let limit):
+    case .tooManyEntries(let entries, let limit):
       self.init(.tooLarge, "\(entries) entries together, and the log takes \(limit)")
     case .noSpace: self.init(.storage, "the leader's disk is full: make room there")
     case .halted(.storage(let fault)): self.init(.storage, "\(HaltReason.storage(fault))")

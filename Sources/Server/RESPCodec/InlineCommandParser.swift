@@ -10,26 +10,26 @@ enum InlineCommandParser {
     var rest = line[...]
     var arguments: [[UInt8]] = []
     while true {
-      rest = rest.drop(while: isBlank)
+      rest = rest.drop(while: isWhitespace)
       if rest.isEmpty { return arguments }
-      guard let argument = word(&rest) else { return nil }
+      guard let argument = parseArgument(&rest) else { return nil }
       arguments.append(argument)
     }
   }
 
-  private static func isBlank(_ byte: UInt8) -> Bool {
+  private static func isWhitespace(_ byte: UInt8) -> Bool {
     byte == UInt8(ascii: " ") || (0x09...0x0D).contains(byte) || byte == 0
   }
 
-  private static func word(_ rest: inout ArraySlice<UInt8>) -> [UInt8]? {
+  private static func parseArgument(_ rest: inout ArraySlice<UInt8>) -> [UInt8]? {
     var argument: [UInt8] = []
-    while let byte = rest.first, !isBlank(byte) {
+    while let byte = rest.first, !isWhitespace(byte) {
       rest.removeFirst()
       switch byte {
       case UInt8(ascii: "\""), UInt8(ascii: "'"):
-        guard let quoted = quoted(by: byte, &rest) else { return nil }
+        guard let quoted = parseQuoted(until: byte, &rest) else { return nil }
         argument += quoted
-        guard rest.first.map(isBlank) ?? true else { return nil }
+        guard rest.first.map(isWhitespace) ?? true else { return nil }
       default: argument.append(byte)
       }
     }
@@ -37,7 +37,7 @@ enum InlineCommandParser {
   }
 
   /// Consumes input through the closing quote and returns the unescaped contents.
-  private static func quoted(by quote: UInt8, _ rest: inout ArraySlice<UInt8>) -> [UInt8]? {
+  private static func parseQuoted(until quote: UInt8, _ rest: inout ArraySlice<UInt8>) -> [UInt8]? {
     var text: [UInt8] = []
     while let byte = rest.popFirst() {
       if byte == quote { return text }
@@ -49,7 +49,7 @@ enum InlineCommandParser {
         // Inside single quotes, `\'` is the only escape sequence.
         if rest.first == quote { text.append(rest.removeFirst()) } else { text.append(byte) }
       } else {
-        guard let escaped = escaped(&rest) else { return nil }
+        guard let escaped = parseEscape(&rest) else { return nil }
         text.append(escaped)
       }
     }
@@ -57,7 +57,7 @@ enum InlineCommandParser {
   }
 
   /// Decodes the escape sequence that follows a backslash inside double quotes.
-  private static func escaped(_ rest: inout ArraySlice<UInt8>) -> UInt8? {
+  private static func parseEscape(_ rest: inout ArraySlice<UInt8>) -> UInt8? {
     guard let byte = rest.popFirst() else { return nil }
     switch byte {
     case UInt8(ascii: "n"): return 0x0A

@@ -11,14 +11,14 @@ extension Reply {
   /// - Parameters:
   ///   - input: The bytes received so far.
   ///   - consumed: The offset at which the reply starts. On success, it advances past the reply.
-  package init?(decoding input: RawSpan, taken: inout Int) throws(ProtocolError) {
-    var offset = taken
-    guard let reply = try Self.next(in: input, &offset, depth: 0) else { return nil }
-    taken = offset
+  package init?(decoding input: RawSpan, consumed: inout Int) throws(ProtocolError) {
+    var offset = consumed
+    guard let reply = try Self.decodeReply(in: input, &offset, depth: 0) else { return nil }
+    consumed = offset
     self = reply
   }
 
-  private static func next(
+  private static func decodeReply(
     in input: RawSpan, _ offset: inout Int, depth: Int
   ) throws(ProtocolError) -> Reply? {
     guard depth <= depthMax else {
@@ -45,31 +45,36 @@ extension Reply {
     case UInt8(ascii: "*") where number < 0: return .nullArray
     case UInt8(ascii: "$"), UInt8(ascii: "="):
       guard number >= 0 else { throw ProtocolError("invalid string length \(number) in reply") }
-      guard let bytes = text(in: input, &offset, Int(number)) else { return nil }
+      guard let bytes = decodeString(in: input, &offset, Int(number)) else { return nil }
       guard prefix == UInt8(ascii: "=") else { return .bulk(bytes) }
       // A verbatim string starts with a three-letter format and a colon, such as `txt:`.
       return .text(String(decoding: bytes.dropFirst(4), as: UTF8.self))
-    case UInt8(ascii: "*"): return try list(in: input, &offset, Int(number), depth).map(Reply.array)
-    case UInt8(ascii: "~"): return try list(in: input, &offset, Int(number), depth).map(Reply.set)
+    case UInt8(ascii: "*"):
+      return try decodeElements(in: input, &offset, Int(number), depth).map(Reply.array)
+    case UInt8(ascii: "~"):
+      return try decodeElements(in: input, &offset, Int(number), depth).map(Reply.set)
     case UInt8(ascii: "%"):
-      guard let items = try list(in: input, &offset, 2 * Int(number), depth) else { return nil }
+      guard let items = try decodeElements(in: input, &offset, 2 * Int(number), depth) else {
+        return nil
+      }
       return .map(stride(from: 0, to: items.count, by: 2).map { Pair(items[$0], items[$0 + 1]) })
     default: throw ProtocolError("unknown reply type byte \(prefix)")
     }
   }
 
-  private static func text(in input: RawSpan, _ offset: inout Int, _ count: Int) -> [UInt8]? {
+  private static func decodeString(in input: RawSpan, _ offset: inout Int, _ count: Int) -> [UInt8]?
+  {
     guard input.byteCount - offset >= count + 2 else { return nil }
     defer { offset += count + 2 }
     return input.extracting(offset..<offset + count).array
   }
 
-  private static func list(
+  private static func decodeElements(
     in input: RawSpan, _ offset: inout Int, _ count: Int, _ depth: Int
   ) throws(ProtocolError) -> [Reply]? {
     var items: [Reply] = []
     for _ in 0..<count {
-      guard let item = try next(in: input, &offset, depth: depth + 1) else { return nil }
+      guard let item = try decodeReply(in: input, &offset, depth: depth + 1) else { return nil }
       items.append(item)
     }
     return items

@@ -32,13 +32,14 @@ package enum Reply: Hashable, Sendable {
   package static let ok = Reply.simple("OK")
 
   /// The approximate encoded size in bytes.
-  package var size: Int {
+  package var estimatedSize: Int {
     switch self {
     case .simple(let text), .error(let text), .text(let text): text.utf8.count + 16
     case .bulk(let bytes): bytes.count + 16
     case .integer, .null, .nullArray: 16
-    case .array(let items), .set(let items): items.reduce(16) { $0 + $1.size }
-    case .map(let pairs), .pairs(let pairs): pairs.reduce(16) { $0 + $1.key.size + $1.value.size }
+    case .array(let items), .set(let items): items.reduce(16) { $0 + $1.estimatedSize }
+    case .map(let pairs), .pairs(let pairs):
+      pairs.reduce(16) { $0 + $1.key.estimatedSize + $1.value.estimatedSize }
     }
   }
 

@@ -26,31 +26,31 @@ package struct RequestParser: Sendable {
   }
 
   private enum State {
-    case between
+    case awaitingRequest
     /// The next input is the length line of the first of `remaining` arguments.
-    case arguments(missing: Int)
+    case awaitingLength(remaining: Int)
     /// The next input is the body of the first of `remaining` arguments, which is `bytes` long.
-    case argument(bytes: Int, missing: Int)
+    case awaitingBody(bytes: Int, remaining: Int)
   }
 
   /// The maximum number of bytes to buffer while waiting for the end of a line.
   private static let lineBytesMax = 64 << 10
 
   /// The maximum capacity reserved up front for arguments. It is enough for most requests.
-  private static let argumentsExpected = 8
+  private static let reservedArgumentsMax = 8
 
   package var limits: Limits
-  private var state = State.between
+  private var state = State.awaitingRequest
   private var arguments: [[UInt8]] = []
   /// The sum of the argument lengths that the current request has declared so far.
-  private var bytes = 0
+  private var declaredBytes = 0
   /// The total size of the completed arguments of the current request.
-  private var arrived = 0
+  private var receivedBytes = 0
 
   package init(limits: Limits = Limits()) { self.limits = limits }
 
   /// The approximate memory used by the partially parsed request, in bytes.
-  package var heldBytes: Int { arrived + 32 * arguments.count }
+  package var memoryBytes: Int { receivedBytes + 32 * arguments.count }
 
   /// Parses the next request.
   ///
@@ -60,46 +60,50 @@ package struct RequestParser: Sendable {
   ///     longer needs, even if the request is incomplete.
   /// - Returns: The command name followed by its arguments, or `nil` if more input is needed.
   package mutating func next(
-    in input: RawSpan, taken: inout Int
+    in input: RawSpan, consumed: inout Int
   ) throws(ProtocolError) -> [[UInt8]]? {
-    while taken < input.byteCount {
+    while consumed < input.byteCount {
       switch state {
-      case .between:
-        guard input.byte(at: taken) == UInt8(ascii: "*") else {
-          guard let inlineArguments = try line(in: input, &taken) else { return nil }
+      case .awaitingRequest:
+        guard input.byte(at: consumed) == UInt8(ascii: "*") else {
+          guard let inlineArguments = try parseInlineCommand(in: input, &consumed) else {
+            return nil
+          }
           if inlineArguments.isEmpty { continue }
           return inlineArguments
         }
-        guard let count = try header(.count, in: input, &taken) else { return nil }
+        guard let count = try parseHeader(.count, in: input, &consumed) else { return nil }
         // Ignore empty arrays.
         guard count > 0 else { continue }
-        state = .arguments(missing: count)
-        arguments.reserveCapacity(min(count, Self.argumentsExpected))
-      case .arguments(let remaining):
-        guard input.byte(at: taken) == UInt8(ascii: "$") else {
-          throw ProtocolError("expected '$', got '\(printable(input.byte(at: taken)))'")
+        state = .awaitingLength(remaining: count)
+        arguments.reserveCapacity(min(count, Self.reservedArgumentsMax))
+      case .awaitingLength(let remaining):
+        guard input.byte(at: consumed) == UInt8(ascii: "$") else {
+          throw ProtocolError("expected '$', got '\(printable(input.byte(at: consumed)))'")
         }
-        guard let length = try header(.length, in: input, &taken) else { return nil }
-        bytes += length
-        guard bytes <= limits.requestBytesMax else { throw ProtocolError("too big request") }
-        state = .argument(bytes: length, missing: remaining)
-      case .argument(let length, let remaining):
+        guard let length = try parseHeader(.length, in: input, &consumed) else { return nil }
+        declaredBytes += length
+        guard declaredBytes <= limits.requestBytesMax else {
+          throw ProtocolError("too big request")
+        }
+        state = .awaitingBody(bytes: length, remaining: remaining)
+      case .awaitingBody(let length, let remaining):
         // Wait for the body and its trailing CRLF.
-        guard input.byteCount - taken >= length + 2 else { return nil }
-        arguments.append(input.extracting(taken..<taken + length).array)
-        taken += length + 2
-        arrived += length
-        if remaining == 1 { return finish() }
-        state = .arguments(missing: remaining - 1)
+        guard input.byteCount - consumed >= length + 2 else { return nil }
+        arguments.append(input.extracting(consumed..<consumed + length).array)
+        consumed += length + 2
+        receivedBytes += length
+        if remaining == 1 { return finishRequest() }
+        state = .awaitingLength(remaining: remaining - 1)
       }
     }
     return nil
   }
 
-  private mutating func finish() -> [[UInt8]] {
-    state = .between
-    bytes = 0
-    arrived = 0
+  private mutating func finishRequest() -> [[UInt8]] {
+    state = .awaitingRequest
+    declaredBytes = 0
+    receivedBytes = 0
     defer { arguments = [] }
     return arguments
   }
@@ -111,13 +115,13 @@ package struct RequestParser: Sendable {
     case length
 
     var name: String { self == .count ? "mbulk" : "bulk" }
-    var fault: ProtocolError {
+    var invalidLengthError: ProtocolError {
       ProtocolError(self == .count ? "invalid multibulk length" : "invalid bulk length")
     }
   }
 
   /// Parses the number on a `*` or `$` line. Returns `nil` if the line is incomplete.
-  private func header(
+  private func parseHeader(
     _ header: Header, in input: RawSpan, _ consumed: inout Int
   ) throws(ProtocolError) -> Int? {
     guard let end = input.firstOffset(of: UInt8(ascii: "\r"), from: consumed) else {
@@ -127,11 +131,15 @@ package struct RequestParser: Sendable {
       return nil
     }
     guard end + 1 < input.byteCount else { return nil }
-    guard let number = Int64(decimal: input.extracting(consumed + 1..<end)) else { throw header.fault }
+    guard let number = Int64(decimal: input.extracting(consumed + 1..<end)) else {
+      throw header.invalidLengthError
+    }
     switch header {
-    case .count: guard number <= limits.argumentsMax else { throw header.fault }
+    case .count: guard number <= limits.argumentsMax else { throw header.invalidLengthError }
     case .length:
-      guard (0...Int64(limits.argumentBytesMax)).contains(number) else { throw header.fault }
+      guard (0...Int64(limits.argumentBytesMax)).contains(number) else {
+        throw header.invalidLengthError
+      }
     }
     consumed = end + 2
     return Int(max(number, 0))
@@ -144,7 +152,9 @@ package struct RequestParser: Sendable {
   // MARK: Inline commands
 
   /// Parses an inline command into arguments. Returns `nil` if the line is incomplete.
-  private func line(in input: RawSpan, _ consumed: inout Int) throws(ProtocolError) -> [[UInt8]]? {
+  private func parseInlineCommand(in input: RawSpan, _ consumed: inout Int) throws(ProtocolError)
+    -> [[UInt8]]?
+  {
     guard let end = input.firstOffset(of: UInt8(ascii: "\n"), from: consumed) else {
       guard input.byteCount - consumed <= Self.lineBytesMax else {
         throw ProtocolError("too big inline request")

@@ -8,7 +8,7 @@ internal import RaftSessions
 /// semantics and stores its keys in a persistent hash tree, so a copy takes constant time.
 /// Snapshots are written from a copy and do not block writes.
 package struct Keyspace: Sendable {
-  private var values: TreeDictionary<[UInt8], Value> = [:]
+  private var values: TreeDictionary<[UInt8], StoredValue> = [:]
   /// The client sessions, which deduplicate retried requests.
   var sessions = SessionTable<Reply>()
 
@@ -22,28 +22,28 @@ package struct Keyspace: Sendable {
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
   mutating func removeAll() { values = [:] }
 
-  subscript(key: [UInt8]) -> Value? {
+  subscript(key: [UInt8]) -> StoredValue? {
     get { values[key] }
     set { values[key] = newValue }
   }
 
   /// Accesses the value of `key` for in-place modification.
-  subscript(key: [UInt8], default value: @autoclosure () -> Value) -> Value {
+  subscript(key: [UInt8], default value: @autoclosure () -> StoredValue) -> StoredValue {
     get { values[key] ?? value() }
     _modify { yield &values[key, default: value()] }
   }
 
   /// All keys and their values, in unspecified order.
-  var content: some Sequence<(key: [UInt8], value: Value)> { values }
+  var keysAndValues: some Sequence<(key: [UInt8], value: StoredValue)> { values }
 }
 
 /// The value stored under a key.
-enum Value: Hashable, Sendable {
+enum StoredValue: Hashable, Sendable {
   case string([UInt8])
   case stream(EntryStream)
 
   /// The name that the `TYPE` command reports.
-  var kind: String {
+  var typeName: String {
     switch self {
     case .string: "string"
     case .stream: "stream"
@@ -62,10 +62,10 @@ enum Value: Hashable, Sendable {
   /// Appends a chunk from a snapshot to the stream, in place.
   ///
   /// - Returns: `false` if the value is not a stream or the chunk's IDs are out of order.
-  mutating func add(_ chunk: EntryStream.Piece) -> Bool {
+  mutating func appendChunk(_ chunk: EntryStream.SnapshotChunk) -> Bool {
     guard case .stream(var stream) = self else { return false }
     self = .string([])
-    let isOrdered = stream.add(chunk)
+    let isOrdered = stream.appendChunk(chunk)
     self = .stream(stream)
     return isOrdered
   }

@@ -17,7 +17,7 @@ package final class ByteStorage: @unchecked Sendable {
   init(capacity requested: Int) {
     if let size = BufferPool.size(for: requested) {
       capacity = size
-      if let recycled = unsafe BufferPool.shared.take(size) {
+      if let recycled = unsafe BufferPool.shared.acquire(size) {
         unsafe base = recycled
         return
       }
@@ -29,7 +29,8 @@ package final class ByteStorage: @unchecked Sendable {
   }
 
   deinit {
-    if BufferPool.size(for: capacity) == capacity, unsafe BufferPool.shared.keep(base, capacity) {
+    if BufferPool.size(for: capacity) == capacity, unsafe BufferPool.shared.recycle(base, capacity)
+    {
       return
     }
     unsafe base.deallocate()
@@ -41,36 +42,36 @@ package final class ByteStorage: @unchecked Sendable {
 private struct BufferPool: ~Copyable, @unchecked Sendable {
   static let shared = BufferPool()
 
-  private static let smallest = 4 << 10
-  private static let sizes = 10
+  private static let bufferBytesMin = 4 << 10
+  private static let sizeClassCount = 10
   /// The maximum number of pooled buffers in each size class, about 9 MiB in total.
-  private static let kept = [4, 4, 4, 4, 4, 4, 4, 2, 2, 2]
+  private static let slotCounts = [4, 4, 4, 4, 4, 4, 4, 2, 2, 2]
   /// The smallest size class that requests are rounded up to. For smaller classes, rounding costs
   /// more than it saves, so only exact matches use the pool.
-  private static let roundedMin = 32 << 10
-  private static let largest = smallest << (sizes - 1)
+  private static let roundedBytesMin = 32 << 10
+  private static let bufferBytesMax = bufferBytesMin << (sizeClassCount - 1)
 
   /// The addresses of the pooled buffers, with four slots per size class. An empty slot is 0.
   private let slots: UnsafeMutablePointer<Atomic<UInt>>
 
   private init() {
-    unsafe slots = .allocate(capacity: Self.sizes * 4)
-    for i in 0..<Self.sizes * 4 { unsafe (slots + i).initialize(to: Atomic(0)) }
+    unsafe slots = .allocate(capacity: Self.sizeClassCount * 4)
+    for i in 0..<Self.sizeClassCount * 4 { unsafe (slots + i).initialize(to: Atomic(0)) }
   }
 
   /// Returns the buffer size to use for `capacity` bytes, or `nil` if that capacity is not pooled.
   static func size(for capacity: Int) -> Int? {
-    guard capacity >= smallest, capacity <= largest else { return nil }
+    guard capacity >= bufferBytesMin, capacity <= bufferBytesMax else { return nil }
     let size = 1 << (Int.bitWidth - (capacity - 1).leadingZeroBitCount)
-    return size == capacity || size >= roundedMin ? size : nil
+    return size == capacity || size >= roundedBytesMin ? size : nil
   }
 
   private static func slots(of size: Int) -> Range<Int> {
-    let i = (size / smallest).trailingZeroBitCount
-    return i * 4..<i * 4 + kept[i]
+    let i = (size / bufferBytesMin).trailingZeroBitCount
+    return i * 4..<i * 4 + slotCounts[i]
   }
 
-  func take(_ size: Int) -> UnsafeMutableRawPointer? {
+  func acquire(_ size: Int) -> UnsafeMutableRawPointer? {
     for i in Self.slots(of: size) where unsafe slots[i].load(ordering: .relaxed) != 0 {
       let address = unsafe slots[i].exchange(0, ordering: .acquiring)
       if address != 0 { return unsafe UnsafeMutableRawPointer(bitPattern: address) }
@@ -80,7 +81,7 @@ private struct BufferPool: ~Copyable, @unchecked Sendable {
 
   /// Adds a buffer to the pool. If its size class is full, returns false and the caller must free
   /// the buffer.
-  func keep(_ base: UnsafeMutableRawPointer, _ size: Int) -> Bool {
+  func recycle(_ base: UnsafeMutableRawPointer, _ size: Int) -> Bool {
     for i in Self.slots(of: size) {
       let (exchanged, _) = unsafe slots[i].compareExchange(
         expected: 0, desired: UInt(bitPattern: base), ordering: .releasing)

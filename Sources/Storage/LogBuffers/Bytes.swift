@@ -70,7 +70,7 @@ public struct Bytes: Sendable {
 
 extension Bytes: Hashable {
   /// Returns whether two buffers have the same contents.
-  public static func == (a: Bytes, b: Bytes) -> Bool { a.span.isSame(as: b.span) }
+  public static func == (a: Bytes, b: Bytes) -> Bool { a.span.hasSameBytes(as: b.span) }
 
   /// Hashes the contents of the buffer.
   public func hash(into hasher: inout Hasher) {

@@ -8,7 +8,7 @@
 
 // Comparisons and scans used on hot paths.
 extension RawSpan {
-  package func isSame(as other: RawSpan) -> Bool {
+  package func hasSameBytes(as other: RawSpan) -> Bool {
     guard byteCount == other.byteCount else { return false }
     guard byteCount > 0 else { return true }
     return unsafe withUnsafeBytes { a in
@@ -32,10 +32,12 @@ extension RawSpan {
   package var isZero: Bool { isFilled(with: 0) }
 
   /// Counts the all-zero blocks of `blockSize` bytes. The last block may be shorter.
-  package func zeroPieces(of blockSize: Int) -> Int { pieces(of: blockSize, withAtMostBits: 0) }
+  package func countZeroBlocks(ofSize blockSize: Int) -> Int {
+    countBlocks(ofSize: blockSize, withAtMostBits: 0)
+  }
 
   /// Counts the blocks of `blockSize` bytes that have at most `bits` bits set. `bits` is 0 or 1.
-  package func pieces(of blockSize: Int, withAtMostBits bits: Int) -> Int {
+  package func countBlocks(ofSize blockSize: Int, withAtMostBits bits: Int) -> Int {
     var matches = 0
     var offset = 0
     while offset < byteCount {

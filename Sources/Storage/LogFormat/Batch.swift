@@ -46,7 +46,9 @@ package struct BatchHeader: Hashable, Sendable {
       throw FormatError(.badChecksum, "batch header checksum mismatch")
     }
     guard let codec = Codec(rawValue: codecByte), reservedA == (0, 0), reservedB == 0 else {
-      throw FormatError(.unsupported, "batch has an unknown codec or nonzero reserved bytes (codec \(codecByte))", at: 4)
+      throw FormatError(
+        .unsupported, "batch has an unknown codec or nonzero reserved bytes (codec \(codecByte))",
+        at: 4)
     }
     self.codec = codec
     guard count >= 1, count <= Layout.batchEntriesMax else {
@@ -59,7 +61,9 @@ package struct BatchHeader: Hashable, Sendable {
       codec == .lz4 || storedBytes == rawBytes
     else {
       throw FormatError(
-        .outOfRange, "invalid batch payload size: \(rawBytes) bytes uncompressed, \(storedBytes) bytes stored", at: 44)
+        .outOfRange,
+        "invalid batch payload size: \(rawBytes) bytes uncompressed, \(storedBytes) bytes stored",
+        at: 44)
     }
   }
 }
@@ -96,7 +100,7 @@ package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
   private let bytes: Bytes
   private let firstTerm: Term
 
-  fileprivate init(_ bytes: Bytes, above firstTerm: Term) {
+  fileprivate init(_ bytes: Bytes, firstTerm: Term) {
     (self.bytes, self.firstTerm) = (bytes, firstTerm)
   }
 
@@ -152,7 +156,8 @@ package struct Batch: Sendable {
   package init(_ bytes: Bytes) throws(FormatError) {
     header = try BatchHeader(decoding: bytes.span)
     guard bytes.count >= header.bodyBytes else {
-      throw FormatError(.truncated, "batch is truncated: expected \(header.bodyBytes) bytes, found \(bytes.count)")
+      throw FormatError(
+        .truncated, "batch is truncated: expected \(header.bodyBytes) bytes, found \(bytes.count)")
     }
     self.bytes = bytes[0..<header.bodyBytes]
   }
@@ -184,7 +189,7 @@ package struct Batch: Sendable {
   /// Validates and returns the entry table. Succeeds even if the payloads are corrupt.
   package func rows() throws(FormatError) -> BatchRows {
     try verifyTable()
-    let rows = BatchRows(bytes[tableRange], above: header.firstTerm)
+    let rows = BatchRows(bytes[tableRange], firstTerm: header.firstTerm)
     var total = 0
     var term = header.firstTerm
     for (i, row) in rows.enumerated() {
@@ -198,7 +203,8 @@ package struct Batch: Sendable {
     }
     guard total == header.rawBytes else {
       throw FormatError(
-        .inconsistent, "payload sizes in the entry table total \(total) bytes, expected \(header.rawBytes)",
+        .inconsistent,
+        "payload sizes in the entry table total \(total) bytes, expected \(header.rawBytes)",
         at: tableRange.lowerBound)
     }
     return rows
@@ -236,7 +242,7 @@ package struct Batch: Sendable {
   package func reader(
     in range: ClosedRange<LogIndex> = 1...LogIndex.max
   ) throws(FormatError) -> EntryReader {
-    EntryReader(header, try rows(), raw: try rawPayload(), in: range)
+    EntryReader(header, try rows(), payloads: try rawPayload(), in: range)
   }
 
   /// Returns the concatenated payloads, decompressing them if necessary.

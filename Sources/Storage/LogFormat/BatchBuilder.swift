@@ -24,33 +24,33 @@ package struct BatchBuilder: ~Copyable {
   private var writer: ByteWriter
   private var table: ByteWriter
 
-  private static var front: Int { Layout.frame + Layout.bodyHeader }
+  private static var payloadOffset: Int { Layout.frame + Layout.bodyHeader }
 
   /// Creates an empty batch that starts at `firstIndex`.
   package init(group: UID, firstIndex: LogIndex, capacity: Int = 4096) {
     self.group = group
     self.firstIndex = firstIndex
     writer = ByteWriter(capacity: capacity)
-    writer.fill(0, count: Self.front)
+    writer.fill(0, count: Self.payloadOffset)
     table = ByteWriter(capacity: 64)
   }
 
   package var isEmpty: Bool { count == 0 }
   package var nextIndex: LogIndex { firstIndex + LogIndex(count) }
   /// The total uncompressed size of the payloads appended so far.
-  package var rawBytes: Int { writer.count - Self.front }
+  package var rawBytes: Int { writer.count - Self.payloadOffset }
   /// The size of the uncompressed batch on disk, including its frame and padding.
-  package var framedBytes: Int { Layout.pages(writer.count + table.count) }
+  package var framedBytes: Int { Layout.roundUpToPage(writer.count + table.count) }
 
   /// `framedBytes` plus the space that the batch's term runs need in the segment footer. The first
   /// two runs are excluded because space for them is always reserved.
   package var segmentBytes: Int {
-    framedBytes + Layout.pages(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
+    framedBytes + Layout.roundUpToPage(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
   }
 
   /// Returns the maximum size on disk of a batch with a single entry of `payload` bytes.
   package static func framedBytes(payload: Int) -> Int {
-    Layout.pages(front + payload + Layout.tableRow)
+    Layout.roundUpToPage(payloadOffset + payload + Layout.tableRow)
   }
 
   /// Returns whether an entry of `payload` bytes can be appended without exceeding `limit` bytes of
@@ -91,7 +91,7 @@ package struct BatchBuilder: ~Copyable {
       writer = packed
       codec = .lz4
     }
-    let payload = Self.front..<writer.count
+    let payload = Self.payloadOffset..<writer.count
     let payloadChecksum = writer.crc32c(payload)
     writer.bytes(of: table)
     var offset = Layout.frame + 4
@@ -124,10 +124,10 @@ package struct BatchBuilder: ~Copyable {
     case .lz4: limit = raw - 1
     case .automatic: limit = raw >= 4096 ? raw - raw / 8 : 0
     }
-    guard limit > 0, compression == .lz4 || isWorthTrying else { return nil }
-    var packed = ByteWriter(capacity: Self.front + limit + table.count + Layout.page)
-    packed.fill(0, count: Self.front)
-    let payload = writer.span.extracting(Self.front..<writer.count)
+    guard limit > 0, compression == .lz4 || isLikelyCompressible else { return nil }
+    var packed = ByteWriter(capacity: Self.payloadOffset + limit + table.count + Layout.page)
+    packed.fill(0, count: Self.payloadOffset)
+    let payload = writer.span.extracting(Self.payloadOffset..<writer.count)
     guard LZ4.compress(payload, into: &packed, limit: limit) else { return nil }
     return packed
   }
@@ -138,13 +138,13 @@ extension BatchBuilder {
   ///
   /// Sampling avoids running LZ4 over a large incompressible batch, which takes as long as writing
   /// the batch.
-  private var isWorthTrying: Bool {
+  private var isLikelyCompressible: Bool {
     let raw = rawBytes
     let sampleBytes = 4096
     let sampleCount = min(3, raw / (4 * sampleBytes))
     guard sampleCount > 0 else { return true }
     for i in 0..<sampleCount {
-      let start = Self.front + (raw - sampleBytes) * (2 * i + 1) / (2 * sampleCount)
+      let start = Self.payloadOffset + (raw - sampleBytes) * (2 * i + 1) / (2 * sampleCount)
       var packed = ByteWriter(capacity: sampleBytes)
       let sample = writer.span.extracting(start..<start + sampleBytes)
       if LZ4.compress(sample, into: &packed, limit: sampleBytes - sampleBytes / 8) { return true }
@@ -176,7 +176,7 @@ package struct FramedBatch: ~Copyable {
 
   /// Copies an existing batch for which the caller has already computed `termRuns`.
   package init(adopting batch: Batch, _ termRuns: TermRuns) {
-    writer = ByteWriter(capacity: Layout.pages(Layout.frame + batch.bytes.count))
+    writer = ByteWriter(capacity: Layout.roundUpToPage(Layout.frame + batch.bytes.count))
     writer.fill(0, count: Layout.frame)
     writer.bytes(batch.bytes.span)
     bodyChecksum = batch.header.checksum

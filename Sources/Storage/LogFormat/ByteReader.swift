@@ -45,7 +45,8 @@ package struct ByteReader: ~Escapable {
     let start = offset
     let value = try u64()
     guard value <= Layout.indexMax else {
-      throw FormatError(.outOfRange, "counter value \(value) exceeds the limit of \(Layout.indexMax)", at: start)
+      throw FormatError(
+        .outOfRange, "counter value \(value) exceeds the limit of \(Layout.indexMax)", at: start)
     }
     return value
   }

@@ -103,7 +103,7 @@ package struct Frame: Hashable, Sendable {
   }
 
   /// The distance in bytes from the start of this frame to the start of the next.
-  package var extent: Int { Layout.pages(Layout.frame + bodyBytes) }
+  package var extent: Int { Layout.roundUpToPage(Layout.frame + bodyBytes) }
 
   /// Decodes and validates the frame at the start of `bytes`.
   package init(decoding bytes: RawSpan, seed: FrameSeed) throws(FormatError) {
@@ -185,7 +185,7 @@ extension FramedBatch {
     // Skip the first sector. It will contain the magic number, so it is never blank.
     frame.blankSectors = writer.span
       .extracting(Layout.sector..<writer.count)
-      .pieces(of: Layout.sector, withAtMostBits: 1)
+      .countBlocks(ofSize: Layout.sector, withAtMostBits: 1)
     frame.checksum = frame.encode(into: &writer, at: 0, seed: seed)
     return (writer.finish(), frame)
   }

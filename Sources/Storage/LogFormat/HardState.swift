@@ -26,12 +26,12 @@ public struct LossRecord: Hashable, Sendable {
   public var term: Term
   /// The last position that the node may have stored. If this is `nil`, the extent of the loss is
   /// unknown and the node grants no votes.
-  public var mayHaveHeld: LogPosition?
+  public var upperBound: LogPosition?
 
   /// Creates a loss record.
-  public init(term: Term, mayHaveHeld: LogPosition?) {
+  public init(term: Term, upperBound: LogPosition?) {
     self.term = term
-    self.mayHaveHeld = mayHaveHeld
+    self.upperBound = upperBound
   }
 }
 
@@ -72,16 +72,17 @@ package struct VoteFile: Hashable, Sendable {
   package var incarnation: UID
   package var group: UID
   /// Set while the node may be missing entries that it acknowledged.
-  package var mark: LossRecord?
+  package var lossRecord: LossRecord?
   /// Whether the data directory belongs to a cluster member. Peers rely on a member's
   /// acknowledgements, so recovery and repair must write a loss record if data may have been lost.
   package var isClusterMember: Bool
 
   package init(
-    generation: UInt64, state: HardState, incarnation: UID, group: UID, mark: LossRecord? = nil,
+    generation: UInt64, state: HardState, incarnation: UID, group: UID,
+    lossRecord: LossRecord? = nil,
     isClusterMember: Bool = false
   ) {
-    self.mark = mark
+    self.lossRecord = lossRecord
     self.isClusterMember = isClusterMember
     self.generation = generation
     self.state = state
@@ -102,12 +103,12 @@ package struct VoteFile: Hashable, Sendable {
     writer.fill(0, count: 7)
     writer.uid(incarnation)
     writer.uid(group)
-    writer.u8(mark == nil ? 0 : mark!.mayHaveHeld == nil ? 1 : 2)
+    writer.u8(lossRecord == nil ? 0 : lossRecord!.upperBound == nil ? 1 : 2)
     writer.u8(isClusterMember ? 1 : 0)
     writer.fill(0, count: 6)
-    writer.u64(mark?.term ?? 0)
-    writer.u64(mark?.mayHaveHeld?.term ?? 0)
-    writer.u64(mark?.mayHaveHeld?.index ?? 0)
+    writer.u64(lossRecord?.term ?? 0)
+    writer.u64(lossRecord?.upperBound?.term ?? 0)
+    writer.u64(lossRecord?.upperBound?.index ?? 0)
     writer.fill(0, count: Layout.voteFile - writer.count)
     let checksum = writer.crc32c(12..<Layout.voteFile)
     writer.replace(at: 8, with: checksum)
@@ -145,13 +146,19 @@ package struct VoteFile: Hashable, Sendable {
     guard major == FormatVersion.major else {
       throw FormatError(.unsupported, "unsupported vote file format version \(major)", at: 12)
     }
-    guard voteFlag <= 1 else { throw FormatError(.inconsistent, "invalid vote flag \(voteFlag)", at: 40) }
-    guard lossTag <= 2 else { throw FormatError(.inconsistent, "invalid loss record tag \(lossTag)", at: 80) }
+    guard voteFlag <= 1 else {
+      throw FormatError(.inconsistent, "invalid vote flag \(voteFlag)", at: 40)
+    }
+    guard lossTag <= 2 else {
+      throw FormatError(.inconsistent, "invalid loss record tag \(lossTag)", at: 80)
+    }
     guard memberFlag <= 1 else {
       throw FormatError(.inconsistent, "invalid cluster member flag \(memberFlag)", at: 81)
     }
     isClusterMember = memberFlag == 1
     if voteFlag == 1 { state.vote = vote }
-    if lossTag > 0 { mark = LossRecord(term: lossTerm, mayHaveHeld: lossTag == 2 ? lossBound : nil) }
+    if lossTag > 0 {
+      lossRecord = LossRecord(term: lossTerm, upperBound: lossTag == 2 ? lossBound : nil)
+    }
   }
 }

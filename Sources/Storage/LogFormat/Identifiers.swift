@@ -25,7 +25,8 @@ public struct UID: Hashable, Sendable, Comparable {
   }
 
   /// Draws random identifiers until it finds one for which `isInUse` returns false.
-  package init(using generator: inout some RandomNumberGenerator, unless isInUse: (UID) -> Bool) {
+  package init(using generator: inout some RandomNumberGenerator, excluding isInUse: (UID) -> Bool)
+  {
     repeat { self.init(using: &generator) } while isInUse(self)
   }
 

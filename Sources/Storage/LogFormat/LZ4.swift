@@ -21,7 +21,9 @@ enum LZ4 {
   /// Decompresses a block that must expand to exactly `rawBytes` bytes.
   static func decompress(_ bytes: RawSpan, rawBytes: Int) throws(FormatError) -> Bytes {
     guard rawBytes <= Layout.entryBytesMax else {
-      throw FormatError(.outOfRange, "uncompressed size of \(rawBytes) bytes exceeds the limit of \(Layout.entryBytesMax)")
+      throw FormatError(
+        .outOfRange,
+        "uncompressed size of \(rawBytes) bytes exceeds the limit of \(Layout.entryBytesMax)")
     }
     var writer = ByteWriter(capacity: rawBytes)
     try unsafe writer.appendUninitialized(limit: rawBytes) {

@@ -39,7 +39,7 @@ package enum Layout {
   package static let editBytesMax = 256 << 20
 
   /// Rounds a byte count up to a multiple of the page size.
-  package static func pages(_ count: Int) -> Int { (count + page - 1) / page * page }
+  package static func roundUpToPage(_ count: Int) -> Int { (count + page - 1) / page * page }
 }
 
 /// The on-disk format version that raftlog writes.
@@ -69,7 +69,7 @@ package struct FeatureBits: Hashable, Sendable {
   /// Returns the access permitted to a file with these features and the given major version.
   package func access(major: UInt16) -> FormatAccess {
     if major != FormatVersion.major || incompatible & ~Self.known.incompatible != 0 {
-      return .refuse
+      return .unsupported
     }
     return readOnlyCompatible & ~Self.known.readOnlyCompatible != 0 ? .readOnly : .readWrite
   }
@@ -77,5 +77,5 @@ package struct FeatureBits: Hashable, Sendable {
 
 /// The access that a file's format version and feature bits permit.
 package enum FormatAccess: Sendable {
-  case readWrite, readOnly, refuse
+  case readWrite, readOnly, unsupported
 }

@@ -11,19 +11,19 @@ package enum ManifestChange: Hashable, Sendable {
   /// A segment was added at the end of the log.
   case added(SegmentRecord)
   /// Records where the log's entries end in a segment that no longer receives appends.
-  case ended(UID, SegmentEnd, isCut: Bool)
+  case ended(UID, SegmentEnd, hasDiscardedTail: Bool)
   /// The segment's footer was written, and the file is now immutable.
   case sealed(UID, SegmentSeal)
   /// A corrupt segment was replaced by a new file with the same entries.
   case replaced(UID, by: SegmentRecord)
   /// Advances the first index of the log.
-  case first(LogIndex, previousTerm: Term)
+  case logStart(LogIndex, previousTerm: Term)
   /// The segment was removed from the log, and its file may be deleted.
   case dropped(UID)
   /// Carries a dropped file that still awaits deletion over to a rewritten manifest.
   case droppedName(SegmentName)
   /// The file of a dropped segment was deleted.
-  case forgotten(SegmentName)
+  case deleted(SegmentName)
 }
 
 /// The header of a manifest file.
@@ -54,13 +54,13 @@ package struct ManifestHeader: Hashable, Sendable {
   package var features = FeatureBits()
   package var group: UID
   package var incarnation: UID
-  package var firstNumber: UInt64
+  package var firstEditNumber: UInt64
   package private(set) var checksum: UInt32 = 0
 
-  package init(group: UID, incarnation: UID, firstNumber: UInt64) {
+  package init(group: UID, incarnation: UID, firstEditNumber: UInt64) {
     self.group = group
     self.incarnation = incarnation
-    self.firstNumber = firstNumber
+    self.firstEditNumber = firstEditNumber
     checksum = encoded().checksum
   }
 
@@ -76,7 +76,7 @@ package struct ManifestHeader: Hashable, Sendable {
     writer.u32(0)
     writer.uid(group)
     writer.uid(incarnation)
-    writer.u64(firstNumber)
+    writer.u64(firstEditNumber)
     writer.fill(0, count: Layout.manifestHeader - writer.count)
     let checksum = writer.crc32c(12..<Layout.manifestHeader)
     writer.replace(at: 8, with: checksum)
@@ -85,7 +85,9 @@ package struct ManifestHeader: Hashable, Sendable {
 
   package init(decoding bytes: RawSpan) throws(FormatError) {
     guard bytes.byteCount >= Layout.manifestHeader else {
-      throw FormatError(.truncated, "manifest header has \(bytes.byteCount) bytes, expected \(Layout.manifestHeader)")
+      throw FormatError(
+        .truncated,
+        "manifest header has \(bytes.byteCount) bytes, expected \(Layout.manifestHeader)")
     }
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "not a manifest") }
@@ -101,10 +103,12 @@ package struct ManifestHeader: Hashable, Sendable {
     try reader.skip(4)
     group = try reader.uid()
     incarnation = try reader.uid()
-    firstNumber = try reader.counter()
-    guard features.access(major: major) != .refuse else {
+    firstEditNumber = try reader.counter()
+    guard features.access(major: major) != .unsupported else {
       throw FormatError(
-        .unsupported, "manifest format \(major).\(minor) with \(features) requires a newer version of raftlog", at: 12)
+        .unsupported,
+        "manifest format \(major).\(minor) with \(features) requires a newer version of raftlog",
+        at: 12)
     }
   }
 }
@@ -140,7 +144,7 @@ package struct ManifestEdit: Hashable, Sendable {
   /// limit at about two million segments. That is 130 TB of log with 64 MiB segments, or 35 GB with
   /// the minimum segment size of 16 KiB.
   package static func requireEncodable(_ changes: [ManifestChange]) throws(FormatError) {
-    let count = bytes(of: changes)
+    let count = encodedSize(of: changes)
     guard count <= Layout.editBytesMax else {
       throw FormatError(
         .outOfRange,
@@ -149,7 +153,7 @@ package struct ManifestEdit: Hashable, Sendable {
     }
   }
 
-  private static func bytes(of changes: [ManifestChange]) -> Int {
+  private static func encodedSize(of changes: [ManifestChange]) -> Int {
     var writer = ByteWriter(capacity: Layout.sector)
     for change in changes { writer.change(change) }
     return writer.count
@@ -185,16 +189,22 @@ package struct ManifestEdit: Hashable, Sendable {
     edit: ManifestEdit, previousChecksum: UInt32, checksum: UInt32, extent: Int
   ) {
     var reader = ByteReader(bytes)
-    guard try reader.u32() == magic else { throw FormatError(.badMagic, "invalid manifest edit magic number") }
+    guard try reader.u32() == magic else {
+      throw FormatError(.badMagic, "invalid manifest edit magic number")
+    }
     let checksum = try reader.u32()
     let count = Int(try reader.u32())
     let previous = try reader.u32()
     let number = try reader.counter()
     guard count <= Layout.editBytesMax else {
-      throw FormatError(.outOfRange, "manifest edit of \(count) bytes exceeds the limit of \(Layout.editBytesMax)", at: 8)
+      throw FormatError(
+        .outOfRange, "manifest edit of \(count) bytes exceeds the limit of \(Layout.editBytesMax)",
+        at: 8)
     }
     let end = fixedBytes + count
-    guard bytes.byteCount >= end else { throw FormatError(.truncated, "manifest edit is truncated") }
+    guard bytes.byteCount >= end else {
+      throw FormatError(.truncated, "manifest edit is truncated")
+    }
     guard CRC32C.checksum(bytes.extracting(8..<end)) == checksum else {
       throw FormatError(.badChecksum, "manifest edit checksum mismatch", at: 4)
     }
@@ -214,12 +224,13 @@ package struct ManifestEdit: Hashable, Sendable {
     case 2: return .opened(Boot(counter: try reader.counter(), random: try reader.u64()))
     case 3: return .closed(try reader.uid(), ordinal: try reader.u32())
     case 4: return .added(try reader.record())
-    case 5: return .ended(try reader.uid(), try reader.end(), isCut: try reader.u8() != 0)
+    case 5:
+      return .ended(try reader.uid(), try reader.end(), hasDiscardedTail: try reader.u8() != 0)
     case 6: return .sealed(try reader.uid(), try reader.seal())
-    case 7: return .first(try reader.counter(), previousTerm: try reader.counter())
+    case 7: return .logStart(try reader.counter(), previousTerm: try reader.counter())
     case 8: return .dropped(try reader.uid())
     case 9: return .droppedName(try reader.name())
-    case 10: return .forgotten(try reader.name())
+    case 10: return .deleted(try reader.name())
     case 11: return .replaced(try reader.uid(), by: try reader.record())
     default: throw FormatError(.unsupported, "unknown manifest change kind \(kind)")
     }
@@ -235,17 +246,17 @@ package struct ManifestImage: Sendable {
   package let end: Int
 
   /// Encodes `state` as edit `number`, followed by at least `headroom` zero bytes.
-  package init(state: ManifestState, number: UInt64, room: Int) {
+  package init(state: ManifestState, number: UInt64, headroom: Int) {
     let header = ManifestHeader(
-      group: state.group, incarnation: state.incarnation, firstNumber: number)
+      group: state.group, incarnation: state.incarnation, firstEditNumber: number)
     let edit = ManifestEdit(number: number, changes: state.changes)
       .encoded(previousChecksum: header.checksum)
     let used = Layout.manifestHeader + edit.bytes.count
-    var writer = ByteWriter(capacity: Layout.pages(used + room))
+    var writer = ByteWriter(capacity: Layout.roundUpToPage(used + headroom))
     let encodedHeader = header.encoded().bytes
     writer.bytes(encodedHeader.span)
     writer.bytes(edit.bytes.span)
-    writer.fill(0, count: Layout.pages(used + room) - used)
+    writer.fill(0, count: Layout.roundUpToPage(used + headroom) - used)
     bytes = writer.finish()
     checksum = edit.checksum
     end = used
@@ -279,7 +290,7 @@ extension ByteWriter {
       u8(6)
       self.uid(uid)
       self.seal(seal)
-    case .first(let index, let previousTerm):
+    case .logStart(let index, let previousTerm):
       u8(7)
       u64(index)
       u64(previousTerm)
@@ -289,7 +300,7 @@ extension ByteWriter {
     case .droppedName(let name):
       u8(9)
       self.name(name)
-    case .forgotten(let name):
+    case .deleted(let name):
       u8(10)
       self.name(name)
     case .replaced(let uid, let record):
@@ -332,8 +343,10 @@ extension ByteWriter {
     u8(record.purpose.rawValue)
     u64(UInt64(record.capacity))
     u32(record.durableThrough)
-    u8((record.end == nil ? 0 : 1) | (record.seal == nil ? 0 : 2) | (record.isCut ? 4 : 0))
-    if let origin = record.author {
+    u8(
+      (record.end == nil ? 0 : 1) | (record.seal == nil ? 0 : 2) | (record.hasDiscardedTail ? 4 : 0)
+    )
+    if let origin = record.origin {
       u64(origin.sequence)
       u8(origin.purpose.rawValue)
     }
@@ -374,9 +387,9 @@ extension ByteReader {
   }
 
   @_lifetime(self: copy self)
-  private mutating func authorship() throws(FormatError) -> SegmentOrigin {
+  private mutating func segmentOrigin() throws(FormatError) -> SegmentOrigin {
     let sequence = try counter()
-    guard let purpose = SegmentPurpose(rawValue: try u8()), purpose != .shipped else {
+    guard let purpose = SegmentPurpose(rawValue: try u8()), purpose != .transferred else {
       throw FormatError(.inconsistent, "transferred segment has an invalid original purpose")
     }
     return SegmentOrigin(sequence: sequence, purpose: purpose)
@@ -399,11 +412,12 @@ extension ByteReader {
     else {
       throw FormatError(.inconsistent, "segment record fields are out of range")
     }
-    let origin = try purpose == .shipped ? authorship() : nil
+    let origin = try purpose == .transferred ? segmentOrigin() : nil
     return try SegmentRecord(
       uid: uid, sequence: sequence, salt: salt, firstIndex: firstIndex, previousTerm: previousTerm,
-      headerChecksum: headerChecksum, purpose: purpose, author: origin, capacity: capacity,
+      headerChecksum: headerChecksum, purpose: purpose, origin: origin, capacity: capacity,
       durableThrough: durableThrough,
-      end: flags & 1 != 0 ? end() : nil, seal: flags & 2 != 0 ? seal() : nil, isCut: flags & 4 != 0)
+      end: flags & 1 != 0 ? end() : nil, seal: flags & 2 != 0 ? seal() : nil,
+      hasDiscardedTail: flags & 4 != 0)
   }
 }

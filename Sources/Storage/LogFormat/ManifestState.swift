@@ -61,7 +61,7 @@ package struct SegmentRecord: Hashable, Sendable {
   package var headerChecksum: UInt32
   package var purpose: SegmentPurpose
   /// The original header fields if `purpose` is `transferred`, otherwise `nil`.
-  package var author: SegmentOrigin?
+  package var origin: SegmentOrigin?
   /// The file size in bytes, including preallocated space, when the segment was added to the log.
   /// Until the segment is sealed, a crash cannot leave the file shorter than this.
   package var capacity: Int
@@ -73,7 +73,7 @@ package struct SegmentRecord: Hashable, Sendable {
   package var seal: SegmentSeal?
   /// Whether recovery excluded the data after `end` from the log following an unclean shutdown.
   /// That data remains in the file for diagnosis, and the segment is never sealed or transferred.
-  package var isCut: Bool
+  package var hasDiscardedTail: Bool
 
   /// Creates the record for a segment that is being added to the log.
   ///
@@ -84,7 +84,7 @@ package struct SegmentRecord: Hashable, Sendable {
   ///   - capacity: The file size in bytes.
   ///   - durableThrough: The ordinal of the last durable frame.
   package init(
-    header: SegmentHeader, as localSequence: UInt64? = nil, capacity: Int, durableThrough: UInt32 = 0
+    header: SegmentHeader, localSequence: UInt64? = nil, capacity: Int, durableThrough: UInt32 = 0
   ) {
     uid = header.uid
     sequence = localSequence ?? header.sequence
@@ -93,20 +93,20 @@ package struct SegmentRecord: Hashable, Sendable {
     previousTerm = header.previousTerm
     headerChecksum = header.checksum
     let isLocal = sequence == header.sequence
-    purpose = isLocal ? header.purpose : .shipped
-    author =
+    purpose = isLocal ? header.purpose : .transferred
+    origin =
       isLocal ? nil : SegmentOrigin(sequence: header.sequence, purpose: header.purpose)
     self.capacity = capacity
     self.durableThrough = durableThrough
     end = nil
     seal = nil
-    isCut = false
+    hasDiscardedTail = false
   }
 
   init(
     uid: UID, sequence: UInt64, salt: UInt64, firstIndex: LogIndex, previousTerm: Term,
-    headerChecksum: UInt32, purpose: SegmentPurpose, author: SegmentOrigin?, capacity: Int,
-    durableThrough: UInt32, end: SegmentEnd?, seal: SegmentSeal?, isCut: Bool
+    headerChecksum: UInt32, purpose: SegmentPurpose, origin: SegmentOrigin?, capacity: Int,
+    durableThrough: UInt32, end: SegmentEnd?, seal: SegmentSeal?, hasDiscardedTail: Bool
   ) {
     self.uid = uid
     self.sequence = sequence
@@ -115,19 +115,19 @@ package struct SegmentRecord: Hashable, Sendable {
     self.previousTerm = previousTerm
     self.headerChecksum = headerChecksum
     self.purpose = purpose
-    self.author = author
+    self.origin = origin
     self.capacity = capacity
     self.durableThrough = durableThrough
     self.end = end
     self.seal = seal
-    self.isCut = isCut
+    self.hasDiscardedTail = hasDiscardedTail
   }
 
   /// Reconstructs the header that the segment file is expected to have.
   package func header(group: UID) -> SegmentHeader {
     var header = SegmentHeader(
-      purpose: author?.purpose ?? purpose, group: group, uid: uid, salt: salt,
-      sequence: author?.sequence ?? sequence, firstIndex: firstIndex, previousTerm: previousTerm)
+      purpose: origin?.purpose ?? purpose, group: group, uid: uid, salt: salt,
+      sequence: origin?.sequence ?? sequence, firstIndex: firstIndex, previousTerm: previousTerm)
     // Use the recorded checksum, which the first frame is chained to. A recomputed checksum would
     // differ if a newer minor version added header fields.
     header.checksum = headerChecksum
@@ -141,13 +141,13 @@ package struct SegmentRecord: Hashable, Sendable {
 
 extension SegmentRecord {
   /// Records the end of the segment. Leaves the record unchanged on error.
-  package mutating func finish(at end: SegmentEnd, isCut: Bool) throws(FormatError) {
+  package mutating func finish(at end: SegmentEnd, hasDiscardedTail: Bool) throws(FormatError) {
     guard end.index >= previousIndex else {
       throw FormatError(.inconsistent, "segment \(fileName) ends before it begins")
     }
     var ended = self
     ended.end = end
-    ended.isCut = self.isCut || isCut
+    ended.hasDiscardedTail = self.hasDiscardedTail || hasDiscardedTail
     ended.durableThrough = max(durableThrough, end.ordinal)
     try ended.validate()
     self = ended
@@ -163,7 +163,7 @@ extension SegmentRecord {
 
   /// Throws unless `record` can replace this segment. The replacement must be sealed, end at the
   /// same index and term, and start no earlier.
-  package func validate(successor record: SegmentRecord) throws(FormatError) {
+  package func validate(replacement record: SegmentRecord) throws(FormatError) {
     try record.validate()
     guard let end, record.seal != nil, record.end?.index == end.index, record.end?.term == end.term,
       record.firstIndex >= firstIndex
@@ -175,18 +175,19 @@ extension SegmentRecord {
 
   /// Throws if the record's fields are inconsistent.
   package func validate() throws(FormatError) {
-    guard end != nil || (!isCut && seal == nil) else {
-      throw FormatError(.inconsistent, "segment \(fileName) has a seal or a discarded tail but no recorded end")
+    guard end != nil || (!hasDiscardedTail && seal == nil) else {
+      throw FormatError(
+        .inconsistent, "segment \(fileName) has a seal or a discarded tail but no recorded end")
     }
-    guard !isCut || seal == nil else {
+    guard !hasDiscardedTail || seal == nil else {
       throw FormatError(.inconsistent, "segment \(fileName) has both a seal and a discarded tail")
     }
-    guard (purpose == .shipped) == (author != nil) else {
+    guard (purpose == .transferred) == (origin != nil) else {
       throw FormatError(.inconsistent, "origin of segment \(fileName) does not match its purpose")
     }
   }
 
-  package var isThereTwice: FormatError {
+  package var duplicateError: FormatError {
     FormatError(.inconsistent, "segment \(fileName) has a duplicate name or UID")
   }
 }
@@ -206,7 +207,7 @@ public struct Boot: Hashable, Sendable {
   }
 
   /// The number of recent boots that the manifest retains: 16.
-  public static let kept = 16
+  public static let historyMax = 16
 }
 
 /// The segments and metadata of a log, obtained by applying the manifest's edits in order.
@@ -257,7 +258,7 @@ package struct ManifestState: Hashable, Sendable {
       self.incarnation = incarnation
     case .opened(let boot):
       boots.append(boot)
-      if boots.count > Boot.kept { boots.removeFirst(boots.count - Boot.kept) }
+      if boots.count > Boot.historyMax { boots.removeFirst(boots.count - Boot.historyMax) }
       isClosed = false
     case .closed(let uid, let ordinal):
       guard let last = segments.indices.last, segments[last].uid == uid else {
@@ -267,28 +268,29 @@ package struct ManifestState: Hashable, Sendable {
       isClosed = true
     case .added(let record):
       guard segments.last.map({ $0.end?.index == record.previousIndex }) ?? true else {
-        throw FormatError(.inconsistent, "segment \(record.fileName) is not contiguous with the previous segment")
+        throw FormatError(
+          .inconsistent, "segment \(record.fileName) is not contiguous with the previous segment")
       }
       try record.validate()
       guard !segments.contains(where: { $0.uid == record.uid || $0.name == record.name }),
         !dropped.contains(record.name)
-      else { throw record.isThereTwice }
+      else { throw record.duplicateError }
       segments.append(record)
     case .ended(let uid, let end, let hasDiscardedTail):
       let i = try position(of: uid)
-      try segments[i].finish(at: end, isCut: hasDiscardedTail)
+      try segments[i].finish(at: end, hasDiscardedTail: hasDiscardedTail)
     case .sealed(let uid, let seal):
       let i = try position(of: uid)
       try segments[i].seal(as: seal)
     case .replaced(let uid, let record):
       let i = try position(of: uid)
-      try segments[i].validate(successor: record)
+      try segments[i].validate(replacement: record)
       guard !segments.contains(where: { $0.uid == record.uid || $0.name == record.name }),
         !dropped.contains(record.name)
-      else { throw record.isThereTwice }
+      else { throw record.duplicateError }
       dropped.append(segments[i].name)
       segments[i] = record
-    case .first(let index, let previousTerm):
+    case .logStart(let index, let previousTerm):
       guard index >= firstIndex else {
         throw FormatError(.inconsistent, "first index decreases from \(firstIndex) to \(index)")
       }
@@ -299,9 +301,9 @@ package struct ManifestState: Hashable, Sendable {
       let record = segments.remove(at: i)
       dropped.append(record.name)
     case .droppedName(let name):
-      if let record = segments.first(where: { $0.name == name }) { throw record.isThereTwice }
+      if let record = segments.first(where: { $0.name == name }) { throw record.duplicateError }
       dropped.append(name)
-    case .forgotten(let name):
+    case .deleted(let name):
       dropped.removeAll { $0 == name }
     }
   }
@@ -312,10 +314,12 @@ package struct ManifestState: Hashable, Sendable {
     var term: Term = 0
     for (i, segment) in segments.enumerated() {
       if i > 0, segments[i - 1].end?.index != segment.previousIndex {
-        throw FormatError(.inconsistent, "segment \(segment.fileName) is not contiguous with the previous segment")
+        throw FormatError(
+          .inconsistent, "segment \(segment.fileName) is not contiguous with the previous segment")
       }
       guard segment.previousTerm >= term || i == 0 else {
-        throw FormatError(.inconsistent, "term decreases at the start of segment \(segment.fileName)")
+        throw FormatError(
+          .inconsistent, "term decreases at the start of segment \(segment.fileName)")
       }
       term = segment.previousTerm
       guard let end = segment.end else { continue }
@@ -339,7 +343,9 @@ package struct ManifestState: Hashable, Sendable {
       }
     }
     guard firstIndex >= 1, firstIndex > 1 || previousTerm == 0 else {
-      throw FormatError(.inconsistent, "invalid log start: first index \(firstIndex), previous term \(previousTerm)")
+      throw FormatError(
+        .inconsistent, "invalid log start: first index \(firstIndex), previous term \(previousTerm)"
+      )
     }
   }
 
@@ -360,7 +366,9 @@ package struct ManifestState: Hashable, Sendable {
     guard end.index >= segment.previousIndex, end.term == term,
       isEmpty == end.termRuns.isEmpty, isEmpty || end.termRuns[0].firstIndex == segment.firstIndex
     else {
-      throw FormatError(.inconsistent, "recorded end of segment \(segment.fileName) conflicts with its first index or terms")
+      throw FormatError(
+        .inconsistent,
+        "recorded end of segment \(segment.fileName) conflicts with its first index or terms")
     }
   }
 
@@ -375,7 +383,7 @@ package struct ManifestState: Hashable, Sendable {
   package var changes: [ManifestChange] {
     var changes: [ManifestChange] = [.identity(group: group, incarnation: incarnation)]
     changes += boots.map { .opened($0) }
-    if firstIndex > 1 { changes.append(.first(firstIndex, previousTerm: previousTerm)) }
+    if firstIndex > 1 { changes.append(.logStart(firstIndex, previousTerm: previousTerm)) }
     for record in segments { changes.append(.added(record)) }
     changes += dropped.map { .droppedName($0) }
     if isClosed, let last = segments.last {

@@ -92,7 +92,7 @@ package struct SegmentFooter: Hashable, Sendable {
 
   /// Returns the size in bytes of a footer with the given counts, including padding and trailer.
   package static func size(termRuns: Int, batches: Int) -> Int {
-    Layout.pages(fixedBytes + termRunBytes * termRuns + 16 * batches + trailerBytes)
+    Layout.roundUpToPage(fixedBytes + termRunBytes * termRuns + 16 * batches + trailerBytes)
   }
 
   package func encoded(header: SegmentHeader) -> Bytes {
@@ -146,7 +146,9 @@ package struct SegmentFooter: Hashable, Sendable {
     decoding bytes: RawSpan, header: SegmentHeader, batchIndex: Bool = true
   ) throws(FormatError) {
     var reader = ByteReader(bytes)
-    guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "invalid segment footer magic number") }
+    guard try reader.u64() == Self.magic else {
+      throw FormatError(.badMagic, "invalid segment footer magic number")
+    }
     let checksum = try reader.u32()
     let runs = Int(try reader.u32())
     let count = Int(try reader.u32())
@@ -160,7 +162,8 @@ package struct SegmentFooter: Hashable, Sendable {
     }
     let storedOffset = try reader.u64()
     guard storedOffset <= UInt64(Layout.segmentBytesMax) else {
-      throw FormatError(.outOfRange, "segment footer offset \(storedOffset) is out of range", at: 24)
+      throw FormatError(
+        .outOfRange, "segment footer offset \(storedOffset) is out of range", at: 24)
     }
     offset = Int(storedOffset)
     lastOrdinal = try reader.u32()
@@ -170,7 +173,7 @@ package struct SegmentFooter: Hashable, Sendable {
     digest = try reader.u32()
     try reader.skip(4)
     let copy = try reader.span(Self.headerCopy.count)
-    guard copy.isSame(as: header.encoded()[Self.headerCopy].span) else {
+    guard copy.hasSameBytes(as: header.encoded()[Self.headerCopy].span) else {
       throw FormatError(.inconsistent, "the footer belongs to another segment", at: 64)
     }
     try reader.skip(Self.fixedBytes - reader.offset)
@@ -206,9 +209,11 @@ package struct SegmentFooter: Hashable, Sendable {
   /// - Throws: `FormatError` if the magic number is wrong or the counts are impossibly large. Each
   ///   batch needs at least a page before the footer, and each term run at least one entry table
   ///   row. The term runs must also fit in a manifest edit.
-  package static func size(front bytes: RawSpan, at offset: Int) throws(FormatError) -> Int {
+  package static func size(prefix bytes: RawSpan, at offset: Int) throws(FormatError) -> Int {
     var reader = ByteReader(bytes)
-    guard try reader.u64() == Self.magic else { throw FormatError(.badMagic, "invalid segment footer magic number") }
+    guard try reader.u64() == Self.magic else {
+      throw FormatError(.badMagic, "invalid segment footer magic number")
+    }
     try reader.skip(4)
     let runs = Int(try reader.u32())
     let batches = Int(try reader.u32())
@@ -216,7 +221,8 @@ package struct SegmentFooter: Hashable, Sendable {
       runs <= min(offset / Layout.tableRow, Layout.editBytesMax / 16)
     else {
       throw FormatError(
-        .outOfRange, "footer at offset \(offset) lists too many batches (\(batches)) or term runs (\(runs))",
+        .outOfRange,
+        "footer at offset \(offset) lists too many batches (\(batches)) or term runs (\(runs))",
         at: 12)
     }
     return size(termRuns: runs, batches: batches)
@@ -230,14 +236,17 @@ package struct SegmentFooter: Hashable, Sendable {
     var reader = ByteReader(bytes.extracting(last: trailerBytes))
     let offset = try reader.u64()
     let checksum = try reader.u32()
-    guard try reader.u32() == trailerMagic else { throw FormatError(.badMagic, "invalid segment trailer magic number") }
+    guard try reader.u32() == trailerMagic else {
+      throw FormatError(.badMagic, "invalid segment trailer magic number")
+    }
     var encodedOffset = ByteWriter(capacity: 8)
     encodedOffset.u64(offset)
     guard CRC32C.checksum(encodedOffset.span) == checksum else {
       throw FormatError(.badChecksum, "segment trailer checksum mismatch")
     }
     guard offset <= UInt64(Layout.segmentBytesMax) else {
-      throw FormatError(.outOfRange, "footer offset \(offset) in the segment trailer is out of range")
+      throw FormatError(
+        .outOfRange, "footer offset \(offset) in the segment trailer is out of range")
     }
     return Int(offset)
   }

@@ -10,11 +10,11 @@ package enum SegmentPurpose: UInt8, Sendable, CaseIterable {
   /// Created by recovery to hold entries copied from the tail of the previously active segment.
   case copyForward = 1
   /// Received from another node. Used only in the manifest; the file keeps its original header.
-  case shipped = 2
+  case transferred = 2
   /// Created by an offline repair.
   case rebuilt = 3
   /// Created by a running node to replace a corrupt segment in the middle of the log.
-  case healed = 4
+  case repaired = 4
 }
 
 /// The first page of a segment file.
@@ -112,7 +112,8 @@ package struct SegmentHeader: Hashable, Sendable {
   /// version can be distinguished from corruption.
   package init(decoding bytes: RawSpan) throws(FormatError) {
     guard bytes.byteCount >= Layout.segmentHeader else {
-      throw FormatError(.truncated, "segment header has \(bytes.byteCount) bytes, expected \(Layout.segmentHeader)")
+      throw FormatError(
+        .truncated, "segment header has \(bytes.byteCount) bytes, expected \(Layout.segmentHeader)")
     }
     let purposeByte: UInt8
     let isPaddingZero: Bool
@@ -139,11 +140,14 @@ package struct SegmentHeader: Hashable, Sendable {
     firstIndex = try reader.counter()
     previousTerm = try reader.counter()
     isPaddingZero = bytes.extracting(reader.offset..<Layout.segmentHeader).isZero
-    guard features.access(major: major) != .refuse else {
+    guard features.access(major: major) != .unsupported else {
       throw FormatError(
-        .unsupported, "segment format \(major).\(minor) with \(features) requires a newer version of raftlog", at: 12)
+        .unsupported,
+        "segment format \(major).\(minor) with \(features) requires a newer version of raftlog",
+        at: 12)
     }
-    guard let purpose = SegmentPurpose(rawValue: purposeByte), firstIndex >= 1, isPaddingZero || minor > 0
+    guard let purpose = SegmentPurpose(rawValue: purposeByte), firstIndex >= 1,
+      isPaddingZero || minor > 0
     else {
       throw FormatError(.inconsistent, "segment header fields are out of range", at: 28)
     }

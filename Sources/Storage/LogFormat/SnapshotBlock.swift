@@ -28,7 +28,7 @@ package struct SnapshotFooter: Hashable, Sendable {
 
   fileprivate init() {}
 
-  fileprivate mutating func cover(_ bytes: RawSpan) {
+  fileprivate mutating func addToDigest(_ bytes: RawSpan) {
     digest = CRC32C.extend(digest, with: bytes)
     offset += bytes.byteCount
   }
@@ -55,7 +55,8 @@ package struct SnapshotFooter: Hashable, Sendable {
   package init(decoding bytes: RawSpan, at offset: Int) throws(FormatError) {
     var reader = ByteReader(bytes)
     guard try reader.u64() == Self.magic, bytes.byteCount == Self.bytes else {
-      throw FormatError(.truncated, "snapshot footer is missing; the file may be truncated", at: offset)
+      throw FormatError(
+        .truncated, "snapshot footer is missing; the file may be truncated", at: offset)
     }
     guard try reader.u32() == CRC32C.checksum(bytes.extracting(12...)) else {
       throw FormatError(.badChecksum, "snapshot footer checksum mismatch", at: offset)
@@ -65,7 +66,8 @@ package struct SnapshotFooter: Hashable, Sendable {
     self.offset = Int(try reader.counter())
     digest = try reader.u32()
     guard self.offset == offset else {
-      throw FormatError(.inconsistent, "snapshot footer is misplaced: expected offset \(self.offset)", at: offset)
+      throw FormatError(
+        .inconsistent, "snapshot footer is misplaced: expected offset \(self.offset)", at: offset)
     }
   }
 }
@@ -86,21 +88,23 @@ package struct SnapshotEncoder: Sendable {
   package static let blockBytes = 256 << 10
   fileprivate static let blockHeader = 16
 
-  private var end = SnapshotFooter()
+  private var footer = SnapshotFooter()
 
   package init() {}
 
   package mutating func begin(_ header: SnapshotHeader) -> Bytes {
-    precondition(end.offset == 0, "the snapshot header must be encoded first and only once")
+    precondition(footer.offset == 0, "the snapshot header must be encoded first and only once")
     return add(header.encoded)
   }
 
   /// Encodes the next chunk of state, which must contain between 1 and `blockBytes` bytes.
   package mutating func block(_ state: Bytes) -> Bytes {
-    precondition((1...Self.blockBytes).contains(state.count), "invalid snapshot block size: \(state.count) bytes")
+    precondition(
+      (1...Self.blockBytes).contains(state.count),
+      "invalid snapshot block size: \(state.count) bytes")
     var writer = ByteWriter(capacity: Self.blockHeader + state.count)
     writer.u32(0)
-    writer.u32(end.blocks)
+    writer.u32(footer.blocks)
     writer.u32(UInt32(state.count))
     writer.u32(0)
     // Compression must save at least one byte, because equal sizes denote an uncompressed block.
@@ -108,20 +112,20 @@ package struct SnapshotEncoder: Sendable {
     writer.replace(at: 12, with: UInt32(writer.count - Self.blockHeader))
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
-    end.blocks += 1
-    end.stateBytes += state.count
+    footer.blocks += 1
+    footer.stateBytes += state.count
     return add(writer.finish())
   }
 
-  package func finish() -> Bytes { end.encoded }
+  package func finish() -> Bytes { footer.encoded }
 
   private mutating func add(_ bytes: Bytes) -> Bytes {
-    end.cover(bytes.span)
+    footer.addToDigest(bytes.span)
     return bytes
   }
 
   /// The number of bytes encoded so far, excluding the footer.
-  package var count: Int { end.offset }
+  package var count: Int { footer.offset }
 }
 
 /// Decodes and verifies the blocks of a snapshot file in order, one at a time.
@@ -129,20 +133,20 @@ package struct SnapshotDecoder: Sendable {
   /// The maximum size of an encoded block, including its header.
   package static let blockBytesMax = SnapshotEncoder.blockHeader + SnapshotEncoder.blockBytes
 
-  private let end: SnapshotFooter
+  private let footer: SnapshotFooter
   /// The totals and digest of the data read so far. Must equal `footer` after the last block.
-  private var found = SnapshotFooter()
+  private var computed = SnapshotFooter()
 
   /// Creates a decoder from the file's encoded header and decoded footer.
-  package init(header: RawSpan, end: SnapshotFooter) {
-    self.end = end
-    found.cover(header)
+  package init(header: RawSpan, footer: SnapshotFooter) {
+    self.footer = footer
+    computed.addToDigest(header)
   }
 
   /// The file offset of the next block.
-  package var offset: Int { found.offset }
+  package var offset: Int { computed.offset }
   /// The number of uncompressed bytes that remain to be decoded.
-  package var remaining: Int { end.stateBytes - found.stateBytes }
+  package var remaining: Int { footer.stateBytes - computed.stateBytes }
 
   /// Returns the uncompressed contents of the next block, or `nil` after the last block.
   ///
@@ -151,8 +155,8 @@ package struct SnapshotDecoder: Sendable {
   /// - Throws: `FormatError` if the block is corrupt or, after the last block, if the data does not
   ///   match the footer.
   package mutating func block(_ bytes: RawSpan) throws(FormatError) -> Bytes? {
-    guard offset < end.offset else {
-      guard found == end else {
+    guard offset < footer.offset else {
+      guard computed == footer else {
         throw FormatError(.badChecksum, "the snapshot's blocks do not match its digest", at: offset)
       }
       return nil
@@ -162,23 +166,30 @@ package struct SnapshotDecoder: Sendable {
     let number = try reader.u32()
     let rawBytes = Int(try reader.u32())
     let storedBytes = Int(try reader.u32())
-    guard (1...SnapshotEncoder.blockBytes).contains(rawBytes), (1...rawBytes).contains(storedBytes) else {
-      throw FormatError(.outOfRange, "invalid snapshot block size: \(rawBytes) bytes uncompressed, \(storedBytes) bytes stored", at: offset)
+    guard (1...SnapshotEncoder.blockBytes).contains(rawBytes), (1...rawBytes).contains(storedBytes)
+    else {
+      throw FormatError(
+        .outOfRange,
+        "invalid snapshot block size: \(rawBytes) bytes uncompressed, \(storedBytes) bytes stored",
+        at: offset)
     }
     let payload = try reader.span(storedBytes)
     let block = bytes.extracting(0..<reader.offset)
     guard CRC32C.checksum(block.extracting(4...)) == checksum else {
       throw FormatError(
-        .badChecksum, "checksum mismatch in snapshot block \(found.blocks)", at: offset)
+        .badChecksum, "checksum mismatch in snapshot block \(computed.blocks)", at: offset)
     }
-    guard number == found.blocks, offset + block.byteCount <= end.offset else {
+    guard number == computed.blocks, offset + block.byteCount <= footer.offset else {
       throw FormatError(
-        .inconsistent, "snapshot block \(number) is misplaced (expected block \(found.blocks))", at: offset)
+        .inconsistent, "snapshot block \(number) is misplaced (expected block \(computed.blocks))",
+        at: offset)
     }
-    let state = storedBytes == rawBytes ? Bytes(copying: payload) : try LZ4.decompress(payload, rawBytes: rawBytes)
-    found.cover(block)
-    found.blocks += 1
-    found.stateBytes += rawBytes
+    let state =
+      storedBytes == rawBytes
+      ? Bytes(copying: payload) : try LZ4.decompress(payload, rawBytes: rawBytes)
+    computed.addToDigest(block)
+    computed.blocks += 1
+    computed.stateBytes += rawBytes
     return state
   }
 }

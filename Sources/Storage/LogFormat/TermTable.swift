@@ -42,7 +42,8 @@ public struct TermTable: Hashable, Sendable {
   ///
   /// - Precondition: `index > lastIndex` and `term >= lastTerm`.
   public mutating func append(through index: LogIndex, term: Term) {
-    precondition(index > lastIndex && term >= lastTerm, "index must increase and term must not decrease")
+    precondition(
+      index > lastIndex && term >= lastTerm, "index must increase and term must not decrease")
     if runs.last?.term != term { runs.append(TermRun(firstIndex: lastIndex + 1, term: term)) }
     lastIndex = index
   }

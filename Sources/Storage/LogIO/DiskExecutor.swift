@@ -6,7 +6,7 @@ package import LogBuffers
 /// removing it, so that later steps never write through a stale handle.
 package struct DiskExecutor: ~Copyable {
   package let directory: any StorageDirectory
-  private var open: [(name: String, file: any StorageFile)] = []
+  private var openFiles: [(name: String, file: any StorageFile)] = []
 
   package init(directory: any StorageDirectory) { self.directory = directory }
 
@@ -64,9 +64,9 @@ package struct DiskExecutor: ~Copyable {
   /// Returns the handle for `name`, opening the file if necessary.
   private mutating func file(_ name: String) throws(StorageError) -> any StorageFile {
     // Search backward, because most steps use the most recently opened file.
-    if let entry = open.last(where: { $0.name == name }) { return entry.file }
+    if let entry = openFiles.last(where: { $0.name == name }) { return entry.file }
     let file = try directory.open(name, .update)
-    open.append((name, file))
+    openFiles.append((name, file))
     return file
   }
 
@@ -74,7 +74,7 @@ package struct DiskExecutor: ~Copyable {
     close(name)
     try removeIfPresent(name)
     let file = try directory.open(name, .create)
-    open.append((name, file))
+    openFiles.append((name, file))
     return file
   }
 
@@ -85,7 +85,7 @@ package struct DiskExecutor: ~Copyable {
     }
   }
 
-  private mutating func close(_ name: String) { open.removeAll { $0.name == name } }
+  private mutating func close(_ name: String) { openFiles.removeAll { $0.name == name } }
 
   /// Copies a file in 1 MiB chunks to bound memory use. Unreadable sectors are filled with 0xEE.
   private mutating func copy(

@@ -145,7 +145,7 @@ public final class POSIXDirectory: StorageDirectory {
       try syncDirectory("\(path)/..")
     } catch {
       // An unreadable parent (mode 0711, for example) is acceptable. A failed sync is not.
-      guard error.operation == .open, error.isDenied else { throw error }
+      guard error.operation == .open, error.isPermissionDenied else { throw error }
     }
   }
 
@@ -177,7 +177,7 @@ public final class POSIXDirectory: StorageDirectory {
       unsafe openat(
         descriptor, POSIXLock.name, O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK, 0o644)
     }
-    lock.hold(file)
+    lock.adopt(file)
     try requireRegular(file, .lock, fullPath)
     guard raftlog_try_lock(file) == 0 else { throw Self.lockFailure(fullPath) }
     return lock
@@ -188,7 +188,7 @@ public final class POSIXDirectory: StorageDirectory {
     let directory = try retrying(.lock, path) {
       unsafe openat(descriptor, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     }
-    lock.hold(directory)
+    lock.adopt(directory)
     guard flock(directory, LOCK_EX | LOCK_NB) != 0 else { return }
     switch lastError() {
     case .notSupported, .invalidArgument, .badFileDescriptor, .noLocks:
@@ -231,7 +231,7 @@ private final class POSIXLock: DirectoryLock, @unchecked Sendable {
   private var descriptors: [Int32] = []
 
   /// Takes ownership of `descriptor`, which is closed when the lock is released.
-  func hold(_ descriptor: Int32) { descriptors.append(descriptor) }
+  func adopt(_ descriptor: Int32) { descriptors.append(descriptor) }
 
   func release() {
     for descriptor in descriptors { _ = close(descriptor) }

@@ -17,7 +17,7 @@ final class POSIXFile: StorageFile {
   private let path: String
   /// A second descriptor, opened lazily with `O_DIRECT`. The value is -1 before the first attempt
   /// and -2 if direct I/O is unavailable.
-  private let direct = Atomic<Int32>(-1)
+  private let cachedDirectDescriptor = Atomic<Int32>(-1)
 
   /// The minimum size at which page-aligned writes bypass the page cache. Direct I/O measured 10%
   /// faster for one page and five times as fast for 1 MiB.
@@ -31,7 +31,7 @@ final class POSIXFile: StorageFile {
   }
 
   deinit {
-    let directFD = direct.load(ordering: .relaxed)
+    let directFD = cachedDirectDescriptor.load(ordering: .relaxed)
     if directFD >= 0 { _ = close(directFD) }
     _ = close(descriptor)
   }
@@ -152,7 +152,7 @@ final class POSIXFile: StorageFile {
   }
 
   private func directDescriptor() -> Int32 {
-    let cached = direct.load(ordering: .acquiring)
+    let cached = cachedDirectDescriptor.load(ordering: .acquiring)
     if cached != -1 { return cached }
     let flag = raftlog_o_direct()
     var opened: Int32 = -2
@@ -161,7 +161,7 @@ final class POSIXFile: StorageFile {
       opened = unsafe open("/proc/self/fd/\(descriptor)", O_RDWR | O_CLOEXEC | flag)
       if opened < 0 { opened = -2 }
     }
-    let (exchanged, current) = direct.compareExchange(
+    let (exchanged, current) = cachedDirectDescriptor.compareExchange(
       expected: -1, desired: opened, ordering: .acquiringAndReleasing)
     if exchanged { return opened }
     if opened >= 0 { _ = close(opened) }
@@ -179,7 +179,7 @@ final class POSIXFile: StorageFile {
   }
 
   /// Errors are ignored because the request is only a hint to the kernel.
-  func forgetCached() {
+  func dropPageCache() {
     #if canImport(Darwin)
       _ = fcntl(descriptor, F_NOCACHE, 1)
     #else

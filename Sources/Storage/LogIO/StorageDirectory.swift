@@ -88,7 +88,7 @@ public protocol StorageFile: AnyObject, Sendable {
   func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError)
   /// Advises the kernel to evict the file's cached pages, so that later reads come from the device
   /// (`posix_fadvise`).
-  func forgetCached()
+  func dropPageCache()
   /// Makes the file's data and size durable (`fdatasync` or `F_FULLFSYNC`).
   func sync() throws(StorageError)
   /// Returns the file size.
@@ -108,7 +108,7 @@ public protocol DirectoryLock: AnyObject, Sendable {
 
 extension StorageFile {
   /// Does nothing. This default suits in-memory files, which have no page cache.
-  public func forgetCached() {}
+  public func dropPageCache() {}
   /// Writes only `bytes`. This default suits files that do not benefit from zero-filling.
   public func write(
     _ bytes: Bytes, at offset: Int, trailingZeros count: Int

@@ -61,7 +61,7 @@ public struct StorageError: Error, Hashable, Sendable {
   }
 
   /// The numeric value of `errno`.
-  public var number: Int { Int(errno.rawValue) }
+  public var errorNumber: Int { Int(errno.rawValue) }
   /// Whether the file system or the user's disk quota is full (`ENOSPC` or `EDQUOT`).
   public var isOutOfSpace: Bool { errno == .noSpace || errno == .diskQuotaExceeded }
   /// Whether a file or directory sync failed.
@@ -81,14 +81,14 @@ public struct StorageError: Error, Hashable, Sendable {
   ///
   /// This is `false` for errors of the process or host that could affect any file: `EMFILE`,
   /// `ENFILE`, `ENOMEM` and `EBADF`.
-  public var concernsFile: Bool {
+  public var isFileSpecific: Bool {
     switch errno {
     case .tooManyOpenFiles, .tooManyOpenFilesInSystem, .noMemory, .badFileDescriptor: false
     default: true
     }
   }
   /// Whether locking failed because `LOCK` is not a regular file.
-  public var isNoLockFile: Bool {
+  public var isInvalidLockFile: Bool {
     operation == .lock
       && (errno == .isDirectory || errno == .tooManySymbolicLinkLevels
         || errno == .noSuchAddressOrDevice)
@@ -108,11 +108,11 @@ public struct StorageError: Error, Hashable, Sendable {
     }
   }
   /// Whether permission was denied (`EACCES` or `EPERM`).
-  public var isDenied: Bool { errno == .permissionDenied || errno == .notPermitted }
+  public var isPermissionDenied: Bool { errno == .permissionDenied || errno == .notPermitted }
   /// Whether an open failed because the path is a symbolic link.
   public var isSymbolicLink: Bool { operation == .open && errno == .tooManySymbolicLinkLevels }
   /// Whether an open failed because the path is a directory, symbolic link, pipe or device.
-  public var isNoRegularFile: Bool {
+  public var isNotRegularFile: Bool {
     isSymbolicLink
       || operation == .open && (errno == .isDirectory || errno == .noSuchAddressOrDevice)
   }
@@ -123,7 +123,7 @@ extension StorageError: CustomStringConvertible {
   public var description: String {
     let location = offset.map { " at byte \($0)" } ?? ""
     let remedy =
-      if isNoLockFile {
+      if isInvalidLockFile {
         "; not a regular file: move it so that the log can create its lock file"
       } else if errno == .tooManyOpenFiles {
         "; raise the open file limit (ulimit -n)"

@@ -9,7 +9,7 @@ public struct RecoveryError: Error, Sendable {
     public let description: String
 
     /// Data that may have been acknowledged is corrupt or inconsistent.
-    public static let damaged = Code(description: "corrupt")
+    public static let corrupt = Code(description: "corrupt")
     /// A file that the log needs is missing.
     public static let lost = Code(description: "lost")
     /// A file requires a newer version of raftlog.
@@ -51,7 +51,7 @@ public struct RecoveryError: Error, Sendable {
   }
 
   /// Creates an error that describes the most severe of `findings`, which must not be empty.
-  package init(refusing findings: [Finding], path: String) {
+  package init(blockedBy findings: [Finding], path: String) {
     let mostSevere = findings.max { $0.severity < $1.severity }!
     let code: Code =
       switch mostSevere.verdict {
@@ -60,7 +60,7 @@ public struct RecoveryError: Error, Sendable {
       case .unsupported: .unsupported
       case .foreign: .foreign
       case .lostFile, .manifestLost: .lost
-      default: .damaged
+      default: .corrupt
       }
     let more = findings.count > 1 ? " (and \(findings.count - 1) more)" : ""
     self.init(

@@ -55,7 +55,7 @@ public struct LogError: Error, Sendable {
     /// An option is outside its valid range. The message names the option.
     public static let invalidOptions = Code(description: "invalidOptions")
     /// Recovery or a read detected corrupt data. For recovery, `LogError.findings` has the details.
-    public static let damaged = Code(description: "corrupt")
+    public static let corrupt = Code(description: "corrupt")
     /// A required segment is missing, or neither copy of the manifest is usable.
     public static let lost = Code(description: "lost")
     /// The log was written in a newer format than this version supports.
@@ -124,7 +124,7 @@ public struct LogError: Error, Sendable {
   /// Creates a non-fatal error for a new file that could not be created or renamed.
   ///
   /// `name` is the file's intended final name. The file was not part of the log yet.
-  init(obstructed error: StorageError, name: String) {
+  init(creatingFile error: StorageError, name: String) {
     let directory = error.path.split(separator: "/", omittingEmptySubsequences: false).dropLast()
     let path = (directory + [name[...]]).joined(separator: "/")
     self.init(
@@ -160,7 +160,7 @@ public struct LogError: Error, Sendable {
       case .notALogDirectory: .notALogDirectory
       case .compacted: .compacted
       case .storage: .storage
-      default: .damaged
+      default: .corrupt
       }
     self.init(code, error.message, storageError: error.storageError, findings: error.findings)
   }
@@ -184,7 +184,7 @@ extension LogError {
   /// Whether the cause is a shortage of file descriptors or memory, so that a retry may succeed.
   ///
   /// A poisoned log must be reopened before retrying.
-  public var isTransient: Bool { storageError.map { !$0.concernsFile } ?? false }
+  public var isTransient: Bool { storageError.map { !$0.isFileSpecific } ?? false }
 }
 
 extension LogError: CustomStringConvertible {

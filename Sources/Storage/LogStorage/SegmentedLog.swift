@@ -19,11 +19,11 @@ public struct LogStatus: Sendable {
   /// The term of the entry at `appendedIndex`.
   public var lastTerm: Term
   /// The number of segments, including the active segment.
-  public var segments: Int
+  public var segmentCount: Int
   /// The size of the log's files in bytes, including preallocated space and the reserve.
   public var diskBytes: Int
   /// The approximate number of syncs since the log was opened, excluding background work.
-  public var syncs: Int
+  public var syncCount: Int
 }
 
 /// A write-ahead log stored as segment files in one directory.
@@ -65,18 +65,18 @@ public struct LogStatus: Sendable {
 /// if a new segment cannot be created. These errors fail all queued appends and truncations, but
 /// the log remains usable.
 public final class SegmentedLog: Sendable {
-  let core: LogDriver
+  let driver: LogDriver
   private let reader: SegmentedLogReader
   /// The conditions, such as torn writes, that recovery found and handled when opening the log.
   public let findings: [Finding]
 
-  private init(core: LogDriver, findings: [Finding]) {
-    self.core = core
+  private init(driver: LogDriver, findings: [Finding]) {
+    self.driver = driver
     self.findings = findings
-    reader = SegmentedLogReader(core)
+    reader = SegmentedLogReader(driver)
   }
 
-  deinit { core.stop() }
+  deinit { driver.stop() }
 
   // MARK: Opening and closing
 
@@ -139,12 +139,12 @@ public final class SegmentedLog: Sendable {
     let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
     let driver = LogDriver(engine: engine, directory: directory, lock: lock, reporter: reporter)
     try driver.start()
-    return SegmentedLog(core: driver, findings: plan.findings)
+    return SegmentedLog(driver: driver, findings: plan.findings)
   }
 
   private static func requireLog(_ directory: any StorageDirectory) throws(LogError) {
     do {
-      if Diagnosis(try DirectoryEvidence.gather(directory)).isUninitialized {
+      if Diagnosis(try DirectoryEvidence.collect(directory)).isUninitialized {
         throw LogError(.noLog, "\(directory.path): the directory contains no log")
       }
     } catch let error as LogError {
@@ -168,12 +168,12 @@ public final class SegmentedLog: Sendable {
   public func close() async throws(LogError) {
     let result: Result<Void, LogError>
     do throws(LogError) {
-      let ticket = try core.request { engine throws(LogError) in try engine.close() }
-      result = await withCheckedContinuation { core.wait(.task($0), for: .done(ticket)) }
+      let ticket = try driver.request { engine throws(LogError) in try engine.close() }
+      result = await withCheckedContinuation { driver.wait(.task($0), for: .completed(ticket)) }
     } catch {
       result = .failure(error)
     }
-    core.stop()
+    driver.stop()
     try result.get()
   }
 
@@ -217,7 +217,7 @@ public final class SegmentedLog: Sendable {
     contentsOf payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) async throws(LogError) -> ClosedRange<LogIndex> {
     let receipt = try await enqueue(payloads, kind: kind, term: term)
-    try await wait(for: .done(receipt.ticket))
+    try await wait(for: .completed(receipt.ticket))
     return receipt.indices
   }
 
@@ -238,7 +238,7 @@ public final class SegmentedLog: Sendable {
   public func appendBlocking(
     contentsOf payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) throws(LogError) -> ClosedRange<LogIndex> {
-    try core.appendBlocking(Entries(payloads: payloads, kind: kind, term: term))
+    try driver.appendBlocking(AppendArguments(payloads: payloads, kind: kind, term: term))
   }
 
   /// Queues entries for appending and returns without waiting for them to be written.
@@ -270,7 +270,7 @@ public final class SegmentedLog: Sendable {
       if let receipt = try tryEnqueue(payloads, kind: kind, term: term, expecting: expecting) {
         return receipt
       }
-      try await wait(for: .room)
+      try await wait(for: .capacity)
     }
   }
 
@@ -282,7 +282,7 @@ public final class SegmentedLog: Sendable {
   /// - Parameter receipt: A receipt that this instance returned.
   /// - Throws: The `LogError` that caused the append to fail.
   public func wait(for receipt: AppendReceipt) async throws(LogError) {
-    try await wait(for: .done(receipt.ticket))
+    try await wait(for: .completed(receipt.ticket))
   }
 
   /// Waits until queued entries are synced to disk, regardless of the sync mode.
@@ -309,8 +309,8 @@ public final class SegmentedLog: Sendable {
   public func tryEnqueue(
     _ payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil, expecting: LogIndex? = nil
   ) throws(LogError) -> AppendReceipt? {
-    let entries = Entries(payloads: payloads, kind: kind, term: term, expecting: expecting)
-    return try core.append(entries)
+    let entries = AppendArguments(payloads: payloads, kind: kind, term: term, expecting: expecting)
+    return try driver.append(entries)
   }
 
   // MARK: Truncating, compacting and syncing
@@ -348,10 +348,10 @@ public final class SegmentedLog: Sendable {
   public func replace(
     after index: LogIndex, with payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) async throws(LogError) -> ClosedRange<LogIndex> {
-    let receipt = try core.request { engine throws(LogError) in
+    let receipt = try driver.request { engine throws(LogError) in
       try engine.replace(after: index, with: payloads, kind: kind, term: term)
     }
-    try await wait(for: .done(receipt.ticket))
+    try await wait(for: .completed(receipt.ticket))
     return receipt.indices
   }
 
@@ -389,38 +389,38 @@ public final class SegmentedLog: Sendable {
   private func perform(
     _ request: (inout LogEngine) throws(LogError) -> Ticket?
   ) async throws(LogError) {
-    guard let ticket = try core.request(request) else { return }
-    try await wait(for: .done(ticket))
+    guard let ticket = try driver.request(request) else { return }
+    try await wait(for: .completed(ticket))
   }
 
   // MARK: State
 
   /// The index of the first entry, or `appendedIndex + 1` if the log is empty.
-  public var firstIndex: LogIndex { core.state.withLock { $0.engine.firstIndex } }
+  public var firstIndex: LogIndex { driver.state.withLock { $0.engine.firstIndex } }
   /// The index of the last accepted entry, which may not be written yet. It is 0 for a new log.
-  public var appendedIndex: LogIndex { core.state.withLock { $0.engine.lastIndex } }
+  public var appendedIndex: LogIndex { driver.state.withLock { $0.engine.lastIndex } }
   /// The index of the last entry that is synced to disk and will survive a power failure.
-  public var durableIndex: LogIndex { core.state.withLock { $0.engine.durableIndex } }
+  public var durableIndex: LogIndex { driver.state.withLock { $0.engine.durableIndex } }
   /// The most recent durable term and vote.
-  public var hardState: HardState { core.state.withLock { $0.engine.hardState } }
+  public var hardState: HardState { driver.state.withLock { $0.engine.hardState } }
 
   /// Returns the term of an entry without reading from disk.
   ///
   /// - Parameter index: An index from `firstIndex - 1` through `appendedIndex`.
   /// - Returns: The term, or `nil` if `index` is outside that range.
   public func term(at index: LogIndex) -> Term? {
-    core.state.withLock { $0.engine.terms.term(at: index) }
+    driver.state.withLock { $0.engine.terms.term(at: index) }
   }
 
   /// The current indices and disk usage, captured atomically.
   public var status: LogStatus {
-    core.state.withLock { state in
+    driver.state.withLock { state in
       LogStatus(
         group: state.engine.group, incarnation: state.engine.manifest.incarnation,
         firstIndex: state.engine.firstIndex, appendedIndex: state.engine.lastIndex,
         durableIndex: state.engine.durableIndex, lastTerm: state.engine.lastTerm,
-        segments: state.engine.manifest.segments.count, diskBytes: state.engine.diskBytes,
-        syncs: state.engine.syncCount)
+        segmentCount: state.engine.manifest.segments.count, diskBytes: state.engine.diskBytes,
+        syncCount: state.engine.syncCount)
     }
   }
 
@@ -468,22 +468,24 @@ public final class SegmentedLog: Sendable {
   ///
   /// - Parameter index: The index of the first entry to deliver.
   /// - Returns: A sequence that ends when the log is closed and all entries have been delivered.
-  public func entries(from index: LogIndex) -> LogEntries { LogEntries(log: self, from: index) }
+  public func entries(from index: LogIndex) -> LogEntries {
+    LogEntries(log: self, startIndex: index)
+  }
 
   // MARK: Waiting
 
   func wait(for condition: WaitCondition) async throws(LogError) {
-    let registration = Mutex<WaiterTable.Place?>(nil)
+    let registration = Mutex<WaiterTable.Registration?>(nil)
     let result = await withTaskCancellationHandler {
       await withCheckedContinuation {
         (continuation: CheckedContinuation<Result<Void, LogError>, Never>) in
-        let registered = core.wait(.task(continuation), for: condition)
+        let registered = driver.wait(.task(continuation), for: condition)
         registration.withLock { $0 = registered }
         // If the task was cancelled before registration, the handler had nothing to cancel.
-        if let registered, Task.isCancelled { core.cancel(registered) }
+        if let registered, Task.isCancelled { driver.cancel(registered) }
       }
     } onCancel: {
-      if let registered = registration.withLock({ $0 }) { core.cancel(registered) }
+      if let registered = registration.withLock({ $0 }) { driver.cancel(registered) }
     }
     try result.get()
   }
@@ -507,42 +509,42 @@ public struct LogEntries: AsyncSequence, Sendable {
   /// The type of the values that the sequence delivers.
   public typealias Element = Entry
   let log: SegmentedLog
-  let from: LogIndex
+  let startIndex: LogIndex
 
   /// Creates an iterator positioned at the sequence's starting index.
-  public func makeAsyncIterator() -> Iterator { Iterator(log: log, from: from) }
+  public func makeAsyncIterator() -> Iterator { Iterator(log: log, startIndex: startIndex) }
 
   /// An iterator that buffers up to 1 MiB of payloads. It reads from disk on the calling thread.
   public struct Iterator: AsyncIteratorProtocol {
     private let log: SegmentedLog
     private let history: TruncationHistory
-    private let from: LogIndex
+    private let startIndex: LogIndex
     /// The index of the next entry to deliver.
     private var next: LogIndex
     private var buffer: [Entry] = []
     private var position = 0
     /// The number of truncations that `next` and `buffer` account for.
-    private var truncations: Int
+    private var truncationCount: Int
 
-    init(log: SegmentedLog, from: LogIndex) {
+    init(log: SegmentedLog, startIndex: LogIndex) {
       self.log = log
-      self.from = from
-      history = log.core.state.withLock { $0.engine.truncationHistory }
-      truncations = history.count
-      next = from
+      self.startIndex = startIndex
+      history = log.driver.state.withLock { $0.engine.truncationHistory }
+      truncationCount = history.count
+      next = startIndex
     }
 
     /// Waits for the next entry and returns it, or returns `nil` at the end of a closed log.
     public mutating func next() async throws(LogError) -> Entry? {
-      goBack()
+      rewindIfTruncated()
       while position == buffer.count {
         do {
-          try await log.wait(for: .readable(next, truncations: truncations))
+          try await log.wait(for: .readable(next, truncations: truncationCount))
         } catch  where error.code == .closed {
           return nil
         }
         try fill()
-        goBack()
+        rewindIfTruncated()
       }
       defer { position += 1 }
       next = buffer[position].index + 1
@@ -560,19 +562,19 @@ public struct LogEntries: AsyncSequence, Sendable {
     private mutating func fill() throws(LogError) {
       position = 0
       buffer = []
-      guard history.count == truncations else { return }
+      guard history.count == truncationCount else { return }
       do throws(LogError) {
         buffer = try log.read(next...LogIndex.max)
       } catch {
-        if history.count == truncations { throw error }
+        if history.count == truncationCount { throw error }
       }
     }
 
     /// After a truncation, discards the buffer and rewinds to the first deleted index if necessary.
-    private mutating func goBack() {
-      guard let (last, count) = history.lowest(since: truncations) else { return }
-      truncations = count
-      if next > last { next = Swift.max(from, last + 1) }
+    private mutating func rewindIfTruncated() {
+      guard let (last, count) = history.lowest(since: truncationCount) else { return }
+      truncationCount = count
+      if next > last { next = Swift.max(startIndex, last + 1) }
       position = 0
       buffer = []
     }

@@ -143,7 +143,7 @@ package final class SimulatedHost: NodeHost {
       let delegate = other.state.withLock({ $0.delegate })
     else { return false }
     let hello = own.hello
-    state.withLock { $0.incarnation = hello.announcement.incarnation }
+    state.withLock { $0.incarnation = hello.identity.incarnation }
     // The greeting and its answer are events of their nodes.
     world.add(other, at: world.now + Self.messageTime) { [self] in
       let isAccepted = (try? delegate.validateHandshake(by: hello)) != nil

@@ -219,7 +219,7 @@ public final class TestCluster<Machine: StateMachine> {
     let member = member(node)
     guard member.host.isUp else { return }
     // What was on its way to the disk does not get there.
-    members[node]!.disk = member.disk.afterCrash()
+    members[node]!.disk = member.disk.afterProcessCrash()
     member.log.abandon()
     world.finish(member.host)
     member.host.kill()
@@ -228,14 +228,14 @@ public final class TestCluster<Machine: StateMachine> {
   /// Ends a node as a loss of power does: what was not synced is gone.
   public func cutPower(of node: NodeID) {
     kill(node)
-    members[node]!.disk = member(node).disk.afterPowerCut()
+    members[node]!.disk = member(node).disk.afterPowerLoss()
   }
 
   /// Starts a node that was ended.
   public func restart(_ node: NodeID) throws {
     precondition(!isUp(node), "node \(node) runs")
     kill(node)
-    try start(node, on: member(node).disk.afterCrash())
+    try start(node, on: member(node).disk.afterProcessCrash())
   }
 
   /// False once it was ended, or has ended by itself.
@@ -255,7 +255,7 @@ extension NodeOptions {
   public static var small: NodeOptions {
     var options = NodeOptions()
     options.engine.segmentBytes = 64 << 10
-    options.engine.segmentBytesFirst = 16 << 10
+    options.engine.initialSegmentBytes = 16 << 10
     options.engine.reserveBytes = 16 << 10
     return options
   }

@@ -38,28 +38,30 @@ package struct CrashImages {
   let state: DiskState
   let directory: DirectoryModel
   /// Whether a sector that was being written may contain garbage.
-  let garbage: Bool
+  let allowsGarbage: Bool
   /// The maximum number of unsynced sectors for which all subsets are generated. Above this limit,
   /// subsets are sampled.
   package var exhaustiveMax = 8
 
-  package init(state: DiskState, directory: DirectoryModel, garbage: Bool, exhaustiveMax: Int = 8) {
+  package init(
+    state: DiskState, directory: DirectoryModel, allowsGarbage: Bool, exhaustiveMax: Int = 8
+  ) {
     self.state = state
     self.directory = directory
-    self.garbage = garbage
+    self.allowsGarbage = allowsGarbage
     self.exhaustiveMax = exhaustiveMax
   }
 
-  private struct Item {
+  private struct UnsyncedSector {
     var inode: Int
     var sector: Int
   }
 
   /// The contents of an unsynced sector after the crash.
-  private enum Fate {
+  private enum SectorOutcome {
     case old, new, zero, garbage
 
-    var mark: CrashOutcome {
+    var crashOutcome: CrashOutcome {
       switch self {
       case .old: .dropped
       case .new: .kept
@@ -71,43 +73,45 @@ package struct CrashImages {
 
   /// Calls `body` with each image until `body` returns `false`.
   package func forEach(using random: inout SplitMix64, _ body: (DiskImage) -> Bool) {
-    let sectors = pendingItems
-    let sizes = pendingSizes
-    for entries in entryChoices(using: &random) {
-      for outcomes in fateChoices(sectors, using: &random) {
+    let sectors = unsyncedSectors
+    let sizes = resizedInodes
+    for entries in directoryChoices(using: &random) {
+      for outcomes in sectorChoices(sectors, using: &random) {
         // Either all resized files keep their new size, or all revert to their old size.
         guard body(image(entries, sectors, outcomes, oldSizes: [])) else { return }
-        guard sizes.isEmpty || body(image(entries, sectors, outcomes, oldSizes: sizes)) else { return }
+        guard sizes.isEmpty || body(image(entries, sectors, outcomes, oldSizes: sizes)) else {
+          return
+        }
       }
     }
   }
 
   /// Returns one image, chosen at random.
-  package func draw(using random: inout SplitMix64) -> DiskImage {
-    let sectors = pendingItems
-    let entries = entryChoices(using: &random)
-    let outcomes = fateChoices(sectors, using: &random)
-    let sizes = random.next() & 1 == 0 ? pendingSizes : []
+  package func randomImage(using random: inout SplitMix64) -> DiskImage {
+    let sectors = unsyncedSectors
+    let entries = directoryChoices(using: &random)
+    let outcomes = sectorChoices(sectors, using: &random)
+    let sizes = random.next() & 1 == 0 ? resizedInodes : []
     return image(
       entries[Int(random.next() % UInt64(entries.count))], sectors,
       outcomes[Int(random.next() % UInt64(outcomes.count))], oldSizes: sizes)
   }
 
-  private var pendingItems: [Item] {
+  private var unsyncedSectors: [UnsyncedSector] {
     state.inodes.enumerated().flatMap { inode, content in
-      content.pending.map { Item(inode: inode, sector: $0) }
+      content.unsyncedSectors.map { UnsyncedSector(inode: inode, sector: $0) }
     }
   }
 
   /// The inode numbers of files whose size changed since their last sync.
-  private var pendingSizes: Set<Int> {
+  private var resizedInodes: Set<Int> {
     Set(
       state.inodes.indices.filter {
         state.inodes[$0].content.count != state.inodes[$0].durable.count
       })
   }
 
-  private func entryChoices(using random: inout SplitMix64) -> [[String: Int]] {
+  private func directoryChoices(using random: inout SplitMix64) -> [[String: Int]] {
     let pending = state.pendingEntries
     var choices: [[String: Int]] = []
     switch directory {
@@ -132,9 +136,11 @@ package struct CrashImages {
     return choices
   }
 
-  private func fateChoices(_ sectors: [Item], using random: inout SplitMix64) -> [[Fate]] {
+  private func sectorChoices(_ sectors: [UnsyncedSector], using random: inout SplitMix64)
+    -> [[SectorOutcome]]
+  {
     let count = sectors.count
-    var choices: [[Fate]] = []
+    var choices: [[SectorOutcome]] = []
     if count <= exhaustiveMax {
       for mask in 0..<(1 << count) {
         choices.append((0..<count).map { mask & (1 << $0) != 0 ? .new : .old })
@@ -154,22 +160,22 @@ package struct CrashImages {
     for i in 0..<count {
       choices.append((0..<count).map { $0 < i ? .new : $0 == i ? .zero : .old })
       choices.append((0..<count).map { $0 == i ? .zero : .new })
-      if garbage {
+      if allowsGarbage {
         choices.append((0..<count).map { $0 < i ? .new : $0 == i ? .garbage : .old })
         choices.append((0..<count).map { $0 == i ? .garbage : .new })
       }
     }
-    return choices + spoiledTogether(sectors)
+    return choices + twoFileCorruptions(sectors)
   }
 
   /// Returns outcomes that corrupt the unsynced sectors of two files at once. These catch code that
   /// overwrites both copies of redundant data without a sync in between.
-  private func spoiledTogether(_ sectors: [Item]) -> [[Fate]] {
+  private func twoFileCorruptions(_ sectors: [UnsyncedSector]) -> [[SectorOutcome]] {
     let files = Set(sectors.map(\.inode)).sorted()
-    var choices: [[Fate]] = []
+    var choices: [[SectorOutcome]] = []
     for (i, first) in files.enumerated() {
       for second in files[(i + 1)...] {
-        for outcome in garbage ? [Fate.zero, .garbage] : [.zero] {
+        for outcome in allowsGarbage ? [SectorOutcome.zero, .garbage] : [.zero] {
           choices.append(sectors.map { $0.inode == first || $0.inode == second ? outcome : .new })
         }
       }
@@ -178,7 +184,8 @@ package struct CrashImages {
   }
 
   private func image(
-    _ entries: [String: Int], _ sectors: [Item], _ outcomes: [Fate], oldSizes: Set<Int>
+    _ entries: [String: Int], _ sectors: [UnsyncedSector], _ outcomes: [SectorOutcome],
+    oldSizes: Set<Int>
   ) -> DiskImage {
     var contents: [Int: [UInt8]] = [:]
     for inode in Set(entries.values) {
@@ -196,17 +203,18 @@ package struct CrashImages {
     var outcomesByFile: [Int: Set<CrashOutcome>] = [:]
     for (pending, outcome) in zip(sectors, outcomes) where contents[pending.inode] != nil {
       let size = contents[pending.inode]!.count
-      let range = DiskState.range(pending.sector, size)
+      let range = DiskState.byteRange(pending.sector, size)
       guard !range.isEmpty else { continue }
       let source = state.inodes[pending.inode].content
-      outcomesByFile[pending.inode, default: []].insert(outcome.mark)
+      outcomesByFile[pending.inode, default: []].insert(outcome.crashOutcome)
       switch outcome {
       case .old: break
       case .new: contents[pending.inode]!.replaceSubrange(range, with: source[range])
       case .zero:
         contents[pending.inode]!.replaceSubrange(range, with: repeatElement(0, count: range.count))
       case .garbage:
-        contents[pending.inode]!.replaceSubrange(range, with: repeatElement(0x5C, count: range.count))
+        contents[pending.inode]!.replaceSubrange(
+          range, with: repeatElement(0x5C, count: range.count))
       }
     }
     for fileOutcomes in outcomesByFile.values {
@@ -214,6 +222,6 @@ package struct CrashImages {
       if fileOutcomes.isSuperset(of: [.kept, .dropped]) { observed.insert(.torn) }
     }
     let files = entries.sorted { $0.key < $1.key }.map { ($0.key, contents[$0.value]!) }
-    return DiskImage(files: files, hasGarbage: observed.contains(.garbage), fates: observed)
+    return DiskImage(files: files, hasGarbage: observed.contains(.garbage), outcomes: observed)
   }
 }

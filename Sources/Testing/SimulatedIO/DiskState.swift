@@ -7,7 +7,7 @@ package struct SimulatedInode: Sendable {
   /// The bytes that have been synced.
   package var durable: [UInt8] = []
   /// The sectors written since the last sync, in the order of their first write.
-  package var dirty: [Int] = []
+  package var dirtySectors: [Int] = []
 
   mutating func write(_ bytes: RawSpan, at offset: Int) {
     let end = offset + bytes.byteCount
@@ -19,16 +19,16 @@ package struct SimulatedInode: Sendable {
           from: source)
       }
     }
-    for sector in offset / DiskState.sector...(end - 1) / DiskState.sector
-    where !dirty.contains(sector) {
-      dirty.append(sector)
+    for sector in offset / DiskState.sectorBytes...(end - 1) / DiskState.sectorBytes
+    where !dirtySectors.contains(sector) {
+      dirtySectors.append(sector)
     }
   }
 
   mutating func resize(to size: Int) {
     if size < content.count {
       content.removeLast(content.count - size)
-      dirty.removeAll { $0 * DiskState.sector >= size }
+      dirtySectors.removeAll { $0 * DiskState.sectorBytes >= size }
     } else {
       Self.extend(&content, to: size)
     }
@@ -49,17 +49,17 @@ package struct SimulatedInode: Sendable {
     let size = content.count
     if durable.count > size { durable.removeLast(durable.count - size) }
     Self.extend(&durable, to: size)
-    for sector in dirty {
-      let range = DiskState.range(sector, size)
+    for sector in dirtySectors {
+      let range = DiskState.byteRange(sector, size)
       durable.replaceSubrange(range, with: content[range])
     }
-    dirty = []
+    dirtySectors = []
   }
 
   /// The dirty sectors that differ from their durable contents.
-  package var pending: [Int] {
-    dirty.filter { sector in
-      let range = DiskState.range(sector, content.count)
+  package var unsyncedSectors: [Int] {
+    dirtySectors.filter { sector in
+      let range = DiskState.byteRange(sector, content.count)
       guard !range.isEmpty else { return false }
       if range.upperBound <= durable.count { return content[range] != durable[range] }
       return range.contains { content[$0] != ($0 < durable.count ? durable[$0] : 0) }
@@ -68,7 +68,7 @@ package struct SimulatedInode: Sendable {
 }
 
 /// A directory change that is not yet durable.
-enum PendingEntry: Sendable {
+enum DirectoryChange: Sendable {
   case set(String, Int)
   case remove(String)
   case move(String, String, Int)
@@ -102,7 +102,7 @@ extension String {
 /// A file sync persists only that file's data and size. A directory sync persists only that
 /// directory's entries. Copies are cheap, so a test can save the state at every crash point.
 package struct DiskState: Sendable {
-  package static let sector = 512
+  package static let sectorBytes = 512
 
   /// All files, indexed by inode number.
   package var inodes: [SimulatedInode] = []
@@ -110,17 +110,19 @@ package struct DiskState: Sendable {
   package var entries: [String: Int] = [:]
   /// The directory entries that have been synced.
   var durableEntries: [String: Int] = [:]
-  var pendingEntries: [PendingEntry] = []
+  var pendingEntries: [DirectoryChange] = []
 
   /// Returns the byte range of a sector, clamped to the file size.
-  package static func range(_ sector: Int, _ size: Int) -> Range<Int> {
-    let start = min(sector * Self.sector, size)
-    return start..<min((sector + 1) * Self.sector, size)
+  package static func byteRange(_ sector: Int, _ size: Int) -> Range<Int> {
+    let start = min(sector * Self.sectorBytes, size)
+    return start..<min((sector + 1) * Self.sectorBytes, size)
   }
 
   /// Returns the complete sectors that contain a nonzero byte.
   package static func writtenSectors(_ content: [UInt8]) -> [Int] {
-    (0..<content.count / sector).filter { content[range($0, content.count)].contains { $0 != 0 } }
+    (0..<content.count / sectorBytes).filter {
+      content[byteRange($0, content.count)].contains { $0 != 0 }
+    }
   }
 
   /// The state after a power loss that discards all unsynced changes.
@@ -142,9 +144,10 @@ package struct DiskState: Sendable {
   /// Simulates `fsync` on a directory. `prefix` is empty for the log directory, or names a
   /// subdirectory such as `quarantine/`.
   mutating func syncEntries(prefix: String) {
-    var remaining: [PendingEntry] = []
+    var remaining: [DirectoryChange] = []
     for entry in pendingEntries {
-      let isInDirectory = prefix.isEmpty ? !entry.name.isInSubdirectory : entry.name.hasPrefix(prefix)
+      let isInDirectory =
+        prefix.isEmpty ? !entry.name.isInSubdirectory : entry.name.hasPrefix(prefix)
       if isInDirectory { entry.apply(to: &durableEntries) } else { remaining.append(entry) }
     }
     pendingEntries = remaining
@@ -157,15 +160,15 @@ package struct DiskImage: Sendable {
   /// Whether the crash filled a sector with garbage.
   package var hasGarbage = false
   /// The ways in which the crash affected unsynced changes.
-  package var fates: Set<CrashOutcome> = []
+  package var outcomes: Set<CrashOutcome> = []
 
   package init(
     files: [(name: String, content: [UInt8])], hasGarbage: Bool = false,
-    fates: Set<CrashOutcome> = []
+    outcomes: Set<CrashOutcome> = []
   ) {
     self.files = files
     self.hasGarbage = hasGarbage
-    self.fates = fates
+    self.outcomes = outcomes
   }
 
   /// A disk state in which all files of this image are durable.

@@ -51,7 +51,7 @@ package final class SharedDisk: StorageDirectory {
     try disk.withLock { (disk) throws(StorageError) in try disk.isLocked() }
   }
 
-  fileprivate func alone<T: Sendable>(
+  fileprivate func withLock<T: Sendable>(
     _ body: () throws(StorageError) -> T
   ) throws(StorageError) -> T {
     try disk.withLock { (_) throws(StorageError) in try body() }
@@ -82,26 +82,26 @@ private final class SharedFile: StorageFile {
   }
 
   func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
-    try disk.alone { () throws(StorageError) in try file.read(count, at: offset) }
+    try disk.withLock { () throws(StorageError) in try file.read(count, at: offset) }
   }
   func write(_ bytes: Bytes, at offset: Int) throws(StorageError) {
-    try disk.alone { () throws(StorageError) in try file.write(bytes, at: offset) }
+    try disk.withLock { () throws(StorageError) in try file.write(bytes, at: offset) }
   }
   func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError) {
-    try disk.alone { () throws(StorageError) in
+    try disk.withLock { () throws(StorageError) in
       try file.write(bytes, at: offset, trailingZeros: count)
     }
   }
   func sync() throws(StorageError) {
-    try disk.alone { () throws(StorageError) in try file.sync() }
+    try disk.withLock { () throws(StorageError) in try file.sync() }
   }
   func size() throws(StorageError) -> Int {
-    try disk.alone { () throws(StorageError) in try file.size() }
+    try disk.withLock { () throws(StorageError) in try file.size() }
   }
   func truncate(to size: Int) throws(StorageError) {
-    try disk.alone { () throws(StorageError) in try file.truncate(to: size) }
+    try disk.withLock { () throws(StorageError) in try file.truncate(to: size) }
   }
   func extendWithZeros(to size: Int) throws(StorageError) {
-    try disk.alone { () throws(StorageError) in try file.extendWithZeros(to: size) }
+    try disk.withLock { () throws(StorageError) in try file.extendWithZeros(to: size) }
   }
 }

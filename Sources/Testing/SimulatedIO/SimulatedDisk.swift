@@ -10,12 +10,12 @@ package enum SimulatedFault: Sendable, Hashable {
   /// The given mutating call fails and has no effect.
   case fail(call: Int, errno: Int32)
   /// The given mutating call and all later mutating calls fail and have no effect.
-  case failForGood(from: Int, errno: Int32)
+  case failPersistently(from: Int, errno: Int32)
   /// The given write stores half of its bytes, then fails with `ENOSPC`.
   case shortWrite(call: Int)
   /// The given file sync fails with `EIO` and marks the dirty pages clean, as Linux does. A retry
   /// therefore succeeds without writing those pages.
-  case syncLies(call: Int)
+  case syncDropsPages(call: Int)
   /// Reads of the sector fail with `EIO` until a write covers the entire sector, which models
   /// sector remapping. The fault follows the file across renames.
   case unreadable(file: String, sector: Int)
@@ -33,78 +33,78 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package var state: DiskState
   /// Receives the current state before each mutating call, so that a test can simulate a crash
   /// between any two calls.
-  package var onChange: ((DiskState) -> Void)?
+  package var willMutate: ((DiskState) -> Void)?
   package var faults: [SimulatedFault] = []
   /// The maximum total size of all files in bytes, or `nil` for no limit.
   package var capacity: Int?
   /// The number of mutating calls: creates, writes, resizes, renames, removals and syncs.
-  package private(set) var changes = 0
-  package private(set) var writes = 0
-  package private(set) var syncs = 0
-  package private(set) var reads = 0
+  package private(set) var mutationCount = 0
+  package private(set) var writeCount = 0
+  package private(set) var syncCount = 0
+  package private(set) var readCount = 0
   /// The number of calls that failed because of an injected fault or a full disk.
-  package private(set) var failures = 0
+  package private(set) var failureCount = 0
   /// The number of calls that failed because they would have exceeded `capacity`.
-  package private(set) var refusals = 0
+  package private(set) var diskFullErrors = 0
   package private(set) var failedReads = 0
   package private(set) var failedSyncs = 0
-  package private(set) var cutWrites = 0
-  private var isHeld = false
+  package private(set) var shortWrites = 0
+  private var isLockHeld = false
 
   package init(_ state: DiskState) { self.state = state }
 
   package convenience init() { self.init(DiskState()) }
 
   /// Makes the next file sync fail and mark its dirty pages clean without writing them.
-  package func failNextSync() { faults.append(.syncLies(call: syncs + 1)) }
+  package func failNextSync() { faults.append(.syncDropsPages(call: syncCount + 1)) }
 
   /// Makes mutating calls fail with `EIO`, starting with the `count`-th call from now.
-  package func failForGood(after count: Int) {
-    faults.append(.failForGood(from: changes + count, errno: 5))
+  package func failPersistently(after count: Int) {
+    faults.append(.failPersistently(from: mutationCount + count, errno: 5))
   }
 
   /// Removes all faults and the capacity limit, and resets the failure counters.
-  package func heal() {
+  package func clearFaults() {
     faults = []
-    failures = 0
+    failureCount = 0
     capacity = nil
-    refusals = 0
+    diskFullErrors = 0
     failedReads = 0
     failedSyncs = 0
-    cutWrites = 0
+    shortWrites = 0
   }
 
   /// Returns a copy of the disk after a process crash, which preserves unsynced writes.
-  package func afterCrash() -> SimulatedDisk { SimulatedDisk(state) }
+  package func afterProcessCrash() -> SimulatedDisk { SimulatedDisk(state) }
 
   /// Returns a copy of the disk after a power loss that discards all unsynced changes.
-  package func afterPowerCut() -> SimulatedDisk { SimulatedDisk(state.synced) }
+  package func afterPowerLoss() -> SimulatedDisk { SimulatedDisk(state.synced) }
 
   /// The total size of all files.
   package var usedBytes: Int {
     state.entries.values.reduce(0) { $0 + state.inodes[$1].content.count }
   }
 
-  private func changing(
+  private func beginMutation(
     _ operation: StorageError.Operation, _ name: String
   ) throws(StorageError) {
-    onChange?(state)
-    changes += 1
+    willMutate?(state)
+    mutationCount += 1
     for fault in faults {
-      if case .fail(let call, let errno) = fault, call == changes {
-        throw failure(operation, name, errno)
+      if case .fail(let call, let errno) = fault, call == mutationCount {
+        throw recordFailure(operation, name, errno)
       }
-      if case .failForGood(let first, let errno) = fault, changes >= first {
-        throw failure(operation, name, errno)
+      if case .failPersistently(let first, let errno) = fault, mutationCount >= first {
+        throw recordFailure(operation, name, errno)
       }
     }
   }
 
   /// Counts a failed call and returns the error to throw.
-  private func failure(
+  private func recordFailure(
     _ operation: StorageError.Operation, _ name: String, _ errno: Int32, at offset: Int? = nil
   ) -> StorageError {
-    failures += 1
+    failureCount += 1
     return StorageError(
       operation, path: "\(path)/\(name)", errno: Errno(rawValue: errno), offset: offset)
   }
@@ -114,7 +114,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     for fault in faults {
       if case .unopenable(let file, let errno) = fault, file == name, access != .create {
-        throw failure(.open, name, errno)
+        throw recordFailure(.open, name, errno)
       }
     }
     switch access {
@@ -124,7 +124,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
       }
       return SimulatedFile(self, inode, name)
     case .create:
-      try changing(.open, name)
+      try beginMutation(.open, name)
       guard state.entries[name] == nil else {
         throw StorageError(.open, path: "\(path)/\(name)", errno: .fileExists)
       }
@@ -141,7 +141,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   }
 
   package func rename(_ from: String, to: String) throws(StorageError) {
-    try changing(.rename, from)
+    try beginMutation(.rename, from)
     guard let inode = state.entries[from] else {
       throw StorageError(.rename, path: "\(path)/\(from)", errno: .noSuchFileOrDirectory)
     }
@@ -157,7 +157,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     guard state.entries[name] != nil else {
       throw StorageError(.remove, path: "\(path)/\(name)", errno: .noSuchFileOrDirectory)
     }
-    try changing(.remove, name)
+    try beginMutation(.remove, name)
     state.unlink(name)
     dropFaults(of: name)
   }
@@ -165,19 +165,19 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package func makeDirectory(_ name: String) throws(StorageError) {}
 
   package func sync(_ subdirectory: String?) throws(StorageError) {
-    try changing(.syncDirectory, subdirectory ?? ".")
+    try beginMutation(.syncDirectory, subdirectory ?? ".")
     state.syncEntries(prefix: subdirectory.map { "\($0)/" } ?? "")
   }
 
   package func lock() throws(StorageError) -> any DirectoryLock {
-    guard !isHeld else { throw StorageError(.lock, path: path, errno: .wouldBlock) }
-    isHeld = true
+    guard !isLockHeld else { throw StorageError(.lock, path: path, errno: .wouldBlock) }
+    isLockHeld = true
     return SimulatedLock(self)
   }
 
-  package func isLocked() throws(StorageError) -> Bool { isHeld }
+  package func isLocked() throws(StorageError) -> Bool { isLockHeld }
 
-  fileprivate func unlock() { isHeld = false }
+  fileprivate func unlock() { isLockHeld = false }
 
   // MARK: Per-file faults
 
@@ -200,10 +200,10 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     }
   }
 
-  private func reviveSectors(of name: String, in written: Range<Int>, size: Int) {
+  private func remapSectors(of name: String, in written: Range<Int>, size: Int) {
     faults.removeAll { fault in
       guard case .unreadable(let file, let sector) = fault, file == name else { return false }
-      let range = DiskState.range(sector, size)
+      let range = DiskState.byteRange(sector, size)
       return written.lowerBound <= range.lowerBound && written.upperBound >= range.upperBound
     }
   }
@@ -213,18 +213,18 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   fileprivate func read(
     _ inode: Int, _ name: String, _ count: Int, _ offset: Int
   ) throws(StorageError) -> Bytes {
-    reads += 1
+    readCount += 1
     let end = min(offset + count, state.inodes[inode].content.count)
     guard offset < end else { return Bytes() }
     for fault in faults {
-      if case .failRead(let call, let errno) = fault, call == reads {
+      if case .failRead(let call, let errno) = fault, call == readCount {
         failedReads += 1
-        throw failure(.read, name, errno, at: offset)
+        throw recordFailure(.read, name, errno, at: offset)
       }
       if case .unreadable(let file, let sector) = fault, file == name,
-        sector * DiskState.sector < end, (sector + 1) * DiskState.sector > offset
+        sector * DiskState.sectorBytes < end, (sector + 1) * DiskState.sectorBytes > offset
       {
-        throw failure(.read, name, Errno.ioError.rawValue, at: offset)
+        throw recordFailure(.read, name, Errno.ioError.rawValue, at: offset)
       }
     }
     let content = state.inodes[inode].content
@@ -234,18 +234,18 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   fileprivate func write(
     _ inode: Int, _ name: String, _ bytes: Bytes, _ offset: Int
   ) throws(StorageError) {
-    try changing(.write, name)
-    writes += 1
-    try reserve(inode, name, offset + bytes.count)
+    try beginMutation(.write, name)
+    writeCount += 1
+    try checkCapacity(inode, name, offset + bytes.count)
     for fault in faults {
-      if case .shortWrite(let call) = fault, call == writes {
-        cutWrites += 1
+      if case .shortWrite(let call) = fault, call == writeCount {
+        shortWrites += 1
         state.inodes[inode].write(bytes[0..<bytes.count / 2].span, at: offset)
-        throw failure(.write, name, Errno.noSpace.rawValue, at: offset)
+        throw recordFailure(.write, name, Errno.noSpace.rawValue, at: offset)
       }
     }
     state.inodes[inode].write(bytes.span, at: offset)
-    reviveSectors(of: name, in: offset..<offset + bytes.count, size: size(inode))
+    remapSectors(of: name, in: offset..<offset + bytes.count, size: size(inode))
   }
 
   /// Traps if zero-filling the range would overwrite data. The range must already be zero, so the
@@ -259,23 +259,23 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   }
 
   /// Throws `ENOSPC` if growing the file to `size` would exceed `capacity`.
-  fileprivate func reserve(_ inode: Int, _ name: String, _ size: Int) throws(StorageError) {
+  fileprivate func checkCapacity(_ inode: Int, _ name: String, _ size: Int) throws(StorageError) {
     let growth = max(0, size - state.inodes[inode].content.count)
     if let capacity, growth > 0, usedBytes + growth > capacity {
-      refusals += 1
-      throw failure(.write, name, Errno.noSpace.rawValue)
+      diskFullErrors += 1
+      throw recordFailure(.write, name, Errno.noSpace.rawValue)
     }
   }
 
   fileprivate func sync(_ inode: Int, _ name: String) throws(StorageError) {
-    try changing(.sync, name)
-    syncs += 1
+    try beginMutation(.sync, name)
+    syncCount += 1
     for fault in faults {
-      if case .syncLies(let call) = fault, call == syncs {
+      if case .syncDropsPages(let call) = fault, call == syncCount {
         // Mark the pages clean without making them durable.
-        state.inodes[inode].dirty = []
+        state.inodes[inode].dirtySectors = []
         failedSyncs += 1
-        throw failure(.sync, name, Errno.ioError.rawValue)
+        throw recordFailure(.sync, name, Errno.ioError.rawValue)
       }
     }
     state.inodes[inode].syncPending()
@@ -284,8 +284,8 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   fileprivate func size(_ inode: Int) -> Int { state.inodes[inode].content.count }
 
   fileprivate func resize(_ inode: Int, _ name: String, _ size: Int) throws(StorageError) {
-    try changing(.truncate, name)
-    try reserve(inode, name, size)
+    try beginMutation(.truncate, name)
+    try checkCapacity(inode, name, size)
     state.inodes[inode].resize(to: size)
   }
 }

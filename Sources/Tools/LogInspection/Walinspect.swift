@@ -12,12 +12,12 @@ package enum InspectionProgram {
   /// Runs the command given by the process arguments. Exits the process if the status is nonzero.
   package static func main() {
     StandardStreams.prepare()
-    Arguments.requireText(for: "walinspect")
+    Arguments.requireUTF8(for: "walinspect")
     Walinspect.main(nil)
   }
 
   /// The exit status and captured output of an in-process run.
-  package struct Outcome: Sendable {
+  package struct RunResult: Sendable {
     package let status: Int32
     /// The bytes written to standard output.
     package let output: [UInt8]
@@ -36,10 +36,10 @@ package enum InspectionProgram {
   ///     `salvage --to FILE` always writes to the real file system.
   package static func run(
     _ arguments: [String], in directories: [String: any StorageDirectory]? = nil
-  ) -> Outcome {
+  ) -> RunResult {
     let environment = CommandEnvironment(directories: directories)
     let status = CommandEnvironment.$current.withValue(environment) { perform(arguments) }
-    return Outcome(status: status, output: environment.output, errors: environment.errors)
+    return RunResult(status: status, output: environment.output, errors: environment.errors)
   }
 
   /// Behaves like `Walinspect.main`, but returns the status instead of exiting.

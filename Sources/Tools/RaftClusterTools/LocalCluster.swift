@@ -19,21 +19,21 @@ package final class LocalCluster: Sendable {
   /// A node did not exit with status 0 after SIGTERM.
   package struct UncleanExit: Error, CustomStringConvertible {
     let node: Int
-    let termination: ChildProcess.End
+    let termination: ChildProcess.Termination
 
     package var description: String { "node \(node) did not shut down cleanly: \(termination)" }
   }
 
   private struct Nodes {
     var processes: [Int: ChildProcess] = [:]
-    var isOver = false
+    var isShutDown = false
   }
 
   package let path: String
   /// The number of nodes. Their IDs are `1...count`.
   package let count: Int
   /// The path of the `raftlog` executable, or `nil` for the current executable.
-  private let program: String?
+  private let executable: String?
   /// Additional command-line arguments for every node.
   private let options: [String]
   private let peers: String
@@ -42,25 +42,25 @@ package final class LocalCluster: Sendable {
 
   /// Starts the nodes. Node N stores its data in `path/nodeN` and its output in `path/nodeN.log`.
   package init(
-    count: Int, in path: String, program: String? = nil, options: [String] = []
+    count: Int, in path: String, executable: String? = nil, options: [String] = []
   ) throws {
     self.count = count
     self.path = path
-    self.program = program
+    self.executable = executable
     self.options = options
-    let ports = try blocking { try await Self.freePorts(2 * count) }
+    let ports = try blocking { try await Self.reservePorts(2 * count) }
     peers = (0..<count).map { "\($0 + 1)=127.0.0.1:\(ports[$0])" }.joined(separator: ",")
     self.ports = Array(ports[count...])
     do {
       for node in 1...count { try start(node) }
     } catch {
-      end()
+      killAll()
       throw error
     }
   }
 
   /// Returns unused ports that the kernel will not assign as ephemeral ports for about a minute.
-  package static func freePorts(_ count: Int) async throws -> [Int] {
+  package static func reservePorts(_ count: Int) async throws -> [Int] {
     var ports: [Int] = []
     for _ in 0..<count { ports.append(try await reservePort()) }
     return ports
@@ -91,18 +91,19 @@ package final class LocalCluster: Sendable {
       permissions: .ownerReadWrite)
     try logFile.closeAfter {
       try nodes.withLock { nodes in
-        guard !nodes.isOver else { return }
+        guard !nodes.isShutDown else { return }
         nodes.processes[node] = try ChildProcess(
           [
             "serve", "--id", "\(node)", "--data", directory(of: node), "--peers", peers,
             "--client", "127.0.0.1:\(port(of: node))",
-          ] + options, of: program, without: "RAFTLOG_", output: logFile, errors: logFile)
+          ] + options, executable: executable, excludingEnvironmentPrefix: "RAFTLOG_",
+          output: logFile, errors: logFile)
       }
     }
   }
 
   /// Returns the node's process ID, or `nil` if the node has been stopped or killed.
-  package func process(of node: Int) -> Int32? { nodes.withLock { $0.processes[node]?.id } }
+  package func processID(of node: Int) -> Int32? { nodes.withLock { $0.processes[node]?.id } }
 
   /// Kills a node with SIGKILL and waits for it to exit.
   package func kill(_ node: Int) throws {
@@ -113,9 +114,9 @@ package final class LocalCluster: Sendable {
 
   /// Kills all nodes with SIGKILL and waits for them to exit. Later calls to `start` start no
   /// process.
-  package func end() {
+  package func killAll() {
     let processes = nodes.withLock { nodes in
-      nodes.isOver = true
+      nodes.isShutDown = true
       defer { nodes.processes = [:] }
       return nodes.processes
     }
@@ -138,7 +139,7 @@ package final class LocalCluster: Sendable {
     if let failure { throw failure }
   }
 
-  private func lastWords(of node: Int) -> String {
+  private func lastOutputLine(of node: Int) -> String {
     let text = (try? TextFile.read("\(path)/node\(node).log")) ?? ""
     return text.split(whereSeparator: \.isNewline).last.map(String.init) ?? "(no output)"
   }
@@ -148,11 +149,11 @@ package final class LocalCluster: Sendable {
   package func port(of node: Int) -> Int { ports[node - 1] }
 
   package func client(of node: Int) async throws(ClientError) -> RESPClient {
-    try await .connect(host: "127.0.0.1", port: port(of: node), patience: .seconds(10))
+    try await .connect(host: "127.0.0.1", port: port(of: node), timeout: .seconds(10))
   }
 
   /// Connects to a node that may still be starting, retrying for up to 60 seconds.
-  package func patientClient(of node: Int) async throws(ClientError) -> RESPClient {
+  package func waitForClient(of node: Int) async throws(ClientError) -> RESPClient {
     let deadline = ContinuousClock.now + .seconds(60)
     while true {
       do throws(ClientError) {
@@ -174,10 +175,11 @@ package final class LocalCluster: Sendable {
     while true {
       let exited = nodes.withLock { $0.processes.first { !$0.value.isRunning }?.key }
       if let exited {
-        throw ClientError("node \(exited) exited unexpectedly: \(lastWords(of: exited))")
+        throw ClientError("node \(exited) exited unexpectedly: \(lastOutputLine(of: exited))")
       }
       guard ContinuousClock.now < deadline else {
-        throw ClientError("no leader after 60 seconds; last output of node 1: \(lastWords(of: 1))")
+        throw ClientError(
+          "no leader after 60 seconds; last output of node 1: \(lastOutputLine(of: 1))")
       }
       node = node % count + 1
       if let client = try? await client(of: node) {

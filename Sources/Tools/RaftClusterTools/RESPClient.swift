@@ -40,18 +40,18 @@ package final class RESPClient: Sendable {
   ///   - tls: The TLS context, or `nil` for plaintext.
   ///   - group: The event loop group for the connection.
   package static func connect(
-    host: String, port: Int, patience: TimeAmount? = nil, trust: ClientTLS? = nil,
+    host: String, port: Int, timeout: TimeAmount? = nil, tls: ClientTLS? = nil,
     on group: any EventLoopGroup = MultiThreadedEventLoopGroup.singleton
   ) async throws(ClientError) -> RESPClient {
-    let handler = ReplyHandler(patience)
+    let handler = ReplyHandler(timeout)
     do {
       let channel = try await ClientBootstrap(group: group)
-        .connectTimeout(patience ?? .seconds(10))
+        .connectTimeout(timeout ?? .seconds(10))
         .channelOption(.tcpOption(.tcp_nodelay), value: 1)
         .channelOption(.socketOption(.so_keepalive), value: 1)
         .channelInitializer { channel in
           channel.eventLoop.makeCompletedFuture {
-            try trust?.make(channel, to: host)
+            try tls?.make(channel, to: host)
             try channel.pipeline.syncOperations.addHandler(handler)
           }
         }
@@ -87,27 +87,27 @@ package final class RESPClient: Sendable {
 private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   typealias InboundIn = ByteBuffer
 
-  private struct Waiting {
-    var missing: Int
+  private struct PendingRequest {
+    var remainingReplies: Int
     var replies: [Reply] = []
     var promise: EventLoopPromise<[Reply]>
   }
 
-  private let patience: TimeAmount?
-  private var waiting = Deque<Waiting>()
+  private let timeout: TimeAmount?
+  private var pending = Deque<PendingRequest>()
   private var input = ByteBuffer()
-  private var isOver = false
+  private var isClosed = false
   /// The first TLS error on the connection.
-  private var refusal: ClientError?
+  private var tlsError: ClientError?
   /// Closes the connection if no data arrives within the timeout.
-  private var writeStallTimer: Scheduled<Void>?
+  private var replyTimer: Scheduled<Void>?
 
-  init(_ timeout: TimeAmount?) { self.patience = timeout }
+  init(_ timeout: TimeAmount?) { self.timeout = timeout }
 
   func send(
     _ commands: [[[UInt8]]], _ promise: EventLoopPromise<[Reply]>, on channel: any Channel
   ) {
-    guard !isOver else {
+    guard !isClosed else {
       return promise.fail(ClientError("the connection is closed"))
     }
     guard !commands.isEmpty else { return promise.succeed([]) }
@@ -120,16 +120,16 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
         output.writeString("\r\n")
       }
     }
-    waiting.append(Waiting(missing: commands.count, promise: promise))
-    if writeStallTimer == nil { wait(channel) }
+    pending.append(PendingRequest(remainingReplies: commands.count, promise: promise))
+    if replyTimer == nil { resetTimer(channel) }
     channel.writeAndFlush(output, promise: nil)
   }
 
-  private func wait(_ channel: any Channel) {
-    writeStallTimer?.cancel()
-    writeStallTimer = nil
-    guard let delay = patience, !waiting.isEmpty else { return }
-    writeStallTimer = channel.eventLoop.scheduleTask(in: delay) { channel.close(promise: nil) }
+  private func resetTimer(_ channel: any Channel) {
+    replyTimer?.cancel()
+    replyTimer = nil
+    guard let delay = timeout, !pending.isEmpty else { return }
+    replyTimer = channel.eventLoop.scheduleTask(in: delay) { channel.close(promise: nil) }
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
@@ -137,12 +137,12 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
     if input.readableBytes == 0 { input = bytes } else { input.writeBuffer(&bytes) }
     var consumed = 0
     do throws(ProtocolError) {
-      while !waiting.isEmpty,
-        let reply = try Reply(decoding: input.readableBytesSpan, taken: &consumed)
+      while !pending.isEmpty,
+        let reply = try Reply(decoding: input.readableBytesSpan, consumed: &consumed)
       {
-        waiting[0].replies.append(reply)
-        waiting[0].missing -= 1
-        if waiting[0].missing == 0, let completed = waiting.popFirst() {
+        pending[0].replies.append(reply)
+        pending[0].remainingReplies -= 1
+        if pending[0].remainingReplies == 0, let completed = pending.popFirst() {
           completed.promise.succeed(completed.replies)
         }
       }
@@ -150,20 +150,20 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
       return context.close(promise: nil)
     }
     input.moveReaderIndex(forwardBy: consumed)
-    wait(context.channel)
+    resetTimer(context.channel)
   }
 
   func channelInactive(context: ChannelHandlerContext) {
-    isOver = true
-    writeStallTimer?.cancel()
+    isClosed = true
+    replyTimer?.cancel()
     // A TLS error is assumed to be a failed handshake, in which case the node received no request.
-    let error = refusal ?? ClientError("the connection closed before the reply", wasSent: true)
-    for request in waiting { request.promise.fail(error) }
-    waiting = []
+    let error = tlsError ?? ClientError("the connection closed before the reply", wasSent: true)
+    for request in pending { request.promise.fail(error) }
+    pending = []
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
-    refusal = refusal ?? ServerTLS.refusal(error).map { ClientError($0) }
+    tlsError = tlsError ?? ServerTLS.refusal(error).map { ClientError($0) }
     context.close(promise: nil)
   }
 }

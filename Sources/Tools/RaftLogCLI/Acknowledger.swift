@@ -8,7 +8,7 @@ import RaftLogToolSupport
 /// acknowledger stops the input.
 struct Acknowledger {
   /// The totals of all durable entries, and any errors.
-  struct Sum: Sendable {
+  struct Summary: Sendable {
     var entries = 0
     var bytes = 0
     /// The error that prevented further entries from becoming durable.
@@ -17,19 +17,19 @@ struct Acknowledger {
     var outputFailure: OutputError?
   }
 
-  private struct Enqueued: Sendable {
+  private struct PendingAppend: Sendable {
     let receipt: AppendReceipt
     let bytes: Int
   }
 
-  private let enqueued: AsyncStream<Enqueued>.Continuation
-  private let task: Task<Sum, Never>
+  private let enqueued: AsyncStream<PendingAppend>.Continuation
+  private let task: Task<Summary, Never>
 
   init(_ log: SegmentedLog, _ input: StandardInput, acks: Bool) {
-    let (stream, continuation) = AsyncStream.makeStream(of: Enqueued.self)
+    let (stream, continuation) = AsyncStream.makeStream(of: PendingAppend.self)
     enqueued = continuation
     task = Task.detached {
-      var summary = Sum()
+      var summary = Summary()
       for await next in stream {
         do throws(LogError) {
           try await log.waitUntilDurable(next.receipt)
@@ -59,11 +59,11 @@ struct Acknowledger {
   }
 
   func add(_ receipt: AppendReceipt, bytes: Int) {
-    enqueued.yield(Enqueued(receipt: receipt, bytes: bytes))
+    enqueued.yield(PendingAppend(receipt: receipt, bytes: bytes))
   }
 
   /// Blocks until all added entries are durable or the log fails.
-  func finish() -> Sum {
+  func finish() -> Summary {
     enqueued.finish()
     let task = task
     return blocking { await task.value }

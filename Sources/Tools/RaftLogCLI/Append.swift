@@ -51,9 +51,9 @@ struct Append: ParsableCommand {
   }
 
   func run() throws {
-    try exiting {
+    try runCommand {
       let input = try StandardInput()
-      let interruption = Interruption(of: input)
+      let interruption = InterruptHandler(stopping: input)
       let log = try open()
       log.reportRecovery()
       var session = AppendSession(log, input, acks: acks, limit: maxEntryBytes)
@@ -61,7 +61,7 @@ struct Append: ParsableCommand {
       if let signal = interruption.signal {
         StandardError.line(
           "raftlog: interrupted by signal \(signal); all complete lines read so far were appended")
-        Program.end(by: signal)
+        Program.terminate(signal: signal)
       }
       return .clean
     }
@@ -76,8 +76,8 @@ struct Append: ParsableCommand {
     do {
       return try SegmentedLog.open(data.path, options: options)
     } catch {
-      guard error.storageError?.isNoDirectory == true else { throw error }
-      throw Failure(.usage, "\(error.message); --data must be a directory")
+      guard error.storageError?.isNotDirectory == true else { throw error }
+      throw CommandFailure(.usage, "\(error.message); --data must be a directory")
     }
   }
 }

@@ -14,7 +14,7 @@ struct AppendSession {
   private var splitter: LineSplitter
   /// The index that the next line must receive. After a failed append, this check makes the log
   /// reject all later lines, so the log always holds a prefix of the input.
-  private var expected: LogIndex
+  private var expectedIndex: LogIndex
   private let start = ContinuousClock.now
   private let progress = ProgressLine("appending")
 
@@ -25,39 +25,39 @@ struct AppendSession {
     self.input = input
     acknowledger = Acknowledger(log, input, acks: acks)
     splitter = LineSplitter(limit: limit)
-    expected = log.appendedIndex + 1
+    expectedIndex = log.appendedIndex + 1
   }
 
   mutating func run() throws {
     var failure: (any Error)?
     do {
-      try takeInput()
+      try readInput()
     } catch {
       failure = error
     }
     try finish(after: failure)
   }
 
-  private mutating func takeInput() throws {
-    while let chunk = try input.next(Self.chunkBytes) {
+  private mutating func readInput() throws {
+    while let chunk = try input.readChunk(Self.chunkBytes) {
       if chunk.isEmpty {
-        if let last = splitter.last() { try enqueue([last]) }
+        if let last = splitter.finish() { try enqueue([last]) }
         return
       }
       let (lines, error) = splitter.lines(in: chunk)
       try enqueue(lines)
       if let error { throw error }
-      progress.show("line \(splitter.count), durable through entry \(log.durableIndex)")
+      progress.show("line \(splitter.lineCount), durable through entry \(log.durableIndex)")
     }
   }
 
   private mutating func enqueue(_ lines: [Bytes]) throws {
     guard !lines.isEmpty else { return }
-    let (log, expected) = (log, expected)
+    let (log, expected) = (log, expectedIndex)
     let receipt =
       try log.tryEnqueue(lines, expecting: expected)
       ?? blocking { try await log.enqueue(lines, expecting: expected) }
-    self.expected = receipt.indices.upperBound + 1
+    self.expectedIndex = receipt.indices.upperBound + 1
     acknowledger.add(receipt, bytes: lines.reduce(0) { $0 + $1.count })
   }
 
@@ -72,38 +72,38 @@ struct AppendSession {
     // Only the first error is thrown. `failure` goes last because a rejected enqueue may be a
     // consequence of an earlier write failure.
     causes += [summary.failure, synced.failure, summary.outputFailure, failure]
-    let syncs = log.status.syncs
+    let syncs = log.status.syncCount
     causes.append(Result { try blocking { try await log.close() } }.failure)
     progress.clear()
-    summarize(summary, syncs: syncs)
-    if let cause = causes.compactMap({ $0 }).first { throw Self.explained(cause) }
+    printSummary(summary, syncs: syncs)
+    if let cause = causes.compactMap({ $0 }).first { throw Self.userFacingError(cause) }
   }
 
-  private static func explained(_ error: any Error) -> any Error {
+  private static func userFacingError(_ error: any Error) -> any Error {
     switch error {
     case let error as LineTooLong:
-      Failure(
+      CommandFailure(
         .badInput,
-        "line \(error.line) is longer than \(TextFormat.plain(error.limit, "byte", "bytes")); "
+        "line \(error.line) is longer than \(TextFormat.ungroupedCount(error.limit, "byte", "bytes")); "
           + "the preceding lines were appended. Raise --max-entry-bytes or shorten the line.")
     case let error as OutputError:
       // Report even a broken pipe, because part of the input may not have been appended.
-      Failure(
-        .inputOutput,
+      CommandFailure(
+        .ioError,
         "cannot print acknowledgements: \(error.errno); the lines read so far were appended, "
           + "but any remaining input was not")
     default: error
     }
   }
 
-  private func summarize(_ summary: Acknowledger.Sum, syncs: Int) {
+  private func printSummary(_ summary: Acknowledger.Summary, syncs: Int) {
     let elapsed = (ContinuousClock.now - start).components
     let seconds = Double(elapsed.seconds) + Double(elapsed.attoseconds) / 1e18
     StandardError.line(
-      TextFormat.plain(summary.entries, "entry", "entries") + ", "
-        + TextFormat.plain(summary.bytes, "byte", "bytes")
+      TextFormat.ungroupedCount(summary.entries, "entry", "entries") + ", "
+        + TextFormat.ungroupedCount(summary.bytes, "byte", "bytes")
         + ", \(TextFormat.decimal(seconds, 2)) seconds, "
-        + TextFormat.plain(syncs, "sync", "syncs"))
+        + TextFormat.ungroupedCount(syncs, "sync", "syncs"))
   }
 }
 

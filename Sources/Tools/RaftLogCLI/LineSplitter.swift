@@ -21,10 +21,10 @@ struct LineTooLong: Error {
 /// buffered.
 struct LineSplitter {
   private let limit: Int
-  private var rest: [UInt8] = []
-  private var hasRest = false
+  private var partialLine: [UInt8] = []
+  private var hasPartialLine = false
   /// The number of lines returned so far.
-  private(set) var count: UInt64 = 0
+  private(set) var lineCount: UInt64 = 0
 
   init(limit: Int) { self.limit = limit }
 
@@ -35,31 +35,31 @@ struct LineSplitter {
     var start = 0
     while let end = Self.firstLF(in: chunk, from: start) {
       let fragment = chunk[start..<end]
-      guard rest.count + fragment.count <= limit else { return (lines, tooLong()) }
-      lines.append(hasRest ? Bytes(rest + fragment.array) : fragment)
-      rest = []
-      hasRest = false
-      count += 1
+      guard partialLine.count + fragment.count <= limit else { return (lines, lineTooLongError()) }
+      lines.append(hasPartialLine ? Bytes(partialLine + fragment.array) : fragment)
+      partialLine = []
+      hasPartialLine = false
+      lineCount += 1
       start = end + 1
     }
     if start < chunk.count {
       let fragment = chunk[start..<chunk.count]
-      guard rest.count + fragment.count <= limit else { return (lines, tooLong()) }
-      rest += fragment.array
-      hasRest = true
+      guard partialLine.count + fragment.count <= limit else { return (lines, lineTooLongError()) }
+      partialLine += fragment.array
+      hasPartialLine = true
     }
     return (lines, nil)
   }
 
   /// Returns the final line if the input did not end with LF.
-  mutating func last() -> Bytes? {
-    guard hasRest else { return nil }
-    hasRest = false
-    count += 1
-    return Bytes(rest)
+  mutating func finish() -> Bytes? {
+    guard hasPartialLine else { return nil }
+    hasPartialLine = false
+    lineCount += 1
+    return Bytes(partialLine)
   }
 
-  private func tooLong() -> LineTooLong { LineTooLong(line: count + 1, limit: limit) }
+  private func lineTooLongError() -> LineTooLong { LineTooLong(line: lineCount + 1, limit: limit) }
 
   private static func firstLF(in chunk: Bytes, from start: Int) -> Int? {
     unsafe chunk.span.withUnsafeBytes { bytes -> Int? in

@@ -26,7 +26,7 @@ struct Raftlog: ParsableCommand {
       """,
     version: Program.version,
     subcommands: [
-      Append.self, Read.self, Compact.self, Truncate.self, Serve.self, GroupStatus.self,
+      Append.self, Read.self, Compact.self, Truncate.self, Serve.self, StatusCommand.self,
       Members.self,
       RecoverQuorum.self, Scrub.self,
       Demo.self,
@@ -34,7 +34,7 @@ struct Raftlog: ParsableCommand {
 
   static func main() {
     StandardStreams.prepare()
-    Arguments.requireText(for: "raftlog")
+    Arguments.requireUTF8(for: "raftlog")
     main(nil)
   }
 }

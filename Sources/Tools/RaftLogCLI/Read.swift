@@ -27,58 +27,59 @@ struct Read: ParsableCommand {
   var json = false
 
   func run() throws {
-    try exiting { try read() }
+    try runCommand { try read() }
   }
 
   private func read() throws -> ExitStatus {
     let directory = try open()
-    let scan = try look(directory)
+    let scan = try scanDirectory(directory)
     let diagnosis = scan.diagnosis
     if diagnosis.isUninitialized {
       throw RecoveryError(.noLog, "\(data.path): the directory contains no log")
     }
     if let incompatibility = scan.findings.first(where: { $0.verdict.severity == .refused }) {
-      throw Failure(.refused, "\(data.path): \(incompatibility); \(incompatibility.verdict.action)")
+      throw CommandFailure(
+        .refused, "\(data.path): \(incompatibility); \(incompatibility.verdict.action)")
     }
-    for finding in scan.findings where isNews(finding, isLive: scan.isLive) {
-      let advice = finding.verdict.severity >= .damaged ? advice : ""
+    for finding in scan.findings where shouldReport(finding, isLive: scan.isLive) {
+      let advice = finding.verdict.severity >= .corrupt ? advice : ""
       StandardError.line("raftlog: \(data.path): \(finding)\(advice)")
     }
     guard let view = LogView(scan, in: directory) else {
       if let readError = scan.findings.first(where: { $0.verdict == .inputOutput }) {
-        throw Failure(.inputOutput, "\(data.path): \(readError); \(readError.verdict.action)")
+        throw CommandFailure(.ioError, "\(data.path): \(readError); \(readError.verdict.action)")
       }
-      throw Failure(
+      throw CommandFailure(
         .lost,
         "\(data.path): the manifest is lost; run `walinspect salvage` to extract the readable "
           + "entries, or `walinspect repair` to rebuild the manifest")
     }
-    try check(view)
+    try validateRange(view)
     do {
-      try follow ? printForEver(view, directory) : print(view, directory)
-    } catch let error as RecoveryError where error.code == .damaged || error.code == .lost {
+      try follow ? tail(view, directory) : print(view, directory)
+    } catch let error as RecoveryError where error.code == .corrupt || error.code == .lost {
       // Errors from `LogTailer` already start with the directory path.
       let prefix = error.message.hasPrefix("\(directory.path): ") ? "" : "\(data.path): "
-      let status: ExitStatus = error.code == .lost ? .lost : .damaged
-      throw Failure(
-        max(status, Self.status(scan.findings)), prefix + error.message + advice)
+      let status: ExitStatus = error.code == .lost ? .lost : .corrupt
+      throw CommandFailure(
+        max(status, Self.exitStatus(scan.findings)), prefix + error.message + advice)
     }
-    return Self.status(scan.findings)
+    return Self.exitStatus(scan.findings)
   }
 
   /// The suffix for messages about corrupt or lost data.
   private var advice: String { "; run `walinspect explain \(data.path)` for details" }
 
   /// Returns the exit status for the most severe finding that affects entries.
-  private static func status(_ findings: [Finding]) -> ExitStatus {
+  private static func exitStatus(_ findings: [Finding]) -> ExitStatus {
     let relevant = findings.filter {
-      $0.verdict != .voteLost && $0.file != DirectoryEvidence.Names.lock
+      $0.verdict != .voteLost && $0.file != DirectoryEvidence.FileNames.lock
     }
     let worst: Verdict.Severity? = relevant.map(\.severity).max()
     return switch worst {
-    case .damaged: .damaged
+    case .corrupt: .corrupt
     case .lost: .lost
-    case .inputOutput: .inputOutput
+    case .inputOutput: .ioError
     default: .clean
     }
   }
@@ -94,18 +95,18 @@ struct Read: ParsableCommand {
     }
   }
 
-  private func look(_ directory: POSIXDirectory) throws -> StableScan {
+  private func scanDirectory(_ directory: POSIXDirectory) throws -> StableScan {
     try StableScan(directory, pause: { Pause.milliseconds(20) })
   }
 
   /// Returns whether to print a finding. Leftover files are not part of the log. While a writer is
   /// running, recoverable findings are expected because writes are in progress.
-  private func isNews(_ finding: Finding, isLive: Bool) -> Bool {
-    finding.severity >= .damaged || (!isLive && finding.verdict != .leftover)
+  private func shouldReport(_ finding: Finding, isLive: Bool) -> Bool {
+    finding.severity >= .corrupt || (!isLive && finding.verdict != .leftover)
   }
 
   /// Throws if `--from` or `--to` refers to a compacted entry.
-  private func check(_ view: LogView) throws {
+  private func validateRange(_ view: LogView) throws {
     let first = view.firstIndex
     guard let missing = [range.from, range.to].compactMap({ $0 }).first(where: { $0 < first })
     else { return }
@@ -127,18 +128,18 @@ struct Read: ParsableCommand {
       }
     } catch let error as RecoveryError {
       try output.flush()
-      throw try compaction(of: next, behind: error, directory) ?? error
+      throw try compactionError(at: next, replacing: error, directory) ?? error
     }
     try output.flush()
   }
 
   /// Returns a `compacted` error if `error` occurred because a concurrent compaction deleted a
   /// segment. Otherwise returns `nil`.
-  private func compaction(
-    of next: LogIndex, behind error: RecoveryError, _ directory: POSIXDirectory
+  private func compactionError(
+    at next: LogIndex, replacing error: RecoveryError, _ directory: POSIXDirectory
   ) throws -> RecoveryError? {
     guard error.storageError?.isNotFound == true,
-      let first = LogView(try look(directory), in: directory)?.firstIndex, first > next
+      let first = LogView(try scanDirectory(directory), in: directory)?.firstIndex, first > next
     else { return nil }
     return RecoveryError(
       .compacted,
@@ -146,16 +147,16 @@ struct Read: ParsableCommand {
         + "the log now begins at \(first)")
   }
 
-  private func printForEver(_ view: LogView, _ directory: POSIXDirectory) throws {
+  private func tail(_ view: LogView, _ directory: POSIXDirectory) throws {
     var output = Output.standard
     let last = range.to ?? .max
-    var stream = EntryStream(
+    var stream = EntryPoller(
       directory, from: range.from ?? view.firstIndex, last: view.lastIndex,
-      tell: { StandardError.line("raftlog: \($0)") })
+      onWarning: { StandardError.line("raftlog: \($0)") })
     do {
       try stream.run(
-        settled: { try output.flush() },
-        pass: { entries in
+        afterPoll: { try output.flush() },
+        onEntries: { entries in
           for entry in entries where entry.index <= last { try print(entry, to: &output) }
           return entries.last!.index < last
         })

@@ -16,7 +16,7 @@ struct ClusterCommand: ParsableCommand {
       prints its seed and a reduced list of actions that still fails. The default seeds are 1-1000.
       """)
 
-  @OptionGroup var chosen: SeedOptions
+  @OptionGroup var seedOptions: SeedOptions
 
   @Option(help: "The number of node steps per run, before the liveness phase.")
   var steps = 5000
@@ -28,11 +28,11 @@ struct ClusterCommand: ParsableCommand {
   var shrink = true
 
   @Flag(help: "Fail if a fault type never took effect or a coverage point was never reached.")
-  var everyMark = false
+  var requireCoverage = false
 
   func validate() throws {
     guard steps >= 1 else { throw ValidationError("--steps must be at least 1.") }
-    guard !trace || chosen.seed != nil else {
+    guard !trace || seedOptions.seed != nil else {
       throw ValidationError("--trace requires --seed.")
     }
     guard threads >= 1, threads <= 64 else {
@@ -44,24 +44,24 @@ struct ClusterCommand: ParsableCommand {
   var trace = false
 
   /// No new runs start after this many failures.
-  private static let findingsMax = 5
+  private static let failuresMax = 5
 
-  private struct Sum {
+  private struct Totals {
     var report = ClusterReport()
-    var findings: [UInt64] = []
+    var failedSeeds: [UInt64] = []
     var hash: UInt64 = 0
   }
 
   func run() throws {
-    if let seed = chosen.seed, trace { return try printTrace(of: seed) }
+    if let seed = seedOptions.seed, trace { return try printTrace(of: seed) }
     raftlog_report_seed_on_trap()
-    let seeds = chosen.range(upTo: 1000)
+    let seeds = seedOptions.range(defaultLast: 1000)
     let next = Mutex<UInt64?>(seeds.lowerBound)
-    let totals = Mutex(Sum())
+    let totals = Mutex(Totals())
     let progress = Mutex(ProgressLine("runs"))
     let start = ContinuousClock.now
     try runThreads(threads) { _ in
-      while let seed = next.withLock({ take(&$0, of: seeds) }) {
+      while let seed = next.withLock({ claimSeed(&$0, of: seeds) }) {
         raftlog_set_current_seed(seed)
         let explorer = ClusterExplorer(seed: seed, steps: steps)
         let result = explorer.run()
@@ -69,16 +69,16 @@ struct ClusterCommand: ParsableCommand {
           totals.report.add(result.report)
           // Combine with XOR so that the hash does not depend on the order in which runs finish.
           totals.hash ^= result.traceHash &* (seed | 1)
-          if result.finding != nil { totals.findings.append(seed) }
-          if totals.findings.count >= Self.findingsMax { next.withLock { $0 = nil } }
+          if result.violation != nil { totals.failedSeeds.append(seed) }
+          if totals.failedSeeds.count >= Self.failuresMax { next.withLock { $0 = nil } }
           return totals.report.seeds
         }
         progress.withLock { $0.show(completed, of: seeds.count) }
-        if let violation = result.finding { show(violation, explorer, result) }
+        if let violation = result.violation { printFailure(violation, explorer, result) }
       }
     }
     progress.withLock { $0.clear() }
-    try show(totals.withLock { $0 }, took: ContinuousClock.now - start)
+    try printReport(totals.withLock { $0 }, elapsed: ContinuousClock.now - start)
   }
 
   private func printTrace(of seed: UInt64) throws {
@@ -86,7 +86,7 @@ struct ClusterCommand: ParsableCommand {
     var failure: OutputError?
     let result = ClusterExplorer(seed: seed, steps: steps).run { event in
       guard failure == nil else { return }
-      let line = event.line
+      let line = event.jsonLine
       do throws(OutputError) {
         try unsafe output.line(line.span.bytes)
       } catch {
@@ -95,30 +95,32 @@ struct ClusterCommand: ParsableCommand {
     }
     if let failure { throw failure }
     try output.flush()
-    guard let violation = result.finding else { return }
+    guard let violation = result.violation else { return }
     StandardError.line("FOUND seed \(seed): \(violation)")
     throw ExitCode(1)
   }
 
-  private func take(_ next: inout UInt64?, of seeds: ClosedRange<UInt64>) -> UInt64? {
+  private func claimSeed(_ next: inout UInt64?, of seeds: ClosedRange<UInt64>) -> UInt64? {
     guard let seed = next else { return nil }
     next = seed < seeds.upperBound ? seed + 1 : nil
     return seed
   }
 
-  private func show(_ violation: String, _ explorer: ClusterExplorer, _ result: ClusterHistory) {
-    var lines = ["FOUND seed \(explorer.seed): \(violation)", "  \(explorer.plan.words)"]
+  private func printFailure(
+    _ violation: String, _ explorer: ClusterExplorer, _ result: ClusterRunResult
+  ) {
+    var lines = ["FOUND seed \(explorer.seed): \(violation)", "  \(explorer.plan.summary)"]
     if shrink {
       let shrunk = explorer.shrunk(result.actions)
       lines.append("  reduced from \(result.actions.count) to \(shrunk.count) actions:")
       let replay = explorer.run(shrunk)
-      lines.append("  \(replay.finding ?? "the failure did not reproduce")")
-      lines += replay.story.map { "    \($0)" }
+      lines.append("  \(replay.violation ?? "the failure did not reproduce")")
+      lines += replay.actionLog.map { "    \($0)" }
     }
     print(lines.joined(separator: "\n"))
   }
 
-  private func show(_ totals: Sum, took time: Duration) throws {
+  private func printReport(_ totals: Totals, elapsed time: Duration) throws {
     let report = totals.report
     func line(_ label: String, _ value: some CustomStringConvertible) {
       print(label + String(repeating: " ", count: max(1, 48 - label.count)) + "\(value)")
@@ -133,23 +135,27 @@ struct ClusterCommand: ParsableCommand {
     line("proposals acknowledged", report.acknowledgements)
     line("membership changes and leadership transfers", report.changes)
     line("node starts", report.starts)
-    line("runs blocked by data loss", report.undecidable)
+    line("runs blocked by data loss", report.blockedByDataLoss)
     print("faults:")
-    for fault in ClusterFault.allCases { line("  \(fault.rawValue)", report.effects[fault] ?? 0) }
+    for fault in ClusterFault.allCases {
+      line("  \(fault.rawValue)", report.faultCounts[fault] ?? 0)
+    }
     print("coverage:")
-    for point in CoveragePoint.allCases { line("  \(point.rawValue)", report.marks[point] ?? 0) }
+    for point in CoveragePoint.allCases { line("  \(point.rawValue)", report.coverage[point] ?? 0) }
     line("trace hash", String(totals.hash, radix: 16))
-    line("failures", totals.findings.count)
-    guard totals.findings.isEmpty else {
+    line("failures", totals.failedSeeds.count)
+    guard totals.failedSeeds.isEmpty else {
       // Repeat the seeds, because the failure reports may have scrolled out of view.
-      line("failed seeds", totals.findings.map(String.init).joined(separator: " "))
+      line("failed seeds", totals.failedSeeds.map(String.init).joined(separator: " "))
       throw ExitCode(1)
     }
     let missing =
-      ClusterFault.allCases.filter { report.effects[$0] ?? 0 == 0 }.map(\.rawValue)
-      + CoveragePoint.allCases.filter { report.seeds >= $0.seeds && report.marks[$0] ?? 0 == 0 }
+      ClusterFault.allCases.filter { report.faultCounts[$0] ?? 0 == 0 }.map(\.rawValue)
+      + CoveragePoint.allCases.filter {
+        report.seeds >= $0.seedsMin && report.coverage[$0] ?? 0 == 0
+      }
       .map(\.rawValue)
-    guard !everyMark || missing.isEmpty else {
+    guard !requireCoverage || missing.isEmpty else {
       print("missing coverage: \(missing.joined(separator: "; "))")
       throw ExitCode(1)
     }

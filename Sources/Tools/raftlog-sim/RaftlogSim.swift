@@ -7,7 +7,8 @@ struct RaftlogSim: ParsableCommand {
     commandName: "raftlog-sim",
     abstract: "Runs deterministic fault simulations of the write-ahead log and Raft.",
     subcommands: [
-      Storage.self, Flips.self, Sectors.self, Images.self, Repairs.self, Cores.self,
-      ClusterCommand.self, Script.self,
+      StorageCommand.self, FlipsCommand.self, SectorsCommand.self, ImagesCommand.self,
+      RepairsCommand.self, CoresCommand.self,
+      ClusterCommand.self, ScenarioCommand.self,
     ])
 }

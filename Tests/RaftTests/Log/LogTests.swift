@@ -41,7 +41,7 @@ import Testing
       let from = max(Int(table.firstIndex) - 1, Int(random.next() % 6))
       guard from < theirs.count, let slice = slice(of: theirs[from...]) else { continue }
       let expected = (from..<theirs.count).first { $0 >= ours.count || ours[$0] != theirs[$0] }
-      #expect(table.firstDifference(from: slice) == expected.map { LogIndex($0) + 1 })
+      #expect(table.findConflict(with: slice) == expected.map { LogIndex($0) + 1 })
     }
   }
 
@@ -90,7 +90,7 @@ import Testing
   @Test(arguments: 0..<40 as Range<UInt64>)
   func theTailIsAnArrayOfBatches(_ seed: UInt64) {
     var random = SplitMix64(seed: seed)
-    var tail = Tail(after: 10)
+    var tail = CachedTail(after: 10)
     var batches: [(first: LogIndex, last: LogIndex, bytes: Int)] = []
     var last: LogIndex = 10
     for _ in 0..<400 {
@@ -142,38 +142,38 @@ import Testing
 
   /// A late notice confirms nothing that is gone (ra#516).
   @Test func aWriteConfirmsWhatIsLeftOfIt() {
-    var writes = PendingWrites(patience: .milliseconds(150) ... .seconds(30))
-    let first = writes.begin(last: 10, bytes: 70, at: .zero)
-    let vote = writes.begin(last: nil, bytes: 0, at: .zero)
+    var writes = PendingWrites(stallTimeoutRange: .milliseconds(150) ... .seconds(30))
+    let first = writes.issue(last: 10, bytes: 70, at: .zero)
+    let vote = writes.issue(last: nil, bytes: 0, at: .zero)
     #expect(writes.hardState == vote && writes.write(covering: 9) == first)
     writes.truncate(after: 7)
-    let second = writes.begin(last: 9, bytes: 30, at: .milliseconds(5))
+    let second = writes.issue(last: 9, bytes: 30, at: .milliseconds(5))
     #expect(writes.write(covering: 8) == second && writes.write(covering: 7) == first)
-    #expect(writes.finish(first, at: .milliseconds(7)) == (true, 7))
+    #expect(writes.complete(first, at: .milliseconds(7)) == (true, 7))
     #expect(writes.hardState == vote && writes.bytes == 30)
-    #expect(writes.finish(second, at: .milliseconds(9)) == (true, 9))
+    #expect(writes.complete(second, at: .milliseconds(9)) == (true, 9))
     #expect(writes.isEmpty && writes.hardState == nil && writes.bytes == 0)
-    #expect(writes.finish(second, at: .milliseconds(9)).isKnown == false)
-    #expect(writes.finish(WriteID(rawValue: 99), at: .zero).isKnown == false)
+    #expect(writes.complete(second, at: .milliseconds(9)).isKnown == false)
+    #expect(writes.complete(WriteID(rawValue: 99), at: .zero).isKnown == false)
   }
 
   /// A disk that does one write after the other does not stall, however many there are; a slow one has four
   /// times as long as it took, and one that hung for an hour is not that slow.
   @Test func aDiskStallsWhenItDoesNothing() {
-    var writes = PendingWrites(patience: .milliseconds(10) ... .seconds(1))
+    var writes = PendingWrites(stallTimeoutRange: .milliseconds(10) ... .seconds(1))
     #expect(writes.stallDeadline == nil)
-    let ids = (1...9).map { writes.begin(last: $0, bytes: 1, at: .zero) }
+    let ids = (1...9).map { writes.issue(last: $0, bytes: 1, at: .zero) }
     #expect(writes.stallDeadline == .milliseconds(10))
     for (i, id) in ids.dropLast().enumerated() {
-      _ = writes.finish(id, at: .milliseconds(5 * (i + 1)))
+      _ = writes.complete(id, at: .milliseconds(5 * (i + 1)))
       #expect(writes.stallDeadline == .milliseconds(5 * (i + 1) + 20))
     }
-    _ = writes.finish(ids[8], at: .seconds(3600))
-    _ = writes.begin(last: 10, bytes: 1, at: .seconds(7200))
+    _ = writes.complete(ids[8], at: .seconds(3600))
+    _ = writes.issue(last: 10, bytes: 1, at: .seconds(7200))
     #expect(writes.stallDeadline == .seconds(7200) + .milliseconds(80))
     for hour in 3...9 as ClosedRange<Int> {
-      _ = writes.finish(WriteID(rawValue: UInt64(hour) + 7), at: .seconds(3600 * hour))
-      _ = writes.begin(last: 10, bytes: 1, at: .seconds(3600 * hour))
+      _ = writes.complete(WriteID(rawValue: UInt64(hour) + 7), at: .seconds(3600 * hour))
+      _ = writes.issue(last: 10, bytes: 1, at: .seconds(3600 * hour))
     }
     #expect(writes.stallDeadline == .seconds(3600 * 9 + 1), "there is an end to it")
   }
@@ -188,7 +188,7 @@ import Testing
     var messages: [(last: LogIndex, bytes: Int)] = []
     var last: LogIndex = 0
     for _ in 0..<20_000 {
-      if let room = window.room(options) {
+      if let room = window.availableBytes(options) {
         #expect(messages.count < 20 && room == 500 - messages.reduce(0) { $0 + $1.bytes })
         last += 1 + random.next() % 3
         let bytes = Int(random.next() % 100)

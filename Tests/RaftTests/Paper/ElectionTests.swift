@@ -21,9 +21,9 @@ import Testing
   func aLaterTermIsTakenOver(_ role: RoleKind) throws {
     let group = CoreCluster(voters: 3)
     switch role {
-    case .preCandidate: group.expire(1)
+    case .preCandidate: group.fireTimer(1)
     case .candidate:
-      group.expire(1)
+      group.fireTimer(1)
       group.deliver { $0.preVote != nil || $0.preVoteReply != nil }
     case .leader: try group.elect(1)
     case .follower, .halted: break
@@ -31,7 +31,7 @@ import Testing
     try #require(group[1].role == role)
     group.say(group.append(to: 1), from: 2, to: 1, term: 7)
     #expect(group[1].role == .follower && group[1].hardState.term == 7 && group[1].leader == 2)
-    #expect(group.finding == nil)
+    #expect(group.violation == nil)
   }
 
   /// "If a server receives a request with a stale term number, it rejects the request."
@@ -68,7 +68,7 @@ import Testing
   /// It then votes for itself and issues RequestVote RPCs in parallel to each of the other servers."
   @Test func aFollowerThatHearsNothingCampaigns() {
     let group = CoreCluster(voters: 5, options: withoutPreVote)
-    group.expire(1)
+    group.fireTimer(1)
     #expect(group[1].role == .candidate)
     #expect(group[1].hardState == HardState(term: 1, vote: 1))
     let asked = group.said(from: 1)
@@ -80,7 +80,7 @@ import Testing
   @Test(arguments: [(1, 0), (2, 1), (3, 1), (4, 2), (5, 2), (6, 3), (7, 3)])
   func aMajorityElects(_ voters: Int, _ needed: Int) {
     let group = CoreCluster(voters: voters, options: withoutPreVote)
-    group.expire(1)
+    group.fireTimer(1)
     for i in 0..<needed {
       #expect(group[1].role == .candidate, "elected by \(i) others of \(voters)")
       group.say(
@@ -92,8 +92,8 @@ import Testing
   /// A vote counts once, and one for an earlier term not at all.
   @Test func aVoteCountsOnceAndForItsTerm() {
     let group = CoreCluster(voters: 5, options: withoutPreVote)
-    group.expire(1)
-    group.expire(1)
+    group.fireTimer(1)
+    group.fireTimer(1)
     try? #require(group[1].hardState.term == 2)
     for _ in 0..<3 {
       group.say(.voteReply(VoteReply(term: 2, isGranted: true)), from: 2, to: 1, term: 2)
@@ -119,7 +119,7 @@ import Testing
   /// A node that is about to ask for votes itself still has its own to give.
   @Test func aPreCandidateVotes() {
     let group = CoreCluster(logs: [[1], [1, 1], [1]], terms: [3, 3, 3])
-    group.expire(1)
+    group.fireTimer(1)
     group.say(
       .vote(group.vote(of: 1, term: 3, last: LogPosition(term: 1, index: 2))), from: 2, to: 1,
       term: 3)
@@ -133,13 +133,13 @@ import Testing
     try group.elect(1)
     for _ in 0..<3 {
       let before = group.now
-      group.pass(group.options.heartbeatInterval, where: { _ in false })
+      group.advanceTime(group.options.heartbeatInterval, where: { _ in false })
       #expect(group.now == before + group.options.heartbeatInterval)
       #expect(group.said(from: 1, to: 2).contains { $0.append?.entries == nil })
       #expect(group.said(from: 1, to: 3).contains { $0.append?.entries == nil })
       group.deliver()
     }
-    group.pass(.seconds(3))
+    group.advanceTime(.seconds(3))
     #expect(group[1].role == .leader && group[1].hardState.term == 1)
   }
 
@@ -149,7 +149,7 @@ import Testing
   @Test(arguments: [(0, RoleKind.candidate), (1, .follower), (2, .follower)] as [(Term, RoleKind)])
   func aCandidateRecognizesALeader(_ term: Term, _ role: RoleKind) throws {
     let group = CoreCluster(voters: 3, options: withoutPreVote)
-    group.expire(1)
+    group.fireTimer(1)
     group.say(group.append(to: 1), from: 2, to: 1, term: term)
     #expect(group[1].role == role)
     #expect(group[1].hardState.term == max(1, term))
@@ -159,13 +159,13 @@ import Testing
   /// will time out and start a new election by incrementing its term."
   @Test func aSplitVoteIsFollowedByAnotherElection() {
     let group = CoreCluster(voters: 4, options: withoutPreVote)
-    group.expire(1)
-    group.expire(2)
+    group.fireTimer(1)
+    group.fireTimer(2)
     group.deliver { $0.vote != nil && ($0.to == 3) == ($0.from == 1) || $0.voteReply != nil }
     group.drop()
     #expect(group[1].role == .candidate || group[1].role == .follower)
-    group.pass(.seconds(5))
-    #expect(group.leader != nil && group.finding == nil)
+    group.advanceTime(.seconds(5))
+    #expect(group.leader != nil && group.violation == nil)
   }
 
   /// "Election timeouts are chosen randomly from a fixed interval", here from one timeout to two.
@@ -187,7 +187,7 @@ import Testing
     let group = CoreCluster(voters: 3, options: withoutPreVote)
     var last = Duration.zero
     for failed in 0..<12 {
-      group.expire(1)
+      group.fireTimer(1)
       group.drop()
       let wait = group.node(1).deadline! - group.now
       let least = min(
@@ -203,8 +203,8 @@ import Testing
   /// A slow disk is no reason for the next election: its time begins when the own vote is durable.
   @Test func anElectionBeginsWhenTheVoteIsDurable() throws {
     let group = CoreCluster(voters: 3, options: withoutPreVote)
-    group.isPrompt = false
-    group.expire(1)
+    group.autoCompletes = false
+    group.fireTimer(1)
     #expect(group[1].role == .candidate && group.node(1).deadline == nil)
     #expect(group.inFlight.isEmpty, "asked for votes before its own was durable")
     group.now += .seconds(60)
@@ -217,14 +217,14 @@ import Testing
   /// A group of one needs nobody, but its own disk.
   @Test func aGroupOfOneElectsItselfAtOnce() {
     let group = CoreCluster(voters: 1)
-    group.pass(.zero)
+    group.advanceTime(.zero)
     #expect(group[1].role == .leader && group[1].commit == 1)
   }
 
   /// Whoever refuses brings its term along, and that is no vote (regression 13).
   @Test func aRefusalInALaterTermIsNoVote() {
     let group = CoreCluster(voters: 3)
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver { $0.preVote != nil || $0.preVoteReply != nil }
     group.drop()
     #expect(group[1].role == .candidate)

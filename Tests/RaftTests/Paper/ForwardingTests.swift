@@ -21,7 +21,7 @@ import Testing
     #expect(group.outcome(2, request) == nil)
     group.deliver()
     #expect(group.outcome(2, request) == .done(LogPosition(term: 1, index: 4)))
-    #expect(group[1].last.index == 4 && group.finding == nil)
+    #expect(group[1].last.index == 4 && group.violation == nil)
   }
 
   /// A follower applies an entry when it hears that it is committed: by then it knows who waits for what it gives, also
@@ -29,7 +29,7 @@ import Testing
   @Test func allAnswersComeBeforeTheCommit() throws {
     let group = CoreCluster(voters: 3)
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     for _ in 0..<3 {
       _ = group.propose(2)
       group.deliver()
@@ -68,7 +68,7 @@ import Testing
     group.deliver { !isReply($0) }
     group.drop { isReply($0) }
     #expect(group[1].commit == 2 && group.outcome(2, request) == nil)
-    group.pass(group.options.electionTimeoutMax + .seconds(1))
+    group.advanceTime(group.options.electionTimeoutMax + .seconds(1))
     #expect(group.outcome(2, request) == .unknown)
     #expect(group[1].last.index == 2, "it was passed on again")
   }
@@ -84,13 +84,13 @@ import Testing
     #expect(group.outcome(2, broken) == .unknown)
     let early = group.propose(2)
     #expect(group.outcome(2, early) == .rejected(.notLeader(hint: nil)), "before it is heard again")
-    group.pass(.milliseconds(50))
+    group.advanceTime(.milliseconds(50))
     let lost = group.propose(2)
     group.drop()
     group.crash(1)
-    group.pass(.seconds(3))
+    group.advanceTime(.seconds(3))
     #expect(group.outcome(2, lost) == .unknown)
-    #expect(group.finding == nil)
+    #expect(group.violation == nil)
   }
 
   /// A follower that does not hear its leader for a while asks whether it would be elected, and it would not: the answer
@@ -100,7 +100,7 @@ import Testing
     try group.elect(1)
     let request = group.propose(2)
     group.deliver { $0.to != 2 }
-    group.expire(2)
+    group.fireTimer(2)
     #expect(group[2].role == .preCandidate && group.outcome(2, request) == nil)
     group.deliver()
     #expect(group[2].leader == 1 && group[2].hardState.term == 1)
@@ -115,7 +115,7 @@ import Testing
     group.drop()
     group.crash(1)
     group.crash(3)
-    group.pass(group.options.electionTimeout * 5)
+    group.advanceTime(group.options.electionTimeout * 5)
     #expect(group[2].hardState.term == 1 && group.outcome(2, request) == .unknown)
   }
 
@@ -128,7 +128,7 @@ import Testing
     group.step(2, .notForwarded(request))
     #expect(group.outcome(2, request) == .rejected(.notLeader(hint: nil)))
     group.step(2, .notForwarded(request))
-    #expect(group.finding == nil)
+    #expect(group.violation == nil)
   }
 
   /// Whoever leads no longer may have taken it before: it came twice, perhaps.
@@ -155,7 +155,7 @@ import Testing
       id: request, boot: group.node(2).boot, outcome: .done(LogPosition(term: 1, index: 2)))
     group.say(.proposeReply(reply), from: 1, to: 2, term: 1)
     #expect(group.outcome(2, request) == .unknown)
-    guard case .misbehaved(1, _)? = group.node(2).findings.first else {
+    guard case .protocolViolation(1, _)? = group.node(2).violations.first else {
       Issue.record("nobody says that node 1 misbehaves")
       return
     }
@@ -183,7 +183,7 @@ import Testing
     #expect(last.boot == own.boot && last.outcome == .unknown)
     group.drop()
     let other = group.propose(3)
-    group.pass(.seconds(1))
+    group.advanceTime(.seconds(1))
     guard case .done? = group.outcome(3, other) else {
       Issue.record("the proposal of node 3 has no place")
       return
@@ -194,7 +194,7 @@ import Testing
   @Test func aFollowerWhoseTermIsNotWrittenPassesNothingOn() throws {
     let group = CoreCluster(voters: 3)
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     group.say(group.append(to: 2), from: 3, to: 2, term: 5)
     let early = group.propose(2)
     #expect(group[2].leader == 3 && group.outcome(2, early) == .rejected(.notLeader(hint: 3)))

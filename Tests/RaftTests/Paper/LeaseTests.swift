@@ -11,7 +11,7 @@ import Testing
     options.clockDriftMax = drift
     let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
-    group.pass(.milliseconds(100))
+    group.advanceTime(.milliseconds(100))
     return group
   }
 
@@ -30,7 +30,7 @@ import Testing
     let group = try group(drift: drift)
     // What a follower promised for 150 ms, by a clock that may be so much slower.
     for (time, isHeld) in [(40, true), (drift == 0 ? 90 : 30, drift == 0), (90, false)] {
-      group.pass(.milliseconds(time)) { _ in false }
+      group.advanceTime(.milliseconds(time)) { _ in false }
       group.drop()
       let read = group.read(1)
       #expect((group.readOutcome(1, read) == .ready(1)) == isHeld, "\(time) ms")
@@ -40,12 +40,12 @@ import Testing
   /// Whoever was asked to take over may do so at any time.
   @Test func aTransferEndsTheLease() throws {
     let group = try group()
-    _ = group.transfer(1, to: 2)
+    _ = group.transferLeadership(1, to: 2)
     group.drop()
     let read = group.read(1)
     #expect(group.readOutcome(1, read) == nil)
     // It was lost on the way, and this node leads on; but it may yet arrive.
-    group.pass(.milliseconds(200)) { $0.to != 2 }
+    group.advanceTime(.milliseconds(200)) { $0.to != 2 }
     let later = group.read(1)
     #expect(group.readOutcome(1, later) == nil)
   }
@@ -57,7 +57,8 @@ import Testing
     group.crash(3)
     group.start(3)
     let request = VoteRequest(
-      term: 2, last: LogPosition(term: 1, index: 9), voter: CoreCluster.member(3).incarnation)
+      term: 2, last: LogPosition(term: 1, index: 9),
+      voterIncarnation: CoreCluster.member(3).incarnation)
     group.deliver(CorePacket(scripted: Envelope(from: 2, to: 3, term: 2, .vote(request))))
     #expect(group[3].hardState == HardState(term: 1, vote: 1))
     group.outlivePromises()
@@ -71,8 +72,8 @@ import Testing
     options.clockDriftMax = 0
     let group = CoreCluster(voters: 2, options: options)
     try group.elect(1)
-    group.pass(.milliseconds(100))
-    _ = group.change(1, .change([.remove(1)]))
+    group.advanceTime(.milliseconds(100))
+    _ = group.changeMembers(1, .change([.remove(1)]))
     group.deliver { $0.from == 1 }
     group.drop()
     #expect(group[2].configuration.configuration.members.map(\.id) == [2])
@@ -81,7 +82,7 @@ import Testing
     group.step(2, .deadline)
     let read = group.read(1)
     #expect(group.readOutcome(1, read) != nil && group[2].role != .leader)
-    group.pass(.seconds(1)) { _ in false }
+    group.advanceTime(.seconds(1)) { _ in false }
     #expect(group[2].role == .leader)
   }
 
@@ -95,7 +96,8 @@ import Testing
           from: 2, to: 3, term: 5, .voteReply(VoteReply(term: 5, isGranted: false)))))
     #expect(group[3].hardState.term == 5)
     let request = VoteRequest(
-      term: 5, last: LogPosition(term: 4, index: 9), voter: CoreCluster.member(3).incarnation)
+      term: 5, last: LogPosition(term: 4, index: 9),
+      voterIncarnation: CoreCluster.member(3).incarnation)
     group.deliver(CorePacket(scripted: Envelope(from: 2, to: 3, term: 5, .vote(request))))
     #expect(group[3].hardState.vote == nil)
   }

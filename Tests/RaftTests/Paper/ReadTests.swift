@@ -10,14 +10,14 @@ import Testing
   /// done so" (regression 24).
   @Test func aReadWaitsForAnEntryOfTheLeadersOwnTerm() throws {
     let group = CoreCluster(logs: [[1, 1], [1, 1], [1, 1]])
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver { $0.append?.entries == nil }
     try #require(group[1].role == .leader && group[1].commit == 0)
     let read = group.read(1)
     group.deliver { $0.append?.entries == nil }
     #expect(group.readOutcome(1, read) == nil)
-    group.pass(.milliseconds(100))
-    #expect(group.readOutcome(1, read) == .ready(3) && group.finding == nil)
+    group.advanceTime(.milliseconds(100))
+    #expect(group.readOutcome(1, read) == .ready(3) && group.violation == nil)
   }
 
   /// "It issues a new round of heartbeats and waits for their acknowledgments from a majority."
@@ -60,15 +60,15 @@ import Testing
   @Test func aLeaderThatWasReplacedAnswersNothing() throws {
     let group = CoreCluster(voters: 3)
     try group.elect(1)
-    group.pass(.milliseconds(400)) { $0.from != 1 && $0.to != 1 }
+    group.advanceTime(.milliseconds(400)) { $0.from != 1 && $0.to != 1 }
     let leader = try #require([2, 3].first { group[$0].role == .leader })
     group.drop()
     _ = group.propose(leader)
     group.deliver { $0.from != 1 && $0.to != 1 }
     let read = group.read(1)
-    group.pass(.seconds(1))
+    group.advanceTime(.seconds(1))
     if case .ready? = group.readOutcome(1, read) { Issue.record("a stale read") }
-    #expect(group.readOutcome(1, read) != nil && group.finding == nil)
+    #expect(group.readOutcome(1, read) != nil && group.violation == nil)
   }
 
   /// Followers ask the leader, and read when they have applied what it says.
@@ -91,7 +91,7 @@ import Testing
     group.deliver { $0.to != 3 || $0.append != nil }
     #expect(group.said(from: 1, to: 3).count { $0.append == nil } == 1, "answered more than once")
     group.deliver()
-    #expect(group.readOutcome(3, read) == .ready(1) && group.finding == nil)
+    #expect(group.readOutcome(3, read) == .ready(1) && group.violation == nil)
   }
 
   @Test func aReadWithoutALeaderFails() throws {
@@ -116,7 +116,7 @@ import Testing
     try group.elect(1)
     let read = group.read(1)
     group.drop()
-    _ = group.change(1, .change([.remove(2)]))
+    _ = group.changeMembers(1, .change([.remove(2)]))
     #expect(group.readOutcome(1, read) == .ready(1))
     let later = group.read(1)
     #expect(group.readOutcome(1, later) != nil)
@@ -126,10 +126,10 @@ import Testing
   /// reads are given up after an election timeout.
   @Test func aReadThatGetsNoIndexIsGivenUp() throws {
     let group = CoreCluster(voters: 3)
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver { $0.append?.entries == nil }
     let read = group.read(1)
-    group.pass(.milliseconds(200)) { $0.append?.entries == nil }
+    group.advanceTime(.milliseconds(200)) { $0.append?.entries == nil }
     #expect(group[1].role == .leader && group.readOutcome(1, read) == .failed(.timedOut))
   }
 
@@ -166,7 +166,7 @@ import Testing
 
   @Test func aGroupOfOneReadsAtOnce() {
     let group = CoreCluster(voters: 1)
-    group.pass(.zero)
+    group.advanceTime(.zero)
     let read = group.read(1)
     #expect(group.readOutcome(1, read) == .ready(1))
   }

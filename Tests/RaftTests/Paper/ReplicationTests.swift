@@ -11,7 +11,7 @@ import Testing
   @Test func entriesGoToEverybodyAtOnce() throws {
     let group = CoreCluster(voters: 3)
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     _ = group.propose(1, count: 3)
     // Before the leader's own disk has them.
     #expect(group[1].durable == 1 && group[1].last.index == 4)
@@ -26,7 +26,7 @@ import Testing
   func aMajorityCommits(_ disks: [NodeID]) throws {
     let group = CoreCluster(voters: 3)
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     let proposal = group.propose(1)
     group.deliver()
     for id in disks {
@@ -36,7 +36,7 @@ import Testing
     }
     #expect(group[1].commit == 2)
     #expect(group.outcome(1, proposal) == .done(LogPosition(term: 1, index: 2)))
-    #expect(group.finding == nil)
+    #expect(group.violation == nil)
   }
 
   /// "Once a follower learns that a log entry is committed, it applies the entry to its local state
@@ -47,7 +47,7 @@ import Testing
     for _ in 0..<10 { _ = group.propose(1, count: 2) }
     group.deliver()
     #expect((1...3).allSatisfy { group[$0].applied == 21 })
-    #expect(group.finding == nil)
+    #expect(group.violation == nil)
   }
 
   /// With a delay the next entries tell it, or a heartbeat once that is over; whoever has asked for an entry is told at once.
@@ -56,19 +56,19 @@ import Testing
     options.commitDelay = .milliseconds(5)
     let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
-    group.pass(.milliseconds(5))
+    group.advanceTime(.milliseconds(5))
     for expected: LogIndex in 2...4 {
       _ = group.propose(1)
       group.deliver()
       #expect(group[1].commit == expected && group[2].commit == expected - 1)
     }
-    group.pass(.milliseconds(4))
+    group.advanceTime(.milliseconds(4))
     #expect(group[2].commit == 3)
-    group.pass(.milliseconds(1))
+    group.advanceTime(.milliseconds(1))
     #expect(group[2].commit == 4 && group[3].commit == 4)
     _ = group.propose(2)
     group.deliver()
-    #expect(group[2].applied == 5 && group[3].commit == 4 && group.finding == nil)
+    #expect(group[2].applied == 5 && group[3].commit == 4 && group.violation == nil)
   }
 
   /// "This also commits all preceding entries in the leader's log, including entries created by previous
@@ -125,12 +125,12 @@ import Testing
   func followersOfFigure7(_ log: [Term]) throws {
     let leader: [Term] = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6]
     let group = CoreCluster(logs: [leader, log, leader], terms: [7, 7, 7])
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver()
     try #require(group[1].role == .leader && group[1].hardState.term == 8)
     #expect(group.node(2).terms == leader + [8])
     #expect(group.node(1).terms == leader + [8], "a leader changes nothing of its own")
-    #expect(group.finding == nil)
+    #expect(group.violation == nil)
   }
 
   /// "A more sophisticated implementation [...] one AppendEntries RPC will be required for each term with
@@ -143,7 +143,7 @@ import Testing
         common + [Term](repeating: 3, count: 200)
           + [Term](repeating: 4, count: 200), common,
       ])
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver {
       !($0.from == 1 && $0.to == 2 && $0.append != nil) && !($0.from == 2) || $0.preVoteReply != nil
         || $0.voteReply != nil
@@ -156,7 +156,7 @@ import Testing
       group.deliver(parcel)
     }
     #expect(rejections >= 1 && rejections <= 3, "\(rejections) rejections")
-    #expect(group.node(2).terms == group.node(1).terms && group.finding == nil)
+    #expect(group.node(2).terms == group.node(1).terms && group.violation == nil)
   }
 
   /// "If followers crash or run slowly, or if network packets are lost, the leader retries AppendEntries
@@ -169,14 +169,14 @@ import Testing
     group.drop()
     #expect(group[1].commit == 6 && group[2].last.index == 1)
     group.inFlight += group.inFlight
-    group.pass(.milliseconds(200))
+    group.advanceTime(.milliseconds(200))
     #expect(group[2].commit == 6 && group.node(2).terms == group.node(1).terms)
     group.crash(3)
     _ = group.propose(1)
-    group.pass(.seconds(2))
+    group.advanceTime(.seconds(2))
     group.start(3)
-    group.pass(.seconds(1))
-    #expect(group[3].commit == group[1].commit && group[3].commit >= 7 && group.finding == nil)
+    group.advanceTime(.seconds(1))
+    #expect(group[3].commit == group[1].commit && group[3].commit >= 7 && group.violation == nil)
   }
 
   /// What a follower has it keeps: an acknowledgement that was overtaken says nothing new.
@@ -223,7 +223,7 @@ import Testing
     let bytes = group[1].peers.map(\.inflightBytes)
     #expect(bytes.allSatisfy { $0 > 700 && $0 <= 1000 }, "\(bytes)")
     group.deliver()
-    #expect(group[3].commit == 51 && group.finding == nil)
+    #expect(group[3].commit == 51 && group.violation == nil)
   }
 
   /// Proposals are refused while too much waits to be committed, and one always fits.
@@ -249,7 +249,7 @@ import Testing
     options.uncommittedBytesMax = 1000
     let group = CoreCluster(voters: 3, options: options)
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     let first = group.propose(1, bytes: 1000)
     group.deliver()
     for id in 2...3 as ClosedRange<NodeID> { group.completeWrites(id) }
@@ -274,9 +274,9 @@ import Testing
     for _ in 0..<40 { _ = group.propose(1) }
     group.deliver()
     group.start(3)
-    group.pass(.seconds(2))
+    group.advanceTime(.seconds(2))
     #expect(group[3].commit == 41 && group.node(3).terms == group.node(1).terms)
-    #expect(group.finding == nil)
+    #expect(group.violation == nil)
   }
 
   /// What all have leaves memory, and nothing that somebody lacks.
@@ -290,7 +290,7 @@ import Testing
     group.deliver()
     #expect(group[1].commit == 41 && group.node(1).tailFirstIndex == 1)
     group.start(3)
-    group.pass(.seconds(2))
+    group.advanceTime(.seconds(2))
     _ = group.propose(1)
     group.deliver()
     #expect(group[3].commit == 42)
@@ -315,7 +315,7 @@ import Testing
   /// What comes twice, or is no entry at all, confirms nothing that is not on the disk yet (regression 16).
   @Test func nothingIsAcknowledgedBeforeItIsWritten() {
     let group = CoreCluster(voters: 3)
-    group.isPrompt = false
+    group.autoCompletes = false
     // Its term is on the disk: no answer waits for that.
     group.say(group.append(to: 2), from: 1, to: 2, term: 1)
     group.completeWrites(2)
@@ -326,6 +326,6 @@ import Testing
     let answers = group.said(from: 2).compactMap(\.matched)
     #expect(!answers.isEmpty && answers.allSatisfy { $0 == 0 })
     group.completeWrites(2)
-    #expect(group.said(from: 2).compactMap(\.matched).max() == 2 && group.finding == nil)
+    #expect(group.said(from: 2).compactMap(\.matched).max() == 2 && group.violation == nil)
   }
 }

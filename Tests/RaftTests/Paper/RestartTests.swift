@@ -21,8 +21,8 @@ import Testing
     group.deliverOne { $0.from == 2 }
     let peer = try #require(group[1].peers.first { $0.id == 2 })
     #expect(peer.match == 0 && peer.state == .probing)
-    group.pass(.milliseconds(100))
-    #expect(group[1].peers.first { $0.id == 2 }?.match == 5 && group.finding == nil)
+    group.advanceTime(.milliseconds(100))
+    #expect(group[1].peers.first { $0.id == 2 }?.match == 5 && group.violation == nil)
   }
 
   /// An acknowledgement of an earlier life that comes late counts for nothing.
@@ -36,11 +36,11 @@ import Testing
     group.drop()
     group.crash(2)
     group.start(2)
-    group.pass(.milliseconds(40)) { $0.to == 1 || $0.to == 2 && $0.append?.entries == nil }
+    group.advanceTime(.milliseconds(40)) { $0.to == 1 || $0.to == 2 && $0.append?.entries == nil }
     let before = try #require(group[1].peers.first { $0.id == 2 }?.match)
     group.crash(2)
     group.start(2)
-    group.pass(.milliseconds(40)) { $0.to == 2 || $0.from == 2 && $0.matched == nil }
+    group.advanceTime(.milliseconds(40)) { $0.to == 2 || $0.from == 2 && $0.matched == nil }
     try #require(group[1].peers.first { $0.id == 2 }?.match == 0)
     group.deliver(late[0])
     #expect(group[1].peers.first { $0.id == 2 }?.match == 0, "it was \(before)")
@@ -49,7 +49,7 @@ import Testing
   private func group(mark: LossRecord) -> CoreCluster {
     let group = CoreCluster(logs: [[1, 2], [1, 2], [1, 2, 2]], terms: [2, 2, 2])
     group.crash(1)
-    group.node(1).rewrite(terms: [1], hardState: HardState(term: 2), mark: mark)
+    group.node(1).replaceState(terms: [1], hardState: HardState(term: 2), lossRecord: mark)
     group.start(1)
     return group
   }
@@ -65,8 +65,8 @@ import Testing
   func aMarkedMemberVotesByWhatItMayHaveHeld(
     _ held: LogPosition?, _ last: LogPosition, _ isGranted: Bool
   ) {
-    let group = group(mark: LossRecord(term: 2, mayHaveHeld: held))
-    group.expire(1)
+    let group = group(mark: LossRecord(term: 2, upperBound: held))
+    group.fireTimer(1)
     #expect(group[1].role == .follower && group.inFlight.isEmpty)
     group.say(.preVote(group.vote(of: 1, term: 5, last: last)), from: 2, to: 1, term: 4)
     group.say(.vote(group.vote(of: 1, term: 5, last: last)), from: 2, to: 1, term: 5)
@@ -77,25 +77,25 @@ import Testing
   /// The mark is lifted when the member has, durably, what its leader had at first contact, and an entry
   /// of that leader's own term.
   @Test func theMarkIsLiftedWhenAllIsBack() throws {
-    let group = group(mark: LossRecord(term: 2, mayHaveHeld: nil))
+    let group = group(mark: LossRecord(term: 2, upperBound: nil))
     group.crash(1)
-    group.expire(3)
+    group.fireTimer(3)
     group.deliver()
     try #require(group[3].role == .leader && group[3].commit == 4)
     group.start(1)
     // The term gets to its disk, and after that nothing does.
-    group.pass(.milliseconds(40)) { $0.append?.entries == nil }
+    group.advanceTime(.milliseconds(40)) { $0.append?.entries == nil }
     try #require(group[1].hardState.term == 3 && group[1].last.index == 1)
-    group.isPrompt = false
+    group.autoCompletes = false
     for _ in 0..<4 {
-      group.pass(.milliseconds(40))
+      group.advanceTime(.milliseconds(40))
       group.completeFetch(3)
     }
     group.deliver()
-    #expect(group[1].mark != nil && group[1].last.index == 4, "not durable yet")
+    #expect(group[1].lossRecord != nil && group[1].last.index == 4, "not durable yet")
     group.completeWrites(1)
-    #expect(group[1].mark == nil)
-    #expect(group.finding == nil)
+    #expect(group[1].lossRecord == nil)
+    #expect(group.violation == nil)
   }
 
   /// A new life that lacks what an earlier one acknowledged in this term has forgotten it, whatever it
@@ -106,13 +106,13 @@ import Testing
     _ = group.propose(1, count: 3)
     group.deliver()
     group.crash(2)
-    group.node(2).rewrite(terms: [1], hardState: HardState(term: 1, vote: 1))
+    group.node(2).replaceState(terms: [1], hardState: HardState(term: 1, vote: 1))
     group.start(2)
-    group.pass(.milliseconds(100)) { $0.append?.entries == nil }
-    #expect(group[2].mark == LossRecord(term: 1, mayHaveHeld: nil))
+    group.advanceTime(.milliseconds(100)) { $0.append?.entries == nil }
+    #expect(group[2].lossRecord == LossRecord(term: 1, upperBound: nil))
     _ = group.propose(1)
-    group.pass(.milliseconds(100))
-    #expect(group[2].mark == nil && group[2].commit == 5)
+    group.advanceTime(.milliseconds(100))
+    #expect(group[2].lossRecord == nil && group[2].commit == 5)
   }
 
   /// The leader's last index at first contact counts too if the member's patience ends while it installs
@@ -121,35 +121,35 @@ import Testing
   func theMarkStaysOverAnInstall(_ isMet: Bool) throws {
     let group = CoreCluster(logs: [[1], [1, 2, 2, 2], [1, 2, 2, 2]], terms: [2, 2, 2])
     group.crash(1)
-    group.node(1).rewrite(
-      terms: [1], hardState: HardState(term: 2), mark: LossRecord(term: 2, mayHaveHeld: nil))
+    group.node(1).replaceState(
+      terms: [1], hardState: HardState(term: 2), lossRecord: LossRecord(term: 2, upperBound: nil))
     group.start(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     let session = ReplicationEpoch(boot: group.node(1).boot)
     let info = SnapshotInfo(
       position: LogPosition(term: 2, index: 2), configuration: group[1].configuration,
       uid: UID(high: 1, low: 1), bytes: 10)
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: 0, bytes: 10, session: session, contact: 4)
+      file: .snapshot(info), offset: 0, bytes: 10, epoch: session, firstContactIndex: 4)
     var parcel = CorePacket(envelope: Envelope(from: 2, to: 1, term: 2, .chunk(chunk)))
-    parcel.state = CoreState(applied: 2, chain: 1)
+    parcel.state = CoreState(applied: 2, chainHash: 1)
     group.deliver(parcel)
     try #require(group.node(1).hasInstall)
-    group.expire(1)
+    group.fireTimer(1)
     let met = isMet ? session : ReplicationEpoch(boot: Boot(counter: 9, random: 9))
     group.say(
-      .append(AppendRequest(previous: LogPosition(), commit: 2, session: met, contact: 4)),
+      .append(AppendRequest(previous: LogPosition(), commit: 2, epoch: met, firstContactIndex: 4)),
       from: 2, to: 1, term: 2)
     group.completeInstall(1)
-    #expect(group[1].commit == 2 && group[1].mark != nil)
+    #expect(group[1].commit == 2 && group[1].lossRecord != nil)
     group.say(
       .append(
         AppendRequest(
           previous: LogPosition(term: 2, index: 2), entries: LogSlice(3...4, term: 2, bytes: 1),
-          commit: 2, session: session, contact: 4)), from: 2, to: 1, term: 2)
-    #expect(group[1].mark != nil)
+          commit: 2, epoch: session, firstContactIndex: 4)), from: 2, to: 1, term: 2)
+    #expect(group[1].lossRecord != nil)
     group.completeWrites(1)
-    #expect(group[1].mark == nil)
+    #expect(group[1].lossRecord == nil)
   }
 
   /// A node that must not take part says why, and nothing else.
@@ -157,18 +157,18 @@ import Testing
     var recovered = RecoveredState(
       id: 1, incarnation: CoreCluster.member(1).incarnation, boot: Boot(counter: 1, random: 1),
       base: ConfigurationEntry(index: 0, configuration: Configuration()))
-    recovered.halt = .damaged("entries 3 to 7 cannot be read")
+    recovered.halt = .corrupt("entries 3 to 7 cannot be read")
     var core = RaftCore(recovered, seed: 1, at: .zero)
     var effects: [Effect] = []
     #expect(core.deadline == nil)
     let request = AppendRequest(
-      previous: LogPosition(), commit: 0, session: ReplicationEpoch(boot: recovered.boot))
+      previous: LogPosition(), commit: 0, epoch: ReplicationEpoch(boot: recovered.boot))
     core.step(
       .received(Envelope(from: 2, to: 1, term: 4, .append(request))), at: .seconds(1),
       into: &effects)
     #expect(effects.isEmpty)
     core.step(.read(RequestID(rawValue: 1)), at: .seconds(1), into: &effects)
-    guard case .readFailed(_, .halted(.damaged))? = effects.first else {
+    guard case .readFailed(_, .halted(.corrupt))? = effects.first else {
       Issue.record("no reason: \(effects)")
       return
     }
@@ -222,7 +222,7 @@ import Testing
       },
     ]
     for (i, change) in changes.enumerated() {
-      guard case .contradiction? = reason(change) else {
+      guard case .inconsistentState? = reason(change) else {
         Issue.record("contradiction \(i) was believed")
         continue
       }
@@ -238,11 +238,11 @@ import Testing
     let round = try #require(group.said(from: 1, to: 2).last?.append?.round)
     let session = ReplicationEpoch(boot: Boot(counter: 1, random: 99))
     group.say(
-      .appendReply(AppendReply(.matched(1), session: session, round: round)), from: 2, to: 1,
+      .appendReply(AppendReply(.matched(1), epoch: session, round: round)), from: 2, to: 1,
       term: 1)
     #expect(round == 1 && group.readOutcome(1, read) == nil)
-    guard case .misbehaved(2, _)? = group.node(1).findings.last else {
-      Issue.record("\(group.node(1).findings)")
+    guard case .protocolViolation(2, _)? = group.node(1).violations.last else {
+      Issue.record("\(group.node(1).violations)")
       return
     }
   }
@@ -261,16 +261,16 @@ import Testing
       (group.append(to: 1), .max),
     ]
     for (message, term) in bad {
-      let before = group.node(1).findings.count
+      let before = group.node(1).violations.count
       group.say(message, from: 2, to: 1, term: term)
-      #expect(group.node(1).findings.count == before + 1, "\(message)")
-      guard case .misbehaved(2, _)? = group.node(1).findings.last else {
-        Issue.record("\(group.node(1).findings)")
+      #expect(group.node(1).violations.count == before + 1, "\(message)")
+      guard case .protocolViolation(2, _)? = group.node(1).violations.last else {
+        Issue.record("\(group.node(1).violations)")
         continue
       }
     }
-    let codes = group.node(1).findings.compactMap {
-      if case .misbehaved(_, let violation) = $0 { violation.code } else { nil }
+    let codes = group.node(1).violations.compactMap {
+      if case .protocolViolation(_, let violation) = $0 { violation.code } else { nil }
     }
     #expect(codes.suffix(5) == [.invalidEntries] + repeatElement(.invalidTerm, count: 4))
     #expect(

@@ -34,17 +34,17 @@ import Testing
     let group = CoreCluster(
       logs: [[1, 2], [1, 2], [1], [1], [1, 3]], terms: [3, 3, 3, 3, 3])
     // (c) node 1 leads term 4 and brings its entry of term 2 to a majority, and nothing of term 4.
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver { $0.append == nil }
     try #require(group[1].role == .leader && group[1].hardState.term == 4)
-    group.isPrompt = false
+    group.autoCompletes = false
     // Its own first entry goes nowhere, and what it finds the others to lack it sends one at a time.
     let isOld = { (e: Envelope) in (e.append?.entries?.lastPosition.term ?? 0) < 4 }
     for id in [2, 3] as [NodeID] {
       group.deliver { ($0.to == id || $0.from == id) && isOld($0) }
     }
     group.drop()
-    group.expire(1)
+    group.fireTimer(1)
     for id in [2, 3] as [NodeID] {
       group.deliver { ($0.to == id || $0.from == id) && isOld($0) }
     }
@@ -56,22 +56,22 @@ import Testing
     try #require(group[1].peers.prefix(2).allSatisfy { $0.match == 2 })
     #expect((1...3).allSatisfy { group.node($0).terms.prefix(2) == [1, 2] })
     #expect(group[1].commit == 0, "committed by counting")
-    group.isPrompt = true
+    group.autoCompletes = true
     if isReplaced {
       // (d) node 5 is elected by 2, 3 and 4, and replaces it everywhere.
       group.crash(1)
       group.drop()
       group.now += .seconds(1)
-      group.expire(5)
-      group.pass(.seconds(1))
+      group.fireTimer(5)
+      group.advanceTime(.seconds(1))
       try #require(group[5].role == .leader)
       #expect((2...5).allSatisfy { group.node($0).terms.prefix(2) == [1, 3] })
     } else {
       // (e) an entry of its own term commits both.
-      group.pass(.seconds(1))
+      group.advanceTime(.seconds(1))
       #expect(group[1].commit == 3 && group.node(5).terms == [1, 2, 4])
     }
-    #expect(group.finding == nil)
+    #expect(group.violation == nil)
   }
 
   /// A follower commits what it has in common with the leader, and no more (regression 14).
@@ -151,15 +151,15 @@ import Testing
     group.drop()
     group.say(group.append(to: 1), from: 2, to: 1, term: 5)
     #expect(proposals.allSatisfy { group.outcome(1, $0) == .unknown })
-    group.pass(.seconds(2))
-    #expect(group.finding == nil, "resolved twice")
+    group.advanceTime(.seconds(2))
+    #expect(group.violation == nil, "resolved twice")
   }
 
   /// A write that ends after its entries were replaced makes nothing durable that is gone
   /// (regression 17).
   @Test func aLateNoticeConfirmsNothingThatIsGone() {
     let group = CoreCluster(logs: [[1], [1], [1]])
-    group.isPrompt = false
+    group.autoCompletes = false
     let previous = LogPosition(term: 1, index: 1)
     group.say(group.append(to: 1, after: previous, terms: [2, 2, 2]), from: 2, to: 1, term: 2)
     group.say(group.append(to: 1, after: previous, terms: [3, 3]), from: 3, to: 1, term: 3)
@@ -168,7 +168,7 @@ import Testing
     group.completeWrites(1, 2)
     #expect(group[1].durable == 1)
     group.completeWrites(1)
-    #expect(group[1].durable == 3 && group.finding == nil)
+    #expect(group[1].durable == 3 && group.violation == nil)
   }
 
   /// After a failed write nothing more is said.

@@ -37,7 +37,7 @@ import Testing
         }
         group.deliver(parcel)
       }
-      group.expire(1)
+      group.fireTimer(1)
     }
     return offsets
   }
@@ -45,11 +45,11 @@ import Testing
   @Test func aFollowerThatLagsIsSentSegments() throws {
     let group = try group()
     let offsets = pass(group, .seconds(2))
-    #expect(offsets.count > 10 && group[3].applied == 21 && group.finding == nil)
+    #expect(offsets.count > 10 && group[3].applied == 21 && group.violation == nil)
     #expect(group.node(3).terms == group.node(1).terms && group[3].compacted == 0)
     _ = group.propose(1)
     group.deliver()
-    #expect(group[3].commit == 22 && group.finding == nil)
+    #expect(group[3].commit == 22 && group.violation == nil)
   }
 
   @Test func whatIsLostIsSentAgainFromThere() throws {
@@ -59,7 +59,7 @@ import Testing
       sent += 1
       return sent % 5 == 0
     }
-    #expect(group[3].applied == 21 && group.finding == nil)
+    #expect(group[3].applied == 21 && group.violation == nil)
     // There may have been two of them.
     #expect(offsets.count { $0 == 0 } <= 2, "begun again")
   }
@@ -67,7 +67,7 @@ import Testing
   /// A file that turns out to be rotten is not asked for again: its entries come one by one.
   @Test func aSegmentOfNoUseGivesWayToEntries() throws {
     let group = try group()
-    group.isPrompt = false
+    group.autoCompletes = false
     var failures = 0
     for _ in 0..<300 where group[3].applied < 21 {
       group.deliver()
@@ -80,15 +80,15 @@ import Testing
         group.completeWrites(id)
         group.apply(id)
       }
-      group.expire(1)
+      group.fireTimer(1)
     }
-    #expect(failures > 0 && group[3].applied == 21 && group.finding == nil)
+    #expect(failures > 0 && group[3].applied == 21 && group.violation == nil)
   }
 
   /// What may have to give way to other entries is no part of a file that nobody takes apart.
   @Test func whatIsNotCommittedIsNotShipped() throws {
     let group = try group()
-    group.isPrompt = false
+    group.autoCompletes = false
     group.crash(2)
     _ = group.propose(1)
     group.completeWrites(1)
@@ -97,7 +97,7 @@ import Testing
       while let i = group.inFlight.indices.first {
         let parcel = group.inFlight.remove(at: i)
         if case .chunk(let chunk) = parcel.envelope.message {
-          shipped.append(chunk.shipment.last.index)
+          shipped.append(chunk.file.last.index)
         }
         group.deliver(parcel)
       }
@@ -107,9 +107,9 @@ import Testing
         group.completeWrites(id)
         group.completeInstall(id)
       }
-      group.expire(1)
+      group.fireTimer(1)
     }
-    #expect(shipped.allSatisfy { $0 <= 21 } && group[3].last.index == 22 && group.finding == nil)
+    #expect(shipped.allSatisfy { $0 <= 21 } && group[3].last.index == 22 && group.violation == nil)
   }
 
   private func chunk(
@@ -118,8 +118,8 @@ import Testing
     let info = SegmentInfo(
       uid: UID(high: 1, low: 1), previous: previous, last: last, bytes: 20, digest: 0)
     let chunk = FileChunk(
-      shipment: .segment(info), offset: offset, bytes: 20 - offset,
-      session: ReplicationEpoch(boot: group.node(1).boot), contact: 0)
+      file: .segment(info), offset: offset, bytes: 20 - offset,
+      epoch: ReplicationEpoch(boot: group.node(1).boot), firstContactIndex: 0)
     return CorePacket(scripted: Envelope(from: 2, to: 1, term: 9, .chunk(chunk)))
   }
 
@@ -127,7 +127,7 @@ import Testing
   @Test func aSegmentTakesThePlaceOfWhatWasNeverCommitted() throws {
     let group = CoreCluster(voters: 3)
     group.crash(1)
-    group.node(1).rewrite(terms: [1, 1, 2, 2, 2], hardState: HardState(term: 2))
+    group.node(1).replaceState(terms: [1, 1, 2, 2, 2], hardState: HardState(term: 2))
     group.start(1)
     group.deliver(
       chunk(group, behind: LogPosition(term: 4, index: 2), through: LogPosition(term: 5, index: 4)))
@@ -139,6 +139,6 @@ import Testing
       refusal.result == .rejected(previous: 2, hint: LogPosition(term: 1, index: 2)))
     group.deliver(
       chunk(group, behind: LogPosition(term: 1, index: 2), through: LogPosition(term: 5, index: 4)))
-    #expect(group.node(1).terms == [1, 1, 1, 5] && group[1].commit == 4 && group.finding == nil)
+    #expect(group.node(1).terms == [1, 1, 1, 5] && group[1].commit == 4 && group.violation == nil)
   }
 }

@@ -33,11 +33,11 @@ import Testing
   @Test func aFollowerThatLagsGetsASnapshot() throws {
     let group = try group()
     group.start(3)
-    group.pass(.seconds(1))
+    group.advanceTime(.seconds(1))
     #expect(group[3].applied == 21 && group[3].compacted == 21 && group[3].last.index == 21)
     _ = group.propose(1)
     group.deliver()
-    #expect(group[3].commit == 22 && group.finding == nil)
+    #expect(group[3].commit == 22 && group.violation == nil)
   }
 
   /// Chunks that are lost are sent again, from where they are missing, and not from the beginning.
@@ -57,9 +57,9 @@ import Testing
         }
         group.deliver(parcel)
       }
-      group.expire(1)
+      group.fireTimer(1)
     }
-    #expect(group[3].applied == 21 && group.finding == nil)
+    #expect(group[3].applied == 21 && group.violation == nil)
     #expect(arrived.count >= 4, "a snapshot of \(arrived.count) chunks shows nothing")
     #expect(arrived[0] == 1, "begun again")
   }
@@ -70,12 +70,12 @@ import Testing
     group.start(3)
     group.deliver { $0.to != 3 || $0.append != nil }
     for _ in 0..<20 {
-      group.pass(.seconds(1)) { $0.from != 3 && $0.to != 3 }
+      group.advanceTime(.seconds(1)) { $0.from != 3 && $0.to != 3 }
       group.drop()
     }
     group.step(1, .unreachable(3))
-    group.pass(.milliseconds(400))
-    #expect(group[3].applied == 21 && group.finding == nil)
+    group.advanceTime(.milliseconds(400))
+    #expect(group[3].applied == 21 && group.violation == nil)
   }
 
   /// All have entries 2 to 11, and only node 1 has applied them, and keeps them in a snapshot alone.
@@ -83,13 +83,13 @@ import Testing
     let group = CoreCluster(voters: 3, options: smallChunks)
     group.entriesKept = 0
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     _ = group.propose(1, count: 10)
     // The second time the others hear what is committed.
     for _ in 1...2 {
-      group.pass(.milliseconds(100))
+      group.advanceTime(.milliseconds(100))
       for id in 1...3 as ClosedRange<NodeID> { group.completeWrites(id) }
-      group.pass(.milliseconds(100))
+      group.advanceTime(.milliseconds(100))
     }
     group.apply(1)
     group.takeSnapshot(1, bytes: 730)
@@ -101,56 +101,56 @@ import Testing
   /// what it has acknowledged long ago.
   @Test func aFollowerThatLostWhatIsCommittedGetsASnapshot() throws {
     let group = try groupBeforeApplying()
-    group.step(3, .lacks(5))
-    group.pass(.seconds(1))
+    group.step(3, .entryLost(5))
+    group.advanceTime(.seconds(1))
     try #require(group.node(3).hasInstall)
     group.completeInstall(3)
-    #expect(group[3].applied == 11 && group[3].compacted == 11 && group.finding == nil)
-    group.isPrompt = true
+    #expect(group[3].applied == 11 && group[3].compacted == 11 && group.violation == nil)
+    group.autoCompletes = true
     _ = group.propose(1)
-    group.pass(.seconds(1))
-    #expect(group[3].applied == 12 && group.finding == nil)
+    group.advanceTime(.seconds(1))
+    #expect(group[3].applied == 12 && group.violation == nil)
   }
 
   /// Nobody sends a leader anything: another one has to lead.
   @Test func aLeaderThatLostWhatIsCommittedGivesWay() throws {
     let group = try groupBeforeApplying()
-    group.step(1, .transfer(RequestID(rawValue: 99), to: 2))
+    group.step(1, .transferLeadership(RequestID(rawValue: 99), to: 2))
     for _ in 1...10 where group.leader != 2 {
-      group.pass(.milliseconds(20))
+      group.advanceTime(.milliseconds(20))
       for id in 1...3 as ClosedRange<NodeID> { group.completeWrites(id) }
     }
     try #require(group.leader == 2 && group[2].applied == 1)
-    group.step(2, .lacks(5))
+    group.step(2, .entryLost(5))
     #expect(group[2].role == .follower)
-    group.isPrompt = true
-    group.pass(.seconds(2))
-    #expect(group.leader != nil && group.leader != 2 && group.finding == nil)
+    group.autoCompletes = true
+    group.advanceTime(.seconds(2))
+    #expect(group.leader != nil && group.leader != 2 && group.violation == nil)
   }
 
   /// Node 3 gets all of a snapshot, and cannot install it.
   private func failToInstall(_ group: CoreCluster) throws {
-    group.isPrompt = false
+    group.autoCompletes = false
     for _ in 0..<20 where !group.node(3).hasInstall {
-      group.pass(.milliseconds(30))
+      group.advanceTime(.milliseconds(30))
       for id in 1...3 as ClosedRange<NodeID> { group.completeWrites(id) }
     }
     try #require(group.node(3).hasInstall)
     group.failInstall(3)
-    group.isPrompt = true
+    group.autoCompletes = true
   }
 
   /// It came while nobody wrote, could not be installed, and is sent again although somebody does.
   @Test func anInstallThatFailsIsTriedAgainBesideUsers() throws {
     let group = try group()
-    group.pass(.seconds(1))
+    group.advanceTime(.seconds(1))
     group.start(3)
     try failToInstall(group)
     for _ in 0..<200 where group[3].applied < 21 {
       _ = group.propose(1)
-      group.pass(.milliseconds(10))
+      group.advanceTime(.milliseconds(10))
     }
-    #expect(group[3].applied >= 21 && group.finding == nil)
+    #expect(group[3].applied >= 21 && group.violation == nil)
   }
 
   /// While users write a file takes a sixth of the time, unless they write so much that it would never arrive.
@@ -174,10 +174,10 @@ import Testing
       if busy > 0 || replies > 0 { moments += 1 }
       if replies > 0 { busy += 1 }
       // Chunks are acknowledged after 10 ms.
-      group.pass(.milliseconds(10)) { $0.chunkReply == nil }
+      group.advanceTime(.milliseconds(10)) { $0.chunkReply == nil }
       for _ in 0..<replies { group.deliverOne { $0.chunkReply != nil } }
     }
-    #expect(group[3].applied >= 22 && group.finding == nil)
+    #expect(group[3].applied >= 22 && group.violation == nil)
     #expect(share.contains(busy * 100 / moments), "\(busy) of \(moments)")
   }
 
@@ -186,8 +186,8 @@ import Testing
     let group = try group()
     group.start(3)
     try failToInstall(group)
-    group.pass(.seconds(1))
-    #expect(group[3].applied == 21 && group.finding == nil)
+    group.advanceTime(.seconds(1))
+    #expect(group[3].applied == 21 && group.violation == nil)
   }
 
   /// What the log has forgotten it still knows the term of, at the boundary (regressions 6 and 9).
@@ -211,12 +211,12 @@ import Testing
       configuration: ConfigurationEntry(index: 0, configuration: configuration),
       uid: UID(high: 1, low: uid), bytes: 10)
     let chunk = FileChunk(
-      shipment: .snapshot(info), offset: 0, bytes: 10,
-      session: ReplicationEpoch(boot: group.node(id).boot),
-      contact: 0)
+      file: .snapshot(info), offset: 0, bytes: 10,
+      epoch: ReplicationEpoch(boot: group.node(id).boot),
+      firstContactIndex: 0)
     var parcel = CorePacket(
       envelope: Envelope(from: 2, to: id, term: 9, .chunk(chunk)))
-    parcel.state = CoreState(applied: position.index, chain: 1)
+    parcel.state = CoreState(applied: position.index, chainHash: 1)
     return parcel
   }
 
@@ -255,7 +255,7 @@ import Testing
   /// Nothing is taken, nor is there a campaign, while a snapshot is being installed.
   @Test func nothingIsTakenWhileASnapshotIsInstalled() throws {
     let group = CoreCluster(logs: [[1], [1]])
-    group.isPrompt = false
+    group.autoCompletes = false
     group.deliver(try chunk(group, to: 1, at: LogPosition(term: 2, index: 5), members: [1, 2]))
     group.completeWrites(1)
     group.drop()
@@ -264,7 +264,7 @@ import Testing
       term: 9)
     #expect(group.said(from: 1).first?.appendReply?.result == .busy)
     #expect(group.node(1).terms == [1])
-    group.expire(1)
+    group.fireTimer(1)
     #expect(group[1].role == .follower)
     group.completeInstall(1)
     #expect(group[1].commit == 5 && group.node(1).terms == [])
@@ -280,8 +280,8 @@ import Testing
     group.start(1)
     #expect(group[1].applied == 21 && group[1].last.index == 26)
     group.start(3)
-    group.pass(.seconds(4))
+    group.advanceTime(.seconds(4))
     #expect((1...3).allSatisfy { group[$0].applied == group[1].last.index })
-    #expect(group[1].last.index >= 26 && group.finding == nil)
+    #expect(group[1].last.index >= 26 && group.violation == nil)
   }
 }

@@ -13,7 +13,7 @@ import Testing
   /// would be willing to grant the candidate their votes": until then nothing changes, for anybody.
   @Test func aPreVoteChangesNothing() throws {
     let group = CoreCluster(voters: 3)
-    group.expire(1)
+    group.fireTimer(1)
     #expect(group[1].role == .preCandidate && group[1].hardState == HardState())
     group.deliver { $0.preVote != nil }
     #expect((1...3).allSatisfy { group[$0].hardState == HardState() })
@@ -27,18 +27,18 @@ import Testing
   @Test func aNodeThatWasCutOffDisturbsNobody() throws {
     let group = CoreCluster(voters: 3)
     try group.elect(1)
-    group.pass(.seconds(5)) { $0.from != 3 && $0.to != 3 }
+    group.advanceTime(.seconds(5)) { $0.from != 3 && $0.to != 3 }
     group.drop()
     #expect(group[3].role != .follower || group[3].leader == nil)
     #expect(group[3].hardState.term == 1)
-    group.pass(.seconds(2))
+    group.advanceTime(.seconds(2))
     #expect(group[1].role == .leader && group[1].hardState.term == 1 && group[3].leader == 1)
   }
 
   /// A granted pre-vote comes from the term of whoever grants it, which may be an earlier one.
   @Test func aPreVoteOfAnEarlierTermCounts() {
     let group = CoreCluster(logs: [[1], [1]], terms: [5, 2])
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver()
     #expect(group[1].role == .leader && group[1].hardState.term == 6)
   }
@@ -46,10 +46,10 @@ import Testing
   /// A pre-vote that is refused in a later term brings that term along: the next one can succeed.
   @Test func aRefusedPreVoteBringsTheTerm() {
     let group = CoreCluster(logs: [[1], [1]], terms: [2, 7])
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver()
     #expect(group[1].hardState.term == 7)
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver()
     #expect(group[1].role == .leader && group[1].hardState.term == 8)
   }
@@ -61,7 +61,7 @@ import Testing
     hasty.preVote = false
     let group = CoreCluster(
       logs: [[1], [1, 1], [1, 1]], terms: [9, 1, 1], exceptions: [1: hasty])
-    group.pass(.seconds(5))
+    group.advanceTime(.seconds(5))
     let leader = try #require(group.leader)
     #expect(leader != 1 && (1...3).allSatisfy { group[$0].commit == group[leader].commit })
   }
@@ -70,11 +70,11 @@ import Testing
   @Test func aNodeInALaterTermComesBack() throws {
     let group = CoreCluster(logs: [[1], [1], [1]], terms: [1, 1, 9])
     group.crash(3)
-    group.expire(1)
+    group.fireTimer(1)
     group.deliver()
     try #require(group[1].role == .leader && group[1].hardState.term == 2)
     group.start(3)
-    group.pass(.seconds(2))
+    group.advanceTime(.seconds(2))
     let leader = try #require(group.leader)
     #expect(group[leader].hardState.term > 9)
     #expect((1...3).allSatisfy { group[$0].commit == group[leader].commit })
@@ -109,10 +109,10 @@ import Testing
   @Test func aLeaderWithoutAMajorityStepsDown() throws {
     let group = CoreCluster(voters: 5)
     try group.elect(1)
-    group.pass(.seconds(1)) { [1, 2, 3].contains($0.from) && [1, 2, 3].contains($0.to) }
+    group.advanceTime(.seconds(1)) { [1, 2, 3].contains($0.from) && [1, 2, 3].contains($0.to) }
     #expect(group[1].role == .leader, "with a majority it goes on")
     let cut = group.now
-    while group[1].role == .leader, group.now < cut + .seconds(2) { group.expire(1) }
+    while group[1].role == .leader, group.now < cut + .seconds(2) { group.fireTimer(1) }
     #expect(group[1].role == .follower && group[1].hardState == HardState(term: 1, vote: 1))
     #expect(group.now <= cut + group.options.electionTimeout * 2)
   }
@@ -123,17 +123,17 @@ import Testing
   func aLeaderWhoseDiskStallsStepsDown(_ isSlow: Bool) throws {
     let group = CoreCluster(voters: 3)
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     let timeout = group.options.electionTimeout
     if isSlow {
       _ = group.propose(1)
-      group.pass(timeout * 2)
+      group.advanceTime(timeout * 2)
       group.completeWrites(1)
     }
     _ = group.propose(1)
     let start = group.now
     while group[1].role == .leader, group.now < start + timeout * 20 {
-      group.expire(1)
+      group.fireTimer(1)
       group.deliver()
     }
     let took = group.now - start
@@ -147,20 +147,20 @@ import Testing
     let group = CoreCluster(voters: 3)
     let timeout = group.options.electionTimeout
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     _ = group.propose(1)
     group.now += .seconds(3600)
     group.completeWrites(1)
-    group.isPrompt = true
-    group.expire(1)
+    group.autoCompletes = true
+    group.fireTimer(1)
     try #require(group[1].role == .follower, "it has heard of nobody for an hour")
     group.drop()
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     _ = group.propose(1)
     let start = group.now
     while group[1].role == .leader, group.now < start + timeout * 100 {
-      group.expire(1)
+      group.fireTimer(1)
       group.deliver()
     }
     #expect(group[1].role == .follower && group.now - start < timeout * 20)
@@ -170,10 +170,10 @@ import Testing
   @Test func aLeaderWhoseDiskIsBusyStays() throws {
     let group = CoreCluster(voters: 3)
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     for _ in 0..<500 { _ = group.propose(1) }
     while group.node(1).hasWrites {
-      group.pass(group.options.electionTimeout / 2)
+      group.advanceTime(group.options.electionTimeout / 2)
       group.completeWrites(1, 1)
     }
     #expect(group.now > group.options.electionTimeoutMax)
@@ -184,9 +184,9 @@ import Testing
   @Test func theOnlyVoterWaitsForItsDisk() throws {
     let group = CoreCluster(voters: 1, learners: 1)
     try group.elect(1)
-    group.isPrompt = false
+    group.autoCompletes = false
     let request = group.propose(1)
-    group.pass(group.options.electionTimeoutMax * 2)
+    group.advanceTime(group.options.electionTimeoutMax * 2)
     #expect(group[1].role == .leader && group.outcome(1, request) == nil)
   }
 
@@ -228,12 +228,12 @@ import Testing
     let group = CoreCluster(voters: 3)
     try group.elect(1)
     for _ in 0..<50 {
-      group.step(2, .hears(1))
-      group.step(3, .hears(1))
-      group.pass(.milliseconds(20)) { $0.to == 1 }
+      group.step(2, .receivedPartialMessage(1))
+      group.step(3, .receivedPartialMessage(1))
+      group.advanceTime(.milliseconds(20)) { $0.to == 1 }
       group.drop()
     }
     #expect(group[1].role == .leader && group[2].leader == 1 && group[3].leader == 1)
-    #expect(group[1].hardState.term == 1 && group.finding == nil)
+    #expect(group[1].hardState.term == 1 && group.violation == nil)
   }
 }

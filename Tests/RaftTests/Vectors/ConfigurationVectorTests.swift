@@ -50,10 +50,11 @@ struct ConfigurationVectorTests {
     case "simple": return try configuration.applying(changes)
     case "enter-joint":
       let isAutomatic = block["autoleave"] == "true"
-      return try configuration.entering(changes, leaving: isAutomatic ? .automatic : .explicit)
+      return try configuration.enteringJoint(
+        changes, transition: isAutomatic ? .automatic : .explicit)
     default:
       #expect(block.directive == "leave-joint")
-      return try configuration.leaving()
+      return try configuration.leavingJoint()
     }
   }
 

@@ -62,7 +62,7 @@ struct QuorumVectorTests {
       let last = try #require(block.expected.last)
       let expected = try #require(results[last])
       for quorum in [quorum, Quorum(incoming: quorum.outgoing, outgoing: quorum.incoming)] {
-        let result = quorum.result { id in
+        let result = quorum.voteResult { id in
           switch said[id] {
           case "y"?: true
           case "n"?: false

@@ -10,25 +10,25 @@ struct Campaign: ~Copyable {
   /// The time at which the campaign times out, or `nil` while `ownVoteWrite` is pending.
   var deadline: Duration?
   /// The pending write of the candidate's own vote. Always `nil` for a pre-vote.
-  var ownVote: WriteID?
-  private var answers: [(voter: NodeID, isGranted: Bool)] = []
+  var ownVoteWrite: WriteID?
+  private var votes: [(voter: NodeID, isGranted: Bool)] = []
 
-  init(term: Term, ownVote: WriteID? = nil) {
+  init(term: Term, ownVoteWrite: WriteID? = nil) {
     self.term = term
-    self.ownVote = ownVote
+    self.ownVoteWrite = ownVoteWrite
   }
 
-  mutating func count(_ voter: NodeID, isGranted: Bool) {
-    guard !answers.contains(where: { $0.voter == voter }) else { return }
-    answers.append((voter, isGranted))
+  mutating func recordVote(_ voter: NodeID, isGranted: Bool) {
+    guard !votes.contains(where: { $0.voter == voter }) else { return }
+    votes.append((voter, isGranted))
   }
 
   func result(_ quorum: Quorum) -> VoteResult {
-    quorum.result { id in answers.first { $0.voter == id }?.isGranted }
+    quorum.voteResult { id in votes.first { $0.voter == id }?.isGranted }
   }
 
   /// Sends a vote or pre-vote request to every other voter.
-  static func ask(
+  static func requestVotes(
     term: Term, isTransfer: Bool = false, _ server: inout ServerState,
     _ message: (VoteRequest) -> Message
   ) {
@@ -36,7 +36,8 @@ struct Campaign: ~Copyable {
     let quorum = configuration.quorum
     for member in configuration.members where member.id != server.id && quorum.contains(member.id) {
       let request = VoteRequest(
-        term: term, last: server.log.last, voter: member.incarnation, isTransfer: isTransfer)
+        term: term, last: server.log.last, voterIncarnation: member.incarnation,
+        isTransfer: isTransfer)
       server.send(message(request), to: member.id)
     }
   }

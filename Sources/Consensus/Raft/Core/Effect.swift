@@ -19,7 +19,7 @@ public enum Effect: Sendable {
   /// `Event.fetched`; that step emits the message for the entries. If `allowsSegment` is true and a
   /// sealed segment starts at the first entry, the caller may report `Event.segmentAvailable`
   /// instead.
-  case fetch(FetchID, for: NodeID, after: LogIndex, bytesMax: Int, orSegment: Bool)
+  case fetch(FetchID, for: NodeID, after: LogIndex, bytesMax: Int, allowsSegment: Bool)
   /// Apply entries through this index to the state machine. They are committed and locally durable.
   case apply(through: LogIndex)
   /// Complete a proposal, membership change or leadership transfer. Emitted exactly once per
@@ -30,22 +30,22 @@ public enum Effect: Sendable {
   /// Fail the read. The client can safely retry it.
   case readFailed(RequestID, RejectionReason)
   /// Write the file chunk that is attached to the message being processed.
-  indirect case store(FileChunk)
+  indirect case storeChunk(FileChunk)
   /// Verify the entire received segment, then report `Event.segmentVerified`.
-  indirect case inspect(SegmentInfo)
+  indirect case verifySegment(SegmentInfo)
   /// Verify the received snapshot, make the log start after it and restore the state machine from
   /// it. Then report `Event.snapshotInstalled`.
-  indirect case install(SnapshotInfo)
+  indirect case installSnapshot(SnapshotInfo)
   /// Delete log entries through this index. A snapshot covers them.
   case compact(through: LogIndex)
   /// Reports the node's role, term and known leader after a transition.
-  case role(RoleKind, Term, leader: NodeID?)
+  case roleChanged(RoleKind, Term, leader: NodeID?)
   /// Reports why the leader stepped down, for diagnostics.
-  case resigned(StepDownReason)
+  case steppedDown(StepDownReason)
   /// Persist the loss record, or clear it if the value is `nil`.
-  case mark(LossRecord?)
+  case saveLossRecord(LossRecord?)
   /// Close the connection to a peer that violated the protocol. The string describes the violation.
-  case misbehaved(NodeID, ProtocolViolation)
+  case protocolViolation(NodeID, ProtocolViolation)
   /// Stop the node. The core no longer participates in the protocol.
   case halt(HaltReason)
 }
@@ -108,7 +108,7 @@ public enum RejectionReason: Hashable, Sendable {
   case transferring(to: NodeID)
   /// The leader has not yet committed an entry in its term (Raft dissertation 4.1, footnote, and
   /// 6.4).
-  case notYetEstablished
+  case leaderNotReady
   /// The previous membership change, at this index, is not yet committed.
   case changePending(at: LogIndex)
   /// The membership change cannot be applied to the active configuration.
@@ -122,7 +122,7 @@ public enum RejectionReason: Hashable, Sendable {
   /// An entry, or the entire proposal, exceeds the log's size limit in bytes.
   case tooLarge(bytes: Int, limit: Int)
   /// The proposal has more entries than fit in one batch.
-  case tooMany(entries: Int, limit: Int)
+  case tooManyEntries(entries: Int, limit: Int)
   /// The disk is full.
   case noSpace
   /// The proposal is empty, has a negative size or would overflow the log index.

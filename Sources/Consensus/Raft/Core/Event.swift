@@ -22,38 +22,38 @@ public enum Event: Sendable {
   case fetched(FetchID, last: LogIndex, bytes: Int)
   /// An `Effect.fetch` found a sealed segment that starts at the requested entry and can be sent as
   /// a file.
-  indirect case offered(FetchID, SegmentInfo)
+  indirect case segmentAvailable(FetchID, SegmentInfo)
   /// Requests the index for a linearizable read (ReadIndex, Raft dissertation 6.4).
   case read(RequestID)
   /// Requests a membership change. Only the leader accepts it.
   case changeMembers(RequestID, MembershipChange)
   /// Requests a leadership transfer to another voter (Raft dissertation 3.10).
-  case transfer(RequestID, to: NodeID)
+  case transferLeadership(RequestID, to: NodeID)
   /// A local snapshot is durable and has been verified.
   ///
   /// The core compacts the log through `compactThrough`. If the disk is full, it compacts all
   /// entries that the snapshot covers.
-  indirect case tookSnapshot(SnapshotInfo, compact: LogIndex)
+  indirect case snapshotTaken(SnapshotInfo, compactThrough: LogIndex)
   /// Requests log compaction through this index, but not past the latest snapshot.
   case compact(through: LogIndex)
   /// A committed, unapplied entry is unreadable and cannot be repaired because the peers have
   /// compacted it.
-  case lacks(LogIndex)
+  case entryLost(LogIndex)
   /// A local snapshot is corrupt, so compaction must not rely on it.
   case snapshotCorrupt(UID)
   /// An `Effect.installSnapshot` completed. The snapshot is durable, the log starts after it and
   /// the state machine is restored.
-  case installed(UID)
+  case snapshotInstalled(UID)
   /// An `Effect.verifySegment` completed. The segment is durable and contains these entries.
-  indirect case arrived(UID, LogSlice)
+  indirect case segmentVerified(UID, LogSlice)
   /// An incoming file failed verification or could not be written.
-  case shipmentFailed(UID)
+  case fileTransferFailed(UID)
   /// A local snapshot or segment can no longer be read for sending.
-  case fileGone(UID)
+  case fileUnavailable(UID)
   /// A proposal was not forwarded because there is no connection to the leader.
   case notForwarded(RequestID)
   /// Part of a large message arrived, which shows that the peer is alive.
-  case hears(NodeID)
+  case receivedPartialMessage(NodeID)
   /// The connection to a peer failed. Messages in flight may have been lost.
   case unreachable(NodeID)
 }

@@ -3,14 +3,14 @@ public import LogFormat
 /// The reason a node stopped participating in the protocol.
 public enum HaltReason: Hashable, Sendable {
   /// Stored data is corrupt and cannot be repaired automatically.
-  case damaged(String)
+  case corrupt(String)
   /// The state machine has applied entries that are missing from the log.
   case logEndsBeforeApplied(last: LogIndex, applied: LogIndex)
   /// The recovered log, snapshot, hard state and applied index are inconsistent with each other.
-  case contradiction(String)
+  case inconsistentState(String)
   /// A peer has seen this node in a higher term than the stored one, so the node may have lost a
   /// vote that it cast.
-  case voteLost(heard: Term, stored: Term)
+  case voteLost(observed: Term, stored: Term)
   /// A write or sync failed, so the state on disk is unknown.
   case storage(String)
   /// The state machine failed to apply an entry or restore a snapshot.
@@ -33,7 +33,7 @@ extension HaltReason {
   public var isRestartable: Bool {
     switch self {
     case .storage, .stateMachine, .closed: true
-    case .damaged, .logEndsBeforeApplied, .contradiction, .voteLost, .twoLeaders,
+    case .corrupt, .logEndsBeforeApplied, .inconsistentState, .voteLost, .twoLeaders,
       .conflictBelowCommit,
       .invariant:
       false
@@ -45,13 +45,13 @@ extension HaltReason: CustomStringConvertible {
   /// A message for operators that gives the condition and its remedy.
   public var description: String {
     switch self {
-    case .damaged(let detail):
+    case .corrupt(let detail):
       "\(detail). A node with a gap in its log cannot acknowledge entries; replace this member "
         + "or repair its data directory"
     case .logEndsBeforeApplied(let last, let applied):
       "committed entries are missing: the state machine has applied index \(applied), but the "
         + "log ends at index \(last); replace this member or restore its log"
-    case .contradiction(let detail):
+    case .inconsistentState(let detail):
       "the data directory is inconsistent: \(detail); replace this member"
     case .voteLost(let observed, let stored):
       "the hard state is stale: a peer has seen this node in term \(observed), but the stored "

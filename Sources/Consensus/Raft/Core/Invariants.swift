@@ -123,7 +123,7 @@ extension RaftCore {
   private func checkConfiguration(_ leader: borrowing Leader) throws(InvariantViolation) {
     let entries = server.log.configurations.entries
     // Before that it does not know how much of its log was committed long ago.
-    if leader.isEstablished(server), entries.count > 1,
+    if leader.hasCommittedInTerm(server), entries.count > 1,
       entries[entries.count - 2].index > server.log.commit
     {
       throw InvariantViolation("two configurations are uncommitted")

@@ -13,10 +13,11 @@ extension RaftCore {
   mutating func campaignIfPossible() {
     // Forwarded proposals survive the first timeout, because a slow leader may still reply. Abandon
     // them if there has been no leader since the previous timeout.
-    if role.leader == nil { server.giveUpForwards() }
-    guard server.mayCampaign, !server.isInstalling, server.hasSpace || server.isSoleVoter else {
+    if role.leader == nil { server.abandonForwardedProposals() }
+    guard server.mayCampaign, !server.isInstallingSnapshot, server.hasSpace || server.isSoleVoter
+    else {
       becomeFollower(server.term)
-      restartTimer()
+      resetElectionTimer()
       return
     }
     if server.options.preVote { preCampaign() } else { campaign(isTransfer: false) }
@@ -24,17 +25,17 @@ extension RaftCore {
 
   private mutating func preCampaign() {
     var campaign = Campaign(term: server.term + 1)
-    campaign.deadline = server.now + server.electionTimeout()
-    begin(.preCandidate(campaign))
-    Campaign.ask(term: server.term + 1, &server) { .preVote($0) }
-    count(server.id, isGranted: true)
+    campaign.deadline = server.now + server.randomizedElectionTimeout()
+    beginCampaign(.preCandidate(campaign))
+    Campaign.requestVotes(term: server.term + 1, &server) { .preVote($0) }
+    recordVote(server.id, isGranted: true)
   }
 
   mutating func campaign(isTransfer: Bool) {
     server.advance(to: server.term + 1)
     server.vote(for: server.id)
-    begin(.candidate(Campaign(term: server.term, ownVote: server.hardStateWrite())))
-    Campaign.ask(term: server.term, isTransfer: isTransfer, &server) { .vote($0) }
+    beginCampaign(.candidate(Campaign(term: server.term, ownVoteWrite: server.hardStateWrite())))
+    Campaign.requestVotes(term: server.term, isTransfer: isTransfer, &server) { .vote($0) }
   }
 
   /// Counts the candidate's own vote if `write` made it durable.
@@ -43,54 +44,54 @@ extension RaftCore {
   /// elections.
   mutating func countOwnVote(_ write: WriteID) {
     var isDurable = false
-    _ = role.campaign { campaign in
-      guard let voteWrite = campaign.ownVote, voteWrite <= write else { return nil }
-      campaign.ownVote = nil
-      campaign.deadline = server.now + server.electionTimeout()
+    _ = role.withCampaign { campaign in
+      guard let voteWrite = campaign.ownVoteWrite, voteWrite <= write else { return nil }
+      campaign.ownVoteWrite = nil
+      campaign.deadline = server.now + server.randomizedElectionTimeout()
       isDurable = true
       return nil
     }
-    if isDurable { count(server.id, isGranted: true) }
+    if isDurable { recordVote(server.id, isGranted: true) }
   }
 
   /// Records a vote and changes role if it decides the campaign.
-  private mutating func count(_ voter: NodeID, isGranted: Bool) {
+  private mutating func recordVote(_ voter: NodeID, isGranted: Bool) {
     let quorum = server.configuration.quorum
-    let result = role.campaign { campaign in
-      campaign.count(voter, isGranted: isGranted)
+    let result = role.withCampaign { campaign in
+      campaign.recordVote(voter, isGranted: isGranted)
       return campaign.result(quorum)
     }
     switch result {
-    case .won: if isReal { win() } else { campaign(isTransfer: false) }
-    case .lost: lose()
+    case .won: if isCandidate { becomeLeader() } else { campaign(isTransfer: false) }
+    case .lost: concedeElection()
     case .pending, nil: break
     }
   }
 
-  private var isReal: Bool { role.kind == .candidate }
+  private var isCandidate: Bool { role.kind == .candidate }
 
-  private mutating func lose() {
-    if isReal { server.failedElections += 1 }
+  private mutating func concedeElection() {
+    if isCandidate { server.failedElections += 1 }
     becomeFollower(server.term)
   }
 
-  private mutating func win() {
+  private mutating func becomeLeader() {
     server.failedElections = 0
-    server.effects.append(.role(.leader, server.term, leader: server.id))
+    server.effects.append(.roleChanged(.leader, server.term, leader: server.id))
     role = .leader(Leader(&server))
   }
 
   /// Starts a new campaign if the current one has timed out.
-  mutating func passCampaignTime() {
+  mutating func handleCampaignDeadline() {
     guard let deadline = role.deadline, server.now >= deadline else { return }
-    if isReal { server.failedElections += 1 }
+    if isCandidate { server.failedElections += 1 }
     campaignIfPossible()
   }
 
   /// Starts an election for a leadership transfer (Raft dissertation 3.10). Ignores the request
   /// unless it comes from the current leader.
-  mutating func timeoutNow(from leader: NodeID) {
-    guard role.leader == leader, server.mayCampaign, server.hasSpace, !server.isInstalling
+  mutating func handleTimeoutNow(from leader: NodeID) {
+    guard role.leader == leader, server.mayCampaign, server.hasSpace, !server.isInstallingSnapshot
     else { return }
     campaign(isTransfer: true)
   }
@@ -99,7 +100,7 @@ extension RaftCore {
 
   /// Whether this node denies votes because it believes a leader is active (Raft dissertation
   /// 4.2.3).
-  var holdsToLeader: Bool {
+  var isInVoteLease: Bool {
     role.kind == .leader ? server.options.checkQuorum : server.now < server.voteLeaseDeadline
   }
 
@@ -109,49 +110,51 @@ extension RaftCore {
   /// this node may have held. This node's own suffrage is not checked, because it may not have
   /// received the entry that promoted it (Raft section 6).
   private func canVoteFor(_ request: VoteRequest) -> Bool {
-    guard request.voter == server.incarnation, request.last >= server.log.last else { return false }
-    guard let record = server.mark else { return true }
-    return record.mayHaveHeld.map { request.last >= $0 } ?? false
+    guard request.voterIncarnation == server.incarnation, request.last >= server.log.last else {
+      return false
+    }
+    guard let record = server.lossRecord else { return true }
+    return record.upperBound.map { request.last >= $0 } ?? false
   }
 
-  mutating func answer(preVote request: VoteRequest, from candidate: NodeID) {
+  mutating func handle(preVote request: VoteRequest, from candidate: NodeID) {
     let isGranted =
-      request.term > server.term && !holdsToLeader && canVoteFor(request)
+      request.term > server.term && !isInVoteLease && canVoteFor(request)
     server.send(
       .preVoteReply(VoteReply(term: request.term, isGranted: isGranted)), to: candidate)
   }
 
   /// Replies to a RequestVote request from the current term or an earlier one.
-  mutating func answer(vote request: VoteRequest, from candidate: NodeID) {
-    let isGranted = grants(request, to: candidate)
+  mutating func handle(vote request: VoteRequest, from candidate: NodeID) {
+    let isGranted = shouldGrant(request, to: candidate)
     if isGranted {
       if role.kind == .preCandidate { becomeFollower(server.term) }
       server.vote(for: candidate)
       // Only a granted vote restarts the election timer (Raft section 5.2).
-      restartTimer()
+      resetElectionTimer()
     }
     server.send(.voteReply(VoteReply(term: request.term, isGranted: isGranted)), to: candidate)
   }
 
-  private mutating func restartTimer() {
-    follow { follower, server in
-      follower.restartTimer(&server)
+  private mutating func resetElectionTimer() {
+    withFollower { follower, server in
+      follower.resetElectionTimer(&server)
       return nil
     }
   }
 
-  private func grants(_ request: VoteRequest, to candidate: NodeID) -> Bool {
+  private func shouldGrant(_ request: VoteRequest, to candidate: NodeID) -> Bool {
     guard request.term == server.term, role.kind == .follower || role.kind == .preCandidate else {
       return false
     }
-    guard role.leader == nil || role.leader == candidate, request.isTransfer || !holdsToLeader
+    guard role.leader == nil || role.leader == candidate, request.isTransfer || !isInVoteLease
     else { return false }
     guard server.hardState.vote == nil || server.hardState.vote == candidate else { return false }
     return canVoteFor(request)
   }
 
-  mutating func count(_ reply: VoteReply, from voter: NodeID, isReal: Bool) {
-    guard isReal == self.isReal, role.campaignTerm == reply.term else { return }
-    count(voter, isGranted: reply.isGranted)
+  mutating func handleVoteReply(_ reply: VoteReply, from voter: NodeID, asCandidate: Bool) {
+    guard asCandidate == self.isCandidate, role.campaignTerm == reply.term else { return }
+    recordVote(voter, isGranted: reply.isGranted)
   }
 }

@@ -11,13 +11,13 @@ extension RaftCore {
     do {
       try envelope.validate()
     } catch {
-      server.effects.append(.misbehaved(envelope.from, error))
+      server.effects.append(.protocolViolation(envelope.from, error))
       return
     }
     if envelope.term > server.term {
       guard raisesTerm(envelope.message) else {
         if case .preVote(let request) = envelope.message {
-          answer(preVote: request, from: envelope.from)
+          handle(preVote: request, from: envelope.from)
         }
         return
       }
@@ -33,7 +33,7 @@ extension RaftCore {
   private func raisesTerm(_ message: Message) -> Bool {
     switch message {
     case .preVote: false
-    case .vote(let request): request.isTransfer || !holdsToLeader
+    case .vote(let request): request.isTransfer || !isInVoteLease
     default: true
     }
   }
@@ -42,61 +42,61 @@ extension RaftCore {
   /// current term, which makes them step down.
   private mutating func receiveStale(_ envelope: Envelope) {
     switch envelope.message {
-    case .preVote(let request): answer(preVote: request, from: envelope.from)
-    case .vote(let request): answer(vote: request, from: envelope.from)
-    case .append(let request): tellTerm(to: envelope.from, request.session)
-    case .chunk(let chunk): tellTerm(to: envelope.from, chunk.session)
+    case .preVote(let request): handle(preVote: request, from: envelope.from)
+    case .vote(let request): handle(vote: request, from: envelope.from)
+    case .append(let request): sendStaleTermReply(to: envelope.from, request.epoch)
+    case .chunk(let chunk): sendStaleTermReply(to: envelope.from, chunk.epoch)
     // Granting a pre-vote does not advance the voter's term, so a reply from an earlier term
     // counts.
-    case .preVoteReply(let reply): count(reply, from: envelope.from, isReal: false)
-    case .propose(let request): disown(request, from: envelope.from, in: envelope.term)
+    case .preVoteReply(let reply): handleVoteReply(reply, from: envelope.from, asCandidate: false)
+    case .propose(let request): replyAsNonLeader(request, from: envelope.from, in: envelope.term)
     case .timeoutNow, .read, .voteReply, .appendReply, .chunkReply, .readReply, .proposeReply,
-      .lookUp, .lookUpReply:
+      .repair, .repairReply:
       break
     }
   }
 
-  private mutating func tellTerm(to peer: NodeID, _ epoch: ReplicationEpoch) {
+  private mutating func sendStaleTermReply(to peer: NodeID, _ epoch: ReplicationEpoch) {
     let epoch = ReplicationEpoch(addedAt: epoch.addedAt, boot: server.boot)
-    server.send(.appendReply(AppendReply(.earlierTerm, session: epoch)), to: peer)
+    server.send(.appendReply(AppendReply(.staleTerm, epoch: epoch)), to: peer)
   }
 
   private mutating func receiveCurrent(_ envelope: Envelope) {
     let peer = envelope.from
     switch envelope.message {
-    case .preVote(let request): answer(preVote: request, from: peer)
-    case .preVoteReply(let reply): count(reply, from: peer, isReal: false)
-    case .vote(let request): answer(vote: request, from: peer)
-    case .voteReply(let reply): count(reply, from: peer, isReal: true)
+    case .preVote(let request): handle(preVote: request, from: peer)
+    case .preVoteReply(let reply): handleVoteReply(reply, from: peer, asCandidate: false)
+    case .vote(let request): handle(vote: request, from: peer)
+    case .voteReply(let reply): handleVoteReply(reply, from: peer, asCandidate: true)
     case .append(let request):
-      guard hears(peer) else { return }
-      follow { follower, server in follower.receive(request, from: peer, &server) }
+      guard acceptLeader(peer) else { return }
+      withFollower { follower, server in follower.receive(request, from: peer, &server) }
     case .appendReply(let reply):
-      lead { leader, server in leader.receive(reply, from: peer, &server) }
-    case .chunk(let chunk): if hears(peer) { receive(chunk, from: peer) }
+      withLeader { leader, server in leader.receive(reply, from: peer, &server) }
+    case .chunk(let chunk): if acceptLeader(peer) { receive(chunk, from: peer) }
     case .chunkReply(let reply):
-      lead { leader, server in
+      withLeader { leader, server in
         leader.receive(reply, from: peer, &server)
         return nil
       }
-    case .timeoutNow: timeoutNow(from: peer)
+    case .timeoutNow: handleTimeoutNow(from: peer)
     case .read(let request): receive(request, from: peer)
     case .readReply(let reply):
-      follow { follower, server in
+      withFollower { follower, server in
         follower.receive(reply, from: peer, &server)
         return nil
       }
     case .propose(let request): receive(request, from: peer)
     case .proposeReply(let reply): server.receive(reply, from: peer)
     // Repair messages are handled outside the core, which has no access to payloads.
-    case .lookUp, .lookUpReply: break
+    case .repair, .repairReply: break
     }
   }
 
   /// Recognizes `leader` as the leader of the current term.
   ///
   /// - Returns: False if the term already has a different leader, in which case this node halts.
-  private mutating func hears(_ leader: NodeID) -> Bool {
+  private mutating func acceptLeader(_ leader: NodeID) -> Bool {
     switch role.kind {
     case .leader:
       halt(.twoLeaders(server.term, server.id, leader))
@@ -108,8 +108,8 @@ extension RaftCore {
       halt(.twoLeaders(server.term, known, leader))
       return false
     }
-    follow { follower, server in
-      follower.heard(leader, &server)
+    withFollower { follower, server in
+      follower.recordLeaderContact(leader, &server)
       return nil
     }
     return !isHalted
@@ -164,16 +164,16 @@ extension AppendRequest {
 
 extension FileChunk {
   fileprivate func validate(in term: Term) throws(ProtocolViolation) {
-    guard shipment.last.term <= term, shipment.last.index < Layout.indexMax, shipment.isOrdered
+    guard file.last.term <= term, file.last.index < Layout.indexMax, file.isOrdered
     else {
       throw ProtocolViolation(
-        .invalidChunk, "invalid file with entries up to \(shipment.last) in term \(term)")
+        .invalidChunk, "invalid file with entries up to \(file.last) in term \(term)")
     }
-    guard offset >= 0, bytes > 0, offset < shipment.bytes, bytes <= shipment.bytes - offset
+    guard offset >= 0, bytes > 0, offset < file.bytes, bytes <= file.bytes - offset
     else {
       throw ProtocolViolation(
         .invalidChunk,
-        "invalid chunk of \(bytes) bytes at offset \(offset) of a \(shipment.bytes)-byte file")
+        "invalid chunk of \(bytes) bytes at offset \(offset) of a \(file.bytes)-byte file")
     }
   }
 }

@@ -8,40 +8,41 @@ extension RaftCore {
   }
 
   /// The rejection for a request that this node cannot handle in its current role.
-  private var refusal: RejectionReason {
+  private var nonLeaderRejection: RejectionReason {
     role.haltReason.map { .halted($0) } ?? .notLeader(hint: leaderHint)
   }
 
   mutating func propose(_ proposal: Proposal) {
     switch role.kind {
     case .leader:
-      lead { leader, server in
+      withLeader { leader, server in
         leader.propose(proposal, by: .local(proposal.id), &server)
         return nil
       }
     case .follower:
-      follow { follower, server in
+      withFollower { follower, server in
         follower.forward(proposal, &server)
         return nil
       }
-    case .preCandidate, .candidate, .halted: server.resolve(proposal.id, .rejected(refusal))
+    case .preCandidate, .candidate, .halted:
+      server.resolve(proposal.id, .rejected(nonLeaderRejection))
     }
   }
 
   /// Handles a proposal forwarded by a follower.
   mutating func receive(_ request: ProposeRequest, from peer: NodeID) {
-    let wasHandled = lead { leader, server in
+    let wasHandled = withLeader { leader, server in
       leader.receive(request, from: peer, &server)
       return nil
     }
-    if !wasHandled { disown(request, from: peer, in: server.term) }
+    if !wasHandled { replyAsNonLeader(request, from: peer, in: server.term) }
   }
 
   /// Replies to a proposal that was forwarded in a term that this node does not currently lead.
   ///
   /// If this node may have been the leader of `term`, it may already have appended a duplicate of
   /// the request. The outcome is then `unknown` rather than rejected.
-  mutating func disown(_ request: ProposeRequest, from peer: NodeID, in term: Term) {
+  mutating func replyAsNonLeader(_ request: ProposeRequest, from peer: NodeID, in term: Term) {
     let mayHaveLed = term < server.term || server.hardState.vote == server.id
     let reply = ProposeReply(
       id: request.proposal.id, boot: request.boot,
@@ -49,38 +50,39 @@ extension RaftCore {
     server.send(.proposeReply(reply), to: peer)
   }
 
-  mutating func change(_ id: RequestID, _ change: MembershipChange) {
-    let wasHandled = lead { leader, server in leader.change(id, change, &server) }
-    if !wasHandled { server.resolve(id, .rejected(refusal)) }
+  mutating func changeMembers(_ id: RequestID, _ change: MembershipChange) {
+    let wasHandled = withLeader { leader, server in leader.changeMembers(id, change, &server) }
+    if !wasHandled { server.resolve(id, .rejected(nonLeaderRejection)) }
   }
 
-  mutating func transfer(_ id: RequestID, to target: NodeID) {
-    let wasHandled = lead { leader, server in
-      leader.transfer(id, to: target, &server)
+  mutating func transferLeadership(_ id: RequestID, to target: NodeID) {
+    let wasHandled = withLeader { leader, server in
+      leader.transferLeadership(id, to: target, &server)
       return nil
     }
-    if !wasHandled { server.resolve(id, .rejected(refusal)) }
+    if !wasHandled { server.resolve(id, .rejected(nonLeaderRejection)) }
   }
 
   mutating func read(_ id: RequestID) {
     switch role.kind {
     case .leader:
-      lead { leader, server in
+      withLeader { leader, server in
         leader.read(.local(id), &server)
         return nil
       }
     case .follower:
-      follow { follower, server in
+      withFollower { follower, server in
         follower.read(id, &server)
         return nil
       }
-    case .preCandidate, .candidate, .halted: server.effects.append(.readFailed(id, refusal))
+    case .preCandidate, .candidate, .halted:
+      server.effects.append(.readFailed(id, nonLeaderRejection))
     }
   }
 
   /// Handles a follower's ReadIndex request.
   mutating func receive(_ request: ReadRequest, from peer: NodeID) {
-    let wasHandled = lead { leader, server in
+    let wasHandled = withLeader { leader, server in
       leader.read(.follower(peer, request), &server)
       return nil
     }

@@ -36,22 +36,22 @@ public struct RaftCore: ~Copyable {
   ) {
     do { try options.validate() } catch { fatalError(error.message) }
     if let reason = recovered.haltReason {
-      server = ServerState(RecoveredState(nothingBut: recovered), options, seed: seed)
+      server = ServerState(RecoveredState(identityOf: recovered), options, seed: seed)
       role = .halted(Halted(reason: reason))
       return
     }
     server = ServerState(recovered, options, seed: seed)
     server.advance(to: now)
-    server.promise()
+    server.renewVoteLease()
     var follower = Follower(campaignAt: nil, &server)
     // A sole voter can campaign immediately, because no other node can be the leader.
-    if server.isSoleVoter { follower.expire(at: now) }
+    if server.isSoleVoter { follower.expireElectionTimer(at: now) }
     role = .follower(follower)
   }
 
   /// The time at which the caller must deliver `Event.deadline`, or `nil` if no timer is running.
   public var deadline: Duration? {
-    guard let proposalDeadline = server.forwards.deadline else { return role.deadline }
+    guard let proposalDeadline = server.forwardedProposals.deadline else { return role.deadline }
     return role.deadline.map { min($0, proposalDeadline) } ?? proposalDeadline
   }
 
@@ -69,12 +69,12 @@ public struct RaftCore: ~Copyable {
     let first = effects.count
     server.advance(to: now)
     swap(&server.effects, &effects)
-    take(event)
-    server.save()
+    handle(event)
+    server.saveHardState()
     do {
       try checkInvariants(since: before, effectsFrom: first)
     } catch {
-      withdrawEffects(from: first)
+      discardEffects(from: first)
       halt(.invariant(error.message))
     }
     swap(&server.effects, &effects)
@@ -82,7 +82,7 @@ public struct RaftCore: ~Copyable {
 
   /// Discards the effects of a step that violated an invariant. Requests that completed in the step
   /// still receive a result, but never a successful one.
-  private mutating func withdrawEffects(from first: Int) {
+  private mutating func discardEffects(from first: Int) {
     let discarded = server.effects[first...]
     server.effects.removeSubrange(first...)
     for effect in discarded {
@@ -91,68 +91,70 @@ public struct RaftCore: ~Copyable {
       case .readReady(let id, _):
         server.effects.append(.readFailed(id, .notLeader(hint: nil)))
       // Keep failures, and keep the halt effects if the node halted earlier in this step.
-      case .resolve, .readFailed, .halt, .role(.halted, _, _): server.effects.append(effect)
+      case .resolve, .readFailed, .halt, .roleChanged(.halted, _, _): server.effects.append(effect)
       default: break
       }
     }
   }
 
-  private mutating func take(_ event: consuming Event) {
+  private mutating func handle(_ event: consuming Event) {
     switch event {
     case .received(let envelope): receive(envelope)
-    case .deadline: passTime()
+    case .deadline: handleDeadline()
     case .propose(let proposal): propose(proposal)
-    case .durable(let write): becameDurable(write)
+    case .durable(let write): handleDurableWrite(write)
     case .storageFailed(let message): halt(.storage(message))
     case .stop(let reason): halt(reason)
     case .hasSpace(let hasSpace):
       server.hasSpace = hasSpace
-      if !hasSpace, !isHalted, !server.isInstalling { server.compact(through: .max) }
-    case .applied(let index): server.applied(through: index)
+      if !hasSpace, !isHalted, !server.isInstallingSnapshot { server.compact(through: .max) }
+    case .applied(let index): server.markApplied(through: index)
     case .fetched(let fetch, let last, let bytes):
-      lead { leader, server in
-        leader.fetched(fetch, last: last, bytes: bytes, &server)
+      withLeader { leader, server in
+        leader.sendFetchedEntries(fetch, last: last, bytes: bytes, &server)
         return nil
       }
-    case .offered(let fetch, let segment):
-      lead { leader, server in
-        leader.offered(fetch, segment, &server)
+    case .segmentAvailable(let fetch, let segment):
+      withLeader { leader, server in
+        leader.segmentAvailable(fetch, segment, &server)
         return nil
       }
     case .read(let id): read(id)
-    case .changeMembers(let id, let change): self.change(id, change)
-    case .transfer(let id, let target): transfer(id, to: target)
-    case .tookSnapshot(let info, let index): if !isHalted { server.took(info, compact: index) }
-    case .compact(let index): if !isHalted, !server.isInstalling { server.compact(through: index) }
-    case .lacks(let index): lacks(index)
-    case .snapshotCorrupt(let uid): server.rotten = uid
-    case .installed(let uid): installed(uid)
-    case .arrived(let uid, let entries): arrived(uid, entries)
-    case .shipmentFailed(let uid): shipmentFailed(uid)
-    case .fileGone(let uid):
-      lead { leader, server in
-        leader.fileGone(uid, &server)
+    case .changeMembers(let id, let change): self.changeMembers(id, change)
+    case .transferLeadership(let id, let target): transferLeadership(id, to: target)
+    case .snapshotTaken(let info, let index):
+      if !isHalted { server.recordSnapshot(info, compactThrough: index) }
+    case .compact(let index):
+      if !isHalted, !server.isInstallingSnapshot { server.compact(through: index) }
+    case .entryLost(let index): handleLostEntry(index)
+    case .snapshotCorrupt(let uid): server.corruptSnapshot = uid
+    case .snapshotInstalled(let uid): snapshotInstalled(uid)
+    case .segmentVerified(let uid, let entries): segmentVerified(uid, entries)
+    case .fileTransferFailed(let uid): fileTransferFailed(uid)
+    case .fileUnavailable(let uid):
+      withLeader { leader, server in
+        leader.fileUnavailable(uid, &server)
         return nil
       }
-    case .notForwarded(let id): server.takeBack(id)
-    case .hears(let peer):
-      lead { leader, server in
-        leader.hears(peer, server)
+    case .notForwarded(let id): server.rejectUnsentProposal(id)
+    case .receivedPartialMessage(let peer):
+      withLeader { leader, server in
+        leader.receivedPartialMessage(peer, server)
         return nil
       }
-      follow { follower, server in
-        follower.hears(peer, &server)
+      withFollower { follower, server in
+        follower.receivedPartialMessage(peer, &server)
         return nil
       }
     case .unreachable(let peer):
-      lead { leader, _ in
-        leader.unreachable(peer)
+      withLeader { leader, _ in
+        leader.reportUnreachable(peer)
         return nil
       }
       // The peer may have appended proposals that were forwarded before the connection failed.
-      if server.forwards.areGiven(to: peer) { server.giveUpForwards() }
-      follow { follower, _ in
-        if follower.leader == peer { follower.reachesLeader = false }
+      if server.forwardedProposals.wereSent(to: peer) { server.abandonForwardedProposals() }
+      withFollower { follower, _ in
+        if follower.leader == peer { follower.isLeaderReachable = false }
         return nil
       }
     }
@@ -166,21 +168,21 @@ public struct RaftCore: ~Copyable {
   ///
   /// - Returns: Whether `body` ran.
   @discardableResult
-  mutating func lead(
+  mutating func withLeader(
     _ body: (inout Leader, inout ServerState) -> StepDownReason?
   ) -> Bool {
     var reason: StepDownReason?
-    let isLeader = role.lead { reason = body(&$0, &server) }
-    if let reason { resign(reason) }
+    let isLeader = role.withLeader { reason = body(&$0, &server) }
+    if let reason { stepDown(reason) }
     return isLeader
   }
 
   /// Runs `body` if this node is a follower, and halts if `body` returns a reason.
-  mutating func follow(
+  mutating func withFollower(
     _ body: (inout Follower, inout ServerState) -> HaltReason?
   ) {
     var reason: HaltReason?
-    role.follow { reason = body(&$0, &server) }
+    role.withFollower { reason = body(&$0, &server) }
     if let reason { halt(reason) }
   }
 
@@ -191,41 +193,41 @@ public struct RaftCore: ~Copyable {
   mutating func becomeFollower(_ term: Term) {
     if term > server.term { server.advance(to: term) }
     let deadline = role.electionDeadline
-    role.end(.follower(Follower(campaignAt: deadline, &server)), &server)
-    server.effects.append(.role(.follower, server.term, leader: nil))
+    role.transition(.follower(Follower(campaignAt: deadline, &server)), &server)
+    server.effects.append(.roleChanged(.follower, server.term, leader: nil))
   }
 
-  private mutating func resign(_ reason: StepDownReason) {
+  private mutating func stepDown(_ reason: StepDownReason) {
     becomeFollower(server.term)
-    server.effects.append(.resigned(reason))
+    server.effects.append(.steppedDown(reason))
     if let successor = reason.successor { server.send(.timeoutNow, to: successor) }
   }
 
   mutating func halt(_ reason: HaltReason) {
     guard !isHalted else { return }
-    server.giveUpForwards()
-    role.end(.halted(Halted(reason: reason)), &server)
-    server.effects.append(.role(.halted, server.term, leader: nil))
+    server.abandonForwardedProposals()
+    role.transition(.halted(Halted(reason: reason)), &server)
+    server.effects.append(.roleChanged(.halted, server.term, leader: nil))
     server.effects.append(.halt(reason))
   }
 
   /// Switches to the given candidate or pre-candidate role.
-  mutating func begin(_ role: consuming Role) {
+  mutating func beginCampaign(_ role: consuming Role) {
     let kind = role.kind
-    self.role.end(role, &server)
-    server.effects.append(.role(kind, server.term, leader: nil))
+    self.role.transition(role, &server)
+    server.effects.append(.roleChanged(kind, server.term, leader: nil))
   }
 
   // MARK: Timers and write completions
 
-  private mutating func passTime() {
-    server.giveUpForwards(dueBy: server.now)
+  private mutating func handleDeadline() {
+    server.abandonForwardedProposals(dueBy: server.now)
     switch role.kind {
     case .halted: break
-    case .leader: lead { leader, server in leader.passTime(&server) }
-    case .preCandidate, .candidate: passCampaignTime()
+    case .leader: withLeader { leader, server in leader.handleDeadline(&server) }
+    case .preCandidate, .candidate: handleCampaignDeadline()
     case .follower:
-      follow { follower, server in
+      withFollower { follower, server in
         follower.failReads(.timedOut, dueBy: server.now, &server)
         return nil
       }
@@ -235,20 +237,20 @@ public struct RaftCore: ~Copyable {
     }
   }
 
-  private mutating func becameDurable(_ write: WriteID) {
+  private mutating func handleDurableWrite(_ write: WriteID) {
     guard !isHalted else { return }
-    guard server.finish(write) else {
+    guard server.completeWrite(write) else {
       halt(.invariant("write \(write) completed but was not pending"))
       return
     }
     countOwnVote(write)
-    follow { follower, server in
+    withFollower { follower, server in
       follower.clearLossRecord(&server)
       return nil
     }
-    lead { leader, server in
-      leader.watchDisk(server)
-      return leader.commit(&server)
+    withLeader { leader, server in
+      leader.updateStallDeadline(server)
+      return leader.maybeCommit(&server)
     }
   }
 }

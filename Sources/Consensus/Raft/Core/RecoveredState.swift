@@ -27,7 +27,7 @@ public struct RecoveredState: Sendable {
   /// snapshot installation.
   public var applied: LogIndex
   /// The loss record, present if this node may have lost entries that it acknowledged.
-  public var mark: LossRecord?
+  public var lossRecord: LossRecord?
   /// A reason to start in the halted state, if recovery found one.
   public var halt: HaltReason?
 
@@ -36,7 +36,7 @@ public struct RecoveredState: Sendable {
     id: NodeID, incarnation: UID, boot: Boot, hardState: HardState = HardState(),
     terms: TermTable = TermTable(firstIndex: 1, previousTerm: 0), snapshot: SnapshotInfo? = nil,
     base: ConfigurationEntry, configurations: [ConfigurationEntry] = [], applied: LogIndex = 0,
-    mark: LossRecord? = nil, halt: HaltReason? = nil
+    lossRecord: LossRecord? = nil, halt: HaltReason? = nil
   ) {
     self.id = id
     self.incarnation = incarnation
@@ -47,7 +47,7 @@ public struct RecoveredState: Sendable {
     self.base = base
     self.configurations = configurations
     self.applied = applied
-    self.mark = mark
+    self.lossRecord = lossRecord
     self.halt = halt
   }
 }
@@ -59,12 +59,12 @@ extension RecoveredState {
     if applied > terms.lastIndex {
       return .logEndsBeforeApplied(last: terms.lastIndex, applied: applied)
     }
-    do { try checkConsistency() } catch { return .contradiction(error.message) }
+    do { try checkConsistency() } catch { return .inconsistentState(error.message) }
     return nil
   }
 
   /// Copies only the identity and hard state, for a node that starts halted.
-  init(nothingBut other: RecoveredState) {
+  init(identityOf other: RecoveredState) {
     self.init(
       id: other.id, incarnation: other.incarnation, boot: other.boot, hardState: other.hardState,
       base: ConfigurationEntry(index: 0, configuration: Configuration()))

@@ -74,7 +74,7 @@ extension Role {
   }
 
   /// Runs `body` if this node is the leader, and returns whether it ran.
-  mutating func lead(_ body: (inout Leader) -> Void) -> Bool {
+  mutating func withLeader(_ body: (inout Leader) -> Void) -> Bool {
     switch consume self {
     case .leader(var leader):
       body(&leader)
@@ -87,7 +87,7 @@ extension Role {
   }
 
   /// Runs `body` if this node is a follower.
-  mutating func follow(_ body: (inout Follower) -> Void) {
+  mutating func withFollower(_ body: (inout Follower) -> Void) {
     switch consume self {
     case .follower(var follower):
       body(&follower)
@@ -98,7 +98,7 @@ extension Role {
 
   /// Runs `body` and returns its result if this node is a candidate or pre-candidate. Otherwise
   /// returns `nil`.
-  mutating func campaign(_ body: (inout Campaign) -> VoteResult?) -> VoteResult? {
+  mutating func withCampaign(_ body: (inout Campaign) -> VoteResult?) -> VoteResult? {
     var result: VoteResult?
     switch consume self {
     case .preCandidate(var campaign):
@@ -113,9 +113,9 @@ extension Role {
   }
 
   /// Resolves the current role's pending requests and switches to `next`.
-  mutating func end(_ next: consuming Role, _ server: inout ServerState) {
+  mutating func transition(_ next: consuming Role, _ server: inout ServerState) {
     switch consume self {
-    case .leader(let leader): leader.resign(&server)
+    case .leader(let leader): leader.stepDown(&server)
     case .follower(var follower): follower.failReads(.notLeader(hint: nil), dueBy: nil, &server)
     default: break
     }

@@ -15,18 +15,18 @@ struct ServerState: ~Copyable {
 
   private(set) var hardState: HardState
   /// Whether `hardState` has changed since its last write was issued.
-  private var isUnsaved = false
+  private var isHardStateDirty = false
   private(set) var writes: PendingWrites
   private(set) var log: ReplicaLog
-  var mark: LossRecord?
+  var lossRecord: LossRecord?
   /// Whether a snapshot is being installed. The log must not change during installation.
-  var isInstalling: Bool { reception?.isInstalling ?? false }
-  var reception: IncomingTransfer?
+  var isInstallingSnapshot: Bool { incomingTransfer?.isInstalling ?? false }
+  var incomingTransfer: IncomingTransfer?
   /// An unapplied entry that is unreadable here and that `leader` has compacted. The record applies
   /// only to that leader, because another leader may still have the entry in its log.
-  private var lost: (index: LogIndex, leader: NodeID)?
+  private var lostEntry: (index: LogIndex, leader: NodeID)?
   /// A local snapshot known to be corrupt. Compaction is suspended while it is the latest snapshot.
-  var rotten: UID?
+  var corruptSnapshot: UID?
   /// False while the disk is full. The node then does not campaign unless it is the sole voter.
   var hasSpace = true
   /// The number of failed elections since this node last knew a leader. Used for backoff.
@@ -40,10 +40,10 @@ struct ServerState: ~Copyable {
 
   /// Stored outside `Leader` so that fetch IDs are unique across terms. A late result from an
   /// earlier term must not match a current fetch.
-  private var lastFetch: UInt64 = 0
-  var forwards = ForwardedProposals()
+  private var lastFetchID: UInt64 = 0
+  var forwardedProposals = ForwardedProposals()
   /// The highest index emitted in an `Effect.apply`.
-  private var announced: LogIndex
+  private var applyingIndex: LogIndex
 
   /// The time of the current step.
   private(set) var now = Duration.zero
@@ -55,13 +55,13 @@ struct ServerState: ~Copyable {
     boot = recovered.boot
     self.options = options
     writes = PendingWrites(
-      patience: min(
+      stallTimeoutRange: min(
         options.electionTimeout * 4, options.electionTimeoutMax)...options.electionTimeoutMax)
     random = SplitMix64(seed: seed)
     hardState = recovered.hardState
     log = ReplicaLog(recovered)
-    announced = recovered.applied
-    mark = recovered.mark
+    applyingIndex = recovered.applied
+    lossRecord = recovered.lossRecord
   }
 
   var term: Term { hardState.term }
@@ -71,7 +71,7 @@ struct ServerState: ~Copyable {
   mutating func advance(to now: Duration) { self.now = max(self.now, now) }
 
   /// Extends the vote lease to one election timeout from now, if `checkQuorum` is enabled.
-  mutating func promise() {
+  mutating func renewVoteLease() {
     if options.checkQuorum { voteLeaseDeadline = now + options.electionTimeout }
   }
 
@@ -79,14 +79,14 @@ struct ServerState: ~Copyable {
   ///
   /// A voter remains eligible until its removal commits, because it may be the only node that can
   /// commit the removal (Raft dissertation 4.2.2, figure 4.6).
-  var mayCampaign: Bool { mark == nil && belongs(\.votes) }
+  var mayCampaign: Bool { lossRecord == nil && hasSuffrage(\.votes) }
 
   /// Whether this node is a member that has finished joining.
-  var isActiveMember: Bool { belongs { $0 != .joining } }
+  var isActiveMember: Bool { hasSuffrage { $0 != .joining } }
 
   /// Returns whether this node has a matching suffrage in the last committed configuration or any
   /// later one.
-  private func belongs(_ predicate: (Suffrage) -> Bool) -> Bool {
+  private func hasSuffrage(_ predicate: (Suffrage) -> Bool) -> Bool {
     log.configurations.contains(from: log.commit) {
       $0[id].map { predicate($0.suffrage) && $0.incarnation == incarnation } ?? false
     }
@@ -99,7 +99,7 @@ struct ServerState: ~Copyable {
   var isSoleVoter: Bool {
     mayCampaign
       && !log.configurations.contains(from: log.commit) {
-        $0.quorum.result { $0 == id ? true : nil } != .won
+        $0.quorum.voteResult { $0 == id ? true : nil } != .won
       }
   }
 
@@ -108,30 +108,32 @@ struct ServerState: ~Copyable {
   /// Moves to a higher term and clears the vote.
   mutating func advance(to term: Term) {
     require(term > hardState.term, "the new term must be greater than the current term")
-    giveUpForwards()
+    abandonForwardedProposals()
     hardState = HardState(term: term)
-    isUnsaved = true
+    isHardStateDirty = true
   }
 
   mutating func vote(for candidate: NodeID) {
-    require(hardState.vote == nil || hardState.vote == candidate, "cannot vote for two candidates in one term")
+    require(
+      hardState.vote == nil || hardState.vote == candidate,
+      "cannot vote for two candidates in one term")
     guard hardState.vote == nil else { return }
     hardState.vote = candidate
-    isUnsaved = true
+    isHardStateDirty = true
   }
 
   /// Issues a hard state write if the term or vote has changed.
-  mutating func save() {
-    guard isUnsaved else { return }
-    isUnsaved = false
-    let id = writes.begin(last: nil, bytes: 0, at: now)
+  mutating func saveHardState() {
+    guard isHardStateDirty else { return }
+    isHardStateDirty = false
+    let id = writes.issue(last: nil, bytes: 0, at: now)
     effects.append(.save(id, hardState))
   }
 
   /// Returns the write that makes the hard state durable, issuing it if necessary. Returns `nil` if
   /// the hard state is already durable.
   mutating func hardStateWrite() -> WriteID? {
-    save()
+    saveHardState()
     return writes.hardState
   }
 
@@ -145,71 +147,71 @@ struct ServerState: ~Copyable {
   /// disk.
   @discardableResult
   mutating func append(
-    _ entries: LogSlice, from origin: Append.Origin, shared: LogIndex = .max
+    _ entries: LogSlice, from origin: Append.Origin, minPeerMatch: LogIndex = .max
   ) -> WriteID {
-    save()
+    saveHardState()
     let truncates = entries.first <= log.last.index
-    log.append(entries, shared: shared, options)
-    if case .segment = origin { log.leftMemory() }
+    log.append(entries, minPeerMatch: minPeerMatch, options)
+    if case .segment = origin { log.clearTail() }
     if truncates { writes.truncate(after: entries.first - 1) }
-    let id = writes.begin(last: entries.last, bytes: entries.bytes, at: now)
+    let id = writes.issue(last: entries.last, bytes: entries.bytes, at: now)
     effects.append(.append(id, Append(origin, entries, truncates: truncates)))
     return id
   }
 
-  mutating func newFetch() -> FetchID {
-    lastFetch += 1
-    return FetchID(rawValue: lastFetch)
+  mutating func nextFetchID() -> FetchID {
+    lastFetchID += 1
+    return FetchID(rawValue: lastFetchID)
   }
 
   /// Records that `write` is durable. Returns false if it was not pending.
-  mutating func finish(_ write: WriteID) -> Bool {
-    let (isKnown, last) = writes.finish(write, at: now)
-    if let last { log.becameDurable(through: last) }
-    announce()
+  mutating func completeWrite(_ write: WriteID) -> Bool {
+    let (isKnown, last) = writes.complete(write, at: now)
+    if let last { log.markDurable(through: last) }
+    scheduleApply()
     return isKnown
   }
 
   mutating func commit(through index: LogIndex) {
     guard index > log.commit else { return }
     log.commit(through: index)
-    announce()
+    scheduleApply()
   }
 
   /// Emits `Effect.apply` for entries that are both committed and locally durable.
   ///
   /// Applying an entry before it is locally durable could leave a persistent state machine ahead of
   /// its log after a power failure.
-  private mutating func announce() {
+  private mutating func scheduleApply() {
     let index = min(log.commit, log.durable)
-    guard index > announced else { return }
-    announced = index
+    guard index > applyingIndex else { return }
+    applyingIndex = index
     effects.append(.apply(through: index))
   }
 
-  mutating func applied(through index: LogIndex) {
-    if index > log.applied { log.wasApplied(through: index) }
+  mutating func markApplied(through index: LogIndex) {
+    if index > log.applied { log.markApplied(through: index) }
   }
 
   /// Records that a committed, unapplied entry is unreadable and requires a snapshot from `leader`.
-  mutating func lose(_ index: LogIndex, under leader: NodeID?) {
-    lost = leader.map { (index, $0) }
+  mutating func recordLostEntry(_ index: LogIndex, leader: NodeID?) {
+    lostEntry = leader.map { (index, $0) }
   }
 
   /// Returns the index of the lost entry that requires a snapshot from `leader`, or `nil` if there
   /// is none or it has since been applied.
-  func lacks(from leader: NodeID?) -> LogIndex? {
-    lost.flatMap { $0.leader == leader && $0.index > log.applied ? $0.index : nil }
+  func indexNeedingSnapshot(from leader: NodeID?) -> LogIndex? {
+    lostEntry.flatMap { $0.leader == leader && $0.index > log.applied ? $0.index : nil }
   }
 
-  mutating func took(_ snapshot: SnapshotInfo, compact compactThrough: LogIndex) {
+  mutating func recordSnapshot(_ snapshot: SnapshotInfo, compactThrough: LogIndex) {
     let index = snapshot.position.index
     require(snapshot.bytes > 0, "snapshot size must be positive")
     // An equal index is allowed so that a new snapshot can replace a corrupt one.
     guard index > 0, index >= log.snapshot?.position.index ?? 0, index <= log.applied,
       log.contains(snapshot.position)
     else { return }
-    log.tookSnapshot(snapshot)
+    log.recordSnapshot(snapshot)
     // On a full disk, compact as much as possible so that the cluster can make progress again.
     compact(through: hasSpace ? compactThrough : .max)
   }
@@ -217,17 +219,17 @@ struct ServerState: ~Copyable {
   /// Compacts the log through `index`, but not past the latest snapshot.
   mutating func compact(through index: LogIndex) {
     let through = min(index, log.snapshot?.position.index ?? 0)
-    guard through > log.compacted, log.snapshot?.uid != rotten else { return }
+    guard through > log.compacted, log.snapshot?.uid != corruptSnapshot else { return }
     log.compact(through: through)
     effects.append(.compact(through: through))
   }
 
-  mutating func restart(_ snapshot: SnapshotInfo) {
+  mutating func restore(_ snapshot: SnapshotInfo) {
     let keepsSuffix = log.contains(snapshot.position)
     if !keepsSuffix { writes.truncate(after: snapshot.position.index) }
-    log.restart(snapshot)
-    announced = log.applied
-    announce()
+    log.restore(snapshot)
+    applyingIndex = log.applied
+    scheduleApply()
   }
 
   // MARK: Output
@@ -245,7 +247,7 @@ struct ServerState: ~Copyable {
 
   /// Returns a timeout with exponential backoff and random jitter. The jitter makes split votes
   /// unlikely (Raft section 5.2).
-  mutating func electionTimeout() -> Duration {
+  mutating func randomizedElectionTimeout() -> Duration {
     var timeout = options.electionTimeout
     for _ in 0..<failedElections where timeout < options.electionTimeoutMax { timeout *= 2 }
     timeout = min(timeout, options.electionTimeoutMax)

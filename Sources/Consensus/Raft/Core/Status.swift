@@ -19,7 +19,7 @@ public struct Status: Hashable, Sendable {
     /// The progress of a snapshot or segment transfer.
     public struct OutgoingTransfer: Hashable, Sendable {
       /// The number of bytes that the follower has acknowledged.
-      public var arrived: Int
+      public var received: Int
       /// The file size in bytes.
       public var bytes: Int
     }
@@ -37,7 +37,7 @@ public struct Status: Hashable, Sendable {
     /// The total size in bytes of the entries in those messages.
     public var inflightBytes: Int
     /// The file transfer in progress, if any.
-    public var delivery: OutgoingTransfer?
+    public var transfer: OutgoingTransfer?
   }
 
   /// This node's ID.
@@ -67,7 +67,7 @@ public struct Status: Hashable, Sendable {
   /// The active configuration, which may be uncommitted.
   public var configuration: ConfigurationEntry
   /// The loss record, present while this node may be missing entries that it acknowledged.
-  public var mark: LossRecord?
+  public var lossRecord: LossRecord?
   /// The progress of every other member. Empty unless this node is the leader.
   public var peers: [Peer]
 }
@@ -80,7 +80,7 @@ extension RaftCore {
   /// This node's current role.
   public var roleKind: RoleKind { role.kind }
   /// The loss record, present while this node may be missing entries that it acknowledged.
-  public var mark: LossRecord? { server.mark }
+  public var lossRecord: LossRecord? { server.lossRecord }
   /// The term of each entry in the log.
   public var terms: TermTable { server.log.terms }
   /// The highest index in the local log that is known to be committed.
@@ -111,7 +111,7 @@ extension RaftCore {
       compacted: log.compacted, snapshot: log.snapshot?.position, applied: log.applied,
       commit: log.commit, leaderCommit: leaderCommit,
       durable: log.durable, last: log.last,
-      configuration: log.configurations.latest, mark: server.mark, peers: peers)
+      configuration: log.configurations.latest, lossRecord: server.lossRecord, peers: peers)
   }
 }
 
@@ -124,10 +124,10 @@ extension Status.Peer {
       switch progress.state {
       case .probing: .probing
       case .replicating: .replicating
-      case .shipping(let outgoing): outgoing.shipment.isSnapshot ? .snapshot : .segment
+      case .sendingFile(let outgoing): outgoing.file.isSnapshot ? .snapshot : .segment
       }
-    if case .shipping(let outgoing) = progress.state {
-      delivery = OutgoingTransfer(arrived: outgoing.received, bytes: outgoing.shipment.bytes)
+    if case .sendingFile(let outgoing) = progress.state {
+      transfer = OutgoingTransfer(received: outgoing.received, bytes: outgoing.file.bytes)
     }
     inflightMessages = progress.inflights.count
     inflightBytes = progress.inflights.bytes
@@ -150,18 +150,18 @@ extension RaftCore {
   ///
   /// Returns `nil` if no snapshot can be taken there, for example because `index` is not yet
   /// applied or precedes the compacted index.
-  public func basis(ofSnapshotAt index: LogIndex) -> (LogPosition, ConfigurationEntry)? {
+  public func snapshotMetadata(at index: LogIndex) -> (LogPosition, ConfigurationEntry)? {
     let log = server.log
     // A local snapshot must not supersede the one that is being installed.
-    if let transfer = server.reception, transfer.isInstalling,
-      index >= transfer.shipment.last.index
+    if let transfer = server.incomingTransfer, transfer.isInstalling,
+      index >= transfer.file.last.index
     {
       return nil
     }
     guard index > 0, index <= log.applied, let position = log.position(at: index) else {
       return nil
     }
-    let configuration = log.configurations.upTo(index)
+    let configuration = log.configurations.active(index)
     // A joining node may not have received a configuration yet.
     guard !configuration.configuration.members.isEmpty else { return nil }
     return (position, configuration)

@@ -7,7 +7,7 @@ import LogFormat
 /// commits entries that it has not checked against the leader's log (scylladb#9965).
 struct Follower: ~Copyable {
   /// A local read that is waiting for the leader's ReadIndex reply.
-  struct Read {
+  struct PendingRead {
     var id: RequestID
     var deadline: Duration
   }
@@ -19,56 +19,56 @@ struct Follower: ~Copyable {
   /// The highest index at which the log is known to match the leader's.
   private(set) var verified: LogIndex = 0
   /// The epoch of the leader's most recent request for this boot.
-  private(set) var session = ReplicationEpoch()
+  private(set) var epoch = ReplicationEpoch()
   /// The leader's last index at the time it learned of this boot.
-  private(set) var contact: LogIndex = 0
+  private(set) var firstContactIndex: LogIndex = 0
   /// The highest commit index that the leader has reported. May be past the end of the local log.
   private(set) var leaderCommit: LogIndex?
   /// Pending reads, in deadline order.
-  private(set) var reads: [Read] = []
+  private(set) var reads: [PendingRead] = []
   /// False from a connection failure until the next message from the leader. During that time the
   /// leader may have exited, and another process may be using its address.
-  var reachesLeader = true
+  var isLeaderReachable = true
 
   /// Creates a follower that campaigns at `deadline`, or after an election timeout if it is `nil`.
   init(campaignAt deadline: Duration?, _ server: inout ServerState) {
-    electionDeadline = deadline ?? server.now + server.electionTimeout()
+    electionDeadline = deadline ?? server.now + server.randomizedElectionTimeout()
   }
 
   var deadline: Duration {
     min(electionDeadline, reads.first?.deadline ?? electionDeadline)
   }
 
-  mutating func restartTimer(_ server: inout ServerState) {
-    electionDeadline = server.now + server.electionTimeout()
+  mutating func resetElectionTimer(_ server: inout ServerState) {
+    electionDeadline = server.now + server.randomizedElectionTimeout()
   }
 
   /// Makes the follower campaign on the next `Event.deadline`.
-  mutating func expire(at now: Duration) { electionDeadline = now }
+  mutating func expireElectionTimer(at now: Duration) { electionDeadline = now }
 
   /// Records a message from the leader, renews the vote lease and restarts the election timer.
-  mutating func heard(_ leader: NodeID, _ server: inout ServerState) {
+  mutating func recordLeaderContact(_ leader: NodeID, _ server: inout ServerState) {
     if self.leader != leader {
       self.leader = leader
       verified = 0
       leaderCommit = nil
-      session = ReplicationEpoch()
-      server.effects.append(.role(.follower, server.term, leader: leader))
+      epoch = ReplicationEpoch()
+      server.effects.append(.roleChanged(.follower, server.term, leader: leader))
     }
-    server.promise()
-    reachesLeader = true
+    server.renewVoteLease()
+    isLeaderReachable = true
     server.failedElections = 0
-    restartTimer(&server)
+    resetElectionTimer(&server)
   }
 
   /// Treats a partially received message from the leader as a heartbeat.
   ///
   /// A large message delays the heartbeats queued after it. The `busy` reply shows the leader that
   /// this follower is still alive.
-  mutating func hears(_ peer: NodeID, _ server: inout ServerState) {
+  mutating func receivedPartialMessage(_ peer: NodeID, _ server: inout ServerState) {
     guard peer == leader else { return }
-    heard(peer, &server)
-    server.send(.appendReply(AppendReply(.busy, session: answering(server))), to: peer)
+    recordLeaderContact(peer, &server)
+    server.send(.appendReply(AppendReply(.busy, epoch: replyEpoch(server))), to: peer)
   }
 
   // MARK: AppendEntries
@@ -81,35 +81,35 @@ struct Follower: ~Copyable {
   ) -> HaltReason? {
     leaderCommit = max(leaderCommit ?? 0, request.commit)
     var reply = AppendReply(
-      .bootMismatch, session: ReplicationEpoch(addedAt: request.session.addedAt, boot: server.boot),
-      round: request.round, promise: server.voteLeaseDeadline - server.now)
-    guard request.session.boot == server.boot else {
+      .bootMismatch, epoch: ReplicationEpoch(addedAt: request.epoch.addedAt, boot: server.boot),
+      round: request.round, voteLease: server.voteLeaseDeadline - server.now)
+    guard request.epoch.boot == server.boot else {
       server.send(.appendReply(reply), to: leader)
       return nil
     }
     // Record these even if the request is rejected below.
-    session = request.session
-    contact = request.contact
-    guard !server.isInstalling else {
+    epoch = request.epoch
+    firstContactIndex = request.firstContactIndex
+    guard !server.isInstallingSnapshot else {
       reply.result = .busy
       server.send(.appendReply(reply), to: leader)
       return nil
     }
-    markIfForgotten(request, &server)
+    detectLostEntries(request, &server)
     if let index = server.log.conflictBelowCommit(with: request) {
       return .conflictBelowCommit(index, commit: server.log.commit)
     }
-    if let index = server.lacks(from: leader) {
-      reply.result = .lacks(index)
+    if let index = server.indexNeedingSnapshot(from: leader) {
+      reply.result = .entryLost(index)
       server.send(.appendReply(reply), to: leader)
       return nil
     }
     guard request.previous.index >= server.log.commit else {
-      return accept(request.beginning(behind: server.log), reply, from: leader, &server)
+      return accept(request.droppingCommittedEntries(in: server.log), reply, from: leader, &server)
     }
     guard server.log.contains(request.previous) else {
       reply.result = .rejected(
-        previous: request.previous.index, hint: server.log.hint(against: request.previous))
+        previous: request.previous.index, hint: server.log.rejectionHint(for: request.previous))
       server.send(.appendReply(reply), to: leader)
       return nil
     }
@@ -121,7 +121,7 @@ struct Follower: ~Copyable {
     _ request: AppendRequest, _ reply: AppendReply, from leader: NodeID,
     _ server: inout ServerState
   ) -> HaltReason? {
-    if let entries = request.entries, let start = server.log.terms.firstDifference(from: entries) {
+    if let entries = request.entries, let start = server.log.terms.findConflict(with: entries) {
       verified = min(verified, start - 1)
       server.append(entries.suffix(from: start), from: .received)
     }
@@ -159,14 +159,14 @@ struct Follower: ~Copyable {
 
   /// Sets a loss record if the log is missing an entry that this node acknowledged during an
   /// earlier boot. Later entries may have been lost too, so the record has no upper bound.
-  private func markIfForgotten(_ request: AppendRequest, _ server: inout ServerState) {
+  private func detectLostEntries(_ request: AppendRequest, _ server: inout ServerState) {
     guard let acknowledged = request.acknowledged,
       acknowledged.index > server.log.commit, !server.log.contains(acknowledged)
     else { return }
-    let record = LossRecord(term: server.term, mayHaveHeld: nil)
-    guard server.mark != record else { return }
-    server.mark = record
-    server.effects.append(.mark(record))
+    let record = LossRecord(term: server.term, upperBound: nil)
+    guard server.lossRecord != record else { return }
+    server.lossRecord = record
+    server.effects.append(.saveLossRecord(record))
   }
 
   /// Clears the loss record if this node has caught up.
@@ -175,22 +175,24 @@ struct Follower: ~Copyable {
   /// through `firstContactIndex` and include an entry from the leader's term.
   mutating func clearLossRecord(_ server: inout ServerState) {
     // `firstContactIndex` is valid only after the leader has sent a request for this boot.
-    guard let record = server.mark, leader != nil, session.boot == server.boot,
+    guard let record = server.lossRecord, leader != nil, epoch.boot == server.boot,
       server.term >= record.term
     else { return }
     let matched = min(verified, server.log.durable)
-    guard matched >= contact, server.log.terms.term(at: matched) == server.term else { return }
-    server.mark = nil
-    server.effects.append(.mark(nil))
+    guard matched >= firstContactIndex, server.log.terms.term(at: matched) == server.term else {
+      return
+    }
+    server.lossRecord = nil
+    server.effects.append(.saveLossRecord(nil))
   }
 
   /// Acknowledges a snapshot that has been installed.
-  mutating func installed(_ server: inout ServerState) {
+  mutating func snapshotInstalled(_ server: inout ServerState) {
     // Installing the snapshot may have discarded verified entries.
     verified = server.log.commit
     guard let leader else { return }
     let matched = min(server.log.commit, server.log.durable)
-    let reply = AppendReply(.matched(matched), session: answering(server))
+    let reply = AppendReply(.matched(matched), epoch: replyEpoch(server))
     server.send(.appendReply(reply), to: leader)
     clearLossRecord(&server)
   }
@@ -204,34 +206,34 @@ struct Follower: ~Copyable {
     // Some of the entries may have arrived by AppendEntries during the transfer. Earlier entries
     // must be durable, because adopting the segment evicts them from memory.
     guard entries.first > server.log.commit, server.log.contains(segment.previous),
-      server.log.terms.firstDifference(from: entries) == entries.first,
+      server.log.terms.findConflict(with: entries) == entries.first,
       server.log.durable >= segment.previous.index
-    else { return declines(segment.uid, &server) }
+    else { return declineFile(segment.uid, &server) }
     let write = server.append(entries, from: .segment(segment.uid))
     // Only committed segments are sent, so the entries match every later leader's log.
     verified = max(verified, entries.last)
     server.commit(through: entries.last)
-    let reply = AppendReply(.matched(entries.last), session: answering(server))
+    let reply = AppendReply(.matched(entries.last), epoch: replyEpoch(server))
     server.send(.appendReply(reply), to: leader, after: write)
   }
 
   /// Notifies the leader that this node cannot use a transferred file.
-  func declines(_ uid: UID, _ server: inout ServerState) {
+  func declineFile(_ uid: UID, _ server: inout ServerState) {
     guard let leader else { return }
-    let reply = FileChunkReply(uid: uid, received: nil, session: answering(server))
+    let reply = FileChunkReply(uid: uid, received: nil, epoch: replyEpoch(server))
     server.send(.chunkReply(reply), to: leader)
   }
 
   /// Returns the epoch to echo in replies, which always carries this node's current boot.
-  func answering(_ server: borrowing ServerState) -> ReplicationEpoch {
-    ReplicationEpoch(addedAt: session.addedAt, boot: server.boot)
+  func replyEpoch(_ server: borrowing ServerState) -> ReplicationEpoch {
+    ReplicationEpoch(addedAt: epoch.addedAt, boot: server.boot)
   }
 
   /// Records the epoch and indices that the leader sent with a file chunk.
-  mutating func meets(_ chunk: FileChunk) {
-    leaderCommit = max(leaderCommit ?? 0, chunk.shipment.last.index)
-    session = chunk.session
-    contact = chunk.contact
+  mutating func updateLeaderState(_ chunk: FileChunk) {
+    leaderCommit = max(leaderCommit ?? 0, chunk.file.last.index)
+    epoch = chunk.epoch
+    firstContactIndex = chunk.firstContactIndex
   }
 
   // MARK: Reads
@@ -249,7 +251,7 @@ struct Follower: ~Copyable {
       return
     }
     // The leader rejects the read after one election timeout. Leave time for that reply to arrive.
-    reads.append(Read(id: id, deadline: server.now + server.options.electionTimeout * 2))
+    reads.append(PendingRead(id: id, deadline: server.now + server.options.electionTimeout * 2))
     server.send(.read(ReadRequest(id: id, boot: server.boot)), to: leader)
   }
 
@@ -277,7 +279,7 @@ struct Follower: ~Copyable {
 
 extension AppendRequest {
   /// Returns a copy of the request without the entries that are already committed in `log`.
-  fileprivate func beginning(behind log: ReplicaLog) -> AppendRequest {
+  fileprivate func droppingCommittedEntries(in log: ReplicaLog) -> AppendRequest {
     var rest = self
     rest.previous = log.position(at: log.commit)!
     rest.entries = entries.flatMap {
@@ -297,7 +299,7 @@ extension ReplicaLog {
       return previous.index
     }
     guard previous.index < commit, let entries = request.entries, entries.last > compacted,
-      let index = terms.firstDifference(from: entries.suffix(from: compacted + 1))
+      let index = terms.findConflict(with: entries.suffix(from: compacted + 1))
     else { return nil }
     if index <= commit { return index }
     // Terms never decrease along a log. If the leader's entry at `commit + 1` has a lower term than
@@ -308,7 +310,7 @@ extension ReplicaLog {
 
   /// Returns the last position at which this log can match a log that contains `position`. The
   /// result is never below the commit index, because committed entries always match.
-  func hint(against position: LogPosition) -> LogPosition {
+  func rejectionHint(for position: LogPosition) -> LogPosition {
     let found = terms.lastPosition(
       upTo: min(position.index, last.index), termAtMost: position.term)
     return found.index >= commit ? found : self.position(at: commit)!

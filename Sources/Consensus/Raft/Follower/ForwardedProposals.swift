@@ -6,7 +6,7 @@ import LogFormat
 /// proposal is not retried, because the leader may have appended it. The leader uses sequence
 /// numbers to discard duplicate messages.
 struct ForwardedProposals {
-  private struct Forward {
+  private struct PendingProposal {
     var id: RequestID
     var count: Int
     var bytes: Int
@@ -16,40 +16,41 @@ struct ForwardedProposals {
   /// The node that the pending proposals were sent to.
   private var leader: NodeID?
   /// Pending proposals, in deadline order.
-  private var items: [Forward] = []
+  private var pending: [PendingProposal] = []
   /// The last sequence number assigned during this boot.
-  private var number: UInt64 = 0
+  private var lastSequence: UInt64 = 0
   /// The total size of the pending proposals.
   private(set) var bytes = 0
 
   /// The time at which the oldest proposal expires.
-  var deadline: Duration? { items.first?.deadline }
+  var deadline: Duration? { pending.first?.deadline }
 
   /// Registers a proposal and returns its sequence number.
   mutating func add(_ proposal: Proposal, to leader: NodeID, until deadline: Duration) -> UInt64 {
     self.leader = leader
-    items.append(
-      Forward(id: proposal.id, count: proposal.count, bytes: proposal.bytes, deadline: deadline))
+    pending.append(
+      PendingProposal(
+        id: proposal.id, count: proposal.count, bytes: proposal.bytes, deadline: deadline))
     bytes += proposal.bytes
-    number += 1
-    return number
+    lastSequence += 1
+    return lastSequence
   }
 
-  func areGiven(to peer: NodeID) -> Bool { leader == peer }
+  func wereSent(to peer: NodeID) -> Bool { leader == peer }
 
   /// Removes a proposal and returns its entry count, or `nil` if it is not pending.
   mutating func remove(_ id: RequestID) -> Int? {
-    guard let i = items.firstIndex(where: { $0.id == id }) else { return nil }
-    let proposal = items.remove(at: i)
+    guard let i = pending.firstIndex(where: { $0.id == id }) else { return nil }
+    let proposal = pending.remove(at: i)
     bytes -= proposal.bytes
     return proposal.count
   }
 
   /// Removes the proposals that have expired by `time`, or all proposals if `time` is `nil`.
   mutating func removeAll(dueBy time: Duration?) -> [RequestID] {
-    let due = time.map { time in items.prefix { $0.deadline <= time } } ?? items[...]
+    let due = time.map { time in pending.prefix { $0.deadline <= time } } ?? pending[...]
     for proposal in due { bytes -= proposal.bytes }
-    items.removeFirst(due.count)
+    pending.removeFirst(due.count)
     return due.map(\.id)
   }
 }
@@ -57,26 +58,28 @@ struct ForwardedProposals {
 extension Follower {
   /// Forwards a proposal to the leader, or rejects it locally.
   mutating func forward(_ proposal: Proposal, _ server: inout ServerState) {
-    if let reason = refusal(of: proposal, server) {
+    if let reason = rejectionReason(for: proposal, server) {
       server.resolve(proposal.id, .rejected(reason))
       return
     }
     // This is a backstop. A leader normally commits or steps down well before the deadline.
     let deadline = server.now + server.options.electionTimeoutMax
-    let number = server.forwards.add(proposal, to: leader!, until: deadline)
-    let request = ProposeRequest(proposal: proposal, boot: server.boot, number: number)
+    let number = server.forwardedProposals.add(proposal, to: leader!, until: deadline)
+    let request = ProposeRequest(proposal: proposal, boot: server.boot, sequence: number)
     server.send(.propose(request), to: leader!)
   }
 
-  private func refusal(of proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason? {
-    guard leader != nil, reachesLeader else { return .notLeader(hint: nil) }
+  private func rejectionReason(for proposal: Proposal, _ server: borrowing ServerState)
+    -> RejectionReason?
+  {
+    guard leader != nil, isLeaderReachable else { return .notLeader(hint: nil) }
     // Messages are held until the hard state is durable. Proposals accepted now would accumulate if
     // the disk stalled.
     guard server.writes.hardState == nil else { return .notLeader(hint: leader) }
     if let fence = proposal.fence, fence != server.term { return .fenced(current: server.term) }
     guard proposal.count > 0, proposal.bytes >= 0 else { return .malformed }
     let limit = server.options.uncommittedBytesMax
-    let pendingBytes = server.forwards.bytes
+    let pendingBytes = server.forwardedProposals.bytes
     guard pendingBytes == 0 || pendingBytes + proposal.bytes <= limit else {
       return .overloaded(waiting: pendingBytes, limit: limit, unit: .bytes)
     }
@@ -86,25 +89,26 @@ extension Follower {
 
 extension ServerState {
   mutating func receive(_ reply: ProposeReply, from leader: NodeID) {
-    guard forwards.areGiven(to: leader), reply.boot == boot, let count = forwards.remove(reply.id)
+    guard forwardedProposals.wereSent(to: leader), reply.boot == boot,
+      let count = forwardedProposals.remove(reply.id)
     else { return }
     if case .done(let position) = reply.outcome, position.index < LogIndex(count) {
       let violation = ProtocolViolation(
         .invalidReply, "a proposal of \(count) entries cannot end at \(position)")
-      effects.append(.misbehaved(leader, violation))
+      effects.append(.protocolViolation(leader, violation))
       return resolve(reply.id, .unknown)
     }
     resolve(reply.id, reply.outcome)
   }
 
   /// Rejects a proposal that could not be sent. The leader never saw it, so a retry is safe.
-  mutating func takeBack(_ id: RequestID) {
-    if forwards.remove(id) != nil { resolve(id, .rejected(.notLeader(hint: nil))) }
+  mutating func rejectUnsentProposal(_ id: RequestID) {
+    if forwardedProposals.remove(id) != nil { resolve(id, .rejected(.notLeader(hint: nil))) }
   }
 
   /// Resolves proposals that have expired by `time` as `unknown`. Pass `nil` to resolve them all.
-  mutating func giveUpForwards(dueBy time: Duration? = nil) {
-    for id in forwards.removeAll(dueBy: time) { resolve(id, .unknown) }
+  mutating func abandonForwardedProposals(dueBy time: Duration? = nil) {
+    for id in forwardedProposals.removeAll(dueBy: time) { resolve(id, .unknown) }
   }
 }
 
@@ -138,26 +142,26 @@ struct Forwarder: Hashable {
 extension Leader {
   /// The maximum number of boots that the leader tracks per node. Bounds memory use if a faulty
   /// peer fabricates boots.
-  static let livesMax = 256
+  static let trackedBootsMax = 256
 
   mutating func receive(
     _ request: ProposeRequest, from node: NodeID, _ server: inout ServerState
   ) {
     let forwarder = Forwarder(node: node, boot: request.boot)
-    guard request.number > forwarded[forwarder] ?? 0 else { return }
+    guard request.sequence > forwardedSequences[forwarder] ?? 0 else { return }
     let proposer = Proposer.follower(node, request.proposal.id, request.boot)
-    guard forwarded[forwarder] != nil || remembersAnotherLife(of: node) else {
+    guard forwardedSequences[forwarder] != nil || canTrackAnotherBoot(of: node) else {
       // The leader cannot detect duplicates from an untracked boot, so it must not append.
       return proposer.resolve(.unknown, &server)
     }
-    forwarded[forwarder] = request.number
-    guard position(of: node) != nil else {
+    forwardedSequences[forwarder] = request.sequence
+    guard peerIndex(of: node) != nil else {
       return proposer.resolve(.rejected(.notLeader(hint: nil)), &server)
     }
     propose(request.proposal, by: proposer, &server)
   }
 
-  private func remembersAnotherLife(of node: NodeID) -> Bool {
-    forwarded.keys.count { $0.node == node } < Self.livesMax
+  private func canTrackAnotherBoot(of node: NodeID) -> Bool {
+    forwardedSequences.keys.count { $0.node == node } < Self.trackedBootsMax
   }
 }

@@ -9,15 +9,15 @@ import LogFormat
 struct CatchUp {
   /// The leader's last index at the start of this round.
   private var target: LogIndex
-  private var begin: Duration
+  private var roundStart: Duration
   /// The time limit for this round.
   private var limit: Duration
   /// The duration of the previous round, or `nil` during the first round.
-  private var last: Duration?
+  private var previousDuration: Duration?
 
   init(to last: LogIndex, at now: Duration, within limit: Duration) {
     target = last
-    begin = now
+    roundStart = now
     self.limit = limit
   }
 
@@ -25,14 +25,14 @@ struct CatchUp {
   ///
   /// If `match` reached the target too late, starts a new round that targets the leader's `last`
   /// index.
-  mutating func look(_ match: LogIndex, last: LogIndex, at now: Duration) -> Bool {
+  mutating func update(_ match: LogIndex, last: LogIndex, at now: Duration) -> Bool {
     guard match >= target else { return false }
-    let elapsed = now - begin
+    let elapsed = now - roundStart
     if elapsed <= limit { return true }
     // Keep the limit as long as each round is at least 25% shorter than the previous one.
-    let hasPlateaued = self.last.map { elapsed * 4 > $0 * 3 } ?? false
+    let hasPlateaued = self.previousDuration.map { elapsed * 4 > $0 * 3 } ?? false
     self = CatchUp(to: last, at: now, within: hasPlateaued ? limit * 2 : limit)
-    self.last = elapsed
+    self.previousDuration = elapsed
     return false
   }
 }

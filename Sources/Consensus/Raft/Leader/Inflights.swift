@@ -8,22 +8,22 @@ package struct Inflights {
   private struct Message {
     var last: LogIndex
     /// The total bytes sent since the window was last empty, including this message.
-    var end: Int
+    var cumulativeBytes: Int
   }
 
   private var messages: [Message] = []
   /// The number of leading elements of `messages` that are acknowledged. They are removed in bulk.
-  private var freed = 0
-  private var freedEnd = 0
+  private var freedCount = 0
+  private var freedBytes = 0
 
   package init() {}
 
-  package var count: Int { messages.count - freed }
+  package var count: Int { messages.count - freedCount }
   package var isEmpty: Bool { count == 0 }
-  package var bytes: Int { (messages.last?.end ?? freedEnd) - freedEnd }
+  package var bytes: Int { (messages.last?.cumulativeBytes ?? freedBytes) - freedBytes }
 
   /// Returns the number of bytes that may still be sent, or `nil` if the window is full.
-  package func room(_ options: RaftOptions) -> Int? {
+  package func availableBytes(_ options: RaftOptions) -> Int? {
     guard count < options.inflightMessagesMax else { return nil }
     let available = options.inflightBytesMax - bytes
     return available > 0 ? available : nil
@@ -34,31 +34,34 @@ package struct Inflights {
   package func exceeds(_ options: RaftOptions) -> Bool {
     guard count > 1 else { return false }
     return count > options.inflightMessagesMax
-      || messages[messages.count - 2].end - freedEnd >= options.inflightBytesMax
+      || messages[messages.count - 2].cumulativeBytes - freedBytes >= options.inflightBytesMax
   }
 
   package mutating func add(last: LogIndex, bytes: Int) {
-    require(messages.last.map { $0.last < last } ?? true, "in-flight messages must be added in index order")
-    messages.append(Message(last: last, end: (messages.last?.end ?? freedEnd) + bytes))
+    require(
+      messages.last.map { $0.last < last } ?? true,
+      "in-flight messages must be added in index order")
+    messages.append(
+      Message(last: last, cumulativeBytes: (messages.last?.cumulativeBytes ?? freedBytes) + bytes))
   }
 
   /// Frees the messages whose entries are all at or before `index`.
   package mutating func free(through index: LogIndex) {
-    while freed < messages.count, messages[freed].last <= index {
-      freedEnd = messages[freed].end
-      freed += 1
+    while freedCount < messages.count, messages[freedCount].last <= index {
+      freedBytes = messages[freedCount].cumulativeBytes
+      freedCount += 1
     }
-    if freed == messages.count {
+    if freedCount == messages.count {
       removeAll()
-    } else if freed > 64, freed * 2 > messages.count {
-      messages.removeFirst(freed)
-      freed = 0
+    } else if freedCount > 64, freedCount * 2 > messages.count {
+      messages.removeFirst(freedCount)
+      freedCount = 0
     }
   }
 
   package mutating func removeAll() {
     messages.removeAll(keepingCapacity: true)
-    freed = 0
-    freedEnd = 0
+    freedCount = 0
+    freedBytes = 0
   }
 }

@@ -5,17 +5,18 @@ import LogFormat
 // A configuration takes effect as soon as it is appended. The leader proposes a new one only after
 // committing both the previous configuration and an entry from its own term (etcd#7331).
 extension Leader {
-  mutating func change(
+  mutating func changeMembers(
     _ id: RequestID, _ change: MembershipChange, _ server: inout ServerState
   ) -> StepDownReason? {
-    if let reason = refusalOfChanges(server) {
+    if let reason = membershipChangeRejection(server) {
       server.resolve(id, .rejected(reason))
       return nil
     }
     do {
       let next = try configuration.configuration.after(change)
-      try expectMajority(of: next, server)
-      waiting.append(Waiting(proposer: .local(id), last: server.log.last.index + 1, bytes: 0))
+      try requireReachableQuorum(of: next, server)
+      proposals.append(
+        PendingProposal(proposer: .local(id), last: server.log.last.index + 1, bytes: 0))
       return propose(next, &server)
     } catch {
       server.resolve(id, .rejected(.invalidChange(error)))
@@ -27,26 +28,28 @@ extension Leader {
   ///
   /// A configuration takes effect when it is appended. Without a reachable quorum it could be
   /// neither committed nor reverted, and a working cluster would lose its leader.
-  private func expectMajority(
+  private func requireReachableQuorum(
     of next: Configuration, _ server: borrowing ServerState
   ) throws(ConfigurationError) {
     guard server.options.checkQuorum else { return }
     let now = server.now
     let timeout = server.options.electionTimeout
     // New members have no `Progress` yet and are assumed to be reachable.
-    let unreachable = peers.filter { next.quorum.contains($0.id) && now - $0.heard >= timeout }.map(\.id)
-    guard next.quorum.result({ !unreachable.contains($0) }) != .won else { return }
+    let unreachable = peers.filter {
+      next.quorum.contains($0.id) && now - $0.lastContact >= timeout
+    }.map(\.id)
+    guard next.quorum.voteResult({ !unreachable.contains($0) }) != .won else { return }
     let names = unreachable.map { "\($0)" }.joined(separator: ", ")
     throw ConfigurationError(
-      .silentMajority,
+      .quorumUnreachable,
       "the new configuration would have no reachable quorum (unreachable voters: \(names)); "
         + "start or replace those nodes first"
     )
   }
 
-  private func refusalOfChanges(_ server: borrowing ServerState) -> RejectionReason? {
+  private func membershipChangeRejection(_ server: borrowing ServerState) -> RejectionReason? {
     if let transfer { return .transferring(to: transfer.target) }
-    guard isEstablished(server) else { return .notYetEstablished }
+    guard hasCommittedInTerm(server) else { return .leaderNotReady }
     guard configuration.index <= server.log.commit else {
       return .changePending(at: configuration.index)
     }
@@ -58,13 +61,13 @@ extension Leader {
     _ next: Configuration, _ server: inout ServerState
   ) -> StepDownReason? {
     append(1, bytes: Self.noopBytes, from: .configuration(next), &server)
-    enter(ConfigurationEntry(index: server.log.last.index, configuration: next), &server)
+    activate(ConfigurationEntry(index: server.log.last.index, configuration: next), &server)
     replicateAll(&server)
     // The new quorum may allow more entries to commit.
-    return commit(&server)
+    return maybeCommit(&server)
   }
 
-  private mutating func enter(_ entry: ConfigurationEntry, _ server: inout ServerState) {
+  private mutating func activate(_ entry: ConfigurationEntry, _ server: inout ServerState) {
     configuration = entry
     quorum = entry.configuration.quorum
     // Existing members keep their progress. New members start in the probing state.
@@ -73,8 +76,8 @@ extension Leader {
         ?? Progress(
           member.id, next: server.log.last.index + 1, addedAt: entry.index, at: server.now)
     }
-    if let transfer, !(entry.configuration[transfer.target]?.suffrage.isIncoming ?? false) {
-      abandonTransfer(&server, .noSuchVoter(transfer.target))
+    if let transfer, !(entry.configuration[transfer.target]?.suffrage.votesInIncoming ?? false) {
+      abortLeadershipTransfer(&server, .noSuchVoter(transfer.target))
     }
     // Pending reads may have been waiting for a voter that is no longer in the quorum.
     finishReads(&server)
@@ -82,12 +85,12 @@ extension Leader {
 
   /// Takes the next step once the active configuration is committed: leaves joint consensus, or
   /// steps down if this node is no longer a voter.
-  mutating func configurationCommitted(_ server: inout ServerState) -> StepDownReason? {
-    guard isEstablished(server), configuration.index <= server.log.commit else { return nil }
+  mutating func advanceMembershipChange(_ server: inout ServerState) -> StepDownReason? {
+    guard hasCommittedInTerm(server), configuration.index <= server.log.commit else { return nil }
     let current = configuration.configuration
     if current.joint == .automatic {
       // This also completes a transition that a previous leader started (etcd#12136).
-      guard let next = try? current.leaving() else {
+      guard let next = try? current.leavingJoint() else {
         fatalError("leaving a valid joint configuration must not fail")
       }
       return propose(next, &server)
@@ -102,16 +105,18 @@ extension Leader {
     let current = configuration.configuration
     var ready: Member?
     for member in current.members where member.suffrage == .joining {
-      guard let i = position(of: member.id) else { continue }
+      guard let i = peerIndex(of: member.id) else { continue }
       let last = server.log.last.index
       var catchUp =
         peers[i].catchUp
         ?? CatchUp(to: last, at: server.now, within: server.options.electionTimeout)
-      let isReady = catchUp.look(peers[i].match, last: last, at: server.now)
+      let isReady = catchUp.update(peers[i].match, last: last, at: server.now)
       peers[i].catchUp = catchUp
       if isReady { ready = ready ?? member }
     }
-    guard let joined = ready, !current.isJoint, refusalOfChanges(server) == nil else { return nil }
+    guard let joined = ready, !current.isJoint, membershipChangeRejection(server) == nil else {
+      return nil
+    }
     var changes = [MemberChange.voter(joined)]
     if let replaced = joined.replaced { changes.append(.remove(replaced)) }
     guard let next = try? current.after(.change(changes)) else {
@@ -125,7 +130,7 @@ extension Leader {
   func successor(_ server: borrowing ServerState) -> NodeID? {
     let current = configuration.configuration
     let cutoff = server.now - server.options.electionTimeout
-    return peers.filter { current.isVoter($0.id) && $0.heard >= cutoff }
+    return peers.filter { current.isVoter($0.id) && $0.lastContact >= cutoff }
       .max { $0.match < $1.match }?.id
   }
 }
@@ -134,14 +139,15 @@ extension Configuration {
   /// Returns the configuration that results from `change`, using joint consensus if necessary.
   func after(_ change: MembershipChange) throws(ConfigurationError) -> Configuration {
     switch change {
-    case .joint(let changes, let transition): return try entering(changes, leaving: transition)
-    case .leaveJoint: return try leaving()
+    case .joint(let changes, let transition):
+      return try enteringJoint(changes, transition: transition)
+    case .leaveJoint: return try leavingJoint()
     case .change(let changes):
       do {
         return try applying(changes)
       } catch {
         guard error.code == .needsJoint else { throw error }
-        return try entering(changes, leaving: .automatic)
+        return try enteringJoint(changes, transition: .automatic)
       }
     }
   }

@@ -5,17 +5,17 @@ import LogFormat
 // The leader returns a read index only after committing an entry from its own term (etcd#7331).
 // Unless it holds a lease, a quorum must also confirm its leadership after the read arrives.
 extension Leader {
-  mutating func read(_ reader: Reader, _ server: inout ServerState) {
-    if isEstablished(server), hasLease(server) {
-      return answer(reader, server.log.commit, &server)
+  mutating func read(_ reader: ReadRequester, _ server: inout ServerState) {
+    if hasCommittedInTerm(server), hasLease(server) {
+      return completeRead(reader, server.log.commit, &server)
     }
     guard !reads.contains(reader) else { return }
     // Each follower has its own quota, so that it cannot starve other followers or local reads.
     var limit = server.options.waitingReadsMax
     if case .follower = reader { limit = max(1, limit / max(1, peers.count)) }
-    let count = reads.count(besides: reader)
+    let count = reads.count(fromSameNodeAs: reader)
     guard count < limit else {
-      refuse(reader, .overloaded(waiting: count, limit: limit, unit: .reads), &server)
+      rejectRead(reader, .overloaded(waiting: count, limit: limit, unit: .reads), &server)
       return
     }
     reads.add(reader, at: server.now)
@@ -24,7 +24,7 @@ extension Leader {
 
   /// Starts a heartbeat round to confirm leadership if reads are queued and no round is in flight.
   mutating func startReads(_ server: inout ServerState) {
-    guard isEstablished(server), reads.begin(commit: server.log.commit, at: server.now)
+    guard hasCommittedInTerm(server), reads.startBatch(commit: server.log.commit, at: server.now)
     else { return }
     for i in peers.indices { sendHeartbeat(i, &server) }
     finishReads(&server)
@@ -33,7 +33,7 @@ extension Leader {
   /// Returns whether a quorum's vote leases are still valid, in which case no other leader can have
   /// been elected (Raft dissertation 6.4.1).
   func hasLease(_ server: borrowing ServerState) -> Bool {
-    guard server.options.clockDriftMax != nil, !mayBeSucceeded else { return false }
+    guard server.options.clockDriftMax != nil, !isLeaseRevoked else { return false }
     let expiry = quorum.agreedIndex { id in
       id == server.id ? .max : UInt64((progress(of: id)?.voteLeaseDeadline ?? .zero).nanoseconds)
     }
@@ -44,16 +44,17 @@ extension Leader {
   ///
   /// To be conservative, the leader measures the lease from the start of the round, which precedes
   /// the follower's reply, and shortens it by the maximum clock drift.
-  mutating func promised(_ i: Int, _ reply: AppendReply, _ server: borrowing ServerState) {
-    guard let drift = server.options.clockDriftMax, let start = reads.start(of: reply.round) else {
+  mutating func recordVoteLease(_ i: Int, _ reply: AppendReply, _ server: borrowing ServerState) {
+    guard let drift = server.options.clockDriftMax, let start = reads.startTime(of: reply.round)
+    else {
       return
     }
-    let lease = min(reply.promise, server.options.electionTimeoutMax)
+    let lease = min(reply.voteLease, server.options.electionTimeoutMax)
     peers[i].voteLeaseDeadline = max(
       peers[i].voteLeaseDeadline, start + lease * 1000 / (1000 + drift))
   }
 
-  mutating func confirm(_ i: Int, round: UInt64, _ server: inout ServerState) {
+  mutating func recordReadAck(_ i: Int, round: UInt64, _ server: inout ServerState) {
     guard round > peers[i].confirmedRound, round <= reads.round else { return }
     peers[i].confirmedRound = round
     finishReads(&server)
@@ -67,37 +68,37 @@ extension Leader {
     guard let deadline = readDeadline(server), server.now >= deadline else { return }
     let expired = reads.removeAll(
       before: server.now - server.options.electionTimeout + .nanoseconds(1))
-    for reader in expired { refuse(reader, .timedOut, &server) }
+    for reader in expired { rejectRead(reader, .timedOut, &server) }
     startReads(&server)
   }
 
   func readDeadline(_ server: borrowing ServerState) -> Duration? {
-    reads.oldestSince.map { $0 + server.options.electionTimeout }
+    reads.oldestArrival.map { $0 + server.options.electionTimeout }
   }
 
   mutating func finishReads(_ server: inout ServerState) {
     let agreed = quorum.agreedIndex { id in
       id == server.id ? reads.round : progress(of: id)?.confirmedRound ?? 0
     }
-    guard let agreed, let confirmed = reads.confirmed(agreed) else { return }
-    for reader in confirmed.readers { answer(reader, confirmed.index, &server) }
+    guard let agreed, let confirmed = reads.confirm(agreed) else { return }
+    for reader in confirmed.readers { completeRead(reader, confirmed.index, &server) }
     startReads(&server)
   }
 
-  private mutating func answer(
-    _ reader: Reader, _ index: LogIndex, _ server: inout ServerState
+  private mutating func completeRead(
+    _ reader: ReadRequester, _ index: LogIndex, _ server: inout ServerState
   ) {
     switch reader {
     case .local(let id): server.effects.append(.readReady(id, at: index))
     case .follower(let node, let request):
       // The follower needs the commit index in order to apply entries up to the read index.
-      broadcastCommit(to: node, &server)
+      sendCommit(to: node, &server)
       let reply = ReadReply(id: request.id, boot: request.boot, index: index)
       server.send(.readReply(reply), to: node)
     }
   }
 
-  func refuse(_ reader: Reader, _ reason: RejectionReason, _ server: inout ServerState) {
+  func rejectRead(_ reader: ReadRequester, _ reason: RejectionReason, _ server: inout ServerState) {
     switch reader {
     case .local(let id): server.effects.append(.readFailed(id, reason))
     case .follower(let node, let request):

@@ -7,7 +7,7 @@ import LogFormat
 extension Leader {
   mutating func replicateAll(_ server: inout ServerState) {
     for i in peers.indices { replicate(i, &server) }
-    if commitDeadline != nil, !peers.indices.contains(where: { lacksCommit($0, server) }) {
+    if commitDeadline != nil, !peers.indices.contains(where: { needsCommitUpdate($0, server) }) {
       commitDeadline = nil
     }
   }
@@ -16,28 +16,28 @@ extension Leader {
   mutating func replicate(_ i: Int, _ server: inout ServerState) {
     while true {
       switch peers[i].state {
-      case .probing(isWaiting: true): return
-      case .probing(isWaiting: false):
-        guard peers[i].session.boot != nil else {
+      case .probing(isPaused: true): return
+      case .probing(isPaused: false):
+        guard peers[i].epoch.boot != nil else {
           // Send a heartbeat first to learn the follower's boot.
-          peers[i].waitForAnswer()
+          peers[i].pauseProbing()
           sendHeartbeat(i, &server)
           return
         }
-        guard needsNoSnapshot(i, &server) else { continue }
+        guard ensureEntriesAvailable(i, &server) else { continue }
         guard peers[i].next <= server.log.last.index else {
-          peers[i].waitForAnswer()
+          peers[i].pauseProbing()
           sendHeartbeat(i, &server)
           return
         }
         guard sendEntries(i, bytesMax: server.options.messageBytesMax, &server) else { return }
       case .replicating:
         guard peers[i].next <= server.log.last.index else { return }
-        guard needsNoSnapshot(i, &server) else { continue }
-        guard let available = peers[i].inflights.room(server.options),
+        guard ensureEntriesAvailable(i, &server) else { continue }
+        guard let available = peers[i].inflights.availableBytes(server.options),
           sendEntries(i, bytesMax: min(available, server.options.messageBytesMax), &server)
         else { return }
-      case .shipping:
+      case .sendingFile:
         guard sendChunk(i, &server) else { return }
       }
     }
@@ -45,12 +45,12 @@ extension Leader {
 
   /// Returns true if the log still has the entries that the follower needs. Otherwise starts a
   /// snapshot transfer and returns false.
-  private mutating func needsNoSnapshot(_ i: Int, _ server: inout ServerState) -> Bool {
+  private mutating func ensureEntriesAvailable(_ i: Int, _ server: inout ServerState) -> Bool {
     guard peers[i].next - 1 < server.log.compacted else { return true }
     guard let snapshot = server.log.snapshot else {
       fatalError("the log was compacted but has no snapshot")
     }
-    peers[i].ship(.snapshot(snapshot))
+    peers[i].startFileTransfer(.snapshot(snapshot))
     return false
   }
 
@@ -60,12 +60,12 @@ extension Leader {
   ) -> Bool {
     guard peers[i].fetch == nil else { return false }
     guard let slice = server.log.slice(from: peers[i].next, bytesMax: bytesMax) else {
-      let fetch = server.newFetch()
-      peers[i].began(fetch)
+      let fetch = server.nextFetchID()
+      peers[i].beginFetch(fetch)
       server.effects.append(
         .fetch(
           fetch, for: peers[i].id, after: peers[i].next - 1, bytesMax: bytesMax,
-          orSegment: peers[i].takesSegments))
+          allowsSegment: peers[i].acceptsSegment))
       return false
     }
     send(slice, to: i, &server)
@@ -75,19 +75,20 @@ extension Leader {
   private mutating func send(_ slice: LogSlice?, to i: Int, _ server: inout ServerState) {
     let previous = server.log.position(at: peers[i].next - 1)!
     let request = AppendRequest(
-      previous: previous, entries: slice, commit: server.log.commit, session: peers[i].session,
-      contact: peers[i].contact, acknowledged: peers[i].acknowledged, round: reads.round)
-    if let slice { peers[i].sent(slice) }
+      previous: previous, entries: slice, commit: server.log.commit, epoch: peers[i].epoch,
+      firstContactIndex: peers[i].firstContactIndex, acknowledged: peers[i].acknowledged,
+      round: reads.round)
+    if let slice { peers[i].recordSent(slice) }
     peers[i].sentCommit = server.log.commit
     server.send(.append(request), to: peers[i].id)
   }
 
   /// Sends entries that were fetched from disk, unless the follower's progress has made them
   /// obsolete.
-  mutating func fetched(
+  mutating func sendFetchedEntries(
     _ fetch: FetchID, last: LogIndex, bytes: Int, _ server: inout ServerState
   ) {
-    guard let i = peers.firstIndex(where: { $0.fetch == fetch }), peers[i].ended(fetch),
+    guard let i = peers.firstIndex(where: { $0.fetch == fetch }), peers[i].completeFetch(fetch),
       last >= peers[i].next, peers[i].next > server.log.compacted
     else { return }
     let end = min(last, server.log.last.index)
@@ -98,12 +99,12 @@ extension Leader {
   // MARK: Heartbeats
 
   /// Sends the periodic heartbeat and retries a stalled file transfer.
-  mutating func heartbeat(_ i: Int, _ server: inout ServerState) {
+  mutating func handleHeartbeatTimer(_ i: Int, _ server: inout ServerState) {
     switch peers[i].state {
     case .probing, .replicating: sendHeartbeat(i, &server)
-    case .shipping(var outgoing):
+    case .sendingFile(var outgoing):
       outgoing.retryIfStuck(server.options)
-      peers[i].advance(outgoing)
+      peers[i].updateFileTransfer(outgoing)
       sendHeartbeat(i, &server)
       replicate(i, &server)
     }
@@ -115,8 +116,9 @@ extension Leader {
     // If the previous entry was compacted, use index 0, which matches every log.
     let previous = server.log.position(at: peers[i].next - 1) ?? LogPosition()
     let request = AppendRequest(
-      previous: previous, commit: server.log.commit, session: peers[i].session,
-      contact: peers[i].contact, acknowledged: peers[i].acknowledged, round: reads.round)
+      previous: previous, commit: server.log.commit, epoch: peers[i].epoch,
+      firstContactIndex: peers[i].firstContactIndex, acknowledged: peers[i].acknowledged,
+      round: reads.round)
     if case .replicating = peers[i].state { peers[i].sentCommit = server.log.commit }
     server.send(.append(request), to: peers[i].id)
   }
@@ -126,28 +128,29 @@ extension Leader {
   /// Sends the commit index to each replicating follower that has not been sent it yet.
   mutating func broadcastCommit(_ server: inout ServerState) {
     commitDeadline = nil
-    for i in peers.indices where lacksCommit(i, server) { sendHeartbeat(i, &server) }
+    for i in peers.indices where needsCommitUpdate(i, server) { sendHeartbeat(i, &server) }
   }
 
   /// Sends the commit index to one follower whose clients are waiting for it.
-  mutating func broadcastCommit(to id: NodeID, _ server: inout ServerState) {
-    if let i = position(of: id), lacksCommit(i, server) { sendHeartbeat(i, &server) }
+  mutating func sendCommit(to id: NodeID, _ server: inout ServerState) {
+    if let i = peerIndex(of: id), needsCommitUpdate(i, server) { sendHeartbeat(i, &server) }
   }
 
   /// Broadcasts the commit index after `commitDelay`, unless other messages carry it first.
   ///
   /// Under load, the index piggybacks on the next entries. A separate message per commit would cost
   /// an extra wake-up on each follower, and another on the leader for each reply.
-  mutating func tellCommitSoon(_ server: inout ServerState) {
+  mutating func scheduleCommitBroadcast(_ server: inout ServerState) {
     let delay = min(server.options.commitDelay, server.options.heartbeatInterval)
     guard delay > .zero else { return broadcastCommit(&server) }
-    guard commitDeadline == nil, peers.indices.contains(where: { lacksCommit($0, server) }) else {
+    guard commitDeadline == nil, peers.indices.contains(where: { needsCommitUpdate($0, server) })
+    else {
       return
     }
     commitDeadline = server.now + delay
   }
 
-  private func lacksCommit(_ i: Int, _ server: borrowing ServerState) -> Bool {
+  private func needsCommitUpdate(_ i: Int, _ server: borrowing ServerState) -> Bool {
     peers[i].sentCommit < server.log.commit && peers[i].state == .replicating
   }
 
@@ -157,73 +160,75 @@ extension Leader {
   mutating func receive(
     _ reply: AppendReply, from id: NodeID, _ server: inout ServerState
   ) -> StepDownReason? {
-    guard let i = position(of: id), reply.session.addedAt == peers[i].session.addedAt,
-      let boot = reply.session.boot
+    guard let i = peerIndex(of: id), reply.epoch.addedAt == peers[i].epoch.addedAt,
+      let boot = reply.epoch.boot
     else { return nil }
-    switch peers[i].meet(boot, last: server.log.last.index) {
+    switch peers[i].observeBoot(boot, last: server.log.last.index) {
     case .known: break
     case .new:
       // The request was not addressed to this boot, so ignore the result and probe again.
-      peers[i].heard = server.now
+      peers[i].lastContact = server.now
       replicate(i, &server)
       return nil
-    case .over: return nil
-    case .twin:
+    case .stale: return nil
+    case .conflicting:
       let violation = ProtocolViolation(
         .conflictingBoots, "two boots are active: the data directory was copied or restored")
-      server.effects.append(.misbehaved(id, violation))
+      server.effects.append(.protocolViolation(id, violation))
       return nil
     }
-    peers[i].heard = server.now
-    promised(i, reply, server)
-    confirm(i, round: reply.round, &server)
+    peers[i].lastContact = server.now
+    recordVoteLease(i, reply, server)
+    recordReadAck(i, round: reply.round, &server)
     switch reply.result {
-    case .matched(let index): return matched(i, index, &server)
-    case .rejected(let previous, let hint): rejected(i, previous: previous, hint, &server)
+    case .matched(let index): return handleMatch(i, index, &server)
+    case .rejected(let previous, let hint): handleRejection(i, previous: previous, hint, &server)
     case .busy:
-      guard case .shipping(var outgoing) = peers[i].state else { break }
-      outgoing.beingInstalled()
-      peers[i].advance(outgoing)
-    case .lacks(let index): lacks(i, index, &server)
-    case .bootMismatch, .earlierTerm: break
+      guard case .sendingFile(var outgoing) = peers[i].state else { break }
+      outgoing.markInstalling()
+      peers[i].updateFileTransfer(outgoing)
+    case .entryLost(let index): handleLostEntry(i, index, &server)
+    case .bootMismatch, .staleTerm: break
     }
     return nil
   }
 
-  private mutating func matched(
+  private mutating func handleMatch(
     _ i: Int, _ index: LogIndex, _ server: inout ServerState
   ) -> StepDownReason? {
     guard index <= server.log.last.index else {
       let violation = ProtocolViolation(
         .invalidReply, "entry \(index) acknowledged, but the log ends at \(server.log.last)")
-      server.effects.append(.misbehaved(peers[i].id, violation))
+      server.effects.append(.protocolViolation(peers[i].id, violation))
       return nil
     }
     let id = peers[i].id
-    let didAdvance = peers[i].matched(index, term: server.log.terms.term(at: index))
+    let didAdvance = peers[i].updateMatch(index, term: server.log.terms.term(at: index))
     switch peers[i].state {
-    case .probing: peers[i].replicate()
+    case .probing: peers[i].becomeReplicating()
     case .replicating: break
-    case .shipping(let outgoing):
-      if index >= outgoing.needless(behind: server.log.compacted) { peers[i].replicate() }
+    case .sendingFile(let outgoing):
+      if index >= outgoing.obsoleteIndex(compacted: server.log.compacted) {
+        peers[i].becomeReplicating()
+      }
     }
-    if didAdvance, let reason = commit(&server) { return reason }
+    if didAdvance, let reason = maybeCommit(&server) { return reason }
     // Committing may have triggered a configuration change that removed this peer.
-    if let i = position(of: id) {
+    if let i = peerIndex(of: id) {
       replicate(i, &server)
-      tellCommitSoon(&server)
+      scheduleCommitBroadcast(&server)
     }
-    continueTransfer(&server)
+    advanceLeadershipTransfer(&server)
     return nil
   }
 
-  private mutating func rejected(
+  private mutating func handleRejection(
     _ i: Int, previous: LogIndex, _ hint: LogPosition, _ server: inout ServerState
   ) {
     switch peers[i].state {
-    case .shipping(let outgoing):
+    case .sendingFile(let outgoing):
       // If the follower is missing the entry before the segment, the logs diverge earlier.
-      guard !outgoing.shipment.isSnapshot, previous == peers[i].next - 1 else { return }
+      guard !outgoing.file.isSnapshot, previous == peers[i].next - 1 else { return }
     case .probing:
       // Ignore rejections of earlier probes.
       guard previous == peers[i].next - 1 else { return }
@@ -232,31 +237,31 @@ extension Leader {
     }
     let common = server.log.terms.lastPosition(
       upTo: min(hint.index, server.log.last.index), termAtMost: hint.term)
-    peers[i].probe(from: min(previous, common.index + 1))
+    peers[i].becomeProbing(from: min(previous, common.index + 1))
     replicate(i, &server)
   }
 
   /// Sends a snapshot to a follower that lost an acknowledged entry before applying it.
-  private mutating func lacks(_ i: Int, _ index: LogIndex, _ server: inout ServerState) {
+  private mutating func handleLostEntry(_ i: Int, _ index: LogIndex, _ server: inout ServerState) {
     guard let snapshot = server.log.snapshot, snapshot.position.index >= index else { return }
-    if case .shipping(let outgoing) = peers[i].state, outgoing.shipment.isSnapshot { return }
-    peers[i].ship(.snapshot(snapshot))
+    if case .sendingFile(let outgoing) = peers[i].state, outgoing.file.isSnapshot { return }
+    peers[i].startFileTransfer(.snapshot(snapshot))
     replicate(i, &server)
   }
 
   /// Counts a partially received message as contact with the follower.
-  mutating func hears(_ id: NodeID, _ server: borrowing ServerState) {
-    if let i = position(of: id) { peers[i].heard = server.now }
+  mutating func receivedPartialMessage(_ id: NodeID, _ server: borrowing ServerState) {
+    if let i = peerIndex(of: id) { peers[i].lastContact = server.now }
   }
 
-  mutating func unreachable(_ id: NodeID) {
-    guard let i = position(of: id) else { return }
+  mutating func reportUnreachable(_ id: NodeID) {
+    guard let i = peerIndex(of: id) else { return }
     switch peers[i].state {
     case .probing: break
-    case .replicating: peers[i].probe(from: peers[i].match + 1)
-    case .shipping(var outgoing):
-      outgoing.interrupted()
-      peers[i].advance(outgoing)
+    case .replicating: peers[i].becomeProbing(from: peers[i].match + 1)
+    case .sendingFile(var outgoing):
+      outgoing.connectionLost()
+      peers[i].updateFileTransfer(outgoing)
     }
   }
 }

@@ -10,7 +10,7 @@ import LogFormat
 /// - Every proposal is resolved exactly once, at the latest when the leader steps down.
 struct Leader: ~Copyable {
   /// A proposal that has been appended but not yet committed.
-  struct Waiting {
+  struct PendingProposal {
     var proposer: Proposer
     var last: LogIndex
     var bytes: Int
@@ -19,24 +19,24 @@ struct Leader: ~Copyable {
   private let passByAddress = PassByAddress()
   let term: Term
   /// The index of the no-op entry appended at the start of the term.
-  let established: LogIndex
+  let noopIndex: LogIndex
   /// The progress of every other member, sorted by ID.
   var peers: [Progress]
   var configuration: ConfigurationEntry
   var quorum: Quorum
   /// Appended proposals, in log order.
-  var waiting: [Waiting] = []
+  var proposals: [PendingProposal] = []
   /// The number of leading elements of `proposals` that are resolved. They are removed in bulk.
-  var resolved = 0
+  var resolvedCount = 0
   var uncommittedBytes = 0
-  var traffic = ProposalLoad()
+  var load = ProposalLoad()
   var reads = ReadIndexQueue()
   var transfer: LeadershipTransfer?
   /// Disables lease reads for the rest of the term. After TimeoutNow is sent, its recipient can be
   /// elected at any time, regardless of vote leases.
-  var mayBeSucceeded = false
+  var isLeaseRevoked = false
   /// The highest sequence number received from each forwarder, used to drop duplicate proposals.
-  var forwarded: [Forwarder: UInt64] = [:]
+  var forwardedSequences: [Forwarder: UInt64] = [:]
   var heartbeatDeadline: Duration
   /// The time of the scheduled commit index broadcast, if any.
   var commitDeadline: Duration?
@@ -47,7 +47,7 @@ struct Leader: ~Copyable {
   /// Starts leading the current term by appending and replicating a no-op entry.
   init(_ server: inout ServerState) {
     term = server.term
-    established = server.log.last.index + 1
+    noopIndex = server.log.last.index + 1
     configuration = server.log.configurations.latest
     quorum = configuration.configuration.quorum
     peers = configuration.configuration.members.filter { $0.id != server.id }.map {
@@ -77,22 +77,23 @@ struct Leader: ~Copyable {
 
   /// Returns whether an entry from this term is committed. Until then, the leader's commit index
   /// may be stale (Raft section 8, dissertation 6.4).
-  func isEstablished(_ server: borrowing ServerState) -> Bool {
-    server.log.commit >= established
+  func hasCommittedInTerm(_ server: borrowing ServerState) -> Bool {
+    server.log.commit >= noopIndex
   }
 
   /// Resolves all pending proposals and reads, and any leadership transfer.
-  consuming func resign(_ server: inout ServerState) {
-    for proposal in waiting[resolved...] { proposal.proposer.resolve(.unknown, &server) }
+  consuming func stepDown(_ server: inout ServerState) {
+    for proposal in proposals[resolvedCount...] { proposal.proposer.resolve(.unknown, &server) }
     if let transfer { server.resolve(transfer.id, .done(server.log.last)) }
     for read in reads.removeAll(before: server.now + .nanoseconds(1)) {
-      refuse(read, .notLeader(hint: nil), &server)
+      rejectRead(read, .notLeader(hint: nil), &server)
     }
   }
 
   // MARK: Proposals
 
-  func refusal(of proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason? {
+  func rejectionReason(for proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason?
+  {
     if let fence = proposal.fence, fence != term { return .fenced(current: term) }
     if let transfer { return .transferring(to: transfer.target) }
     guard server.hasSpace else { return .noSpace }
@@ -112,14 +113,14 @@ struct Leader: ~Copyable {
   mutating func propose(
     _ proposal: Proposal, by proposer: Proposer, _ server: inout ServerState
   ) {
-    if let reason = refusal(of: proposal, server) {
+    if let reason = rejectionReason(for: proposal, server) {
       proposer.resolve(.rejected(reason), &server)
       return
     }
     let last = server.log.last.index + LogIndex(proposal.count)
-    waiting.append(Waiting(proposer: proposer, last: last, bytes: proposal.bytes))
+    proposals.append(PendingProposal(proposer: proposer, last: last, bytes: proposal.bytes))
     uncommittedBytes += proposal.bytes
-    traffic.add(proposal, at: server.now)
+    load.add(proposal, at: server.now)
     append(proposal.count, bytes: proposal.bytes, from: proposer.origin, &server)
     replicateAll(&server)
   }
@@ -137,8 +138,8 @@ struct Leader: ~Copyable {
       first...(first + LogIndex(count) - 1), term: term, bytes: bytes,
       configurations: configurations)
     let minPeerMatch = peers.reduce(LogIndex.max) { min($0, $1.match) }
-    server.append(slice, from: origin, shared: minPeerMatch)
-    watchDisk(server)
+    server.append(slice, from: origin, minPeerMatch: minPeerMatch)
+    updateStallDeadline(server)
   }
 
   // MARK: Commitment
@@ -147,64 +148,65 @@ struct Leader: ~Copyable {
   /// counts toward the quorum only if it is a voter.
   ///
   /// - Returns: A reason to step down if the leader's own removal is now committed.
-  mutating func commit(_ server: inout ServerState) -> StepDownReason? {
+  mutating func maybeCommit(_ server: inout ServerState) -> StepDownReason? {
     guard
       let index = quorum.agreedIndex({ id in
         id == server.id ? server.log.durable : progress(of: id)?.match ?? 0
       }), index > server.log.commit, server.log.terms.term(at: index) == term
     else { return nil }
     // Broadcast a committed configuration immediately. Departing members receive no later messages.
-    let commitsConfiguration = configuration.index > server.log.commit && configuration.index <= index
+    let commitsConfiguration =
+      configuration.index > server.log.commit && configuration.index <= index
     server.commit(through: index)
     resolveCommitted(server.log.commit, &server)
     startReads(&server)
-    if commitsConfiguration { broadcastCommit(&server) } else { tellCommitSoon(&server) }
-    return configurationCommitted(&server)
+    if commitsConfiguration { broadcastCommit(&server) } else { scheduleCommitBroadcast(&server) }
+    return advanceMembershipChange(&server)
   }
 
   private mutating func resolveCommitted(_ commit: LogIndex, _ server: inout ServerState) {
-    let first = resolved
-    while resolved < waiting.count, waiting[resolved].last <= commit {
-      let proposal = waiting[resolved]
+    let first = resolvedCount
+    while resolvedCount < proposals.count, proposals[resolvedCount].last <= commit {
+      let proposal = proposals[resolvedCount]
       uncommittedBytes -= proposal.bytes
       proposal.proposer.resolve(
         .done(LogPosition(term: term, index: proposal.last)), &server)
-      resolved += 1
+      resolvedCount += 1
     }
     // Send the commit index after all replies. Before a follower applies an entry, it must know
     // that a local client is waiting for the result.
-    for proposal in waiting[first..<resolved] {
-      if case .follower(let id, _, _) = proposal.proposer { broadcastCommit(to: id, &server) }
+    for proposal in proposals[first..<resolvedCount] {
+      if case .follower(let id, _, _) = proposal.proposer { sendCommit(to: id, &server) }
     }
-    if resolved == waiting.count {
-      waiting.removeAll(keepingCapacity: true)
-      resolved = 0
-    } else if resolved > 1024, resolved * 2 > waiting.count {
-      waiting.removeFirst(resolved)
-      resolved = 0
+    if resolvedCount == proposals.count {
+      proposals.removeAll(keepingCapacity: true)
+      resolvedCount = 0
+    } else if resolvedCount > 1024, resolvedCount * 2 > proposals.count {
+      proposals.removeFirst(resolvedCount)
+      resolvedCount = 0
     }
   }
 
   // MARK: Timers
 
   /// Handles all expired timers and returns a reason to step down, if any.
-  mutating func passTime(_ server: inout ServerState) -> StepDownReason? {
+  mutating func handleDeadline(_ server: inout ServerState) -> StepDownReason? {
     let now = server.now
-    if let transfer, now >= transfer.deadline { abandonTransfer(&server) }
+    if let transfer, now >= transfer.deadline { abortLeadershipTransfer(&server) }
     if now >= quorumDeadline {
       let lastContact = server.options.checkQuorum ? lastContactWithQuorum(server) : now
       guard now - lastContact < server.options.electionTimeout else { return .quorumLost }
       quorumDeadline = lastContact + server.options.electionTimeout
     }
-    watchDisk(server)
+    updateStallDeadline(server)
     if let stallDeadline, now >= stallDeadline { return .diskStalled }
     expireReads(&server)
     sendDueChunks(&server)
     if let commitDeadline, now >= commitDeadline { broadcastCommit(&server) }
     if now >= heartbeatDeadline {
       heartbeatDeadline = now + server.options.heartbeatInterval
-      if server.options.clockDriftMax != nil { reads.ask(at: now) }
-      for i in peers.indices { heartbeat(i, &server) }
+      if server.options.clockDriftMax != nil { reads.advanceRound(at: now) }
+      for i in peers.indices { handleHeartbeatTimer(i, &server) }
       return promoteCaughtUpLearner(&server)
     }
     return nil
@@ -215,7 +217,7 @@ struct Leader: ~Copyable {
     let now = server.now
     // This is the commit index calculation, applied to timestamps.
     let agreed = quorum.agreedIndex { id in
-      let lastContact = id == server.id ? now : progress(of: id)?.heard ?? .zero
+      let lastContact = id == server.id ? now : progress(of: id)?.lastContact ?? .zero
       return UInt64(lastContact.nanoseconds)
     }
     return .nanoseconds(Int64(agreed ?? 0))
@@ -225,15 +227,15 @@ struct Leader: ~Copyable {
   ///
   /// A stalled leader blocks all of its clients (hashicorp/raft#503). A sole voter has no deadline,
   /// because no other node can take over.
-  mutating func watchDisk(_ server: borrowing ServerState) {
-    let isOnlyVoter = quorum.result { $0 == server.id ? true : nil } == .won
+  mutating func updateStallDeadline(_ server: borrowing ServerState) {
+    let isOnlyVoter = quorum.voteResult { $0 == server.id ? true : nil } == .won
     stallDeadline = isOnlyVoter ? nil : server.writes.stallDeadline
   }
 
   // MARK: Peers
 
-  func position(of id: NodeID) -> Int? { peers.firstIndex { $0.id == id } }
-  func progress(of id: NodeID) -> Progress? { position(of: id).map { peers[$0] } }
+  func peerIndex(of id: NodeID) -> Int? { peers.firstIndex { $0.id == id } }
+  func progress(of id: NodeID) -> Progress? { peerIndex(of: id).map { peers[$0] } }
 }
 
 extension Duration {

@@ -5,26 +5,26 @@ import LogFormat
 /// A sliding window limits the unacknowledged bytes. After a timeout or disconnect, the transfer
 /// resumes from the last acknowledged offset.
 struct OutgoingTransfer: Hashable {
-  let shipment: TransferFile
+  let file: TransferFile
   /// The number of contiguous bytes that the follower has acknowledged.
   private(set) var received = 0
   /// The offset of the next byte to send.
   private(set) var sent = 0
   /// The number of heartbeats since the last progress or retry.
-  private var silence = 0
+  private var stalledHeartbeats = 0
   /// The adaptive retry timeout, in heartbeats. Set to twice the previous wait.
-  private var patience = 0
+  private var retryHeartbeats = 0
   /// Whether the follower has replied `busy` since the last heartbeat, which postpones a retry.
   private var isInstalling = false
 
-  init(_ file: TransferFile) { self.shipment = file }
+  init(_ file: TransferFile) { self.file = file }
 
   /// Returns the match index at which the follower no longer needs the file.
   ///
   /// - Parameter compacted: The leader's last compacted index. A follower that has reached it can
   ///   catch up from the log.
-  func needless(behind compacted: LogIndex) -> LogIndex {
-    switch shipment {
+  func obsoleteIndex(compacted: LogIndex) -> LogIndex {
+    switch file {
     case .snapshot(let info): min(compacted, info.position.index)
     // A segment is adopted in its entirety, so it is unusable once the follower has its first
     // entry.
@@ -33,23 +33,23 @@ struct OutgoingTransfer: Hashable {
   }
 
   /// Whether data remains to be sent but no chunk is in flight.
-  var rests: Bool { sent <= received && sent < shipment.bytes }
+  var isIdle: Bool { sent <= received && sent < file.bytes }
 
   /// Returns the byte range of the next chunk, or `nil` if the window is full or all data was sent.
-  func next(_ options: RaftOptions) -> Range<Int>? {
+  func nextChunk(_ options: RaftOptions) -> Range<Int>? {
     let window = options.chunkBytes * options.chunksMax
-    guard sent < shipment.bytes, sent - received < window else { return nil }
-    return sent..<min(shipment.bytes, sent + options.chunkBytes)
+    guard sent < file.bytes, sent - received < window else { return nil }
+    return sent..<min(file.bytes, sent + options.chunkBytes)
   }
 
-  mutating func sent(through offset: Int) { sent = offset }
+  mutating func recordSent(through offset: Int) { sent = offset }
 
   /// Records an acknowledgement. Returns false if `offset` is outside the file.
-  mutating func received(through offset: Int) -> Bool {
-    guard offset >= 0, offset <= shipment.bytes else { return false }
+  mutating func recordAck(through offset: Int) -> Bool {
+    guard offset >= 0, offset <= file.bytes else { return false }
     if offset > received {
-      patience = 2 * silence
-      silence = 0
+      retryHeartbeats = 2 * stalledHeartbeats
+      stalledHeartbeats = 0
     }
     // The offset decreases if the follower has lost its partial file.
     received = offset
@@ -57,16 +57,16 @@ struct OutgoingTransfer: Hashable {
     return true
   }
 
-  mutating func beingInstalled() { isInstalling = true }
+  mutating func markInstalling() { isInstalling = true }
 
   /// Rewinds to the last acknowledged offset, because the chunks in flight may have been lost.
-  mutating func interrupted() {
+  mutating func connectionLost() {
     sent = min(sent, received)
-    (silence, patience) = (0, 0)
+    (stalledHeartbeats, retryHeartbeats) = (0, 0)
   }
 
   /// Limits the backoff, so that a transfer resumes in bounded time after a long outage.
-  private static let patienceMax = Duration.seconds(60)
+  private static let retryTimeoutMax = Duration.seconds(60)
 
   /// Rewinds to the last acknowledged offset if the transfer has stalled. Call once per heartbeat.
   ///
@@ -76,11 +76,11 @@ struct OutgoingTransfer: Hashable {
   mutating func retryIfStuck(_ options: RaftOptions) {
     defer { isInstalling = false }
     guard !isInstalling else { return }
-    silence += 1
-    let limit = max(patience, Int(options.electionTimeout / options.heartbeatInterval))
-    guard silence > limit else { return }
-    patience = min(2 * limit, Int(Self.patienceMax / options.heartbeatInterval))
-    silence = 0
-    sent = received < shipment.bytes ? received : max(0, received - options.chunkBytes)
+    stalledHeartbeats += 1
+    let limit = max(retryHeartbeats, Int(options.electionTimeout / options.heartbeatInterval))
+    guard stalledHeartbeats > limit else { return }
+    retryHeartbeats = min(2 * limit, Int(Self.retryTimeoutMax / options.heartbeatInterval))
+    stalledHeartbeats = 0
+    sent = received < file.bytes ? received : max(0, received - options.chunkBytes)
   }
 }

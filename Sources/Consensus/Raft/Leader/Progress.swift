@@ -10,26 +10,26 @@ struct Progress {
   enum State: Hashable {
     /// The last matching index is unknown, so the leader sends one message at a time. `isPaused` is
     /// true while a probe is in flight.
-    case probing(isWaiting: Bool)
+    case probing(isPaused: Bool)
     /// The leader pipelines entries without waiting for replies.
     case replicating
     /// The leader is sending a snapshot or a sealed segment.
-    case shipping(OutgoingTransfer)
+    case sendingFile(OutgoingTransfer)
   }
 
   let id: NodeID
-  private(set) var session: ReplicationEpoch
+  private(set) var epoch: ReplicationEpoch
   private(set) var match: LogIndex = 0
   private(set) var next: LogIndex
-  private(set) var state = State.probing(isWaiting: false)
+  private(set) var state = State.probing(isPaused: false)
   private(set) var inflights = Inflights()
   /// The leader's last index at the time it learned of the follower's current boot.
-  private(set) var contact: LogIndex = 0
+  private(set) var firstContactIndex: LogIndex = 0
   /// The last entry that the follower acknowledged in this term. Unlike `match`, this is not reset
   /// when the follower restarts.
   private(set) var acknowledged: LogPosition?
   /// The time of the last message from the follower.
-  var heard: Duration
+  var lastContact: Duration
   /// The latest ReadIndex round that the follower has acknowledged.
   var confirmedRound: UInt64 = 0
   /// The time, on the leader's clock, until which the follower denies votes to other candidates.
@@ -44,14 +44,14 @@ struct Progress {
   private(set) var fetch: FetchID?
   /// The value of `next` when a file transfer was last ruled out. No segment is retried at this
   /// index.
-  private var declined: LogIndex?
+  private var declinedSegmentIndex: LogIndex?
 
   /// Creates the progress for a follower whose log and boot are unknown.
   init(_ id: NodeID, next: LogIndex, addedAt: LogIndex, at now: Duration) {
     self.id = id
     self.next = next
-    session = ReplicationEpoch(addedAt: addedAt)
-    heard = now
+    epoch = ReplicationEpoch(addedAt: addedAt)
+    lastContact = now
   }
 
   /// How the boot in a reply relates to the follower's known boot.
@@ -61,24 +61,24 @@ struct Progress {
     /// The follower has restarted, or this is its first reply.
     case new
     /// The reply is from an earlier boot.
-    case over
+    case stale
     /// The boots differ but have the same counter, so the data directory was copied or restored.
-    case twin
+    case conflicting
   }
 
   /// Compares `boot` with the known boot. A new boot resets `match` to 0, because the follower may
   /// have lost acknowledged entries when it restarted.
-  mutating func meet(_ boot: Boot, last: LogIndex) -> BootComparison {
-    if let known = session.boot {
+  mutating func observeBoot(_ boot: Boot, last: LogIndex) -> BootComparison {
+    if let known = epoch.boot {
       if boot == known { return .known }
       guard boot.counter > known.counter else {
-        return boot.counter < known.counter ? .over : .twin
+        return boot.counter < known.counter ? .stale : .conflicting
       }
     }
-    session.boot = boot
-    contact = last
+    epoch.boot = boot
+    firstContactIndex = last
     match = 0
-    probe(from: next)
+    becomeProbing(from: next)
     return .new
   }
 
@@ -87,7 +87,7 @@ struct Progress {
   /// Records an acknowledgement through `index` and returns whether `match` advanced.
   ///
   /// `term` is the term of that entry, or `nil` if the leader has compacted it.
-  mutating func matched(_ index: LogIndex, term: Term?) -> Bool {
+  mutating func updateMatch(_ index: LogIndex, term: Term?) -> Bool {
     inflights.free(through: index)
     guard index > match else { return false }
     match = index
@@ -99,7 +99,7 @@ struct Progress {
   }
 
   /// Starts pipelining entries from `match + 1`.
-  mutating func replicate() {
+  mutating func becomeReplicating() {
     // Unacknowledged probes may have been lost, so their entries are sent again.
     next = match + 1
     inflights.removeAll()
@@ -107,49 +107,49 @@ struct Progress {
     state = .replicating
   }
 
-  mutating func probe(from index: LogIndex) {
+  mutating func becomeProbing(from index: LogIndex) {
     next = max(match + 1, index)
     inflights.removeAll()
     fetch = nil
-    state = .probing(isWaiting: false)
+    state = .probing(isPaused: false)
   }
 
-  mutating func ship(_ file: TransferFile) {
+  mutating func startFileTransfer(_ file: TransferFile) {
     inflights.removeAll()
     fetch = nil
-    state = .shipping(OutgoingTransfer(file))
+    state = .sendingFile(OutgoingTransfer(file))
   }
 
   /// Whether the entries starting at `next` may be sent as a segment file.
-  var takesSegments: Bool { declined != next }
+  var acceptsSegment: Bool { declinedSegmentIndex != next }
 
   /// Cancels any file transfer and uses AppendEntries for the next entries, unless they are
   /// compacted.
-  mutating func wantsEntries() {
-    declined = next
-    if case .shipping = state { probe(from: next) }
+  mutating func fallBackToEntries() {
+    declinedSegmentIndex = next
+    if case .sendingFile = state { becomeProbing(from: next) }
   }
 
   // MARK: Sending
 
-  mutating func sent(_ slice: LogSlice) {
+  mutating func recordSent(_ slice: LogSlice) {
     switch state {
-    case .probing: state = .probing(isWaiting: true)
+    case .probing: state = .probing(isPaused: true)
     case .replicating:
       inflights.add(last: slice.last, bytes: slice.bytes)
       next = slice.last + 1
-    case .shipping: fatalError("cannot send entries to a follower during a file transfer")
+    case .sendingFile: fatalError("cannot send entries to a follower during a file transfer")
     }
   }
 
-  mutating func waitForAnswer() {
-    if case .probing = state { state = .probing(isWaiting: true) }
+  mutating func pauseProbing() {
+    if case .probing = state { state = .probing(isPaused: true) }
   }
 
-  mutating func began(_ fetch: FetchID) { self.fetch = fetch }
+  mutating func beginFetch(_ fetch: FetchID) { self.fetch = fetch }
 
   /// Clears the pending fetch if it matches `fetch`, and returns whether it matched.
-  mutating func ended(_ fetch: FetchID) -> Bool {
+  mutating func completeFetch(_ fetch: FetchID) -> Bool {
     guard self.fetch == fetch else { return false }
     self.fetch = nil
     return true
@@ -157,12 +157,12 @@ struct Progress {
 
   /// The time at which a throttled file transfer resumes, or `nil` if none is paused.
   var chunkDeadline: Duration? {
-    guard case .shipping(let transfer) = state, transfer.rests else { return nil }
-    return throttle.end
+    guard case .sendingFile(let transfer) = state, transfer.isIdle else { return nil }
+    return throttle.pauseEnd
   }
 
-  mutating func advance(_ transfer: OutgoingTransfer) {
+  mutating func updateFileTransfer(_ transfer: OutgoingTransfer) {
     require(match < next, "match \(match) >= next \(next)")
-    state = .shipping(transfer)
+    state = .sendingFile(transfer)
   }
 }

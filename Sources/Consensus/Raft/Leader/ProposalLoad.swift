@@ -6,16 +6,18 @@ import LogFormat
 struct ProposalLoad {
   /// The number of bytes that proposals have added to the log in this term.
   private(set) var bytes = 0
-  private var last: Duration?
+  private var lastProposalTime: Duration?
 
   /// How long clients are considered active after a proposal.
-  private static let memory = Duration.milliseconds(100)
+  private static let activityWindow = Duration.milliseconds(100)
 
   mutating func add(_ proposal: Proposal, at now: Duration) {
     // Each proposal starts on a new page, so round its size up to a page boundary.
-    bytes += Layout.pages(Layout.frame + proposal.bytes)
-    last = now
+    bytes += Layout.roundUpToPage(Layout.frame + proposal.bytes)
+    lastProposalTime = now
   }
 
-  func isGoingOn(at now: Duration) -> Bool { last.map { now - $0 < Self.memory } ?? false }
+  func isActive(at now: Duration) -> Bool {
+    lastProposalTime.map { now - $0 < Self.activityWindow } ?? false
+  }
 }

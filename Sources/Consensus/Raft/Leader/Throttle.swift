@@ -9,39 +9,39 @@ import LogFormat
 /// A pause ends early if the transfer would otherwise fall below twice the log's growth rate. The
 /// leader ignores the throttle while no clients are writing.
 struct Throttle {
-  private var began = Duration.zero
+  private var burstStart = Duration.zero
   /// The value of `ProposalLoad.bytes` at the start of the burst.
-  private var traffic = 0
+  private var loadAtBurstStart = 0
   /// The number of bytes sent in the current burst.
-  private var sent = 0
+  private var burstBytes = 0
   /// The time at which the next burst may start.
-  private(set) var end = Duration.zero
+  private(set) var pauseEnd = Duration.zero
 
   /// The length of a pause as a multiple of the preceding burst's duration.
-  private static let share = 5
+  private static let pauseFactor = 5
   /// Limits the pause after a burst that was unusually slow, for example because of a disk stall.
-  private static let restMax = Duration.milliseconds(250)
+  private static let pauseMax = Duration.milliseconds(250)
 
   /// Adds a chunk to the current burst, or returns false if the chunk must wait.
   ///
   /// A new burst can start only if `isIdle` is true, meaning that no chunks are in flight.
-  mutating func admits(
-    _ bytes: Int, of burstBytesMax: Int, isIdle: Bool, at now: Duration, _ load: ProposalLoad
+  mutating func admit(
+    _ bytes: Int, burstBytesMax: Int, isIdle: Bool, at now: Duration, _ load: ProposalLoad
   ) -> Bool {
     if isIdle {
-      guard now >= end || (load.bytes - self.traffic) * 2 >= sent else {
+      guard now >= pauseEnd || (load.bytes - self.loadAtBurstStart) * 2 >= burstBytes else {
         return false
       }
-      began = now
-      sent = 0
-      self.traffic = load.bytes
+      burstStart = now
+      burstBytes = 0
+      self.loadAtBurstStart = load.bytes
     }
-    guard sent < burstBytesMax else { return false }
-    sent += bytes
+    guard burstBytes < burstBytesMax else { return false }
+    burstBytes += bytes
     return true
   }
 
-  mutating func arrived(at now: Duration) {
-    end = now + min((now - began) * Self.share, Self.restMax)
+  mutating func recordAck(at now: Duration) {
+    pauseEnd = now + min((now - burstStart) * Self.pauseFactor, Self.pauseMax)
   }
 }

@@ -17,17 +17,17 @@ struct ConfigurationHistory {
   var latest: ConfigurationEntry { entries.last ?? base }
 
   /// Returns the latest configuration at or before `index`.
-  func upTo(_ index: LogIndex) -> ConfigurationEntry {
+  func active(_ index: LogIndex) -> ConfigurationEntry {
     entries.last { $0.index <= index } ?? base
   }
 
   /// Returns whether the configuration active at `index`, or any later one, satisfies `predicate`.
   func contains(from index: LogIndex, where predicate: (Configuration) -> Bool) -> Bool {
-    predicate(upTo(index).configuration)
+    predicate(active(index).configuration)
       || entries.contains { $0.index > index && predicate($0.configuration) }
   }
 
-  func among(_ indices: ClosedRange<LogIndex>) -> [ConfigurationEntry] {
+  func entries(_ indices: ClosedRange<LogIndex>) -> [ConfigurationEntry] {
     // Fast path: most slices start after the last configuration entry.
     guard let last = entries.last, last.index >= indices.lowerBound else { return [] }
     return entries.filter { indices.contains($0.index) }
@@ -45,7 +45,7 @@ struct ConfigurationHistory {
 
   /// Makes the configuration active at `index` the new base and discards older ones.
   mutating func compact(through index: LogIndex) {
-    base = upTo(index)
+    base = active(index)
     entries.removeAll { $0.index <= index }
   }
 }

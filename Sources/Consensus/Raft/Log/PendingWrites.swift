@@ -29,31 +29,33 @@ package struct PendingWrites {
     /// The last index that this write makes durable, or `nil` for a hard state write.
     var last: LogIndex?
     var bytes: Int
-    var since: Duration
+    var issuedAt: Duration
   }
 
   private var writes: [Write] = []
-  private var done = 0
+  private var completedCount = 0
   private var lastID = WriteID(rawValue: 0)
   /// The most recent pending hard state write.
   package private(set) var hardState: WriteID?
   /// The total size of the entries in pending writes.
   package private(set) var bytes = 0
 
-  private let patienceRange: ClosedRange<Duration>
+  private let stallTimeoutRange: ClosedRange<Duration>
   /// The peak latency of recent writes. Decays by one eighth with each completion.
-  private var recentTime = Duration.zero
-  private var lastDone = Duration.zero
+  private var recentLatency = Duration.zero
+  private var lastCompletionTime = Duration.zero
 
-  package var isEmpty: Bool { done == writes.count }
-  private var live: ArraySlice<Write> { writes[done...] }
+  package var isEmpty: Bool { completedCount == writes.count }
+  private var pending: ArraySlice<Write> { writes[completedCount...] }
 
   /// Creates an empty tracker whose stall timeout adapts to disk latency within the given range.
-  package init(patience: ClosedRange<Duration>) { self.patienceRange = patience }
+  package init(stallTimeoutRange: ClosedRange<Duration>) {
+    self.stallTimeoutRange = stallTimeoutRange
+  }
 
-  package mutating func begin(last: LogIndex?, bytes: Int, at now: Duration) -> WriteID {
+  package mutating func issue(last: LogIndex?, bytes: Int, at now: Duration) -> WriteID {
     lastID.rawValue += 1
-    writes.append(Write(id: lastID, last: last, bytes: bytes, since: now))
+    writes.append(Write(id: lastID, last: last, bytes: bytes, issuedAt: now))
     self.bytes += bytes
     if last == nil { hardState = lastID }
     return lastID
@@ -61,11 +63,11 @@ package struct PendingWrites {
 
   /// Returns the first pending write that makes `index` durable, if any.
   package func write(covering index: LogIndex) -> WriteID? {
-    live.first { $0.last.map { $0 >= index } ?? false }?.id
+    pending.first { $0.last.map { $0 >= index } ?? false }?.id
   }
 
   package mutating func truncate(after index: LogIndex) {
-    for i in done..<writes.count {
+    for i in completedCount..<writes.count {
       if let last = writes[i].last { writes[i].last = min(last, index) }
     }
   }
@@ -74,21 +76,22 @@ package struct PendingWrites {
   ///
   /// - Returns: Whether `id` was pending, and the last index that these writes made durable, if
   ///   any.
-  package mutating func finish(_ id: WriteID, at now: Duration) -> (isKnown: Bool, last: LogIndex?)
-  {
-    guard id <= lastID, let first = live.first, id >= first.id else { return (false, nil) }
+  package mutating func complete(_ id: WriteID, at now: Duration) -> (
+    isKnown: Bool, last: LogIndex?
+  ) {
+    guard id <= lastID, let first = pending.first, id >= first.id else { return (false, nil) }
     var last: LogIndex?
-    learn(now - max(first.since, lastDone))
-    lastDone = now
-    while let write = live.first, write.id <= id {
+    recordLatency(now - max(first.issuedAt, lastCompletionTime))
+    lastCompletionTime = now
+    while let write = pending.first, write.id <= id {
       last = max(last ?? 0, write.last ?? 0)
       bytes -= write.bytes
       if hardState == write.id { hardState = nil }
-      done += 1
+      completedCount += 1
     }
-    if done == writes.count || done > 64 {
-      writes.removeFirst(done)
-      done = 0
+    if completedCount == writes.count || completedCount > 64 {
+      writes.removeFirst(completedCount)
+      completedCount = 0
     }
     return (true, last == 0 ? nil : last)
   }
@@ -99,19 +102,19 @@ package struct PendingWrites {
   ///
   /// Every completion restarts the timeout, so a long queue that makes progress is not a stall.
   package var stallDeadline: Duration? {
-    live.first.map { max($0.since, lastDone) + patience }
+    pending.first.map { max($0.issuedAt, lastCompletionTime) + stallTimeout }
   }
 
   /// Four times the recent peak latency, so that a consistently slow disk is given more time.
-  private var patience: Duration {
-    min(max(recentTime * 4, patienceRange.lowerBound), patienceRange.upperBound)
+  private var stallTimeout: Duration {
+    min(max(recentLatency * 4, stallTimeoutRange.lowerBound), stallTimeoutRange.upperBound)
   }
 
   /// Updates the latency estimate. Samples are clamped to the current timeout so that one long hang
   /// does not inflate the estimate.
-  private mutating func learn(_ latency: Duration) {
+  private mutating func recordLatency(_ latency: Duration) {
     // Use a shift, because dividing a `Duration` would dominate the cost of this path.
-    let eighth = Duration(attoseconds: recentTime.attoseconds >> 3)
-    recentTime = max(recentTime - eighth, min(latency, patience))
+    let eighth = Duration(attoseconds: recentLatency.attoseconds >> 3)
+    recentLatency = max(recentLatency - eighth, min(latency, stallTimeout))
   }
 }

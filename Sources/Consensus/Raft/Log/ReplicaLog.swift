@@ -31,7 +31,7 @@ public struct SnapshotInfo: Hashable, Sendable {
 /// - The active configuration is the latest one that was appended and not truncated.
 struct ReplicaLog {
   private(set) var terms: TermTable
-  private(set) var tail: Tail
+  private(set) var tail: CachedTail
   private(set) var configurations: ConfigurationHistory
   /// The latest snapshot, if any.
   private(set) var snapshot: SnapshotInfo?
@@ -42,7 +42,7 @@ struct ReplicaLog {
 
   init(_ recovered: RecoveredState) {
     terms = recovered.terms
-    tail = Tail(after: recovered.terms.lastIndex)
+    tail = CachedTail(after: recovered.terms.lastIndex)
     configurations = ConfigurationHistory(recovered.base)
     for entry in recovered.configurations { configurations.append(entry) }
     snapshot = recovered.snapshot
@@ -68,7 +68,7 @@ struct ReplicaLog {
   ///
   /// `minPeerMatch` is the highest index that every peer has. Entries up to that index can be
   /// evicted from memory early.
-  mutating func append(_ slice: LogSlice, shared: LogIndex, _ options: RaftOptions) {
+  mutating func append(_ slice: LogSlice, minPeerMatch: LogIndex, _ options: RaftOptions) {
     let previousIndex = slice.first - 1
     require(previousIndex >= commit, "cannot truncate committed entries")
     require(previousIndex <= last.index, "append would leave a gap in the log")
@@ -81,12 +81,12 @@ struct ReplicaLog {
     terms.append(slice.runs, through: slice.last)
     tail.append(through: slice.last, bytes: slice.bytes)
     tail.trim(to: options.tailBytesMax)
-    tail.trim(to: options.tailBytesKept, through: min(shared, applied))
+    tail.trim(to: options.tailBytesKept, through: min(minPeerMatch, applied))
     for entry in slice.configurations { configurations.append(entry) }
   }
 
   /// Records that no entries are cached in memory, which is the case after adopting a segment.
-  mutating func leftMemory() { tail = Tail(after: last.index) }
+  mutating func clearTail() { tail = CachedTail(after: last.index) }
 
   /// Returns cached entries starting at `index`, or `nil` if that entry is not cached.
   ///
@@ -100,26 +100,29 @@ struct ReplicaLog {
   func slice(_ indices: ClosedRange<LogIndex>, bytes: Int) -> LogSlice {
     LogSlice(
       indices, runs: terms.runs(in: indices), bytes: bytes,
-      configurations: configurations.among(indices))!
+      configurations: configurations.entries(indices))!
   }
 
-  mutating func becameDurable(through index: LogIndex) {
+  mutating func markDurable(through index: LogIndex) {
     require(index <= last.index, "durable index is past the end of the log")
     durable = max(durable, index)
   }
 
   mutating func commit(through index: LogIndex) {
-    require(index > commit && index <= last.index, "cannot commit index \(index): commit index is \(commit), last entry is \(last)")
+    require(
+      index > commit && index <= last.index,
+      "cannot commit index \(index): commit index is \(commit), last entry is \(last)")
     commit = index
   }
 
-  mutating func wasApplied(through index: LogIndex) {
+  mutating func markApplied(through index: LogIndex) {
     require(
-      index > applied && index <= min(commit, durable), "applied index must advance and must not exceed the commit or durable index")
+      index > applied && index <= min(commit, durable),
+      "applied index must advance and must not exceed the commit or durable index")
     applied = index
   }
 
-  mutating func tookSnapshot(_ info: SnapshotInfo) { snapshot = info }
+  mutating func recordSnapshot(_ info: SnapshotInfo) { snapshot = info }
 
   mutating func compact(through index: LogIndex) {
     require(index <= snapshot?.position.index ?? 0, "cannot compact past the latest snapshot")
@@ -131,7 +134,7 @@ struct ReplicaLog {
   /// Restores the log from a snapshot sent by the leader.
   ///
   /// Entries after the snapshot are kept only if the log contains the snapshot's last entry.
-  mutating func restart(_ info: SnapshotInfo) {
+  mutating func restore(_ info: SnapshotInfo) {
     snapshot = info
     if contains(info.position) {
       terms.compact(through: info.position.index)
@@ -142,7 +145,7 @@ struct ReplicaLog {
       // Entries that follow a conflict with a committed entry can never commit, so discard the
       // entire log (Raft section 7).
       terms = TermTable(firstIndex: info.position.index + 1, previousTerm: info.position.term)
-      tail = Tail(after: info.position.index)
+      tail = CachedTail(after: info.position.index)
       configurations = ConfigurationHistory(info.configuration)
       durable = 0
     }

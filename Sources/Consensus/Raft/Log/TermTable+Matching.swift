@@ -37,7 +37,7 @@ extension TermTable {
   /// different term, or `nil` if all entries match.
   ///
   /// - Precondition: `slice` does not start before `firstIndex`.
-  package func firstDifference(from slice: LogSlice) -> LogIndex? {
+  package func findConflict(with slice: LogSlice) -> LogIndex? {
     require(slice.first >= firstIndex, "cannot compare compacted entries")
     var index = slice.first
     var sliceRun = 0

@@ -16,14 +16,14 @@ public enum Suffrage: UInt8, Hashable, Sendable, CaseIterable {
   case joining = 5
 
   /// Whether the member votes in the old configuration, the new one, or both.
-  public var votes: Bool { isIncoming || isOutgoing }
+  public var votes: Bool { votesInIncoming || votesInOutgoing }
 
   var isJoint: Bool { self == .incoming || self == .outgoing || self == .demoted }
-  var isIncoming: Bool { self == .voter || self == .incoming }
-  var isOutgoing: Bool { self == .voter || self == .outgoing || self == .demoted }
+  var votesInIncoming: Bool { self == .voter || self == .incoming }
+  var votesInOutgoing: Bool { self == .voter || self == .outgoing || self == .demoted }
 
   /// The voting status after joint consensus ends, or `nil` if the member is removed.
-  var afterLeaving: Suffrage? {
+  var afterLeavingJoint: Suffrage? {
     switch self {
     case .learner, .demoted: .learner
     case .joining: .joining
@@ -104,15 +104,15 @@ public struct Configuration: Hashable, Sendable {
   }
 
   /// The member with the given ID, if any.
-  public subscript(id: NodeID) -> Member? { position(of: id).map { members[$0] } }
+  public subscript(id: NodeID) -> Member? { memberIndex(of: id).map { members[$0] } }
 
   /// Whether this is a joint configuration.
   public var isJoint: Bool { joint != nil }
 
   /// The quorum required to elect a leader or commit an entry.
   package var quorum: Quorum {
-    let incoming = members.filter(\.suffrage.isIncoming).map(\.id)
-    let outgoing = isJoint ? members.filter(\.suffrage.isOutgoing).map(\.id) : []
+    let incoming = members.filter(\.suffrage.votesInIncoming).map(\.id)
+    let outgoing = isJoint ? members.filter(\.suffrage.votesInOutgoing).map(\.id) : []
     return Quorum(incoming: Majority(incoming), outgoing: Majority(outgoing))
   }
 
@@ -121,11 +121,12 @@ public struct Configuration: Hashable, Sendable {
     self[id]?.suffrage.votes ?? false
   }
 
-  func position(of id: NodeID) -> Int? { members.firstIndex { $0.id == id } }
+  func memberIndex(of id: NodeID) -> Int? { members.firstIndex { $0.id == id } }
 
   func validate() throws(ConfigurationError) {
     for (a, b) in zip(members, members.dropFirst()) where a.id >= b.id {
-      throw ConfigurationError(.malformed, "member IDs must be unique and ascending, but \(b.id) follows \(a.id)")
+      throw ConfigurationError(
+        .malformed, "member IDs must be unique and ascending, but \(b.id) follows \(a.id)")
     }
     guard members.count <= Self.membersMax else {
       throw ConfigurationError(
@@ -148,7 +149,8 @@ public struct Configuration: Hashable, Sendable {
       $0.replaced != nil && ($0.suffrage != .joining || $0.replaced == $0.id)
     }) {
       throw ConfigurationError(
-        .malformed, "member \(member.id) (\(member.suffrage)) has an invalid replacement: only a joining "
+        .malformed,
+        "member \(member.id) (\(member.suffrage)) has an invalid replacement: only a joining "
           + "member can replace a node, and it cannot replace itself")
     }
     let quorum = quorum
@@ -171,9 +173,9 @@ public struct ConfigurationError: Error, Hashable, Sendable {
     /// There is no joint configuration to leave.
     case notJoint
     /// The ID is in use by a member with a different incarnation. Remove that member first.
-    case otherIncarnation
+    case incarnationMismatch
     /// The leader cannot currently reach a quorum of the resulting configuration.
-    case silentMajority
+    case quorumUnreachable
     /// The configuration is structurally invalid, for example because it has duplicate IDs.
     case malformed
     /// The number of members or the length of an address exceeds its limit.

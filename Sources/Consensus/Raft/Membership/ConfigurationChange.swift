@@ -31,11 +31,12 @@ extension Configuration {
   public func applying(_ changes: [MemberChange]) throws(ConfigurationError) -> Configuration {
     guard !isJoint else {
       throw ConfigurationError(
-        .alreadyJoint, "cannot apply a simple change to a joint configuration; leave joint consensus first")
+        .alreadyJoint,
+        "cannot apply a simple change to a joint configuration; leave joint consensus first")
     }
-    let next = try wished(changes)
+    let next = try applyingUnvalidated(changes)
     try next.validate()
-    let changedVoters = Self.difference(quorum.incoming, next.quorum.incoming)
+    let changedVoters = Self.changedVoterCount(quorum.incoming, next.quorum.incoming)
     guard changedVoters <= 1 else {
       throw ConfigurationError(
         .needsJoint, "changing \(changedVoters) voters at once requires a joint configuration")
@@ -48,18 +49,19 @@ extension Configuration {
   ///
   /// - Throws: `ConfigurationError` if this configuration is empty or already joint, or if the
   ///   result is invalid.
-  public func entering(
-    _ changes: [MemberChange], leaving: JointTransition
+  public func enteringJoint(
+    _ changes: [MemberChange], transition: JointTransition
   ) throws(ConfigurationError) -> Configuration {
     guard !isJoint else {
       throw ConfigurationError(.alreadyJoint, "the configuration is already joint")
     }
     guard !quorum.incoming.isEmpty else {
-      throw ConfigurationError(.noVoters, "a configuration without voters cannot enter joint consensus")
+      throw ConfigurationError(
+        .noVoters, "a configuration without voters cannot enter joint consensus")
     }
-    let target = try wished(changes)
+    let target = try applyingUnvalidated(changes)
     var next = self
-    next.joint = leaving
+    next.joint = transition
     next.members = Self.merged(members, target.members)
     try next.validate()
     return next
@@ -68,14 +70,14 @@ extension Configuration {
   /// Returns the new configuration that follows this joint configuration.
   ///
   /// - Throws: `ConfigurationError` if this configuration is not joint.
-  public func leaving() throws(ConfigurationError) -> Configuration {
+  public func leavingJoint() throws(ConfigurationError) -> Configuration {
     guard isJoint else {
       throw ConfigurationError(.notJoint, "there is no joint configuration to leave")
     }
     var next = self
     next.joint = nil
     next.members = members.compactMap { member in
-      member.suffrage.afterLeaving.map { suffrage in
+      member.suffrage.afterLeavingJoint.map { suffrage in
         var member = member
         member.suffrage = suffrage
         return member
@@ -86,13 +88,15 @@ extension Configuration {
   }
 
   /// Applies `changes` in order. The caller must validate the result.
-  private func wished(_ changes: [MemberChange]) throws(ConfigurationError) -> Configuration {
+  private func applyingUnvalidated(_ changes: [MemberChange]) throws(ConfigurationError)
+    -> Configuration
+  {
     var next = self
     for change in changes {
       switch change {
-      case .voter(let member): try next.place(member, as: .voter)
-      case .learner(let member): try next.place(member, as: .learner)
-      case .joining(let member): try next.place(member, as: .joining)
+      case .voter(let member): try next.upsert(member, as: .voter)
+      case .learner(let member): try next.upsert(member, as: .learner)
+      case .joining(let member): try next.upsert(member, as: .joining)
       case .remove(let id):
         next.members.removeAll { $0.id == id }
         // Cancel pending replacements, so that they cannot remove a node that later reuses this ID.
@@ -100,28 +104,28 @@ extension Configuration {
           next.members[i].replaced = nil
         }
       case .address(let id, let address):
-        if let i = next.position(of: id) { next.members[i].address = address }
+        if let i = next.memberIndex(of: id) { next.members[i].address = address }
       }
     }
     // Votes and acknowledgements are counted by ID, so a single change must not remove an ID and
     // add it back with a different incarnation.
     for member in next.members {
       if let old = self[member.id], old.incarnation != member.incarnation {
-        throw ConfigurationError(old, isAnother: member)
+        throw ConfigurationError(old, conflictsWith: member)
       }
     }
     return next
   }
 
-  private mutating func place(
+  private mutating func upsert(
     _ member: Member, as suffrage: Suffrage
   ) throws(ConfigurationError) {
     guard member.id != 0 else {
       throw ConfigurationError(.malformed, "member ID must not be 0")
     }
-    if let i = position(of: member.id) {
+    if let i = memberIndex(of: member.id) {
       guard members[i].incarnation == member.incarnation else {
-        throw ConfigurationError(members[i], isAnother: member)
+        throw ConfigurationError(members[i], conflictsWith: member)
       }
       if suffrage != .joining || members[i].suffrage != .voter {
         members[i].suffrage = suffrage
@@ -146,7 +150,7 @@ extension Configuration {
       if before != nil { i += 1 }
       if after != nil { j += 1 }
       guard var member = after ?? before,
-        let suffrage = onTheWay(from: before?.suffrage, to: after?.suffrage)
+        let suffrage = jointSuffrage(from: before?.suffrage, to: after?.suffrage)
       else { continue }
       member.suffrage = suffrage
       if suffrage != .joining { member.replaced = nil }
@@ -157,7 +161,7 @@ extension Configuration {
 
   /// Returns a member's suffrage during joint consensus. Returns `nil` for a removed learner, which
   /// is not part of any quorum and can be dropped immediately.
-  private static func onTheWay(from old: Suffrage?, to new: Suffrage?) -> Suffrage? {
+  private static func jointSuffrage(from old: Suffrage?, to new: Suffrage?) -> Suffrage? {
     switch (old == .voter, new) {
     case (true, .voter?): .voter
     case (true, nil): .outgoing
@@ -169,15 +173,15 @@ extension Configuration {
   }
 
   /// Returns the size of the symmetric difference of two voter sets.
-  private static func difference(_ a: Majority, _ b: Majority) -> Int {
+  private static func changedVoterCount(_ a: Majority, _ b: Majority) -> Int {
     a.voters.count { !b.voters.contains($0) } + b.voters.count { !a.voters.contains($0) }
   }
 }
 
 extension ConfigurationError {
-  fileprivate init(_ known: Member, isAnother member: Member) {
+  fileprivate init(_ known: Member, conflictsWith member: Member) {
     self.init(
-      .otherIncarnation,
+      .incarnationMismatch,
       "member \(member.id) has incarnation \(known.incarnation), not \(member.incarnation); "
         + "remove the existing member in a separate change first")
   }

@@ -23,7 +23,7 @@ package struct Majority: Hashable, Sendable {
   package var isEmpty: Bool { voters.isEmpty }
 
   /// The number of voters that form a majority, or 0 if the set is empty.
-  package var count: Int { voters.isEmpty ? 0 : voters.count / 2 + 1 }
+  package var quorumSize: Int { voters.isEmpty ? 0 : voters.count / 2 + 1 }
 
   /// Returns the highest index that a majority has reached, or `nil` if the set is empty.
   ///
@@ -33,13 +33,13 @@ package struct Majority: Hashable, Sendable {
     var indices = voters.map(index)
     indices.sort(by: >)
     // In descending order, the first `quorumSize` voters have all reached this index.
-    return indices[count - 1]
+    return indices[quorumSize - 1]
   }
 
   /// Tallies an election. An empty set always wins, so it has no effect on a joint quorum.
   ///
   /// - Parameter vote: Returns whether a voter granted its vote, or `nil` if it has not replied.
-  package func result(_ vote: (NodeID) -> Bool?) -> VoteResult {
+  package func voteResult(_ vote: (NodeID) -> Bool?) -> VoteResult {
     var granted = 0
     var missing = 0
     for voter in voters {
@@ -49,8 +49,8 @@ package struct Majority: Hashable, Sendable {
       case false?: break
       }
     }
-    if granted >= count { return .won }
-    return granted + missing >= count ? .pending : .lost
+    if granted >= quorumSize { return .won }
+    return granted + missing >= quorumSize ? .pending : .lost
   }
 }
 
@@ -82,8 +82,8 @@ package struct Quorum: Hashable, Sendable {
   /// Tallies an election, which must be won in both sets of voters.
   ///
   /// - Parameter vote: Returns whether a voter granted its vote, or `nil` if it has not replied.
-  package func result(_ vote: (NodeID) -> Bool?) -> VoteResult {
-    switch (incoming.result(vote), outgoing.result(vote)) {
+  package func voteResult(_ vote: (NodeID) -> Bool?) -> VoteResult {
+    switch (incoming.voteResult(vote), outgoing.voteResult(vote)) {
     case (.lost, _), (_, .lost): .lost
     case (.won, .won): .won
     case (.pending, _), (_, .pending): .pending

@@ -53,9 +53,9 @@ public indirect enum Message: Hashable, Sendable {
   /// The reply to `propose`.
   case proposeReply(ProposeReply)
   /// Requests copies of corrupt entries from a peer in any role. Handled outside `RaftCore`.
-  case lookUp(RepairRequest)
+  case repair(RepairRequest)
   /// The reply to `repair`.
-  case lookUpReply(RepairReply)
+  case repairReply(RepairReply)
 }
 
 /// The arguments of a RequestVote or pre-vote request.
@@ -68,16 +68,16 @@ public struct VoteRequest: Hashable, Sendable {
   ///
   /// A recipient with this incarnation may vote even if its own log does not yet list it as a voter
   /// (Raft section 6).
-  public var voter: UID
+  public var voterIncarnation: UID
   /// Whether the election is part of a leadership transfer. If so, recent contact with the leader
   /// does not prevent the recipient from voting.
   public var isTransfer: Bool
 
   /// Creates a vote or pre-vote request.
-  public init(term: Term, last: LogPosition, voter: UID, isTransfer: Bool = false) {
+  public init(term: Term, last: LogPosition, voterIncarnation: UID, isTransfer: Bool = false) {
     self.term = term
     self.last = last
-    self.voter = voter
+    self.voterIncarnation = voterIncarnation
     self.isTransfer = isTransfer
   }
 }
@@ -123,12 +123,12 @@ public struct AppendRequest: Hashable, Sendable {
   /// The leader's commit index.
   public var commit: LogIndex
   /// The follower's epoch as known to the leader.
-  public var session: ReplicationEpoch
+  public var epoch: ReplicationEpoch
   /// The leader's last index at the time it learned of the follower's current boot.
   ///
   /// A follower clears its loss record once it has durably replicated the log through this index
   /// and has an entry from the leader's term.
-  public var contact: LogIndex
+  public var firstContactIndex: LogIndex
   /// The last entry that the follower acknowledged in this term, possibly before a restart.
   ///
   /// A follower that no longer has this entry has lost data.
@@ -138,14 +138,14 @@ public struct AppendRequest: Hashable, Sendable {
 
   /// Creates a request. Omit `entries` to create a heartbeat.
   public init(
-    previous: LogPosition, entries: LogSlice? = nil, commit: LogIndex, session: ReplicationEpoch,
-    contact: LogIndex = 0, acknowledged: LogPosition? = nil, round: UInt64 = 0
+    previous: LogPosition, entries: LogSlice? = nil, commit: LogIndex, epoch: ReplicationEpoch,
+    firstContactIndex: LogIndex = 0, acknowledged: LogPosition? = nil, round: UInt64 = 0
   ) {
     self.previous = previous
     self.entries = entries
     self.commit = commit
-    self.session = session
-    self.contact = contact
+    self.epoch = epoch
+    self.firstContactIndex = firstContactIndex
     self.acknowledged = acknowledged
     self.round = round
   }
@@ -163,32 +163,32 @@ public struct AppendReply: Hashable, Sendable {
     /// The request was ignored because it did not carry the follower's current boot.
     case bootMismatch
     /// The request was ignored because its term is lower than the follower's.
-    case earlierTerm
+    case staleTerm
     /// The follower is alive, but is installing a snapshot or still receiving a large message.
     case busy
     /// The follower lost this committed entry before applying it. It accepts no more entries until
     /// it receives a snapshot that covers this index.
-    case lacks(LogIndex)
+    case entryLost(LogIndex)
   }
 
   /// The outcome of the request.
   public var result: Result
   /// The request's epoch, with `boot` set to the follower's current boot.
-  public var session: ReplicationEpoch
+  public var epoch: ReplicationEpoch
   /// The ReadIndex round, echoed from the request.
   public var round: UInt64
   /// How long the follower will deny votes to other candidates, except during a leadership transfer
   /// (Raft dissertation 6.4.1).
-  public var promise: Duration
+  public var voteLease: Duration
 
   /// Creates a reply. A negative `voteLease` is clamped to zero.
   public init(
-    _ result: Result, session: ReplicationEpoch, round: UInt64 = 0, promise: Duration = .zero
+    _ result: Result, epoch: ReplicationEpoch, round: UInt64 = 0, voteLease: Duration = .zero
   ) {
     self.result = result
-    self.session = session
+    self.epoch = epoch
     self.round = round
-    self.promise = max(promise, .zero)
+    self.voteLease = max(voteLease, .zero)
   }
 }
 
@@ -229,25 +229,26 @@ public enum TransferFile: Hashable, Sendable {
 /// Describes one chunk of a file transfer. The data is attached outside the core.
 public struct FileChunk: Hashable, Sendable {
   /// The file being transferred.
-  public var shipment: TransferFile
+  public var file: TransferFile
   /// The byte offset of the chunk within the file.
   public var offset: Int
   /// The length of the chunk in bytes.
   public var bytes: Int
   /// The follower's epoch as known to the leader.
-  public var session: ReplicationEpoch
+  public var epoch: ReplicationEpoch
   /// The leader's last index at the time it learned of the follower's current boot.
-  public var contact: LogIndex
+  public var firstContactIndex: LogIndex
 
   /// Creates a chunk for a byte range of `file`.
   public init(
-    shipment: TransferFile, offset: Int, bytes: Int, session: ReplicationEpoch, contact: LogIndex
+    file: TransferFile, offset: Int, bytes: Int, epoch: ReplicationEpoch,
+    firstContactIndex: LogIndex
   ) {
-    self.shipment = shipment
+    self.file = file
     self.offset = offset
     self.bytes = bytes
-    self.session = session
-    self.contact = contact
+    self.epoch = epoch
+    self.firstContactIndex = firstContactIndex
   }
 }
 
@@ -261,13 +262,13 @@ public struct FileChunkReply: Hashable, Sendable {
   /// the leader checks its own copy for corruption.
   public var received: Int?
   /// The epoch, echoed from the chunk.
-  public var session: ReplicationEpoch
+  public var epoch: ReplicationEpoch
 
   /// Creates a reply for the file `uid`.
-  public init(uid: UID, received: Int?, session: ReplicationEpoch) {
+  public init(uid: UID, received: Int?, epoch: ReplicationEpoch) {
     self.uid = uid
     self.received = received
-    self.session = session
+    self.epoch = epoch
   }
 }
 
@@ -290,13 +291,13 @@ public struct ProposeRequest: Hashable, Sendable {
   public var boot: Boot
   /// A number that increases with each forwarded proposal. The leader uses it to drop duplicate and
   /// reordered requests.
-  public var number: UInt64
+  public var sequence: UInt64
 
   /// Creates a request that forwards `proposal`.
-  public init(proposal: Proposal, boot: Boot, number: UInt64) {
+  public init(proposal: Proposal, boot: Boot, sequence: UInt64) {
     self.proposal = proposal
     self.boot = boot
-    self.number = number
+    self.sequence = sequence
   }
 }
 

@@ -54,17 +54,17 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
     case nil: return .done(try base.apply(entry))
     case .open: return .opened(sessions.open())
     case .request(let session, let number, let command):
-      switch sessions.standing(of: number, in: session) {
+      switch sessions.status(of: number, in: session) {
       case .new:
         var inner = entry
         inner.payload = command
         // Every node needs the output, because the client may retry on any of them.
         inner.isAwaited = true
         let output = try base.apply(inner)
-        sessions.finish(number, in: session, with: output)
+        sessions.record(number, in: session, reply: output)
         return .done(output)
-      case .done(let output): return .done(output)
-      case .passed, .expired: return .forgotten
+      case .duplicate(let output): return .done(output)
+      case .superseded, .expired: return .forgotten
       }
     }
   }
@@ -78,7 +78,7 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
   public func capture() throws -> StateCapture {
     let (sessions, base) = (sessions, try base.capture())
     return { state in
-      try sessions.encode(answers: \.stored) { part throws in try state.write(record: part) }
+      try sessions.encode(replies: \.stored) { part throws in try state.write(record: part) }
       try state.write(record: Bytes())
       try base(&state)
     }
@@ -88,7 +88,7 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
     var restored = SessionTable<Base.Output>()
     // An empty record terminates the session table.
     while let part = try state.record(), !part.isEmpty {
-      try restored.add(part.span) { bytes throws(FormatError) in
+      try restored.load(part.span) { bytes throws(FormatError) in
         do {
           return try Base.Output(stored: Bytes(copying: bytes))
         } catch {

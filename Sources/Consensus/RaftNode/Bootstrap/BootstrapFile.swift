@@ -23,15 +23,15 @@ package struct BootstrapFile: Hashable, Sendable {
 
   package var incarnation: UID
   /// The configuration that this node has agreed to, or `nil` until it knows every incarnation.
-  package var founders: Configuration?
+  package var initialConfiguration: Configuration?
 
-  package init(incarnation: UID, founders: Configuration? = nil) {
+  package init(incarnation: UID, initialConfiguration: Configuration? = nil) {
     self.incarnation = incarnation
-    self.founders = founders
+    self.initialConfiguration = initialConfiguration
   }
 
   var encoded: Bytes {
-    let configuration = founders?.encoded ?? Bytes()
+    let configuration = initialConfiguration?.encoded ?? Bytes()
     var writer = ByteWriter(capacity: Self.fixedBytes + configuration.count)
     writer.u64(Self.magic)
     writer.u32(0)
@@ -68,7 +68,7 @@ package struct BootstrapFile: Hashable, Sendable {
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "trailing bytes after the configuration", at: reader.offset)
     }
-    if length > 0 { founders = try Configuration(decoding: configuration) }
+    if length > 0 { initialConfiguration = try Configuration(decoding: configuration) }
   }
 }
 
@@ -79,7 +79,7 @@ extension BootstrapFile {
   ///   a decoding error, because the file is written atomically.
   package static func read(in directory: any StorageDirectory) throws -> BootstrapFile? {
     do {
-      let file = try directory.open(DirectoryEvidence.Names.forming, .read)
+      let file = try directory.open(DirectoryEvidence.FileNames.bootstrap, .read)
       let bytes = try file.read(SnapshotHeader.configurationBytesMax, at: 0)
       return try BootstrapFile(decoding: bytes.span)
     } catch let error as StorageError where error.isNotFound {
@@ -89,11 +89,11 @@ extension BootstrapFile {
 
   /// Atomically replaces the bootstrap file. The new file is durable when this method returns.
   package func write(in directory: any StorageDirectory) throws(StorageError) {
-    let temporary = DirectoryEvidence.Names.formingTemporary
+    let temporary = DirectoryEvidence.FileNames.bootstrapTemporary
     var executor = DiskExecutor(directory: directory)
     try executor.run([
       .create(temporary, zeros: 0), .write(temporary, encoded, at: 0), .sync(temporary),
-      .close(temporary), .rename(temporary, to: DirectoryEvidence.Names.forming),
+      .close(temporary), .rename(temporary, to: DirectoryEvidence.FileNames.bootstrap),
       .syncDirectory(nil),
     ])
   }
@@ -101,6 +101,6 @@ extension BootstrapFile {
   /// Durably removes the bootstrap file, once the node belongs to a cluster.
   static func remove(in directory: any StorageDirectory) throws(StorageError) {
     var executor = DiskExecutor(directory: directory)
-    try executor.run([.remove(DirectoryEvidence.Names.forming), .syncDirectory(nil)])
+    try executor.run([.remove(DirectoryEvidence.FileNames.bootstrap), .syncDirectory(nil)])
   }
 }

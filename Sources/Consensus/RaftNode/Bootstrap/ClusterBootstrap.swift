@@ -10,13 +10,13 @@ package struct PeerIdentity: Hashable, Sendable {
   /// The ID of the cluster that the node belongs to or has agreed to bootstrap, if any.
   package var group: UID?
   /// Whether the node already belongs to that cluster.
-  package var isFormed: Bool
+  package var isBootstrapped: Bool
 
-  package init(id: NodeID, incarnation: UID, group: UID? = nil, isFormed: Bool = false) {
+  package init(id: NodeID, incarnation: UID, group: UID? = nil, isBootstrapped: Bool = false) {
     self.id = id
     self.incarnation = incarnation
     self.group = group
-    self.isFormed = isFormed
+    self.isBootstrapped = isBootstrapped
   }
 }
 
@@ -25,12 +25,12 @@ package struct BootstrapError: Error, Hashable, Sendable {
   package struct Code: Hashable, Sendable {
     let name: String
     /// The peer list is invalid, omits this node, or differs from the list that it has agreed to.
-    package static let badPeers = Code(name: "invalidPeers")
+    package static let invalidPeers = Code(name: "invalidPeers")
     /// The nodes have agreed to different initial configurations, and none is known to have
     /// finished.
     package static let disagreement = Code(name: "disagreement")
     /// A peer belongs to a cluster that this incarnation has not agreed to bootstrap.
-    package static let otherGroup = Code(name: "foreignCluster")
+    package static let foreignCluster = Code(name: "foreignCluster")
   }
 
   package let code: Code
@@ -64,7 +64,7 @@ package struct ClusterBootstrap: Sendable {
     /// Send the updated `identity` to all peers.
     case announce
     /// Start the node as a member of the cluster with this initial configuration.
-    case form(Configuration)
+    case complete(Configuration)
     /// Abort the bootstrap.
     case fail(BootstrapError)
   }
@@ -74,10 +74,10 @@ package struct ClusterBootstrap: Sendable {
   /// All initial members, including this node, sorted by ID.
   private let peers: [Member]
   /// The latest identity received from each peer.
-  private var heard: [PeerIdentity] = []
-  private var founders: Configuration?
+  private var peerIdentities: [PeerIdentity] = []
+  private var initialConfiguration: Configuration?
   private var isSaved: Bool
-  private var isOver = false
+  private var isFinished = false
 
   /// Prepares a new bootstrap, or resumes an interrupted one.
   ///
@@ -90,130 +90,137 @@ package struct ClusterBootstrap: Sendable {
   ) throws(BootstrapError) {
     self.id = id
     incarnation = file.incarnation
-    founders = file.founders
-    isSaved = file.founders != nil
+    initialConfiguration = file.initialConfiguration
+    isSaved = file.initialConfiguration != nil
     let placeholder = UID(high: 0, low: 0)
     self.peers = peers.map { Member(id: $0.id, incarnation: placeholder, address: $0.address) }
       .sorted { $0.id < $1.id }
     do {
       _ = try Configuration(self.peers)
     } catch {
-      throw BootstrapError(code: .badPeers, message: "invalid peer list: \(error)")
+      throw BootstrapError(code: .invalidPeers, message: "invalid peer list: \(error)")
     }
-    if let agreed = file.founders,
+    if let agreed = file.initialConfiguration,
       agreed.members.map({ "\($0.id)=\($0.address)" })
         != self.peers.map({ "\($0.id)=\($0.address)" })
     {
       let list = agreed.members.map { "\($0.id)=\($0.address)" }.joined(separator: ",")
       throw BootstrapError(
-        code: .badPeers,
+        code: .invalidPeers,
         message:
           "this node has already agreed to bootstrap a cluster with a different peer list; "
           + "restart it with the peers \(list)")
     }
     guard peers.contains(where: { $0.id == id }) else {
       throw BootstrapError(
-        code: .badPeers,
+        code: .invalidPeers,
         message:
-          "the peer list does not include this node (\(id)); give every node the same complete list")
+          "the peer list does not include this node (\(id)); give every node the same complete list"
+      )
     }
   }
 
   /// The identity to announce. It includes the group ID only once the configuration is durable.
-  package var announcement: PeerIdentity {
+  package var identity: PeerIdentity {
     PeerIdentity(
-      id: id, incarnation: incarnation, group: isSaved ? founders.map(UID.init(ofGroupOf:)) : nil)
+      id: id, incarnation: incarnation,
+      group: isSaved ? initialConfiguration.map(UID.init(initialConfiguration:)) : nil)
   }
 
   /// The peers whose identity has not been received yet.
-  package var missing: [NodeID] {
-    peers.map(\.id).filter { id in id != self.id && !heard.contains { $0.id == id } }
+  package var missingPeers: [NodeID] {
+    peers.map(\.id).filter { id in id != self.id && !peerIdentities.contains { $0.id == id } }
   }
 
   /// Starts the protocol. A single-node cluster proceeds without waiting for a handshake.
   package mutating func start() -> [Effect] { advance() }
 
   /// Records that the initial configuration is durable.
-  package mutating func saved() -> [Effect] {
+  package mutating func didSave() -> [Effect] {
     isSaved = true
     return [.announce] + advance()
   }
 
   /// Handles the identity from a peer's handshake.
-  package mutating func hear(_ other: PeerIdentity) -> [Effect] {
-    guard !isOver, other.id != id, peers.contains(where: { $0.id == other.id }) else { return [] }
-    heard.removeAll { $0.id == other.id }
-    heard.append(other)
+  package mutating func receive(_ other: PeerIdentity) -> [Effect] {
+    guard !isFinished, other.id != id, peers.contains(where: { $0.id == other.id }) else {
+      return []
+    }
+    peerIdentities.removeAll { $0.id == other.id }
+    peerIdentities.append(other)
     return advance()
   }
 
   private mutating func advance() -> [Effect] {
-    guard !isOver else { return [] }
-    if let foreign = heard.first(where: { $0.isFormed && !isMine($0) }) {
-      return fail(.otherGroup, Self.words(ofOther: foreign, id))
+    guard !isFinished else { return [] }
+    if let foreign = peerIdentities.first(where: { $0.isBootstrapped && !isInAgreedCluster($0) }) {
+      return fail(.foreignCluster, Self.foreignClusterMessage(for: foreign, id))
     }
-    guard let configuration = founders ?? everybody else { return [] }
-    let group = UID(ofGroupOf: configuration)
-    if let other = heard.first(where: { $0.group != nil && $0.group != group }) {
-      return fail(.disagreement, disagreement(with: other, configuration))
+    guard let configuration = initialConfiguration ?? discoveredConfiguration else { return [] }
+    let group = UID(initialConfiguration: configuration)
+    if let other = peerIdentities.first(where: { $0.group != nil && $0.group != group }) {
+      return fail(.disagreement, disagreementMessage(with: other, configuration))
     }
     guard isSaved else {
-      guard self.founders == nil else { return [] }
-      self.founders = configuration
+      guard self.initialConfiguration == nil else { return [] }
+      self.initialConfiguration = configuration
       return [.save(configuration)]
     }
-    let hasPeerFinished = heard.contains { $0.isFormed }
+    let hasPeerFinished = peerIdentities.contains { $0.isBootstrapped }
     let haveAllAgreed = configuration.members.allSatisfy { member in
       member.id == id && member.incarnation == incarnation
-        || heard.contains {
+        || peerIdentities.contains {
           $0.id == member.id && $0.incarnation == member.incarnation && $0.group == group
         }
     }
     guard hasPeerFinished || haveAllAgreed else { return [] }
-    isOver = true
-    return [.form(configuration)]
+    isFinished = true
+    return [.complete(configuration)]
   }
 
   /// Whether the peer has announced the cluster that this node has durably agreed to.
-  private func isMine(_ other: PeerIdentity) -> Bool {
-    isSaved && other.group == founders.map(UID.init(ofGroupOf:))
+  private func isInAgreedCluster(_ other: PeerIdentity) -> Bool {
+    isSaved && other.group == initialConfiguration.map(UID.init(initialConfiguration:))
   }
 
   /// The configuration with the announced incarnations, or `nil` while any peer is missing.
-  private var everybody: Configuration? {
-    guard missing.isEmpty else { return nil }
+  private var discoveredConfiguration: Configuration? {
+    guard missingPeers.isEmpty else { return nil }
     let members = peers.map { peer in
       var member = peer
-      member.incarnation = heard.first { $0.id == peer.id }?.incarnation ?? incarnation
+      member.incarnation = peerIdentities.first { $0.id == peer.id }?.incarnation ?? incarnation
       return member
     }
     return try? Configuration(members)
   }
 
   private mutating func fail(_ code: BootstrapError.Code, _ message: String) -> [Effect] {
-    isOver = true
+    isFinished = true
     return [.fail(BootstrapError(code: code, message: message))]
   }
 
-  private static func words(ofOther peer: PeerIdentity, _ id: NodeID) -> String {
+  private static func foreignClusterMessage(for peer: PeerIdentity, _ id: NodeID) -> String {
     "node \(peer.id) belongs to cluster \(peer.group.map { "\($0)" } ?? "unknown"), which does not "
       + "include this data directory. If node \(id) has lost its disk, add a new node to that "
       + "cluster to replace it. To create a separate cluster, check the peer addresses"
   }
 
-  private func disagreement(with other: PeerIdentity, _ configuration: Configuration) -> String {
-    let changed = heard.filter { configuration[$0.id]?.incarnation != $0.incarnation }.map(\.id)
+  private func disagreementMessage(with other: PeerIdentity, _ configuration: Configuration)
+    -> String
+  {
+    let changed = peerIdentities.filter { configuration[$0.id]?.incarnation != $0.incarnation }.map(
+      \.id)
     let cause =
       changed.isEmpty
       ? "their peer lists differ, or a data directory was recreated"
       : "the data directory of node \(changed.map(String.init).joined(separator: ", ")) "
         + "was recreated"
     let remedy =
-      missing.isEmpty
+      missingPeers.isEmpty
       ? "If the logs show that no node became a member, no data is at risk: give all nodes the "
         + "same peer list, delete the data directories of nodes "
         + "\(peers.map { "\($0.id)" }.joined(separator: ", ")), and restart them"
-      : "Start node \(missing.map(String.init).joined(separator: ", ")) before deleting anything, "
+      : "Start node \(missingPeers.map(String.init).joined(separator: ", ")) before deleting anything, "
         + "because it may have completed the bootstrap"
     return "nodes \(id) and \(other.id) disagree on the initial configuration: \(cause). \(remedy)"
   }
@@ -224,7 +231,7 @@ extension UID {
   ///
   /// Every initial member computes the same ID, and the random incarnations make it unique. The
   /// hash is not cryptographic, so it does not prevent deliberate collisions.
-  package init(ofGroupOf configuration: Configuration) {
+  package init(initialConfiguration configuration: Configuration) {
     var (high, low): (UInt64, UInt64) = (0x9E37_79B9_7F4A_7C15, 0xD1B5_4A32_D192_ED03)
     for byte in configuration.encoded.array {
       var (a, b) = (SplitMix64(seed: high ^ UInt64(byte)), SplitMix64(seed: low &+ UInt64(byte)))

@@ -29,9 +29,9 @@ package struct QuorumRecovery: Sendable {
 
   private let log: LogView
   /// The newest valid snapshot, or `nil` if the log starts at index 1 without one.
-  private let state: SnapshotFile?
+  private let snapshotFile: SnapshotFile?
   /// The index of the first entry to copy, or `.max` if the snapshot supersedes the entire log.
-  private let first: LogIndex
+  private let firstIndexToCopy: LogIndex
 
   /// Reads the directory of a stopped member.
   ///
@@ -39,7 +39,7 @@ package struct QuorumRecovery: Sendable {
   ///   member, or `corrupt` if its state cannot be reconstructed.
   package init(from directory: any StorageDirectory) throws(LogError) {
     do {
-      let diagnosis = Diagnosis(try DirectoryEvidence.gather(directory))
+      let diagnosis = Diagnosis(try DirectoryEvidence.collect(directory))
       guard diagnosis.evidence.isClusterMember, let log = LogView(diagnosis, in: directory) else {
         throw LogError(.foreign, "\(directory.path) does not contain the log of a cluster member")
       }
@@ -47,7 +47,7 @@ package struct QuorumRecovery: Sendable {
       let snapshot = snapshotFile?.info.position ?? LogPosition()
       guard snapshot.index + 1 >= log.firstIndex else {
         throw LogError(
-          .damaged,
+          .corrupt,
           "\(directory.path): the log starts at index \(log.firstIndex), but the newest valid "
             + "snapshot ends at index \(snapshot.index); recover from another member, or run "
             + "`walinspect salvage` to extract the remaining entries"
@@ -55,9 +55,9 @@ package struct QuorumRecovery: Sendable {
       }
       var last = snapshot
       var members = snapshotFile?.info.configuration.configuration ?? Configuration()
-      let isContinuous = try Self.goesOn(log, from: snapshot)
-      first = isContinuous ? snapshot.index + 1 : .max
-      try log.replay(from: first) { entries in
+      let isContinuous = try Self.logContinues(log, from: snapshot)
+      firstIndexToCopy = isContinuous ? snapshot.index + 1 : .max
+      try log.replay(from: firstIndexToCopy) { entries in
         for entry in entries {
           last = LogPosition(term: entry.term, index: entry.index)
           guard entry.kind == .configuration else { continue }
@@ -66,7 +66,7 @@ package struct QuorumRecovery: Sendable {
         return true
       }
       self.log = log
-      self.state = snapshotFile
+      self.snapshotFile = snapshotFile
       self.last = last
       self.members = members
       group = log.state.group
@@ -82,7 +82,7 @@ package struct QuorumRecovery: Sendable {
   /// Returns whether the log continues from the snapshot's last entry.
   ///
   /// It does not if the node crashed between publishing a leader's snapshot and resetting its log.
-  private static func goesOn(_ log: LogView, from snapshot: LogPosition) throws -> Bool {
+  private static func logContinues(_ log: LogView, from snapshot: LogPosition) throws -> Bool {
     guard snapshot.index >= log.firstIndex else { return true }
     var term: Term?
     try log.replay(from: snapshot.index, to: snapshot.index) { entries in
@@ -104,13 +104,13 @@ package struct QuorumRecovery: Sendable {
     for name in names.sorted(by: >) {
       do {
         let file = try SnapshotFile(name.description, group: group, in: directory)
-        try file.check()
+        try file.verify()
         return file
       } catch {
         reason = "\(name): \(error)"
       }
     }
-    throw LogError(.damaged, "\(directory.path) has no valid snapshot: \(reason)")
+    throw LogError(.corrupt, "\(directory.path) has no valid snapshot: \(reason)")
   }
 
   private static func logError(_ error: any Error) -> LogError {
@@ -118,7 +118,7 @@ package struct QuorumRecovery: Sendable {
     case let error as LogError: error
     case let error as RecoveryError: LogError(error)
     case let error as StorageError: LogError(error)
-    case let error as FormatError: LogError(.damaged, error.message)
+    case let error as FormatError: LogError(.corrupt, error.message)
     default: preconditionFailure("unexpected error type: \(error)")
     }
   }
@@ -139,7 +139,7 @@ package struct QuorumRecovery: Sendable {
   ///   - reporter: Receives the recovery findings and tolerated I/O errors.
   ///   - progress: Called with the last copied index after each batch.
   /// - Returns: The group ID of the new cluster.
-  package func found(
+  package func createCluster(
     _ id: NodeID, at address: String, in target: any StorageDirectory, options: NodeOptions,
     seed: UInt64, reporter: StorageReporter, progress: (LogIndex) -> Void = { _ in }
   ) throws(LogError) -> UID {
@@ -153,15 +153,15 @@ package struct QuorumRecovery: Sendable {
       var writer = QuorumRecoveryWriter(
         plan.opened, options.engine, in: target, seed: random.next())
       defer { writer.reportWarnings(to: reporter) }
-      try writer.request { (engine) throws(LogError) in
+      try writer.submit { (engine) throws(LogError) in
         try engine.save(HardState(term: term + 1))
       }
       if snapshot.index > 0 {
-        try writer.request { (engine) throws(LogError) in
-          try engine.reset(after: snapshot.index, of: snapshot.term)
+        try writer.submit { (engine) throws(LogError) in
+          try engine.reset(after: snapshot.index, term: snapshot.term)
         }
       }
-      try log.replay(from: first) { entries in
+      try log.replay(from: firstIndexToCopy) { entries in
         try writer.append(entries)
         progress(entries[entries.count - 1].index)
         return true
@@ -172,8 +172,8 @@ package struct QuorumRecovery: Sendable {
           index: last.index + 1, term: term + 1, kind: .configuration,
           payload: try Configuration([member]).encoded)
       ])
-      try writer.request { (engine) throws(LogError) in try engine.close() }
-      try copyState(to: group, of: Configuration([member]), in: target, uid: UID(using: &random))
+      try writer.submit { (engine) throws(LogError) in try engine.close() }
+      try copySnapshot(to: group, of: Configuration([member]), in: target, uid: UID(using: &random))
       return group
     } catch {
       throw Self.logError(error)
@@ -182,10 +182,10 @@ package struct QuorumRecovery: Sendable {
 
   /// Copies the snapshot and replaces its configuration, so that joining nodes do not try to
   /// contact the old members.
-  private func copyState(
+  private func copySnapshot(
     to group: UID, of members: Configuration, in target: any StorageDirectory, uid: UID
   ) throws {
-    guard let source = state else { return }
+    guard let source = snapshotFile else { return }
     let info = source.info
     let header = SnapshotHeader(
       group: group, uid: uid, name: info.name, configurationIndex: info.configuration.index,
@@ -193,7 +193,7 @@ package struct QuorumRecovery: Sendable {
     var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: target)
     try executor.run(writer.begin(header))
-    var blocks = source.state
+    var blocks = source.stateReader
     while let block = try blocks.next() { try executor.run(writer.add(block)) }
     try executor.run(
       writer.finish() + [
@@ -225,11 +225,11 @@ private struct QuorumRecoveryWriter: ~Copyable {
     var builder = BatchBuilder(group: engine.group, firstIndex: entries[0].index)
     for entry in entries { builder.append(entry.payload.span, kind: entry.kind, term: entry.term) }
     let batch = try Batch(builder.finish(compression).body)
-    try request { (engine) throws(LogError) in try engine.append(batch, from: entries[0].index) }
+    try submit { (engine) throws(LogError) in try engine.append(batch, from: entries[0].index) }
   }
 
   /// Submits a request to the engine and blocks until it is durable.
-  mutating func request(_ body: (inout LogEngine) throws(LogError) -> Ticket) throws {
+  mutating func submit(_ body: (inout LogEngine) throws(LogError) -> Ticket) throws {
     let ticket = try body(&engine)
     try driver.run(&engine, untilDurable: ticket)
   }

@@ -23,7 +23,7 @@ struct DurabilityTracker {
   mutating func begin(_ id: WriteID, _ ticket: Ticket?) { writes.append((id, ticket)) }
 
   /// Clears the tickets of failed requests, so that their writes wait for a retry.
-  mutating func refused(_ tickets: [ClosedRange<Ticket>]) {
+  mutating func markFailed(_ tickets: [ClosedRange<Ticket>]) {
     for i in head..<writes.count {
       if let ticket = writes[i].ticket, tickets.contains(where: { $0.contains(ticket) }) {
         writes[i].ticket = nil
@@ -32,7 +32,7 @@ struct DurabilityTracker {
   }
 
   /// Assigns the last ticket of a retry to all writes that were waiting for disk space.
-  mutating func renew(_ ticket: Ticket) {
+  mutating func markResubmitted(_ ticket: Ticket) {
     for i in head..<writes.count where writes[i].ticket == nil { writes[i].ticket = ticket }
   }
 
@@ -46,7 +46,7 @@ struct DurabilityTracker {
   /// Completes the writes whose tickets are at most `ticket`.
   ///
   /// - Returns: The last newly completed write, or `nil` if there is none.
-  mutating func finish(through ticket: Ticket) -> WriteID? {
+  mutating func complete(through ticket: Ticket) -> WriteID? {
     var last: WriteID?
     while head < writes.count, let writeTicket = writes[head].ticket, writeTicket <= ticket {
       last = writes[head].id
@@ -73,5 +73,5 @@ struct DurabilityTracker {
   }
 
   /// Drops all held messages.
-  mutating func giveUp() { held = [] }
+  mutating func dropHeldMessages() { held = [] }
 }

@@ -43,10 +43,10 @@ struct EntryCache {
   }
 
   /// Empties the cache. The next batch must start at `index + 1`.
-  mutating func restart(after index: LogIndex) { self = EntryCache(after: index) }
+  mutating func reset(after index: LogIndex) { self = EntryCache(after: index) }
 
   /// Returns the batches that overlap `indices`, or `nil` unless the entire range is cached.
-  func batches(holding indices: ClosedRange<LogIndex>) -> Deque<StoredBatch>.SubSequence? {
+  func batches(covering indices: ClosedRange<LogIndex>) -> Deque<StoredBatch>.SubSequence? {
     guard indices.lowerBound >= firstIndex, let last = items.last,
       indices.upperBound <= last.indices.upperBound
     else { return nil }
@@ -66,7 +66,7 @@ struct EntryCache {
     for item in items[position(of: index)...] where item.indices.lowerBound <= end {
       bytes += item.batch.bytes.count
       if bytes > bytesMax, !result.isEmpty { break }
-      result.append(item.cut(to: index...end))
+      result.append(item.clamped(to: index...end))
     }
     return result
   }
@@ -78,14 +78,14 @@ struct EntryCache {
 
 extension StoredBatch {
   /// Returns the batch with its indices limited to `range`, which must overlap them.
-  func cut(to range: ClosedRange<LogIndex>) -> StoredBatch {
+  func clamped(to range: ClosedRange<LogIndex>) -> StoredBatch {
     StoredBatch(batch, indices.clamped(to: range))
   }
 
   /// Returns a batch that ends at the last of `indices`, for sending or writing.
   ///
   /// If the stored batch contains later entries, it is re-encoded without them.
-  func whole() throws(FormatError) -> Batch {
+  func trimmedBatch() throws(FormatError) -> Batch {
     guard indices.upperBound < batch.header.lastIndex else { return batch }
     let entries = try batch.entries(in: batch.header.firstIndex...indices.upperBound)
     var builder = BatchBuilder(group: batch.header.group, firstIndex: batch.header.firstIndex)

@@ -16,7 +16,7 @@ package enum EntrySource: Sendable {
   ///   - index: A cache of batch offsets. Reuse it for consecutive reads.
   /// - Throws: `LogError`, with the code `compacted` if the entries have since been deleted.
   package func read(
-    bytesMax: Int, in directory: any StorageDirectory, _ index: BatchIndex = BatchIndex()
+    bytesMax: Int, in directory: any StorageDirectory, _ index: BatchIndexCache = BatchIndexCache()
   ) throws(LogError) -> [StoredBatch] {
     switch self {
     case .memory(let batches): batches

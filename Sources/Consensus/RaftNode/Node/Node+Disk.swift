@@ -5,7 +5,7 @@ import Raft
 
 // Handles the completion and failure of storage operations.
 extension Node {
-  mutating func finished(_ job: JobID, _ failure: StepFailure?) {
+  mutating func jobCompleted(_ job: JobID, _ failure: StepFailure?) {
     guard SnapshotLane.owns(job) else {
       engine.completed(job, failure, now: now)
       for warning in engine.drainWarnings() { report(.storageWarning(warning)) }
@@ -13,7 +13,7 @@ extension Node {
     }
     let purpose = snapshotLane.finish(job, succeeded: failure == nil)
     if let error = failure?.error {
-      hadTrouble(error)
+      handleSnapshotError(error)
       snapshotJobFailed(purpose)
     } else {
       snapshotJobSucceeded(purpose)
@@ -27,12 +27,12 @@ extension Node {
     case .discardLocalSnapshot: snapshots.didDiscard()
     case .writeChunk(let uid, let end): receiver.didWrite(uid, upTo: end)
     case .stageSegment(let uid):
-      if let segment = receiver.stagedSegment(uid) { effects.append(.inspect(segment)) }
-    case .stageSnapshot(let staged): effects.append(.verify(file: staged.file, staged.info))
+      if let segment = receiver.stagedSegment(uid) { effects.append(.verifySegment(segment)) }
+    case .stageSnapshot(let staged): effects.append(.verifySnapshot(file: staged.file, staged.info))
     case .publish(let staged):
       snapshots.didPublish(staged, on: &snapshotLane)
       switch staged.origin {
-      case .local: kept(staged.info)
+      case .local: didPublishLocalSnapshot(staged.info)
       case .received: install(staged.info)
       }
     }
@@ -47,34 +47,34 @@ extension Node {
     }
   }
 
-  private mutating func hadTrouble(_ error: any Error) {
+  private mutating func handleSnapshotError(_ error: any Error) {
     // All lanes share one directory descriptor, and the kernel reports a sync failure only once per
     // descriptor. After a failure, a successful sync on another lane cannot be trusted.
     if let error = error as? StorageError, error.isSyncFailure {
-      refused = refused ?? LogError(error)
-      isInDoubt = true
+      pendingFailure = pendingFailure ?? LogError(error)
+      hasSyncFailed = true
     }
     report(.snapshotFailed("\(error)"))
   }
 
-  mutating func saved(_ uid: UID, _ result: Result<Int, any Error>) {
+  mutating func snapshotSaved(_ uid: UID, _ result: Result<Int, any Error>) {
     switch result {
     case .success(let bytes): snapshots.stage(uid, bytes: bytes, on: &snapshotLane)
     case .failure(let error):
-      schedule.failed(at: now)
-      hadTrouble(error)
+      schedule.didFail(at: now)
+      handleSnapshotError(error)
       snapshots.discard(uid, on: &snapshotLane)
     }
   }
 
-  mutating func verified(_ uid: UID, isSound: Bool) {
-    if watch.isLooking(at: uid) { return lookedAtSnapshot(isSound: isSound) }
-    if !isSound {
-      schedule.failed(at: now)
+  mutating func snapshotVerified(_ uid: UID, isValid: Bool) {
+    if snapshotScrubber.isVerifying(uid) { return snapshotScrubbed(isValid: isValid) }
+    if !isValid {
+      schedule.didFail(at: now)
       report(.snapshotFailed("the snapshot file failed verification after it was written"))
     }
-    guard let staged = snapshotLane.finishVerification(of: uid, isValid: isSound) else { return }
-    if !isSound { discard(staged) }
+    guard let staged = snapshotLane.finishVerification(of: uid, isValid: isValid) else { return }
+    if !isValid { discard(staged) }
   }
 
   private mutating func discard(_ staged: StagedSnapshot) {
@@ -87,23 +87,23 @@ extension Node {
   /// Discards an incoming file. The next transfer starts from the beginning.
   private mutating func failTransfer(_ uid: UID) {
     receiver.discard(uid, on: &snapshotLane)
-    step(.shipmentFailed(uid))
+    step(.fileTransferFailed(uid))
   }
 
   /// Resets the log to a received snapshot. `pollStorage` then restores the state machine.
   private mutating func install(_ info: SnapshotInfo) {
     let position = info.position
-    let ticket = request { (engine) throws(LogError) in
-      try engine.reset(after: position.index, of: position.term)
+    let ticket = submit { (engine) throws(LogError) in
+      try engine.reset(after: position.index, term: position.term)
     }
     guard let ticket else { return receiver.cancelInstallation() }
     receiver.beginInstallation(of: info, reset: ticket)
   }
 
-  mutating func restored(_ uid: UID) {
+  mutating func snapshotRestored(_ uid: UID) {
     guard let info = receiver.finishInstallation(of: uid) else { return }
     applied = max(applied, info.position.index)
-    step(.installed(uid))
+    step(.snapshotInstalled(uid))
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }
 
@@ -112,37 +112,37 @@ extension Node {
   /// - Returns: Whether any progress was made, in which case the caller should poll again.
   mutating func pollStorage() -> Bool {
     var madeProgress = false
-    for failure in engine.takeFailures() {
+    for failure in engine.drainFailures() {
       if engine.poison == nil, failure.error.isAllocationFailure {
-        ranOutOfSpace(failure)
+        handleDiskFull(failure)
         madeProgress = true
       } else {
-        refused = refused ?? failure.error
+        pendingFailure = pendingFailure ?? failure.error
       }
     }
-    if let failure = refused.take() {
-      writes.giveUp()
+    if let failure = pendingFailure.take() {
+      writes.dropHeldMessages()
       receiver.cancelInstallation()
-      shortage = nil
+      diskFull = nil
       step(.storageFailed(failure.message))
       return true
     }
-    if let write = writes.finish(through: engine.durableTicket) {
+    if let write = writes.complete(through: engine.durableTicket) {
       effects += writes.release()
       step(.durable(write))
       madeProgress = true
     }
     endAdoptionIfDone()
-    endShortageIfOver()
+    resumeIfRetrySucceeded()
     if receiver.isInstalling, let info = receiver.beginRestore(durableTicket: engine.durableTicket)
     {
       // If the log contains the snapshot's last entry, the entries after it remain valid.
       if core.terms.term(at: info.position.index) == info.position.term {
-        tail.trim(before: info.position.index + 1)
+        entryCache.trim(before: info.position.index + 1)
       } else {
-        tail.restart(after: info.position.index)
+        entryCache.reset(after: info.position.index)
       }
-      effects.append(.restore(info.name, info.uid))
+      effects.append(.restoreSnapshot(info.name, info.uid))
       madeProgress = true
     }
     return madeProgress

@@ -11,30 +11,32 @@ extension Node {
     switch effect {
     case .append(let write, let append): self.append(write, append, with: attachment)
     case .save(let write, let state):
-      request { (engine) throws(LogError) in try engine.save(state) }.map {
+      submit { (engine) throws(LogError) in try engine.save(state) }.map {
         writes.begin(write, $0)
       }
     case .send(let envelope, let write): send(envelope, after: write, with: attachment)
     case .fetch(let fetch, _, let after, let bytesMax, let allowsSegment):
-      self.fetch(fetch, after, bytesMax, orSegment: allowsSegment)
+      self.fetch(fetch, after, bytesMax, allowsSegment: allowsSegment)
     case .apply(let index): effects.append(.apply(through: index))
     case .resolve(let id, let outcome): effects.append(.resolve(id, outcome))
     case .readReady(let id, let index): effects.append(.readReady(id, at: index))
     case .readFailed(let id, let reason): effects.append(.readFailed(id, reason))
-    case .store(let chunk): store(chunk, with: attachment)
-    case .install(let info): receiver.stageSnapshot(info, on: &snapshotLane)
-    case .inspect(let info):
+    case .storeChunk(let chunk): storeChunk(chunk, with: attachment)
+    case .installSnapshot(let info): receiver.stageSnapshot(info, on: &snapshotLane)
+    case .verifySegment(let info):
       receiver.stageSegment(IncomingSegment(info, group: group), on: &snapshotLane)
     case .compact(let index):
-      request { (engine) throws(LogError) in try engine.compact(through: index) }
+      submit { (engine) throws(LogError) in try engine.compact(through: index) }
       snapshots.removeObsolete(logStart: index + 1, on: &snapshotLane)
-    case .role(let role, let term, let leader): effects.append(.role(role, term, leader: leader))
-    case .resigned(let reason): report(.resigned(reason))
-    case .mark(let record):
-      request { (engine) throws(LogError) in try engine.save(mark: record) }
-    case .misbehaved(let peer, let violation): effects.append(.misbehaved(peer, violation))
+    case .roleChanged(let role, let term, let leader):
+      effects.append(.roleChanged(role, term, leader: leader))
+    case .steppedDown(let reason): report(.steppedDown(reason))
+    case .saveLossRecord(let record):
+      submit { (engine) throws(LogError) in try engine.save(lossRecord: record) }
+    case .protocolViolation(let peer, let violation):
+      effects.append(.protocolViolation(peer, violation))
     case .halt(let reason):
-      writes.giveUp()
+      writes.dropHeldMessages()
       receiver.dropReply()
       effects.append(.halt(reason))
     }
@@ -47,13 +49,13 @@ extension Node {
   /// The core has already validated the request, so a rejection is treated as a storage failure.
   /// For example, a poisoned log rejects every request.
   @discardableResult
-  mutating func request(
+  mutating func submit(
     _ body: (inout LogEngine) throws(LogError) -> Ticket
   ) -> Ticket? {
     do throws(LogError) {
       return try body(&engine)
     } catch {
-      refused = refused ?? error
+      pendingFailure = pendingFailure ?? error
       return nil
     }
   }
@@ -64,29 +66,29 @@ extension Node {
     if case .segment = append.origin { return adopt(write, append, with: attachment) }
     let slice = append.entries
     if append.truncates {
-      tail.truncate(after: slice.first - 1)
+      entryCache.truncate(after: slice.first - 1)
       if !isWaitingForSpace {
-        request { (engine) throws(LogError) in try engine.truncate(after: slice.first - 1) }
+        submit { (engine) throws(LogError) in try engine.truncate(after: slice.first - 1) }
       }
     }
     var lastTicket: Ticket?
     for stored in batches(of: append, with: attachment) {
       // While the disk is full, only cache the batch. `retryWritesIfDue` submits it later.
       guard !isWaitingForSpace else {
-        tail.append(stored)
+        entryCache.append(stored)
         continue
       }
-      schedule.appended(batch: stored.batch.bytes.count)
-      lastTicket = request { (engine) throws(LogError) in
+      schedule.didAppend(batchBytes: stored.batch.bytes.count)
+      lastTicket = submit { (engine) throws(LogError) in
         try engine.append(stored.batch, from: stored.indices.lowerBound)
       }
       guard lastTicket != nil else { return }
-      tail.append(stored)
+      entryCache.append(stored)
     }
     if lastTicket != nil || isWaitingForSpace { writes.begin(write, lastTicket) }
   }
 
-  var isWaitingForSpace: Bool { shortage?.isWaiting ?? false }
+  var isWaitingForSpace: Bool { diskFull?.isWaiting ?? false }
 
   /// Returns the batches that contain the entries of `append`, limited to those entries.
   private mutating func batches(
@@ -97,17 +99,19 @@ extension Node {
     case (.proposal, .entries(let entries)): return [encoded(entries, slice)]
     case (.forwarded, .packet(let packet)):
       // The batch was validated on arrival. Re-encode it now that its index and term are known.
-      let entries = checked { () throws(FormatError) in try PayloadBatch(packet.batches[0]) }
+      let entries = haltingOnCorruption { () throws(FormatError) in
+        try PayloadBatch(packet.batches[0])
+      }
       return entries.map { [encoded($0, slice)] } ?? []
     case (.noop, _): return [encoded(PayloadBatch([Bytes()], kind: .noop), slice)]
     case (.configuration(let configuration), _):
       return [encoded(PayloadBatch([configuration.encoded], kind: .configuration), slice)]
     case (.received, .packet(let packet)):
-      return checked { () throws(FormatError) in
+      return haltingOnCorruption { () throws(FormatError) in
         var accepted: [StoredBatch] = []
         for batch in packet.batches where batch.header.indices.overlaps(slice.indices) {
           let stored = StoredBatch(batch, slice.indices.clamped(to: batch.header.indices))
-          accepted.append(StoredBatch(try stored.whole(), stored.indices))
+          accepted.append(StoredBatch(try stored.trimmedBatch(), stored.indices))
         }
         return accepted
       } ?? []
@@ -119,14 +123,14 @@ extension Node {
   ///
   /// A decoding error can only mean memory corruption. In that case the result is `nil`, and the
   /// node halts as it does after a storage failure.
-  mutating func checked<T>(_ body: () throws(FormatError) -> T) -> T? {
+  mutating func haltingOnCorruption<T>(_ body: () throws(FormatError) -> T) -> T? {
     do throws(FormatError) {
       return try body()
     } catch {
-      refused =
-        refused
+      pendingFailure =
+        pendingFailure
         ?? LogError(
-          .damaged,
+          .corrupt,
           "a validated batch was corrupted in memory (\(error.message)); test this host's memory")
       return nil
     }
@@ -144,11 +148,11 @@ extension Node {
     _ envelope: Envelope, after write: WriteID?, with attachment: Attachment
   ) {
     // The node is about to halt, and the entries of this step may not have been appended.
-    guard refused == nil else { return }
+    guard pendingFailure == nil else { return }
     let effect: NodeEffect
     switch envelope.message {
     case .append(let request):
-      guard let batches = request.entries.map({ attached($0.indices, with: attachment) }) ?? []
+      guard let batches = request.entries.map({ batchesToSend($0.indices, with: attachment) }) ?? []
       else { return }
       effect = .send(Packet(envelope, batches: batches))
     case .propose:
@@ -158,8 +162,8 @@ extension Node {
       let batch = entries.encoded(at: 1, term: 0, group: group, engine.options.compression)
       effect = .send(Packet(envelope, batches: [batch]))
     case .chunk(let chunk):
-      guard let file = fileName(of: chunk.shipment) else {
-        reactions.append(.fileGone(chunk.shipment.uid))
+      guard let file = fileName(of: chunk.file) else {
+        deferredEvents.append(.fileUnavailable(chunk.file.uid))
         return
       }
       effect = .sendChunk(envelope, of: file)
@@ -184,39 +188,44 @@ extension Node {
   }
 
   /// Returns the batches to attach to an AppendEntries request, or `nil` if one is corrupt.
-  private mutating func attached(
+  private mutating func batchesToSend(
     _ indices: ClosedRange<LogIndex>, with attachment: Attachment
   ) -> [Batch]? {
-    if let batches = tail.batches(holding: indices) { return whole(batches, cutTo: indices) }
-    guard case .fetched(let fetched) = attachment else {
+    if let batches = entryCache.batches(covering: indices) {
+      return trimmedBatches(batches, to: indices)
+    }
+    guard case .fetchCompleted(let fetched) = attachment else {
       preconditionFailure("entries \(indices) to send are neither cached nor fetched")
     }
-    return whole(fetched.filter { $0.indices.overlaps(indices) }, cutTo: indices)
+    return trimmedBatches(fetched.filter { $0.indices.overlaps(indices) }, to: indices)
   }
 
-  private mutating func whole(
-    _ batches: some Collection<StoredBatch>, cutTo indices: ClosedRange<LogIndex>
+  private mutating func trimmedBatches(
+    _ batches: some Collection<StoredBatch>, to indices: ClosedRange<LogIndex>
   ) -> [Batch]? {
-    checked { () throws(FormatError) in
+    haltingOnCorruption { () throws(FormatError) in
       var result: [Batch] = []
       result.reserveCapacity(batches.count)
-      for batch in batches { result.append(try batch.cut(to: indices).whole()) }
+      for batch in batches { result.append(try batch.clamped(to: indices).trimmedBatch()) }
       return result
     }
   }
 
   private mutating func fetch(
-    _ fetch: FetchID, _ after: LogIndex, _ bytesMax: Int, orSegment: Bool
+    _ fetch: FetchID, _ after: LogIndex, _ bytesMax: Int, allowsSegment: Bool
   ) {
     let first = after + 1
-    if orSegment, first < tail.firstIndex, let segment = shippedSegment(behind: after) {
-      reactions.append(.offered(fetch, segment))
+    if allowsSegment, first < entryCache.firstIndex, let segment = transferableSegment(after: after)
+    {
+      deferredEvents.append(.segmentAvailable(fetch, segment))
       return
     }
     guard let source = entries(from: first, through: core.lastPosition.index, bytesMax: bytesMax)
     else {
       // The entry is in a received segment that the log has not adopted yet. The core will retry.
-      if receiver.adopting != nil { return reactions.append(.fetched(fetch, last: 0, bytes: 0)) }
+      if receiver.adopting != nil {
+        return deferredEvents.append(.fetched(fetch, last: 0, bytes: 0))
+      }
       preconditionFailure("entry \(first) to fetch is neither in memory nor on disk")
     }
     fetches.begin(fetch, from: first)
@@ -225,11 +234,11 @@ extension Node {
 
   // MARK: Snapshots
 
-  private mutating func store(_ chunk: FileChunk, with attachment: Attachment) {
+  private mutating func storeChunk(_ chunk: FileChunk, with attachment: Attachment) {
     guard case .packet(let packet) = attachment else {
       preconditionFailure("the current event does not carry the chunk to store")
     }
-    receiver.write(packet.chunk, at: chunk.offset, of: chunk.shipment.uid, on: &snapshotLane)
+    receiver.write(packet.chunk, at: chunk.offset, of: chunk.file.uid, on: &snapshotLane)
   }
 
   /// Requests a snapshot if the log has grown enough since the previous one.
@@ -239,36 +248,36 @@ extension Node {
     guard !snapshots.isTaking, !receiver.isInstalling,
       schedule.isDue(
         entries: applied - min(applied, last),
-        bytes: applied < foundIndex
-          ? engine.bytes(behind: last) - engine.bytes(behind: applied) : nil,
-        lastBytes: newest?.bytes ?? 0, at: now)
+        bytes: applied < recoveredLastIndex
+          ? engine.bytes(after: last) - engine.bytes(after: applied) : nil,
+        lastSnapshotBytes: newest?.bytes ?? 0, at: now)
     else { return }
-    effects.append(.capture)
+    effects.append(.captureSnapshot)
   }
 
   /// Compacts the log after a local snapshot has been published.
   ///
   /// The log keeps the entries after the previous snapshot, which is the fallback if the new one
   /// becomes corrupt. It also keeps recent entries for lagging followers, as the policy specifies.
-  mutating func kept(_ info: SnapshotInfo) {
-    schedule.kept()
-    healer.didVerifySnapshot(info.uid)
+  mutating func didPublishLocalSnapshot(_ info: SnapshotInfo) {
+    schedule.didPublish()
+    segmentScrubber.didVerifySnapshot(info.uid)
     let policy = schedule.policy
     let index = info.position.index
     let policyLimit = max(
-      index - min(index, policy.entriesKept), engine.start(ofLast: policy.bytesKept) - 1)
+      index - min(index, policy.entriesKept), engine.startIndex(ofLastBytes: policy.bytesKept) - 1)
     let fallback = snapshots.fallback(logStart: core.terms.firstIndex)?.index ?? index
-    step(.tookSnapshot(info, compact: min(policyLimit, fallback)))
+    step(.snapshotTaken(info, compactThrough: min(policyLimit, fallback)))
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }
 
   /// Starts to write the state captured at `index`, if it is more recent than the newest snapshot
   /// or replaces a corrupt one.
-  mutating func captured(at index: LogIndex) {
+  mutating func snapshotCaptured(at index: LogIndex) {
     let newest = snapshots.newest
-    guard let (position, configuration) = core.basis(ofSnapshotAt: index), !snapshots.isTaking,
+    guard let (position, configuration) = core.snapshotMetadata(at: index), !snapshots.isTaking,
       index > newest?.position.index ?? 0
-        || index == newest?.position.index && watch.damaged != nil
+        || index == newest?.position.index && snapshotScrubber.corruptSnapshot != nil
     else { return }
     let name = SnapshotName(index: position.index, term: position.term)
     let header = SnapshotHeader(
@@ -277,7 +286,7 @@ extension Node {
       configuration: configuration.configuration.encoded)
     snapshots.begin(
       SnapshotInfo(position: position, configuration: configuration, uid: header.uid, bytes: 0))
-    schedule.captured()
-    effects.append(.save(header))
+    schedule.didCapture()
+    effects.append(.saveSnapshot(header))
   }
 }

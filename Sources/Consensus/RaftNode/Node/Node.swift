@@ -18,7 +18,7 @@ package import Raft
 package struct Node: ~Copyable {
   private(set) var core: RaftCore
   var engine: LogEngine
-  var tail: EntryCache
+  var entryCache: EntryCache
   var writes = DurabilityTracker()
   var snapshots: SnapshotStore
   var receiver = FileReceiver()
@@ -27,23 +27,23 @@ package struct Node: ~Copyable {
   /// The index of the last entry that the state machine has applied.
   package internal(set) var applied: LogIndex
   /// The last index of the log when the node started.
-  let foundIndex: LogIndex
+  let recoveredLastIndex: LogIndex
   /// Whether a sync of a snapshot or received file has failed. A later sync could succeed without
   /// persisting the data, so the log must not record a clean shutdown.
-  var isInDoubt = false
+  var hasSyncFailed = false
   /// The retry state while the disk is full, and `nil` otherwise.
-  var shortage: DiskFullState?
+  var diskFull: DiskFullState?
   /// Events to pass to the core after the effects of its current step have been executed.
-  var reactions: [Event] = []
+  var deferredEvents: [Event] = []
   /// The size of the smallest segment that is sent as a file instead of as entries.
-  let shippedBytesMin: Int
-  var healer: SegmentScrubber
-  var watch: SnapshotScrubber
+  let segmentTransferBytesMin: Int
+  var segmentScrubber: SegmentScrubber
+  var snapshotScrubber: SnapshotScrubber
   var fetches = PendingFetches()
   /// Whether the engine has started to close the log and has not finished.
   private var isClosing = false
   /// The first fatal storage error of this step. `pollStorage` passes it to the core.
-  var refused: LogError?
+  var pendingFailure: LogError?
   var random: SplitMix64
   var effects: [NodeEffect] = []
   private var coreEffects: [Effect] = []
@@ -54,7 +54,7 @@ package struct Node: ~Copyable {
     case none
     case entries(PayloadBatch)
     case packet(Packet)
-    case fetched([StoredBatch])
+    case fetchCompleted([StoredBatch])
     indirect case segment(VerifiedSegment)
   }
 
@@ -65,15 +65,16 @@ package struct Node: ~Copyable {
     let policy = options.snapshots ?? SnapshotPolicy()
     let snapshotIndex = snapshots.newest?.position.index ?? 0
     schedule = SnapshotSchedule(
-      policy.fitting(engine.options.bytesMax), grown: engine.bytes(behind: snapshotIndex))
-    tail = EntryCache(after: engine.lastIndex)
-    foundIndex = engine.lastIndex
+      policy.adjustedForQuota(engine.options.bytesMax),
+      bytesSinceSnapshot: engine.bytes(after: snapshotIndex))
+    entryCache = EntryCache(after: engine.lastIndex)
+    recoveredLastIndex = engine.lastIndex
     self.core = core
     self.engine = engine
     self.snapshots = snapshots
-    shippedBytesMin = options.shippedBytesMin
-    healer = SegmentScrubber(cycle: options.scrubCycle, start: seed)
-    watch = SnapshotScrubber(cycle: options.scrubCycle)
+    segmentTransferBytesMin = options.segmentTransferBytesMin
+    segmentScrubber = SegmentScrubber(cycle: options.scrubCycle, seed: seed)
+    snapshotScrubber = SnapshotScrubber(cycle: options.scrubCycle)
     self.applied = applied
     random = SplitMix64(seed: seed)
   }
@@ -91,10 +92,10 @@ package struct Node: ~Copyable {
   /// The time at which the next `NodeEvent.deadline` is due, or `nil` if no timer is running.
   package var deadline: Duration? {
     var time = Duration.earlier(core.deadline, engine.deadline)
-    time = .earlier(time, shortage?.retry)
+    time = .earlier(time, diskFull?.retryDeadline)
     // A halted node does not scrub or repair.
     if core.roleKind == .halted { return time }
-    return .earlier(time, .earlier(healer.deadline, watch.deadline))
+    return .earlier(time, .earlier(segmentScrubber.deadline, snapshotScrubber.deadline))
   }
 
   /// Locates the entries from `index` through `last`, in the cache or on disk.
@@ -103,10 +104,10 @@ package struct Node: ~Copyable {
   package func entries(
     from index: LogIndex, through last: LogIndex, bytesMax: Int
   ) -> EntrySource? {
-    if let batches = tail.batches(from: index, through: last, bytesMax: bytesMax) {
+    if let batches = entryCache.batches(from: index, through: last, bytesMax: bytesMax) {
       return .memory(batches)
     }
-    return engine.place(of: index).map { .disk($0.ending(at: last)) }
+    return engine.readRequest(from: index).map { .disk($0.ending(at: last)) }
   }
 
   // MARK: Stepping
@@ -122,47 +123,47 @@ package struct Node: ~Copyable {
   ) {
     self.now = max(self.now, now)
     swap(&self.effects, &effects)
-    take(event)
-    settle()
+    handle(event)
+    finishStep()
     swap(&self.effects, &effects)
   }
 
-  private mutating func take(_ event: consuming NodeEvent) {
+  private mutating func handle(_ event: consuming NodeEvent) {
     switch event {
     case .received(let packet, let incarnation): receive(packet, from: incarnation)
     case .deadline:
-      askAgainIfDue()
+      retryWritesIfDue()
       if let deadline = core.deadline, deadline <= now { step(.deadline) }
     case .propose(let id, let payloads, let fence): propose(id, payloads, fence)
     case .read(let id): step(.read(id))
     case .changeMembers(let id, let change): step(.changeMembers(id, change))
-    case .transfer(let id, let target): step(.transfer(id, to: target))
-    case .finished(let job, let error): finished(job, error)
-    case .fetched(let fetch, let result): fetched(fetch, result)
-    case .unreadable(let index, let isRequired): unreadable(index, isVital: isRequired)
-    case .examined(let uid, let result): examined(uid, result)
+    case .transferLeadership(let id, let target): step(.transferLeadership(id, to: target))
+    case .jobCompleted(let job, let error): jobCompleted(job, error)
+    case .fetched(let fetch, let result): fetchCompleted(fetch, result)
+    case .entryUnreadable(let index, let isRequired): entryUnreadable(index, isRequired: isRequired)
+    case .segmentScrubbed(let uid, let result): segmentScrubbed(uid, result)
     case .scrub: scrub()
     case .applied(let index):
       applied = max(applied, index)
       step(.applied(index))
       takeSnapshotIfDue()
-    case .captured(let index): captured(at: index)
-    case .saved(let uid, let result): saved(uid, result)
-    case .inspected(let uid, let result): inspected(uid, result)
-    case .verified(let uid, let isValid): verified(uid, isSound: isValid)
-    case .restored(let uid): restored(uid)
-    case .fileGone(let uid): step(.fileGone(uid))
+    case .snapshotCaptured(let index): snapshotCaptured(at: index)
+    case .snapshotSaved(let uid, let result): snapshotSaved(uid, result)
+    case .segmentVerified(let uid, let result): segmentVerified(uid, result)
+    case .snapshotVerified(let uid, let isValid): snapshotVerified(uid, isValid: isValid)
+    case .snapshotRestored(let uid): snapshotRestored(uid)
+    case .fileUnavailable(let uid): step(.fileUnavailable(uid))
     case .notSent(let envelope):
       switch envelope.message {
       case .propose(let request): step(.notForwarded(request.proposal.id))
-      case .lookUp: lookUpNotSent()
+      case .repair: repairRequestNotSent()
       default: break
       }
-    case .wasHeard(let term):
+    case .peerObservedTerm(let term):
       let stored = durableState.term
-      if term > stored { step(.stop(.voteLost(heard: term, stored: stored))) }
-    case .hears(let peer, let incarnation):
-      if core.incarnation(of: peer) == incarnation { step(.hears(peer)) }
+      if term > stored { step(.stop(.voteLost(observed: term, stored: stored))) }
+    case .receivedPartialMessage(let peer, let incarnation):
+      if core.incarnation(of: peer) == incarnation { step(.receivedPartialMessage(peer)) }
     case .unreachable(let peer): step(.unreachable(peer))
     case .stateMachineFailed(let fault): step(.stop(.stateMachine(fault)))
     case .close: close()
@@ -180,37 +181,37 @@ package struct Node: ~Copyable {
   }
 
   /// Ends a step by advancing repairs, handling storage completions and starting new disk jobs.
-  private mutating func settle() {
-    heal()
+  private mutating func finishStep() {
+    advanceRepairs()
     var job = engine.nextJob(.writer, now: now)
     // `nextJob` can itself complete or fail a request, so poll after every call.
-    while react() || pollStorage() { job = job ?? engine.nextJob(.writer, now: now) }
+    while handleDeferredEvent() || pollStorage() { job = job ?? engine.nextJob(.writer, now: now) }
     if let job { effects.append(.execute(.writer, job)) }
     if let job = engine.nextJob(.background, now: now) {
       effects.append(.execute(.background, job))
     }
     if let job = snapshotLane.nextJob() { effects.append(.execute(.snapshots, job)) }
     // A storage failure also ends the shutdown, because a clean close is no longer possible.
-    if isClosing, engine.isClosed || engine.poison != nil || isInDoubt {
+    if isClosing, engine.isClosed || engine.poison != nil || hasSyncFailed {
       isClosing = false
       effects.append(.closed)
     }
     // Keep every entry after the core's durable index, which accounts for truncations in flight.
-    tail.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
+    entryCache.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
   }
 
   /// Passes the oldest deferred event to the core. Returns `false` if there is none.
-  private mutating func react() -> Bool {
-    guard !reactions.isEmpty else { return false }
-    step(reactions.removeFirst())
+  private mutating func handleDeferredEvent() -> Bool {
+    guard !deferredEvents.isEmpty else { return false }
+    step(deferredEvents.removeFirst())
     return true
   }
 
   /// Halts the core, and closes the log after all pending writes have completed.
   private mutating func close() {
     step(.stop(.closed))
-    shortage = nil
-    guard !isInDoubt else { return effects.append(.closed) }
+    diskFull = nil
+    guard !hasSyncFailed else { return effects.append(.closed) }
     do throws(LogError) {
       _ = try engine.close()
       isClosing = true
@@ -226,30 +227,31 @@ package struct Node: ~Copyable {
   /// handled, because this node's configuration may be out of date.
   private mutating func receive(_ packet: Packet, from incarnation: UID) {
     let peer = packet.envelope.from
-    if packet.envelope.message.isAnswer, let known = core.incarnation(of: peer),
+    if packet.envelope.message.requiresMatchingIncarnation, let known = core.incarnation(of: peer),
       known != incarnation
     {
-      report(.stranger(peer, incarnation))
+      report(.incarnationMismatch(peer, incarnation))
       return
     }
     switch packet.envelope.message {
-    case .lookUp(let request): answer(request, to: peer)
-    case .lookUpReply(let reply): receive(reply, packet.batches, from: peer)
+    case .repair(let request): handleRepairRequest(request, from: peer)
+    case .repairReply(let reply): receive(reply, packet.batches, from: peer)
     default:
       step(.received(packet.envelope), with: .packet(packet))
-      if case .chunkReply(let reply) = packet.envelope.message { wasDeclined(reply) }
+      if case .chunkReply(let reply) = packet.envelope.message { scrubSnapshotIfDeclined(reply) }
     }
   }
 
   /// Returns the reason to reject an empty or oversized proposal, or `nil` if it is acceptable.
-  package static func refusal(of payloads: [Bytes], entryBytesMax: Int) -> RejectionReason? {
+  package static func rejectionReason(for payloads: [Bytes], entryBytesMax: Int) -> RejectionReason?
+  {
     if payloads.isEmpty { return .malformed }
     if let oversized = payloads.first(where: { $0.count > entryBytesMax }) {
       return .tooLarge(bytes: oversized.count, limit: entryBytesMax)
     }
     // A proposal must fit in one batch, and in one message if it is forwarded to the leader.
     guard payloads.count <= Layout.batchEntriesMax else {
-      return .tooMany(entries: payloads.count, limit: Layout.batchEntriesMax)
+      return .tooManyEntries(entries: payloads.count, limit: Layout.batchEntriesMax)
     }
     let bytes = PayloadBatch(payloads, kind: .data).bytes
     return bytes > Layout.entryBytesMax ? .tooLarge(bytes: bytes, limit: Layout.entryBytesMax) : nil
@@ -259,7 +261,8 @@ package struct Node: ~Copyable {
     _ id: RequestID, _ payloads: [Bytes], _ fence: Term?
   ) {
     let entries = PayloadBatch(payloads, kind: .data)
-    if let reason = Self.refusal(of: payloads, entryBytesMax: engine.options.entryBytesMax) {
+    if let reason = Self.rejectionReason(for: payloads, entryBytesMax: engine.options.entryBytesMax)
+    {
       effects.append(.resolve(id, .rejected(reason)))
       return
     }
@@ -268,15 +271,16 @@ package struct Node: ~Copyable {
       with: .entries(entries))
   }
 
-  private mutating func fetched(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>) {
+  private mutating func fetchCompleted(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>)
+  {
     guard let pending = fetches.finish(fetch) else { return }
     if case .failure(let error) = result, !error.isTransient {
-      unreadable(pending.first, isVital: false)
+      entryUnreadable(pending.first, isRequired: false)
     }
     let batches = (try? result.get()) ?? []
     if let peer = pending.peer {
       // Do not reply after a failed read. An empty reply would claim that the entries are absent.
-      return batches.isEmpty ? () : answer(pending.first, with: batches, to: peer)
+      return batches.isEmpty ? () : sendRepairReply(pending.first, with: batches, to: peer)
     }
     // After a short or failed read, the core gets the remaining entries from another source or
     // retries on the follower's next reply.
@@ -284,7 +288,7 @@ package struct Node: ~Copyable {
       .fetched(
         fetch, last: batches.last?.indices.upperBound ?? 0,
         bytes: batches.reduce(0) { $0 + $1.batch.bytes.count }),
-      with: .fetched(batches))
+      with: .fetchCompleted(batches))
   }
 }
 
@@ -292,7 +296,7 @@ extension Node {
   package var term: Term { core.term }
   package var roleKind: RoleKind { core.roleKind }
   /// The loss record, which is set while this node may have lost acknowledged entries.
-  package var mark: LossRecord? { core.mark }
+  package var lossRecord: LossRecord? { core.lossRecord }
   package var commitIndex: LogIndex { core.commitIndex }
   package var lastPosition: LogPosition { core.lastPosition }
   package var firstIndex: LogIndex { engine.firstIndex }
@@ -301,11 +305,11 @@ extension Node {
   /// The storage failure that left the state of the disk unknown, if there was one.
   package var diskFault: HaltReason? {
     if let poison = engine.poison { return .storage(poison.message) }
-    return isInDoubt ? .storage("failed to sync a snapshot") : nil
+    return hasSyncFailed ? .storage("failed to sync a snapshot") : nil
   }
   /// Whether the disk is full or the log uses more than three quarters of its quota.
   package var isLowOnSpace: Bool {
-    shortage != nil || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
+    diskFull != nil || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
   }
   /// Whether a snapshot of the local state machine is in progress.
   package var isTakingSnapshot: Bool { snapshots.isTaking }
@@ -321,11 +325,11 @@ extension Node {
   /// The term and vote that are stored on disk.
   package var durableState: HardState { engine.hardState }
   /// The loss record that is stored on disk.
-  package var durableMark: LossRecord? { engine.mark }
+  package var durableLossRecord: LossRecord? { engine.lossRecord }
   /// The terms of the entries in the core's log.
-  package var logTerms: TermTable { core.terms }
+  package var coreTerms: TermTable { core.terms }
   /// The terms of the entries in the engine's log, including entries that are not yet durable.
-  package var terms: TermTable { engine.terms }
+  package var engineTerms: TermTable { engine.terms }
 }
 
 extension Message {
@@ -334,11 +338,11 @@ extension Message {
   /// This applies to replies that count toward a quorum. It also applies to the rejection of a
   /// proposal, which the member may have accepted before its disk was wiped. A successful proposal
   /// reply is always valid, even from a leader that this node's configuration does not list yet.
-  fileprivate var isAnswer: Bool {
+  fileprivate var requiresMatchingIncarnation: Bool {
     switch self {
     case .proposeReply(let reply): if case .done = reply.outcome { false } else { true }
-    case .preVoteReply, .voteReply, .appendReply, .chunkReply, .lookUpReply: true
-    case .preVote, .vote, .append, .chunk, .timeoutNow, .read, .readReply, .propose, .lookUp:
+    case .preVoteReply, .voteReply, .appendReply, .chunkReply, .repairReply: true
+    case .preVote, .vote, .append, .chunk, .timeoutNow, .read, .readReply, .propose, .repair:
       false
     }
   }

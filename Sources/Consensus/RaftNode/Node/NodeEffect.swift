@@ -30,9 +30,9 @@ package enum NodeEffect: Sendable {
   /// Read batches from the source, then report `fetched`.
   indirect case fetch(FetchID, EntrySource, bytesMax: Int)
   /// Verify a segment received from a peer, then report `segmentVerified`.
-  indirect case inspect(IncomingSegment)
+  indirect case verifySegment(IncomingSegment)
   /// Verify or rebuild a local segment, then report `segmentScrubbed`. There is no time limit.
-  indirect case examine(UID, SegmentScrub)
+  indirect case scrubSegment(UID, SegmentScrub)
   /// Complete a proposal, membership change or leadership transfer.
   case resolve(RequestID, RequestOutcome)
   /// Serve a linearizable read once the state machine has applied this index.
@@ -42,17 +42,17 @@ package enum NodeEffect: Sendable {
   /// Apply the entries through this index. `Node.entries(from:through:bytesMax:)` locates them.
   case apply(through: LogIndex)
   /// Capture the state of the state machine, then report `snapshotCaptured`.
-  case capture
+  case captureSnapshot
   /// Write this header and the captured state using `SnapshotWriter`, then report `snapshotSaved`.
-  indirect case save(SnapshotHeader)
+  indirect case saveSnapshot(SnapshotHeader)
   /// Check that the file is an intact copy of the given snapshot, then report `snapshotVerified`.
-  indirect case verify(file: String, SnapshotInfo)
+  indirect case verifySnapshot(file: String, SnapshotInfo)
   /// Restore the state machine from this snapshot, then report `snapshotRestored`.
-  case restore(SnapshotName, UID)
+  case restoreSnapshot(SnapshotName, UID)
   /// The node's role, term or known leader changed.
-  case role(RoleKind, Term, leader: NodeID?)
+  case roleChanged(RoleKind, Term, leader: NodeID?)
   /// A peer violated the protocol. Close the connection to it.
-  case misbehaved(NodeID, ProtocolViolation)
+  case protocolViolation(NodeID, ProtocolViolation)
   /// Log or count a notification.
   indirect case report(NodeReport)
   /// The node has stopped participating in the cluster.

@@ -17,18 +17,18 @@ package enum NodeEvent: Sendable {
   /// A client requests a membership change.
   case changeMembers(RequestID, MembershipChange)
   /// A client requests a leadership transfer.
-  case transfer(RequestID, to: NodeID)
+  case transferLeadership(RequestID, to: NodeID)
   /// The disk job of an `execute` effect finished. The failure is `nil` on success.
-  case finished(JobID, StepFailure?)
+  case jobCompleted(JobID, StepFailure?)
   /// A `fetch` effect finished.
   case fetched(FetchID, Result<[StoredBatch], LogError>)
   /// An entry could not be read, so the node should scrub its segment.
   ///
   /// `isRequired` means that the state machine cannot continue without the entry. A node without
   /// peers halts if a required entry is corrupt.
-  case unreadable(LogIndex, isVital: Bool)
+  case entryUnreadable(LogIndex, isRequired: Bool)
   /// A `scrubSegment` effect finished.
-  indirect case examined(UID, Result<SegmentHealth, LogError>)
+  indirect case segmentScrubbed(UID, Result<SegmentHealth, LogError>)
   /// A client requests a scrub of the entire log and the newest snapshot.
   case scrub
   /// The state machine has applied all entries through this index.
@@ -37,25 +37,25 @@ package enum NodeEvent: Sendable {
   case stateMachineFailed(String)
   /// The state machine captured its state at this index. If the node needs the snapshot, it emits
   /// `saveSnapshot` in the same step.
-  case captured(LogIndex)
+  case snapshotCaptured(LogIndex)
   /// A `saveSnapshot` effect finished. The result is the size of the synced file in bytes.
-  case saved(UID, Result<Int, any Error>)
+  case snapshotSaved(UID, Result<Int, any Error>)
   /// A `verifySnapshot` effect finished.
-  case verified(UID, isSound: Bool)
+  case snapshotVerified(UID, isValid: Bool)
   /// A `verifySegment` effect finished. The segment is `nil` if the file does not match the
   /// sender's description.
-  indirect case inspected(UID, Result<VerifiedSegment?, LogError>)
+  indirect case segmentVerified(UID, Result<VerifiedSegment?, LogError>)
   /// A `restoreSnapshot` effect finished.
-  case restored(UID)
+  case snapshotRestored(UID)
   /// The snapshot or segment file of a `sendChunk` effect can no longer be read.
-  case fileGone(UID)
+  case fileUnavailable(UID)
   /// A message was not sent because there is no connection to its recipient.
   indirect case notSent(Envelope)
   /// A peer reports that it has received a message with this term from this incarnation, possibly
   /// during an earlier boot.
-  case wasHeard(Term)
+  case peerObservedTerm(Term)
   /// Part of a large message arrived from the peer with the given ID and incarnation.
-  case hears(NodeID, from: UID)
+  case receivedPartialMessage(NodeID, from: UID)
   /// The connection to a peer was lost.
   case unreachable(NodeID)
   /// The node should halt, finish its pending writes and close the log.

@@ -23,13 +23,13 @@ public struct NodeOptions: Sendable {
   /// The minimum size, in bytes, of a sealed segment that is sent to a lagging follower as a file.
   ///
   /// Smaller segments are replicated with AppendEntries. The default is 4 MiB.
-  public var shippedBytesMin = 4 << 20
+  public var segmentTransferBytesMin = 4 << 20
 
   /// Creates the default options.
   public init() {
     // Keep zero fills short. All members perform them at the same point in the log, so the quorum
     // cannot hide their latency from clients.
-    engine.zerosAheadBytes = 64 << 10
+    engine.zeroFillBytes = 64 << 10
     // Avoid separate commit messages. Each wakes a thread on the follower, and its reply wakes a
     // thread on the leader.
     raft.commitDelay = .milliseconds(3)
@@ -44,11 +44,11 @@ package struct OpenedNode: ~Copyable {
   /// The snapshot from which to restore the state machine, or `nil` to start with an empty state.
   package let snapshot: SnapshotFile?
   var engine: LogEngine
-  let base: ConfigurationEntry
+  let baseConfiguration: ConfigurationEntry
   let configurations: [ConfigurationEntry]
-  let older: [SnapshotName]
+  let olderSnapshots: [SnapshotName]
   /// The corrupt snapshots that recovery skipped and quarantined.
-  package let damagedSnapshots: [DamagedSnapshot]
+  package let corruptSnapshots: [CorruptSnapshot]
 
   /// The last index covered by `snapshot`, or 0 if there is no snapshot.
   package var snapshotIndex: LogIndex { snapshot?.info.position.index ?? 0 }
@@ -64,15 +64,15 @@ package struct OpenedNode: ~Copyable {
     let info = snapshotIndex > 0 ? snapshot?.info : nil
     let recovered = RecoveredState(
       id: id, incarnation: incarnation, boot: engine.boot, hardState: engine.hardState,
-      terms: engine.terms, snapshot: info, base: base, configurations: configurations,
-      applied: applied, mark: engine.mark)
+      terms: engine.terms, snapshot: info, base: baseConfiguration, configurations: configurations,
+      applied: applied, lossRecord: engine.lossRecord)
     var raft = options.raft
     // Limit the size of received segments, so that the rest of the log still fits in the quota.
     if let quota = engine.options.bytesMax {
       raft.segmentBytesMax = min(raft.segmentBytesMax, quota / 4)
     }
     let core = RaftCore(recovered, options: raft, seed: seed, at: now)
-    let store = SnapshotStore(newest: snapshot?.info, older: older)
+    let store = SnapshotStore(newest: snapshot?.info, older: olderSnapshots)
     return Node(
       core: core, engine: engine, snapshots: store, options: options, applied: applied,
       seed: seed ^ 0x9E37_79B9_7F4A_7C15)
@@ -114,13 +114,14 @@ package enum NodeOpener {
       reporter: reporter)
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
     let snapshot = snapshots.newest
-    if let info = snapshot?.info { try install(info, &engine, directory) }
+    if let info = snapshot?.info { try completeInstallation(info, &engine, directory) }
     for warning in engine.drainWarnings() { reporter.report(warning: warning) }
     let (base, configurations) = try configurations(engine, snapshot?.info, directory)
     return OpenedNode(
       id: id, incarnation: plan.opened.manifest.incarnation, options: options, snapshot: snapshot,
-      engine: engine, base: base, configurations: configurations, older: snapshots.older,
-      damagedSnapshots: snapshots.damaged)
+      engine: engine, baseConfiguration: base, configurations: configurations,
+      olderSnapshots: snapshots.older,
+      corruptSnapshots: snapshots.corrupt)
   }
 
   /// Makes the node a member by writing a snapshot at index 0 with the initial configuration.
@@ -129,10 +130,10 @@ package enum NodeOpener {
   ///
   /// - Throws: `LogError` with the code `foreign` if the directory has no log with this group ID,
   ///   `unexpectedIndex` if it already has entries or a snapshot, or `storage` if the write fails.
-  package static func found(
+  package static func writeInitialSnapshot(
     _ configuration: Configuration, group: UID, uid: UID, in directory: any StorageDirectory
   ) throws(LogError) {
-    try requireUnfounded(directory, group)
+    try requireEmptyLog(directory, group)
     let name = SnapshotName(index: 0, term: 0)
     let header = SnapshotHeader(
       group: group, uid: uid, name: name, configurationIndex: 0,
@@ -152,12 +153,12 @@ package enum NodeOpener {
   /// Throws unless the directory contains an empty log and no snapshot.
   ///
   /// Replacing an existing configuration would make this node disagree with its peers on quorums.
-  private static func requireUnfounded(
+  private static func requireEmptyLog(
     _ directory: any StorageDirectory, _ group: UID
   ) throws(LogError) {
     let evidence: DirectoryEvidence
     do throws(StorageError) {
-      evidence = try DirectoryEvidence.gather(directory)
+      evidence = try DirectoryEvidence.collect(directory)
     } catch {
       throw LogError(error)
     }
@@ -176,14 +177,14 @@ package enum NodeOpener {
   ///
   /// This happens after a crash between publishing a snapshot from the leader and resetting the
   /// log.
-  private static func install(
+  private static func completeInstallation(
     _ info: SnapshotInfo, _ engine: inout LogEngine, _ directory: any StorageDirectory
   ) throws(LogError) {
     let position = info.position
     guard position.index >= engine.firstIndex,
       engine.terms.term(at: position.index) != position.term
     else { return }
-    let ticket = try engine.reset(after: position.index, of: position.term)
+    let ticket = try engine.reset(after: position.index, term: position.term)
     var driver = SynchronousDriver(directory: directory, onFailure: .abort)
     try driver.run(&engine, untilDurable: ticket)
   }
@@ -192,7 +193,8 @@ package enum NodeOpener {
   private static func configurations(
     _ engine: borrowing LogEngine, _ info: SnapshotInfo?, _ directory: any StorageDirectory
   ) throws(LogError) -> (ConfigurationEntry, [ConfigurationEntry]) {
-    let committed = info?.configuration ?? ConfigurationEntry(index: 0, configuration: Configuration())
+    let committed =
+      info?.configuration ?? ConfigurationEntry(index: 0, configuration: Configuration())
     let compacted = engine.firstIndex - 1
     // The snapshot's configuration is committed, so no earlier one can become active again. It can
     // therefore serve as the base even if its own entry is still in the log.
@@ -201,8 +203,8 @@ package enum NodeOpener {
     var entries = committed.index > compacted ? [committed] : []
     // The snapshot records the latest configuration up to its index, so scan only later entries.
     var next = max(engine.firstIndex, (info?.position.index ?? 0) + 1)
-    let index = BatchIndex()
-    while next <= engine.lastIndex, let request = engine.place(of: next) {
+    let index = BatchIndexCache()
+    while next <= engine.lastIndex, let request = engine.readRequest(from: next) {
       for stored in try request.read(bytesMax: 1 << 20, in: directory, index) {
         entries += try configurations(in: stored)
         next = stored.indices.upperBound + 1
@@ -227,7 +229,7 @@ package enum NodeOpener {
       return entries
     } catch {
       throw LogError(
-        .damaged, "cannot decode a configuration in entries \(stored.indices): \(error.message)")
+        .corrupt, "cannot decode a configuration in entries \(stored.indices): \(error.message)")
     }
   }
 }

@@ -7,16 +7,16 @@ package import Raft
 package enum NodeReport: Sendable {
   /// A file is corrupt, for the given reason. `missing` lists the unreadable entries, which the
   /// node requests from its peers.
-  case damaged(file: String, String, lacking: [ClosedRange<LogIndex>])
+  case corrupt(file: String, String, missing: [ClosedRange<LogIndex>])
   /// A corrupt file has been replaced or is no longer needed.
-  case healed(file: String)
+  case repaired(file: String)
   /// This node has stepped down as leader.
-  case resigned(StepDownReason)
+  case steppedDown(StepDownReason)
   /// A peer's incarnation differs from the configured one, for example after its disk was wiped.
   /// Its votes and acknowledgements are ignored until an operator replaces the member.
-  case stranger(NodeID, UID)
+  case incarnationMismatch(NodeID, UID)
   /// The disk is full. The node rejects proposals and acknowledges nothing until space is freed.
-  case fullDisk(LogError)
+  case diskFull(LogError)
   /// A snapshot file could not be written, verified or removed, for the given reason. If the
   /// snapshot is still needed, it is taken or requested again.
   case snapshotFailed(String)

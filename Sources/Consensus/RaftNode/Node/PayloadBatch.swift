@@ -32,7 +32,8 @@ struct PayloadBatch: Sendable {
 
   /// Encodes the batch that is both written to disk and sent to followers.
   func encoded(at first: LogIndex, term: Term, group: UID, _ compression: Compression) -> Batch {
-    var builder = BatchBuilder(group: group, firstIndex: first, capacity: Layout.pages(bytes))
+    var builder = BatchBuilder(
+      group: group, firstIndex: first, capacity: Layout.roundUpToPage(bytes))
     for payload in payloads { builder.append(payload.span, kind: kind, term: term) }
     do throws(FormatError) {
       return try Batch(builder.finish(compression).body)

@@ -6,9 +6,9 @@ public struct StorageStatus: Hashable, Sendable {
   /// The index range and size of one segment file.
   public struct Segment: Hashable, Sendable {
     /// The index of the first entry in the segment.
-    public var first: LogIndex
+    public var firstIndex: LogIndex
     /// The index of the last entry, or `firstIndex - 1` if the segment is empty.
-    public var last: LogIndex
+    public var lastIndex: LogIndex
     /// The size of the file in bytes. For an unsealed segment, this includes preallocated space.
     public var bytes: Int
     /// Whether the segment is complete and its footer has been written.
@@ -30,7 +30,8 @@ extension Node {
       segments: segments.enumerated().map { i, segment in
         let next = i + 1 < segments.count ? segments[i + 1].firstIndex : engine.lastIndex + 1
         return StorageStatus.Segment(
-          first: segment.firstIndex, last: next - 1, bytes: segment.seal?.size ?? segment.capacity,
+          firstIndex: segment.firstIndex, lastIndex: next - 1,
+          bytes: segment.seal?.size ?? segment.capacity,
           isSealed: segment.seal != nil)
       },
       bytes: engine.diskBytes, syncs: engine.syncCount)

@@ -11,28 +11,28 @@ import Raft
 /// therefore occupy at most one segment's worth of memory.
 struct SegmentScrubber {
   /// The queued segments. If a segment is being processed, it is the first element.
-  private(set) var doubts: [SuspectSegment] = []
+  private(set) var suspects: [SuspectSegment] = []
   /// A snapshot that has been verified since the latest corruption was found.
-  private(set) var assured: UID?
+  private(set) var verifiedSnapshot: UID?
   /// The period in which every segment is scrubbed once, or `nil` to disable periodic scrubs.
   private let cycle: Duration?
-  private var nextTurn: Duration?
+  private var nextScrubTime: Duration?
   /// The segment that the periodic scrub queued most recently.
-  private var lastInTurn: (firstIndex: LogIndex, sequence: UInt64)?
+  private var lastScheduled: (firstIndex: LogIndex, sequence: UInt64)?
   /// Selects a random first segment, so that frequent restarts do not leave some never scrubbed.
-  private let start: UInt64
+  private let seed: UInt64
 
-  init(cycle: Duration?, start: UInt64) {
+  init(cycle: Duration?, seed: UInt64) {
     self.cycle = cycle
-    self.start = start
+    self.seed = seed
   }
 
   /// The segment that is being scrubbed or repaired, if any.
-  var current: SuspectSegment? { doubts.first.flatMap { $0.isIdle ? nil : $0 } }
+  var current: SuspectSegment? { suspects.first.flatMap { $0.isIdle ? nil : $0 } }
 
   /// Moves the current segment, if there is one, to another stage of its repair.
-  mutating func advance(to stage: SuspectSegment.Work) {
-    if current != nil { doubts[0].work = stage }
+  mutating func advance(to stage: SuspectSegment.Stage) {
+    if current != nil { suspects[0].stage = stage }
   }
 
   /// Records which entries of the current segment are unreadable.
@@ -40,87 +40,88 @@ struct SegmentScrubber {
   /// - Returns: The segment if it was not yet known to be corrupt, so that it is reported once.
   mutating func recordCorruption(missing: [ClosedRange<LogIndex>]) -> SuspectSegment? {
     guard let previous = current else { return nil }
-    doubts[0].lacking = missing
-    guard previous.lacking == nil else { return nil }
-    assured = nil
-    return doubts[0]
+    suspects[0].missing = missing
+    guard previous.missing == nil else { return nil }
+    verifiedSnapshot = nil
+    return suspects[0]
   }
 
   /// Records that a snapshot is intact, so that corrupt entries which it covers may be compacted.
-  mutating func didVerifySnapshot(_ uid: UID) { assured = uid }
+  mutating func didVerifySnapshot(_ uid: UID) { verifiedSnapshot = uid }
 
   /// Queues a segment for a scrub, unless it is already queued.
   ///
   /// `requiredIndex` identifies an entry that the state machine cannot continue without.
-  mutating func doubt(_ segment: SegmentRecord, wanted: LogIndex? = nil) {
-    if let i = doubts.firstIndex(where: { $0.segment == segment.uid }) {
-      doubts[i].wanted = wanted ?? doubts[i].wanted
+  mutating func enqueue(_ segment: SegmentRecord, requiredIndex: LogIndex? = nil) {
+    if let i = suspects.firstIndex(where: { $0.segment == segment.uid }) {
+      suspects[i].requiredIndex = requiredIndex ?? suspects[i].requiredIndex
     } else {
-      doubts.append(SuspectSegment(segment: segment.uid, file: segment.fileName, wanted: wanted))
+      suspects.append(
+        SuspectSegment(segment: segment.uid, file: segment.fileName, requiredIndex: requiredIndex))
     }
   }
 
   /// Resets the backoff of all idle segments, so that they are retried immediately.
-  mutating func wake() {
-    for i in doubts.indices where doubts[i].isIdle {
-      doubts[i].work = .waiting(until: nil)
-      doubts[i].patience = SuspectSegment.patienceMin
-      doubts[i].wasTried = false
+  mutating func resetBackoff() {
+    for i in suspects.indices where suspects[i].isIdle {
+      suspects[i].stage = .waiting(until: nil)
+      suspects[i].timeout = SuspectSegment.timeoutMin
+      suspects[i].wasAttempted = false
     }
   }
 
   /// Makes the idle segment at position `i` the current segment.
-  mutating func begin(with i: Int) {
-    doubts.insert(doubts.remove(at: i), at: 0)
-    doubts[0].work = .reading
+  mutating func beginScrub(at i: Int) {
+    suspects.insert(suspects.remove(at: i), at: 0)
+    suspects[0].stage = .scrubbing
   }
 
   /// Records that the segment at position `i` is not ready to be read.
   ///
   /// After a timeout the segment counts as attempted, so that a requested scrub can finish.
-  mutating func hold(_ i: Int, at now: Duration) {
-    switch doubts[i].work {
+  mutating func markNotReady(_ i: Int, at now: Duration) {
+    switch suspects[i].stage {
     case .waiting(let time?) where time <= now:
-      doubts[i].wasTried = true
-      doubts[i].work = .waiting(until: nil)
-    case .resting: doubts[i].work = .waiting(until: now + doubts[i].patience)
-    case .waiting(nil) where !doubts[i].wasTried:
-      doubts[i].work = .waiting(until: now + doubts[i].patience)
+      suspects[i].wasAttempted = true
+      suspects[i].stage = .waiting(until: nil)
+    case .backingOff: suspects[i].stage = .waiting(until: now + suspects[i].timeout)
+    case .waiting(nil) where !suspects[i].wasAttempted:
+      suspects[i].stage = .waiting(until: now + suspects[i].timeout)
     default: break
     }
   }
 
-  mutating func dismiss(_ i: Int) -> SuspectSegment { doubts.remove(at: i) }
+  mutating func remove(_ i: Int) -> SuspectSegment { suspects.remove(at: i) }
 
   /// Moves the current segment to the end of the queue, to be retried with exponential backoff.
-  mutating func rest(at now: Duration) {
-    var suspect = doubts.removeFirst()
-    suspect.work = .resting(until: now + suspect.patience)
-    suspect.wasTried = true
-    suspect.patience = min(suspect.patience * 2, SuspectSegment.patienceMax)
-    doubts.append(suspect)
+  mutating func postponeCurrent(at now: Duration) {
+    var suspect = suspects.removeFirst()
+    suspect.stage = .backingOff(until: now + suspect.timeout)
+    suspect.wasAttempted = true
+    suspect.timeout = min(suspect.timeout * 2, SuspectSegment.timeoutMax)
+    suspects.append(suspect)
   }
 
   /// The time of the next periodic scrub, retry or timeout, if any.
   var deadline: Duration? {
     // Ignore the other segments, which cannot start before the current one has finished.
-    if let current { return .earlier(nextTurn, current.deadline) }
-    return doubts.reduce(nextTurn) { Duration.earlier($0, $1.deadline) }
+    if let current { return .earlier(nextScrubTime, current.deadline) }
+    return suspects.reduce(nextScrubTime) { Duration.earlier($0, $1.deadline) }
   }
 
   /// Queues the next segment in round-robin order if its periodic scrub is due.
-  mutating func takeTurn(of segments: [SegmentRecord], at now: Duration) {
-    guard let cycle, nextTurn.map({ $0 <= now }) ?? true else { return }
-    defer { nextTurn = now + cycle / segments.count }
-    guard nextTurn != nil else { return }
+  mutating func enqueueNextIfDue(from segments: [SegmentRecord], at now: Duration) {
+    guard let cycle, nextScrubTime.map({ $0 <= now }) ?? true else { return }
+    defer { nextScrubTime = now + cycle / segments.count }
+    guard nextScrubTime != nil else { return }
     let next =
-      if let lastInTurn {
-        segments.first { ($0.firstIndex, $0.sequence) > lastInTurn } ?? segments[0]
+      if let lastScheduled {
+        segments.first { ($0.firstIndex, $0.sequence) > lastScheduled } ?? segments[0]
       } else {
-        segments[Int(start % UInt64(segments.count))]
+        segments[Int(seed % UInt64(segments.count))]
       }
-    lastInTurn = (next.firstIndex, next.sequence)
-    doubt(next)
+    lastScheduled = (next.firstIndex, next.sequence)
+    enqueue(next)
   }
 }
 
@@ -134,56 +135,56 @@ extension Duration {
 
 /// A segment that may be corrupt, and the progress of its scrub or repair.
 struct SuspectSegment {
-  enum Work {
+  enum Stage {
     /// An attempt failed. The next one starts at the given time.
-    case resting(until: Duration)
+    case backingOff(until: Duration)
     /// The segment is queued, or is waiting for a sync or its footer. A requested scrub stops
     /// waiting for it at the given time.
     case waiting(until: Duration?)
     /// The entire segment is being read and verified.
-    case reading
+    case scrubbing
     /// The unreadable entries are being fetched from peers.
-    case searching(RepairFetch)
+    case fetching(RepairFetch)
     /// A replacement segment is being built.
-    case making
+    case rebuilding
     /// The replacement is being written to disk or recorded in the manifest.
     case replacing
     /// The replacement is being read back from disk and verified.
-    case readingBack
+    case verifyingReplacement
   }
 
-  static let patienceMin = Duration.seconds(1)
-  static let patienceMax = Duration.seconds(64)
+  static let timeoutMin = Duration.seconds(1)
+  static let timeoutMax = Duration.seconds(64)
 
   let segment: UID
   /// The file name, for diagnostics.
   let file: String
   /// The index of an entry that the state machine cannot continue without.
-  var wanted: LogIndex?
-  var work = Work.waiting(until: nil)
+  var requiredIndex: LogIndex?
+  var stage = Stage.waiting(until: nil)
   /// The unreadable entries, or `nil` if the segment has not been reported as corrupt.
-  var lacking: [ClosedRange<LogIndex>]?
+  var missing: [ClosedRange<LogIndex>]?
   /// Whether an attempt to scrub or repair the segment has failed or timed out.
-  var wasTried = false
+  var wasAttempted = false
   /// The timeout for a peer's reply, which is also the delay before a retry.
-  var patience = Self.patienceMin
+  var timeout = Self.timeoutMin
 
   /// Whether no operation on the segment is in flight.
   var isIdle: Bool {
-    switch work {
-    case .resting, .waiting: true
+    switch stage {
+    case .backingOff, .waiting: true
     default: false
     }
   }
 
-  func lacks(_ index: LogIndex) -> Bool { lacking?.contains { $0.contains(index) } ?? false }
+  func isMissing(_ index: LogIndex) -> Bool { missing?.contains { $0.contains(index) } ?? false }
 
   var deadline: Duration? {
-    switch work {
-    case .resting(let time): time
+    switch stage {
+    case .backingOff(let time): time
     case .waiting(let time): time
-    case .searching(let fetch): fetch.deadline
-    case .reading, .making, .replacing, .readingBack: nil
+    case .fetching(let fetch): fetch.deadline
+    case .scrubbing, .rebuilding, .replacing, .verifyingReplacement: nil
     }
   }
 }
@@ -191,44 +192,50 @@ struct SuspectSegment {
 /// The progress of fetching a corrupt segment's unreadable entries from peers.
 struct RepairFetch {
   /// The ranges that have not been fetched yet.
-  private(set) var lacking: [ClosedRange<LogIndex>]
-  private(set) var found: [StoredBatch] = []
+  private(set) var missing: [ClosedRange<LogIndex>]
+  private(set) var batches: [StoredBatch] = []
   /// The peers that were sent a request for the first missing range, in order.
-  private(set) var asked: [NodeID] = []
+  private(set) var queriedPeers: [NodeID] = []
   /// The queried peers that neither have the entries nor have compacted them.
-  private(set) var denials: Set<NodeID> = []
+  private(set) var peersWithoutEntries: Set<NodeID> = []
   /// The queried peers that have compacted the entries, with their last compacted index.
-  private(set) var compactions: [NodeID: LogIndex] = [:]
+  private(set) var compactedIndexByPeer: [NodeID: LogIndex] = [:]
   private(set) var deadline = Duration.zero
   /// The peer that most recently supplied entries. It is queried first for the next range.
-  private var giver: NodeID?
+  private var preferredPeer: NodeID?
 
-  init(lacking: [ClosedRange<LogIndex>]) { self.lacking = lacking }
+  init(missing: [ClosedRange<LogIndex>]) { self.missing = missing }
 
   /// Returns the next peer to query, or `nil` if all have been queried.
-  func next(of members: [NodeID]) -> NodeID? {
-    if let peer = giver, members.contains(peer), !asked.contains(peer) { return peer }
-    return members.first { !asked.contains($0) }
+  func nextPeer(among members: [NodeID]) -> NodeID? {
+    if let peer = preferredPeer, members.contains(peer), !queriedPeers.contains(peer) {
+      return peer
+    }
+    return members.first { !queriedPeers.contains($0) }
   }
 
-  mutating func ask(_ peer: NodeID, until deadline: Duration) {
-    asked.append(peer)
+  mutating func recordRequest(_ peer: NodeID, deadline: Duration) {
+    queriedPeers.append(peer)
     self.deadline = deadline
   }
 
   /// Adds a batch that starts at the first missing index.
   mutating func add(_ batch: StoredBatch, from peer: NodeID? = nil) {
-    found.append(batch)
-    let range = lacking.removeFirst()
+    batches.append(batch)
+    let range = missing.removeFirst()
     if batch.indices.upperBound < range.upperBound {
-      lacking.insert(batch.indices.upperBound + 1...range.upperBound, at: 0)
+      missing.insert(batch.indices.upperBound + 1...range.upperBound, at: 0)
     }
-    giver = peer ?? giver
-    (asked, denials, compactions) = ([], [], [:])
+    preferredPeer = peer ?? preferredPeer
+    (queriedPeers, peersWithoutEntries, compactedIndexByPeer) = ([], [], [:])
   }
 
   /// Records that a peer replied without usable entries.
-  mutating func deny(_ peer: NodeID, compacted index: LogIndex) {
-    if index >= lacking[0].lowerBound { compactions[peer] = index } else { denials.insert(peer) }
+  mutating func recordEmptyReply(_ peer: NodeID, compacted index: LogIndex) {
+    if index >= missing[0].lowerBound {
+      compactedIndexByPeer[peer] = index
+    } else {
+      peersWithoutEntries.insert(peer)
+    }
   }
 }

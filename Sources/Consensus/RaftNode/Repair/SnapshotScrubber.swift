@@ -10,29 +10,29 @@ import Raft
 struct SnapshotScrubber {
   private enum State {
     /// The next scrub is not due yet.
-    case resting
+    case idle
     /// The snapshot is being read and verified.
-    case looking(SnapshotInfo)
+    case verifying(SnapshotInfo)
     /// The snapshot is corrupt. A replacement has been requested `attempts` times.
-    case damaged(SnapshotInfo, asked: Int, again: Duration)
+    case corrupt(SnapshotInfo, attempts: Int, retryAt: Duration)
   }
 
   /// The time that the state machine has to start a snapshot before the request is repeated.
-  private static let patience = Duration.seconds(10)
+  private static let retryInterval = Duration.seconds(10)
 
-  private var state = State.resting
+  private var state = State.idle
   /// The interval between scrubs, or `nil` to disable periodic scrubs.
   private let cycle: Duration?
-  private var nextTurn: Duration?
+  private var nextScrubTime: Duration?
 
   init(cycle: Duration?) { self.cycle = cycle }
 
   /// The time of the next scrub or retry, if any.
   var deadline: Duration? {
     switch state {
-    case .resting: nextTurn
-    case .looking: nil
-    case .damaged(_, _, let time): time
+    case .idle: nextScrubTime
+    case .verifying: nil
+    case .corrupt(_, _, let time): time
     }
   }
 
@@ -41,87 +41,90 @@ struct SnapshotScrubber {
   /// Later attempts do not count, because the state machine may never provide a snapshot.
   var isBusy: Bool {
     switch state {
-    case .resting: false
-    case .looking: true
-    case .damaged(_, let attempts, _): attempts < 2
+    case .idle: false
+    case .verifying: true
+    case .corrupt(_, let attempts, _): attempts < 2
     }
   }
 
-  func isLooking(at uid: UID) -> Bool { looked?.uid == uid }
+  func isVerifying(_ uid: UID) -> Bool { current?.uid == uid }
 
   /// The snapshot that is being verified, if any.
-  var looked: SnapshotInfo? { if case .looking(let info) = state { info } else { nil } }
+  var current: SnapshotInfo? { if case .verifying(let info) = state { info } else { nil } }
 
-  var damaged: SnapshotInfo? { if case .damaged(let info, _, _) = state { info } else { nil } }
+  var corruptSnapshot: SnapshotInfo? {
+    if case .corrupt(let info, _, _) = state { info } else { nil }
+  }
 
   /// Returns whether a periodic scrub is due. The first call starts the timer.
   mutating func isDue(at now: Duration) -> Bool {
-    guard case .resting = state, let cycle else { return false }
-    guard let nextTurn else {
-      nextTurn = now + cycle
+    guard case .idle = state, let cycle else { return false }
+    guard let nextScrubTime else {
+      nextScrubTime = now + cycle
       return false
     }
-    return nextTurn <= now
+    return nextScrubTime <= now
   }
 
-  mutating func look(at info: SnapshotInfo) { state = .looking(info) }
+  mutating func beginScrub(of info: SnapshotInfo) { state = .verifying(info) }
 
-  mutating func rest(at now: Duration) {
-    state = .resting
-    nextTurn = cycle.map { now + $0 }
+  mutating func becomeIdle(at now: Duration) {
+    state = .idle
+    nextScrubTime = cycle.map { now + $0 }
   }
 
-  mutating func found(damaged info: SnapshotInfo, at now: Duration) {
-    state = .damaged(info, asked: 0, again: now)
+  mutating func markCorrupt(_ info: SnapshotInfo, at now: Duration) {
+    state = .corrupt(info, attempts: 0, retryAt: now)
   }
 
   /// Returns whether to request a replacement snapshot now, and schedules the next attempt.
-  mutating func asks(at now: Duration, isTaking: Bool) -> Bool {
-    guard case .damaged(let info, let attempts, let time) = state, time <= now else { return false }
-    state = .damaged(info, asked: isTaking ? attempts : attempts + 1, again: now + Self.patience)
+  mutating func shouldRequestReplacement(at now: Duration, isTaking: Bool) -> Bool {
+    guard case .corrupt(let info, let attempts, let time) = state, time <= now else { return false }
+    state = .corrupt(
+      info, attempts: isTaking ? attempts : attempts + 1, retryAt: now + Self.retryInterval)
     return !isTaking
   }
 }
 
 extension Node {
   /// Starts to verify the newest snapshot, unless it is being verified or is known to be corrupt.
-  mutating func lookAtSnapshot() {
-    guard !watch.isBusy, watch.damaged == nil else { return }
-    guard let newest = snapshots.newest else { return watch.rest(at: now) }
-    watch.look(at: newest)
-    effects.append(.verify(file: newest.name.description, newest))
+  mutating func scrubSnapshot() {
+    guard !snapshotScrubber.isBusy, snapshotScrubber.corruptSnapshot == nil else { return }
+    guard let newest = snapshots.newest else { return snapshotScrubber.becomeIdle(at: now) }
+    snapshotScrubber.beginScrub(of: newest)
+    effects.append(.verifySnapshot(file: newest.name.description, newest))
   }
 
-  mutating func lookedAtSnapshot(isSound: Bool) {
-    guard let scrubbed = watch.looked else { return }
-    if !isSound { snapshots.markCorrupt(scrubbed, on: &snapshotLane) }
+  mutating func snapshotScrubbed(isValid: Bool) {
+    guard let scrubbed = snapshotScrubber.current else { return }
+    if !isValid { snapshots.markCorrupt(scrubbed, on: &snapshotLane) }
     // A newer snapshot may have been published during the scrub.
     guard let newest = snapshots.newest, newest.uid == scrubbed.uid else {
-      return watch.rest(at: now)
+      return snapshotScrubber.becomeIdle(at: now)
     }
-    if isSound {
-      healer.didVerifySnapshot(newest.uid)
-      watch.rest(at: now)
+    if isValid {
+      segmentScrubber.didVerifySnapshot(newest.uid)
+      snapshotScrubber.becomeIdle(at: now)
     } else {
-      watch.found(damaged: newest, at: now)
+      snapshotScrubber.markCorrupt(newest, at: now)
       step(.snapshotCorrupt(newest.uid))
       report(
-        .damaged(
-          file: newest.name.description, "the snapshot failed verification", lacking: []))
+        .corrupt(
+          file: newest.name.description, "the snapshot failed verification", missing: []))
     }
   }
 
   /// Starts a periodic scrub if one is due, and advances the replacement of a corrupt snapshot.
-  mutating func watchSnapshot() {
-    if watch.isDue(at: now) { lookAtSnapshot() }
-    guard let corrupt = watch.damaged else { return }
+  mutating func advanceSnapshotScrub() {
+    if snapshotScrubber.isDue(at: now) { scrubSnapshot() }
+    guard let corrupt = snapshotScrubber.corruptSnapshot else { return }
     if snapshots.newest?.uid != corrupt.uid {
-      watch.rest(at: now)
-      report(.healed(file: corrupt.name.description))
+      snapshotScrubber.becomeIdle(at: now)
+      report(.repaired(file: corrupt.name.description))
       // Restart any transfers of the corrupt snapshot with its replacement.
-      step(.fileGone(corrupt.uid))
-    } else if watch.asks(at: now, isTaking: snapshots.isTaking) {
-      effects.append(.capture)
+      step(.fileUnavailable(corrupt.uid))
+    } else if snapshotScrubber.shouldRequestReplacement(at: now, isTaking: snapshots.isTaking) {
+      effects.append(.captureSnapshot)
     }
   }
 }

@@ -31,30 +31,30 @@ package struct SnapshotFile: Sendable {
   ///   `StorageError` if the file cannot be read.
   package init(_ name: String, group: UID, in directory: any StorageDirectory) throws {
     content = try SnapshotContent(name, group: group, in: directory)
-    info = try SnapshotInfo(content.header, bytes: content.bytes)
+    info = try SnapshotInfo(content.header, bytes: content.fileBytes)
   }
 
   /// A new reader for the serialized state, positioned at the first block.
-  package var state: SnapshotState { content.state }
+  package var stateReader: SnapshotStateReader { content.state }
 
   /// Reads every block to verify its checksum.
   ///
   /// - Throws: Any error from `SnapshotStateReader.next`.
-  package func check() throws {
-    var reader = state
+  package func verify() throws {
+    var reader = stateReader
     while try reader.next() != nil {}
   }
 
   /// Returns whether the named file is readable, is intact on disk and matches `info`.
-  package static func holds(
+  package static func isValid(
     _ info: SnapshotInfo, _ name: String, group: UID, in directory: any StorageDirectory
   ) -> Bool {
     guard let file = try? SnapshotFile(name, group: group, in: directory), file.info == info else {
       return false
     }
     do {
-      file.content.forgetCached()
-      try file.check()
+      file.content.dropPageCache()
+      try file.verify()
       return true
     } catch {
       return false

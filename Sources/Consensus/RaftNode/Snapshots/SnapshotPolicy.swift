@@ -21,7 +21,7 @@ public struct SnapshotPolicy: Hashable, Sendable {
   /// The delay before a failed snapshot is retried. The default is 10 seconds.
   ///
   /// The delay doubles with each consecutive failure, up to 10 minutes.
-  public var pause = Duration.seconds(10)
+  public var retryInterval = Duration.seconds(10)
   /// The number of entries to keep before a snapshot, so that a lagging follower can catch up
   /// without a snapshot transfer. The default is 10,000.
   public var entriesKept: UInt64 = 10_000
@@ -48,7 +48,7 @@ public struct SnapshotPolicy: Hashable, Sendable {
   ///
   /// Each limit is a quarter of the quota. In the worst case, the log holds two snapshot intervals,
   /// the entries appended while the second snapshot is written, and partly compacted segments.
-  func fitting(_ quota: Int?) -> SnapshotPolicy {
+  func adjustedForQuota(_ quota: Int?) -> SnapshotPolicy {
     guard let quota else { return self }
     var policy = self
     policy.logBytesMax = quota / 4
@@ -61,43 +61,43 @@ public struct SnapshotPolicy: Hashable, Sendable {
 struct SnapshotSchedule {
   let policy: SnapshotPolicy
   /// The growth of the log since the newest published snapshot.
-  private var grown: Int
+  private var bytesSinceSnapshot: Int
   /// The growth of the log since the state was captured for the next snapshot.
-  private var grownSinceCapture = 0
+  private var bytesSinceCapture = 0
   private var notBefore = Duration.zero
   /// The backoff to apply after the next failure.
-  private var pause: Duration
-  private static let pauseMax = Duration.seconds(600)
+  private var backoff: Duration
+  private static let backoffMax = Duration.seconds(600)
   /// Whether the log has reached its quota, so that appends fail until it is compacted.
-  var isFull = false
+  var isAtQuota = false
 
-  init(_ policy: SnapshotPolicy, grown: Int) {
+  init(_ policy: SnapshotPolicy, bytesSinceSnapshot: Int) {
     self.policy = policy
-    self.grown = grown
-    pause = policy.pause
+    self.bytesSinceSnapshot = bytesSinceSnapshot
+    backoff = policy.retryInterval
   }
 
   /// Adds the worst-case disk usage of a batch: its size rounded up to pages, plus one page for the
   /// sync marker that follows if the log becomes idle.
-  mutating func appended(batch: Int) {
-    let bytes = Layout.pages(Layout.frame + batch) + Layout.page
-    grown += bytes
-    grownSinceCapture += bytes
+  mutating func didAppend(batchBytes: Int) {
+    let bytes = Layout.roundUpToPage(Layout.frame + batchBytes) + Layout.page
+    bytesSinceSnapshot += bytes
+    bytesSinceCapture += bytes
   }
 
-  mutating func captured() { grownSinceCapture = 0 }
+  mutating func didCapture() { bytesSinceCapture = 0 }
 
-  mutating func kept() {
-    grown = grownSinceCapture
+  mutating func didPublish() {
+    bytesSinceSnapshot = bytesSinceCapture
     notBefore = .zero
-    pause = policy.pause
+    backoff = policy.retryInterval
   }
 
   /// Backs off exponentially, because on a nearly full disk each attempt writes a lot of data
   /// before it fails.
-  mutating func failed(at now: Duration) {
-    notBefore = now + pause
-    pause = min(pause * 2, Self.pauseMax)
+  mutating func didFail(at now: Duration) {
+    notBefore = now + backoff
+    backoff = min(backoff * 2, Self.backoffMax)
   }
 
   /// Returns whether to request a snapshot now.
@@ -112,17 +112,18 @@ struct SnapshotSchedule {
   ///   - lastSnapshotBytes: The size of the last snapshot.
   ///   - now: The current monotonic time.
   mutating func isDue(
-    entries: UInt64, bytes: Int? = nil, lastBytes: Int, at now: Duration
+    entries: UInt64, bytes: Int? = nil, lastSnapshotBytes: Int, at now: Duration
   ) -> Bool {
     guard entries > 0, now >= notBefore else { return false }
     let reachedByteLimit =
       policy.logBytes.map {
-        isFull || (bytes ?? grown) >= min(max($0, lastBytes), policy.logBytesMax)
+        isAtQuota
+          || (bytes ?? bytesSinceSnapshot) >= min(max($0, lastSnapshotBytes), policy.logBytesMax)
       }
       ?? false
     let reachedEntryLimit = policy.entries.map { entries >= $0 } ?? false
     guard reachedByteLimit || reachedEntryLimit else { return false }
-    notBefore = now + policy.pause
+    notBefore = now + policy.retryInterval
     return true
   }
 }

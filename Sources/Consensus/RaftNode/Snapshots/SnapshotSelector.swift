@@ -13,7 +13,7 @@ struct SnapshotSelector {
   private(set) var newest: SnapshotFile?
   /// The snapshots before `newest`, which have not been verified.
   private(set) var older: [SnapshotName] = []
-  private(set) var damaged: [DamagedSnapshot] = []
+  private(set) var corrupt: [CorruptSnapshot] = []
 
   init(group: UID, in directory: any StorageDirectory) throws(LogError) {
     let names: [SnapshotName]
@@ -23,26 +23,26 @@ struct SnapshotSelector {
       throw LogError(error)
     }
     for name in names.sorted(by: >) {
-      if newest == nil { try look(at: name, group, directory) } else { older.append(name) }
+      if newest == nil { try selectIfValid(name, group, directory) } else { older.append(name) }
     }
-    if newest == nil, let snapshot = damaged.first {
+    if newest == nil, let snapshot = corrupt.first {
       throw LogError(
-        .damaged,
+        .corrupt,
         "\(directory.path)/\(snapshot.name) is corrupt (\(snapshot.reason)), and no other snapshot "
           + "records the cluster membership; replace this member")
     }
-    try setAside(in: directory)
+    try quarantineCorruptSnapshots(in: directory)
   }
 
-  private mutating func look(
-    at name: SnapshotName, _ group: UID, _ directory: any StorageDirectory
+  private mutating func selectIfValid(
+    _ name: SnapshotName, _ group: UID, _ directory: any StorageDirectory
   ) throws(LogError) {
     do {
       let file = try SnapshotFile(name.description, group: group, in: directory)
       guard file.info.name == name else {
         throw FormatError(.inconsistent, "the header identifies the file as \(file.info.name)")
       }
-      try file.check()
+      try file.verify()
       newest = file
     } catch let error as FormatError {
       let path = "\(directory.path)/\(name)"
@@ -53,22 +53,22 @@ struct SnapshotSelector {
           "\(path) was written by a newer version (\(error.message)); upgrade to open it")
       case .foreign:
         throw LogError(.foreign, "\(path): \(error.message); move it out of the data directory")
-      default: damaged.append(DamagedSnapshot(name: name, reason: error.message))
+      default: corrupt.append(CorruptSnapshot(name: name, reason: error.message))
       }
     } catch let error as StorageError {
       guard error.isReadFailure else { throw LogError(error) }
-      damaged.append(DamagedSnapshot(name: name, reason: "\(error)"))
+      corrupt.append(CorruptSnapshot(name: name, reason: "\(error)"))
     } catch {
       preconditionFailure("unexpected error type: \(error)")
     }
   }
 
-  private func setAside(in directory: any StorageDirectory) throws(LogError) {
-    guard !damaged.isEmpty else { return }
-    let quarantine = DirectoryEvidence.Names.quarantine
+  private func quarantineCorruptSnapshots(in directory: any StorageDirectory) throws(LogError) {
+    guard !corrupt.isEmpty else { return }
+    let quarantine = DirectoryEvidence.FileNames.quarantine
     do {
       var steps: [DiskStep] = [.makeDirectory(quarantine)]
-      for snapshot in damaged {
+      for snapshot in corrupt {
         let name = snapshot.name.description
         steps.append(.rename(name, to: try directory.quarantineName(name)))
       }
@@ -85,7 +85,7 @@ struct SnapshotSelector {
 }
 
 /// A snapshot that failed verification at startup and was moved to `quarantine/`.
-package struct DamagedSnapshot: Hashable, Sendable {
+package struct CorruptSnapshot: Hashable, Sendable {
   package var name: SnapshotName
   package var reason: String
 }

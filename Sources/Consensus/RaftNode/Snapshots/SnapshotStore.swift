@@ -85,7 +85,7 @@ struct SnapshotStore {
   }
 
   private mutating func quarantine(_ info: SnapshotInfo, on lane: inout SnapshotLane) {
-    let (name, quarantine) = (info.name.description, DirectoryEvidence.Names.quarantine)
+    let (name, quarantine) = (info.name.description, DirectoryEvidence.FileNames.quarantine)
     guard !hasQuarantined else { return lane.remove(name) }
     hasQuarantined = true
     lane.append(

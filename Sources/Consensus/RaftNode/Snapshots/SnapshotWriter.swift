@@ -14,12 +14,12 @@ package struct SnapshotWriter: Sendable {
   ///
   /// Writes are page-aligned so that they can bypass the page cache. Otherwise a sync of the log
   /// would have to wait for the snapshot's dirty pages.
-  private static let pieceBytes = 256 << 10
+  private static let chunkBytes = 256 << 10
 
   private var encoder = SnapshotEncoder()
   /// Encoded data that has not been written yet.
-  private var gathered: [Bytes] = []
-  private var gatheredBytes = 0
+  private var buffered: [Bytes] = []
+  private var bufferedBytes = 0
   private var offset = 0
 
   package init() {}
@@ -33,7 +33,7 @@ package struct SnapshotWriter: Sendable {
   package mutating func add(_ state: Bytes) -> [DiskStep] { write(encoder.block(state)) }
 
   package mutating func finish() -> [DiskStep] {
-    gathered.append(encoder.finish())
+    buffered.append(encoder.finish())
     // Write the final partial page separately, because it cannot use direct I/O.
     let remaining = joined()
     let alignedCount = remaining.count / Layout.page * Layout.page
@@ -43,28 +43,28 @@ package struct SnapshotWriter: Sendable {
   }
 
   /// The step that closes an abandoned snapshot. The node removes the file.
-  package var abandon: DiskStep { .close(Self.file) }
+  package var abandonStep: DiskStep { .close(Self.file) }
 
   /// The size of the file in bytes, which is valid after `finish()`.
   package var bytes: Int { encoder.count + SnapshotFooter.bytes }
 
   private mutating func write(_ bytes: Bytes) -> [DiskStep] {
-    gathered.append(bytes)
-    gatheredBytes += bytes.count
-    guard gatheredBytes >= Self.pieceBytes else { return [] }
+    buffered.append(bytes)
+    bufferedBytes += bytes.count
+    guard bufferedBytes >= Self.chunkBytes else { return [] }
     let data = joined()
     let alignedCount = data.count / Layout.page * Layout.page
     defer {
-      gathered = [data[alignedCount..<data.count]]
-      gatheredBytes = data.count - alignedCount
+      buffered = [data[alignedCount..<data.count]]
+      bufferedBytes = data.count - alignedCount
       offset += alignedCount
     }
     return [.write(Self.file, data[0..<alignedCount], at: offset)]
   }
 
   private func joined() -> Bytes {
-    var writer = ByteWriter(capacity: gatheredBytes + SnapshotFooter.bytes)
-    for bytes in gathered { writer.bytes(bytes.span) }
+    var writer = ByteWriter(capacity: bufferedBytes + SnapshotFooter.bytes)
+    for bytes in buffered { writer.bytes(bytes.span) }
     return writer.finish()
   }
 }

@@ -116,7 +116,7 @@ struct FileReceiver {
   func stagedSegment(_ uid: UID) -> IncomingSegment? { staged?.info.uid == uid ? staged : nil }
 
   /// Ends a segment's verification. Returns the segment, unless it was discarded or superseded.
-  mutating func finishInspection(of uid: UID) -> IncomingSegment? {
+  mutating func finishVerification(of uid: UID) -> IncomingSegment? {
     staged?.info.uid == uid ? staged.take() : nil
   }
 

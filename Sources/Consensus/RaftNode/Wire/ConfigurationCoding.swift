@@ -56,7 +56,8 @@ extension Configuration {
   init(from reader: inout ByteReader) throws(FormatError) {
     let version = try reader.u8()
     guard version == Self.version else {
-      throw FormatError(.unsupported, "unsupported configuration version \(version)", at: reader.offset)
+      throw FormatError(
+        .unsupported, "unsupported configuration version \(version)", at: reader.offset)
     }
     let rawJoint = try reader.u8()
     let joint = JointTransition(rawValue: rawJoint)

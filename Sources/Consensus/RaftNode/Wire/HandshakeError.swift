@@ -23,7 +23,7 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
     switch self {
     case .unsupportedVersions(let versions):
       "the peer supports protocol versions \(versions), but this node supports "
-        + "\(Hello.versionsSpoken); upgrade the older node first"
+        + "\(Hello.supportedVersions); upgrade the older node first"
     case .duplicateID(let id):
       "both nodes have ID \(id); give each node its own ID and data directory"
     case .groupMismatch(let peer, let local):

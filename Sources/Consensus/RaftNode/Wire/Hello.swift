@@ -31,25 +31,25 @@ package struct Hello: Hashable, Sendable {
   /// A longer address is omitted. Members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
-  package static let versionsSpoken: ClosedRange<UInt16> = 1...1
+  package static let supportedVersions: ClosedRange<UInt16> = 1...1
 
   package var versions: ClosedRange<UInt16>
-  package var announcement: PeerIdentity
+  package var identity: PeerIdentity
   /// The sender's recent boots, ending with the current one. Empty until it belongs to a cluster.
   package var boots: [Boot]
   /// The highest term that the sender has received from the recipient, or 0 if unknown.
   ///
   /// A recipient whose stored term is lower has lost its hard state, including its vote.
-  package var heard: Term
+  package var observedTerm: Term
   /// The sender's address, which lets a recipient that does not know it connect back. May be empty.
   package var address: String
 
   package init(
-    _ identity: PeerIdentity, boots: [Boot] = [], heard: Term = 0, address: String = "",
-    versions: ClosedRange<UInt16> = Hello.versionsSpoken
+    _ identity: PeerIdentity, boots: [Boot] = [], observedTerm: Term = 0, address: String = "",
+    versions: ClosedRange<UInt16> = Hello.supportedVersions
   ) {
-    self.announcement = identity
-    self.heard = heard
+    self.identity = identity
+    self.observedTerm = observedTerm
     self.address = address.utf8.count <= Self.addressBytesMax ? address : ""
     self.boots = boots.suffix(Self.bootsMax)
     self.versions = versions
@@ -61,12 +61,12 @@ package struct Hello: Hashable, Sendable {
     writer.u32(Self.magic)
     writer.u16(versions.lowerBound)
     writer.u16(versions.upperBound)
-    writer.u8(announcement.group == nil ? 0 : announcement.isFormed ? 2 : 1)
+    writer.u8(identity.group == nil ? 0 : identity.isBootstrapped ? 2 : 1)
     writer.fill(0, count: 3)
-    writer.u64(announcement.id)
-    writer.uid(announcement.incarnation)
-    writer.uid(announcement.group ?? UID(high: 0, low: 0))
-    writer.u64(heard)
+    writer.u64(identity.id)
+    writer.uid(identity.incarnation)
+    writer.uid(identity.group ?? UID(high: 0, low: 0))
+    writer.u64(observedTerm)
     writer.u32(UInt32(boots.count))
     for boot in boots {
       writer.u64(boot.counter)
@@ -94,7 +94,7 @@ package struct Hello: Hashable, Sendable {
     let id = try reader.u64()
     let incarnation = try reader.uid()
     let group = try reader.uid()
-    heard = try reader.counter()
+    observedTerm = try reader.counter()
     let count = Int(try reader.u32())
     guard oldest <= newest, state <= 2, count <= Self.bootsMax
     else {
@@ -102,8 +102,8 @@ package struct Hello: Hashable, Sendable {
         .inconsistent, "handshake has an invalid version range, state or boot count", at: 8)
     }
     versions = oldest...newest
-    announcement = PeerIdentity(
-      id: id, incarnation: incarnation, group: state == 0 ? nil : group, isFormed: state == 2)
+    identity = PeerIdentity(
+      id: id, incarnation: incarnation, group: state == 0 ? nil : group, isBootstrapped: state == 2)
     boots = []
     for _ in 0..<count {
       boots.append(Boot(counter: try reader.counter(), random: try reader.u64()))

@@ -35,7 +35,7 @@ extension Packet {
       message = .append(try request.with(batches, through: last))
     case .snapshot, .segment:
       chunk = attachment
-      message = .chunk(try reader.chunk(attachment, isOfSegment: header.kind == .segment))
+      message = .chunk(try reader.chunk(attachment, isSegment: header.kind == .segment))
     case .preVote: message = .preVote(try reader.vote())
     case .preVoteReply: message = .preVoteReply(try reader.voteReply())
     case .vote: message = .vote(try reader.vote())
@@ -49,10 +49,10 @@ extension Packet {
       batches = try Self.batches(attachment, group)
       message = .propose(try reader.propose(batches))
     case .proposeReply: message = .proposeReply(try reader.proposeReply())
-    case .lookUp: message = .lookUp(try reader.lookUp())
-    case .lookUpReply:
+    case .repair: message = .repair(try reader.repair())
+    case .repairReply:
       batches = try Self.batches(attachment, group)
-      message = .lookUpReply(try reader.lookUpReply())
+      message = .repairReply(try reader.repairReply())
     }
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "trailing bytes after the message fields", at: end)
@@ -141,7 +141,7 @@ extension AppendRequest {
 extension PacketKind {
   fileprivate var hasAttachment: Bool {
     switch self {
-    case .append, .snapshot, .segment, .propose, .lookUpReply: true
+    case .append, .snapshot, .segment, .propose, .repairReply: true
     default: false
     }
   }
@@ -173,7 +173,8 @@ private struct PacketHeader {
     }
     guard fieldBytes <= Packet.fieldBytesMax else {
       throw FormatError(
-        .outOfRange, "message fields have \(fieldBytes) bytes (limit \(Packet.fieldBytesMax))", at: 32)
+        .outOfRange, "message fields have \(fieldBytes) bytes (limit \(Packet.fieldBytesMax))",
+        at: 32)
     }
     self.kind = kind
   }

@@ -48,18 +48,19 @@ extension ByteWriter {
       appendReply(reply)
       return .appendReply
     case .chunk(let request):
-      precondition(request.bytes == chunk.count, "chunk has \(chunk.count) bytes, expected \(request.bytes)")
-      let kind = shipment(request.shipment)
+      precondition(
+        request.bytes == chunk.count, "chunk has \(chunk.count) bytes, expected \(request.bytes)")
+      let kind = transferFile(request.file)
       u64(UInt64(request.offset))
-      session(request.session)
-      u64(request.contact)
+      epoch(request.epoch)
+      u64(request.firstContactIndex)
       u32(CRC32C.checksum(chunk.span))
       return kind
     case .chunkReply(let reply):
       uid(reply.uid)
       u8(reply.received == nil ? 0 : 1)
       u64(UInt64(reply.received ?? 0))
-      session(reply.session)
+      epoch(reply.epoch)
       return .chunkReply
     case .timeoutNow: return .timeoutNow
     case .read(let request):
@@ -75,7 +76,7 @@ extension ByteWriter {
     case .propose(let request):
       u64(request.proposal.id.rawValue)
       boot(request.boot)
-      u64(request.number)
+      u64(request.sequence)
       u8(request.proposal.fence == nil ? 0 : 1)
       u64(request.proposal.fence ?? 0)
       return .propose
@@ -84,14 +85,14 @@ extension ByteWriter {
       boot(reply.boot)
       outcome(reply.outcome)
       return .proposeReply
-    case .lookUp(let request):
+    case .repair(let request):
       u64(request.first)
       u64(request.last)
-      return .lookUp
-    case .lookUpReply(let reply):
+      return .repair
+    case .repairReply(let reply):
       u64(reply.first)
       u64(reply.compacted)
-      return .lookUpReply
+      return .repairReply
     }
   }
 
@@ -124,7 +125,7 @@ extension ByteWriter {
     u64(boot.random)
   }
 
-  private mutating func session(_ epoch: ReplicationEpoch) {
+  private mutating func epoch(_ epoch: ReplicationEpoch) {
     u64(epoch.addedAt)
     u8(epoch.boot == nil ? 0 : 1)
     boot(epoch.boot ?? Boot(counter: 0, random: 0))
@@ -133,7 +134,7 @@ extension ByteWriter {
   private mutating func vote(_ request: VoteRequest) {
     u64(request.term)
     position(request.last)
-    uid(request.voter)
+    uid(request.voterIncarnation)
     u8(request.isTransfer ? 1 : 0)
   }
 
@@ -145,8 +146,8 @@ extension ByteWriter {
   private mutating func append(_ request: AppendRequest) {
     position(request.previous)
     u64(request.commit)
-    session(request.session)
-    u64(request.contact)
+    epoch(request.epoch)
+    u64(request.firstContactIndex)
     u8(request.acknowledged == nil ? 0 : 1)
     position(request.acknowledged ?? LogPosition())
     u64(request.round)
@@ -163,19 +164,19 @@ extension ByteWriter {
       u64(previous)
       position(hint)
     case .bootMismatch: u8(AppendResultKind.bootMismatch.rawValue)
-    case .earlierTerm: u8(AppendResultKind.earlierTerm.rawValue)
+    case .staleTerm: u8(AppendResultKind.staleTerm.rawValue)
     case .busy: u8(AppendResultKind.busy.rawValue)
-    case .lacks(let index):
-      u8(AppendResultKind.lacks.rawValue)
+    case .entryLost(let index):
+      u8(AppendResultKind.entryLost.rawValue)
       u64(index)
     }
-    session(reply.session)
+    epoch(reply.epoch)
     u64(reply.round)
-    let (seconds, attoseconds) = reply.promise.components
+    let (seconds, attoseconds) = reply.voteLease.components
     u64(UInt64(clamping: seconds * 1_000_000_000 + attoseconds / 1_000_000_000))
   }
 
-  private mutating func shipment(_ file: TransferFile) -> PacketKind {
+  private mutating func transferFile(_ file: TransferFile) -> PacketKind {
     switch file {
     case .snapshot(let info):
       snapshot(info)

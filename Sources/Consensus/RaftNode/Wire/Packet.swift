@@ -101,8 +101,8 @@ enum PacketKind: UInt8 {
   case readReply = 11
   case propose = 12
   case proposeReply = 13
-  case lookUp = 14
-  case lookUpReply = 15
+  case repair = 14
+  case repairReply = 15
   case segment = 16
 }
 
@@ -123,7 +123,7 @@ enum AppendResultKind: UInt8 {
   case matched = 1
   case rejected = 2
   case bootMismatch = 3
-  case earlierTerm = 4
+  case staleTerm = 4
   case busy = 5
-  case lacks = 6
+  case entryLost = 6
 }

@@ -35,7 +35,7 @@ struct PacketReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
-  private mutating func session() throws(FormatError) -> ReplicationEpoch {
+  private mutating func epoch() throws(FormatError) -> ReplicationEpoch {
     let addedAt = try reader.counter()
     let isKnown = try flag()
     let boot = try boot()
@@ -45,7 +45,7 @@ struct PacketReader: ~Escapable {
   @_lifetime(self: copy self)
   mutating func vote() throws(FormatError) -> VoteRequest {
     VoteRequest(
-      term: try reader.counter(), last: try position(), voter: try reader.uid(),
+      term: try reader.counter(), last: try position(), voterIncarnation: try reader.uid(),
       isTransfer: try flag())
   }
 
@@ -58,8 +58,8 @@ struct PacketReader: ~Escapable {
   @_lifetime(self: copy self)
   mutating func append() throws(FormatError) -> (request: AppendRequest, last: LogIndex) {
     var request = AppendRequest(
-      previous: try position(), commit: try reader.counter(), session: try session(),
-      contact: try reader.counter())
+      previous: try position(), commit: try reader.counter(), epoch: try epoch(),
+      firstContactIndex: try reader.counter())
     let isAcknowledged = try flag()
     let acknowledged = try position()
     request.acknowledged = isAcknowledged ? acknowledged : nil
@@ -78,23 +78,23 @@ struct PacketReader: ~Escapable {
     case .matched: result = .matched(try reader.counter())
     case .rejected: result = .rejected(previous: try reader.counter(), hint: try position())
     case .bootMismatch: result = .bootMismatch
-    case .earlierTerm: result = .earlierTerm
+    case .staleTerm: result = .staleTerm
     case .busy: result = .busy
-    case .lacks: result = .lacks(try reader.counter())
+    case .entryLost: result = .entryLost(try reader.counter())
     }
     return AppendReply(
-      result, session: try session(), round: try reader.u64(),
-      promise: .nanoseconds(Int64(try reader.counter())))
+      result, epoch: try epoch(), round: try reader.u64(),
+      voteLease: .nanoseconds(Int64(try reader.counter())))
   }
 
   @_lifetime(self: copy self)
   mutating func chunk(
-    _ bytes: Bytes, isOfSegment: Bool
+    _ bytes: Bytes, isSegment: Bool
   ) throws(FormatError) -> FileChunk {
     let chunk = FileChunk(
-      shipment: try isOfSegment ? .segment(segment()) : .snapshot(snapshot()), offset: try size(),
-      bytes: bytes.count, session: try session(),
-      contact: try reader.counter())
+      file: try isSegment ? .segment(segment()) : .snapshot(snapshot()), offset: try size(),
+      bytes: bytes.count, epoch: try epoch(),
+      firstContactIndex: try reader.counter())
     guard try reader.u32() == CRC32C.checksum(bytes.span) else {
       throw FormatError(.badChecksum, "chunk checksum mismatch")
     }
@@ -125,7 +125,7 @@ struct PacketReader: ~Escapable {
     let uid = try reader.uid()
     let isAccepted = try flag()
     let received = try size()
-    return FileChunkReply(uid: uid, received: isAccepted ? received : nil, session: try session())
+    return FileChunkReply(uid: uid, received: isAccepted ? received : nil, epoch: try epoch())
   }
 
   @_lifetime(self: copy self)
@@ -157,11 +157,12 @@ struct PacketReader: ~Escapable {
     // uncompressed.
     let bytes = PayloadBatch.bytes(of: batch)
     guard bytes <= Layout.entryBytesMax else {
-      throw FormatError(.inconsistent, "proposal has \(bytes) bytes (limit \(Layout.entryBytesMax))")
+      throw FormatError(
+        .inconsistent, "proposal has \(bytes) bytes (limit \(Layout.entryBytesMax))")
     }
     let proposal = Proposal(
       id: id, count: batch.header.count, bytes: bytes, fence: isFenced ? fence : nil)
-    return ProposeRequest(proposal: proposal, boot: boot, number: sequence)
+    return ProposeRequest(proposal: proposal, boot: boot, sequence: sequence)
   }
 
   @_lifetime(self: copy self)
@@ -171,12 +172,12 @@ struct PacketReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
-  mutating func lookUp() throws(FormatError) -> RepairRequest {
+  mutating func repair() throws(FormatError) -> RepairRequest {
     RepairRequest(first: try reader.counter(), last: try reader.counter())
   }
 
   @_lifetime(self: copy self)
-  mutating func lookUpReply() throws(FormatError) -> RepairReply {
+  mutating func repairReply() throws(FormatError) -> RepairReply {
     RepairReply(first: try reader.counter(), compacted: try reader.counter())
   }
 

@@ -24,12 +24,12 @@ package struct PeerRegistry: Sendable {
 
   /// Validates a peer's handshake against this node's identity, and records the peer's boot.
   package mutating func meet(_ hello: Hello, own: PeerIdentity) throws(HandshakeError) {
-    let other = hello.announcement
-    guard hello.versions.overlaps(Hello.versionsSpoken) else {
+    let other = hello.identity
+    guard hello.versions.overlaps(Hello.supportedVersions) else {
       throw .unsupportedVersions(hello.versions)
     }
     guard other.id != own.id else { throw .duplicateID(other.id) }
-    if own.isFormed, other.isFormed, own.group != other.group {
+    if own.isBootstrapped, other.isBootstrapped, own.group != other.group {
       throw .groupMismatch(peer: other.group!, local: own.group!)
     }
     try meet(hello.boots, of: other)

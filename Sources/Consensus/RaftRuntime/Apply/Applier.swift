@@ -26,7 +26,7 @@ package protocol AnyApplier: AnyObject, Sendable {
   ///
   /// - Parameter readers: Each must be a `ReadWaiter<Machine>`. This is not checked.
   @unsafe func read(_ readers: [AnyReadWaiter], at index: LogIndex, since time: Duration)
-  /// - Parameter isAsked: somebody wants one, whatever it leaves out.
+  /// - Parameter hasSentTimeoutNow: somebody wants one, whatever it leaves out.
   /// - Returns: nil where none is to be taken.
   func capture(isAsked: Bool) throws -> (LogIndex, StateCapture)?
   /// Who has waited since then for an entry behind `index` waits no longer: it does not come.
@@ -102,7 +102,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     // An entry for which it came could be read after all.
     guard index > applied else { return }
     try change { machine in
-      var state = StateReader(snapshot.state)
+      var state = StateReader(snapshot.stateReader)
       try machine.restore(&state)
       try machine.didApplyBatch(at: index)
     }

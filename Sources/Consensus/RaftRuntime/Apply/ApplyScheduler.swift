@@ -110,7 +110,7 @@ final class ApplyScheduler: @unchecked Sendable {
     state = .waitingToRetry
     if error.code != .compacted { reporter.entriesUnreadable(error) }
     if !error.isTransient, let member = context.stage.member {
-      context.step(.unreadable(member.node.applied + 1, isVital: true))
+      context.step(.entryUnreadable(member.node.applied + 1, isRequired: true))
     }
     host.execute(at: host.now + Self.readRetryDelay) { [self] in
       state = .idle
@@ -133,7 +133,7 @@ final class ApplyScheduler: @unchecked Sendable {
       switch result {
       case .success:
         advanceTarget(to: name.index)
-        context.step(.restored(uid))
+        context.step(.snapshotRestored(uid))
       case .failure(let error): fail("\(name) cannot be restored: \(error)")
       }
     }

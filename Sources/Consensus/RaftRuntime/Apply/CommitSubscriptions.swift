@@ -65,8 +65,8 @@ final class CommitSubscriptions: @unchecked Sendable {
   /// If they were compacted during the read, the retry reports that.
   private func retry(_ request: Request, after error: LogError, context: some NodeContext) {
     guard let member = context.stage.member else { return request.reply.fail(.stopped) }
-    if !error.isTransient { context.step(.unreadable(request.index, isVital: false)) }
-    if member.node.isAlone, member.node.isKnownToLack(request.index) {
+    if !error.isTransient { context.step(.entryUnreadable(request.index, isRequired: false)) }
+    if member.node.isSoleMember, member.node.isKnownCorrupt(request.index) {
       return request.reply.fail(ReplicatedLogError(.storage, "\(error)"))
     }
     awaitingRetry.append(request)

@@ -19,7 +19,7 @@ package struct CommittedPage: Sendable {
         }
       }
     } catch {
-      throw LogError(.damaged, "cannot decode the entries before index \(next): \(error)")
+      throw LogError(.corrupt, "cannot decode the entries before index \(next): \(error)")
     }
   }
 }

@@ -62,7 +62,7 @@ final class SnapshotCoordinator: @unchecked Sendable {
     case .success(let (index, state)?):
       current?.index = index
       capture = state
-      context.step(.captured(index))
+      context.step(.snapshotCaptured(index))
       // The node does not save the state if it already has a newer snapshot.
       capture = nil
     case .success(nil):

@@ -73,7 +73,7 @@ public struct StateReader {
     next = { nil }
   }
 
-  init(_ state: SnapshotState) {
+  init(_ state: SnapshotStateReader) {
     var state = state
     remaining = state.remaining
     next = { try state.next() }

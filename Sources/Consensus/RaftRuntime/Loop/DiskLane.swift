@@ -35,7 +35,7 @@ final class DiskLane: @unchecked Sendable {
       try executor.run(scribe.finish())
       return scribe.bytes
     } catch {
-      try? executor.run(scribe.abandon)
+      try? executor.run(scribe.abandonStep)
       throw error
     }
   }

@@ -18,9 +18,9 @@ final class NodeIO: Sendable {
   /// Indexed by `NodeLane.rawValue`.
   private let diskLanes: [DiskLane]
   /// The batch offsets of the segment that was last read for the state machine.
-  private let applyBatchCache = BatchIndex()
+  private let applyBatchCache = BatchIndexCache()
   /// The batch offsets of the segment that was last read for a peer or a subscriber.
-  private let readerBatchCache = BatchIndex()
+  private let readerBatchCache = BatchIndexCache()
 
   init(_ directory: any StorageDirectory, host: any NodeHost, reporter: NodeReporter) {
     self.host = host
@@ -60,7 +60,7 @@ final class NodeIO: Sendable {
       if lane == .writer { throttle.wrote() }
       let failure = diskLanes[lane.rawValue].execute(job)
       if lane == .writer { reporter.recordWrite(host.now - start) }
-      host.execute { [id = job.id] in context.step(.finished(id, failure)) }
+      host.execute { [id = job.id] in context.step(.jobCompleted(id, failure)) }
     }
   }
 
@@ -77,7 +77,7 @@ final class NodeIO: Sendable {
       Result { () throws(LogError) in try scrub.run(in: directory) }
     } then: { [reporter] in
       reporter.scrubbed(bytes: scrub.bytes)
-      context.step(.examined(uid, $0))
+      context.step(.segmentScrubbed(uid, $0))
     }
   }
 
@@ -86,7 +86,7 @@ final class NodeIO: Sendable {
     run(on: .reader) { directory in
       Result { () throws(LogError) in try segment.run(in: directory) }
     } then: {
-      context.step(.inspected(segment.info.uid, $0))
+      context.step(.segmentVerified(segment.info.uid, $0))
     }
   }
 
@@ -94,10 +94,10 @@ final class NodeIO: Sendable {
     let isScrub = SnapshotName(file) != nil
     let isLocal = isScrub || file == SnapshotWriter.file
     run(on: isLocal ? .capture : .reader) { directory in
-      SnapshotFile.holds(info, file, group: group, in: directory)
+      SnapshotFile.isValid(info, file, group: group, in: directory)
     } then: { [reporter] isValid in
       if isScrub { reporter.scrubbed(bytes: info.bytes) }
-      context.step(.verified(info.uid, isSound: isValid))
+      context.step(.snapshotVerified(info.uid, isValid: isValid))
     }
   }
 
@@ -107,7 +107,7 @@ final class NodeIO: Sendable {
     run(on: .capture) { [self] _ in
       Result { try diskLanes[NodeLane.capture.rawValue].write(capture, behind: header) }
     } then: {
-      context.step(.saved(header.uid, $0))
+      context.step(.snapshotSaved(header.uid, $0))
     }
   }
 
@@ -117,7 +117,7 @@ final class NodeIO: Sendable {
       try? directory.open(file, .read).read(chunk.bytes, at: chunk.offset)
     } then: { [host] bytes in
       guard let bytes, bytes.count == chunk.bytes else {
-        return context.step(.fileGone(chunk.shipment.uid))
+        return context.step(.fileUnavailable(chunk.file.uid))
       }
       // A lost chunk is sent again with a later heartbeat.
       _ = host.send(Packet(envelope, chunk: bytes))
@@ -135,7 +135,7 @@ final class NodeIO: Sendable {
   /// Reads entries for the state machine. Call this on the state machine's lane.
   func readForApply(_ source: EntrySource, bytesMax: Int) throws(LogError) -> [StoredBatch] {
     // Later entries will also be in memory, as long as the state machine keeps up.
-    if source.isInMemory { applyBatchCache.forget() }
+    if source.isInMemory { applyBatchCache.clear() }
     return try source.read(bytesMax: bytesMax, in: directory, applyBatchCache)
   }
 }

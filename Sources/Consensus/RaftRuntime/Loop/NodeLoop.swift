@@ -119,7 +119,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     member.applyScheduler.applyPendingEntries(of: member)
     member.snapshots.update(
       newestIndex: member.node.snapshotIndex, isSaving: member.node.isTakingSnapshot)
-    if member.scrubs.areAwaited, !member.node.isHealing {
+    if member.scrubs.areAwaited, !member.node.isScrubbingOrRepairing {
       member.scrubs.finish(segments: member.node.storage.segments.count)
     }
     subscriptions.resumeSubscribers(of: member, context: self)
@@ -145,20 +145,20 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     case .execute(let lane, let job): io.execute(job, on: lane, context: self)
     case .fetch(let id, let source, let bytesMax):
       io.fetch(id, from: source, bytesMax: bytesMax, context: self)
-    case .examine(let uid, let scrub): io.scrubSegment(uid, scrub, context: self)
-    case .inspect(let segment): io.verifySegment(segment, context: self)
-    case .verify(let file, let info):
+    case .scrubSegment(let uid, let scrub): io.scrubSegment(uid, scrub, context: self)
+    case .verifySegment(let segment): io.verifySegment(segment, context: self)
+    case .verifySnapshot(let file, let info):
       io.verifySnapshot(file, info, group: member.node.group, context: self)
     case .apply(let index): member.applyScheduler.advanceTarget(to: index)
-    case .restore(let name, let uid):
+    case .restoreSnapshot(let name, let uid):
       member.applyScheduler.restore(name, uid: uid, group: member.node.group)
-    case .capture: member.snapshots.takeAutomaticSnapshot()
-    case .save(let header): member.snapshots.save(header)
+    case .captureSnapshot: member.snapshots.takeAutomaticSnapshot()
+    case .saveSnapshot(let header): member.snapshots.save(header)
     case .resolve(let id, let outcome): proposals.resolve(id, outcome, context: self)
     case .readReady(let id, let index): proposals.completeRead(id, at: index)
     case .readFailed(let id, let reason): proposals.rejectRead(id, reason)
-    case .misbehaved(_, let violation): peers.rejectCurrentPacket(violation)
-    case .role(let role, let term, let leader):
+    case .protocolViolation(_, let violation): peers.rejectCurrentPacket(violation)
+    case .roleChanged(let role, let term, let leader):
       peers.leaderChanged(to: leader)
       reporter.roleChanged(to: role, term: term, leader: leader)
     case .halt(let reason): halted(reason)
@@ -169,17 +169,18 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 
   private func handle(_ report: NodeReport, _ member: MemberNode) {
     switch report {
-    case .damaged(let file, let fault, let unreadable):
+    case .corrupt(let file, let fault, let unreadable):
       member.scrubs.found(file, fault)
       reporter.fileCorrupt(file, fault: fault, unreadable: unreadable)
-    case .healed(let file):
+    case .repaired(let file):
       member.scrubs.healed(file)
       reporter.fileRepaired(file)
     case .snapshotFailed(let reason): member.snapshots.recordFailure(reason)
-    case .stranger(let peer, let incarnation): reporter.incarnationMismatch(peer, incarnation)
-    case .fullDisk(let error): reporter.diskFull(error)
+    case .incarnationMismatch(let peer, let incarnation):
+      reporter.incarnationMismatch(peer, incarnation)
+    case .diskFull(let error): reporter.diskFull(error)
     case .storageWarning(let error): reporter.storage.report(warning: error)
-    case .resigned(let reason): reporter.steppedDown(reason)
+    case .steppedDown(let reason): reporter.steppedDown(reason)
     }
   }
 

@@ -79,8 +79,8 @@ struct NodeMetrics {
       let gauges = peers[peer.id] ?? gauges(for: peer.id)
       peers[peer.id] = gauges
       gauges.lag.record(status.last.index - min(peer.match, status.last.index))
-      gauges.arrived.record(peer.delivery?.arrived ?? 0)
-      gauges.whole.record(peer.delivery?.bytes ?? 0)
+      gauges.arrived.record(peer.transfer?.received ?? 0)
+      gauges.whole.record(peer.transfer?.bytes ?? 0)
     }
   }
 

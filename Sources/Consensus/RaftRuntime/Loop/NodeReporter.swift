@@ -62,7 +62,7 @@ final class NodeReporter: @unchecked Sendable {
       metadata: ["at": "\(addresses.map(\.address).joined(separator: " "))"])
   }
 
-  func snapshotQuarantined(_ snapshot: DamagedSnapshot) {
+  func snapshotQuarantined(_ snapshot: CorruptSnapshot) {
     metrics.damages.increment()
     // Falling back to the previous snapshot counts as a repair.
     metrics.heals.increment()
@@ -80,7 +80,7 @@ final class NodeReporter: @unchecked Sendable {
         "waiting to be added to the cluster",
         metadata: ["command": "RAFT ADD \(address.id) \(address.address)"])
     }
-    if let lossRecord = node.mark {
+    if let lossRecord = node.lossRecord {
       logger.warning(
         "node may have lost acknowledged entries; it cannot lead until it has caught up",
         metadata: ["loss_record": "\(lossRecord)"])

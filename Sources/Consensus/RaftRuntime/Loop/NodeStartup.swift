@@ -52,11 +52,11 @@ final class NodeStartup: @unchecked Sendable {
   func begin() {
     withDirectory { [host] directory in
       var random = HostRandom(host: host)
-      return try NodeOpener.belonging(of: directory, using: &random)
+      return try NodeOpener.bootstrapState(of: directory, using: &random)
     } then: { [self] stored in
       switch stored {
       case .member(let group): open(group)
-      case .forming(let file):
+      case .bootstrapping(let file):
         if options.join.isEmpty { bootstrap(file) } else { findCluster(file) }
       }
     }
@@ -99,7 +99,7 @@ final class NodeStartup: @unchecked Sendable {
     }
   }
 
-  func acceptedHandshake(from peer: PeerIdentity) { advanceBootstrap { $0.hear(peer) } }
+  func acceptedHandshake(from peer: PeerIdentity) { advanceBootstrap { $0.receive(peer) } }
 
   private func bootstrap(_ file: BootstrapFile) {
     do throws(BootstrapError) {
@@ -107,10 +107,10 @@ final class NodeStartup: @unchecked Sendable {
         options.id, peers: options.peers.map { ($0.id, $0.address) }, file: file)
       let effects = bootstrap.start()
       state = .bootstrapping(bootstrap, file)
-      peers.listen(as: bootstrap.announcement)
+      peers.listen(as: bootstrap.identity)
       execute(effects)
       if case .bootstrapping(let bootstrap, _) = state {
-        reporter.waitingForInitialMembers(bootstrap.missing)
+        reporter.waitingForInitialMembers(bootstrap.missingPeers)
       }
     } catch {
       fail(.invalidOptions, error.message)
@@ -119,11 +119,13 @@ final class NodeStartup: @unchecked Sendable {
 
   private func advanceBootstrap(_ body: (inout ClusterBootstrap) -> [ClusterBootstrap.Effect]) {
     guard case .bootstrapping(var bootstrap, let file) = state else { return }
-    let missing = bootstrap.missing
+    let missing = bootstrap.missingPeers
     let effects = body(&bootstrap)
     state = .bootstrapping(bootstrap, file)
-    peers.listen(as: bootstrap.announcement)
-    if bootstrap.missing != missing { reporter.waitingForInitialMembers(bootstrap.missing) }
+    peers.listen(as: bootstrap.identity)
+    if bootstrap.missingPeers != missing {
+      reporter.waitingForInitialMembers(bootstrap.missingPeers)
+    }
     execute(effects)
   }
 
@@ -133,20 +135,20 @@ final class NodeStartup: @unchecked Sendable {
       let seed = host.nextRandom()
       switch effect {
       case .save(let members):
-        let agreed = BootstrapFile(incarnation: file.incarnation, founders: members)
+        let agreed = BootstrapFile(incarnation: file.incarnation, initialConfiguration: members)
         state = .bootstrapping(bootstrap, agreed)
         withDirectory {
           try agreed.write(in: $0)
         } then: { [self] in
-          advanceBootstrap { $0.saved() }
+          advanceBootstrap { $0.didSave() }
         }
       case .announce: host.announce()
-      case .form(let members):
-        let group = UID(ofGroupOf: members)
+      case .complete(let members):
+        let group = UID(initialConfiguration: members)
         reporter.bootstrapped(group)
         state = .opening
         withDirectory { [options, reporter] in
-          try NodeOpener.form(
+          try NodeOpener.bootstrap(
             members, file, in: $0, options: options.node, seed: seed, reporter: reporter.storage)
         } then: { [self] in
           open(group)
@@ -159,7 +161,7 @@ final class NodeStartup: @unchecked Sendable {
   // MARK: Joining a cluster
 
   private func findCluster(_ file: BootstrapFile) {
-    guard file.founders == nil else {
+    guard file.initialConfiguration == nil else {
       return fail(
         .invalidOptions,
         "the node in \(options.path) has agreed to bootstrap a cluster and cannot join another; "
@@ -176,7 +178,7 @@ final class NodeStartup: @unchecked Sendable {
   /// - Throws: If the peer has no cluster. The transport then retries, or tries another address.
   func probeReached(_ peer: PeerIdentity) throws(HandshakeError) {
     guard case .joining(let file) = state else { return }
-    guard peer.isFormed, let group = peer.group else { throw .notBootstrapped(peer.id) }
+    guard peer.isBootstrapped, let group = peer.group else { throw .notBootstrapped(peer.id) }
     host.stopProbe()
     state = .opening
     let seed = host.nextRandom()
@@ -197,10 +199,10 @@ final class NodeStartup: @unchecked Sendable {
       let opened = try NodeOpener.open(
         options.id, directory, group: group, options: options.node, seed: seed,
         reporter: reporter.storage)
-      let corruptSnapshots = opened.damagedSnapshots
+      let corruptSnapshots = opened.corruptSnapshots
       let applied = try openStateMachine(from: opened.snapshot)
       return (makeMember(opened.start(applied: applied, seed: ~seed, at: now)), corruptSnapshots)
-    } then: { [self] (member: MemberNode, corruptSnapshots: [DamagedSnapshot]) in
+    } then: { [self] (member: MemberNode, corruptSnapshots: [CorruptSnapshot]) in
       for snapshot in corruptSnapshots { reporter.snapshotQuarantined(snapshot) }
       didOpen(member)
     }

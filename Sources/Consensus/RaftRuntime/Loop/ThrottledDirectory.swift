@@ -52,7 +52,7 @@ private final class ThrottledFile: StorageFile {
     try pace.keep { () throws(StorageError) in try base.sync() }
   }
 
-  func forgetCached() { base.forgetCached() }
+  func dropPageCache() { base.dropPageCache() }
   func size() throws(StorageError) -> Int { try base.size() }
   func truncate(to size: Int) throws(StorageError) { try base.truncate(to: size) }
   func extendWithZeros(to size: Int) throws(StorageError) { try base.extendWithZeros(to: size) }

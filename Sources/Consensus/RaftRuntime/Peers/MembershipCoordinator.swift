@@ -78,7 +78,7 @@ final class MembershipCoordinator: @unchecked Sendable {
   }
 
   func transferLeadership(to target: NodeID, _ reply: @escaping PendingRequests.OutcomeReply) {
-    context.step(.transfer(proposals.registerChange(reply), to: target))
+    context.step(.transferLeadership(proposals.registerChange(reply), to: target))
   }
 
   private func propose(_ change: MembershipChange, _ reply: Reply<LogPosition>) {
@@ -138,7 +138,7 @@ final class MembershipCoordinator: @unchecked Sendable {
         "the node at \(expected.address) has ID \(peer.id), not \(expected.id)")
     }
     // Keep probing until the peer has joined the cluster.
-    guard peer.isFormed, let member = context.stage.member else { return }
+    guard peer.isBootstrapped, let member = context.stage.member else { return }
     let members = member.node.status.configuration.configuration
     if let known = members[peer.id], known.incarnation != peer.incarnation {
       return rejectPendingMember(

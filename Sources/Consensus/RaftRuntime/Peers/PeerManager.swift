@@ -51,7 +51,8 @@ final class PeerManager: @unchecked Sendable {
     let (incarnation, group) = (member.node.incarnation, member.node.group)
     acceptedGroup = group
     listen(
-      as: PeerIdentity(id: identity.id, incarnation: incarnation, group: group, isFormed: true))
+      as: PeerIdentity(
+        id: identity.id, incarnation: incarnation, group: group, isBootstrapped: true))
     updateMembers(from: member)
     host.announce()
   }
@@ -95,14 +96,14 @@ extension PeerManager: PeerDelegate {
 
   func answer(to hello: Hello) -> Hello {
     var reply = self.hello
-    reply.heard = registry.heard(from: hello.announcement.incarnation)
+    reply.observedTerm = registry.heard(from: hello.identity.incarnation)
     return reply
   }
 
   func validateHandshake(by hello: Hello) throws(HandshakeError) {
     try admit(hello)
-    if identity.isFormed, hello.announcement.isFormed {
-      addresses.call(from: hello.announcement, at: hello.address)
+    if identity.isBootstrapped, hello.identity.isBootstrapped {
+      addresses.call(from: hello.identity, at: hello.address)
       updateConnections()
     }
   }
@@ -110,13 +111,13 @@ extension PeerManager: PeerDelegate {
   func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError) {
     if address.isProbe { return try validateProbeReply(hello) }
     try admit(hello)
-    try addresses.validateIncarnation(of: hello.announcement)
+    try addresses.validateIncarnation(of: hello.identity)
     // The term in which the peer last saw this node can halt the node. Trust it only from a member
     // at a configured address, not from an address that an inbound connection advertised.
-    if hello.heard > 0, let member, member.node.incarnation(of: address.id) != nil,
+    if hello.observedTerm > 0, let member, member.node.incarnation(of: address.id) != nil,
       addresses.names(address)
     {
-      context?.step(.wasHeard(hello.heard))
+      context?.step(.peerObservedTerm(hello.observedTerm))
     }
   }
 
@@ -127,17 +128,17 @@ extension PeerManager: PeerDelegate {
       member?.membership.probeFailed(error)
       throw error
     }
-    member?.membership.probeReached(hello.announcement)
-    try startup?.probeReached(hello.announcement)
+    member?.membership.probeReached(hello.identity)
+    try startup?.probeReached(hello.identity)
   }
 
   /// Runs the checks that apply to both inbound and outbound connections.
   ///
   /// A member admits any node of its cluster, because its configuration may be out of date.
   private func admit(_ hello: Hello) throws(HandshakeError) {
-    try startup?.validate(hello.announcement)
+    try startup?.validate(hello.identity)
     try registry.meet(hello, own: identity)
-    startup?.acceptedHandshake(from: hello.announcement)
+    startup?.acceptedHandshake(from: hello.identity)
   }
 
   func isMember(_ peer: PeerIdentity) -> Bool {
@@ -158,7 +159,7 @@ extension PeerManager: PeerDelegate {
   }
 
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {
-    context?.step(.hears(peer, from: incarnation))
+    context?.step(.receivedPartialMessage(peer, from: incarnation))
   }
 
   func lost(_ peer: NodeID) { context?.step(.unreachable(peer)) }

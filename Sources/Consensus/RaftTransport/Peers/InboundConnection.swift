@@ -16,13 +16,13 @@ final class InboundConnection {
 
   init(_ channel: any Channel) { self.channel = channel }
 
-  var incarnation: UID? { hello?.announcement.incarnation }
+  var incarnation: UID? { hello?.identity.incarnation }
 
   /// Whoever is to be told of, as something of theirs is arriving; nil if that was said just now.
   func peerToHear() -> PeerIdentity? {
     let now = NIODeadline.now()
     guard let hello, now - told >= Self.pause else { return nil }
     told = now
-    return hello.announcement
+    return hello.identity
   }
 }

@@ -239,9 +239,9 @@ package final class PeerLink: @unchecked Sendable {
   }
 
   private func answered(_ hello: Hello) {
-    guard peer == 0 || hello.announcement.id == peer else {
+    guard peer == 0 || hello.identity.id == peer else {
       return end(
-        because: "node \(hello.announcement.id) listens there: check the addresses of the peers")
+        because: "node \(hello.identity.id) listens there: check the addresses of the peers")
     }
     do {
       try delegate?.validateHandshake(hello, at: places[0])

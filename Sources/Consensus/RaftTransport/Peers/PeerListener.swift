@@ -94,7 +94,7 @@ package final class PeerListener: @unchecked Sendable {
 
   private func isMember(_ guest: InboundConnection) -> Bool {
     guard let hello = guest.hello else { return false }
-    return delegate?.isMember(hello.announcement) ?? false
+    return delegate?.isMember(hello.identity) ?? false
   }
 
   /// More has come of something long. Members may say that at any time, and others one after the other: a node that lags
@@ -168,7 +168,7 @@ private final class PeerHandler: ChannelInboundHandler {
   func channelInactive(context: ChannelHandlerContext) {
     isOver = true
     patience?.cancel()
-    guard listener.left(guest), let peer = guest.hello?.announcement else { return }
+    guard listener.left(guest), let peer = guest.hello?.identity else { return }
     delegate?.inboundClosed(peer)
   }
 
@@ -198,8 +198,8 @@ private final class PeerHandler: ChannelInboundHandler {
 
   private func greet(_ hello: Hello, _ context: ChannelHandlerContext) {
     guard let delegate else { return context.close(promise: nil) }
-    if let known = guest.hello?.announcement,
-      known.id != hello.announcement.id || known.incarnation != hello.announcement.incarnation
+    if let known = guest.hello?.identity,
+      known.id != hello.identity.id || known.incarnation != hello.identity.incarnation
     {
       return refuse("two nodes on one connection", context)
     }
@@ -216,7 +216,7 @@ private final class PeerHandler: ChannelInboundHandler {
   }
 
   private func hear(_ bytes: Bytes) throws(FormatError) {
-    guard let peer = guest.hello?.announcement else {
+    guard let peer = guest.hello?.identity else {
       throw FormatError(.inconsistent, "a packet before the greeting")
     }
     // One that came too early is lost, as on any network.
@@ -234,7 +234,7 @@ private final class PeerHandler: ChannelInboundHandler {
   }
 
   private func refuse(_ reason: String, _ context: ChannelHandlerContext) {
-    let who = guest.hello.map { "\($0.announcement.id)" } ?? "unknown"
+    let who = guest.hello.map { "\($0.identity.id)" } ?? "unknown"
     let address = context.remoteAddress?.ipAddress ?? "unknown"
     if listener.isNews("\(who) \(address) \(reason)") {
       logger.warning(

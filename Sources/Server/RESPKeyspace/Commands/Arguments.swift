@@ -9,14 +9,14 @@ import RESPCodec
 /// only when the caller asks for its value.
 package struct Arguments: ~Escapable {
   /// The arguments of a client request. Empty when reading from a log entry.
-  private let words: [[UInt8]]
+  private let parsed: [[UInt8]]
   /// The arguments in a log entry, each encoded as a u32 length followed by the bytes.
   private let encoded: RawSpan
   package let count: Int
-  private var place: Place
+  private var cursor: Cursor
 
   /// The location of the next argument.
-  private struct Place {
+  private struct Cursor {
     var position: Int
     /// The byte offset in `encoded`. Unused for a client request.
     var offset = 0
@@ -29,24 +29,24 @@ package struct Arguments: ~Escapable {
   ///   - position: The index of the first argument to read. The default skips the command name.
   @_lifetime(immortal)
   package init(_ arguments: [[UInt8]], from position: Int = 1) {
-    (self.words, count, place) = (arguments, arguments.count, Place(position: position))
+    (self.parsed, count, cursor) = (arguments, arguments.count, Cursor(position: position))
     encoded = RawSpan()
   }
 
   /// Creates a cursor over `encoded`, which must contain exactly `count` arguments.
   @_lifetime(copy encoded)
   fileprivate init(encoded: RawSpan, count: Int) {
-    (words, self.encoded, self.count, place) = ([], encoded, count, Place(position: 0))
+    (parsed, self.encoded, self.count, cursor) = ([], encoded, count, Cursor(position: 0))
   }
 
-  package var position: Int { place.position }
+  package var position: Int { cursor.position }
   /// The number of unread arguments.
   package var remaining: Int { count - position }
   package var isAtEnd: Bool { remaining == 0 }
 
   /// Copies of the unread arguments. The cursor does not advance.
   package var rest: [[UInt8]] {
-    if !words.isEmpty { return Array(words[position...]) }
+    if !parsed.isEmpty { return Array(parsed[position...]) }
     var rest = self
     return (position..<count).map { _ in rest.next() }
   }
@@ -54,49 +54,52 @@ package struct Arguments: ~Escapable {
   /// Consumes and returns the next argument, which must exist.
   @_lifetime(self: copy self)
   package mutating func next() -> [UInt8] {
-    guard words.isEmpty else {
-      defer { place.position += 1 }
-      return words[position]
+    guard parsed.isEmpty else {
+      defer { cursor.position += 1 }
+      return parsed[position]
     }
-    return encodedNext().array
+    return nextEncoded().array
   }
 
   /// Consumes the next argument if it names a keyspace command.
   @_lifetime(self: copy self)
-  mutating func takeCommand() -> KeyCommand? {
-    let saved = place
-    let command = words.isEmpty ? KeyCommand.named(encodedNext()) : .named(next())
-    if command == nil { place = saved }
+  mutating func consumeCommand() -> KeyCommand? {
+    let saved = cursor
+    let command = parsed.isEmpty ? KeyCommand.named(nextEncoded()) : .named(next())
+    if command == nil { cursor = saved }
     return command
   }
 
   /// Consumes the next argument if it matches the uppercase `keyword`, ignoring case.
   @_lifetime(self: copy self)
-  package mutating func take(_ keyword: String) -> Bool {
+  package mutating func consumeKeyword(_ keyword: String) -> Bool {
     guard !isAtEnd else { return false }
-    let saved = place
-    let isMatch = words.isEmpty ? encodedNext().isWord(keyword) : next().isWord(keyword)
-    if !isMatch { place = saved }
+    let saved = cursor
+    let isMatch =
+      parsed.isEmpty ? nextEncoded().matchesKeyword(keyword) : next().matchesKeyword(keyword)
+    if !isMatch { cursor = saved }
     return isMatch
   }
 
   @_lifetime(copy self)
   @_lifetime(self: copy self)
-  private mutating func encodedNext() -> RawSpan {
+  private mutating func nextEncoded() -> RawSpan {
     precondition(position < count, "read past the last argument")
-    let start = place.offset + 4
-    let length = unsafe encoded.unsafeLoadUnaligned(fromByteOffset: place.offset, as: UInt32.self)
-    place = Place(position: position + 1, offset: start + Int(UInt32(littleEndian: length)))
-    return encoded.extracting(start..<place.offset)
+    let start = cursor.offset + 4
+    let length = unsafe encoded.unsafeLoadUnaligned(fromByteOffset: cursor.offset, as: UInt32.self)
+    cursor = Cursor(position: position + 1, offset: start + Int(UInt32(littleEndian: length)))
+    return encoded.extracting(start..<cursor.offset)
   }
 
   /// Consumes the next argument if it matches `keyword` and another argument follows it.
   @_lifetime(self: copy self)
-  package mutating func takeOption(_ keyword: String) -> Bool { remaining > 1 && take(keyword) }
+  package mutating func consumeOption(_ keyword: String) -> Bool {
+    remaining > 1 && consumeKeyword(keyword)
+  }
 
   /// Consumes the next argument as an integer. Throws if it is missing or is not an integer.
   @_lifetime(self: copy self)
-  package mutating func integer() throws(CommandError) -> Int64 {
+  package mutating func nextInteger() throws(CommandError) -> Int64 {
     guard !isAtEnd else { throw .syntax }
     guard let value = Int64(decimal: next()) else { throw .notInteger }
     return value
@@ -106,9 +109,11 @@ package struct Arguments: ~Escapable {
 extension Arguments {
   /// Consumes the next two arguments if they are `RAFT SESSION`.
   @_lifetime(self: copy self)
-  mutating func takeSession() -> Bool {
+  mutating func consumeSessionPrefix() -> Bool {
     var lookahead = self
-    guard lookahead.take("RAFT"), lookahead.take("SESSION") else { return false }
+    guard lookahead.consumeKeyword("RAFT"), lookahead.consumeKeyword("SESSION") else {
+      return false
+    }
     self = lookahead
     return true
   }
@@ -133,7 +138,7 @@ extension Arguments {
   /// Consumes the next argument, which must exist, as a timeout in milliseconds. Zero means no
   /// timeout.
   @_lifetime(self: copy self)
-  package mutating func timeout() throws(CommandError) -> Int64 {
+  package mutating func nextTimeout() throws(CommandError) -> Int64 {
     guard let milliseconds = Int64(decimal: next()) else {
       throw CommandError("ERR timeout is not an integer or out of range")
     }
@@ -144,7 +149,7 @@ extension Arguments {
 
 extension RawSpan {
   /// Returns whether the bytes equal the uppercase `keyword`, ignoring ASCII case.
-  fileprivate func isWord(_ keyword: String) -> Bool {
+  fileprivate func matchesKeyword(_ keyword: String) -> Bool {
     guard byteCount == keyword.utf8.count else { return false }
     var offset = 0
     for letter in keyword.utf8 {
@@ -160,8 +165,8 @@ extension RawSpan {
 
 extension [UInt8] {
   /// Returns whether the bytes equal the uppercase `keyword`, ignoring ASCII case.
-  package func isWord(_ keyword: String) -> Bool { rawSpan.isWord(keyword) }
+  package func matchesKeyword(_ keyword: String) -> Bool { rawSpan.matchesKeyword(keyword) }
 
   /// The bytes as a lowercase string, for matching command and subcommand names.
-  package var name: String { String(decoding: self, as: UTF8.self).lowercased() }
+  package var lowercasedString: String { String(decoding: self, as: UTF8.self).lowercased() }
 }

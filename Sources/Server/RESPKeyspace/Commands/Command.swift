@@ -4,8 +4,8 @@
 /// Unsupported commands and options are always errors, so a client never sees success for a request
 /// that was partly ignored.
 package enum Command: Hashable, Sendable {
-  case query(ReadCommand)
-  case change(WriteCommand)
+  case read(ReadCommand)
+  case write(WriteCommand)
 
   /// Parses a client request.
   ///
@@ -19,9 +19,9 @@ package enum Command: Hashable, Sendable {
   /// Parses the remaining arguments, starting with the command name.
   init(_ arguments: inout Arguments) throws(CommandError) {
     let count = arguments.remaining
-    guard let command = arguments.takeCommand() else {
-      guard arguments.takeSession() else { throw .unknown(arguments.rest) }
-      self = .change(.session(try SessionRequest(&arguments)))
+    guard let command = arguments.consumeCommand() else {
+      guard arguments.consumeSessionPrefix() else { throw .unknown(arguments.rest) }
+      self = .write(.session(try SessionRequest(&arguments)))
       return
     }
     guard command.allows(count) else { throw .arity(command.name) }
@@ -41,8 +41,8 @@ package enum Command: Hashable, Sendable {
 
   private init(_ command: KeyCommand, _ arguments: inout Arguments) throws(CommandError) {
     switch command.kind {
-    case .query(let name): self = .query(try ReadCommand(name, &arguments))
-    case .change(let name): self = .change(try WriteCommand(name, &arguments))
+    case .read(let name): self = .read(try ReadCommand(name, &arguments))
+    case .write(let name): self = .write(try WriteCommand(name, &arguments))
     }
   }
 }
@@ -53,14 +53,14 @@ extension CommandError {
     var text = ""
     for argument in arguments.dropFirst() {
       guard text.utf8.count < 128 else { break }
-      text += "'\(shown(argument, bytesMax: 128 - text.utf8.count))' "
+      text += "'\(truncated(argument, bytesMax: 128 - text.utf8.count))' "
     }
     return CommandError(
-      "ERR unknown command '\(shown(arguments[0], bytesMax: 128))', with args beginning with: \(text)"
+      "ERR unknown command '\(truncated(arguments[0], bytesMax: 128))', with args beginning with: \(text)"
     )
   }
 
-  private static func shown(_ argument: [UInt8], bytesMax: Int) -> String {
+  private static func truncated(_ argument: [UInt8], bytesMax: Int) -> String {
     String(decoding: argument.prefix(bytesMax), as: UTF8.self)
   }
 }

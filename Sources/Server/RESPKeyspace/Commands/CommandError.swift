@@ -16,7 +16,7 @@ package struct CommandError: Error, Hashable, Sendable {
   static let wrongType = CommandError(
     "WRONGTYPE Operation against a key holding the wrong kind of value")
   static let overflow = CommandError("ERR increment or decrement would overflow")
-  static let tooLong = CommandError(
+  static let stringTooLong = CommandError(
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)")
 
   package static func arity(_ name: String) -> CommandError {

@@ -6,26 +6,26 @@ import LogBuffers
 /// key and avoids creating a `String`. `CommandSignature` has the full metadata for clients.
 package struct KeyCommand: Sendable {
   enum Kind {
-    case query(ReadCommand.Name)
-    case change(WriteCommand.Name)
+    case read(ReadCommand.Name)
+    case write(WriteCommand.Name)
   }
 
   let kind: Kind
   private let arity: Int
 
-  private static let byLetters = Dictionary(
+  private static let byPackedName = Dictionary(
     uniqueKeysWithValues: CommandSignature.all.map { signature in
-      let write = WriteCommand.Name(rawValue: signature.name).map(Kind.change)
-      let kind = write ?? .query(ReadCommand.Name(rawValue: signature.name)!)
+      let write = WriteCommand.Name(rawValue: signature.name).map(Kind.write)
+      let kind = write ?? .read(ReadCommand.Name(rawValue: signature.name)!)
       return (
-        letters(of: Array(signature.name.utf8).rawSpan)!,
+        pack(Array(signature.name.utf8).rawSpan)!,
         KeyCommand(kind: kind, arity: signature.arity)
       )
     })
 
   /// Packs the lowercased `name` into an integer. Returns `nil` for a name of more than 15 bytes,
   /// which is longer than any command name.
-  private static func letters(of name: RawSpan) -> UInt128? {
+  private static func pack(_ name: RawSpan) -> UInt128? {
     guard name.byteCount <= 15 else { return nil }
     // Start with a sentinel bit so that a name with leading NUL bytes packs to a different value.
     var packed: UInt128 = 1
@@ -37,7 +37,7 @@ package struct KeyCommand: Sendable {
   }
 
   /// Looks up a command by name, ignoring case.
-  static func named(_ name: RawSpan) -> KeyCommand? { letters(of: name).flatMap { byLetters[$0] } }
+  static func named(_ name: RawSpan) -> KeyCommand? { pack(name).flatMap { byPackedName[$0] } }
 
   /// Looks up a command by name, ignoring case.
   package static func named(_ name: [UInt8]) -> KeyCommand? { named(name.rawSpan) }
@@ -45,12 +45,12 @@ package struct KeyCommand: Sendable {
   /// The lowercase command name.
   package var name: String {
     switch kind {
-    case .query(let name): name.rawValue
-    case .change(let name): name.rawValue
+    case .read(let name): name.rawValue
+    case .write(let name): name.rawValue
     }
   }
 
-  package var isWrite: Bool { if case .change = kind { true } else { false } }
+  package var isWrite: Bool { if case .write = kind { true } else { false } }
 
   /// Returns whether the command accepts `count` arguments, including the command name.
   package func allows(_ count: Int) -> Bool { CommandSignature.allows(count, arity: arity) }

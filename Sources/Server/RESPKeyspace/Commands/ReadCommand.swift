@@ -5,12 +5,12 @@ package enum ReadCommand: Hashable, Sendable {
   case get([UInt8])
   case length([UInt8])
   case exists([[UInt8]])
-  case values([[UInt8]])
+  case getMany([[UInt8]])
   case type([UInt8])
-  case size
+  case keyCount
   case streamLength([UInt8])
-  case range(StreamRange)
-  case read(StreamRead)
+  case streamRange(StreamRange)
+  case streamRead(StreamRead)
 }
 
 extension ReadCommand {
@@ -24,21 +24,21 @@ extension ReadCommand {
     case .get: self = .get(arguments.next())
     case .strlen: self = .length(arguments.next())
     case .exists: self = .exists(arguments.rest)
-    case .mget: self = .values(arguments.rest)
+    case .mget: self = .getMany(arguments.rest)
     case .type: self = .type(arguments.next())
-    case .dbsize: self = .size
+    case .dbsize: self = .keyCount
     case .xlen: self = .streamLength(arguments.next())
-    case .xrange: self = .range(try StreamRange(&arguments, isReversed: false))
-    case .xrevrange: self = .range(try StreamRange(&arguments, isReversed: true))
-    case .xread: self = .read(try StreamRead(&arguments))
+    case .xrange: self = .streamRange(try StreamRange(&arguments, isReversed: false))
+    case .xrevrange: self = .streamRange(try StreamRange(&arguments, isReversed: true))
+    case .xread: self = .streamRead(try StreamRead(&arguments))
     }
   }
 }
 
 extension Keyspace {
-  package func answer(_ command: ReadCommand) -> Reply {
+  package func execute(_ command: ReadCommand) -> Reply {
     var budget = PendingReply.bytesMax
-    return answer(command, &budget)
+    return execute(command, &budget)
   }
 
   /// Executes a read and deducts the size of its reply from `budget`.
@@ -47,15 +47,15 @@ extension Keyspace {
   ///   - command: The read to execute.
   ///   - budget: The number of reply bytes that may still be built. An oversized reply uses up the
   ///     budget, so later reads that share it fail without doing any work.
-  func answer(_ command: ReadCommand, _ budget: inout Int) -> Reply {
-    guard budget > 0 else { return CommandError.tooMuchTogether.reply }
+  func execute(_ command: ReadCommand, _ budget: inout Int) -> Reply {
+    guard budget > 0 else { return CommandError.transactionReplyTooLarge.reply }
     do throws(CommandError) {
       switch command {
-      case .range(let range): return try answer(range, &budget)
-      case .read(let read): return try answer(read, &budget)
+      case .streamRange(let range): return try execute(range, &budget)
+      case .streamRead(let read): return try execute(read, &budget)
       default:
-        let reply = try shortAnswer(command)
-        budget -= reply.size
+        let reply = try executeLookup(command)
+        budget -= reply.estimatedSize
         return reply
       }
     } catch {
@@ -65,23 +65,24 @@ extension Keyspace {
 
   /// Executes a read that does not scan a stream. Such a reply is cheap to build, so its size can
   /// be deducted from the budget afterwards.
-  private func shortAnswer(_ command: ReadCommand) throws(CommandError) -> Reply {
+  private func executeLookup(_ command: ReadCommand) throws(CommandError) -> Reply {
     switch command {
     case .get(let key): try string(key).map(Reply.bulk) ?? .null
     case .length(let key): .integer(Int64(try string(key)?.count ?? 0))
     case .exists(let keys): .integer(Int64(keys.count { self[$0] != nil }))
-    case .values(let keys):
+    case .getMany(let keys):
       .array(keys.map { if case .string(let value)? = self[$0] { .bulk(value) } else { .null } })
-    case .type(let key): .simple(self[key]?.kind ?? "none")
-    case .size: .integer(Int64(count))
+    case .type(let key): .simple(self[key]?.typeName ?? "none")
+    case .keyCount: .integer(Int64(count))
     case .streamLength(let key): .integer(Int64(try stream(key)?.count ?? 0))
-    case .range, .read: preconditionFailure("stream scans must check the budget for each entry")
+    case .streamRange, .streamRead:
+      preconditionFailure("stream scans must check the budget for each entry")
     }
   }
 }
 
 extension CommandError {
-  fileprivate static let tooMuchTogether = CommandError(
+  fileprivate static let transactionReplyTooLarge = CommandError(
     "ERR transaction replies exceed \(PendingReply.bytesMax) bytes; read less data per transaction"
   )
 }

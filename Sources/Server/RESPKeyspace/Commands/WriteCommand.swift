@@ -8,9 +8,9 @@ package enum WriteCommand: Hashable, Sendable {
   case set([UInt8], [UInt8], SetOptions)
   /// `SETNX`, which replies 1 if it set the key and 0 otherwise.
   case setIfAbsent([UInt8], [UInt8])
-  case setAll([[UInt8]])
+  case setMany([[UInt8]])
   case delete([[UInt8]])
-  case add([UInt8], Int64)
+  case increment([UInt8], Int64)
   case append([UInt8], [UInt8])
   case clear
   case appendToStream(StreamAppend)
@@ -28,7 +28,7 @@ package struct SetOptions: Hashable, Sendable {
 
   package var condition = Condition.always
   /// Whether to reply with the previous value.
-  package var returnsOld = false
+  package var returnsOldValue = false
 
   package init() {}
 }
@@ -47,24 +47,25 @@ extension WriteCommand {
       self = .set(key, value, try SetOptions(&arguments))
     case .getset:
       var options = SetOptions()
-      options.returnsOld = true
+      options.returnsOldValue = true
       self = .set(arguments.next(), arguments.next(), options)
     case .setnx: self = .setIfAbsent(arguments.next(), arguments.next())
     case .mset:
       guard arguments.remaining.isMultiple(of: 2) else { throw .arity(name.rawValue) }
-      self = .setAll(arguments.rest)
+      self = .setMany(arguments.rest)
     case .del, .unlink: self = .delete(arguments.rest)
-    case .incr: self = .add(arguments.next(), 1)
-    case .decr: self = .add(arguments.next(), -1)
-    case .incrby: self = .add(arguments.next(), try arguments.integer())
+    case .incr: self = .increment(arguments.next(), 1)
+    case .decr: self = .increment(arguments.next(), -1)
+    case .incrby: self = .increment(arguments.next(), try arguments.nextInteger())
     case .decrby:
       let key = arguments.next()
-      let amount = try arguments.integer()
+      let amount = try arguments.nextInteger()
       guard amount != .min else { throw CommandError("ERR decrement would overflow") }
-      self = .add(key, -amount)
+      self = .increment(key, -amount)
     case .append: self = .append(arguments.next(), arguments.next())
     case .flushall, .flushdb:
-      guard arguments.isAtEnd || arguments.take("SYNC") || arguments.take("ASYNC"),
+      guard
+        arguments.isAtEnd || arguments.consumeKeyword("SYNC") || arguments.consumeKeyword("ASYNC"),
         arguments.isAtEnd
       else { throw .syntax }
       self = .clear
@@ -80,11 +81,11 @@ extension SetOptions {
   /// Parses the options. Expiry is unsupported, so options such as `EX` are syntax errors.
   fileprivate init(_ arguments: inout Arguments) throws(CommandError) {
     while !arguments.isAtEnd {
-      if arguments.take("GET") {
-        returnsOld = true
-      } else if condition != .present, arguments.take("NX") {
+      if arguments.consumeKeyword("GET") {
+        returnsOldValue = true
+      } else if condition != .present, arguments.consumeKeyword("NX") {
         condition = .absent
-      } else if condition != .absent, arguments.take("XX") {
+      } else if condition != .absent, arguments.consumeKeyword("XX") {
         condition = .present
       } else {
         throw .syntax
@@ -107,14 +108,14 @@ extension Keyspace {
         guard self[key] == nil else { return .integer(0) }
         self[key] = .string(value)
         return .integer(1)
-      case .setAll(let pairs):
+      case .setMany(let pairs):
         for i in stride(from: 0, to: pairs.count, by: 2) { self[pairs[i]] = .string(pairs[i + 1]) }
         return .ok
       case .delete(let keys):
         let oldCount = count
         for key in keys { self[key] = nil }
         return .integer(Int64(oldCount - count))
-      case .add(let key, let amount): return try add(amount, to: key)
+      case .increment(let key, let amount): return try add(amount, to: key)
       case .append(let key, let suffix): return try append(suffix, to: key)
       case .clear:
         removeAll()
@@ -131,7 +132,7 @@ extension Keyspace {
   private mutating func set(
     _ key: [UInt8], to value: consuming [UInt8], _ options: SetOptions
   ) throws(CommandError) -> Reply {
-    let old: Reply = options.returnsOld ? try string(key).map(Reply.bulk) ?? .null : .null
+    let old: Reply = options.returnsOldValue ? try string(key).map(Reply.bulk) ?? .null : .null
     let shouldSet =
       switch options.condition {
       case .always: true
@@ -139,7 +140,7 @@ extension Keyspace {
       case .present: self[key] != nil
       }
     if shouldSet { self[key] = .string(value) }
-    return options.returnsOld || !shouldSet ? old : .ok
+    return options.returnsOldValue || !shouldSet ? old : .ok
   }
 
   private mutating func add(_ amount: Int64, to key: [UInt8]) throws(CommandError) -> Reply {
@@ -156,7 +157,7 @@ extension Keyspace {
     _ suffix: [UInt8], to key: [UInt8]
   ) throws(CommandError) -> Reply {
     let length = (try string(key)?.count ?? 0) + suffix.count
-    guard length <= Self.stringBytesMax else { throw .tooLong }
+    guard length <= Self.stringBytesMax else { throw .stringTooLong }
     self[key, default: .string([])].append(suffix)
     return .integer(Int64(length))
   }

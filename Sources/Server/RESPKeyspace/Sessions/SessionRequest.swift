@@ -10,8 +10,9 @@ package indirect enum SessionRequest: Hashable, Sendable {
   case perform(WriteCommand, number: UInt64, session: UInt64)
 
   /// Returns whether `arguments` starts with `RAFT SESSION`, without validating the remainder.
-  package static func isMeant(by arguments: [[UInt8]]) -> Bool {
-    arguments.count > 1 && arguments[0].isWord("RAFT") && arguments[1].isWord("SESSION")
+  package static func matches(_ arguments: [[UInt8]]) -> Bool {
+    arguments.count > 1 && arguments[0].matchesKeyword("RAFT")
+      && arguments[1].matchesKeyword("SESSION")
   }
 
   /// Parses the arguments that follow `RAFT SESSION`.
@@ -24,7 +25,7 @@ package indirect enum SessionRequest: Hashable, Sendable {
     guard let session = Int64(decimal: arguments.next()),
       let number = Int64(decimal: arguments.next()), session > 0, number > 0
     else { throw CommandError("ERR session ID and request number must be positive integers") }
-    guard !arguments.takeSession(), case .change(let write) = try Command(&arguments) else {
+    guard !arguments.consumeSessionPrefix(), case .write(let write) = try Command(&arguments) else {
       throw CommandError("ERR only write commands can run in a session")
     }
     self = .perform(write, number: UInt64(number), session: UInt64(session))
@@ -36,13 +37,13 @@ extension Keyspace {
     switch request {
     case .open: return .integer(Int64(sessions.open()))
     case .perform(let write, let number, let session):
-      switch sessions.standing(of: number, in: session) {
+      switch sessions.status(of: number, in: session) {
       case .new:
         let reply = apply(write, at: time)
-        sessions.finish(number, in: session, with: reply)
+        sessions.record(number, in: session, reply: reply)
         return reply
-      case .done(let reply): return reply
-      case .passed(let last):
+      case .duplicate(let reply): return reply
+      case .superseded(let last):
         return .error(
           "ERR request superseded by request \(last); it may have been executed, but its reply "
             + "is no longer available"

@@ -10,7 +10,7 @@ package struct CommittedTransaction: Sendable {
   fileprivate enum Step: Sendable {
     case command(Command)
     /// The start of an `EXEC`. The replies to the next `count` commands form one array.
-    case list(count: Int)
+    case exec(count: Int)
   }
 
   /// The timestamp in milliseconds since the Unix epoch. It is the keyspace's only source of time.
@@ -24,15 +24,16 @@ package struct CommittedTransaction: Sendable {
   package init?(decoding bytes: RawSpan) throws(FormatError) {
     // A debug build rejects a span of a static property here, so borrow a local copy.
     let magic = Transaction.magic
-    guard bytes.byteCount > magic.count, bytes.extracting(..<magic.count).isSame(as: magic.span)
+    guard bytes.byteCount > magic.count,
+      bytes.extracting(..<magic.count).hasSameBytes(as: magic.span)
     else { return nil }
     var reader = ByteReader(bytes.extracting(magic.count...))
     let version = try reader.u8()
-    guard (Transaction.version...Transaction.versionOfSessions).contains(version) else {
+    guard (Transaction.version...Transaction.sessionsVersion).contains(version) else {
       throw FormatError(.unsupported, "unsupported transaction version \(version)")
     }
     time = try reader.u64()
-    for _ in 0..<(try reader.u32()) { try reader.request(&steps) }
+    for _ in 0..<(try reader.u32()) { try reader.appendRequestSteps(&steps) }
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "trailing bytes after the last request", at: reader.offset)
     }
@@ -50,8 +51,8 @@ package struct CommittedTransaction: Sendable {
 extension Command {
   fileprivate var appendedStream: [UInt8]? {
     switch self {
-    case .change(.appendToStream(let append)),
-      .change(.session(.perform(.appendToStream(let append), _, _))):
+    case .write(.appendToStream(let append)),
+      .write(.session(.perform(.appendToStream(let append), _, _))):
       append.key
     default: nil
     }
@@ -60,7 +61,7 @@ extension Command {
 
 extension ByteReader {
   @_lifetime(self: copy self)
-  fileprivate mutating func request(
+  fileprivate mutating func appendRequestSteps(
     _ steps: inout Deque<CommittedTransaction.Step>
   ) throws(FormatError) {
     let kind = try u8()
@@ -68,7 +69,7 @@ extension ByteReader {
     case 0: steps.append(.command(try command()))
     case 1:
       let count = Int(try u32())
-      steps.append(.list(count: count))
+      steps.append(.exec(count: count))
       for _ in 0..<count { steps.append(.command(try command())) }
     default: throw FormatError(.inconsistent, "unknown request kind \(kind)", at: offset - 1)
     }
@@ -101,23 +102,24 @@ extension Keyspace {
     // later commands can modify those values in place.
     guard isAwaited else {
       while let step = transaction.steps.popFirst() {
-        if case .command(let command) = step { change(command, at: time) }
+        if case .command(let command) = step { applyIfWrite(command, at: time) }
       }
       return []
     }
     var remainingWrites = transaction.steps.count {
-      if case .command(.change) = $0 { true } else { false }
+      if case .command(.write) = $0 { true } else { false }
     }
     var budget = PendingReply.bytesMax
     func reply(to command: consuming Command, _ keyspace: inout Keyspace) -> PendingReply {
       switch consume command {
-      case .change(let write):
+      case .write(let write):
         remainingWrites -= 1
-        return .done(keyspace.apply(write, at: time))
+        return .ready(keyspace.apply(write, at: time))
       // Defer a read only if no write follows it. A deferred read holds a copy of the keyspace,
       // which would force later writes to copy the values that they modify.
-      case .query(let read):
-        return remainingWrites > 0 ? .done(keyspace.answer(read, &budget)) : .query(read, keyspace)
+      case .read(let read):
+        return remainingWrites > 0
+          ? .ready(keyspace.execute(read, &budget)) : .deferred(read, keyspace)
       }
     }
     func next(_ keyspace: inout Keyspace, _ steps: inout Deque<CommittedTransaction.Step>)
@@ -125,7 +127,7 @@ extension Keyspace {
     {
       switch steps.popFirst() {
       case .command(let command): reply(to: command, &keyspace)
-      case .list(let count): .exec((0..<count).map { _ in next(&keyspace, &steps)! })
+      case .exec(let count): .exec((0..<count).map { _ in next(&keyspace, &steps)! })
       case nil: nil
       }
     }
@@ -134,7 +136,7 @@ extension Keyspace {
     return replies
   }
 
-  private mutating func change(_ command: consuming Command, at time: UInt64) {
-    if case .change(let write) = consume command { _ = apply(write, at: time) }
+  private mutating func applyIfWrite(_ command: consuming Command, at time: UInt64) {
+    if case .write(let write) = consume command { _ = apply(write, at: time) }
   }
 }

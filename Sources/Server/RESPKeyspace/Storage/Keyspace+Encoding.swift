@@ -22,28 +22,28 @@ import RaftSessions
 // The decoder treats counts as untrusted and allocates memory only for data that is present.
 extension Keyspace {
   private static let version: UInt8 = 1
-  private static let versionOfSessions: UInt8 = 2
-  private static let partBytes = 64 << 10
+  private static let sessionsVersion: UInt8 = 2
+  private static let recordBytes = 64 << 10
 
   /// Encodes the keyspace and passes each record to `emit`. `restoreRecord` decodes the records.
   package func encode<E: Error>(_ emit: (Bytes) throws(E) -> Void) throws(E) {
-    var record = Self.emptyPart()
+    var record = Self.makeRecordWriter()
     func flush(ifMoreThan bytes: Int) throws(E) {
       guard record.count > bytes else { return }
-      var full = Self.emptyPart()
+      var full = Self.makeRecordWriter()
       swap(&full, &record)
       try emit(full.finish())
     }
-    for (key, value) in content {
+    for (key, value) in keysAndValues {
       switch value {
-      case .string(let text): record.string(text, under: key)
+      case .string(let text): record.stringValue(text, under: key)
       case .stream(let stream):
-        for chunk in stream.pieces {
-          record.piece(chunk, under: key)
-          try flush(ifMoreThan: Self.partBytes)
+        for chunk in stream.snapshotChunks {
+          record.streamChunk(chunk, under: key)
+          try flush(ifMoreThan: Self.recordBytes)
         }
       }
-      try flush(ifMoreThan: Self.partBytes)
+      try flush(ifMoreThan: Self.recordBytes)
     }
     try flush(ifMoreThan: 1)
     try encodeSessions(emit)
@@ -51,50 +51,54 @@ extension Keyspace {
 
   private func encodeSessions<E: Error>(_ emit: (Bytes) throws(E) -> Void) throws(E) {
     try sessions.encode { reply in
-      var writer = ByteWriter(capacity: reply.size)
+      var writer = ByteWriter(capacity: reply.estimatedSize)
       reply.encode(to: &writer, .resp2)
       return writer.finish()
     } _: { (record) throws(E) in
       var writer = ByteWriter(capacity: 1 + record.count)
-      writer.u8(Self.versionOfSessions)
+      writer.u8(Self.sessionsVersion)
       writer.bytes(record.span)
       try emit(writer.finish())
     }
   }
 
-  private mutating func addSessions(_ record: RawSpan) throws(FormatError) {
-    try sessions.add(record) { (bytes) throws(FormatError) in
+  private mutating func restoreSessions(_ record: RawSpan) throws(FormatError) {
+    try sessions.load(record) { (bytes) throws(FormatError) in
       var consumed = 0
-      guard let reply = try? Reply(decoding: bytes, taken: &consumed), consumed == bytes.byteCount else {
+      guard let reply = try? Reply(decoding: bytes, consumed: &consumed),
+        consumed == bytes.byteCount
+      else {
         throw FormatError(.inconsistent, "stored session reply is not valid RESP")
       }
       return reply
     }
   }
 
-  private static func emptyPart() -> ByteWriter {
-    var writer = ByteWriter(capacity: partBytes + partBytes / 4)
+  private static func makeRecordWriter() -> ByteWriter {
+    var writer = ByteWriter(capacity: recordBytes + recordBytes / 4)
     writer.u8(version)
     return writer
   }
 
   /// Decodes one snapshot record and adds its contents to the keyspace.
-  package mutating func add(_ record: RawSpan) throws(FormatError) {
+  package mutating func restoreRecord(_ record: RawSpan) throws(FormatError) {
     var reader = ByteReader(record)
     let version = try reader.u8()
-    if version == Self.versionOfSessions { return try addSessions(record.extracting(1...)) }
+    if version == Self.sessionsVersion { return try restoreSessions(record.extracting(1...)) }
     guard version == Self.version else {
       throw FormatError(.unsupported, "unsupported keyspace version \(version)")
     }
     while reader.remaining > 0 {
-      let key = try reader.text()
+      let key = try reader.byteString()
       let kind = try reader.u8()
       let isConsistent: Bool
       switch kind {
       case 0:
         isConsistent = self[key] == nil
-        self[key] = .string(try reader.text())
-      case 1: isConsistent = self[key, default: .stream(EntryStream())].add(try reader.piece())
+        self[key] = .string(try reader.byteString())
+      case 1:
+        isConsistent = self[key, default: .stream(EntryStream())].appendChunk(
+          try reader.streamChunk())
       default: throw FormatError(.unsupported, "unknown value kind \(kind)", at: reader.offset - 1)
       }
       guard isConsistent else {
@@ -106,23 +110,23 @@ extension Keyspace {
 }
 
 extension ByteWriter {
-  fileprivate mutating func string(_ value: [UInt8], under key: [UInt8]) {
-    text(key)
+  fileprivate mutating func stringValue(_ value: [UInt8], under key: [UInt8]) {
+    byteString(key)
     u8(0)
-    text(value)
+    byteString(value)
   }
 
-  fileprivate mutating func piece(_ chunk: EntryStream.Piece, under key: [UInt8]) {
-    text(key)
+  fileprivate mutating func streamChunk(_ chunk: EntryStream.SnapshotChunk, under key: [UInt8]) {
+    byteString(key)
     u8(1)
-    id(chunk.lastID)
+    streamID(chunk.lastID)
     list(chunk.entries) { writer, entry in
-      writer.id(entry.id)
-      writer.list(entry.fields) { writer, field in writer.text(field) }
+      writer.streamID(entry.id)
+      writer.list(entry.fields) { writer, field in writer.byteString(field) }
     }
   }
 
-  private mutating func id(_ id: StreamID) {
+  private mutating func streamID(_ id: StreamID) {
     u64(id.milliseconds)
     u64(id.sequence)
   }
@@ -130,18 +134,20 @@ extension ByteWriter {
 
 extension ByteReader {
   @_lifetime(self: copy self)
-  fileprivate mutating func piece() throws(FormatError) -> EntryStream.Piece {
-    let lastID = try id()
+  fileprivate mutating func streamChunk() throws(FormatError) -> EntryStream.SnapshotChunk {
+    let lastID = try streamID()
     var entries: [EntryStream.Entry] = []
     for _ in 0..<(try u32()) {
-      let id = try id()
+      let id = try streamID()
       var fields: [[UInt8]] = []
-      for _ in 0..<(try u32()) { fields.append(try text()) }
+      for _ in 0..<(try u32()) { fields.append(try byteString()) }
       entries.append(EntryStream.Entry(id: id, fields: fields))
     }
-    return EntryStream.Piece(entries: entries, lastID: lastID)
+    return EntryStream.SnapshotChunk(entries: entries, lastID: lastID)
   }
 
   @_lifetime(self: copy self)
-  private mutating func id() throws(FormatError) -> StreamID { StreamID(try u64(), try u64()) }
+  private mutating func streamID() throws(FormatError) -> StreamID {
+    StreamID(try u64(), try u64())
+  }
 }

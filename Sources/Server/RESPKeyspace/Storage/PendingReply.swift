@@ -7,9 +7,9 @@ package import RESPCodec
 /// the writes. A deferred read always sees the keyspace as of its position in the log.
 package enum PendingReply: Sendable {
   /// A reply that has already been computed.
-  case done(Reply)
+  case ready(Reply)
   /// A read that has not run yet, with a copy-on-write copy of the keyspace to run it against.
-  case query(ReadCommand, Keyspace)
+  case deferred(ReadCommand, Keyspace)
   /// The replies to the commands of an `EXEC`, which are sent as one array.
   case exec([PendingReply])
 }
@@ -19,11 +19,11 @@ extension PendingReply {
   static let bytesMax = 64 << 20
 
   /// The approximate size in bytes of the replies that have already been computed.
-  package var size: Int {
+  package var estimatedSize: Int {
     switch self {
-    case .done(let reply): reply.size
-    case .query: 0
-    case .exec(let items): items.reduce(0) { $0 + $1.size }
+    case .ready(let reply): reply.estimatedSize
+    case .deferred: 0
+    case .exec(let items): items.reduce(0) { $0 + $1.estimatedSize }
     }
   }
 
@@ -38,10 +38,10 @@ extension PendingReply {
 
   private func reply(within budget: inout Int) -> Reply {
     switch self {
-    case .done(let reply):
-      budget -= reply.size
+    case .ready(let reply):
+      budget -= reply.estimatedSize
       return reply
-    case .query(let read, let keyspace): return keyspace.answer(read, &budget)
+    case .deferred(let read, let keyspace): return keyspace.execute(read, &budget)
     case .exec(let items): return .array(items.map { $0.reply(within: &budget) })
     }
   }
@@ -52,13 +52,13 @@ extension PendingReply {
   ///   - pending: The replies to evaluate. The first is always evaluated.
   ///   - bytesMax: The total size in bytes at which to stop.
   ///   - emit: Called with each evaluated reply.
-  package static func lookUp(
+  package static func evaluate(
     _ pending: [PendingReply], bytesMax: Int = .max, _ emit: (Reply) -> Void
   ) {
-    lookUp(pending, bytesMax, emit)
+    evaluate(pending, bytesMax, emit)
   }
 
-  fileprivate static func lookUp(
+  fileprivate static func evaluate(
     _ pending: some Sequence<PendingReply>, _ bytesMax: Int, _ emit: (Reply) -> Void
   ) {
     var bytes = 0
@@ -78,26 +78,26 @@ extension Keyspace {
   ///   - requests: The requests, which must not contain writes. The first is always executed.
   ///   - bytesMax: The total size in bytes at which to stop.
   ///   - emit: Called with each reply.
-  package func answer(
+  package func execute(
     _ requests: [Request], bytesMax: Int = .max, _ emit: (Reply) -> Void
   ) {
     let replies = requests.lazy.map { request -> PendingReply in
       switch request {
-      case .command(let arguments): pending(arguments)
-      case .exec(let commands): .exec(commands.map(pending))
+      case .command(let arguments): deferRead(arguments)
+      case .exec(let commands): .exec(commands.map(deferRead))
       }
     }
-    PendingReply.lookUp(replies, bytesMax, emit)
+    PendingReply.evaluate(replies, bytesMax, emit)
   }
 
-  private func pending(_ arguments: [[UInt8]]) -> PendingReply {
+  private func deferRead(_ arguments: [[UInt8]]) -> PendingReply {
     do throws(CommandError) {
-      guard case .query(let read) = try Command(arguments) else {
+      guard case .read(let read) = try Command(arguments) else {
         preconditionFailure("write commands must go through the log")
       }
-      return .query(read, self)
+      return .deferred(read, self)
     } catch {
-      return .done(error.reply)
+      return .ready(error.reply)
     }
   }
 }

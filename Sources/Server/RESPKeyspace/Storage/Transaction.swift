@@ -11,7 +11,7 @@ package enum Request: Hashable, Sendable {
 
 extension Request {
   /// The number of bytes that the request occupies in a log entry.
-  fileprivate var size: Int {
+  fileprivate var encodedSize: Int {
     func size(of command: [[UInt8]]) -> Int { command.reduce(4) { $0 + 4 + $1.count } }
     return switch self {
     case .command(let arguments): 1 + size(of: arguments)
@@ -44,10 +44,10 @@ package struct Transaction: Hashable, Sendable {
   package var requests: [Request]
 
   static let magic = Bytes("\nKV:")
-  private static let frontBytes = 17
+  private static let headerBytes = 17
   static let version: UInt8 = 1
   /// The version of transactions that contain `RAFT SESSION`.
-  static let versionOfSessions: UInt8 = 2
+  static let sessionsVersion: UInt8 = 2
 
   package init(time: UInt64, requests: [Request]) {
     self.time = time
@@ -56,14 +56,14 @@ package struct Transaction: Hashable, Sendable {
 
   private var hasSessions: Bool {
     requests.contains {
-      if case .command(let arguments) = $0 { SessionRequest.isMeant(by: arguments) } else { false }
+      if case .command(let arguments) = $0 { SessionRequest.matches(arguments) } else { false }
     }
   }
 
   package var encoded: Bytes {
-    var writer = ByteWriter(capacity: Self.frontBytes + requests.reduce(0) { $0 + $1.size })
+    var writer = ByteWriter(capacity: Self.headerBytes + requests.reduce(0) { $0 + $1.encodedSize })
     writer.bytes(Self.magic.span)
-    writer.u8(hasSessions ? Self.versionOfSessions : Self.version)
+    writer.u8(hasSessions ? Self.sessionsVersion : Self.version)
     writer.u64(time)
     writer.list(requests) { writer, request in
       switch request {
@@ -81,6 +81,6 @@ package struct Transaction: Hashable, Sendable {
 
 extension ByteWriter {
   fileprivate mutating func command(_ arguments: [[UInt8]]) {
-    list(arguments) { writer, argument in writer.text(argument) }
+    list(arguments) { writer, argument in writer.byteString(argument) }
   }
 }

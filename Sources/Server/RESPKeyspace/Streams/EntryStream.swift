@@ -20,28 +20,28 @@ package struct EntryStream: Hashable, Sendable {
   /// The highest ID ever assigned.
   private(set) var lastID = StreamID.min
 
-  private static let chunkMax = 128
+  private static let chunkEntriesMax = 128
 
   package init() {}
 
   /// A run of consecutive entries, as stored in a snapshot.
-  struct Piece {
+  struct SnapshotChunk {
     var entries: [Entry]
     /// The highest ID assigned up to the end of this chunk. Its entry may have been trimmed.
     var lastID: StreamID
   }
 
   /// The entire stream as snapshot chunks, oldest first.
-  var pieces: [Piece] {
-    var result = chunks.map { Piece(entries: $0, lastID: $0[$0.count - 1].id) }
-    if result.last?.lastID != lastID { result.append(Piece(entries: [], lastID: lastID)) }
+  var snapshotChunks: [SnapshotChunk] {
+    var result = chunks.map { SnapshotChunk(entries: $0, lastID: $0[$0.count - 1].id) }
+    if result.last?.lastID != lastID { result.append(SnapshotChunk(entries: [], lastID: lastID)) }
     return result
   }
 
   /// Appends a chunk from a snapshot.
   ///
   /// - Returns: `false` if the IDs are out of order. The chunk may then be partially appended.
-  mutating func add(_ chunk: Piece) -> Bool {
+  mutating func appendChunk(_ chunk: SnapshotChunk) -> Bool {
     for entry in chunk.entries {
       guard entry.id > lastID else { return false }
       append(entry)
@@ -53,7 +53,7 @@ package struct EntryStream: Hashable, Sendable {
 
   package mutating func append(_ entry: Entry) {
     precondition(entry.id > lastID, "stream IDs must increase")
-    if chunks.last.map({ $0.count < Self.chunkMax }) ?? false {
+    if chunks.last.map({ $0.count < Self.chunkEntriesMax }) ?? false {
       chunks[chunks.count - 1].append(entry)
     } else {
       chunks.append([entry])
@@ -79,7 +79,8 @@ package struct EntryStream: Hashable, Sendable {
   package func count(before id: StreamID) -> Int {
     let earlierChunks = chunks.prefix { $0[$0.count - 1].id < id }
     let earlierCount = earlierChunks.reduce(0) { $0 + $1.count }
-    return earlierCount + (earlierChunks.count < chunks.count ? chunks[earlierChunks.count].firstIndex(from: id) : 0)
+    return earlierCount
+      + (earlierChunks.count < chunks.count ? chunks[earlierChunks.count].firstIndex(from: id) : 0)
   }
 
   /// Returns up to `limit` entries in `range`, oldest first unless `isReversed` is `true`.

@@ -3,52 +3,54 @@ import RESPCodec
 /// An `XADD` command, which appends an entry to a stream.
 package struct StreamAppend: Hashable, Sendable {
   /// How the ID of the new entry is chosen.
-  package enum Name: Hashable, Sendable {
+  package enum IDSpecifier: Hashable, Sendable {
     /// `*` uses the log entry's timestamp, or the successor of the last ID if that is greater.
     case automatic
     /// `<milliseconds>-*` uses the next sequence number within the given millisecond.
-    case next(of: UInt64)
-    case id(StreamID)
+    case nextSequence(milliseconds: UInt64)
+    case explicit(StreamID)
   }
 
   package var key: [UInt8]
-  package var name: Name
+  package var idSpecifier: IDSpecifier
   /// Alternating field names and values.
   package var fields: [[UInt8]]
   package var trim: StreamTrim?
   /// Whether to create the stream if it does not exist. `NOMKSTREAM` sets this to `false`.
-  package var makesStream = true
+  package var createsStream = true
 }
 
 extension StreamAppend {
   init(_ arguments: inout Arguments) throws(CommandError) {
     key = arguments.next()
-    var options = StreamTrim.Options()
+    var options = StreamTrim.OptionParser()
     while !arguments.isAtEnd {
-      if try options.take(&arguments) { continue }
-      guard arguments.take("NOMKSTREAM") else { break }
-      makesStream = false
+      if try options.consumeOption(&arguments) { continue }
+      guard arguments.consumeKeyword("NOMKSTREAM") else { break }
+      createsStream = false
     }
     guard !arguments.isAtEnd else { throw .arity("xadd") }
-    name = try Name(arguments.next())
+    idSpecifier = try IDSpecifier(arguments.next())
     trim = try options.finish()
     fields = arguments.rest
     guard !fields.isEmpty, fields.count.isMultiple(of: 2) else { throw .arity("xadd") }
-    guard name != .id(.min) else {
+    guard idSpecifier != .explicit(.min) else {
       throw CommandError("ERR The ID specified in XADD must be greater than 0-0")
     }
   }
 }
 
-extension StreamAppend.Name {
+extension StreamAppend.IDSpecifier {
   fileprivate init(_ text: [UInt8]) throws(CommandError) {
     if text == [UInt8(ascii: "*")] {
       self = .automatic
     } else if text.suffix(2) == [UInt8(ascii: "-"), UInt8(ascii: "*")] {
-      guard let milliseconds = StreamID.number(text.dropLast(2)) else { throw .badStreamID }
-      self = .next(of: milliseconds)
+      guard let milliseconds = StreamID.parseComponent(text.dropLast(2)) else {
+        throw .invalidStreamID
+      }
+      self = .nextSequence(milliseconds: milliseconds)
     } else {
-      self = .id(try StreamID(text, missing: 0))
+      self = .explicit(try StreamID(text, defaultSequence: 0))
     }
   }
 }
@@ -58,9 +60,9 @@ extension Keyspace {
     _ append: StreamAppend, at time: UInt64
   ) throws(CommandError) -> Reply {
     let stream = try stream(append.key)
-    guard stream != nil || append.makesStream else { return .null }
-    let id = try (stream?.lastID ?? .min).following(append.name, at: time)
-    change(append.key) { stream in
+    guard stream != nil || append.createsStream else { return .null }
+    let id = try (stream?.lastID ?? .min).nextEntryID(append.idSpecifier, at: time)
+    modifyStream(append.key) { stream in
       stream.append(EntryStream.Entry(id: id, fields: append.fields))
       if let trim = append.trim { _ = stream.trim(trim) }
     }
@@ -69,18 +71,18 @@ extension Keyspace {
 
   mutating func apply(_ trim: StreamTrim, to key: [UInt8]) throws(CommandError) -> Reply {
     guard try stream(key) != nil else { return .integer(0) }
-    return .integer(Int64(change(key) { $0.trim(trim) }))
+    return .integer(Int64(modifyStream(key) { $0.trim(trim) }))
   }
 
   /// Modifies the stream under `key` in place, creating it if needed. The key must not hold a
   /// string.
-  private mutating func change<T>(_ key: [UInt8], _ body: (inout EntryStream) -> T) -> T {
-    self[key, default: .stream(EntryStream())].change(body)
+  private mutating func modifyStream<T>(_ key: [UInt8], _ body: (inout EntryStream) -> T) -> T {
+    self[key, default: .stream(EntryStream())].modifyStream(body)
   }
 }
 
-extension Value {
-  fileprivate mutating func change<T>(_ body: (inout EntryStream) -> T) -> T {
+extension StoredValue {
+  fileprivate mutating func modifyStream<T>(_ body: (inout EntryStream) -> T) -> T {
     guard case .stream(var stream) = self else { preconditionFailure("value is not a stream") }
     // Make `stream` uniquely referenced to avoid a copy on every modification.
     self = .string([])
@@ -91,8 +93,8 @@ extension Value {
 
 extension StreamID {
   /// Returns the ID for a new entry in a stream whose last ID is `self`.
-  fileprivate func following(
-    _ specifier: StreamAppend.Name, at time: UInt64
+  fileprivate func nextEntryID(
+    _ specifier: StreamAppend.IDSpecifier, at time: UInt64
   ) throws(CommandError) -> StreamID {
     guard let next else {
       throw CommandError(
@@ -102,9 +104,10 @@ extension StreamID {
     switch specifier {
     // IDs keep increasing even if the clock moves backwards.
     case .automatic: return time > milliseconds ? StreamID(time, 0) : next
-    case .next(let requested) where requested == milliseconds && sequence < .max: return next
-    case .next(let requested): id = StreamID(requested, 0)
-    case .id(let requested): id = requested
+    case .nextSequence(let requested) where requested == milliseconds && sequence < .max:
+      return next
+    case .nextSequence(let requested): id = StreamID(requested, 0)
+    case .explicit(let requested): id = requested
     }
     guard id > self else {
       throw CommandError(

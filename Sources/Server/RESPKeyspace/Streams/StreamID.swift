@@ -34,24 +34,24 @@ extension StreamID: CustomStringConvertible {
 
 extension StreamID {
   /// Parses an ID. Uses `defaultSequence` if `text` has only the milliseconds part.
-  init(_ text: [UInt8], missing: UInt64) throws(CommandError) {
+  init(_ text: [UInt8], defaultSequence: UInt64) throws(CommandError) {
     let parts = text.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
-    guard (1...2).contains(parts.count), let milliseconds = Self.number(parts[0]) else {
-      throw .badStreamID
+    guard (1...2).contains(parts.count), let milliseconds = Self.parseComponent(parts[0]) else {
+      throw .invalidStreamID
     }
-    guard let sequence = parts.count == 2 ? Self.number(parts[1]) : missing else {
-      throw .badStreamID
+    guard let sequence = parts.count == 2 ? Self.parseComponent(parts[1]) : defaultSequence else {
+      throw .invalidStreamID
     }
     self.init(milliseconds, sequence)
   }
 
-  static func number(_ text: ArraySlice<UInt8>) -> UInt64? {
+  static func parseComponent(_ text: ArraySlice<UInt8>) -> UInt64? {
     guard text.first.map({ (0x30...0x39).contains($0) }) ?? false else { return nil }
     return UInt64(String(decoding: text, as: UTF8.self))
   }
 }
 
 extension CommandError {
-  static let badStreamID = CommandError(
+  static let invalidStreamID = CommandError(
     "ERR Invalid stream ID specified as stream command argument")
 }

@@ -17,34 +17,37 @@ extension StreamRange {
     key = arguments.next()
     var bounds = [arguments.next(), arguments.next()]
     if isReversed { bounds.reverse() }
-    guard let first = try Self.bound(bounds[0], missing: 0, \.next) else {
+    guard let first = try Self.parseBound(bounds[0], defaultSequence: 0, \.next) else {
       throw CommandError("ERR invalid start ID for the interval")
     }
-    guard let last = try Self.bound(bounds[1], missing: .max, \.previous) else {
+    guard let last = try Self.parseBound(bounds[1], defaultSequence: .max, \.previous) else {
       throw CommandError("ERR invalid end ID for the interval")
     }
     (self.first, self.last) = (first, last)
     while !arguments.isAtEnd {
-      guard arguments.takeOption("COUNT") else { throw .syntax }
-      count = try arguments.integer()
+      guard arguments.consumeOption("COUNT") else { throw .syntax }
+      count = try arguments.nextInteger()
     }
   }
 
   /// Parses a range bound. An exclusive bound, written `(id`, becomes the adjacent inclusive ID.
   ///
   /// - Returns: `nil` if the bound is exclusive and has no adjacent ID.
-  private static func bound(
-    _ text: [UInt8], missing: UInt64, _ adjacent: KeyPath<StreamID, StreamID?>
+  private static func parseBound(
+    _ text: [UInt8], defaultSequence: UInt64, _ adjacent: KeyPath<StreamID, StreamID?>
   ) throws(CommandError) -> StreamID? {
     if text == [UInt8(ascii: "-")] { return .min }
     if text == [UInt8(ascii: "+")] { return .max }
-    guard text.first == UInt8(ascii: "(") else { return try StreamID(text, missing: missing) }
-    return try StreamID(Array(text.dropFirst()), missing: missing)[keyPath: adjacent]
+    guard text.first == UInt8(ascii: "(") else {
+      return try StreamID(text, defaultSequence: defaultSequence)
+    }
+    return try StreamID(Array(text.dropFirst()), defaultSequence: defaultSequence)[
+      keyPath: adjacent]
   }
 }
 
 extension Keyspace {
-  func answer(_ range: StreamRange, _ budget: inout Int) throws(CommandError) -> Reply {
+  func execute(_ range: StreamRange, _ budget: inout Int) throws(CommandError) -> Reply {
     guard let stream = try stream(range.key) else { return .array([]) }
     if let count = range.count, count <= 0 { return .nullArray }
     guard range.first <= range.last else { return .array([]) }
@@ -67,7 +70,7 @@ extension [EntryStream.Entry] {
     for entry in self {
       guard budget > 0 else { break }
       let reply = Reply.array([.bulk(entry.id.description), .array(entry.fields.map(Reply.bulk))])
-      budget -= reply.size
+      budget -= reply.estimatedSize
       replies.append(reply)
     }
     return replies

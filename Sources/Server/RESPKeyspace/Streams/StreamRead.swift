@@ -19,21 +19,21 @@ package struct StreamRead: Hashable, Sendable {
   /// The maximum number of entries per stream, or `nil` for no limit.
   package var count: Int?
   /// The `BLOCK` timeout. Zero waits indefinitely, and `nil` does not block.
-  package var patience: Int64?
+  package var blockMilliseconds: Int64?
 }
 
 extension StreamRead {
   init(_ arguments: inout Arguments) throws(CommandError) {
-    while !arguments.takeOption("STREAMS") {
-      if arguments.takeOption("BLOCK") {
-        patience = try arguments.timeout()
-      } else if arguments.takeOption("COUNT") {
-        let limit = try arguments.integer()
+    while !arguments.consumeOption("STREAMS") {
+      if arguments.consumeOption("BLOCK") {
+        blockMilliseconds = try arguments.nextTimeout()
+      } else if arguments.consumeOption("COUNT") {
+        let limit = try arguments.nextInteger()
         count = limit > 0 ? Int(limit) : nil
-      } else if arguments.remaining > 2, arguments.take("GROUP") {
-        throw .onlyInGroups("GROUP")
-      } else if arguments.take("NOACK") {
-        throw .onlyInGroups("NOACK")
+      } else if arguments.remaining > 2, arguments.consumeKeyword("GROUP") {
+        throw .requiresConsumerGroup("GROUP")
+      } else if arguments.consumeKeyword("NOACK") {
+        throw .requiresConsumerGroup("NOACK")
       } else {
         throw .syntax
       }
@@ -59,13 +59,13 @@ extension StreamRead.Position {
       throw CommandError(
         "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
           + "<consumer> option.")
-    default: self = .after(try StreamID(text, missing: 0))
+    default: self = .after(try StreamID(text, defaultSequence: 0))
     }
   }
 }
 
 extension CommandError {
-  fileprivate static func onlyInGroups(_ option: String) -> CommandError {
+  fileprivate static func requiresConsumerGroup(_ option: String) -> CommandError {
     CommandError(
       "ERR The \(option) option is only supported by XREADGROUP. You called XREAD instead.")
   }
@@ -74,21 +74,21 @@ extension CommandError {
 extension Keyspace {
   /// Replaces `$` and `+` with each stream's current last ID, so that a blocked read starts from
   /// the same position when it is retried.
-  package func pinned(_ read: StreamRead) -> StreamRead {
+  package func resolvePositions(_ read: StreamRead) -> StreamRead {
     var read = read
     for i in read.sources.indices {
       guard let stream = try? stream(read.sources[i].key) else {
-        read.sources[i].position = read.sources[i].position.pinned(lastID: .min)
+        read.sources[i].position = read.sources[i].position.resolved(lastID: .min)
         continue
       }
-      read.sources[i].position = read.sources[i].position.pinned(lastID: stream.lastID)
+      read.sources[i].position = read.sources[i].position.resolved(lastID: stream.lastID)
     }
     return read
   }
 
   /// Reads entries until `budget` is used up. A partial result is not an error, because the client
   /// resumes from the last ID that it received.
-  func answer(_ read: StreamRead, _ budget: inout Int) throws(CommandError) -> Reply {
+  func execute(_ read: StreamRead, _ budget: inout Int) throws(CommandError) -> Reply {
     var found: [Reply.Pair] = []
     for source in read.sources {
       guard budget > 0 else { break }
@@ -102,7 +102,7 @@ extension Keyspace {
 }
 
 extension StreamRead.Position {
-  fileprivate func pinned(lastID: StreamID) -> Self {
+  fileprivate func resolved(lastID: StreamID) -> Self {
     switch self {
     case .after: self
     case .end, .last: .after(lastID)

@@ -2,9 +2,9 @@
 package struct StreamTrim: Hashable, Sendable {
   package enum Bound: Hashable, Sendable {
     /// `MAXLEN` keeps at most this number of entries.
-    case length(Int)
+    case maxLength(Int)
     /// `MINID` removes the entries with a lower ID.
-    case id(StreamID)
+    case minID(StreamID)
   }
 
   package var bound: Bound
@@ -15,31 +15,31 @@ package struct StreamTrim: Hashable, Sendable {
 extension StreamTrim {
   /// Parses the options of `XTRIM`.
   init(_ arguments: inout Arguments) throws(CommandError) {
-    var options = Options()
-    while try options.take(&arguments) {}
+    var options = OptionParser()
+    while try options.consumeOption(&arguments) {}
     guard arguments.isAtEnd else { throw .syntax }
     self = try options.finish(
-      orElse: CommandError("ERR syntax error, XTRIM must be called with a trimming strategy"))!
+      orThrow: CommandError("ERR syntax error, XTRIM must be called with a trimming strategy"))!
   }
 
   /// Collects trimming options one at a time, because `XADD` mixes them with other options.
-  struct Options {
+  struct OptionParser {
     private var bound: Bound?
     private var isApproximate = false
     private var limit: Int64?
 
     /// Consumes one option. Returns `false` if the next argument is not a trimming option.
-    mutating func take(_ arguments: inout Arguments) throws(CommandError) -> Bool {
-      if arguments.takeOption("MAXLEN") {
-        try begin(&arguments)
-        let length = try arguments.integer()
+    mutating func consumeOption(_ arguments: inout Arguments) throws(CommandError) -> Bool {
+      if arguments.consumeOption("MAXLEN") {
+        try beginStrategy(&arguments)
+        let length = try arguments.nextInteger()
         guard length >= 0 else { throw CommandError("ERR The MAXLEN argument must be >= 0.") }
-        bound = .length(Int(length))
-      } else if arguments.takeOption("MINID") {
-        try begin(&arguments)
-        bound = .id(try StreamID(arguments.next(), missing: 0))
-      } else if arguments.takeOption("LIMIT") {
-        let limit = try arguments.integer()
+        bound = .maxLength(Int(length))
+      } else if arguments.consumeOption("MINID") {
+        try beginStrategy(&arguments)
+        bound = .minID(try StreamID(arguments.next(), defaultSequence: 0))
+      } else if arguments.consumeOption("LIMIT") {
+        let limit = try arguments.nextInteger()
         guard limit >= 0 else { throw CommandError("ERR The LIMIT argument must be >= 0.") }
         self.limit = limit
       } else {
@@ -48,13 +48,13 @@ extension StreamTrim {
       return true
     }
 
-    private mutating func begin(_ arguments: inout Arguments) throws(CommandError) {
+    private mutating func beginStrategy(_ arguments: inout Arguments) throws(CommandError) {
       guard bound == nil else {
         throw CommandError(
           "ERR syntax error, MAXLEN and MINID options at the same time are not compatible")
       }
-      isApproximate = arguments.takeOption("~")
-      if !isApproximate { _ = arguments.takeOption("=") }
+      isApproximate = arguments.consumeOption("~")
+      if !isApproximate { _ = arguments.consumeOption("=") }
     }
 
     /// Validates the collected options.
@@ -62,7 +62,9 @@ extension StreamTrim {
     /// - Parameter missingStrategyError: The error to throw if neither `MAXLEN` nor `MINID` was
     ///   given, or `nil` if trimming is optional.
     /// - Returns: `nil` if no trimming was requested.
-    func finish(orElse missingStrategyError: CommandError? = nil) throws(CommandError) -> StreamTrim? {
+    func finish(orThrow missingStrategyError: CommandError? = nil) throws(CommandError)
+      -> StreamTrim?
+    {
       if bound == nil {
         if limit ?? 0 != 0 {
           throw CommandError(
@@ -84,8 +86,8 @@ extension EntryStream {
   mutating func trim(_ trim: StreamTrim) -> Int {
     let excess =
       switch trim.bound {
-      case .length(let length): max(0, count - length)
-      case .id(let id): count(before: id)
+      case .maxLength(let length): max(0, count - length)
+      case .minID(let id): count(before: id)
       }
     let removed = min(excess, trim.limit ?? excess)
     removeFirst(removed)

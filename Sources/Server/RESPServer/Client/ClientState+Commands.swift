@@ -7,9 +7,9 @@ enum DispatchResult {
   /// The caller must execute the transaction.
   case exec(QueuedTransaction)
   /// The caller must pass the request to `ClientService`.
-  case ask(ServerRequest)
+  case serverRequest(ServerRequest)
   /// The caller must send the reply, if any, and close the connection.
-  case end(Reply?)
+  case close(Reply?)
 }
 
 /// A request that needs the state of the server, the node or the cluster.
@@ -17,47 +17,50 @@ enum ServerRequest {
   case clients(ClientSubcommand)
   case info(sections: [String])
   /// `WAIT`, which waits for replicas to receive this client's writes.
-  case copies(atLeast: Int64, patience: Int64)
+  case waitForReplicas(atLeast: Int64, timeoutMilliseconds: Int64)
   case raft(RaftCommand)
 }
 
 // Commands that operate on the state of the connection.
 extension ClientState {
   /// Handles a request that `classify` has identified as not needing the keyspace directly.
-  mutating func answer(_ kind: Step, _ arguments: [[UInt8]]) -> DispatchResult {
+  mutating func dispatch(_ kind: RequestKind, _ arguments: [[UInt8]]) -> DispatchResult {
     do throws(CommandError) {
       switch kind {
-      case .own(let command): return try answer(command, arguments)
+      case .server(let command): return try dispatch(command, arguments)
       case .queue(let isWrite): return .reply(try queue(arguments, isWrite: isWrite))
-      case .refused(let error): throw error
-      case .foreign: return .end(nil)
-      case .keys, .follow: preconditionFailure("keyspace commands must be executed by the node")
+      case .rejected(let error): throw error
+      case .http: return .close(nil)
+      case .keyspace, .blockingRead:
+        preconditionFailure("keyspace commands must be executed by the node")
       }
     } catch {
-      transaction?.discard()
+      transaction?.abort()
       return .reply(error.reply)
     }
   }
 
-  private mutating func answer(
+  private mutating func dispatch(
     _ command: ServerCommand, _ arguments: [[UInt8]]
   ) throws(CommandError) -> DispatchResult {
     var cursor = Arguments(arguments)
     switch command {
     case .ping, .echo: return .reply(try echo(command, arguments))
-    case .hello: return .reply(try greet(&cursor))
+    case .hello: return .reply(try hello(&cursor))
     case .auth: return .reply(try authenticate(&cursor))
     case .select:
-      guard try cursor.integer() == 0 else { throw CommandError("ERR DB index is out of range") }
+      guard try cursor.nextInteger() == 0 else {
+        throw CommandError("ERR DB index is out of range")
+      }
       return .reply(.ok)
-    case .quit: return .end(.ok)
+    case .quit: return .close(.ok)
     case .reset:
-      self = ClientState(id: id, server)
+      self = ClientState(id: id, options)
       return .reply(.simple("RESET"))
-    case .client: return try client(&cursor)
-    case .command: return .reply(try CommandTable.answer(&cursor))
-    case .config: return .reply(try ServerParameters(server).answer(&cursor))
-    case .info: return .ask(.info(sections: cursor.rest.map(\.name)))
+    case .client: return try dispatchClientCommand(&cursor)
+    case .command: return .reply(try CommandTable.execute(&cursor))
+    case .config: return .reply(try ServerParameters(options).execute(&cursor))
+    case .info: return .serverRequest(.info(sections: cursor.rest.map(\.lowercasedString)))
     case .multi:
       guard transaction == nil else { return .reply(.error("ERR MULTI calls can not be nested")) }
       transaction = QueuedTransaction()
@@ -68,12 +71,13 @@ extension ClientState {
       transaction = nil
       return .reply(.ok)
     case .wait:
-      let count = try cursor.integer()
-      return .ask(.copies(atLeast: count, patience: try cursor.timeout()))
+      let count = try cursor.nextInteger()
+      return .serverRequest(
+        .waitForReplicas(atLeast: count, timeoutMilliseconds: try cursor.nextTimeout()))
     case .readonly, .readwrite:
       readsLocally = command == .readonly
       return .reply(.ok)
-    case .raft: return .ask(.raft(try RaftCommand(&cursor)))
+    case .raft: return .serverRequest(.raft(try RaftCommand(&cursor)))
     }
   }
 
@@ -90,7 +94,7 @@ extension ClientState {
   ) throws(CommandError) -> Reply {
     var reply: Reply?
     do throws(CommandError) {
-      if let command = ServerCommand(rawValue: arguments[0].name) {
+      if let command = ServerCommand(rawValue: arguments[0].lowercasedString) {
         reply = try echo(command, arguments)
       } else {
         _ = try Command(arguments)
@@ -100,9 +104,9 @@ extension ClientState {
       reply = error.reply
     }
     transaction?.add(arguments, isWrite: isWrite && reply == nil, reply: reply)
-    guard transaction?.bytes ?? 0 <= server.requestBytesMax else {
+    guard transaction?.memoryBytes ?? 0 <= options.requestBytesMax else {
       throw CommandError(
-        "ERR transaction exceeds the limit of \(server.requestBytesMax) bytes; split it into "
+        "ERR transaction exceeds the limit of \(options.requestBytesMax) bytes; split it into "
           + "smaller transactions")
     }
     return .simple("QUEUED")
@@ -112,18 +116,18 @@ extension ClientState {
     guard let transaction = transaction.take() else {
       return .reply(.error("ERR EXEC without MULTI"))
     }
-    guard !transaction.isBroken else {
+    guard !transaction.isAborted else {
       return .reply(
         .error("EXECABORT Transaction discarded because of previous errors."))
     }
-    return transaction.commands.isEmpty ? .reply(transaction.replies([])) : .exec(transaction)
+    return transaction.commands.isEmpty ? .reply(transaction.mergeReplies([])) : .exec(transaction)
   }
 
   // MARK: Handshake and authentication
 
   /// Handles `HELLO [version [AUTH user password] [SETNAME name]]`. An error leaves the state
   /// unchanged.
-  private mutating func greet(_ arguments: inout Arguments) throws(CommandError) -> Reply {
+  private mutating func hello(_ arguments: inout Arguments) throws(CommandError) -> Reply {
     var (version, name, isAuthenticated) = (version, name, isAuthenticated)
     if !arguments.isAtEnd {
       guard let number = Int64(decimal: arguments.next()) else {
@@ -135,17 +139,17 @@ extension ClientState {
       version = requested
     }
     while !arguments.isAtEnd {
-      if arguments.remaining > 2, arguments.take("AUTH") {
-        try check(user: arguments.next(), password: arguments.next())
+      if arguments.remaining > 2, arguments.consumeKeyword("AUTH") {
+        try verifyCredentials(user: arguments.next(), password: arguments.next())
         isAuthenticated = true
-      } else if arguments.takeOption("SETNAME") {
-        name = try Self.word(arguments.next(), "Client names")
+      } else if arguments.consumeOption("SETNAME") {
+        name = try Self.validateAttribute(arguments.next(), "Client names")
       } else {
         let option = String(decoding: arguments.next(), as: UTF8.self)
         throw CommandError("ERR Syntax error in HELLO option '\(option)'")
       }
     }
-    guard isAuthenticated else { throw .greetingWithoutPassword }
+    guard isAuthenticated else { throw .helloRequiresAuth }
     (self.version, self.name, self.isAuthenticated) = (version, name, isAuthenticated)
     return .map([
       .init(.bulk("server"), .bulk("redis")),
@@ -160,19 +164,19 @@ extension ClientState {
 
   private mutating func authenticate(_ arguments: inout Arguments) throws(CommandError) -> Reply {
     guard arguments.remaining <= 2 else { throw .syntax }
-    if arguments.remaining == 1, server.password == nil {
+    if arguments.remaining == 1, options.password == nil {
       throw CommandError(
         "ERR AUTH <password> called without any password configured for the default user. Are you "
           + "sure your configuration is correct?")
     }
     let user = arguments.remaining == 2 ? arguments.next() : Array("default".utf8)
-    try check(user: user, password: arguments.next())
+    try verifyCredentials(user: user, password: arguments.next())
     isAuthenticated = true
     return .ok
   }
 
-  private func check(user: [UInt8], password: [UInt8]) throws(CommandError) {
-    let passwordMatches = server.password.map { password.isSame(as: $0) } ?? true
+  private func verifyCredentials(user: [UInt8], password: [UInt8]) throws(CommandError) {
+    let passwordMatches = options.password.map { password.constantTimeEquals($0) } ?? true
     guard passwordMatches, user == Array("default".utf8) else {
       throw CommandError("WRONGPASS invalid username-password pair or user is disabled.")
     }
@@ -180,7 +184,7 @@ extension ClientState {
 
   /// Returns `text` if it is safe to print in `CLIENT LIST`. Otherwise throws an error that names
   /// `field`.
-  static func word(_ text: [UInt8], _ field: String) throws(CommandError) -> [UInt8] {
+  static func validateAttribute(_ text: [UInt8], _ field: String) throws(CommandError) -> [UInt8] {
     guard text.count <= 1024, text.allSatisfy({ (0x21...0x7E).contains($0) }) else {
       throw CommandError("ERR \(field) cannot contain spaces, newlines or special characters.")
     }
@@ -189,7 +193,7 @@ extension ClientState {
 }
 
 extension CommandError {
-  fileprivate static let greetingWithoutPassword = CommandError(
+  fileprivate static let helloRequiresAuth = CommandError(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH "
       + "<user> <pass> option can be used to authenticate the client and select the RESP protocol "
       + "version at the same time")
@@ -197,7 +201,7 @@ extension CommandError {
 
 extension [UInt8] {
   /// Compares every byte, so that timing does not reveal the position of the first difference.
-  fileprivate func isSame(as other: [UInt8]) -> Bool {
+  fileprivate func constantTimeEquals(_ other: [UInt8]) -> Bool {
     var difference = count == other.count ? 0 : UInt8(1)
     for i in indices { difference |= self[i] ^ (i < other.count ? other[i] : 0) }
     return difference == 0

@@ -10,7 +10,7 @@ import RESPKeyspace
 /// than the check itself.
 struct ClientState: ~Copyable {
   let id: UInt64
-  let server: ServerOptions
+  let options: ServerOptions
   var version = ProtocolVersion.resp2
   var name: [UInt8] = []
   var library = Library()
@@ -18,7 +18,7 @@ struct ClientState: ~Copyable {
   /// Whether reads use this node's possibly stale state and skip ReadIndex. Set by `READONLY`.
   var readsLocally = false
   var transaction: QueuedTransaction?
-  var hearing = ReplyMode.all
+  var replyMode = ReplyMode.all
 
   /// The client library, as reported with `CLIENT SETINFO`.
   struct Library {
@@ -31,61 +31,62 @@ struct ClientState: ~Copyable {
     case all
     case none
     /// Suppresses the replies to `CLIENT REPLY SKIP` itself and to the command after it.
-    case skipsTwo
-    case skipsOne
+    case skipTwo
+    case skipOne
   }
 
   init(id: UInt64, _ options: ServerOptions) {
     self.id = id
-    self.server = options
+    self.options = options
     isAuthenticated = options.password == nil
   }
 
   /// How a request must be handled, given the state of the connection.
-  enum Step {
+  enum RequestKind {
     /// A keyspace command, which the node executes.
-    case keys(isWrite: Bool)
+    case keyspace(isWrite: Bool)
     /// An `XREAD` with the `BLOCK` option.
-    case follow(StreamRead)
+    case blockingRead(StreamRead)
     /// A command to add to the open transaction.
     case queue(isWrite: Bool)
-    case own(ServerCommand)
-    case refused(CommandError)
+    case server(ServerCommand)
+    case rejected(CommandError)
     /// A line of an HTTP request. A malicious web page can make a browser send one to this port
     /// (cross-protocol scripting), so the server closes the connection.
-    case foreign
+    case http
   }
 
   /// Validates and classifies a request without executing it.
-  func step(for arguments: [[UInt8]]) -> Step {
+  func classify(_ arguments: [[UInt8]]) -> RequestKind {
     do throws(CommandError) {
       guard let keyCommand = KeyCommand.named(arguments[0]) else {
-        let name = arguments[0].name
+        let name = arguments[0].lowercasedString
         // `RAFT SESSION` goes through the log like a keyspace write.
-        if SessionRequest.isMeant(by: arguments), isAuthenticated, transaction == nil {
+        if SessionRequest.matches(arguments), isAuthenticated, transaction == nil {
           _ = try Command(arguments)
-          return .keys(isWrite: true)
+          return .keyspace(isWrite: true)
         }
-        if let command = ServerCommand(rawValue: name) { return try step(for: command, arguments) }
-        if name == "post" || name == "host:" { return .foreign }
+        if let command = ServerCommand(rawValue: name) { return try classify(command, arguments) }
+        if name == "post" || name == "host:" { return .http }
         throw .unknown(arguments)
       }
-      guard keyCommand.allows(arguments.count) else { throw .arity(arguments[0].name) }
+      guard keyCommand.allows(arguments.count) else { throw .arity(arguments[0].lowercasedString) }
       guard isAuthenticated else { throw .notAuthenticated }
       if transaction != nil { return .queue(isWrite: keyCommand.isWrite) }
       switch try Command(keyCommand, arguments) {
-      case .query(.read(let read)) where read.patience != nil: return .follow(read)
-      case .query: return .keys(isWrite: false)
-      case .change: return .keys(isWrite: true)
+      case .read(.streamRead(let read)) where read.blockMilliseconds != nil:
+        return .blockingRead(read)
+      case .read: return .keyspace(isWrite: false)
+      case .write: return .keyspace(isWrite: true)
       }
     } catch {
-      return .refused(error)
+      return .rejected(error)
     }
   }
 
-  private func step(
-    for command: ServerCommand, _ arguments: [[UInt8]]
-  ) throws(CommandError) -> Step {
+  private func classify(
+    _ command: ServerCommand, _ arguments: [[UInt8]]
+  ) throws(CommandError) -> RequestKind {
     guard command.signature.allows(arguments.count) else { throw .arity(command.rawValue) }
     guard arguments.count <= ServerCommand.argumentsMax else {
       throw CommandError(
@@ -93,7 +94,7 @@ struct ClientState: ~Copyable {
           + "(limit \(ServerCommand.argumentsMax))")
     }
     guard isAuthenticated || command.isAllowedBeforeAuth else { throw .notAuthenticated }
-    if transaction == nil || command.endsOrBeginsTransaction { return .own(command) }
+    if transaction == nil || command.isTransactionControl { return .server(command) }
     guard command == .ping || command == .echo else {
       throw CommandError("ERR Command not allowed inside a transaction")
     }
@@ -101,12 +102,12 @@ struct ClientState: ~Copyable {
   }
 
   /// Advances the reply mode by one reply and returns whether to send that reply.
-  mutating func hearsNext() -> Bool {
-    switch hearing {
+  mutating func advanceReplyMode() -> Bool {
+    switch replyMode {
     case .all: return true
     case .none: return false
-    case .skipsTwo: hearing = .skipsOne
-    case .skipsOne: hearing = .all
+    case .skipTwo: replyMode = .skipOne
+    case .skipOne: replyMode = .all
     }
     return false
   }

@@ -9,34 +9,34 @@ struct QueuedTransaction {
   /// The keyspace commands to execute.
   private(set) var commands: [[[UInt8]]] = []
   /// The replies computed at queue time, with their positions in the transaction.
-  private var answers: [(position: Int, reply: Reply)] = []
+  private var precomputedReplies: [(position: Int, reply: Reply)] = []
   private(set) var isWrite = false
-  private(set) var bytes = 0
+  private(set) var memoryBytes = 0
   /// Whether a command was rejected at queue time, which makes `EXEC` fail with `EXECABORT`.
-  private(set) var isBroken = false
+  private(set) var isAborted = false
 
-  var count: Int { commands.count + answers.count }
+  var count: Int { commands.count + precomputedReplies.count }
 
   /// Queues a command. Pass its `reply` if already known, or `nil` if the node must execute it.
   mutating func add(_ command: [[UInt8]], isWrite: Bool, reply: Reply?) {
-    guard !isBroken else { return }
-    if let reply { answers.append((count, reply)) } else { commands.append(command) }
-    bytes += command.bytes
+    guard !isAborted else { return }
+    if let reply { precomputedReplies.append((count, reply)) } else { commands.append(command) }
+    memoryBytes += command.memoryBytes
     if isWrite { self.isWrite = true }
   }
 
   /// Drops the queued commands and marks the transaction as aborted.
-  mutating func discard() {
+  mutating func abort() {
     self = QueuedTransaction()
-    isBroken = true
+    isAborted = true
   }
 
   /// Builds the `EXEC` reply by merging the replies to `commands` with the precomputed replies.
-  func replies(_ replies: [Reply]) -> Reply {
+  func mergeReplies(_ replies: [Reply]) -> Reply {
     var merged: [Reply] = []
     merged.reserveCapacity(count)
     var remaining = replies[...]
-    for precomputed in answers {
+    for precomputed in precomputedReplies {
       let preceding = remaining.prefix(precomputed.position - merged.count)
       merged += preceding
       remaining = remaining.dropFirst(preceding.count)
@@ -48,5 +48,5 @@ struct QueuedTransaction {
 
 extension [[UInt8]] {
   /// The approximate memory used by a request, in bytes, including the overhead per argument.
-  var bytes: Int { reduce(0) { $0 + $1.count + 16 } }
+  var memoryBytes: Int { reduce(0) { $0 + $1.count + 16 } }
 }

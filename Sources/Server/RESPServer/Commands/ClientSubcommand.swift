@@ -17,59 +17,65 @@ struct ClientFilter {
   var id: UInt64?
   var address: String?
   var localAddress: String?
-  var skipsItself = true
+  var skipsCaller = true
 }
 
 extension ClientState {
   /// Handles a `CLIENT` subcommand, or returns a server request if it needs more than this state.
-  mutating func client(_ arguments: inout Arguments) throws(CommandError) -> DispatchResult {
+  mutating func dispatchClientCommand(_ arguments: inout Arguments) throws(CommandError)
+    -> DispatchResult
+  {
     let subcommand = arguments.next()
     let arities: [String: ClosedRange<Int>] = [
       "id": 0...0, "getname": 0...0, "setname": 1...1, "setinfo": 2...2, "info": 0...0,
       "list": 0 ... .max, "reply": 1...1, "no-evict": 1...1, "no-touch": 1...1, "kill": 1 ... .max,
       "unblock": 1...2,
     ]
-    if subcommand.isWord("HELP") { return .reply(.help(.client, arities.keys.sorted())) }
-    guard let arity = arities[subcommand.name] else { throw .unknown(subcommand, of: .client) }
-    guard arity.contains(arguments.remaining) else { throw .arity("client|\(subcommand.name)") }
-    switch subcommand.name {
+    if subcommand.matchesKeyword("HELP") { return .reply(.help(.client, arities.keys.sorted())) }
+    guard let arity = arities[subcommand.lowercasedString] else {
+      throw .unknown(subcommand, of: .client)
+    }
+    guard arity.contains(arguments.remaining) else {
+      throw .arity("client|\(subcommand.lowercasedString)")
+    }
+    switch subcommand.lowercasedString {
     case "id": return .reply(.integer(Int64(id)))
     case "getname": return .reply(name.isEmpty ? .null : .bulk(name))
-    case "setname": name = try Self.word(arguments.next(), "Client names")
+    case "setname": name = try Self.validateAttribute(arguments.next(), "Client names")
     case "setinfo": try setInfo(&arguments)
-    case "info": return .ask(.clients(.info))
-    case "list": return .ask(.clients(.list(try Self.listed(&arguments))))
+    case "info": return .serverRequest(.clients(.info))
+    case "list": return .serverRequest(.clients(.list(try Self.parseListFilter(&arguments))))
     case "reply":
-      if arguments.take("OFF") {
-        hearing = .none
-      } else if arguments.take("SKIP") {
-        if hearing != .none { hearing = .skipsTwo }
-      } else if arguments.take("ON") {
-        hearing = .all
+      if arguments.consumeKeyword("OFF") {
+        replyMode = .none
+      } else if arguments.consumeKeyword("SKIP") {
+        if replyMode != .none { replyMode = .skipTwo }
+      } else if arguments.consumeKeyword("ON") {
+        replyMode = .all
       } else {
         throw .syntax
       }
     case "no-evict", "no-touch":
-      guard arguments.take("ON") || arguments.take("OFF") else { throw .syntax }
+      guard arguments.consumeKeyword("ON") || arguments.consumeKeyword("OFF") else { throw .syntax }
     case "kill":
       let isOldForm = arguments.remaining == 1
-      return .ask(.clients(.kill(try ClientFilter(&arguments), isOldForm: isOldForm)))
+      return .serverRequest(.clients(.kill(try ClientFilter(&arguments), isOldForm: isOldForm)))
     default:
-      let id = try arguments.integer()
-      let withError = arguments.take("ERROR")
-      guard withError || arguments.isAtEnd || arguments.take("TIMEOUT") else {
+      let id = try arguments.nextInteger()
+      let withError = arguments.consumeKeyword("ERROR")
+      guard withError || arguments.isAtEnd || arguments.consumeKeyword("TIMEOUT") else {
         throw CommandError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
       }
-      return .ask(.clients(.unblock(UInt64(clamping: id), withError: withError)))
+      return .serverRequest(.clients(.unblock(UInt64(clamping: id), withError: withError)))
     }
     return .reply(.ok)
   }
 
   private mutating func setInfo(_ arguments: inout Arguments) throws(CommandError) {
-    if arguments.takeOption("LIB-NAME") {
-      library.name = try Self.word(arguments.next(), "lib-name")
-    } else if arguments.takeOption("LIB-VER") {
-      library.version = try Self.word(arguments.next(), "lib-ver")
+    if arguments.consumeOption("LIB-NAME") {
+      library.name = try Self.validateAttribute(arguments.next(), "lib-name")
+    } else if arguments.consumeOption("LIB-VER") {
+      library.version = try Self.validateAttribute(arguments.next(), "lib-ver")
     } else {
       let option = String(decoding: arguments.next(), as: UTF8.self)
       throw CommandError("ERR Unrecognized option '\(option)'")
@@ -77,18 +83,20 @@ extension ClientState {
   }
 
   /// Parses the filter of `CLIENT LIST` into client IDs. Returns `nil` to select all clients.
-  private static func listed(_ arguments: inout Arguments) throws(CommandError) -> [UInt64]? {
+  private static func parseListFilter(_ arguments: inout Arguments) throws(CommandError)
+    -> [UInt64]?
+  {
     if arguments.isAtEnd { return nil }
-    if arguments.takeOption("TYPE") {
+    if arguments.consumeOption("TYPE") {
       let type = arguments.next()
       guard arguments.isAtEnd else { throw .syntax }
-      if type.isWord("NORMAL") { return nil }
-      guard ["MASTER", "REPLICA", "SLAVE", "PUBSUB"].contains(where: type.isWord) else {
+      if type.matchesKeyword("NORMAL") { return nil }
+      guard ["MASTER", "REPLICA", "SLAVE", "PUBSUB"].contains(where: type.matchesKeyword) else {
         throw CommandError("ERR Unknown client type '\(String(decoding: type, as: UTF8.self))'")
       }
       return []
     }
-    guard arguments.takeOption("ID") else { throw .syntax }
+    guard arguments.consumeOption("ID") else { throw .syntax }
     var ids: [UInt64] = []
     while !arguments.isAtEnd {
       guard let id = Int64(decimal: arguments.next()), id > 0 else {
@@ -105,22 +113,22 @@ extension ClientFilter {
     func text(_ argument: [UInt8]) -> String { String(decoding: argument, as: UTF8.self) }
     if arguments.remaining == 1 {
       address = text(arguments.next())
-      skipsItself = false
+      skipsCaller = false
       return
     }
     while !arguments.isAtEnd {
-      if arguments.takeOption("ID") {
+      if arguments.consumeOption("ID") {
         guard let number = Int64(decimal: arguments.next()), number > 0 else {
           throw CommandError("ERR client-id should be greater than 0")
         }
         id = UInt64(number)
-      } else if arguments.takeOption("ADDR") {
+      } else if arguments.consumeOption("ADDR") {
         address = text(arguments.next())
-      } else if arguments.takeOption("LADDR") {
+      } else if arguments.consumeOption("LADDR") {
         localAddress = text(arguments.next())
-      } else if arguments.takeOption("SKIPME") {
-        skipsItself = arguments.take("YES")
-        guard skipsItself || arguments.take("NO") else { throw .syntax }
+      } else if arguments.consumeOption("SKIPME") {
+        skipsCaller = arguments.consumeKeyword("YES")
+        guard skipsCaller || arguments.consumeKeyword("NO") else { throw .syntax }
       } else {
         throw .syntax
       }

@@ -9,30 +9,31 @@ enum CommandTable {
     ServerCommand(rawValue: name)?.signature ?? CommandSignature.named(name)
   }
 
-  static func answer(_ arguments: inout Arguments) throws(CommandError) -> Reply {
+  static func execute(_ arguments: inout Arguments) throws(CommandError) -> Reply {
     guard !arguments.isAtEnd else { return .array(all.map(\.reply)) }
     let subcommand = arguments.next()
-    switch subcommand.name {
+    switch subcommand.lowercasedString {
     case "count" where arguments.isAtEnd: return .integer(Int64(all.count))
     case "list" where arguments.isAtEnd: return .array(all.map { .bulk($0.name) })
     case "info":
       guard !arguments.isAtEnd else { return .array(all.map(\.reply)) }
-      return .array(arguments.rest.map { named($0.name)?.reply ?? .nullArray })
+      return .array(arguments.rest.map { named($0.lowercasedString)?.reply ?? .nullArray })
     // The server has no command documentation. redis-cli accepts an empty map.
     case "docs": return .map([])
-    case "getkeys" where !arguments.isAtEnd: return try keys(arguments.rest)
-    case "count", "list", "getkeys": throw .arity("command|\(subcommand.name)")
+    case "getkeys" where !arguments.isAtEnd: return try extractKeys(arguments.rest)
+    case "count", "list", "getkeys": throw .arity("command|\(subcommand.lowercasedString)")
     case "help": return .help(.command, ["count", "docs", "getkeys", "info", "list"])
     default: throw .unknown(subcommand, of: .command)
     }
   }
 
-  private static func keys(_ request: [[UInt8]]) throws(CommandError) -> Reply {
-    guard let signature = named(request[0].name), signature.allows(request.count) else {
+  private static func extractKeys(_ request: [[UInt8]]) throws(CommandError) -> Reply {
+    guard let signature = named(request[0].lowercasedString), signature.allows(request.count) else {
       throw CommandError("ERR Invalid command specified")
     }
     var positions = signature.keyPositions(request.count)
-    if request[0].isWord("XREAD"), case .query(.read(let read)) = try Command(request) {
+    if request[0].matchesKeyword("XREAD"), case .read(.streamRead(let read)) = try Command(request)
+    {
       let first = request.count - 2 * read.sources.count
       positions = Array(first..<first + read.sources.count)
     }

@@ -19,7 +19,7 @@ enum RaftCommand {
   case promote(NodeID)
   case remove(NodeID)
 
-  private static let help =
+  private static let usage =
     "RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id "
     + "| SNAPSHOT | SCRUB | ADD id host:port [LEARNER] | REPLACE old new host:port | PROMOTE id "
     + "| REMOVE id"
@@ -31,9 +31,9 @@ enum RaftCommand {
   ]
 
   init(_ arguments: inout Arguments) throws(CommandError) {
-    let name = arguments.next().name
+    let name = arguments.next().lowercasedString
     guard let arity = Self.arities[name] else {
-      throw CommandError("ERR unknown subcommand; usage: \(Self.help)")
+      throw CommandError("ERR unknown subcommand; usage: \(Self.usage)")
     }
     guard arity.contains(arguments.remaining) else { throw .arity("raft|\(name)") }
     switch name {
@@ -42,16 +42,17 @@ enum RaftCommand {
     case "leader": self = .leader
     case "snapshot": self = .snapshot
     case "scrub": self = .scrub
-    case "transfer": self = .transfer(try arguments.node())
-    case "promote": self = .promote(try arguments.node())
-    case "remove": self = .remove(try arguments.node())
-    case "replace": self = .replace(try arguments.node(), try arguments.nodeAndAddress())
-    default: self = .add(try arguments.nodeAndAddress(), isLearner: arguments.take("LEARNER"))
+    case "transfer": self = .transfer(try arguments.nextNodeID())
+    case "promote": self = .promote(try arguments.nextNodeID())
+    case "remove": self = .remove(try arguments.nextNodeID())
+    case "replace": self = .replace(try arguments.nextNodeID(), try arguments.nextPeerAddress())
+    default:
+      self = .add(try arguments.nextPeerAddress(), isLearner: arguments.consumeKeyword("LEARNER"))
     }
     guard arguments.isAtEnd else { throw .syntax }
   }
 
-  func answer(by log: ReplicatedLog<KeyspaceMachine>) async -> Reply {
+  func execute(on log: ReplicatedLog<KeyspaceMachine>) async -> Reply {
     do throws(ReplicatedLogError) {
       switch self {
       case .snapshot: return .integer(Int64(try await log.takeSnapshot()))
@@ -85,20 +86,20 @@ enum RaftCommand {
           .array([.integer(Int64($0.id)), .bulk($0.address), .bulk("\($0.suffrage)")])
         })
     case .leader: status.leader.map { .integer(Int64($0)) } ?? .null
-    default: .text(status.lines.map { "\($0):\($1)\r\n" }.joined())
+    default: .text(status.infoFields.map { "\($0):\($1)\r\n" }.joined())
     }
   }
 }
 
 extension Arguments {
-  fileprivate mutating func node() throws(CommandError) -> NodeID {
-    let id = try integer()
+  fileprivate mutating func nextNodeID() throws(CommandError) -> NodeID {
+    let id = try nextInteger()
     guard id > 0 else { throw CommandError("ERR node ID must be a positive integer") }
     return NodeID(id)
   }
 
-  fileprivate mutating func nodeAndAddress() throws(CommandError) -> PeerAddress {
-    let id = try node()
+  fileprivate mutating func nextPeerAddress() throws(CommandError) -> PeerAddress {
+    let id = try nextNodeID()
     let address = String(decoding: next(), as: UTF8.self)
     guard let peer = PeerAddress("\(id)=\(address)") else {
       throw CommandError(
@@ -110,13 +111,13 @@ extension Arguments {
 
 extension Status {
   /// The field names and values for `RAFT STATUS` and `INFO`, in display order.
-  var lines: [(String, String)] {
+  var infoFields: [(String, String)] {
     let configuration = configuration.configuration
     var lines = [
       ("id", "\(id)"), ("role", role.rawValue), ("term", "\(hardState.term)"),
       ("leader", leader.map { "\($0)" } ?? "none"), ("commit", "\(commit)"),
       ("applied", "\(applied)"), ("first", "\(compacted + 1)"), ("last", "\(last.index)"),
-      ("durable", "\(durable)"), ("intact", mark == nil ? "yes" : "no"),
+      ("durable", "\(durable)"), ("intact", lossRecord == nil ? "yes" : "no"),
       ("snapshot", "\(snapshot?.index ?? 0)"),
       ("members", "\(configuration.members.count)"),
     ]
@@ -125,7 +126,7 @@ extension Status {
       if let peer = peers.first(where: { $0.id == member.id }) {
         fields += ["state=\(peer.state.rawValue)", "match=\(peer.match)"]
         fields.append("lag=\(last.index - min(peer.match, last.index))")
-        if let file = peer.delivery { fields.append("file=\(file.arrived)/\(file.bytes)") }
+        if let file = peer.transfer { fields.append("file=\(file.received)/\(file.bytes)") }
       }
       lines.append(("member\(member.id)", fields.joined(separator: ",")))
     }

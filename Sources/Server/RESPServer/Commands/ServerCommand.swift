@@ -17,18 +17,18 @@ enum ServerCommand: String, CaseIterable {
   var isAllowedBeforeAuth: Bool { [.hello, .auth, .reset, .quit].contains(self) }
 
   /// Whether the command runs immediately after `MULTI` instead of being queued.
-  var endsOrBeginsTransaction: Bool {
+  var isTransactionControl: Bool {
     [.multi, .exec, .discard, .quit, .reset].contains(self)
   }
 
   private static let signatures = Dictionary(
     uniqueKeysWithValues: allCases.map { command in
-      let (arity, flags) = command.shape
+      let (arity, flags) = command.arityAndFlags
       return (command, CommandSignature(command.rawValue, arity, flags))
     })
 
   /// The arity and flags in the format that `CommandSignature` expects.
-  private var shape: (arity: Int, flags: String) {
+  private var arityAndFlags: (arity: Int, flags: String) {
     switch self {
     case .ping: (-1, "fast")
     case .echo: (2, "fast")

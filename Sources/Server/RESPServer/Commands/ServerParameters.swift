@@ -18,12 +18,12 @@ struct ServerParameters {
     ]
   }
 
-  func answer(_ arguments: inout Arguments) throws(CommandError) -> Reply {
+  func execute(_ arguments: inout Arguments) throws(CommandError) -> Reply {
     let subcommand = arguments.next()
-    if subcommand.isWord("HELP") { return .help(.config, ["get"]) }
-    guard subcommand.isWord("GET") else { throw .unknown(subcommand, of: .config) }
+    if subcommand.matchesKeyword("HELP") { return .help(.config, ["get"]) }
+    guard subcommand.matchesKeyword("GET") else { throw .unknown(subcommand, of: .config) }
     guard !arguments.isAtEnd else { throw .arity("config|get") }
-    let patterns = arguments.rest.map(\.name)
+    let patterns = arguments.rest.map(\.lowercasedString)
     return .map(
       values.filter { entry in patterns.contains { entry.name.matches(glob: $0) } }
         .map { .init(.bulk($0.name), .bulk($0.value)) })

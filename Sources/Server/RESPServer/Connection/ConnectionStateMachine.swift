@@ -18,95 +18,96 @@ struct ConnectionStateMachine: ~Copyable {
     var number: UInt64
     var version: ProtocolVersion
     /// Whether reads use the local state and skip ReadIndex.
-    var isLocal: Bool
+    var readsLocally: Bool
   }
 
   /// An action for the caller to execute.
-  enum Step {
+  enum Action {
     case send(ByteBuffer)
     /// Execute the batch. If a transaction is given, the batch contains only its `EXEC`.
-    case run(RequestBatch, QueuedTransaction?, Ticket)
+    case execute(RequestBatch, QueuedTransaction?, Ticket)
     /// Evaluate the remaining replies of a transaction that has already been applied.
-    case lookUp([PendingReply], Ticket)
+    case evaluateReplies([PendingReply], Ticket)
     /// Start an `XREAD BLOCK`.
-    case follow(StreamRead, Ticket)
+    case blockingRead(StreamRead, Ticket)
     /// Execute a server request asynchronously.
-    case ask(ServerRequest, Ticket)
+    case serverRequest(ServerRequest, Ticket)
     /// Execute the subcommand and pass its reply to `enqueue` before calling `next` again.
-    case tell(ClientSubcommand)
+    case clientSubcommand(ClientSubcommand)
     /// Yield the event loop, then begin a new turn.
-    case pause
+    case yield
     /// Wait for more input, an operation result, or the channel to become writable.
     case wait
     /// Close the connection. All replies have been handed to the caller.
-    case end
+    case close
   }
 
   /// The part of a batch that is deferred until the earlier replies have been sent.
-  enum Rest {
+  enum Remainder {
     /// Reads that have not been executed yet.
     case requests(RequestBatch)
     /// The unsent replies of a transaction that has been applied.
     case replies([PendingReply])
 
-    var bytes: Int {
+    var memoryBytes: Int {
       switch self {
-      case .requests(let batch): batch.bytes
-      case .replies(let pending): pending.reduce(0) { $0 + $1.size }
+      case .requests(let batch): batch.memoryBytes
+      case .replies(let pending): pending.reduce(0) { $0 + $1.estimatedSize }
       }
     }
   }
 
-  private enum Work {
+  private enum State {
     /// No operation is in flight.
-    case none
-    case underWay(UInt64)
+    case idle
+    case inFlight(UInt64)
     /// The connection produces no more replies.
-    case over
+    case closed
   }
 
-  private(set) var session: ClientState
+  private(set) var client: ClientState
   private var inbox = RequestInbox()
   private var outbox = Outbox()
   private let encoder: ReplyEncoder
-  private var rest: Rest?
-  private var work = Work.none
-  private var lastNumber: UInt64 = 0
+  private var remainder: Remainder?
+  private var state = State.idle
+  private var lastTicketNumber: UInt64 = 0
   /// The memory used by the in-flight operation or its remainder, in bytes.
-  private var workBytes = 0
+  private var operationBytes = 0
   /// Whether the connection ignores new input and closes after its last reply.
-  private(set) var isLeaving = false
+  private(set) var isClosing = false
   /// The number of requests processed so far.
-  private(set) var requests: UInt64 = 0
+  private(set) var requestCount: UInt64 = 0
 
   // The state of the current event loop turn.
-  private var takenCount = 0
-  private var saidBytes = 0
+  private var dispatchCount = 0
+  private var sentBytes = 0
   /// Whether the inbox has run out of complete requests.
-  private var isDry = false
+  private var needsInput = false
 
   /// The amount of unparsed input at which reading pauses.
   private static let unparsedBytesMax = 1 << 20
   // Requests from unauthenticated clients have much lower limits.
-  private static let strangerBytes = 16 << 10
-  private static let strangerArguments = 10
+  private static let unauthenticatedBytesMax = 16 << 10
+  private static let unauthenticatedArgumentsMax = 10
   /// The number of bytes to send before yielding the event loop.
-  private static let turnBytes = 1 << 20
+  private static let bytesPerTurnMax = 1 << 20
   /// The number of requests or batches to dispatch before yielding the event loop.
-  private static let requestsAtOnce = 256
+  private static let dispatchesPerTurnMax = 256
 
   init(_ client: consuming ClientState, _ encoder: ReplyEncoder) {
-    self.session = client
+    self.client = client
     self.encoder = encoder
-    setLimits()
+    updateLimits()
   }
 
-  private mutating func setLimits() {
-    let bytes = session.server.requestBytesMax
-    if session.isAuthenticated {
-      inbox.limit(requestBytes: bytes, arguments: bytes / 16)
+  private mutating func updateLimits() {
+    let bytes = client.options.requestBytesMax
+    if client.isAuthenticated {
+      inbox.setLimits(requestBytes: bytes, arguments: bytes / 16)
     } else {
-      inbox.limit(requestBytes: Self.strangerBytes, arguments: Self.strangerArguments)
+      inbox.setLimits(
+        requestBytes: Self.unauthenticatedBytesMax, arguments: Self.unauthenticatedArgumentsMax)
     }
   }
 
@@ -114,192 +115,201 @@ struct ConnectionStateMachine: ~Copyable {
 
   /// The approximate memory used by the connection, in bytes. This is `nil` in the closed state,
   /// because the memory is about to be released.
-  var heldBytes: Int? {
-    isOver
+  var memoryBytes: Int? {
+    isClosed
       ? nil
-      : inbox.heldBytes + outbox.heldBytes + workBytes + (session.transaction?.bytes ?? 0)
+      : inbox.memoryBytes + outbox.memoryBytes + operationBytes
+        + (client.transaction?.memoryBytes ?? 0)
   }
 
-  var waitingBytes: Int { inbox.waitingBytes }
-  var isOver: Bool { if case .over = work { true } else { false } }
+  var unparsedBytes: Int { inbox.unparsedBytes }
+  var isClosed: Bool { if case .closed = state { true } else { false } }
 
   /// Returns whether to read more input, given whether the channel can accept more replies.
-  func wantsMore(isWritable: Bool) -> Bool {
-    switch work {
+  func shouldRead(isWritable: Bool) -> Bool {
+    switch state {
     // Read and discard input until the client closes its side.
-    case .over: true
+    case .closed: true
     // Read past the limit only to complete a large request. Complete requests that are waiting for
     // the next turn count against the limit.
-    case .none: isWritable && (isDry || inbox.waitingBytes < Self.unparsedBytesMax)
-    case .underWay: isWritable && inbox.waitingBytes < Self.unparsedBytesMax
+    case .idle: isWritable && (needsInput || inbox.unparsedBytes < Self.unparsedBytesMax)
+    case .inFlight: isWritable && inbox.unparsedBytes < Self.unparsedBytesMax
     }
   }
 
   // MARK: Events
 
   /// Buffers bytes received from the client.
-  mutating func hear(_ bytes: ByteBuffer) {
-    if !isLeaving { inbox.add(bytes) }
+  mutating func receive(_ bytes: ByteBuffer) {
+    if !isClosing { inbox.add(bytes) }
   }
 
   /// Queues the reply to the current request, or an unsolicited error.
-  mutating func add(_ reply: Reply) { add(OutboundReply(reply, session.version)) }
+  mutating func enqueue(_ reply: Reply) { enqueue(OutboundReply(reply, client.version)) }
 
-  private mutating func add(_ reply: consuming OutboundReply) {
-    if session.hearsNext() { outbox.add(reply, encoder) }
+  private mutating func enqueue(_ reply: consuming OutboundReply) {
+    if client.advanceReplyMode() { outbox.add(reply, encoder) }
   }
 
-  func isUnderWay(_ number: UInt64) -> Bool {
-    if case .underWay(number) = work { true } else { false }
+  func isInFlight(_ number: UInt64) -> Bool {
+    if case .inFlight(number) = state { true } else { false }
   }
 
   /// Completes an operation and queues its replies.
   ///
   /// - Returns: `false` if the operation is no longer in flight. Its replies are then dropped.
-  mutating func finish(_ number: UInt64, _ replies: [OutboundReply], rest: Rest? = nil) -> Bool {
-    guard isUnderWay(number) else { return false }
-    work = .none
-    self.rest = rest
-    workBytes = rest?.bytes ?? 0
-    for reply in replies { add(reply) }
+  mutating func finish(_ number: UInt64, _ replies: [OutboundReply], remainder: Remainder? = nil)
+    -> Bool
+  {
+    guard isInFlight(number) else { return false }
+    state = .idle
+    self.remainder = remainder
+    operationBytes = remainder?.memoryBytes ?? 0
+    for reply in replies { enqueue(reply) }
     return true
   }
 
   mutating func finish(_ number: UInt64, _ reply: Reply) -> Bool {
-    finish(number, [OutboundReply(reply, session.version)])
+    finish(number, [OutboundReply(reply, client.version)])
   }
 
   /// Recycles a buffer that has been written to the channel.
   mutating func reuse(_ sent: consuming ByteBuffer) { outbox.reuse(sent) }
 
   /// Closes the connection after processing the requests already received.
-  mutating func dismiss() { isLeaving = true }
+  mutating func drainAndClose() { isClosing = true }
 
   /// Discards unprocessed requests and closes the connection after sending the pending replies.
-  mutating func leave() {
-    isLeaving = true
+  mutating func closeAfterReplies() {
+    isClosing = true
     inbox.clear()
   }
 
   /// Releases all buffered requests and replies after the channel has closed.
-  mutating func abandon() {
-    work = .over
-    workBytes = 0
-    rest = nil
+  mutating func channelClosed() {
+    state = .closed
+    operationBytes = 0
+    remainder = nil
     inbox.clear()
     outbox.clear()
-    session.transaction = nil
+    client.transaction = nil
   }
 
   // MARK: Actions
 
   /// Resets the per-turn limits at the start of an event loop turn.
-  mutating func beginTurn() { (takenCount, saidBytes, isDry) = (0, 0, false) }
+  mutating func beginTurn() { (dispatchCount, sentBytes, needsInput) = (0, 0, false) }
 
   /// Returns the next action, given whether the channel can accept more replies.
-  mutating func next(isWritable: Bool) -> Step {
+  mutating func next(isWritable: Bool) -> Action {
     while true {
-      let canSend = isWritable && saidBytes < Self.turnBytes
-      if canSend, let chunk = outbox.next(all: false, encoder) { return send(chunk) }
-      let canAcceptReply = canSend && outbox.isEmpty
-      if canAcceptReply, !isDry, takenCount < Self.requestsAtOnce, case .none = work {
-        takenCount += 1
-        if let action = take() { return action }
+      let canSend = isWritable && sentBytes < Self.bytesPerTurnMax
+      if canSend, let chunk = outbox.nextChunk(allowPartial: false, encoder) { return send(chunk) }
+      let canAcceptReply = canSend && outbox.isBacklogEmpty
+      if canAcceptReply, !needsInput, dispatchCount < Self.dispatchesPerTurnMax, case .idle = state
+      {
+        dispatchCount += 1
+        if let action = dispatchNext() { return action }
         continue
       }
-      if canSend, let chunk = outbox.next(all: true, encoder) { return send(chunk) }
-      if takenCount == Self.requestsAtOnce || saidBytes >= Self.turnBytes { return .pause }
-      guard isLeaving, canAcceptReply, isDry, case .none = work else { return .wait }
-      work = .over
-      return .end
+      if canSend, let chunk = outbox.nextChunk(allowPartial: true, encoder) { return send(chunk) }
+      if dispatchCount == Self.dispatchesPerTurnMax || sentBytes >= Self.bytesPerTurnMax {
+        return .yield
+      }
+      guard isClosing, canAcceptReply, needsInput, case .idle = state else { return .wait }
+      state = .closed
+      return .close
     }
   }
 
-  private mutating func send(_ chunk: ByteBuffer) -> Step {
-    saidBytes += chunk.readableBytes
+  private mutating func send(_ chunk: ByteBuffer) -> Action {
+    sentBytes += chunk.readableBytes
     return .send(chunk)
   }
 
-  private mutating func begin(bytes: Int) -> Ticket {
-    lastNumber += 1
-    work = .underWay(lastNumber)
-    workBytes = bytes
+  private mutating func beginOperation(bytes: Int) -> Ticket {
+    lastTicketNumber += 1
+    state = .inFlight(lastTicketNumber)
+    operationBytes = bytes
     return Ticket(
-      number: lastNumber, version: session.version, isLocal: session.readsLocally)
+      number: lastTicketNumber, version: client.version, readsLocally: client.readsLocally)
   }
 
   /// Dispatches the deferred remainder, if any, or else the next request or batch from the inbox.
   ///
   /// - Returns: `nil` if no complete request is available or the request needs no action.
-  private mutating func take() -> Step? {
-    switch rest.take() {
-    case .requests(let batch): return run(batch)
-    case .replies(let pending): return .lookUp(pending, begin(bytes: workBytes))
+  private mutating func dispatchNext() -> Action? {
+    switch remainder.take() {
+    case .requests(let batch): return startBatch(batch)
+    case .replies(let pending):
+      return .evaluateReplies(pending, beginOperation(bytes: operationBytes))
     case nil: break
     }
     var batch = RequestBatch()
     while let item = inbox.next() {
       if case .request(let arguments) = item {
-        let kind = session.step(for: arguments)
-        if case .keys(let isWrite) = kind, batch.hasRoom(for: arguments) {
+        let kind = client.classify(arguments)
+        if case .keyspace(let isWrite) = kind, batch.hasCapacity(for: arguments) {
           batch.add(arguments, isWrite: isWrite)
           continue
         }
-        if batch.isEmpty { return take(kind, arguments) }
+        if batch.isEmpty { return dispatch(kind, arguments) }
       } else if batch.isEmpty {
-        return take(item)
+        return handleProtocolError(item)
       }
       inbox.putBack(item)
       break
     }
-    isDry = batch.isEmpty
-    requests += UInt64(batch.requests.count)
-    return isDry ? nil : run(batch)
+    needsInput = batch.isEmpty
+    requestCount += UInt64(batch.requests.count)
+    return needsInput ? nil : startBatch(batch)
   }
 
-  private mutating func run(_ batch: RequestBatch, _ transaction: QueuedTransaction? = nil) -> Step
+  private mutating func startBatch(_ batch: RequestBatch, _ transaction: QueuedTransaction? = nil)
+    -> Action
   {
-    .run(batch, transaction, begin(bytes: batch.bytes))
+    .execute(batch, transaction, beginOperation(bytes: batch.memoryBytes))
   }
 
   /// Reports a protocol error and starts closing, because the remaining input cannot be parsed.
-  private mutating func take(_ item: RequestInbox.Item) -> Step? {
-    if case .fault(let error) = item { add(.error("ERR Protocol error: \(error)")) }
-    leave()
+  private mutating func handleProtocolError(_ item: RequestInbox.Item) -> Action? {
+    if case .protocolError(let error) = item { enqueue(.error("ERR Protocol error: \(error)")) }
+    closeAfterReplies()
     return nil
   }
 
   /// Dispatches a request that cannot join a batch of keyspace commands.
-  private mutating func take(_ kind: ClientState.Step, _ arguments: [[UInt8]]) -> Step? {
-    requests += 1
-    if case .follow(let read) = kind { return follow(read, arguments) }
-    let wasAuthenticated = session.isAuthenticated
-    let result = session.answer(kind, arguments)
-    if session.isAuthenticated != wasAuthenticated { setLimits() }
+  private mutating func dispatch(_ kind: ClientState.RequestKind, _ arguments: [[UInt8]]) -> Action?
+  {
+    requestCount += 1
+    if case .blockingRead(let read) = kind { return startBlockingRead(read, arguments) }
+    let wasAuthenticated = client.isAuthenticated
+    let result = client.dispatch(kind, arguments)
+    if client.isAuthenticated != wasAuthenticated { updateLimits() }
     switch result {
-    case .reply(let reply): add(reply)
+    case .reply(let reply): enqueue(reply)
     case .exec(let transaction):
       var batch = RequestBatch()
       batch.add(transaction)
-      return run(batch, transaction)
-    case .ask(.clients(let subcommand)): return .tell(subcommand)
-    case .ask(let request): return .ask(request, begin(bytes: 0))
-    case .end(let finalReply):
-      if let finalReply { add(finalReply) }
-      leave()
+      return startBatch(batch, transaction)
+    case .serverRequest(.clients(let subcommand)): return .clientSubcommand(subcommand)
+    case .serverRequest(let request): return .serverRequest(request, beginOperation(bytes: 0))
+    case .close(let finalReply):
+      if let finalReply { enqueue(finalReply) }
+      closeAfterReplies()
     }
     return nil
   }
 
   /// Starts an `XREAD BLOCK`.
-  private mutating func follow(_ read: StreamRead, _ arguments: [[UInt8]]) -> Step {
-    guard !isLeaving else {
+  private mutating func startBlockingRead(_ read: StreamRead, _ arguments: [[UInt8]]) -> Action {
+    guard !isClosing else {
       // A closing connection must not block, so execute the command as an ordinary read.
       var batch = RequestBatch()
       batch.add(arguments, isWrite: false)
-      return run(batch)
+      return startBatch(batch)
     }
     // Also charge for the state that `BlockedReaders` keeps per stream.
-    return .follow(read, begin(bytes: arguments.bytes + arguments.count * 128))
+    return .blockingRead(read, beginOperation(bytes: arguments.memoryBytes + arguments.count * 128))
   }
 }

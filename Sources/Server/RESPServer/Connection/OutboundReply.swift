@@ -8,31 +8,31 @@ import RESPCodec
 /// therefore encoded before they reach the loop, and are sent in chunks.
 enum OutboundReply: Sendable {
   /// A reply that is small enough to encode on the event loop.
-  case short(Reply, ProtocolVersion)
+  case small(Reply, ProtocolVersion)
   /// The unsent bytes of a large reply that is already encoded.
-  case long(ByteBuffer)
+  case large(ByteBuffer)
 
-  private static let shortBytesMax = 16 << 10
+  private static let smallBytesMax = 16 << 10
   /// The size limit of a single bulk string reply, which equals that of a stored value.
   private static let valueBytesMax = 512 << 20
-  private static let listBytesMax = 64 << 20
+  private static let aggregateBytesMax = 64 << 20
 
   /// Prepares a reply, or substitutes an error if it exceeds the size limit.
   ///
   /// A large reply is encoded immediately, so create it off the event loop.
   init(_ reply: Reply, _ version: ProtocolVersion) {
-    let size = reply.size
-    let limit = if case .bulk = reply { Self.valueBytesMax } else { Self.listBytesMax }
-    if size <= Self.shortBytesMax {
-      self = .short(reply, version)
-    } else if size <= limit + Self.shortBytesMax {
+    let size = reply.estimatedSize
+    let limit = if case .bulk = reply { Self.valueBytesMax } else { Self.aggregateBytesMax }
+    if size <= Self.smallBytesMax {
+      self = .small(reply, version)
+    } else if size <= limit + Self.smallBytesMax {
       var writer = ByteWriter(capacity: size)
       reply.encode(to: &writer, version)
       var bytes = ByteBuffer()
       bytes.writeBytes(writer.span)
-      self = .long(bytes)
+      self = .large(bytes)
     } else {
-      self = .short(
+      self = .small(
         .error(
           "ERR reply of about \(size) bytes exceeds the limit of \(limit) bytes; read less data "
             + "per request. Any writes in this request were applied"), version)
@@ -40,10 +40,10 @@ enum OutboundReply: Sendable {
   }
 
   /// The approximate encoded size in bytes.
-  var size: Int {
+  var estimatedSize: Int {
     switch self {
-    case .short(let reply, _): reply.size
-    case .long(let bytes): bytes.readableBytes
+    case .small(let reply, _): reply.estimatedSize
+    case .large(let bytes): bytes.readableBytes
     }
   }
 }
@@ -55,14 +55,14 @@ final class ReplyEncoder: @unchecked Sendable {
   private var writer = ByteWriter(capacity: 4096)
 
   func encode(_ reply: Reply, _ version: ProtocolVersion, to output: inout ByteBuffer) {
-    reply.encode(by: &writer, version, to: &output)
+    reply.encode(using: &writer, version, to: &output)
   }
 }
 
 extension Reply {
   /// Appends the reply to `output`. `writer` is scratch space that must be empty and is left empty.
   fileprivate func encode(
-    by writer: inout ByteWriter, _ version: ProtocolVersion, to output: inout ByteBuffer
+    using writer: inout ByteWriter, _ version: ProtocolVersion, to output: inout ByteBuffer
   ) {
     encode(to: &writer, version)
     output.writeBytes(writer.span)

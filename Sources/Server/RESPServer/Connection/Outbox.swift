@@ -7,61 +7,61 @@ import NIOCore
 /// across consecutive chunks.
 struct Outbox {
   /// The replies that did not fit into the current chunk.
-  private var answers = Deque<OutboundReply>()
+  private var backlog = Deque<OutboundReply>()
   /// The approximate size of `backlog`.
-  private var waitingBytes = 0
+  private var backlogBytes = 0
   /// The encoded bytes to send next.
-  private var piece = ByteBuffer()
+  private var chunk = ByteBuffer()
 
   /// The size at which a chunk is full.
-  private static let pieceBytes = 64 << 10
+  private static let chunkBytes = 64 << 10
   /// The largest buffer to keep for reuse. It is small because there may be many connections, and
   /// most send little at a time.
-  private static let keptBytes = 1 << 10
+  private static let reusedCapacityMax = 1 << 10
 
   /// Whether `backlog` is empty. The current chunk may still hold unsent bytes.
-  var isEmpty: Bool { answers.isEmpty }
-  var heldBytes: Int { waitingBytes + piece.readableBytes }
+  var isBacklogEmpty: Bool { backlog.isEmpty }
+  var memoryBytes: Int { backlogBytes + chunk.readableBytes }
 
   mutating func add(_ outbound: consuming OutboundReply, _ encoder: ReplyEncoder) {
-    if isEmpty, piece.readableBytes < Self.pieceBytes { return encode(outbound, encoder) }
-    waitingBytes += outbound.size
-    answers.append(outbound)
+    if isBacklogEmpty, chunk.readableBytes < Self.chunkBytes { return encode(outbound, encoder) }
+    backlogBytes += outbound.estimatedSize
+    backlog.append(outbound)
   }
 
   /// Returns the next chunk to send, or `nil` if none is ready.
   ///
   /// A chunk that is not yet full is returned only if `allowPartial` is `true`.
-  mutating func next(all: Bool, _ encoder: ReplyEncoder) -> ByteBuffer? {
-    while piece.readableBytes < Self.pieceBytes, let outbound = answers.popFirst() {
-      waitingBytes -= outbound.size
+  mutating func nextChunk(allowPartial: Bool, _ encoder: ReplyEncoder) -> ByteBuffer? {
+    while chunk.readableBytes < Self.chunkBytes, let outbound = backlog.popFirst() {
+      backlogBytes -= outbound.estimatedSize
       encode(outbound, encoder)
     }
-    guard piece.readableBytes >= Self.pieceBytes || (all && piece.readableBytes > 0) else {
+    guard chunk.readableBytes >= Self.chunkBytes || (allowPartial && chunk.readableBytes > 0) else {
       return nil
     }
-    defer { piece = ByteBuffer() }
-    return piece
+    defer { chunk = ByteBuffer() }
+    return chunk
   }
 
   private mutating func encode(_ outbound: OutboundReply, _ encoder: ReplyEncoder) {
     switch outbound {
-    case .short(let reply, let version): encoder.encode(reply, version, to: &piece)
-    case .long(var bytes):
-      var slice = bytes.readSlice(length: min(bytes.readableBytes, Self.pieceBytes))!
-      piece.writeBuffer(&slice)
+    case .small(let reply, let version): encoder.encode(reply, version, to: &chunk)
+    case .large(var bytes):
+      var slice = bytes.readSlice(length: min(bytes.readableBytes, Self.chunkBytes))!
+      chunk.writeBuffer(&slice)
       guard bytes.readableBytes > 0 else { return }
-      answers.prepend(.long(bytes))
-      waitingBytes += bytes.readableBytes
+      backlog.prepend(.large(bytes))
+      backlogBytes += bytes.readableBytes
     }
   }
 
   /// Keeps a sent buffer for the next chunk. The channel has usually released the buffer by now, so
   /// clearing it does not allocate.
   mutating func reuse(_ sent: consuming ByteBuffer) {
-    guard piece.capacity == 0, sent.capacity <= Self.keptBytes else { return }
+    guard chunk.capacity == 0, sent.capacity <= Self.reusedCapacityMax else { return }
     sent.clear()
-    piece = sent
+    chunk = sent
   }
 
   mutating func clear() { self = Outbox() }

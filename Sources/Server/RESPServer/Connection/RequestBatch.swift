@@ -8,7 +8,7 @@ import RESPKeyspace
 struct RequestBatch {
   private(set) var requests: [Request] = []
   private(set) var isWrite = false
-  private(set) var bytes = 0
+  private(set) var memoryBytes = 0
 
   // These limits keep one batch from delaying other clients.
   private static let bytesMax = 256 << 10
@@ -16,24 +16,25 @@ struct RequestBatch {
 
   var isEmpty: Bool { requests.isEmpty }
 
-  func hasRoom(for arguments: [[UInt8]]) -> Bool {
-    isEmpty || (requests.count < Self.countMax && bytes + arguments.bytes <= Self.bytesMax)
+  func hasCapacity(for arguments: [[UInt8]]) -> Bool {
+    isEmpty
+      || (requests.count < Self.countMax && memoryBytes + arguments.memoryBytes <= Self.bytesMax)
   }
 
   mutating func add(_ arguments: [[UInt8]], isWrite: Bool) {
-    bytes += arguments.bytes
+    memoryBytes += arguments.memoryBytes
     requests.append(.command(arguments))
     if isWrite { self.isWrite = true }
   }
 
   mutating func add(_ transaction: QueuedTransaction) {
-    bytes += transaction.bytes
+    memoryBytes += transaction.memoryBytes
     requests.append(.exec(transaction.commands))
     if transaction.isWrite { isWrite = true }
   }
 
   /// Returns the batch without its first `count` requests, or `nil` if no requests remain.
-  func rest(behind count: Int) -> RequestBatch? {
+  func remainder(after count: Int) -> RequestBatch? {
     guard count < requests.count else { return nil }
     var batch = self
     batch.requests.removeFirst(count)
@@ -43,5 +44,5 @@ struct RequestBatch {
   /// Encodes the batch as the payload of a log entry.
   ///
   /// - Parameter time: The current time in milliseconds since the Unix epoch.
-  func entry(at time: UInt64) -> Bytes { Transaction(time: time, requests: requests).encoded }
+  func encodeEntry(at time: UInt64) -> Bytes { Transaction(time: time, requests: requests).encoded }
 }

@@ -8,25 +8,25 @@ import RESPKeyspace
 struct RequestInbox {
   enum Item {
     case request([[UInt8]])
-    case fault(ProtocolError)
+    case protocolError(ProtocolError)
   }
 
   private var parser = RequestParser()
   private var input = ByteBuffer()
-  private var returned: Item?
+  private var pendingItem: Item?
 
   /// The number of received bytes that the parser has not consumed.
-  var waitingBytes: Int { input.readableBytes }
+  var unparsedBytes: Int { input.readableBytes }
 
   /// The approximate memory used by the inbox, in bytes.
-  var heldBytes: Int {
-    guard case .request(let arguments)? = returned else {
-      return input.readableBytes + parser.heldBytes
+  var memoryBytes: Int {
+    guard case .request(let arguments)? = pendingItem else {
+      return input.readableBytes + parser.memoryBytes
     }
-    return input.readableBytes + parser.heldBytes + arguments.bytes
+    return input.readableBytes + parser.memoryBytes + arguments.memoryBytes
   }
 
-  mutating func limit(requestBytes: Int, arguments: Int) {
+  mutating func setLimits(requestBytes: Int, arguments: Int) {
     parser.limits.argumentBytesMax = requestBytes
     parser.limits.requestBytesMax = requestBytes
     parser.limits.argumentsMax = arguments
@@ -45,7 +45,7 @@ struct RequestInbox {
 
   /// Returns the next request or protocol error, or `nil` if more input is needed.
   mutating func next() -> Item? {
-    if let item = returned.take() { return item }
+    if let item = pendingItem.take() { return item }
     guard input.readableBytes > 0 else { return nil }
     var consumed = 0
     defer {
@@ -55,14 +55,14 @@ struct RequestInbox {
     }
     let input = input
     do throws(ProtocolError) {
-      return try parser.next(in: input.readableBytesSpan, taken: &consumed).map(Item.request)
+      return try parser.next(in: input.readableBytesSpan, consumed: &consumed).map(Item.request)
     } catch {
-      return .fault(error)
+      return .protocolError(error)
     }
   }
 
   /// Puts back an item that cannot be processed yet. The following call to `next()` returns it.
-  mutating func putBack(_ item: Item) { returned = item }
+  mutating func putBack(_ item: Item) { pendingItem = item }
 
   mutating func clear() { self = RequestInbox() }
 }

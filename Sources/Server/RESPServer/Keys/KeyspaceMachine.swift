@@ -19,7 +19,7 @@ package struct KeyspaceMachine: StateMachine {
   /// Becomes `false` after applying an entry that is not a transaction. Snapshots do not contain
   /// such entries, so compacting the log would lose them.
   package private(set) var allowsAutomaticSnapshots = true
-  let followers = BlockedReaders()
+  let blockedReaders = BlockedReaders()
 
   package init() {}
 
@@ -34,10 +34,10 @@ package struct KeyspaceMachine: StateMachine {
       allowsAutomaticSnapshots = false
       return Output(index: entry.index, replies: [])
     }
-    let streams = followers.isEmpty ? [] : transaction.appendedStreams
+    let streams = blockedReaders.isEmpty ? [] : transaction.appendedStreams
     let replies = keyspace.apply(consume transaction, isAwaited: entry.isAwaited)
     // Wake readers now, because the next transaction may trim the new entries.
-    followers.look(at: streams, in: keyspace)
+    blockedReaders.retryReads(for: streams, in: keyspace)
     return Output(index: entry.index, replies: replies)
   }
 
@@ -48,8 +48,8 @@ package struct KeyspaceMachine: StateMachine {
 
   package mutating func restore(_ state: inout StateReader) throws {
     var restored = Keyspace()
-    while let record = try state.record() { try restored.add(record.span) }
+    while let record = try state.record() { try restored.restoreRecord(record.span) }
     keyspace = restored
-    followers.lookAtAll(in: keyspace)
+    blockedReaders.retryAllReads(in: keyspace)
   }
 }

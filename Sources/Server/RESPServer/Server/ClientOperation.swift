@@ -18,28 +18,28 @@ final class ClientOperation: @unchecked Sendable {
     /// Executes a batch of read-only requests.
     case read(RequestBatch)
     /// Evaluates the remaining replies of a transaction that has already been applied.
-    case lookUp([PendingReply])
+    case evaluateReplies([PendingReply])
     /// Executes an `XREAD BLOCK`, and registers the reader if no entries are available.
-    case follow(StreamRead, BlockedReader)
+    case blockingRead(StreamRead, BlockedReader)
 
     /// The number of error replies to send if the operation fails.
-    fileprivate var count: Int {
+    fileprivate var requestCount: Int {
       switch self {
       case .write(_, let count): count
       case .read(let batch): batch.requests.count
-      case .lookUp, .follow: 1
+      case .evaluateReplies, .blockingRead: 1
       }
     }
   }
 
   /// The result of executing a batch of requests.
-  struct Outcome {
+  struct Output {
     /// The log index of the write, or 0 if the operation wrote nothing.
     var index: LogIndex = 0
     /// The replies to a non-empty prefix of the requests.
-    var answers: [OutboundReply]
+    var replies: [OutboundReply]
     /// The work to resume once the client can accept more replies.
-    var rest: ConnectionStateMachine.Rest?
+    var remainder: ConnectionStateMachine.Remainder?
   }
 
   private let work: Work
@@ -47,26 +47,26 @@ final class ClientOperation: @unchecked Sendable {
   private let ticket: ConnectionStateMachine.Ticket
   private let transaction: QueuedTransaction?
   private let service: ClientService
-  private let since: Duration
+  private let startedAt: Duration
   /// The result of the latest attempt, stored for the hop back to the event loop.
-  private var end = End.followed
+  private var attemptResult = AttemptResult.readerRegistered
 
-  private enum End {
-    case outcome(Outcome)
+  private enum AttemptResult {
+    case success(Output)
     /// The read was handed to `BlockedReaders`, which delivers the reply.
-    case followed
+    case readerRegistered
     case failure(ReplicatedLogError)
   }
 
   /// The number of reply bytes after which an operation defers its remaining requests.
-  private static let answersBytes = 4 << 20
+  private static let replyBytesMax = 4 << 20
   /// The delay before a failed attempt is retried. `WAIT` polls at the same interval.
-  static let pause = Duration.milliseconds(10)
+  static let retryInterval = Duration.milliseconds(10)
 
   /// Creates an operation. For `EXEC`, pass the queued `transaction` so that its precomputed
   /// replies are merged into the result. Otherwise pass `nil`.
   init(
-    _ work: consuming Work, of client: ClientHandler, _ ticket: ConnectionStateMachine.Ticket,
+    _ work: consuming Work, for client: ClientHandler, _ ticket: ConnectionStateMachine.Ticket,
     _ transaction: consuming QueuedTransaction?, _ service: ClientService
   ) {
     self.work = work
@@ -74,90 +74,96 @@ final class ClientOperation: @unchecked Sendable {
     self.ticket = ticket
     self.transaction = transaction
     self.service = service
-    since = service.host.now
+    startedAt = service.host.now
   }
 
   // MARK: Execution
 
-  func begin() {
+  func start() {
     switch work {
-    case .write(let entry, _): service.log.perform(entry) { [self] in applied($0) }
-    case .read, .follow:
-      if ticket.isLocal {
-        service.log.readLocally { [self] in look(at: $0) }
+    case .write(let entry, _): service.log.perform(entry) { [self] in handleWriteResult($0) }
+    case .read, .blockingRead:
+      if ticket.readsLocally {
+        service.log.readLocally { [self] in executeRead(on: $0) }
       } else {
-        service.log.read { [self] in look(at: $0) }
+        service.log.read { [self] in executeRead(on: $0) }
       }
-    case .lookUp(let pending):
-      service.host.execute(on: .machine) { [self] in goBack(with: .outcome(outcome(pending))) }
+    case .evaluateReplies(let pending):
+      service.host.execute(on: .machine) { [self] in
+        finishAttempt(with: .success(makeOutput(pending)))
+      }
     }
   }
 
-  private func applied(_ result: Result<KeyspaceMachine.Output, ReplicatedLogError>) {
+  private func handleWriteResult(_ result: Result<KeyspaceMachine.Output, ReplicatedLogError>) {
     switch result {
     case .success(let output):
-      goBack(with: .outcome(outcome(output.replies, at: output.index)))
-    case .failure(let error): goBack(with: .failure(error))
+      finishAttempt(with: .success(makeOutput(output.replies, at: output.index)))
+    case .failure(let error): finishAttempt(with: .failure(error))
     }
   }
 
-  private func look(at result: Result<KeyspaceMachine, ReplicatedLogError>) {
+  private func executeRead(on result: Result<KeyspaceMachine, ReplicatedLogError>) {
     switch result {
-    case .success(let machine): goBack(with: look(at: machine))
-    case .failure(let error): goBack(with: .failure(error))
+    case .success(let machine): finishAttempt(with: executeRead(on: machine))
+    case .failure(let error): finishAttempt(with: .failure(error))
     }
   }
 
-  private func look(at machine: KeyspaceMachine) -> End {
+  private func executeRead(on machine: KeyspaceMachine) -> AttemptResult {
     switch work {
     case .read(let batch):
       var replies: [OutboundReply] = []
-      machine.keyspace.answer(batch.requests, bytesMax: Self.answersBytes) {
-        replies.append(answer($0))
+      machine.keyspace.execute(batch.requests, bytesMax: Self.replyBytesMax) {
+        replies.append(makeOutboundReply($0))
       }
-      let remainder = batch.rest(behind: replies.count)
-      return .outcome(
-        Outcome(answers: replies, rest: remainder.map(ConnectionStateMachine.Rest.requests)))
-    case .follow(let read, let reader):
-      machine.followers.add(reader, read, in: machine.keyspace)
-      return .followed
-    case .write, .lookUp: preconditionFailure("operation is not a read")
+      let remainder = batch.remainder(after: replies.count)
+      return .success(
+        Output(
+          replies: replies, remainder: remainder.map(ConnectionStateMachine.Remainder.requests)))
+    case .blockingRead(let read, let reader):
+      machine.blockedReaders.add(reader, read, in: machine.keyspace)
+      return .readerRegistered
+    case .write, .evaluateReplies: preconditionFailure("operation is not a read")
     }
   }
 
   /// Evaluates pending replies and encodes the large ones. This is too slow for the event loop.
-  private func outcome(_ pending: [PendingReply], at index: LogIndex = 0) -> Outcome {
+  private func makeOutput(_ pending: [PendingReply], at index: LogIndex = 0) -> Output {
     var replies: [OutboundReply] = []
-    PendingReply.lookUp(pending, bytesMax: Self.answersBytes) { replies.append(answer($0)) }
+    PendingReply.evaluate(pending, bytesMax: Self.replyBytesMax) {
+      replies.append(makeOutboundReply($0))
+    }
     let remainder = pending[replies.count...]
-    return Outcome(
-      index: index, answers: replies, rest: remainder.isEmpty ? nil : .replies(Array(remainder)))
+    return Output(
+      index: index, replies: replies,
+      remainder: remainder.isEmpty ? nil : .replies(Array(remainder)))
   }
 
-  private func answer(_ reply: Reply) -> OutboundReply {
+  private func makeOutboundReply(_ reply: Reply) -> OutboundReply {
     guard let transaction, case .array(let items) = reply else {
       return OutboundReply(reply, ticket.version)
     }
-    return OutboundReply(transaction.replies(items), ticket.version)
+    return OutboundReply(transaction.mergeReplies(items), ticket.version)
   }
 
   // MARK: Completion
 
-  private func goBack(with result: consuming End) {
-    self.end = result
-    service.host.execute { [self] in comeBack() }
+  private func finishAttempt(with result: consuming AttemptResult) {
+    self.attemptResult = result
+    service.host.execute { [self] in handleAttemptResult() }
   }
 
-  private func comeBack() {
-    switch end {
-    case .outcome(let output): client.finish(ticket, output)
-    case .followed: client.isFollowed(ticket)
+  private func handleAttemptResult() {
+    switch attemptResult {
+    case .success(let output): client.finish(ticket, output)
+    case .readerRegistered: client.startBlockTimeout(ticket)
     case .failure(let error):
-      guard !mayTryAgain(after: error) else {
-        return service.host.execute(at: service.host.now + Self.pause) { [self] in tryAgain() }
+      guard !shouldRetry(after: error) else {
+        return service.host.execute(at: service.host.now + Self.retryInterval) { [self] in retry() }
       }
-      let replies = Array(repeating: answer(error.reply), count: work.count)
-      client.finish(ticket, Outcome(answers: replies))
+      let replies = Array(repeating: makeOutboundReply(error.reply), count: work.requestCount)
+      client.finish(ticket, Output(replies: replies))
     }
   }
 
@@ -166,12 +172,12 @@ final class ClientOperation: @unchecked Sendable {
   ///
   /// Both retryable errors mean that the attempt had no effect. After a storage error, a node with
   /// free disk space may become the leader.
-  private func mayTryAgain(after error: ReplicatedLogError) -> Bool {
+  private func shouldRetry(after error: ReplicatedLogError) -> Bool {
     [.notLeader, .storage].contains(error.code) && service.log.outcome == nil
-      && service.host.now < since + service.settings.leaderTimeout
+      && service.host.now < startedAt + service.options.leaderTimeout
   }
 
-  private func tryAgain() {
-    if client.isWaiting(for: ticket) { begin() }
+  private func retry() {
+    if client.isWaiting(for: ticket) { start() }
   }
 }

@@ -17,34 +17,35 @@ package import RaftLog
 package final class ClientService: Sendable {
   let log: ReplicatedLog<KeyspaceMachine>
   let host: any NodeHost
-  let settings: ServerOptions
+  let options: ServerOptions
   let logger: Logger
   let clients: ClientRegistry
   let encoder = ReplyEncoder()
-  private let started: Duration
+  private let startedAt: Duration
 
   package init(
     _ log: ReplicatedLog<KeyspaceMachine>, on host: any NodeHost, _ options: ServerOptions,
     logger: Logger
   ) {
-    (self.log, self.host, self.settings, self.logger) = (log, host, options, logger)
-    started = host.now
-    clients = ClientRegistry(heldBytesMax: options.heldBytesMax)
+    (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
+    startedAt = host.now
+    clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax)
   }
 
   /// Creates the handler for a new connection. Call this on the event loop.
-  package func handler() -> any ChannelHandler { ClientHandler(clients.newID(), self) }
+  package func makeHandler() -> any ChannelHandler { ClientHandler(clients.nextID(), self) }
 
-  var isFull: Bool { clients.count > settings.clientsMax }
+  var isOverClientLimit: Bool { clients.count > options.clientsMax }
 
   // MARK: Server requests
 
-  func answer(_ request: ServerRequest, lastWrite: LogIndex) async -> Reply {
+  func execute(_ request: ServerRequest, lastWriteIndex: LogIndex) async -> Reply {
     switch request {
-    case .raft(let command): await command.answer(by: log)
-    case .info(let sections): await .text(report().text(sections))
-    case .copies(let count, let timeout):
-      await .integer(copies(of: lastWrite, atLeast: count, patience: timeout))
+    case .raft(let command): await command.execute(on: log)
+    case .info(let sections): await .text(report().formatSections(sections))
+    case .waitForReplicas(let count, let timeout):
+      await .integer(
+        waitForReplicas(of: lastWriteIndex, atLeast: count, timeoutMilliseconds: timeout))
     case .clients: preconditionFailure("CLIENT subcommands must run on the event loop")
     }
   }
@@ -52,19 +53,19 @@ package final class ClientService: Sendable {
   private func report() async -> ServerReport {
     let status = try? await log.status()
     let keys = try? await log.readLocally { $0.keyspace.count }
-    let uptime = host.now - started
+    let uptime = host.now - startedAt
     return await withCheckedContinuation { continuation in
       let isScheduled = host.execute { [self] in
         continuation.resume(
           returning: ServerReport(
-            settings: settings, uptime: uptime, clients: clients.count,
-            waitingClients: clients.waitingCount, connections: clients.total,
-            requests: clients.requests, keys: keys, status: status))
+            options: options, uptime: uptime, clients: clients.count,
+            blockedClients: clients.blockedCount, connections: clients.acceptedCount,
+            requests: clients.requestCount, keys: keys, status: status))
       }
       guard !isScheduled else { return }
       continuation.resume(
         returning: ServerReport(
-          settings: settings, uptime: uptime, clients: 0, waitingClients: 0, connections: 0,
+          options: options, uptime: uptime, clients: 0, blockedClients: 0, connections: 0,
           requests: 0))
     }
   }
@@ -74,8 +75,10 @@ package final class ClientService: Sendable {
   ///
   /// An acknowledged write is known to be on a majority. Only the leader tracks replication beyond
   /// that, so other nodes return immediately.
-  private func copies(of index: LogIndex, atLeast count: Int64, patience: Int64) async -> Int64 {
-    let deadline = patience == 0 ? nil : host.now + .milliseconds(patience)
+  private func waitForReplicas(of index: LogIndex, atLeast count: Int64, timeoutMilliseconds: Int64)
+    async -> Int64
+  {
+    let deadline = timeoutMilliseconds == 0 ? nil : host.now + .milliseconds(timeoutMilliseconds)
     while true {
       guard let status = try? await log.status() else { return 0 }
       let voters = status.configuration.configuration.members.count(where: \.suffrage.votes)
@@ -84,26 +87,26 @@ package final class ClientService: Sendable {
       if replicas >= count || status.role != .leader || hasTimedOut || Task.isCancelled {
         return Int64(replicas)
       }
-      try? await Task.sleep(for: ClientOperation.pause)
+      try? await Task.sleep(for: ClientOperation.retryInterval)
     }
   }
 
   /// Executes a `CLIENT` subcommand that needs the open connections. Call this on the event loop.
-  func answer(_ subcommand: ClientSubcommand, of caller: ClientHandler) -> Reply {
+  func execute(_ subcommand: ClientSubcommand, from caller: ClientHandler) -> Reply {
     switch subcommand {
-    case .info: return .text(caller.line + "\n")
+    case .info: return .text(caller.infoLine + "\n")
     case .list(let ids):
       let selected = clients.all.filter { ids?.contains($0.id) ?? true }
-      return .text(selected.map { $0.line + "\n" }.joined())
+      return .text(selected.map { $0.infoLine + "\n" }.joined())
     case .kill(let filter, let isOldForm):
       let matches = clients.all.filter { handler in
         (filter.id ?? handler.id) == handler.id
           && (filter.address ?? handler.address) == handler.address
           && (filter.localAddress ?? handler.localAddress) == handler.localAddress
-          && !(filter.skipsItself && handler === caller)
+          && !(filter.skipsCaller && handler === caller)
       }
-      for handler in matches where handler !== caller { handler.cutOff() }
-      if matches.contains(where: { $0 === caller }) { caller.leave() }
+      for handler in matches where handler !== caller { handler.disconnect() }
+      if matches.contains(where: { $0 === caller }) { caller.closeAfterReplies() }
       if isOldForm { return matches.isEmpty ? .error("ERR No such client") : .ok }
       return .integer(Int64(matches.count))
     case .unblock(let id, let withError):

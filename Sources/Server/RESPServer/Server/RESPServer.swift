@@ -28,7 +28,7 @@ package final class RESPServer: Service, @unchecked Sendable {
   private var isStopping = false
 
   /// How long connections may drain after `stop()` before they are closed forcibly.
-  private static let farewell = Duration.seconds(5)
+  private static let shutdownGracePeriod = Duration.seconds(5)
 
   /// Creates a server that is not yet listening.
   ///
@@ -59,7 +59,7 @@ package final class RESPServer: Service, @unchecked Sendable {
           "ReplicatedLogOptions.leaderTimeout is \(service.log.leaderTimeout), but the server "
           + "retries commands itself; set it to zero and use ServerOptions.leaderTimeout")
     }
-    let options = service.settings
+    let options = service.options
     let channel: any Channel
     do {
       channel = try await bootstrap.bind(host: options.host, port: options.port).get()
@@ -86,7 +86,7 @@ package final class RESPServer: Service, @unchecked Sendable {
   package func run() async throws {
     if !isBound.load(ordering: .relaxed) { _ = try await bind() }
     await withTaskCancellationOrGracefulShutdownHandler {
-      await service.clients.allGone()
+      await service.clients.waitForShutdown()
     } onCancelOrGracefulShutdown: { [self] in
       stop()
     }
@@ -98,11 +98,13 @@ package final class RESPServer: Service, @unchecked Sendable {
       guard !isStopping else { return }
       isStopping = true
       listener?.close(promise: nil)
-      service.clients.dismiss()
-      host.execute(at: host.now + Self.farewell) { [service] in service.clients.cutOff() }
+      service.clients.beginShutdown()
+      host.execute(at: host.now + Self.shutdownGracePeriod) { [service] in
+        service.clients.disconnectAll()
+      }
     }
     // The host has already shut down, which closed all connections.
-    if !isScheduled { service.clients.areOver() }
+    if !isScheduled { service.clients.completeShutdown() }
   }
 
   private var bootstrap: ServerBootstrap {
@@ -116,21 +118,21 @@ package final class RESPServer: Service, @unchecked Sendable {
       }
       .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)
       .childChannelOption(.socketOption(.so_keepalive), value: 1)
-      .childChannelOption(TCPKeepalive.idle, value: ClientHandler.silenceSeconds)
+      .childChannelOption(TCPKeepalive.idle, value: ClientHandler.keepaliveIdleSeconds)
       .childChannelOption(.allowRemoteHalfClosure, value: true)
       .childChannelOption(.maxMessagesPerRead, value: 16)
       .childChannelOption(
         .recvAllocator,
         value: AdaptiveRecvByteBufferAllocator(minimum: 1024, initial: 4096, maximum: 256 << 10)
       )
-      .childChannelOption(.writeBufferWaterMark, value: ClientHandler.unsentBytes)
+      .childChannelOption(.writeBufferWaterMark, value: ClientHandler.writeBufferWaterMark)
       .childChannelInitializer { channel in
-        channel.eventLoop.makeCompletedFuture { try self.receive(channel) }
+        channel.eventLoop.makeCompletedFuture { try self.configurePipeline(channel) }
       }
   }
 
-  private func receive(_ channel: any Channel) throws {
+  private func configurePipeline(_ channel: any Channel) throws {
     try host.encryption?.take(channel, from: .anybody)
-    try channel.pipeline.syncOperations.addHandler(service.handler())
+    try channel.pipeline.syncOperations.addHandler(service.makeHandler())
   }
 }

@@ -15,7 +15,7 @@ package struct ServerOptions: Sendable {
   ///
   /// While the budget is exceeded, the server disconnects any client whose memory use grows beyond
   /// an equal share of half the budget.
-  package var heldBytesMax = 1 << 30
+  package var memoryBytesMax = 1 << 30
   /// How long a command waits for a leader before it fails with `CLUSTERDOWN`.
   ///
   /// The server retries commands itself, so that it can drop those of a client that disconnects.

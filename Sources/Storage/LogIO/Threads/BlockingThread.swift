@@ -55,7 +55,9 @@ package final class BlockingThread {
     let (seconds, attoseconds) = max(duration, .zero).components
     var requested = timespec(tv_sec: Int(seconds), tv_nsec: Int(attoseconds / 1_000_000_000))
     var remaining = timespec()
-    while unsafe nanosleep(&requested, &remaining) != 0, lastError() == .interrupted { requested = remaining }
+    while unsafe nanosleep(&requested, &remaining) != 0, lastError() == .interrupted {
+      requested = remaining
+    }
   }
 
   /// Starts a detached thread. Returns false if the thread cannot be created.

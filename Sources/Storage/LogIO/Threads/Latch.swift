@@ -8,11 +8,11 @@ import Synchronization
 @safe
 package final class Latch: @unchecked Sendable {
   /// The reason the latch was opened.
-  package enum Opening: UInt32 {
+  package enum Reason: UInt32 {
     /// The awaited requests completed.
     case done = 1
     /// A request failed or the log closed. Each waiter must check the result of its own request.
-    case lookAgain = 2
+    case recheck = 2
   }
 
   /// The futex word: 0 while the latch is closed, then the raw value of the `Reason`.
@@ -32,16 +32,16 @@ package final class Latch: @unchecked Sendable {
     unsafe UnsafeMutableRawPointer(word).assumingMemoryBound(to: UInt32.self)
   }
 
-  package func open(_ reason: Opening) {
+  package func open(_ reason: Reason) {
     unsafe word.pointee.store(reason.rawValue, ordering: .releasing)
     unsafe raftlog_wake_all(address)
   }
 
   /// Blocks until the latch is open. Returns immediately if it is already open.
-  package func pass() -> Opening {
+  package func wait() -> Reason {
     while true {
       let value = unsafe word.pointee.load(ordering: .acquiring)
-      if let reason = Opening(rawValue: value) { return reason }
+      if let reason = Reason(rawValue: value) { return reason }
       unsafe raftlog_wait_while(address, 0, .max)
     }
   }

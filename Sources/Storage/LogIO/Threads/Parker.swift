@@ -38,17 +38,17 @@ package final class Parker: @unchecked Sendable {
     unsafe UnsafeMutableRawPointer(word).assumingMemoryBound(to: UInt32.self)
   }
 
-  private func become(_ state: State) -> State {
+  private func exchangeState(_ state: State) -> State {
     State(rawValue: unsafe word.pointee.exchange(state.rawValue, ordering: .acquiringAndReleasing))!
   }
 
   package func wake() {
-    if become(.woken) == .asleep { unsafe raftlog_wake_all(address) }
+    if exchangeState(.woken) == .asleep { unsafe raftlog_wake_all(address) }
   }
 
   /// Blocks until `wake()` is called or `timeout` expires.
   package func park(timeout: Duration? = nil) {
-    let deadline = timeout.map { monotonicNow() + min($0, Self.longest) }
+    let deadline = timeout.map { monotonicNow() + min($0, Self.timeoutMax) }
     let (shouldSleep, previous) = unsafe word.pointee.compareExchange(
       expected: State.idle.rawValue, desired: State.asleep.rawValue, ordering: .relaxed)
     precondition(previous != State.asleep.rawValue, "only one thread may be parked at a time")
@@ -65,11 +65,11 @@ package final class Parker: @unchecked Sendable {
         UInt64(seconds) * 1_000_000_000 + UInt64(attoseconds / 1_000_000_000))
     }
     // Consume any pending wake-up. The exchange also makes the waking thread's writes visible.
-    _ = become(.idle)
+    _ = exchangeState(.idle)
   }
 
   /// A cap on timeouts (about 34 years) that keeps the deadline arithmetic from overflowing.
-  private static let longest = Duration.seconds(1 << 30)
+  private static let timeoutMax = Duration.seconds(1 << 30)
 }
 
 /// Returns the current value of `CLOCK_MONOTONIC`.

@@ -13,7 +13,7 @@ package enum Evidence: Hashable, Sendable {
   /// A segment listed in the manifest is missing.
   case missing(holdsEntries: Bool)
   /// A file is not listed in the manifest. `isLive` is true if a writer has the directory locked.
-  case unknown(UnknownFile, isLive: Bool)
+  case unlisted(UnlistedFileKind, isLive: Bool)
   /// A frame uses a kind or feature that this version does not support and must not ignore.
   case unknownKind
   /// A segment listed in the manifest exists but cannot be read at all.
@@ -32,13 +32,13 @@ package struct BreakFacts: Hashable, Sendable {
     /// The broken frame is known to have been durable.
     case atOrBelow
   }
-  package enum Place: Hashable, Sendable, CaseIterable {
+  package enum SegmentState: Hashable, Sendable, CaseIterable {
     /// The break is in the active segment.
     case active
     /// The break is in an earlier segment, before the end recorded in the manifest.
     case ended
   }
-  package enum Stop: Hashable, Sendable, CaseIterable {
+  package enum Shutdown: Hashable, Sendable, CaseIterable {
     /// The manifest records that the log was closed.
     case clean
     case unclean
@@ -48,22 +48,23 @@ package struct BreakFacts: Hashable, Sendable {
 
   package var shape: BreakShape
   package var later: LaterFrames
-  package var mark: WatermarkPosition
-  package var place: Place
-  package var stop: Stop
+  package var watermark: WatermarkPosition
+  package var segment: SegmentState
+  package var shutdown: Shutdown
   /// Whether unreadable bytes may contain a later frame that proves the broken frame durable.
-  package var hidesLater: Bool
+  package var mayHaveUnreadableProof: Bool
 
   package init(
-    shape: BreakShape, later: LaterFrames, mark: WatermarkPosition, place: Place, stop: Stop,
-    hidesLater: Bool = false
+    shape: BreakShape, later: LaterFrames, watermark: WatermarkPosition, segment: SegmentState,
+    shutdown: Shutdown,
+    mayHaveUnreadableProof: Bool = false
   ) {
-    self.hidesLater = hidesLater
+    self.mayHaveUnreadableProof = mayHaveUnreadableProof
     self.shape = shape
     self.later = later
-    self.mark = mark
-    self.place = place
-    self.stop = stop
+    self.watermark = watermark
+    self.segment = segment
+    self.shutdown = shutdown
   }
 }
 
@@ -71,22 +72,22 @@ package struct BreakFacts: Hashable, Sendable {
 package enum HeaderFacts: Hashable, Sendable, CaseIterable {
   case valid
   /// The header is invalid. The manifest has the fields needed to restore it.
-  case damaged
+  case corrupt
   /// An I/O error prevented reading the header. The manifest has the fields needed to restore it.
-  case undelivered
+  case unreadable
   /// The header is valid but belongs to another segment, so the listed segment is missing.
   case otherSegment
   case otherGroup
-  case newer
+  case newerFormat
 }
 
 /// The condition of the footer of a sealed segment whose batches are all intact.
 package enum FooterFacts: Hashable, Sendable, CaseIterable {
   case valid
   /// The footer or the file size is wrong.
-  case damaged
+  case corrupt
   /// An I/O error prevented reading the footer.
-  case undelivered
+  case unreadable
 }
 
 /// The reason that an existing file cannot be opened.
@@ -107,13 +108,13 @@ package struct ManifestFacts: Hashable, Sendable {
   package enum Copy: Hashable, Sendable, CaseIterable {
     case missing, unusable, newerFormat
     /// An I/O error prevented reading the header or the first edit.
-    case undelivered
+    case unreadable
     /// The entire copy is valid.
     case clean
     /// Invalid bytes follow the last valid edit.
-    case damagedTail
+    case corruptTail
     /// Unreadable bytes follow the last valid edit.
-    case undeliveredTail
+    case unreadableTail
   }
   package enum Order: Hashable, Sendable, CaseIterable {
     /// Both copies end with the same edit, or fewer than two are usable.
@@ -127,16 +128,18 @@ package struct ManifestFacts: Hashable, Sendable {
   package var second: Copy
   package var order: Order
   /// Whether a frame references an edit that is newer than both copies.
-  package var isCarriedBeyond: Bool
+  package var referencesMissingEdit: Bool
   /// Whether the directory shows any sign of a previously initialized log.
-  package var isBorn: Bool
+  package var isInitialized: Bool
 
-  package init(first: Copy, second: Copy, order: Order, isCarriedBeyond: Bool, isBorn: Bool) {
+  package init(
+    first: Copy, second: Copy, order: Order, referencesMissingEdit: Bool, isInitialized: Bool
+  ) {
     self.first = first
     self.second = second
     self.order = order
-    self.isCarriedBeyond = isCarriedBeyond
-    self.isBorn = isBorn
+    self.referencesMissingEdit = referencesMissingEdit
+    self.isInitialized = isInitialized
   }
 }
 
@@ -145,7 +148,7 @@ package struct VoteFacts: Hashable, Sendable {
   package enum Copy: Hashable, Sendable, CaseIterable {
     case missing, unusable, newerFormat, usable
     /// An I/O error prevented reading the file.
-    case undelivered
+    case unreadable
   }
   package enum Order: Hashable, Sendable, CaseIterable {
     case same, different
@@ -165,23 +168,23 @@ package struct VoteFacts: Hashable, Sendable {
 }
 
 /// The classification of a log file that the manifest does not list.
-package enum UnknownFile: Hashable, Sendable, CaseIterable {
+package enum UnlistedFileKind: Hashable, Sendable, CaseIterable {
   /// A file with a segment name and an invalid header, followed by nonzero bytes.
-  case unreadable
-  case newer
+  case invalidHeader
+  case newerFormat
   case otherGroup
   /// A segment of this log that has no frames.
   case empty
   /// A nonempty segment that starts exactly where the log ends.
-  case continues
+  case continuesLog
   /// A copy that was never appended to and whose entries are all in listed segments.
-  case copy
+  case redundantCopy
   /// Any other segment with frames.
-  case stray
+  case orphan
   /// A preallocated, temporary or dropped file, or a segment whose header was never completed.
-  case unfinished
+  case leftover
   /// A file that cannot be classified because of an I/O error.
-  case undelivered
+  case unreadable
 }
 
 extension Verdict {
@@ -194,13 +197,13 @@ extension Verdict {
     case .segmentBreak(let facts): decide(facts)
     case .header(let facts): decide(facts)
     case .footer(.valid): .clean
-    case .footer(.damaged), .footer(.undelivered): .badFooter
+    case .footer(.corrupt), .footer(.unreadable): .badFooter
     case .unsealed: .unsealed
     case .manifest(let facts): decide(facts)
     case .votes(let facts): decide(facts)
     case .missing(holdsEntries: true): .lostFile
     case .missing(holdsEntries: false): .leftover
-    case .unknown(let file, let isLive): decide(file, isLive: isLive)
+    case .unlisted(let file, let isLive): decide(file, isLive: isLive)
     case .unknownKind: .unsupported
     case .unopenable: .inputOutput
     case .unusedSpace: .unusedSpace
@@ -209,37 +212,38 @@ extension Verdict {
 
   private static func decide(_ facts: BreakFacts) -> Verdict {
     // Never discard a frame that is known to have been durable, even if it now looks torn.
-    if facts.place == .ended || facts.mark == .atOrBelow || facts.later == .vouching {
+    if facts.segment == .ended || facts.watermark == .atOrBelow || facts.later == .proveDurable {
       return facts.shape == .outOfOrder ? .corruptOrder : .corruptBatch
     }
-    switch (facts.shape, facts.later, facts.stop) {
+    switch (facts.shape, facts.later, facts.shutdown) {
     case (.zeros, _, _): return .clean
     // A writer cannot cause a read error. A power failure can, but that is indistinguishable from a
     // failing device.
     case (.unreadable, _, .live), (.unreadable, _, .unclean): return .inputOutput
     case (.outOfOrder, _, .unclean): return .corruptOrder
     // The unreadable bytes may prove that this frame was synced.
-    case (_, _, .live) where facts.hidesLater, (_, _, .unclean) where facts.hidesLater:
+    case (_, _, .live) where facts.mayHaveUnreadableProof,
+      (_, _, .unclean) where facts.mayHaveUnreadableProof:
       return .inputOutput
     // The writer is still writing this batch.
     case (_, _, .live): return .clean
     case (_, _, .clean): return .dataAfterClose
     // A torn write cannot produce these shapes, even with other writes in flight.
-    case (.bodyDamaged, _, .unclean), (.frameDamaged, _, .unclean), (.fileEnds, _, .unclean):
+    case (.bodyCorrupt, _, .unclean), (.frameCorrupt, _, .unclean), (.fileTruncated, _, .unclean):
       return .ambiguousTail
-    case (.bodyCutByZeros, .none, .unclean): return .tornBody
+    case (.bodyTorn, .none, .unclean): return .tornBody
     case (.frameMissing, .none, .unclean): return .tornFrame
-    case (.bodyCutByZeros, _, .unclean), (.frameMissing, _, .unclean): return .tornSeveral
+    case (.bodyTorn, _, .unclean), (.frameMissing, _, .unclean): return .tornMultiple
     }
   }
 
   private static func decide(_ facts: HeaderFacts) -> Verdict {
     switch facts {
     case .valid: .clean
-    case .damaged, .undelivered: .badHeader
+    case .corrupt, .unreadable: .badHeader
     case .otherSegment: .lostFile
     case .otherGroup: .foreign
-    case .newer: .unsupported
+    case .newerFormat: .unsupported
     }
   }
 
@@ -248,26 +252,26 @@ extension Verdict {
     case (.newerFormat, _), (_, .newerFormat):
       return .unsupported
     case (.missing, .missing):
-      return facts.isBorn ? .manifestLost : .uninitialized
+      return facts.isInitialized ? .manifestLost : .uninitialized
     case (.missing, .unusable), (.unusable, .missing), (.unusable, .unusable):
       return .manifestLost
-    case (.undelivered, let other), (let other, .undelivered):
+    case (.unreadable, let other), (let other, .unreadable):
       // An edit reaches both copies before anything depends on it, so one intact copy suffices.
       // Without an intact copy, report an I/O error instead of suggesting a rebuild, because the
       // unreadable copy may contain the missing edits.
-      return other == .clean && !facts.isCarriedBeyond ? .badManifestCopy : .inputOutput
-    case (.undeliveredTail, let other), (let other, .undeliveredTail):
+      return other == .clean && !facts.referencesMissingEdit ? .badManifestCopy : .inputOutput
+    case (.unreadableTail, let other), (let other, .unreadableTail):
       if facts.order == .conflict { return .corruptManifest }
-      return other == .clean && !facts.isCarriedBeyond ? .badManifestCopy : .inputOutput
-    case _ where facts.isCarriedBeyond:
+      return other == .clean && !facts.referencesMissingEdit ? .badManifestCopy : .inputOutput
+    case _ where facts.referencesMissingEdit:
       return .corruptManifest
     case (.clean, .missing), (.clean, .unusable), (.missing, .clean), (.unusable, .clean):
       return .badManifestCopy
-    case (.damagedTail, .missing), (.damagedTail, .unusable), (.missing, .damagedTail),
-      (.unusable, .damagedTail):
+    case (.corruptTail, .missing), (.corruptTail, .unusable), (.missing, .corruptTail),
+      (.unusable, .corruptTail):
       return .tornEdit
-    case (.clean, .clean), (.clean, .damagedTail), (.damagedTail, .clean),
-      (.damagedTail, .damagedTail):
+    case (.clean, .clean), (.clean, .corruptTail), (.corruptTail, .clean),
+      (.corruptTail, .corruptTail):
       return decideUsable(facts)
     }
   }
@@ -293,24 +297,25 @@ extension Verdict {
       }
     // A vote reaches both copies before it is acknowledged, so one copy suffices.
     case (.usable, _), (_, .usable): return .badVoteCopy
-    case (.undelivered, _), (_, .undelivered): return .inputOutput
+    case (.unreadable, _), (_, .unreadable): return .inputOutput
     case (.missing, .missing), (.missing, .unusable), (.unusable, .missing), (.unusable, .unusable):
       return .voteLost
     }
   }
 
-  private static func decide(_ file: UnknownFile, isLive: Bool) -> Verdict {
+  private static func decide(_ file: UnlistedFileKind, isLive: Bool) -> Verdict {
     switch (file, isLive) {
-    case (.newer, _): .unsupported
+    case (.newerFormat, _): .unsupported
     case (.otherGroup, _): .foreign
-    case (.unreadable, _): .orphan
-    case (.undelivered, _): .inputOutput
+    case (.invalidHeader, _): .orphan
+    case (.unreadable, _): .inputOutput
     // The writer may have created the file after the scan read the manifest.
-    case (.empty, true), (.copy, true), (.unfinished, true), (.stray, true), (.continues, true):
+    case (.empty, true), (.redundantCopy, true), (.leftover, true), (.orphan, true),
+      (.continuesLog, true):
       .clean
-    case (.empty, false), (.copy, false), (.unfinished, false): .leftover
-    case (.stray, false): .orphan
-    case (.continues, false): .unknownContinues
+    case (.empty, false), (.redundantCopy, false), (.leftover, false): .leftover
+    case (.orphan, false): .orphan
+    case (.continuesLog, false): .unlistedContinuation
     }
   }
 }

@@ -11,12 +11,12 @@ package struct Diagnosis: Sendable {
   /// Findings with the verdict `clean` are omitted.
   package let findings: [Finding]
   /// Whether read errors may conceal manifest edits, so that the log's segments are unknown.
-  package let hidesManifest: Bool
+  package let isManifestUnreadable: Bool
 
   package var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
   /// The findings that prevent a standalone log from opening.
-  package var refusals: [Finding] { findings.filter(\.verdict.refusesOpening) }
+  package var blockingFindings: [Finding] { findings.filter(\.verdict.preventsOpen) }
 
   /// Whether no log has been created in the directory yet.
   package var isUninitialized: Bool { findings.contains { $0.verdict == .uninitialized } }
@@ -24,11 +24,11 @@ package struct Diagnosis: Sendable {
   package init(_ evidence: DirectoryEvidence) {
     self.evidence = evidence
     let manifests = Self.manifestFindings(evidence)
-    hidesManifest = manifests.contains { $0.verdict == .inputOutput }
+    isManifestUnreadable = manifests.contains { $0.verdict == .inputOutput }
     var findings = Self.voteFindings(evidence)
     for segment in evidence.segments { findings += Self.findings(segment, in: evidence) }
-    findings += evidence.unknown.compactMap { Self.finding($0, in: evidence) }
-    if hidesManifest {
+    findings += evidence.unlistedFiles.compactMap { Self.finding($0, in: evidence) }
+    if isManifestUnreadable {
       // Without a reliable manifest, only read errors and unsupported or foreign files are certain.
       findings.removeAll { $0.failure == nil && $0.verdict.severity != .refused }
     }
@@ -36,15 +36,16 @@ package struct Diagnosis: Sendable {
   }
 
   private static func finding(
-    _ file: UnknownEvidence, in evidence: DirectoryEvidence
+    _ file: UnlistedFileEvidence, in evidence: DirectoryEvidence
   ) -> Finding? {
     // Without a manifest, every segment is unlisted. Verdict P covers them, so do not report them
     // as orphans.
-    let isLogSegment = file.scan != nil && file.content != .newer && file.content != .undelivered
+    let isLogSegment =
+      file.scan != nil && file.content != .newerFormat && file.content != .unreadable
     if evidence.manifest == nil, isLogSegment { return nil }
-    let continues = file.content == .continues
+    let continues = file.content == .continuesLog
     return Finding(
-      deciding: .unknown(file.content, isLive: evidence.isLive), file: file.file.name,
+      deciding: .unlisted(file.content, isLive: evidence.isLive), file: file.file.name,
       firstIndex: continues ? file.scan?.header.firstIndex : nil,
       lastIndex: continues ? file.scan?.end.index : nil, detail: file.detail,
       failure: file.failure)
@@ -52,7 +53,7 @@ package struct Diagnosis: Sendable {
 
   /// Returns one finding for each copy with a read error, or only `finding` if neither copy has
   /// one.
-  private static func perCopy(
+  private static func findingsPerCopy(
     _ finding: Finding, _ copies: [(name: String, failure: ReadFailure?)]
   ) -> [Finding] {
     let failed = copies.compactMap { name, failure -> Finding? in
@@ -74,26 +75,27 @@ package struct Diagnosis: Sendable {
   /// Unlisted segments are included to detect that both manifests were replaced by older versions.
   /// They are excluded if a writer is running, because it may have added them after the manifest
   /// was read.
-  private static func carriedEdit(_ evidence: DirectoryEvidence) -> UInt64 {
-    let unknown = evidence.isLive ? [] : evidence.unknown.compactMap(\.scan)
+  private static func highestReferencedEdit(_ evidence: DirectoryEvidence) -> UInt64 {
+    let unknown = evidence.isLive ? [] : evidence.unlistedFiles.compactMap(\.scan)
     let scans = evidence.segments.compactMap(\.scan) + unknown
     return scans.map(\.manifestEdit).max() ?? 0
   }
 
   private static func manifestFindings(_ evidence: DirectoryEvidence) -> [Finding] {
     let (first, second) = (evidence.manifests[0], evidence.manifests[1])
-    let latestEdit = evidence.manifest?.number ?? 0
-    let referencedEdit = carriedEdit(evidence)
+    let latestEdit = evidence.manifest?.lastEditNumber ?? 0
+    let referencedEdit = highestReferencedEdit(evidence)
     let facts = ManifestFacts(
-      first: fact(first), second: fact(second), order: order(first.scan, second.scan),
-      isCarriedBeyond: referencedEdit > latestEdit, isBorn: evidence.isBorn)
+      first: condition(first), second: condition(second), order: order(first.scan, second.scan),
+      referencesMissingEdit: referencedEdit > latestEdit, isInitialized: evidence.isInitialized)
     let details = zip(ManifestHeader.names, evidence.manifests).compactMap { name, copy in
-      detail(copy, name: name, best: latestEdit)
+      detail(copy, name: name, latestEdit: latestEdit)
     }
     let conflict = facts.order == .conflict ? ["the manifest copies contradict each other"] : []
     let missingEdit =
-      referencedEdit > latestEdit ? ["a frame references edit \(referencedEdit), which was found in neither copy"] : []
-    let reported = namedCopy(first, second, best: latestEdit)
+      referencedEdit > latestEdit
+      ? ["a frame references edit \(referencedEdit), which was found in neither copy"] : []
+    let reported = copyToReport(first, second, latestEdit: latestEdit)
     let finding = Finding(
       deciding: .manifest(facts), file: ManifestHeader.names[reported],
       offset: facts.order == .conflict
@@ -101,17 +103,17 @@ package struct Diagnosis: Sendable {
         : offset(evidence.manifests[reported]),
       detail: (details + conflict + missingEdit).joined(separator: "; "))
     let failures = [first.failure, second.failure]
-    return perCopy(finding, Array(zip(ManifestHeader.names, failures)))
+    return findingsPerCopy(finding, Array(zip(ManifestHeader.names, failures)))
   }
 
   /// Returns the index of the copy to name in the finding, preferring an unsupported copy over a
   /// copy that needs repair.
-  private static func namedCopy(
-    _ first: ManifestCopy, _ second: ManifestCopy, best: UInt64
+  private static func copyToReport(
+    _ first: ManifestCopy, _ second: ManifestCopy, latestEdit: UInt64
   ) -> Int {
     if case .unsupported = first { return 0 }
     if case .unsupported = second { return 1 }
-    if case .usable(let scan) = first, scan.number == best, scan.isClean { return 1 }
+    if case .usable(let scan) = first, scan.lastEditNumber == latestEdit, scan.isClean { return 1 }
     return 0
   }
 
@@ -138,14 +140,14 @@ package struct Diagnosis: Sendable {
     return Layout.manifestHeader
   }
 
-  private static func fact(_ copy: ManifestCopy) -> ManifestFacts.Copy {
+  private static func condition(_ copy: ManifestCopy) -> ManifestFacts.Copy {
     switch copy {
     case .missing: .missing
     case .unusable: .unusable
-    case .unreadable: .undelivered
+    case .unreadable: .unreadable
     case .unsupported: .newerFormat
     case .usable(let scan):
-      scan.isClean ? .clean : scan.hidesTail ? .undeliveredTail : .damagedTail
+      scan.isClean ? .clean : scan.hasUnreadableTail ? .unreadableTail : .corruptTail
     }
   }
 
@@ -162,20 +164,20 @@ package struct Diagnosis: Sendable {
       else { continue }
       if other != edit { return .conflict }
     }
-    if a.number == b.number { return a.state == b.state ? .same : .conflict }
-    return a.number > b.number ? .firstIsLonger : .secondIsLonger
+    if a.lastEditNumber == b.lastEditNumber { return a.state == b.state ? .same : .conflict }
+    return a.lastEditNumber > b.lastEditNumber ? .firstIsLonger : .secondIsLonger
   }
 
-  private static func detail(_ copy: ManifestCopy, name: String, best: UInt64) -> String? {
+  private static func detail(_ copy: ManifestCopy, name: String, latestEdit: UInt64) -> String? {
     switch copy {
     case .missing: "\(name) is missing"
     case .unusable(let error), .unsupported(let error): "\(name): \(error.message)"
     case .unreadable: "\(name) cannot be read"
     case .usable(let scan):
-      if case .damaged(let error) = scan.tail {
-        "\(name): \(error.message) at byte \(error.offset), after edit \(scan.number)"
-      } else if scan.number < best {
-        "\(name) ends at edit \(scan.number), but the latest edit is \(best)"
+      if case .corrupt(let error) = scan.tail {
+        "\(name): \(error.message) at byte \(error.offset), after edit \(scan.lastEditNumber)"
+      } else if scan.lastEditNumber < latestEdit {
+        "\(name) ends at edit \(scan.lastEditNumber), but the latest edit is \(latestEdit)"
       } else {
         nil
       }
@@ -200,7 +202,7 @@ package struct Diagnosis: Sendable {
       } else {
         .same
       }
-    let facts = VoteFacts(first: fact(first), second: fact(second), order: order)
+    let facts = VoteFacts(first: condition(first), second: condition(second), order: order)
     var details: [String] = []
     for (name, copy) in zip(VoteFile.names, evidence.votes) {
       switch copy {
@@ -216,7 +218,7 @@ package struct Diagnosis: Sendable {
     let finding = Finding(
       deciding: .votes(facts), file: VoteFile.names[reportsFirst ? 0 : 1],
       offset: offset(reportsFirst ? first : second), detail: details.joined(separator: "; "))
-    return perCopy(finding, Array(zip(VoteFile.names, evidence.votes.map(\.failure))))
+    return findingsPerCopy(finding, Array(zip(VoteFile.names, evidence.votes.map(\.failure))))
   }
 
   /// Returns the byte offset of the decoding error, or 0 if there is none.
@@ -227,11 +229,11 @@ package struct Diagnosis: Sendable {
     }
   }
 
-  private static func fact(_ copy: VoteCopy) -> VoteFacts.Copy {
+  private static func condition(_ copy: VoteCopy) -> VoteFacts.Copy {
     switch copy {
     case .missing: .missing
     case .unusable: .unusable
-    case .unreadable: .undelivered
+    case .unreadable: .unreadable
     case .unsupported: .newerFormat
     case .usable: .usable
     }
@@ -259,12 +261,13 @@ package struct Diagnosis: Sendable {
         Finding(
           deciding: .unopenable(UnopenableFile(failure.error)), file: name,
           firstIndex: record.firstIndex, lastIndex: lastIndex,
-          detail: "segment is listed in the manifest, but the file cannot be read", failure: failure)
+          detail: "segment is listed in the manifest, but the file cannot be read", failure: failure
+        )
       ]
     }
     let headerFailure = segment.failure?.within(0..<Layout.segmentHeader)
     let header: HeaderFacts =
-      segment.header == .damaged && headerFailure != nil ? .undelivered : segment.header
+      segment.header == .corrupt && headerFailure != nil ? .unreadable : segment.header
     var findings = [
       Finding(
         deciding: .header(header), file: name, offset: 0,
@@ -277,40 +280,43 @@ package struct Diagnosis: Sendable {
         Finding(
           deciding: .unknownKind, file: name, offset: error.offset, detail: error.message))
     }
-    let breaks = Self.breaks(segment, in: evidence)
+    let breaks = Self.breakFindings(segment, in: evidence)
     findings += breaks
-    if record.seal != nil, breaks.isEmpty, segment.header == .valid || segment.header == .damaged {
+    if record.seal != nil, breaks.isEmpty, segment.header == .valid || segment.header == .corrupt {
       let footerFailure = segment.failure?.within(Layout.segmentHeader..<Int.max)
       let facts: FooterFacts =
-        segment.footer != nil ? .valid : footerFailure == nil ? .damaged : .undelivered
+        segment.footer != nil ? .valid : footerFailure == nil ? .corrupt : .unreadable
       findings.append(
         Finding(
           deciding: .footer(facts), file: name, offset: record.end?.offset,
           detail: segment.footerDetail, failure: facts == .valid ? nil : footerFailure))
     }
-    if record.end != nil, record.seal == nil, !record.isCut, !evidence.isLive {
+    if record.end != nil, record.seal == nil, !record.hasDiscardedTail, !evidence.isLive {
       findings.append(
         Finding(
           deciding: .unsealed, file: name, offset: record.end?.offset,
           detail: "segment ended at entry \(record.end!.index) but was not sealed"))
     }
-    return findings + unused(segment, told: findings)
+    return findings + unusedSpaceFindings(segment, excluding: findings)
   }
 
   /// Returns a finding for any read errors in the segment that `findings` do not already report.
-  private static func unused(_ segment: SegmentEvidence, told findings: [Finding]) -> [Finding] {
-    let all = ReadFailure.joining(segment.failure, segment.scan?.failure)
+  private static func unusedSpaceFindings(_ segment: SegmentEvidence, excluding findings: [Finding])
+    -> [Finding]
+  {
+    let all = ReadFailure.merging(segment.failure, segment.scan?.failure)
     let reported = findings.filter { $0.verdict != .clean }.compactMap(\.failure)
-    guard let unreported = all?.without(reported) else { return [] }
+    guard let unreported = all?.subtracting(reported) else { return [] }
     return [
       Finding(
         deciding: .unusedSpace, file: segment.record.fileName,
-        offset: unreported.unreadable.first?.lowerBound, detail: "the unreadable bytes contain no entries",
+        offset: unreported.unreadable.first?.lowerBound,
+        detail: "the unreadable bytes contain no entries",
         failure: unreported)
     ]
   }
 
-  private static func breaks(
+  private static func breakFindings(
     _ segment: SegmentEvidence, in evidence: DirectoryEvidence
   ) -> [Finding] {
     guard let scan = segment.scan else { return [] }
@@ -319,17 +325,17 @@ package struct Diagnosis: Sendable {
     let watermark = max(record.durableThrough, scan.durableOrdinal)
     var findings: [Finding] = []
     // Prefer the retained scan's breaks, whose ranges ignore truncations in the discarded tail.
-    let retained = segment.counted?.breaks ?? []
+    let retained = segment.retainedScan?.breaks ?? []
     for segmentBreak in retained + scan.breaks.dropFirst(retained.count) {
       // Frames after the end recorded in the manifest are not part of the log.
       if let lastOrdinal, segmentBreak.ordinal > lastOrdinal { continue }
-      let facts = segment.facts(of: segmentBreak, evidence.stop)
+      let facts = segment.facts(of: segmentBreak, evidence.shutdown)
       // Discarding the tail loses all later entries. Otherwise, the loss ends at the next valid
       // frame.
-      let discardsTail = !Verdict.decide(.segmentBreak(facts)).refusesOpening
+      let discardsTail = !Verdict.decide(.segmentBreak(facts)).preventsOpen
       let loss =
         discardsTail
-        ? scan.lossOfCut(at: segmentBreak, durableThrough: watermark)
+        ? scan.lossIfDiscarded(at: segmentBreak, durableThrough: watermark)
         : scan.loss(at: segmentBreak, durableThrough: watermark)
       findings.append(
         Finding(
@@ -338,12 +344,15 @@ package struct Diagnosis: Sendable {
           detail: "frame \(segmentBreak.ordinal): \(segmentBreak.detail)"))
       if segment.isActive, !discardsTail {
         let first = max(record.firstIndex, evidence.manifest?.state.firstIndex ?? 1)
-        findings[findings.count - 1].add(segmentBreak.uncertain(durableThrough: watermark, from: first))
+        findings[findings.count - 1].setPossiblyTruncated(
+          segmentBreak.possiblyTruncated(durableThrough: watermark, from: first))
       }
-      if findings.last?.verdict == .ambiguousTail, let restored = scan.restoredByCut(at: segmentBreak) {
+      if findings.last?.verdict == .ambiguousTail,
+        let restored = scan.restoredIfDiscarded(at: segmentBreak)
+      {
         // Discarding a truncation restores the entries that it removed. The truncation may have
         // been acknowledged, so report those entries too.
-        findings[findings.count - 1].add(restored)
+        findings[findings.count - 1].setPossiblyTruncated(restored)
         findings[findings.count - 1].firstIndex = min(segmentBreak.firstIndex, restored.lowerBound)
         if let lastIndex = findings.last?.lastIndex {
           findings[findings.count - 1].lastIndex = max(lastIndex, restored.upperBound)
@@ -361,10 +370,10 @@ package struct Diagnosis: Sendable {
 
 extension Finding {
   /// Records the range of possibly truncated entries and adds a warning to `detail`.
-  fileprivate mutating func add(_ range: ClosedRange<LogIndex>?) {
+  fileprivate mutating func setPossiblyTruncated(_ range: ClosedRange<LogIndex>?) {
     guard let range else { return }
-    self.uncertain = range
-    detail += "; " + Self.warning(range)
+    self.possiblyTruncated = range
+    detail += "; " + Self.truncationWarning(range)
   }
 }
 
@@ -372,10 +381,10 @@ extension UnopenableFile {
   fileprivate init(_ error: StorageError) {
     if error.isSymbolicLink {
       self = .symbolicLink
-    } else if error.isNoRegularFile {
+    } else if error.isNotRegularFile {
       self = .notAFile
     } else {
-      self = error.isDenied ? .denied : .failed
+      self = error.isPermissionDenied ? .denied : .failed
     }
   }
 }

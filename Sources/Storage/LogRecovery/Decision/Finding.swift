@@ -16,7 +16,7 @@ public struct Finding: Hashable, Sendable {
   public var lastIndex: LogIndex?
   /// Readable entries that may be stale because a damaged or discarded frame may have truncated
   /// them.
-  public var uncertain: ClosedRange<LogIndex>?
+  public var possiblyTruncated: ClosedRange<LogIndex>?
   /// A human-readable description of the check that failed.
   public var detail: String
   /// The read errors associated with the finding, if any.
@@ -40,7 +40,7 @@ public struct Finding: Hashable, Sendable {
     self.lastIndex = lastIndex
     self.detail = detail
     self.failure = failure
-    uncertain = nil
+    possiblyTruncated = nil
   }
 
   init(
@@ -53,7 +53,7 @@ public struct Finding: Hashable, Sendable {
   }
 
   /// The affected range as text, such as `entries 5-9`, or `nil` if there is no such range.
-  public var indices: String? {
+  public var rangeDescription: String? {
     guard let firstIndex else { return nil }
     if let lastIndex, lastIndex < firstIndex { return nil }
     return RangeFormat.entries(firstIndex, lastIndex)
@@ -62,7 +62,7 @@ public struct Finding: Hashable, Sendable {
 
 extension Finding {
   /// Returns the warning for a range of possibly truncated entries.
-  static func warning(_ range: ClosedRange<LogIndex>) -> String {
+  static func truncationWarning(_ range: ClosedRange<LogIndex>) -> String {
     "\(RangeFormat.entries(range)) may be stale (possibly truncated by a lost frame)"
   }
 }
@@ -72,7 +72,7 @@ extension Finding: CustomStringConvertible {
   public var description: String {
     var line = "\(verdict.title) [\(verdict.rawValue)] \(file)"
     if let offset { line += " at byte \(offset)" }
-    if let indices { line += ", \(indices)" }
+    if let rangeDescription { line += ", \(rangeDescription)" }
     line += ": \(detail)"
     guard let failure else { return line }
     return line + (detail.isEmpty ? "" : "; ") + "\(failure)"

@@ -12,7 +12,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case tornFrame = "C"
   /// Verdict D: A torn write as in B or C is followed by valid frames, none of which proves that the write
   /// was synced.
-  case tornSeveral = "D"
+  case tornMultiple = "D"
   /// Verdict E: A batch is invalid in a way that a torn write cannot explain, but nothing proves that it
   /// was synced. This batch and any later batches may have been acknowledged.
   case ambiguousTail = "E"
@@ -45,7 +45,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// Verdict R: A segment listed in the manifest is missing or was overwritten by another segment.
   case lostFile = "R"
   /// Verdict S: A segment that the manifest does not list starts exactly where the log ends.
-  case unknownContinues = "S"
+  case unlistedContinuation = "S"
   /// Verdict T: A file that the manifest does not list may contain data that exists nowhere else.
   case orphan = "T"
   /// Verdict U: A file is no longer needed, such as a preallocated segment, a temporary file or a redundant
@@ -70,7 +70,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     /// scan detects requires `walinspect repair`.
     case recoverable = 1
     /// Acknowledged data is or may be corrupt.
-    case damaged = 2
+    case corrupt = 2
     /// A required segment or the manifest is lost.
     case lost = 3
     /// A file has an unsupported format or belongs to another cluster, so the directory must not be
@@ -88,13 +88,13 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   public var severity: Severity {
     switch self {
     case .clean, .uninitialized, .unusedSpace: .clean
-    case .tornBody, .tornFrame, .tornSeveral, .dataAfterClose, .badFooter, .badHeader,
+    case .tornBody, .tornFrame, .tornMultiple, .dataAfterClose, .badFooter, .badHeader,
       .badVoteCopy, .badManifestCopy, .unsealed, .tornEdit, .orphan, .leftover:
       .recoverable
     // A standalone log opens after `voteLost`, but an acknowledged term and vote may be lost.
-    case .ambiguousTail, .corruptBatch, .corruptOrder, .corruptManifest, .unknownContinues,
+    case .ambiguousTail, .corruptBatch, .corruptOrder, .corruptManifest, .unlistedContinuation,
       .voteLost:
-      .damaged
+      .corrupt
     case .manifestLost, .lostFile: .lost
     case .unsupported, .foreign: .refused
     case .inputOutput: .inputOutput
@@ -104,10 +104,10 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// Whether a standalone log refuses to open until the problem is resolved.
   ///
   /// A cluster member also refuses to open after `voteLost`.
-  public var refusesOpening: Bool {
+  public var preventsOpen: Bool {
     switch self {
     case .corruptBatch, .corruptOrder, .corruptManifest, .manifestLost, .lostFile,
-      .unknownContinues, .unsupported, .foreign, .inputOutput:
+      .unlistedContinuation, .unsupported, .foreign, .inputOutput:
       true
     default: false
     }
@@ -117,9 +117,9 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   public var title: String {
     switch self {
     case .clean: "clean"
-    case .tornBody, .tornFrame, .tornSeveral: "torn write"
+    case .tornBody, .tornFrame, .tornMultiple: "torn write"
     case .ambiguousTail: "ambiguous tail"
-    case .unknownContinues: "unlisted segment"
+    case .unlistedContinuation: "unlisted segment"
     case .corruptBatch, .corruptOrder, .corruptManifest: "corrupt"
     case .dataAfterClose, .badFooter, .badHeader, .badVoteCopy, .badManifestCopy: "recoverable"
     case .unsealed: "unsealed"
@@ -140,7 +140,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   public var action: String {
     switch self {
     case .clean: "no action is needed"
-    case .tornBody, .tornFrame, .tornSeveral:
+    case .tornBody, .tornFrame, .tornMultiple:
       "recovery discards the incomplete write and everything after it; there is no record that "
         + "this data was synced"
     case .ambiguousTail:
@@ -168,7 +168,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     case .lostFile:
       "the log refuses to open until the file is restored or the loss is accepted with "
         + "`walinspect repair`"
-    case .unknownContinues:
+    case .unlistedContinuation:
       "the log refuses to open because the manifest may have lost the edit that added this "
         + "segment; `walinspect repair` can add the segment to the log"
     case .orphan: "recovery moves the file to quarantine/ and does not replay its entries"

@@ -48,7 +48,7 @@ package struct OpenedLog: Sendable {
   package var manifestPosition: ManifestPosition
   package var hardState: HardState
   /// Set if this node may have lost acknowledged entries.
-  package var mark: LossRecord?
+  package var lossRecord: LossRecord?
   package var voteGeneration: UInt64
   package var active: ActiveSegment
   /// The highest segment sequence number in use.
@@ -80,17 +80,17 @@ package struct RecoveryOptions: Sendable {
   ///
   /// Copying the prefix lets the old segment be dropped, so a crash loop does not add one small
   /// segment per crash.
-  package var copyWholeBytesMax: Int
+  package var fullCopyBytesMax: Int
   /// The space reserved for future edits in a rewritten manifest.
-  package var manifestRoom: Int
+  package var manifestHeadroomBytes: Int
 
   package init(
-    group: UID? = nil, segmentBytes: Int = 1 << 20, copyWholeBytesMax: Int = 256 << 10,
-    manifestRoom: Int = 32 << 10
+    group: UID? = nil, segmentBytes: Int = 1 << 20, fullCopyBytesMax: Int = 256 << 10,
+    manifestHeadroomBytes: Int = 32 << 10
   ) {
     self.group = group
     self.segmentBytes = segmentBytes
-    self.copyWholeBytesMax = copyWholeBytesMax
-    self.manifestRoom = manifestRoom
+    self.fullCopyBytesMax = fullCopyBytesMax
+    self.manifestHeadroomBytes = manifestHeadroomBytes
   }
 }

@@ -9,7 +9,7 @@ package import LogIO
 package struct RebuiltSegment: Sendable {
   package let record: SegmentRecord
   private let header: SegmentHeader
-  private let pieces: [(offset: Int, bytes: Bytes)]
+  private let chunks: [(offset: Int, bytes: Bytes)]
 
   /// Creates a segment from its header and the `chunks` of data that follow the header.
   init(
@@ -17,23 +17,23 @@ package struct RebuiltSegment: Sendable {
   ) {
     self.record = record
     self.header = header
-    self.pieces = chunks
+    self.chunks = chunks
   }
 
   /// The name of the file until `renameSteps` have run.
-  package var temporaryName: String { DirectoryEvidence.Names.unfinished(record.fileName) }
+  package var temporaryName: String { DirectoryEvidence.FileNames.temporary(record.fileName) }
 
   /// The steps that write and sync the file under its temporary name.
-  package var writing: [DiskStep] {
+  package var writeSteps: [DiskStep] {
     // A sealed segment needs no space for appends.
     [.create(temporaryName, zeros: record.seal == nil ? record.capacity : 0)]
       + [.write(temporaryName, header.encoded(), at: 0)]
-      + pieces.map { .write(temporaryName, $0.bytes, at: $0.offset) }
+      + chunks.map { .write(temporaryName, $0.bytes, at: $0.offset) }
       + [.sync(temporaryName), .close(temporaryName)]
   }
 
   /// The steps that durably give the file its final name.
-  package var naming: [DiskStep] {
+  package var renameSteps: [DiskStep] {
     [.rename(temporaryName, to: record.fileName), .syncDirectory(nil)]
   }
 }

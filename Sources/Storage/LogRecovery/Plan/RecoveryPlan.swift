@@ -27,12 +27,12 @@ extension RecoveryPlan {
     for diagnosis: Diagnosis, in directory: any StorageDirectory, options: RecoveryOptions,
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> RecoveryPlan {
-    if !diagnosis.refusals.isEmpty {
-      throw RecoveryError(refusing: diagnosis.refusals, path: diagnosis.evidence.path)
+    if !diagnosis.blockingFindings.isEmpty {
+      throw RecoveryError(blockedBy: diagnosis.blockingFindings, path: diagnosis.evidence.path)
     }
     try diagnosis.evidence.requireWritable()
     if diagnosis.isUninitialized {
-      return try genesis(diagnosis, options: options, using: &generator)
+      return try planNewLog(diagnosis, options: options, using: &generator)
     }
     guard let manifest = diagnosis.evidence.manifest else {
       throw RecoveryError(.lost, "\(diagnosis.evidence.path) has no manifest")
@@ -47,7 +47,7 @@ extension RecoveryPlan {
       diagnosis.findings.contains(where: { $0.verdict == .voteLost })
     {
       throw RecoveryError(
-        .damaged,
+        .corrupt,
         "\(diagnosis.evidence.path) was not modified: its vote is lost because the two vote files "
           + "are unusable or contradict each other; opening it could let this member vote twice "
           + "in a term and lose committed entries; replace this member or, if it is the cluster's "
@@ -56,19 +56,19 @@ extension RecoveryPlan {
     }
     var planner = RecoveryPlanner(diagnosis, manifest, directory, options)
     try planner.plan(using: &generator)
-    try requireSound(planner.opened!, path: diagnosis.evidence.path)
+    try requireValid(planner.opened!, path: diagnosis.evidence.path)
     return RecoveryPlan(
       steps: planner.steps, opened: planner.opened!, findings: diagnosis.findings)
   }
 
   /// Plans the creation of a new log. The first manifest rename is the commit point, so the vote
   /// files and the first segment are made durable before it.
-  private static func genesis(
+  private static func planNewLog(
     _ diagnosis: Diagnosis, options: RecoveryOptions,
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> RecoveryPlan {
     let evidence = diagnosis.evidence
-    if let file = evidence.strangers.first {
+    if let file = evidence.unrecognizedFiles.first {
       throw RecoveryError(
         .notALogDirectory,
         "\(evidence.path) contains no log but is not empty (found \(file.name)); choose "
@@ -87,7 +87,7 @@ extension RecoveryPlan {
     let vote = VoteFile(
       generation: 0, state: HardState(), incarnation: state.incarnation, group: group,
       isClusterMember: options.isMember)
-    var steps: [DiskStep] = evidence.unknown.map { .remove($0.file.name) }
+    var steps: [DiskStep] = evidence.unlistedFiles.map { .remove($0.file.name) }
     for name in VoteFile.names { steps += Self.newFile(name, vote.encoded()) }
     steps += [
       .create(record.fileName, zeros: record.capacity),
@@ -116,32 +116,32 @@ extension RecoveryPlan {
   ///
   /// A real log never approaches the limits. A corrupt directory might, and incrementing its
   /// counters would then produce values that cannot be decoded.
-  static let headroom: UInt64 = 1 << 32
+  static let counterHeadroom: UInt64 = 1 << 32
 
-  private static func requireSound(
+  private static func requireValid(
     _ opened: OpenedLog, path: String
   ) throws(RecoveryError) {
     let state = opened.manifest
-    try requireReadable(state, number: opened.manifestPosition.number, path: path)
+    try requireRoundTrip(state, number: opened.manifestPosition.number, path: path)
     try requireHeadroom(
       state, sequence: opened.lastSequence, edit: opened.manifestPosition.number,
       term: opened.hardState.term, path: path)
     // The manifest does not record the active segment's end, so check that separately.
     let end = opened.active.end
-    try requireHeadroom(last: max(end.index, state.previousIndex), of: end.term, path: path)
-    try requireTerms(state, end, path: path)
+    try requireHeadroom(lastIndex: max(end.index, state.previousIndex), term: end.term, path: path)
+    try requireConsistentTerms(state, end, path: path)
   }
 
   /// Throws if the manifest, the entries and the last segment disagree about a term. Readers would
   /// reject entries appended to such a log.
-  private static func requireTerms(
+  private static func requireConsistentTerms(
     _ state: ManifestState, _ end: SegmentEnd, path: String
   ) throws(RecoveryError) {
     let runs = state.segments.compactMap(\.end).flatMap(\.termRuns) + end.termRuns
     let lastTerm = runs.last?.term ?? state.previousTerm
     guard end.term <= lastTerm else {
       throw RecoveryError(
-        .damaged,
+        .corrupt,
         "\(path) was not modified: the last segment records previous term \(end.term), but the "
           + "log's last entry has term \(lastTerm)")
     }
@@ -151,7 +151,7 @@ extension RecoveryPlan {
       ? nil : runs.last { $0.firstIndex <= state.previousIndex }
     guard let previous, previous.term != state.previousTerm else { return }
     throw RecoveryError(
-      .damaged,
+      .corrupt,
       "\(path) was not modified: the manifest records term \(state.previousTerm) for entry "
         + "\(state.previousIndex), but that entry has term \(previous.term)")
   }
@@ -161,11 +161,12 @@ extension RecoveryPlan {
     _ state: ManifestState, sequence: UInt64, edit: UInt64, term: Term, path: String
   ) throws(RecoveryError) {
     let boot = state.boots.last?.counter ?? 0
-    guard sequence <= Layout.sequenceMax - headroom, edit <= Layout.indexMax - headroom,
-      boot <= Layout.indexMax - headroom, term <= Layout.indexMax
+    guard sequence <= Layout.sequenceMax - counterHeadroom,
+      edit <= Layout.indexMax - counterHeadroom,
+      boot <= Layout.indexMax - counterHeadroom, term <= Layout.indexMax
     else {
       throw RecoveryError(
-        .damaged,
+        .corrupt,
         "\(path) was not modified: a counter is too close to its limit (segment sequence "
           + "\(sequence), manifest edit \(edit), boot \(boot), term \(term))")
     }
@@ -173,11 +174,11 @@ extension RecoveryPlan {
 
   /// Throws if the last entry's index or term is too close to its limit.
   static func requireHeadroom(
-    last index: LogIndex, of term: Term, path: String
+    lastIndex index: LogIndex, term: Term, path: String
   ) throws(RecoveryError) {
-    guard index <= Layout.indexMax - headroom, term <= Layout.indexMax else {
+    guard index <= Layout.indexMax - counterHeadroom, term <= Layout.indexMax else {
       throw RecoveryError(
-        .damaged,
+        .corrupt,
         "\(path) was not modified: the last entry's index or term is too close to its limit "
           + "(index \(index), term \(term))")
     }
@@ -185,19 +186,19 @@ extension RecoveryPlan {
 
   /// Throws unless `state` can be encoded and decoded unchanged. A state derived from a corrupt
   /// directory may contain out-of-range values.
-  static func requireReadable(
+  static func requireRoundTrip(
     _ state: ManifestState, number: UInt64, path: String
   ) throws(RecoveryError) {
     do throws(FormatError) {
       try ManifestEdit.requireEncodable(state.changes)
-      let image = ManifestImage(state: state, number: number, room: 0)
+      let image = ManifestImage(state: state, number: number, headroom: 0)
       let read = try ManifestCopy.scan(image.bytes)
       guard read.state == state, read.isClean else {
         throw FormatError(.inconsistent, "decoding it yields a different state")
       }
     } catch {
       throw RecoveryError(
-        .damaged,
+        .corrupt,
         "\(path) was not modified: the new manifest would be invalid: \(error.message)")
     }
   }
@@ -210,7 +211,7 @@ extension RecoveryPlan {
   package static func manifestImage(
     _ state: ManifestState, number: UInt64, _ options: RecoveryOptions
   ) -> (image: ManifestImage, position: ManifestPosition) {
-    let image = ManifestImage(state: state, number: number, room: options.manifestRoom)
+    let image = ManifestImage(state: state, number: number, headroom: options.manifestHeadroomBytes)
     return (
       image,
       ManifestPosition(
@@ -222,7 +223,7 @@ extension RecoveryPlan {
   ///
   /// Overwriting in place would be unsafe. A killed process may have left one copy only in the page
   /// cache, making the other the only durable copy.
-  static func replaceVotes(_ copies: [VoteCopy], by vote: VoteFile) -> [DiskStep] {
+  static func replaceVotes(_ copies: [VoteCopy], with vote: VoteFile) -> [DiskStep] {
     let names = zip(VoteFile.names, copies).sorted { a, b in
       (a.1.file?.generation ?? 0, a.1.file == nil ? 0 : 1)
         < (b.1.file?.generation ?? 0, b.1.file == nil ? 0 : 1)
@@ -246,7 +247,7 @@ extension RecoveryPlan {
 extension StorageDirectory {
   /// Returns an unused path for `name` in `quarantine/`, adding a numeric suffix if necessary.
   package func quarantineName(_ name: String) throws(RecoveryError) -> String {
-    let base = "\(DirectoryEvidence.Names.quarantine)/\(name)"
+    let base = "\(DirectoryEvidence.FileNames.quarantine)/\(name)"
     var candidate = base
     for suffix in 2... {
       do throws(StorageError) {
@@ -254,7 +255,7 @@ extension StorageDirectory {
       } catch {
         if error.isNotFound { return candidate }
         // A directory or symbolic link also occupies the name.
-        guard error.isNoRegularFile else { throw RecoveryError(error) }
+        guard error.isNotRegularFile else { throw RecoveryError(error) }
       }
       candidate = "\(base).\(suffix)"
     }
@@ -267,16 +268,18 @@ extension DirectoryEvidence {
   ///
   /// Such a path cannot be written, and renaming a file cannot replace a directory. The other copy
   /// provides the contents.
-  func clearingCopies(in directory: any StorageDirectory) throws(RecoveryError) -> [DiskStep] {
+  func quarantineNonRegularCopies(in directory: any StorageDirectory) throws(RecoveryError)
+    -> [DiskStep]
+  {
     let copies =
       Array(zip(ManifestHeader.names, manifests.map(\.failure)))
       + Array(zip(VoteFile.names, votes.map(\.failure)))
     var steps: [DiskStep] = []
-    for (name, failure) in copies where failure?.error.isNoRegularFile == true {
+    for (name, failure) in copies where failure?.error.isNotRegularFile == true {
       steps.append(.rename(name, to: try directory.quarantineName(name)))
     }
     guard !steps.isEmpty else { return [] }
-    let quarantine = Names.quarantine
+    let quarantine = FileNames.quarantine
     return [.makeDirectory(quarantine)] + steps
       + [.syncDirectory(quarantine), .syncDirectory(nil)]
   }

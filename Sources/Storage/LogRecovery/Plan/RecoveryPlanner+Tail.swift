@@ -7,11 +7,11 @@ import LogIO
 extension RecoveryPlanner {
   /// Reuses the active segment if it is intact and all its entries are known to be durable.
   /// Otherwise, copies its tail to a new segment.
-  mutating func settleTail(
+  mutating func recoverTail(
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> ActiveSegment {
     guard let segment = evidence.segments.last, let scan = segment.scan else {
-      throw RecoveryError(.damaged, "\(evidence.path): the manifest lists no active segment")
+      throw RecoveryError(.corrupt, "\(evidence.path): the manifest lists no active segment")
     }
     let record = state.segments.last!
     let watermark = max(record.durableThrough, scan.durableOrdinal)
@@ -27,22 +27,23 @@ extension RecoveryPlanner {
         record: record, end: end, durableOrdinal: scan.end.ordinal, batches: scan.batches,
         digest: scan.digest)
     }
-    if isReusable, scan.fileBytes == record.capacity, scan.holdsOnlyMarkers(after: watermark),
-      let active = try goOnBehindMarkers(scan, record, mark: watermark)
+    if isReusable, scan.fileBytes == record.capacity, scan.containsOnlyMarkers(after: watermark),
+      let active = try rewriteMarkers(scan, record, watermark: watermark)
     {
       return active
     }
-    return try copyForward(scan, record, mark: min(watermark, scan.end.ordinal), using: &generator)
+    return try copyForward(
+      scan, record, watermark: min(watermark, scan.end.ordinal), using: &generator)
   }
 
   /// Rewrites the sync markers above `watermark` in place to make them durable. Markers contain no
   /// entries, so a torn rewrite loses nothing.
   ///
   /// Returns `nil` if the markers cannot be read.
-  private mutating func goOnBehindMarkers(
-    _ scan: SegmentScan, _ record: SegmentRecord, mark: UInt32
+  private mutating func rewriteMarkers(
+    _ scan: SegmentScan, _ record: SegmentRecord, watermark: UInt32
   ) throws(RecoveryError) -> ActiveSegment? {
-    let start = scan.end(at: mark).offset
+    let start = scan.end(at: watermark).offset
     let bytes: Bytes
     do {
       bytes = try directory.open(record.fileName, .read).read(scan.end.offset - start, at: start)
@@ -63,11 +64,11 @@ extension RecoveryPlanner {
   /// Copies the valid batches above `watermark` to a new active segment, along with the durable
   /// prefix if that is small. The old file is left unchanged for later inspection.
   private mutating func copyForward(
-    _ scan: SegmentScan, _ record: SegmentRecord, mark: UInt32,
+    _ scan: SegmentScan, _ record: SegmentRecord, watermark: UInt32,
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> ActiveSegment {
-    let durableBytes = scan.end(at: mark).offset - Layout.segmentHeader
-    let lastKeptOrdinal = durableBytes <= options.copyWholeBytesMax ? 0 : mark
+    let durableBytes = scan.end(at: watermark).offset - Layout.segmentHeader
+    let lastKeptOrdinal = durableBytes <= options.fullCopyBytesMax ? 0 : watermark
     let end = scan.end(at: lastKeptOrdinal)
     // If the surviving entries end before the compaction point, start an empty segment at the log's
     // first index.
@@ -78,27 +79,28 @@ extension RecoveryPlanner {
       salt: generator.next(), sequence: lastSequence,
       firstIndex: isCompactedAway ? state.firstIndex : end.index + 1,
       previousTerm: isCompactedAway ? state.previousTerm : end.term)
-    let copy = try copied(
+    let copy = try copyBatches(
       scan, record, after: isCompactedAway ? scan.end.ordinal : lastKeptOrdinal, to: header)
-    let capacity = max(options.segmentBytes, Layout.pages(copy.end.offset + options.segmentBytes / 4))
+    let capacity = max(
+      options.segmentBytes, Layout.roundUpToPage(copy.end.offset + options.segmentBytes / 4))
     let next = SegmentRecord(header: header, capacity: capacity, durableThrough: copy.end.ordinal)
     steps.append(.create(next.fileName, zeros: capacity))
     steps.append(.write(next.fileName, header.encoded(), at: 0))
-    for chunk in copy.pieces { steps.append(.write(next.fileName, chunk.bytes, at: chunk.offset)) }
+    for chunk in copy.chunks { steps.append(.write(next.fileName, chunk.bytes, at: chunk.offset)) }
     steps += [.sync(next.fileName), .syncDirectory(nil)]
     if isCompactedAway {
-      for segment in state.segments { require(.dropped(segment.uid)) }
+      for segment in state.segments { apply(.dropped(segment.uid)) }
     } else {
-      require(.ended(record.uid, end, isCut: true))
+      apply(.ended(record.uid, end, hasDiscardedTail: true))
     }
-    require(.added(next))
+    apply(.added(next))
     return ActiveSegment(
       record: next, end: copy.end, durableOrdinal: copy.end.ordinal, batches: copy.batches,
       digest: copy.digest)
   }
 
   /// Copies the batches after frame `ordinal` into new frames for the segment with `header`.
-  private func copied(
+  private func copyBatches(
     _ scan: SegmentScan, _ record: SegmentRecord, after ordinal: UInt32, to header: SegmentHeader
   ) throws(RecoveryError) -> SegmentCopy {
     var copy = SegmentCopy(header: header)

@@ -14,7 +14,7 @@ struct RecoveryPlanner {
   let evidence: DirectoryEvidence
   let directory: any StorageDirectory
   let options: RecoveryOptions
-  let number: UInt64
+  let lastEditNumber: UInt64
   var state: ManifestState
   var lastSequence: UInt64
 
@@ -27,11 +27,11 @@ struct RecoveryPlanner {
     self.options = options
     evidence = diagnosis.evidence
     state = manifest.state
-    number = manifest.number
+    lastEditNumber = manifest.lastEditNumber
     // Reusing the sequence number of a quarantined file is harmless. Sequence numbers only order
     // the files in the log directory, UIDs identify segments, and `quarantineName` avoids name
     // collisions.
-    let unlisted = evidence.unknown.compactMap { SegmentName($0.file.name)?.sequence }
+    let unlisted = evidence.unlistedFiles.compactMap { SegmentName($0.file.name)?.sequence }
     let dropped = manifest.state.dropped.map(\.sequence)
     lastSequence =
       (manifest.state.segments.map(\.sequence) + unlisted + dropped).max() ?? 0
@@ -39,34 +39,34 @@ struct RecoveryPlanner {
 
   mutating func plan(using generator: inout some RandomNumberGenerator) throws(RecoveryError) {
     let boot = Boot(counter: (state.boots.last?.counter ?? 0) + 1, random: generator.next())
-    steps += try evidence.clearingCopies(in: directory)
-    makeRoom()
-    try saveAside(boot)
+    steps += try evidence.quarantineNonRegularCopies(in: directory)
+    removeLeftovers()
+    try quarantineAmbiguousTail(boot)
     restoreHeaders()
     let wasClosed = state.isClosed
-    let active = try settleTail(using: &generator)
+    let active = try recoverTail(using: &generator)
     dropSuperseded()
-    require(.opened(boot))
+    apply(.opened(boot))
     // The new manifest commits the removal of the tail, so any loss record must be durable first.
     let votes = rewriteVotes(active, wasClosed: wasClosed)
     // Use a new edit number to distinguish the new manifest from the manifest it replaces.
-    var position = rewriteManifests(number: number + 1)
+    var position = rewriteManifests(number: lastEditNumber + 1)
     // Seal only after the manifest is durable. The edit that ended a segment may have been only in
     // the page cache, and a footer in a segment that has not ended looks like corruption.
-    if seal() { position = rewriteManifests(number: number + 2) }
-    try tidyUp()
+    if sealEndedSegments() { position = rewriteManifests(number: lastEditNumber + 2) }
+    try cleanUp()
     opened = OpenedLog(
       manifest: state, manifestPosition: position, hardState: votes.state,
-      mark: votes.mark, voteGeneration: votes.generation, active: active,
+      lossRecord: votes.lossRecord, voteGeneration: votes.generation, active: active,
       lastSequence: lastSequence, boot: boot,
       reserveBytes: evidence.files.first {
-        $0.name == DirectoryEvidence.Names.reserve && $0.isRegular
-      }?.size, removed: removable, isClusterMember: isMember)
+        $0.name == DirectoryEvidence.FileNames.reserve && $0.isRegular
+      }?.size, removed: removableSegments, isClusterMember: isMember)
   }
 
   /// Applies a change to the planned manifest state. An invalid change is a bug in the planner and
   /// traps.
-  mutating func require(_ change: ManifestChange) {
+  mutating func apply(_ change: ManifestChange) {
     do {
       try state.apply(change)
     } catch {
@@ -78,18 +78,18 @@ struct RecoveryPlanner {
   /// run out of disk space.
   ///
   /// Dropped segments are deleted later, once the manifest that drops them is known to be durable.
-  private mutating func makeRoom() {
+  private mutating func removeLeftovers() {
     let dropped = Set(state.dropped.map(\.description))
-    for file in evidence.unknown where !dropped.contains(file.file.name) {
-      guard Verdict.decide(.unknown(file.content, isLive: false)) == .leftover else { continue }
+    for file in evidence.unlistedFiles where !dropped.contains(file.file.name) {
+      guard Verdict.decide(.unlisted(file.content, isLive: false)) == .leftover else { continue }
       steps.append(.remove(file.file.name))
     }
   }
 
   /// Copies a tail that may have been acknowledged (verdict E) to `quarantine/` before it is
   /// discarded.
-  private mutating func saveAside(_ boot: Boot) throws(RecoveryError) {
-    let quarantine = DirectoryEvidence.Names.quarantine
+  private mutating func quarantineAmbiguousTail(_ boot: Boot) throws(RecoveryError) {
+    let quarantine = DirectoryEvidence.FileNames.quarantine
     let ambiguous = diagnosis.findings.filter { $0.verdict == .ambiguousTail }
     guard !ambiguous.isEmpty else { return }
     steps.append(.makeDirectory(quarantine))
@@ -108,7 +108,7 @@ struct RecoveryPlanner {
   }
 
   private mutating func restoreHeaders() {
-    for segment in evidence.segments where segment.header == .damaged {
+    for segment in evidence.segments where segment.header == .corrupt {
       let name = segment.record.fileName
       let expected = segment.record.header(group: state.group)
       let header = expected.encoded()
@@ -122,7 +122,7 @@ struct RecoveryPlanner {
   }
 
   /// Rebuilds bad footers and seals ended segments. Returns whether any footer will be written.
-  private mutating func seal() -> Bool {
+  private mutating func sealEndedSegments() -> Bool {
     var sealed = false
     let kept = Set(state.segments.map(\.uid))
     for segment in evidence.segments where kept.contains(segment.record.uid) {
@@ -130,7 +130,8 @@ struct RecoveryPlanner {
       let name = record.fileName
       let header = record.header(group: state.group)
       // The seal's digest covers every byte, so a segment with a read error cannot be sealed.
-      guard let end = record.end, !record.isCut, let scan = segment.scan, segment.footer == nil,
+      guard let end = record.end, !record.hasDiscardedTail, let scan = segment.scan,
+        segment.footer == nil,
         scan.end.ordinal >= end.ordinal, scan.failure == nil
       else { continue }
       let footer = scan.footer.encoded(header: header)
@@ -139,7 +140,7 @@ struct RecoveryPlanner {
         .write(name, footer, at: scan.end.offset), .sync(name),
         .truncate(name, to: size), .sync(name), .close(name),
       ]
-      require(.sealed(record.uid, SegmentSeal(size: size, digest: scan.digest)))
+      apply(.sealed(record.uid, SegmentSeal(size: size, digest: scan.digest)))
       sealed = true
     }
     return sealed
@@ -149,7 +150,7 @@ struct RecoveryPlanner {
   /// later inspection.
   private mutating func dropSuperseded() {
     let empty = state.segments.dropLast().filter { $0.end?.index == $0.previousIndex }
-    for record in empty.dropLast() { require(.dropped(record.uid)) }
+    for record in empty.dropLast() { apply(.dropped(record.uid)) }
   }
 
   private mutating func rewriteVotes(
@@ -157,8 +158,8 @@ struct RecoveryPlanner {
   ) -> VoteFile {
     let files = evidence.votes.compactMap(\.file)
     let verdict = diagnosis.findings.first { $0.file.hasPrefix("vote-") }?.verdict
-    let generationMax = Layout.indexMax - RecoveryPlan.headroom
-    if verdict == nil, wasClosed, !hasLossRecord, let file = files.first,
+    let generationMax = Layout.indexMax - RecoveryPlan.counterHeadroom
+    if verdict == nil, wasClosed, !needsLossRecord, let file = files.first,
       file.generation < generationMax, file.isClusterMember == isMember
     {
       return file
@@ -167,52 +168,52 @@ struct RecoveryPlanner {
     var lossRecord: LossRecord?
     if verdict != .voteLost, let newest = files.max(by: { $0.generation < $1.generation }) {
       hardState = newest.state
-      lossRecord = newest.mark
+      lossRecord = newest.lossRecord
     } else if let highest = files.map(\.state.term).max() {
       hardState.term = max(hardState.term, highest + 1)
     }
     // The stored term bounds the terms of the lost entries, because a term is durable before its
     // entries are. The last lost index is unknown, because the damage may span several batches.
-    if hasLossRecord { lossRecord = LossRecord(term: hardState.term, mayHaveHeld: nil) }
+    if needsLossRecord { lossRecord = LossRecord(term: hardState.term, upperBound: nil) }
     // Restart the generation if it is near its limit, which no real log reaches. The old vote then
     // takes precedence until both copies are rewritten.
     let highest = files.map(\.generation).max() ?? 0
     let generation = highest < generationMax ? highest + 1 : 1
     let vote = VoteFile(
       generation: generation, state: hardState, incarnation: state.incarnation,
-      group: state.group, mark: lossRecord, isClusterMember: isMember)
-    steps += RecoveryPlan.replaceVotes(evidence.votes, by: vote)
+      group: state.group, lossRecord: lossRecord, isClusterMember: isMember)
+    steps += RecoveryPlan.replaceVotes(evidence.votes, with: vote)
     return vote
   }
 
   private var isMember: Bool { options.isMember || evidence.isClusterMember }
 
   /// Whether a cluster member is about to discard entries that it may have acknowledged.
-  private var hasLossRecord: Bool {
+  private var needsLossRecord: Bool {
     isMember
       && diagnosis.findings.contains { $0.verdict == .ambiguousTail }
   }
 
   /// The dropped segments to delete. Paths that are not regular files are excluded, because the log
   /// did not create them.
-  private var removable: [SegmentName] {
-    let unrecognized = Set(evidence.strangers.map(\.name))
+  private var removableSegments: [SegmentName] {
+    let unrecognized = Set(evidence.unrecognizedFiles.map(\.name))
     return state.dropped.filter { !unrecognized.contains($0.description) }
   }
 
   /// Deletes dropped segments and moves orphans to `quarantine/`.
-  private mutating func tidyUp() throws(RecoveryError) {
+  private mutating func cleanUp() throws(RecoveryError) {
     var needsSync = false
-    for name in removable {
+    for name in removableSegments {
       steps.append(.remove(name.description))
       needsSync = true
     }
-    for file in evidence.unknown {
-      switch Verdict.decide(.unknown(file.content, isLive: false)) {
+    for file in evidence.unlistedFiles {
+      switch Verdict.decide(.unlisted(file.content, isLive: false)) {
       // The file is deleted above or by `removeLeftovers`, but the directory still needs a sync.
       case .leftover: needsSync = true
       case .orphan:
-        let quarantine = DirectoryEvidence.Names.quarantine
+        let quarantine = DirectoryEvidence.FileNames.quarantine
         steps += [
           .makeDirectory(quarantine),
           .rename(file.file.name, to: try directory.quarantineName(file.file.name)),

@@ -10,13 +10,13 @@ package struct SegmentCopy {
   private let header: SegmentHeader
   private let seed: FrameSeed
   /// The encoded frames and their file offsets.
-  private(set) var pieces: [(offset: Int, bytes: Bytes)] = []
+  private(set) var chunks: [(offset: Int, bytes: Bytes)] = []
   private(set) var batches: [BatchLocation] = []
   private(set) var end: SegmentEnd
   /// The CRC32C of the copy up to `end`.
   private(set) var digest: UInt32
   /// Whether the last batch has trailing entries that the next frame must truncate.
-  private var isOverhanging = false
+  private var needsTruncation = false
 
   package init(header: SegmentHeader) {
     self.header = header
@@ -41,14 +41,14 @@ package struct SegmentCopy {
   ) throws(FormatError) {
     let rows = try batch.rows()
     let skip = Int(indices.lowerBound - batch.header.firstIndex)
-    let truncation = isOverhanging ? end.index : nil
+    let truncation = needsTruncation ? end.index : nil
     let framed = try FramedBatch(adopting: batch)
     let frame = nextFrame(.batch, skip: skip, truncateAfter: truncation)
     let written = framed.framed(frame, seed: seed)
     add(written.bytes, written.frame)
     batches.append(
       BatchLocation(
-        offset: pieces.last!.offset, ordinal: written.frame.ordinal,
+        offset: chunks.last!.offset, ordinal: written.frame.ordinal,
         firstIndex: indices.lowerBound, lastIndex: indices.upperBound))
     for index in indices {
       let row = rows[Int(index - batch.header.firstIndex)]
@@ -58,16 +58,16 @@ package struct SegmentCopy {
       }
     }
     end.index = indices.upperBound
-    isOverhanging = indices.upperBound < batch.header.lastIndex
+    needsTruncation = indices.upperBound < batch.header.lastIndex
   }
 
   /// Appends a truncation frame if the last batch has trailing entries to exclude.
   mutating func finish() {
-    guard isOverhanging else { return }
+    guard needsTruncation else { return }
     let frame = nextFrame(.truncation, skip: 0, truncateAfter: end.index)
     let written = frame.encoded(seed: seed)
     add(written.bytes, written.frame)
-    isOverhanging = false
+    needsTruncation = false
   }
 
   /// Finishes the copy and returns it as a sealed segment.
@@ -78,7 +78,7 @@ package struct SegmentCopy {
     var record = SegmentRecord(header: header, capacity: size, durableThrough: end.ordinal)
     record.end = end
     record.seal = SegmentSeal(size: size, digest: digest)
-    return RebuiltSegment(record, header, pieces + [(offset: end.offset, bytes: footer)])
+    return RebuiltSegment(record, header, chunks + [(offset: end.offset, bytes: footer)])
   }
 
   private var footer: SegmentFooter {
@@ -100,7 +100,7 @@ package struct SegmentCopy {
   }
 
   private mutating func add(_ bytes: Bytes, _ frame: Frame) {
-    pieces.append((end.offset, bytes))
+    chunks.append((end.offset, bytes))
     digest = CRC32C.extend(digest, with: bytes.span)
     end.offset += bytes.count
     end.ordinal = frame.ordinal

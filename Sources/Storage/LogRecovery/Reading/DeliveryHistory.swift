@@ -20,7 +20,7 @@ struct DeliveryHistory {
   }
 
   /// The fields that distinguish two entries with the same index.
-  private struct Content: Equatable {
+  private struct Fingerprint: Equatable {
     let term: Term
     let kind: EntryKind
     let checksum: UInt32
@@ -32,34 +32,34 @@ struct DeliveryHistory {
     }
   }
 
-  private static let contentsMax = 1 << 14
+  private static let fingerprintsMax = 1 << 14
 
-  private var marks: [SegmentCursor] = []
+  private var cursors: [SegmentCursor] = []
   /// The fingerprints of the most recently delivered entries, oldest first.
-  private var contents: [Content] = []
+  private var fingerprints: [Fingerprint] = []
 
   /// The index of the last delivered entry, or `nil` if the history is empty.
-  private var lastIndex: LogIndex? { marks.last?.lastIndex }
+  private var lastIndex: LogIndex? { cursors.last?.lastIndex }
 
   /// Records delivered entries from one batch. A gap in the indexes resets the history.
-  mutating func note(_ entries: [Entry], in view: LogView) {
+  mutating func record(_ entries: [Entry], in view: LogView) {
     guard let first = entries.first, let last = entries.last else { return }
     if let lastIndex, first.index != lastIndex + 1 { self = DeliveryHistory() }
-    contents += entries.map(Content.init)
-    if contents.count > 2 * Self.contentsMax {
-      contents.removeFirst(contents.count - Self.contentsMax)
+    fingerprints += entries.map(Fingerprint.init)
+    if fingerprints.count > 2 * Self.fingerprintsMax {
+      fingerprints.removeFirst(fingerprints.count - Self.fingerprintsMax)
     }
-    mark(first.index...last.index, in: view)
+    advanceCursor(first.index...last.index, in: view)
   }
 
-  private mutating func mark(_ range: ClosedRange<LogIndex>, in view: LogView) {
-    let segment = view.part(of: range.upperBound)
+  private mutating func advanceCursor(_ range: ClosedRange<LogIndex>, in view: LogView) {
+    let segment = view.segment(containing: range.upperBound)
     let ordinal = segment.ordinal(of: range.upperBound)
-    if let last = marks.indices.last, marks[last].uid == segment.record.uid {
-      marks[last].lastIndex = range.upperBound
-      marks[last].ordinal = ordinal
+    if let last = cursors.indices.last, cursors[last].uid == segment.record.uid {
+      cursors[last].lastIndex = range.upperBound
+      cursors[last].ordinal = ordinal
     } else {
-      marks.append(
+      cursors.append(
         SegmentCursor(
           uid: segment.record.uid, firstIndex: range.lowerBound, lastIndex: range.upperBound,
           ordinal: ordinal))
@@ -68,36 +68,39 @@ struct DeliveryHistory {
 
   /// Removes truncated entries from the history and returns the last delivered index that is still
   /// valid in `view`. Returns `nil` if there is no history to compare.
-  mutating func settle(
+  mutating func reconcile(
     with view: LogView, in directory: any StorageDirectory
   ) throws -> LogIndex? {
     // Compacted entries can no longer be compared.
-    marks.removeAll { $0.lastIndex < view.firstIndex }
-    guard let last = lastIndex, let first = marks.first?.firstIndex else {
+    cursors.removeAll { $0.lastIndex < view.firstIndex }
+    guard let last = lastIndex, let first = cursors.first?.firstIndex else {
       self = DeliveryHistory()
       return nil
     }
     var retained = max(first, view.firstIndex) - 1
-    for cursor in marks.reversed() {
-      if let end = try self.held(cursor, in: view, directory) {
+    for cursor in cursors.reversed() {
+      if let end = try self.lastRetainedIndex(cursor, in: view, directory) {
         retained = max(retained, end)
         break
       }
     }
     guard retained < last else { return last }
-    let lastMatch = try sameContents(behind: retained, through: min(last, view.lastIndex), in: view)
-    forget(after: retained)
-    if lastMatch > retained { remark(retained + 1...lastMatch, in: view) }
-    contents.removeLast(min(contents.count, Int(last - lastMatch)))
+    let lastMatch = try lastMatchingIndex(
+      after: retained, through: min(last, view.lastIndex), in: view)
+    truncateCursors(after: retained)
+    if lastMatch > retained { addCursors(retained + 1...lastMatch, in: view) }
+    fingerprints.removeLast(min(fingerprints.count, Int(last - lastMatch)))
     return lastMatch
   }
 
   /// Returns the last index in the cursor's range that its segment still contains, if any.
-  private mutating func held(
+  private mutating func lastRetainedIndex(
     _ cursor: SegmentCursor, in view: LogView, _ directory: any StorageDirectory
   ) throws -> LogIndex? {
-    guard let segment = view.parts.first(where: { $0.record.uid == cursor.uid }) else { return nil }
-    var retained = min(segment.last, cursor.lastIndex)
+    guard let segment = view.segments.first(where: { $0.record.uid == cursor.uid }) else {
+      return nil
+    }
+    var retained = min(segment.lastIndex, cursor.lastIndex)
     if cursor.ordinal < .max {
       let batches = try segment.batches(in: directory)
       let firstUnread = batches.partitioningIndex { $0.ordinal > cursor.ordinal }
@@ -105,9 +108,9 @@ struct DeliveryHistory {
       retained = min(retained, batches[firstUnread - 1].lastIndex)
       // An ended segment receives no more frames, so future checks need only its last index.
       if segment.record.end != nil, retained == cursor.lastIndex,
-        let i = marks.firstIndex(where: { $0.uid == cursor.uid })
+        let i = cursors.firstIndex(where: { $0.uid == cursor.uid })
       {
-        marks[i].ordinal = .max
+        cursors[i].ordinal = .max
       }
     }
     return retained < cursor.firstIndex ? nil : retained
@@ -115,16 +118,18 @@ struct DeliveryHistory {
 
   /// Compares the entries after `retained` with their fingerprints and returns the last index that
   /// matches. This recognizes entries that moved to another segment.
-  private func sameContents(
-    behind retained: LogIndex, through last: LogIndex, in view: LogView
+  private func lastMatchingIndex(
+    after retained: LogIndex, through last: LogIndex, in view: LogView
   ) throws -> LogIndex {
     guard let end = lastIndex else { return retained }
-    let firstRecorded = end + 1 - LogIndex(contents.count)
+    let firstRecorded = end + 1 - LogIndex(fingerprints.count)
     guard retained < last, retained + 1 >= firstRecorded else { return retained }
     var lastMatch = retained
     try view.replay(from: retained + 1, to: last) { entries in
       for entry in entries {
-        guard entry.index == lastMatch + 1, Content(entry) == contents[Int(entry.index - firstRecorded)] else {
+        guard entry.index == lastMatch + 1,
+          Fingerprint(entry) == fingerprints[Int(entry.index - firstRecorded)]
+        else {
           return false
         }
         lastMatch = entry.index
@@ -134,17 +139,19 @@ struct DeliveryHistory {
     return lastMatch
   }
 
-  private mutating func forget(after index: LogIndex) {
-    marks.removeAll { $0.firstIndex > index }
-    if let last = marks.indices.last { marks[last].lastIndex = min(marks[last].lastIndex, index) }
+  private mutating func truncateCursors(after index: LogIndex) {
+    cursors.removeAll { $0.firstIndex > index }
+    if let last = cursors.indices.last {
+      cursors[last].lastIndex = min(cursors[last].lastIndex, index)
+    }
   }
 
   /// Adds cursors for delivered entries that have moved to other segments.
-  private mutating func remark(_ range: ClosedRange<LogIndex>, in view: LogView) {
+  private mutating func addCursors(_ range: ClosedRange<LogIndex>, in view: LogView) {
     var next = range.lowerBound
     while next <= range.upperBound {
-      let last = min(view.part(of: next).last, range.upperBound)
-      mark(next...last, in: view)
+      let last = min(view.segment(containing: next).lastIndex, range.upperBound)
+      advanceCursor(next...last, in: view)
       next = last + 1
     }
   }
@@ -152,12 +159,12 @@ struct DeliveryHistory {
 
 extension LogView {
   /// Returns the segment that contains `index`, which must be in the log.
-  fileprivate func part(of index: LogIndex) -> Part {
-    parts[parts.partitioningIndex { $0.last >= index }]
+  fileprivate func segment(containing index: LogIndex) -> SegmentView {
+    segments[segments.partitioningIndex { $0.lastIndex >= index }]
   }
 }
 
-extension LogView.Part {
+extension LogView.SegmentView {
   /// Returns the ordinal of the frame that contains `index`, or `UInt32.max` if the segment has
   /// ended.
   fileprivate func ordinal(of index: LogIndex) -> UInt32 {
@@ -168,6 +175,6 @@ extension LogView.Part {
   fileprivate func batches(in directory: any StorageDirectory) throws -> [BatchLocation] {
     if let batches { return batches }
     let file = try directory.open(record.fileName, .read)
-    return try SegmentIndex.load(record, header: header, from: file).complete()
+    return try SegmentIndex.load(record, header: header, from: file).requireComplete()
   }
 }

@@ -11,9 +11,9 @@ public struct LogTailer {
   private let pause: () -> Void
   private var view: LogView?
   private var manifestNumber: UInt64 = 0
-  private var passed = DeliveryHistory()
+  private var history = DeliveryHistory()
   /// The index of the next entry to deliver.
-  public private(set) var next: LogIndex
+  public private(set) var nextIndex: LogIndex
 
   /// Creates a tailer. Nothing is read until the first poll.
   ///
@@ -27,7 +27,7 @@ public struct LogTailer {
   ) {
     self.directory = directory
     self.pause = pause
-    next = from
+    nextIndex = from
   }
 
   /// Delivers the entries that have become readable since the last call.
@@ -50,14 +50,14 @@ public struct LogTailer {
     let didChange = try refresh()
     guard let view else { return false }
     do {
-      if didChange { try settle(with: view, onTruncation) }
-      guard view.lastIndex >= next || view.endsInDamage else { return didChange }
+      if didChange { try rewindIfTruncated(with: view, onTruncation) }
+      guard view.lastIndex >= nextIndex || view.endsInDamage else { return didChange }
       var didDeliver = false
-      try view.replay(from: next) { entries in
+      try view.replay(from: nextIndex) { entries in
         let shouldContinue = try visit(entries)
         didDeliver = true
-        passed.note(entries, in: view)
-        next = entries.last!.index + 1
+        history.record(entries, in: view)
+        nextIndex = entries.last!.index + 1
         return shouldContinue
       }
       return didDeliver
@@ -72,29 +72,33 @@ public struct LogTailer {
 
   /// Reports a truncation and rewinds `nextIndex` if the log has diverged from the delivered
   /// entries.
-  private mutating func settle(with view: LogView, _ onTruncation: (LogIndex) -> Void) throws {
-    let lastMatch = try passed.settle(with: view, in: directory) ?? next - 1
+  private mutating func rewindIfTruncated(with view: LogView, _ onTruncation: (LogIndex) -> Void)
+    throws
+  {
+    let lastMatch = try history.reconcile(with: view, in: directory) ?? nextIndex - 1
     let lastValid = min(lastMatch, view.lastIndex)
-    guard lastValid + 1 < next else { return }
+    guard lastValid + 1 < nextIndex else { return }
     onTruncation(lastValid)
-    next = lastValid + 1
+    nextIndex = lastValid + 1
   }
 
   /// Updates the view and returns whether it changed.
   private mutating func refresh() throws -> Bool {
     let number = try ManifestHeader.names.compactMap { name in
-      try ManifestCopy.read(name, in: directory).scan?.number
+      try ManifestCopy.read(name, in: directory).scan?.lastEditNumber
     }.max()
     if view != nil, number == manifestNumber { return try extend() }
     let scan = try StableScan(directory, pause: pause)
-    if let lost = scan.findings.first(where: { $0.verdict == .lostFile && concerns($0) }) {
+    if let lost = scan.findings.first(where: {
+      $0.verdict == .lostFile && affectsUndeliveredEntries($0)
+    }) {
       throw RecoveryError(.lost, "\(directory.path): \(lost)", findings: [lost])
     }
     view = LogView(scan, in: directory)
     if view == nil, let readError = scan.findings.first(where: { $0.verdict == .inputOutput }) {
-      throw RecoveryError(refusing: [readError], path: directory.path)
+      throw RecoveryError(blockedBy: [readError], path: directory.path)
     }
-    manifestNumber = scan.diagnosis.evidence.manifest?.number ?? 0
+    manifestNumber = scan.diagnosis.evidence.manifest?.lastEditNumber ?? 0
     return true
   }
 
@@ -110,5 +114,7 @@ public struct LogTailer {
   }
 
   /// Returns whether `finding` affects entries that have not been delivered yet.
-  private func concerns(_ finding: Finding) -> Bool { finding.lastIndex ?? .max >= next }
+  private func affectsUndeliveredEntries(_ finding: Finding) -> Bool {
+    finding.lastIndex ?? .max >= nextIndex
+  }
 }

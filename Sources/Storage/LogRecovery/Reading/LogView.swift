@@ -9,28 +9,28 @@ public import LogIO
 /// checked against its expected position, because a misdirected write can have valid checksums.
 public struct LogView: Sendable {
   /// The part of the log that one segment stores.
-  struct Part: Sendable {
+  struct SegmentView: Sendable {
     var record: SegmentRecord
     var header: SegmentHeader
-    var last: LogIndex
+    var lastIndex: LogIndex
     /// The batch locations, or `nil` if the segment was not scanned and they must be loaded from
     /// the file.
     var batches: [BatchLocation]?
     /// Whether an unknown number of entries after `lastIndex` are damaged or missing.
     var endsInDamage = false
     /// Readable entries that a lost frame may have truncated.
-    var uncertain: ClosedRange<LogIndex>?
+    var possiblyTruncated: ClosedRange<LogIndex>?
     /// Whether the file is missing or contains a different segment.
     var isMissing = false
     var failure: ReadFailure?
 
     /// Returns the batch locations, loading them if necessary. Adds any read errors to `failure`.
-    fileprivate mutating func findBatches(
+    fileprivate mutating func loadBatches(
       in file: any StorageFile
     ) throws(StorageError) -> [BatchLocation] {
       if let batches { return batches }
       let index = try SegmentIndex.load(record, header: header, from: file)
-      failure = ReadFailure.joining(failure, index.failure)
+      failure = ReadFailure.merging(failure, index.failure)
       return index.batches
     }
   }
@@ -41,13 +41,13 @@ public struct LogView: Sendable {
   /// The last index that recovery would keep, or `firstIndex - 1` if the log is empty.
   public private(set) var lastIndex: LogIndex
   /// Whether the log ends in damage of unknown extent.
-  var endsInDamage: Bool { parts.last?.endsInDamage == true }
-  private(set) var parts: [Part]
+  var endsInDamage: Bool { segments.last?.endsInDamage == true }
+  private(set) var segments: [SegmentView]
   /// The scan of the active segment.
   private var active: SegmentScan?
   /// False if the last segment's batch list accounts for frames after a break, and so differs from
   /// `active.batches`.
-  private var isActiveWhole = true
+  private var isActiveIntact = true
   private let directory: any StorageDirectory
 
   /// Creates a view from a diagnosis.
@@ -55,7 +55,7 @@ public struct LogView: Sendable {
   /// Returns `nil` if there is no usable manifest or if read errors may conceal newer manifest
   /// edits.
   package init?(_ diagnosis: Diagnosis, in directory: any StorageDirectory) {
-    self.init(diagnosis, refusals: diagnosis.refusals, in: directory)
+    self.init(diagnosis, blockingFindings: diagnosis.blockingFindings, in: directory)
   }
 
   /// Creates a view from a scan, treating only its confirmed findings as damage.
@@ -64,58 +64,61 @@ public struct LogView: Sendable {
   /// edits.
   public init?(_ scan: StableScan, in directory: any StorageDirectory) {
     self.init(
-      scan.diagnosis, refusals: scan.findings.filter(\.verdict.refusesOpening), in: directory)
+      scan.diagnosis, blockingFindings: scan.findings.filter(\.verdict.preventsOpen), in: directory)
   }
 
   private init?(
-    _ diagnosis: Diagnosis, refusals: [Finding], in directory: any StorageDirectory
+    _ diagnosis: Diagnosis, blockingFindings: [Finding], in directory: any StorageDirectory
   ) {
-    guard !diagnosis.hidesManifest, let state = diagnosis.evidence.manifest?.state else {
+    guard !diagnosis.isManifestUnreadable, let state = diagnosis.evidence.manifest?.state else {
       return nil
     }
     self.state = state
     self.directory = directory
     firstIndex = state.firstIndex
-    var segments: [Part] = []
+    var segments: [SegmentView] = []
     for segment in diagnosis.evidence.segments {
       let record = segment.record
-      let scan = segment.counted
+      let scan = segment.retainedScan
       var batches = scan.map(\.batches)
       // The end is unknown if the active segment cannot be opened or a finding is open-ended.
       let endsInDamage =
         segment.isUnopenable && record.end == nil
-        || refusals.contains {
+        || blockingFindings.contains {
           $0.file == record.fileName && $0.firstIndex != nil && $0.lastIndex == nil
         }
       var last = record.end?.index ?? scan?.end.index ?? record.previousIndex
       if let scan, !scan.breaks.isEmpty,
-        refusals.contains(where: { $0.file == record.fileName })
+        blockingFindings.contains(where: { $0.file == record.fileName })
       {
         // Recovery would not discard this damage, so the batches after it still belong to the log.
         batches = scan.readableBatches
-        if segment.isActive { isActiveWhole = false }
+        if segment.isActive { isActiveIntact = false }
         let breaks = scan.breaks.filter { $0.shape != .zeros }
         let lastAfterBreak = max(
-          scan.batchesBehindBreak.last?.lastIndex ?? 0, breaks.compactMap(\.lastIndex).max() ?? 0)
-        let prefixEnd = min(last, scan.truncatedBehindBreak ?? .max)
+          scan.batchesAfterBreak.last?.lastIndex ?? 0, breaks.compactMap(\.lastIndex).max() ?? 0)
+        let prefixEnd = min(last, scan.truncationAfterBreak ?? .max)
         last = record.end?.index ?? max(prefixEnd, lastAfterBreak)
       }
       segments.append(
-        Part(
-          record: record, header: record.header(group: state.group), last: last, batches: batches,
+        SegmentView(
+          record: record, header: record.header(group: state.group), lastIndex: last,
+          batches: batches,
           endsInDamage: endsInDamage,
-          uncertain: Self.uncertain(refusals, in: record.fileName),
+          possiblyTruncated: Self.possiblyTruncated(blockingFindings, in: record.fileName),
           isMissing: segment.fileBytes == nil || segment.header == .otherSegment,
-          failure: ReadFailure.joining(segment.failure, scan?.failure)))
+          failure: ReadFailure.merging(segment.failure, scan?.failure)))
     }
-    self.parts = segments
-    active = diagnosis.evidence.segments.last?.counted
-    lastIndex = max(segments.last?.last ?? 0, state.firstIndex - 1)
+    self.segments = segments
+    active = diagnosis.evidence.segments.last?.retainedScan
+    lastIndex = max(segments.last?.lastIndex ?? 0, state.firstIndex - 1)
   }
 
   /// Returns the smallest range that covers all possibly truncated entries in the file `name`.
-  private static func uncertain(_ findings: [Finding], in name: String) -> ClosedRange<LogIndex>? {
-    let ranges = findings.filter { $0.file == name }.compactMap(\.uncertain)
+  private static func possiblyTruncated(_ findings: [Finding], in name: String) -> ClosedRange<
+    LogIndex
+  >? {
+    let ranges = findings.filter { $0.file == name }.compactMap(\.possiblyTruncated)
     guard let lower = ranges.map(\.lowerBound).min(), let upper = ranges.map(\.upperBound).max()
     else { return nil }
     return lower...upper
@@ -141,32 +144,33 @@ public struct LogView: Sendable {
   ) throws {
     var next = max(from, firstIndex)
     let end = min(to, lastIndex)
-    for var segment in parts where segment.last >= next && segment.record.firstIndex <= end {
+    for var segment in segments where segment.lastIndex >= next && segment.record.firstIndex <= end
+    {
       let batches: [BatchLocation]
       var reader: BatchReader
       do throws(StorageError) {
         let file = try directory.open(segment.record.fileName, .read)
-        batches = try segment.findBatches(in: file)
+        batches = try segment.loadBatches(in: file)
         reader = try BatchReader(
           file, header: segment.header, path: segment.record.fileName, windowBytes: 2 << 20)
       } catch {
         let damage = RecoveryError(
           error.isNotFound ? .lost : .storage,
-          "\(RangeFormat.entries(max(next, segment.record.firstIndex), segment.last)) "
+          "\(RangeFormat.entries(max(next, segment.record.firstIndex), segment.lastIndex)) "
             + "cannot be read: \(error)",
           storageError: error)
         guard let onDamage else { throw damage }
         onDamage(damage)
-        next = segment.last + 1
+        next = segment.lastIndex + 1
         continue
       }
       let start = batches.partitioningIndex { $0.lastIndex >= next }
       for location in batches[start...] {
         if next > end { break }
         let first = max(next, location.firstIndex)
-        let last = min(end, location.lastIndex, segment.last)
+        let last = min(end, location.lastIndex, segment.lastIndex)
         if first > last { continue }
-        if first > next { try report(next, first - 1, segment, onDamage) }
+        if first > next { try reportDamage(next, first - 1, segment, onDamage) }
         next = last + 1
         let entries: [Entry]
         do throws(RecoveryError) {
@@ -180,53 +184,60 @@ public struct LogView: Sendable {
       }
       // Report damage of unknown extent as a single open-ended range.
       if segment.endsInDamage, to > lastIndex {
-        return try report(
-          next, nil, segment, onDamage, warning: warning(segment, from: from, to: end))
+        return try reportDamage(
+          next, nil, segment, onDamage, warning: truncationWarning(segment, from: from, to: end))
       }
-      if next <= min(end, segment.last) { try report(next, min(end, segment.last), segment, onDamage) }
-      if let warning = warning(segment, from: from, to: end) { try warn(warning, segment, onDamage) }
-      next = max(next, min(end, segment.last) + 1)
+      if next <= min(end, segment.lastIndex) {
+        try reportDamage(next, min(end, segment.lastIndex), segment, onDamage)
+      }
+      if let warning = truncationWarning(segment, from: from, to: end) {
+        try warn(warning, segment, onDamage)
+      }
+      next = max(next, min(end, segment.lastIndex) + 1)
     }
-    if let last = parts.last, last.endsInDamage, to > lastIndex, next > lastIndex {
-      try report(next, nil, last, onDamage, warning: warning(last, from: from, to: end))
+    if let last = segments.last, last.endsInDamage, to > lastIndex, next > lastIndex {
+      try reportDamage(
+        next, nil, last, onDamage, warning: truncationWarning(last, from: from, to: end))
     }
   }
 
   /// Adds frames newly appended to the active segment and returns whether there were any. If this
   /// method throws, discard the view.
   mutating func extend() throws(StorageError) -> Bool {
-    guard active != nil, let last = parts.indices.last else { return false }
-    let file = try directory.open(parts[last].record.fileName, .read)
+    guard active != nil, let last = segments.indices.last else { return false }
+    let file = try directory.open(segments[last].record.fileName, .read)
     // Release this reference to avoid copy-on-write while the scan appends to the array.
-    if isActiveWhole { parts[last].batches = nil }
+    if isActiveIntact { segments[last].batches = nil }
     let didGrow = try active!.extend(file)
     if didGrow {
-      isActiveWhole = true
-      parts[last].endsInDamage = false
-      parts[last].last = active!.end.index
+      isActiveIntact = true
+      segments[last].endsInDamage = false
+      segments[last].lastIndex = active!.end.index
       lastIndex = max(active!.end.index, firstIndex - 1)
     }
-    if isActiveWhole { parts[last].batches = active!.batches }
+    if isActiveIntact { segments[last].batches = active!.batches }
     return didGrow
   }
 
   /// Returns a warning if any of the segment's entries in `first...last` may have been truncated.
-  private func warning(_ segment: Part, from first: LogIndex, to last: LogIndex) -> String? {
-    guard let uncertain = segment.uncertain, uncertain.upperBound >= first,
+  private func truncationWarning(_ segment: SegmentView, from first: LogIndex, to last: LogIndex)
+    -> String?
+  {
+    guard let uncertain = segment.possiblyTruncated, uncertain.upperBound >= first,
       uncertain.lowerBound <= last
     else { return nil }
-    return Finding.warning(uncertain)
+    return Finding.truncationWarning(uncertain)
   }
 
   private func warn(
-    _ warning: String, _ segment: Part, _ onDamage: ((RecoveryError) -> Void)?
+    _ warning: String, _ segment: SegmentView, _ onDamage: ((RecoveryError) -> Void)?
   ) throws(RecoveryError) {
     let name = segment.record.fileName
     let damage =
       if let failure = segment.failure {
         RecoveryError(.storage, "\(name): \(warning): \(failure)", storageError: failure.error)
       } else {
-        RecoveryError(.damaged, "\(name): \(warning)")
+        RecoveryError(.corrupt, "\(name): \(warning)")
       }
     guard let onDamage else { throw damage }
     onDamage(damage)
@@ -234,8 +245,9 @@ public struct LogView: Sendable {
 
   /// Reports entries that cannot be read to `onDamage`, or throws if there is no handler. `last` is
   /// `nil` if the end of the range is unknown.
-  private func report(
-    _ first: LogIndex, _ last: LogIndex?, _ segment: Part, _ onDamage: ((RecoveryError) -> Void)?,
+  private func reportDamage(
+    _ first: LogIndex, _ last: LogIndex?, _ segment: SegmentView,
+    _ onDamage: ((RecoveryError) -> Void)?,
     warning: String? = nil
   ) throws(RecoveryError) {
     let name = segment.record.fileName
@@ -250,7 +262,7 @@ public struct LogView: Sendable {
       } else if segment.isMissing {
         RecoveryError(.lost, "\(name): \(entries) \(verb) lost because the segment is missing")
       } else {
-        RecoveryError(.damaged, "\(name): \(entries) \(verb) corrupt\(suffix)")
+        RecoveryError(.corrupt, "\(name): \(entries) \(verb) corrupt\(suffix)")
       }
     guard let onDamage else { throw damage }
     onDamage(damage)
@@ -279,7 +291,7 @@ package struct SegmentIndex {
   }
 
   /// Returns the batch locations, or throws if a read error may have left them incomplete.
-  package func complete() throws(StorageError) -> [BatchLocation] {
+  package func requireComplete() throws(StorageError) -> [BatchLocation] {
     if let failure { throw failure.error }
     return batches
   }
@@ -307,7 +319,7 @@ package struct BatchReader {
   package mutating func entries(
     at location: BatchLocation, in range: ClosedRange<LogIndex>
   ) throws(RecoveryError) -> [Entry] {
-    try reporting(range, at: location) { reader in
+    try withErrorContext(range, at: location) { reader in
       let batch = try reader.batch(at: location)
       let entries = try batch.entries(in: range)
       guard entries.count == Int(range.upperBound - range.lowerBound) + 1 else {
@@ -321,8 +333,8 @@ package struct BatchReader {
 
   /// Returns the verified batch at `location` as stored, including any entries that are not part of
   /// the log.
-  package mutating func whole(at location: BatchLocation) throws(RecoveryError) -> Batch {
-    try reporting(location.firstIndex...location.lastIndex, at: location) { reader in
+  package mutating func verifiedBatch(at location: BatchLocation) throws(RecoveryError) -> Batch {
+    try withErrorContext(location.firstIndex...location.lastIndex, at: location) { reader in
       let batch = try reader.batch(at: location)
       try batch.verifyChecksums()
       return batch
@@ -331,7 +343,7 @@ package struct BatchReader {
 
   /// Runs `body` and converts its errors to `RecoveryError`, adding the affected range to decoding
   /// errors.
-  private mutating func reporting<T>(
+  private mutating func withErrorContext<T>(
     _ range: ClosedRange<LogIndex>, at location: BatchLocation,
     _ body: (inout BatchReader) throws -> T
   ) throws(RecoveryError) -> T {
@@ -340,14 +352,14 @@ package struct BatchReader {
     } catch let error as StorageError {
       throw RecoveryError(error)
     } catch {
-      if let failure = withheld(at: location.offset) {
+      if let failure = readFailure(at: location.offset) {
         throw RecoveryError(
           .storage,
           "\(path): \(RangeFormat.entries(range)) cannot be read: \(failure)",
           storageError: failure.error)
       }
       throw RecoveryError(
-        .damaged,
+        .corrupt,
         "\(path) at byte \(location.offset): \(RangeFormat.entries(range)) cannot be read: \(error)"
       )
     }
@@ -355,7 +367,7 @@ package struct BatchReader {
 
   /// Returns the read errors within the frame at `offset`, or within its first sector if the frame
   /// is invalid.
-  private mutating func withheld(at offset: Int) -> ReadFailure? {
+  private mutating func readFailure(at offset: Int) -> ReadFailure? {
     let page = try? window.bytes(offset..<offset + Layout.page)
     let frame = page.flatMap { try? Frame(decoding: $0.span, seed: seed) }
     return window.failure?.within(offset..<offset + (frame?.extent ?? Layout.sector))

@@ -7,7 +7,7 @@ public struct SnapshotContent: Sendable {
   /// The snapshot's header.
   public let header: SnapshotHeader
   /// The file size in bytes.
-  public let bytes: Int
+  public let fileBytes: Int
   private let file: any StorageFile
   private let decoder: SnapshotDecoder
 
@@ -21,31 +21,32 @@ public struct SnapshotContent: Sendable {
   ///   `StorageError` if the file cannot be read.
   public init(_ name: String, group: UID? = nil, in directory: any StorageDirectory) throws {
     file = try directory.open(name, .read)
-    bytes = try file.size()
-    let prefix = try file.read(min(bytes, SnapshotHeader.bytesMax), at: 0)
+    fileBytes = try file.size()
+    let prefix = try file.read(min(fileBytes, SnapshotHeader.bytesMax), at: 0)
     header = try SnapshotHeader(decoding: prefix.span)
     if let group, header.group != group {
       throw FormatError(
-        .foreign, "\(name) belongs to another cluster (group ID \(header.group), expected \(group))")
+        .foreign, "\(name) belongs to another cluster (group ID \(header.group), expected \(group))"
+      )
     }
-    let footerOffset = max(header.bytes, bytes - SnapshotFooter.bytes)
+    let footerOffset = max(header.bytes, fileBytes - SnapshotFooter.bytes)
     let footerBytes = try file.read(SnapshotFooter.bytes, at: footerOffset)
     let footer = try SnapshotFooter(decoding: footerBytes.span, at: footerOffset)
     let headerBytes = prefix[0..<header.bytes]
-    decoder = SnapshotDecoder(header: headerBytes.span, end: footer)
+    decoder = SnapshotDecoder(header: headerBytes.span, footer: footer)
   }
 
   /// Evicts the file from the page cache so that later reads come from the disk.
-  public func forgetCached() { file.forgetCached() }
+  public func dropPageCache() { file.dropPageCache() }
 
   /// A new reader positioned at the start of the state machine data.
-  public var state: SnapshotState { SnapshotState(file, decoder) }
+  public var state: SnapshotStateReader { SnapshotStateReader(file, decoder) }
 }
 
 /// Reads the state machine data in a snapshot file sequentially.
 ///
 /// Each block's checksum is verified before the block is returned.
-public struct SnapshotState: Sendable {
+public struct SnapshotStateReader: Sendable {
   private static let windowBytes = 1 << 20
 
   private let file: any StorageFile

@@ -65,7 +65,7 @@ extension Loss: CustomStringConvertible {
 
   /// The range in the syntax of `walinspect repair --accept-loss`: `3`, `3-7` or the open-ended
   /// `3-`.
-  package var range: String {
+  package var argumentValue: String {
     guard let last else { return "\(first)-" }
     return first == last ? "\(first)" : "\(first)-\(last)"
   }

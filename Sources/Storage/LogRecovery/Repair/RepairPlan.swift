@@ -38,7 +38,7 @@ package struct RepairPlan: Sendable {
   }
 
   /// Whether the directory needs no repair.
-  package var isNothing: Bool { steps.isEmpty && isAccepted }
+  package var isNoOp: Bool { steps.isEmpty && isAccepted }
 }
 
 extension RepairPlan {
@@ -62,17 +62,17 @@ extension RepairPlan {
     let path = diagnosis.evidence.path
     if diagnosis.isUninitialized { throw RecoveryError(.noLog, "\(path) contains no log") }
     let rejected = diagnosis.findings.filter { $0.verdict.severity == .refused }
-    if !rejected.isEmpty { throw RecoveryError(refusing: rejected, path: path) }
+    if !rejected.isEmpty { throw RecoveryError(blockedBy: rejected, path: path) }
     // Do not rebuild or discard data that may be intact but is currently unreadable.
-    let readErrors = diagnosis.withheld
-    if !readErrors.isEmpty { throw RecoveryError(refusing: readErrors, path: path) }
+    let readErrors = diagnosis.blockingReadErrors
+    if !readErrors.isEmpty { throw RecoveryError(blockedBy: readErrors, path: path) }
     if diagnosis.findings.isEmpty {
       return RepairPlan(
         steps: [], reasons: [], notes: [], losses: [], choices: [], isAccepted: true)
     }
     try diagnosis.evidence.requireWritable()
-    if diagnosis.refusals.isEmpty {
-      return try mending(
+    if diagnosis.blockingFindings.isEmpty {
+      return try planRecovery(
         diagnosis, in: directory, accepting: accepting, options, using: &generator)
     }
     var planner = RepairPlanner(diagnosis, directory, options, accepting: accepting)
@@ -80,11 +80,12 @@ extension RepairPlan {
     let isAccepted = accepting.cover(planner.losses)
     let steps = isAccepted ? try planner.allSteps() : []
     let deferred = diagnosis.findings.filter {
-      !$0.verdict.refusesOpening && $0.verdict.severity >= .damaged
+      !$0.verdict.preventsOpen && $0.verdict.severity >= .corrupt
     }
     let notes =
-      planner.notes + deferred.map { "deferred until the log is next opened: \($0); \($0.verdict.action)" }
-      + diagnosis.findings.compactMap(\.uncertain).map(Finding.warning)
+      planner.notes
+      + deferred.map { "deferred until the log is next opened: \($0); \($0.verdict.action)" }
+      + diagnosis.findings.compactMap(\.possiblyTruncated).map(Finding.truncationWarning)
       + voteNotes(diagnosis)
     return RepairPlan(
       steps: steps, reasons: planner.reasons, notes: notes, losses: planner.losses,
@@ -112,7 +113,7 @@ extension RepairPlan {
   ///
   /// Unlike normal recovery, this plan discards an ambiguous tail only if the caller accepts the
   /// loss.
-  private static func mending(
+  private static func planRecovery(
     _ diagnosis: Diagnosis, in directory: any StorageDirectory, accepting: [Loss],
     _ options: RecoveryOptions, using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> RepairPlan {
@@ -121,12 +122,12 @@ extension RepairPlan {
       for: diagnosis, in: directory, options: options, using: &generator)
     // Leftover files and empty segments contain no log data and need no backup.
     let disposable = Set(
-      evidence.unknown.filter { $0.content == .unfinished || $0.content == .empty }
+      evidence.unlistedFiles.filter { $0.content == .leftover || $0.content == .empty }
         .map(\.file.name))
     let changed = Set(plan.steps.compactMap(\.changedFile)).subtracting(disposable)
     let names = evidence.files.filter { $0.isRegular && changed.contains($0.name) }.map(\.name)
-    let backups = try Self.saving(
-      names, before: (evidence.manifest?.number ?? 0) + 1, in: directory)
+    let backups = try Self.backupSteps(
+      names, beforeEdit: (evidence.manifest?.lastEditNumber ?? 0) + 1, in: directory)
     let losses = Loss.merged(diagnosis.ambiguousLosses)
     let isAccepted = accepting.cover(losses)
     let discarded = losses.map(\.description).joined(separator: ", ")
@@ -145,10 +146,11 @@ extension RepairPlan {
 
   /// Returns the error for a repair that would discard unreadable data without the caller's
   /// consent.
-  static func undelivered(
-    _ sector: Range<Int>, of name: String, path: String, _ affectedData: String, named loss: Loss? = nil
+  static func readError(
+    _ sector: Range<Int>, of name: String, path: String, _ affectedData: String, loss: Loss? = nil
   ) -> RecoveryError {
-    let alternative = loss.map { ", or discard the data with `--accept-loss \($0.range)`" } ?? ""
+    let alternative =
+      loss.map { ", or discard the data with `--accept-loss \($0.argumentValue)`" } ?? ""
     return RecoveryError(
       .storage,
       "\(path)/\(name): read error at byte \(sector.lowerBound) (\(sector.count) bytes); the log "
@@ -157,10 +159,10 @@ extension RepairPlan {
   }
 
   /// Returns the steps that durably copy the named files to `quarantine/`.
-  static func saving(
-    _ names: [String], before edit: UInt64, in directory: any StorageDirectory
+  static func backupSteps(
+    _ names: [String], beforeEdit edit: UInt64, in directory: any StorageDirectory
   ) throws(RecoveryError) -> [DiskStep] {
-    let quarantine = DirectoryEvidence.Names.quarantine
+    let quarantine = DirectoryEvidence.FileNames.quarantine
     var steps: [DiskStep] = [.makeDirectory(quarantine)]
     for name in names {
       let copy = try directory.quarantineName("\(name).before-edit-\(edit)")
@@ -201,16 +203,18 @@ extension Diagnosis {
   }
 
   /// The read errors (verdict Y) that prevent a repair regardless of which losses are accepted.
-  fileprivate var withheld: [Finding] {
+  fileprivate var blockingReadErrors: [Finding] {
     findings.filter { finding in
       guard finding.verdict == .inputOutput else { return false }
       switch finding.evidence {
       // The operator can accept the loss of entries in unreadable frames.
       case .segmentBreak: return false
-      case .unknown:
+      case .unlisted:
         // Without a manifest, the planner handles unreadable frames in unlisted segments the same
         // way.
-        let wasScanned = evidence.unknown.contains { $0.file.name == finding.file && $0.scan != nil }
+        let wasScanned = evidence.unlistedFiles.contains {
+          $0.file.name == finding.file && $0.scan != nil
+        }
         return evidence.manifest != nil || !wasScanned
       default: return true
       }

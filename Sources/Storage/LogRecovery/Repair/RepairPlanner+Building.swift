@@ -11,33 +11,33 @@ extension RepairPlanner {
     _ chain: SegmentChain, _ kept: SegmentChain.Selection,
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) {
-    let wasClosed = !isRebuilt && state.isClosed
+    let wasClosed = !rebuildsManifest && state.isClosed
     var records: [SegmentRecord] = []
     for (i, link) in chain.links.enumerated() {
       let isLast = i == chain.links.count - 1
       let next = isLast ? nil : chain.links[i + 1]
       let first = max(link.firstIndex, kept.first)
       let last = min(next.map { $0.firstIndex - 1 } ?? .max, kept.last)
-      let prefixEnd = link.chainEnd(isLast: isLast, chain.stop)
+      let prefixEnd = link.validPrefixEnd(isLast: isLast, chain.shutdown)
       // The last segment can stay active even if all its entries were compacted.
-      let staysActive = isLast && kept.last == prefixEnd && link.canGoOn(chain.stop)
+      let staysActive = isLast && kept.last == prefixEnd && link.canStayActive(chain.shutdown)
       if staysActive {
-        records.append(goingOn(link))
+        records.append(activeRecord(link))
       } else if first > last {
-        leave(link)
+        removeFromLog(link)
       } else if last <= prefixEnd, link.isDurable(through: last, next: next) {
-        records.append(ended(link, through: last, next: next))
+        records.append(endedRecord(link, through: last, next: next))
       } else {
-        leave(link)
+        removeFromLog(link)
         let term = records.last?.end?.term ?? link.scan?.term(at: first - 1) ?? 0
         let reason =
           last > prefixEnd
           ? "the original contains a damaged frame" : "the original may not be fully synced"
         records.append(
-          try rebuild(link, first...last, previousTerm: term, because: reason, using: &generator))
+          try rebuild(link, first...last, previousTerm: term, reason: reason, using: &generator))
       }
     }
-    for link in chain.setAside { leave(link) }
+    for link in chain.excluded { removeFromLog(link) }
     let previousTerm = term(before: kept.first, chain, records)
     state.segments = records
     state.firstIndex = kept.first
@@ -69,10 +69,10 @@ extension RepairPlanner {
   }
 
   /// Returns the manifest record for a segment that stays active.
-  private func goingOn(_ link: ChainLink) -> SegmentRecord {
-    if link.isVouched, let record = link.record { return record }
+  private func activeRecord(_ link: ChainLink) -> SegmentRecord {
+    if link.hasTrustedRecord, let record = link.record { return record }
     var record = SegmentRecord(
-      header: link.header, as: link.sequence, capacity: link.scan?.fileBytes ?? 0)
+      header: link.header, localSequence: link.sequence, capacity: link.scan?.fileBytes ?? 0)
     let watermarks = (link.record?.durableThrough ?? 0, link.scan?.durableOrdinal ?? 0)
     record.durableThrough = min(max(watermarks.0, watermarks.1), link.scan?.end.ordinal ?? 0)
     return record
@@ -80,14 +80,14 @@ extension RepairPlanner {
 
   /// Returns the manifest record for a segment that ends at entry `last`, and plans any backup and
   /// sync that it needs.
-  private mutating func ended(
+  private mutating func endedRecord(
     _ link: ChainLink, through last: LogIndex, next: ChainLink?
   ) -> SegmentRecord {
     guard let scan = link.scan else {
       preconditionFailure("cannot keep a segment whose file is missing")
     }
     let previousTerm = link.header.previousTerm
-    if link.isVouched, var record = link.record, let end = record.end {
+    if link.hasTrustedRecord, var record = link.record, let end = record.end {
       // A break requires a new end even if the lost frame contained no entries.
       if end.index == last, scan.breaks.isEmpty { return record }
       if record.seal != nil, scan.breaks.isEmpty {
@@ -103,39 +103,39 @@ extension RepairPlanner {
     }
     var record =
       link.record
-      ?? SegmentRecord(header: link.header, as: link.sequence, capacity: scan.fileBytes)
-    if !link.isVouched || record.seal != nil { record.capacity = scan.fileBytes }
+      ?? SegmentRecord(header: link.header, localSequence: link.sequence, capacity: scan.fileBytes)
+    if !link.hasTrustedRecord || record.seal != nil { record.capacity = scan.fileBytes }
     record.seal = nil
-    record.isCut = false
+    record.hasDiscardedTail = false
     let fullEnd = scan.end(at: scan.end.ordinal)
-    let isFollowedByCopy = next.map { !$0.isRolled } ?? false
-    let hasBreaks = link.isCutByOpening || scan.breaks.contains { $0.shape != .zeros }
+    let isFollowedByCopy = next.map { !$0.isOriginal } ?? false
+    let hasBreaks = link.hasDiscardedTail || scan.breaks.contains { $0.shape != .zeros }
     let endsInDamage = next == nil && hasBreaks
     if link.isSealed, let footer = link.footer {
       record.end = fullEnd.clamped(before: last + 1, previousTerm: previousTerm)
       record.seal = SegmentSeal(size: scan.fileBytes, digest: footer.digest)
-    } else if last == scan.end.index, scan.marksBehindBreak.isEmpty, !isFollowedByCopy,
+    } else if last == scan.end.index, scan.framesAfterBreak.isEmpty, !isFollowedByCopy,
       !endsInDamage
     {
       // The segment is complete. The next recovery writes its footer.
       record.end = fullEnd
     } else {
       record.end = scan.end(before: last + 1)
-      record.isCut = true
+      record.hasDiscardedTail = true
     }
     record.durableThrough = record.end?.ordinal ?? 0
     let needsBackup = last < scan.end.index || hasBreaks
-    if needsBackup { copied.append(link.fileName) }
+    if needsBackup { filesToBackUp.append(link.fileName) }
     // The caller has checked with `isDurable` that the frames are durable. This sync makes the file
     // size durable too.
-    making += [.sync(link.fileName), .close(link.fileName)]
+    segmentSteps += [.sync(link.fileName), .close(link.fileName)]
     return record
   }
 
   /// Copies the entries in `range` to a new sealed segment. This is necessary if they follow damage
   /// in the original file or may exist only in the page cache.
   private mutating func rebuild(
-    _ link: ChainLink, _ range: ClosedRange<LogIndex>, previousTerm: Term, because reason: String,
+    _ link: ChainLink, _ range: ClosedRange<LogIndex>, previousTerm: Term, reason: String,
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> SegmentRecord {
     lastSequence += 1
@@ -153,10 +153,10 @@ extension RepairPlanner {
         try copy.append(batch, from: file, seed: link.header.seed)
       }
     } catch {
-      throw RecoveryError(.damaged, "\(link.fileName) cannot be rebuilt: \(error)")
+      throw RecoveryError(.corrupt, "\(link.fileName) cannot be rebuilt: \(error)")
     }
     let segment = copy.sealed()
-    making += segment.writing + segment.naming
+    segmentSteps += segment.writeSteps + segment.renameSteps
     reasons.append(
       "\(segment.record.fileName) will be created from \(RangeFormat.entries(range)) of "
         + "\(link.fileName) (\(reason))"
@@ -164,10 +164,10 @@ extension RepairPlanner {
     return segment.record
   }
 
-  private mutating func leave(_ link: ChainLink) {
+  private mutating func removeFromLog(_ link: ChainLink) {
     let name = link.fileName
-    guard isThere(name), !leaving.contains(name) else { return }
-    leaving.append(name)
+    guard fileExists(name), !filesToQuarantine.contains(name) else { return }
+    filesToQuarantine.append(name)
     reasons.append("\(name) will be removed from the log and moved to quarantine/")
   }
 
@@ -182,7 +182,7 @@ extension RepairPlanner {
       sequence: lastSequence, firstIndex: firstIndex, previousTerm: previousTerm)
     let record = SegmentRecord(header: header, capacity: options.segmentBytes)
     let segment = RebuiltSegment(record, header, [])
-    making += segment.writing + segment.naming
+    segmentSteps += segment.writeSteps + segment.renameSteps
     state.segments.append(record)
     state.isClosed = false
   }
@@ -190,9 +190,9 @@ extension RepairPlanner {
   /// Returns a UID that no listed, unlisted or planned segment uses.
   private mutating func freshUID(using generator: inout some RandomNumberGenerator) -> UID {
     let listed = (manifests + [state]).flatMap(\.segments).map(\.uid)
-    let used = Set(listed + evidence.unknown.compactMap(\.scan?.header.uid) + made)
+    let used = Set(listed + evidence.unlistedFiles.compactMap(\.scan?.header.uid) + newSegmentUIDs)
     let uid = UID(using: &generator) { used.contains($0) }
-    made.append(uid)
+    newSegmentUIDs.append(uid)
     return uid
   }
 }

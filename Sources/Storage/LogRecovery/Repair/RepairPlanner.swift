@@ -18,30 +18,30 @@ struct RepairPlanner {
   let directory: any StorageDirectory
   let options: RecoveryOptions
   /// The entries that the caller agrees to lose.
-  let accepted: [Loss]
+  let acceptedLosses: [Loss]
   /// Whether the manifest is missing or corrupt and must be rebuilt from the segments.
-  let isRebuilt: Bool
+  let rebuildsManifest: Bool
   var state = ManifestState(group: UID(high: 0, low: 0), incarnation: UID(high: 0, low: 0))
-  var number: UInt64 = 0
+  var lastEditNumber: UInt64 = 0
   var lastSequence: UInt64 = 0
   /// The steps that create and sync segments before the manifest is replaced.
-  var making: [DiskStep] = []
+  var segmentSteps: [DiskStep] = []
   /// The files to copy to `quarantine/` before anything changes.
-  var copied: [String] = []
-  var made: [UID] = []
+  var filesToBackUp: [String] = []
+  var newSegmentUIDs: [UID] = []
   /// The files to move to `quarantine/` after the new manifest has stopped listing them.
-  var leaving: [String] = []
+  var filesToQuarantine: [String] = []
 
   init(
     _ diagnosis: Diagnosis, _ directory: any StorageDirectory, _ options: RecoveryOptions,
     accepting acceptedLosses: [Loss]
   ) {
-    self.accepted = acceptedLosses
+    self.acceptedLosses = acceptedLosses
     self.diagnosis = diagnosis
     self.options = options
     self.directory = directory
     evidence = diagnosis.evidence
-    isRebuilt = diagnosis.refusals.contains {
+    rebuildsManifest = diagnosis.blockingFindings.contains {
       $0.verdict == .manifestLost || $0.verdict == .corruptManifest
     }
     // Do not reuse the name of a missing file, because an operator may restore that file.
@@ -50,15 +50,16 @@ struct RepairPlanner {
     let present = evidence.files.compactMap { SegmentName($0.name)?.sequence }
     lastSequence = (listed + present).max() ?? 0
     let listedEdit = evidence.segments.compactMap(\.scan?.manifestEdit).max() ?? 0
-    let unlistedEdit = evidence.unknown.compactMap(\.scan?.manifestEdit).max() ?? 0
-    number = max(evidence.manifests.compactMap(\.scan?.number).max() ?? 0, listedEdit, unlistedEdit)
+    let unlistedEdit = evidence.unlistedFiles.compactMap(\.scan?.manifestEdit).max() ?? 0
+    lastEditNumber = max(
+      evidence.manifests.compactMap(\.scan?.lastEditNumber).max() ?? 0, listedEdit, unlistedEdit)
   }
 
   mutating func plan(
     _ keep: RepairPlan.Keep, using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) {
-    try identify(using: &generator)
-    let chain = try layOut()
+    try resolveIdentity(using: &generator)
+    let chain = try makeChain()
     reasons += chain.reasons
     guard let first = chain.links.first,
       !manifests.isEmpty || chain.links.contains(where: { $0.scan != nil })
@@ -68,12 +69,12 @@ struct RepairPlanner {
     }
     // If the manifests disagree, use the lower first index, which keeps more entries.
     let recordedStart = manifests.map(\.firstIndex).min()
-    let start = isRebuilt ? recordedStart ?? first.firstIndex : state.firstIndex
+    let start = rebuildsManifest ? recordedStart ?? first.firstIndex : state.firstIndex
     let kept = chain.select(keep, from: start, isCompacted: recordedStart != nil)
     // Include the ambiguous tail that the next recovery will discard. If the manifest is being
     // rebuilt, the chain's losses already include that tail.
     let tail = chain.links.last.map { diagnosis.ambiguousLosses(in: $0.fileName) } ?? []
-    let tailLosses = isRebuilt ? [] : tail
+    let tailLosses = rebuildsManifest ? [] : tail
     losses = Loss.merged(kept.losses + tailLosses)
     let choices = RepairPlan.Keep.allCases.map { side in
       let selection = chain.select(side, from: start, isCompacted: recordedStart != nil)
@@ -82,9 +83,9 @@ struct RepairPlanner {
     if Set(choices.map(\.losses)).count > 1 { self.choices = choices }
     explain(chain, kept)
     try build(chain, kept, using: &generator)
-    try RecoveryPlan.requireReadable(state, number: number + 1, path: evidence.path)
+    try RecoveryPlan.requireRoundTrip(state, number: lastEditNumber + 1, path: evidence.path)
     try requireHeadroom(chain, through: kept.last)
-    try requireTerms(through: kept.last)
+    try requireConsistentTerms(through: kept.last)
   }
 
   /// Throws unless the counters allow the repaired log to open, which may add a segment and a boot.
@@ -104,18 +105,18 @@ struct RepairPlanner {
     // The repair writes one edit. The next recovery writes a second, and a third if it seals
     // segments.
     try RecoveryPlan.requireHeadroom(
-      opened, sequence: lastSequence + 1, edit: number + 3, term: term, path: evidence.path)
-    try RecoveryPlan.requireHeadroom(last: index, of: lastTerm, path: evidence.path)
+      opened, sequence: lastSequence + 1, edit: lastEditNumber + 3, term: term, path: evidence.path)
+    try RecoveryPlan.requireHeadroom(lastIndex: index, term: lastTerm, path: evidence.path)
   }
 
   /// Throws if an empty last segment records a previous term above the last entry's term. Recovery
   /// would refuse to open such a log.
-  private func requireTerms(through index: LogIndex) throws(RecoveryError) {
+  private func requireConsistentTerms(through index: LogIndex) throws(RecoveryError) {
     guard let last = state.segments.last, index < last.firstIndex else { return }
     let term = state.segments.compactMap(\.end?.termRuns.last?.term).last ?? state.previousTerm
     guard last.previousTerm <= term else {
       throw RecoveryError(
-        .damaged,
+        .corrupt,
         "\(evidence.path) was not modified: \(last.fileName) records previous term "
           + "\(last.previousTerm), but entry \(index) has term \(term); use `--keep` to keep the "
           + "other side of the damage, or move that file out of the directory")
@@ -125,17 +126,19 @@ struct RepairPlanner {
   /// Returns the steps that back up files, create segments, write any loss record, replace the
   /// manifests and quarantine removed segments, in that order.
   func allSteps() throws(RecoveryError) -> [DiskStep] {
-    let quarantine = DirectoryEvidence.Names.quarantine
-    let backupNames = Set(ManifestHeader.names + copied)
+    let quarantine = DirectoryEvidence.FileNames.quarantine
+    let backupNames = Set(ManifestHeader.names + filesToBackUp)
     let names = evidence.files.filter { $0.isRegular && backupNames.contains($0.name) }.map(\.name)
-    var steps = try RepairPlan.saving(names, before: number + 1, in: directory)
-    steps += try evidence.clearingCopies(in: directory)
-    steps += making
-    steps += markingSteps
-    let (image, _) = RecoveryPlan.manifestImage(state, number: number + 1, options)
+    var steps = try RepairPlan.backupSteps(names, beforeEdit: lastEditNumber + 1, in: directory)
+    steps += try evidence.quarantineNonRegularCopies(in: directory)
+    steps += segmentSteps
+    steps += lossRecordSteps
+    let (image, _) = RecoveryPlan.manifestImage(state, number: lastEditNumber + 1, options)
     steps += RecoveryPlan.replaceManifests(image)
-    for name in leaving { steps.append(.rename(name, to: try directory.quarantineName(name))) }
-    if !leaving.isEmpty { steps += [.syncDirectory(quarantine), .syncDirectory(nil)] }
+    for name in filesToQuarantine {
+      steps.append(.rename(name, to: try directory.quarantineName(name)))
+    }
+    if !filesToQuarantine.isEmpty { steps += [.syncDirectory(quarantine), .syncDirectory(nil)] }
     return steps
   }
 
@@ -143,19 +146,19 @@ struct RepairPlanner {
   ///
   /// The entries may have counted toward a quorum, so the record must be durable before the new
   /// manifest is. If the vote is lost, nothing is written and the member still refuses to open.
-  private var markingSteps: [DiskStep] {
+  private var lossRecordSteps: [DiskStep] {
     let files = evidence.votes.compactMap(\.file)
-    guard evidence.isClusterMember, isRebuilt || !losses.isEmpty,
+    guard evidence.isClusterMember, rebuildsManifest || !losses.isEmpty,
       var vote = files.max(by: { $0.generation < $1.generation }),
       files.allSatisfy({ $0.generation < vote.generation || $0 == vote })
     else { return [] }
     vote.generation += 1
     vote.isClusterMember = true
-    vote.mark = LossRecord(term: vote.state.term, mayHaveHeld: nil)
-    return RecoveryPlan.replaceVotes(evidence.votes, by: vote)
+    vote.lossRecord = LossRecord(term: vote.state.term, upperBound: nil)
+    return RecoveryPlan.replaceVotes(evidence.votes, with: vote)
   }
 
-  func isThere(_ name: String) -> Bool { evidence.files.contains { $0.name == name } }
+  func fileExists(_ name: String) -> Bool { evidence.files.contains { $0.name == name } }
 
   /// The distinct states of the usable manifests, with the authoritative state first.
   var manifests: [ManifestState] {
@@ -166,11 +169,11 @@ struct RepairPlanner {
 
   /// Initializes `state` with the log's group ID and incarnation, using the manifest if there is
   /// one.
-  private mutating func identify(
+  private mutating func resolveIdentity(
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) {
     let groups = Set(
-      evidence.unknown.compactMap(\.scan?.header.group)
+      evidence.unlistedFiles.compactMap(\.scan?.header.group)
         + evidence.manifests.compactMap(\.scan?.state.group))
     if groups.count > 1 {
       throw RecoveryError(
@@ -198,34 +201,36 @@ struct RepairPlanner {
   // MARK: Ordering segments
 
   /// The kind of shutdown, which is assumed to be unclean without a trusted manifest.
-  private var stop: BreakFacts.Stop { !isRebuilt && state.isClosed ? .clean : .unclean }
+  private var shutdown: BreakFacts.Shutdown {
+    !rebuildsManifest && state.isClosed ? .clean : .unclean
+  }
 
   /// Arranges the listed and unlisted segments in log order.
-  private func layOut() throws(RecoveryError) -> SegmentChain {
-    var chain = SegmentChain(stop: stop)
-    let listed = try namedLinks()
-    let (unlisted, orphans) = try unknownLinks(behind: listed)
-    for link in orphans { chain.leaveOut(link) }
-    if isRebuilt {
+  private func makeChain() throws(RecoveryError) -> SegmentChain {
+    var chain = SegmentChain(shutdown: shutdown)
+    let listed = try listedLinks()
+    let (unlisted, orphans) = try unlistedLinks(after: listed)
+    for link in orphans { chain.addOrphan(link) }
+    if rebuildsManifest {
       let all = (listed + unlisted).sorted {
         ($0.sequence, $0.firstIndex) < ($1.sequence, $1.firstIndex)
       }
-      for link in all { chain.join(link) }
+      for link in all { chain.add(link) }
     } else {
-      for link in listed + unlisted { chain.join(link) }
+      for link in listed + unlisted { chain.add(link) }
     }
     return chain
   }
 
   /// Reads the segments that the manifest lists.
-  private func namedLinks() throws(RecoveryError) -> [ChainLink] {
+  private func listedLinks() throws(RecoveryError) -> [ChainLink] {
     var links: [ChainLink] = []
     for segment in evidence.segments {
-      let isExpectedSegment = segment.header == .valid || segment.header == .damaged
+      let isExpectedSegment = segment.header == .valid || segment.header == .corrupt
       var link = ChainLink(
         header: segment.record.header(group: state.group), fileName: segment.record.fileName)
       link.record = segment.record
-      link.isVouched = !isRebuilt
+      link.hasTrustedRecord = !rebuildsManifest
       links.append(segment.fileBytes != nil && isExpectedSegment ? try read(link) : link)
     }
     return links
@@ -233,31 +238,31 @@ struct RepairPlanner {
 
   /// Reads the unlisted segments. `links` may belong to the log and are sorted by creation order.
   /// `orphans` do not belong to the log.
-  private func unknownLinks(
-    behind listed: [ChainLink]
+  private func unlistedLinks(
+    after listed: [ChainLink]
   ) throws(RecoveryError) -> (links: [ChainLink], orphans: [ChainLink]) {
     // An unlisted segment can belong to the log only if it is newer than every listed segment.
     let lastListedSequence = listed.map(\.sequence).max() ?? 0
-    let continuationIndex = evidence.unknown.filter { $0.content == .continues }
+    let continuationIndex = evidence.unlistedFiles.filter { $0.content == .continuesLog }
       .compactMap(\.scan?.header.firstIndex).min()
     var links: [ChainLink] = []
     var orphans: [ChainLink] = []
-    for file in evidence.unknown {
+    for file in evidence.unlistedFiles {
       guard let header = file.scan?.header else {
         // Only the file name shows where this segment started. Even an all-zero file may have
         // contained entries, because a writer writes the header before giving a segment its name.
-        if isRebuilt, file.content == .unreadable || file.content == .unfinished,
+        if rebuildsManifest, file.content == .invalidHeader || file.content == .leftover,
           let name = SegmentName(file.file.name), name.sequence > lastListedSequence,
           !manifests.contains(where: { $0.dropped.contains(name) })
         {
-          try requireDelivered(file.file.name)
-          links.append(.unreadable(name, group: state.group))
+          try requireReadableHeader(file.file.name)
+          links.append(.placeholder(name, group: state.group))
         }
         continue
       }
       let link = try read(ChainLink(header: header, fileName: file.file.name))
-      let isNewer = link.sequence > lastListedSequence && link.hasItsName
-      if isRebuilt {
+      let isNewer = link.sequence > lastListedSequence && link.hasExpectedName
+      if rebuildsManifest {
         if isNewer { links.append(link) } else { orphans.append(link) }
       } else if isNewer, let continuationIndex, header.firstIndex >= continuationIndex {
         links.append(link)
@@ -270,7 +275,7 @@ struct RepairPlanner {
 
   /// Throws if reading the file's header fails with an I/O error, because the segment may still be
   /// intact.
-  private func requireDelivered(_ name: String) throws(RecoveryError) {
+  private func requireReadableHeader(_ name: String) throws(RecoveryError) {
     let header: TolerantRead
     do throws(StorageError) {
       header = try directory.open(name, .read).readTolerantly(Layout.segmentHeader, at: 0)
@@ -278,7 +283,7 @@ struct RepairPlanner {
       throw RecoveryError(error)
     }
     if let sector = header.unreadable.first {
-      throw RepairPlan.undelivered(sector, of: name, path: evidence.path, "the segment's entries")
+      throw RepairPlan.readError(sector, of: name, path: evidence.path, "the segment's entries")
     }
   }
 
@@ -289,11 +294,11 @@ struct RepairPlanner {
       let file = try directory.open(link.fileName, .read)
       let size = try file.size()
       if let footer = try? SegmentFooter.read(file, size: size, header: link.header),
-        footer.isOf(size, link.header)
+        footer.matchesFile(size, link.header)
       {
         link.footer = footer
       }
-      let record = link.isVouched ? link.record : nil
+      let record = link.hasTrustedRecord ? link.record : nil
       var limit = link.footer?.offset
       if let end = record?.end {
         limit = record?.seal == nil ? end.offset : max(end.offset, limit ?? 0)
@@ -302,17 +307,17 @@ struct RepairPlanner {
       let scan = try SegmentScan.scan(
         file, header: link.header, limit: limit, capacity: capacity)
       link.scan = scan
-      if link.footer == nil, !link.isVouched {
-        link.isShortened = try scan.isCutOff(file)
+      if link.footer == nil, !link.hasTrustedRecord {
+        link.isFileTruncated = try scan.isFileTruncated(file)
       }
-      if link.isVouched, record?.end == nil, let discardPoint = link.cut(stop) {
-        link.scan = try scan.counted(upTo: discardPoint, of: file)
-        link.isCutByOpening = true
+      if link.hasTrustedRecord, record?.end == nil, let discardPoint = link.discardPoint(shutdown) {
+        link.scan = try scan.discardingTail(from: discardPoint, of: file)
+        link.hasDiscardedTail = true
       }
     } catch {
       throw RecoveryError(error)
     }
-    try link.requireDelivered(path: evidence.path, unless: accepted)
+    try link.requireNoReadErrors(path: evidence.path, unless: acceptedLosses)
     if let error = link.scan?.unsupported {
       throw RecoveryError(
         .unsupported,
@@ -323,7 +328,7 @@ struct RepairPlanner {
   }
 
   private mutating func explain(_ chain: SegmentChain, _ kept: SegmentChain.Selection) {
-    if isRebuilt {
+    if rebuildsManifest {
       let extent =
         kept.first > kept.last
         ? "will contain no entries" : "will contain \(RangeFormat.entries(kept.first, kept.last))"
@@ -342,7 +347,7 @@ struct RepairPlanner {
       for link in chain.links where link.record == nil {
         reasons.append(
           "\(link.fileName) continues the log with "
-            + "\(RangeFormat.entries(link.firstIndex, link.known.readable)) and will be added to "
+            + "\(RangeFormat.entries(link.firstIndex, link.extent.readable)) and will be added to "
             + "the manifest")
       }
     }
@@ -357,7 +362,7 @@ struct RepairPlanner {
 
 extension SegmentFooter {
   /// Returns whether the footer is consistent with `header` and ends exactly at byte `size`.
-  fileprivate func isOf(_ size: Int, _ header: SegmentHeader) -> Bool {
+  fileprivate func matchesFile(_ size: Int, _ header: SegmentHeader) -> Bool {
     offset >= Layout.segmentHeader && lastIndex >= header.previousIndex
       && offset + Self.size(termRuns: termRuns.count, batches: batches.count) == size
   }

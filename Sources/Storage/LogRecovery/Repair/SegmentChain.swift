@@ -8,19 +8,19 @@ struct ChainLink {
   /// The segment's manifest record, if it is listed.
   var record: SegmentRecord?
   /// Whether `record` comes from a manifest that is not being rebuilt.
-  var isVouched = false
+  var hasTrustedRecord = false
   /// The segment's frames, or `nil` if the file is missing or unusable.
   ///
   /// For an active segment with a trusted record, this excludes the tail that recovery would
   /// discard.
   var scan: SegmentScan?
   /// Whether `scan` excludes a tail that recovery would discard.
-  var isCutByOpening = false
+  var hasDiscardedTail = false
   /// The segment's footer if it is valid, even if it does not match the frames.
   var footer: SegmentFooter?
   /// Whether the file is shorter than any writer would have left it. Set only if there is no footer
   /// and no trusted record of the file size.
-  var isShortened = false
+  var isFileTruncated = false
 
   var firstIndex: LogIndex { header.firstIndex }
 
@@ -30,17 +30,17 @@ struct ChainLink {
 
   /// Whether the segment was started by the local writer or received from a peer, rather than
   /// copied by recovery or repair.
-  var isRolled: Bool { header.purpose == .roll || sequence != header.sequence }
+  var isOriginal: Bool { header.purpose == .roll || sequence != header.sequence }
 
   /// Whether the file name matches the header. A segment received from a peer may have a different
   /// sequence number, but must have a footer.
-  var hasItsName: Bool {
+  var hasExpectedName: Bool {
     header.fileName == fileName
       || SegmentName(fileName)?.firstIndex == header.firstIndex && footer != nil
   }
 
   /// Creates a placeholder from the name of a segment whose header is invalid.
-  static func unreadable(_ name: SegmentName, group: UID) -> ChainLink {
+  static func placeholder(_ name: SegmentName, group: UID) -> ChainLink {
     let header = SegmentHeader(
       purpose: .roll, group: group, uid: UID(high: 0, low: 0), salt: 0, sequence: name.sequence,
       firstIndex: max(name.firstIndex, 1), previousTerm: 0)
@@ -48,7 +48,7 @@ struct ChainLink {
   }
 
   /// Whether only the segment's file name is known.
-  var isUnreadable: Bool { scan == nil && record == nil }
+  var isPlaceholder: Bool { scan == nil && record == nil }
 
   /// Whether the file has a footer that matches its frames and digest.
   var isSealed: Bool {
@@ -62,31 +62,35 @@ struct ChainLink {
   var isEmpty: Bool {
     guard let scan else { return record?.end.map { $0.index < firstIndex } ?? false }
     return scan.end.ordinal == 0 && scan.breaks.allSatisfy { $0.shape == .zeros }
-      && known.last < firstIndex
+      && extent.last < firstIndex
   }
 
   /// Returns the break at which recovery would discard the tail if this were the active segment.
-  func cut(_ shutdown: BreakFacts.Stop) -> SegmentBreak? {
-    scan?.breaks.first { !refuses($0, shutdown) && $0.shape != .zeros }
+  func discardPoint(_ shutdown: BreakFacts.Shutdown) -> SegmentBreak? {
+    scan?.breaks.first { !preventsOpen($0, shutdown) && $0.shape != .zeros }
   }
 
   /// The highest ordinal known to have been synced.
-  private var mark: UInt32 { max(record?.durableThrough ?? 0, scan?.durableOrdinal ?? 0) }
+  private var watermark: UInt32 { max(record?.durableThrough ?? 0, scan?.durableOrdinal ?? 0) }
 
-  private func refuses(_ segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Stop) -> Bool {
+  private func preventsOpen(_ segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Shutdown) -> Bool {
     let facts = BreakFacts(
-      shape: segmentBreak.shape, later: segmentBreak.later, mark: segmentBreak.ordinal <= mark ? .atOrBelow : .above,
-      place: .active, stop: shutdown, hidesLater: scan?.mayHideWitness(of: segmentBreak) == true)
-    return Verdict.decide(.segmentBreak(facts)).refusesOpening
+      shape: segmentBreak.shape, later: segmentBreak.later,
+      watermark: segmentBreak.ordinal <= watermark ? .atOrBelow : .above,
+      segment: .active, shutdown: shutdown,
+      mayHaveUnreadableProof: scan?.mayHaveUnreadableProof(for: segmentBreak) == true)
+    return Verdict.decide(.segmentBreak(facts)).preventsOpen
   }
 
   /// Returns the last index in the valid prefix that was not truncated later. The file can be kept
   /// through this index without being rebuilt.
-  func chainEnd(isLast: Bool, _ shutdown: BreakFacts.Stop) -> LogIndex {
+  func validPrefixEnd(isLast: Bool, _ shutdown: BreakFacts.Shutdown) -> LogIndex {
     guard let scan else { return header.previousIndex }
     // Recovery discards the frames after a torn write, so their truncations do not apply.
-    if isLast, let first = scan.breaks.first, !refuses(first, shutdown) { return scan.end.index }
-    return max(header.previousIndex, min(scan.end.index, scan.truncatedBehindBreak ?? .max))
+    if isLast, let first = scan.breaks.first, !preventsOpen(first, shutdown) {
+      return scan.end.index
+    }
+    return max(header.previousIndex, min(scan.end.index, scan.truncationAfterBreak ?? .max))
   }
 
   /// Returns whether the entries through `last` are known to be on disk and not only in the page
@@ -96,33 +100,33 @@ struct ChainLink {
   /// sync lost the data.
   func isDurable(through last: LogIndex, next: ChainLink?) -> Bool {
     guard let scan else { return false }
-    if record?.end != nil && isVouched || isSealed { return true }
+    if record?.end != nil && hasTrustedRecord || isSealed { return true }
     // A segment is synced before its successor is created, unless an interrupted repair created the
     // successor.
     if let next, next.header.purpose != .rebuilt { return true }
-    return scan.end(before: last + 1).ordinal <= max(mark, scan.durableOrdinalAnywhere)
+    return scan.end(before: last + 1).ordinal <= max(watermark, scan.highestDurableOrdinal)
   }
 
   /// Returns whether this can be the active segment, either as it is or after normal recovery.
-  func canGoOn(_ shutdown: BreakFacts.Stop) -> Bool {
+  func canStayActive(_ shutdown: BreakFacts.Shutdown) -> Bool {
     guard let scan, footer == nil else { return false }
     guard let first = scan.breaks.first else { return true }
-    return !refuses(first, shutdown) && (isVouched || first.shape == .zeros)
+    return !preventsOpen(first, shutdown) && (hasTrustedRecord || first.shape == .zeros)
   }
 
   /// The last index that the segment is known to have contained, and the last index that is still
   /// readable.
-  var known: (last: LogIndex, readable: LogIndex) {
+  var extent: (last: LogIndex, readable: LogIndex) {
     let previous = header.previousIndex
     guard let scan else { return (record?.end?.index ?? previous, previous) }
-    let prefixEnd = min(scan.end.index, scan.truncatedBehindBreak ?? .max)
-    let readable = max(previous, prefixEnd, scan.batchesBehindBreak.last?.lastIndex ?? 0)
-    if isVouched, let end = record?.end { return (end.index, min(readable, end.index)) }
+    let prefixEnd = min(scan.end.index, scan.truncationAfterBreak ?? .max)
+    let readable = max(previous, prefixEnd, scan.batchesAfterBreak.last?.lastIndex ?? 0)
+    if hasTrustedRecord, let end = record?.end { return (end.index, min(readable, end.index)) }
     if let footer { return (max(footer.lastIndex, previous), readable) }
     // If no valid frame follows a broken truncation, the truncated entries may still belong to the
     // log.
     let breakEnds = scan.breaks.filter { $0.shape != .zeros }.map {
-      max($0.lastIndex ?? $0.firstIndex - 1, $0.resumesAt == nil ? $0.takenBackThrough ?? 0 : 0)
+      max($0.lastIndex ?? $0.firstIndex - 1, $0.resumesAt == nil ? $0.truncatedThrough ?? 0 : 0)
     }
     return (max(readable, breakEnds.max() ?? 0, record?.end?.index ?? 0), readable)
   }
@@ -131,38 +135,38 @@ struct ChainLink {
   ///
   /// This is the case if the file is missing or ends in damage, and no later frame, footer or
   /// manifest record bounds the loss.
-  func isOpenEnded(_ shutdown: BreakFacts.Stop) -> Bool {
+  func isOpenEnded(_ shutdown: BreakFacts.Shutdown) -> Bool {
     guard record?.end == nil, footer == nil else { return false }
     guard let scan else { return true }
-    if isShortened { return true }
+    if isFileTruncated { return true }
     let lossyBreaks =
-      isVouched
-      ? Array(scan.breaks.prefix { refuses($0, shutdown) })
-      : scan.breaks.filter { $0.shape != .zeros || refuses($0, shutdown) }
-    return lossyBreaks.contains { scan.loss(at: $0, durableThrough: mark).isOpenEnded }
+      hasTrustedRecord
+      ? Array(scan.breaks.prefix { preventsOpen($0, shutdown) })
+      : scan.breaks.filter { $0.shape != .zeros || preventsOpen($0, shutdown) }
+    return lossyBreaks.contains { scan.loss(at: $0, durableThrough: watermark).isOpenEnded }
   }
 
   /// Throws if a read error affects entries that `accepted` does not cover, because those entries
   /// may still be intact.
   ///
   /// Read errors in free space or in a tail that recovery would discard are ignored.
-  func requireDelivered(path: String, unless accepted: [Loss]) throws(RecoveryError) {
+  func requireNoReadErrors(path: String, unless accepted: [Loss]) throws(RecoveryError) {
     for segmentBreak in scan?.breaks ?? [] where segmentBreak.shape != .zeros {
-      guard let scan, let sector = scan.withheld(from: segmentBreak) else { continue }
-      let loss = scan.loss(at: segmentBreak, durableThrough: mark)
+      guard let scan, let sector = scan.firstUnreadableRange(at: segmentBreak) else { continue }
+      let loss = scan.loss(at: segmentBreak, durableThrough: watermark)
       if loss.isEmpty || accepted.cover([loss]) { continue }
-      throw RepairPlan.undelivered(
-        sector, of: fileName, path: path, loss.description, named: loss)
+      throw RepairPlan.readError(
+        sector, of: fileName, path: path, loss.description, loss: loss)
     }
   }
 
   /// Returns the subranges of `range` that cannot be read from this segment.
-  func missing(
-    in range: ClosedRange<LogIndex>, isLast: Bool, _ shutdown: BreakFacts.Stop
+  func missingRanges(
+    in range: ClosedRange<LogIndex>, isLast: Bool, _ shutdown: BreakFacts.Shutdown
   ) -> [ClosedRange<LogIndex>] {
     guard let scan else { return [range] }
     var batches = scan.readableBatches
-    if isLast, let tailStart = cut(shutdown) {
+    if isLast, let tailStart = discardPoint(shutdown) {
       if scan.breaks.first == tailStart { batches = scan.batches }
       batches = batches.clamped(to: tailStart.firstIndex - 1)
     }
@@ -195,56 +199,58 @@ struct SegmentChain {
   /// The segments in log order. Each provides the entries up to the start of the next segment.
   private(set) var links: [ChainLink] = []
   /// Segments that do not belong to the log or were replaced by later segments.
-  private(set) var setAside: [ChainLink] = []
+  private(set) var excluded: [ChainLink] = []
   private(set) var reasons: [String] = []
   /// The kind of shutdown, which determines how a break in the last segment is interpreted.
-  let stop: BreakFacts.Stop
+  let shutdown: BreakFacts.Shutdown
   /// Entries that exist in a replaced segment but are missing from its copy.
   private var uncopied: [ClosedRange<LogIndex>] = []
   /// Segments that were never added to the chain and may contain the only copy of some entries.
-  private var strays: [ChainLink] = []
+  private var orphans: [ChainLink] = []
   /// The first indexes of segments that have an invalid header and overlap the chain.
-  private var hidden: [LogIndex] = []
+  private var overlappingPlaceholderStarts: [LogIndex] = []
 
-  init(stop: BreakFacts.Stop) { self.stop = stop }
+  init(shutdown: BreakFacts.Shutdown) { self.shutdown = shutdown }
 
   /// Adds the next segment in creation order.
   ///
   /// A segment normally replaces the entries that it overlaps, because an overlap results from a
   /// truncation or from a copy made by recovery.
-  mutating func join(_ link: ChainLink) {
-    let lastIndex = links.last?.known.last
-    if link.isUnreadable, let lastIndex, link.firstIndex <= lastIndex {
+  mutating func add(_ link: ChainLink) {
+    let lastIndex = links.last?.extent.last
+    if link.isPlaceholder, let lastIndex, link.firstIndex <= lastIndex {
       // There is no proof that this segment replaced the readable entries, so keep them.
       reasons.append(
         "\(link.fileName) has an invalid header, so it does not replace the entries it overlaps")
-      setAside.append(link)
-      hidden.append(link.firstIndex)
+      excluded.append(link)
+      overlappingPlaceholderStarts.append(link.firstIndex)
       return
     }
-    if link.isEmpty, let lastIndex, link.firstIndex <= lastIndex, !link.isVouched {
+    if link.isEmpty, let lastIndex, link.firstIndex <= lastIndex, !link.hasTrustedRecord {
       // A truncation may have created this segment. Nothing was appended afterward, so the
       // truncation can be undone.
       reasons.append("\(link.fileName) is empty, so it does not replace the entries it overlaps")
-      setAside.append(link)
+      excluded.append(link)
       return
     }
-    if link.record == nil, !link.isRolled, let scan = link.scan, !scan.holdsAppended,
-      scan.isHeld(by: links.compactMap(\.scan), behindBreaks: true), !links.isEmpty
+    if link.record == nil, !link.isOriginal, let scan = link.scan, !scan.hasAppendedFrames,
+      scan.isContained(in: links.compactMap(\.scan), includingAfterBreaks: true), !links.isEmpty
     {
       // This includes segments created by an interrupted repair.
       reasons.append("\(link.fileName) is a redundant copy of entries in other segments")
-      setAside.append(link)
+      excluded.append(link)
       return
     }
-    if link.header.purpose == .healed, !link.isRolled {
-      return insert(link, through: link.footer?.lastIndex ?? link.known.last)
+    if link.header.purpose == .repaired, !link.isOriginal {
+      return insert(link, through: link.footer?.lastIndex ?? link.extent.last)
     }
     while let last = links.last, last.firstIndex >= link.firstIndex {
-      takeOver(last, by: link)
-      setAside.append(links.removeLast())
+      recordUncopiedEntries(last, replacedBy: link)
+      excluded.append(links.removeLast())
     }
-    if let last = links.last, last.known.last >= link.firstIndex { takeOver(last, by: link) }
+    if let last = links.last, last.extent.last >= link.firstIndex {
+      recordUncopiedEntries(last, replacedBy: link)
+    }
     links.append(link)
   }
 
@@ -253,52 +259,52 @@ struct SegmentChain {
   private mutating func insert(_ link: ChainLink, through last: LogIndex) {
     let start = links.partitioningIndex { $0.firstIndex >= link.firstIndex }
     let end = links.partitioningIndex { $0.firstIndex > max(last, link.firstIndex) }
-    setAside += links[start..<end]
+    excluded += links[start..<end]
     links.replaceSubrange(start..<end, with: [link])
   }
 
   /// Excludes a segment from the log but still considers its entries when computing losses.
-  mutating func leaveOut(_ link: ChainLink) {
-    setAside.append(link)
-    strays.append(link)
+  mutating func addOrphan(_ link: ChainLink) {
+    excluded.append(link)
+    orphans.append(link)
   }
 
   /// Records the entries of `old` that are missing from its replacement `new`.
   ///
   /// Nothing is missing if a writer started `new` or if `new` contains a truncation, because the
   /// entries were then removed deliberately. Any other copy should contain all of them.
-  private mutating func takeOver(_ old: ChainLink, by new: ChainLink) {
-    guard !new.isVouched, !new.isRolled else { return }
-    if let scan = new.scan, scan.holdsTruncation { return }
-    let isAppendedTo = new.scan?.holdsAppended == true
+  private mutating func recordUncopiedEntries(_ old: ChainLink, replacedBy new: ChainLink) {
+    guard !new.hasTrustedRecord, !new.isOriginal else { return }
+    if let scan = new.scan, scan.containsTruncation { return }
+    let isAppendedTo = new.scan?.hasAppendedFrames == true
     // A copy that was appended to is complete, and deliberately omits the entries after the
     // source's valid prefix.
-    let end = isAppendedTo ? old.scan?.end.index ?? 0 : old.known.readable
-    if end > new.known.last { uncopied.append(new.known.last + 1...end) }
+    let end = isAppendedTo ? old.scan?.end.index ?? 0 : old.extent.readable
+    if end > new.extent.last { uncopied.append(new.extent.last + 1...end) }
   }
 
   /// Returns the indexes, from `start` onward, that `links[i]` should provide.
-  private func span(_ i: Int, from start: LogIndex) -> ClosedRange<LogIndex>? {
+  private func indexRange(_ i: Int, from start: LogIndex) -> ClosedRange<LogIndex>? {
     let lower = max(links[i].firstIndex, start)
-    let upper = i + 1 < links.count ? links[i + 1].firstIndex - 1 : links[i].known.last
+    let upper = i + 1 < links.count ? links[i + 1].firstIndex - 1 : links[i].extent.last
     return lower <= upper ? lower...upper : nil
   }
 
   /// Returns the missing or damaged ranges from `start` onward, and the last index known to have
   /// existed.
-  private func damage(
+  private func missingRanges(
     from start: LogIndex
   ) -> (ranges: [ClosedRange<LogIndex>], last: LogIndex) {
     var ranges: [ClosedRange<LogIndex>] = []
     if let first = links.first?.firstIndex, first > start { ranges.append(start...first - 1) }
     for (i, link) in links.enumerated() {
-      if i > 0, let index = Self.staleEnd(links[i - 1], before: link), index >= start {
+      if i > 0, let index = Self.staleLastIndex(links[i - 1], before: link), index >= start {
         ranges.append(index...index)
       }
-      guard let span = span(i, from: start) else { continue }
-      ranges += link.missing(in: span, isLast: i == links.count - 1, stop)
+      guard let span = indexRange(i, from: start) else { continue }
+      ranges += link.missingRanges(in: span, isLast: i == links.count - 1, shutdown)
     }
-    var last = max(start - 1, links.last.map { max($0.known.last, $0.firstIndex - 1) } ?? 0)
+    var last = max(start - 1, links.last.map { max($0.extent.last, $0.firstIndex - 1) } ?? 0)
     if let lastUncopied = uncopied.map(\.upperBound).max(), lastUncopied > last {
       ranges.append(last + 1...lastUncopied)
       last = lastUncopied
@@ -310,9 +316,9 @@ struct SegmentChain {
   ///
   /// The entry is stale if its term is lower than the previous term in the header of `next`. A
   /// frame that is now lost must have replaced it.
-  private static func staleEnd(_ link: ChainLink, before next: ChainLink) -> LogIndex? {
+  private static func staleLastIndex(_ link: ChainLink, before next: ChainLink) -> LogIndex? {
     let index = next.firstIndex - 1
-    guard !link.isVouched, let scan = link.scan,
+    guard !link.hasTrustedRecord, let scan = link.scan,
       index >= link.firstIndex, index <= scan.end.index,
       scan.term(at: index) < next.header.previousTerm
     else { return nil }
@@ -322,11 +328,11 @@ struct SegmentChain {
   /// Whether the log may have contained entries after the last known index.
   private var isOpenEnded: Bool {
     guard let link = links.last else { return false }
-    if link.isOpenEnded(stop) { return true }
+    if link.isOpenEnded(shutdown) { return true }
     // A segment is sealed only after its successor exists, so a footer on the last segment implies
     // a missing segment.
-    return link.footer != nil && !link.isVouched
-      && !setAside.contains { $0.sequence > link.sequence }
+    return link.footer != nil && !link.hasTrustedRecord
+      && !excluded.contains { $0.sequence > link.sequence }
   }
 
   /// Selects the entries to keep from `start` onward and computes the losses.
@@ -336,12 +342,12 @@ struct SegmentChain {
   func select(
     _ keep: RepairPlan.Keep, from start: LogIndex, isCompacted: Bool
   ) -> Selection {
-    var (damage, last) = damage(from: start)
-    var losses = strays.flatMap { unplaced($0, start, last, isCompacted: isCompacted) }
+    var (damage, last) = missingRanges(from: start)
+    var losses = orphans.flatMap { rangesOutsideLog($0, start, last, isCompacted: isCompacted) }
       .map(Loss.init)
     var first = start
     if isOpenEnded { losses.append(Loss(first: last + 1)) }
-    losses += hidden.map { Loss(first: isCompacted ? max($0, start) : $0) }
+    losses += overlappingPlaceholderStarts.map { Loss(first: isCompacted ? max($0, start) : $0) }
     if let range = damage.first, range.lowerBound <= first {
       losses.append(Loss(range))
       first = range.upperBound + 1
@@ -369,11 +375,11 @@ struct SegmentChain {
 
   /// Returns the entries of an orphan that are outside the log's range and were neither compacted
   /// nor truncated by a later segment.
-  private func unplaced(
+  private func rangesOutsideLog(
     _ link: ChainLink, _ start: LogIndex, _ last: LogIndex, isCompacted: Bool
   ) -> [ClosedRange<LogIndex>] {
     let later = links.filter { $0.sequence > link.sequence }.map(\.firstIndex)
-    let (lower, upper) = (link.firstIndex, min(link.known.readable, (later.min() ?? .max) - 1))
+    let (lower, upper) = (link.firstIndex, min(link.extent.readable, (later.min() ?? .max) - 1))
     guard lower <= upper else { return [] }
     var ranges: [ClosedRange<LogIndex>] = []
     if !isCompacted, lower < start { ranges.append(lower...min(upper, start - 1)) }

@@ -16,7 +16,7 @@ package struct SegmentEvidence: Sendable {
   /// The segment's frames, or `nil` if they were not scanned.
   package var scan: SegmentScan?
   /// The part of `scan` that recovery retains. Truncations in the discarded tail are not applied.
-  package internal(set) var counted: SegmentScan?
+  package internal(set) var retainedScan: SegmentScan?
   /// Whether this is the last segment, which receives appends.
   package var isActive: Bool
   /// Whether the header uses a newer feature that this version can read but not write.
@@ -28,13 +28,13 @@ package struct SegmentEvidence: Sendable {
   /// The unreadable byte ranges of the header and footer.
   package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
   /// Whether the file exists but cannot be read at all.
-  package var isUnopenable: Bool { failure?.isWhole == true }
+  package var isUnopenable: Bool { failure?.affectsEntireFile == true }
 }
 
 /// The result of reading a log file that is not listed in the manifest.
-package struct UnknownEvidence: Sendable {
+package struct UnlistedFileEvidence: Sendable {
   package var file: FileInfo
-  package var content: UnknownFile
+  package var content: UnlistedFileKind
   /// The header and frames, if the file is a segment of this log with a valid header.
   package var scan: SegmentScan?
   package var detail: String
@@ -45,7 +45,7 @@ package struct UnknownEvidence: Sendable {
 
   /// False if the name or header shows that the file is a segment other than the first of a new
   /// log.
-  fileprivate var mayBeFirst: Bool {
+  fileprivate var mayBeFirstSegment: Bool {
     guard let name = SegmentName(file.name) else { return true }
     let header = scan?.header
     return name.sequence <= 1 && name.firstIndex <= 1 && header?.sequence ?? 1 <= 1
@@ -57,11 +57,11 @@ package struct UnknownEvidence: Sendable {
 public enum ScanDepth: Sendable {
   /// Reads only the data that recovery needs. For an intact sealed segment, that is the header and
   /// the footer without its batch index.
-  case opening
+  case recovery
   /// Also reads the batch index of every sealed segment.
   case batchIndexes
   /// Reads and verifies every frame of the log.
-  case everything
+  case full
 }
 
 /// The observed state of a log directory, which is the input to `Diagnosis`.
@@ -77,9 +77,9 @@ package struct DirectoryEvidence: Sendable {
   /// The two copies of the hard state.
   package var votes: [VoteCopy]
   package var segments: [SegmentEvidence] = []
-  package var unknown: [UnknownEvidence] = []
+  package var unlistedFiles: [UnlistedFileEvidence] = []
   /// Files that do not belong to the log.
-  package var strangers: [FileInfo] = []
+  package var unrecognizedFiles: [FileInfo] = []
   /// Whether a writer has the directory locked.
   package var isLive: Bool
 
@@ -87,7 +87,9 @@ package struct DirectoryEvidence: Sendable {
   /// with a clean tail is preferred.
   package var manifest: ManifestScan? {
     let usable = manifests.compactMap(\.scan)
-    return usable.max { ($0.number, $0.isClean ? 1 : 0) < ($1.number, $1.isClean ? 1 : 0) }
+    return usable.max {
+      ($0.lastEditNumber, $0.isClean ? 1 : 0) < ($1.lastEditNumber, $1.isClean ? 1 : 0)
+    }
   }
 
   /// Whether the directory belongs to a cluster member, as shown by a vote file or by the presence
@@ -99,10 +101,12 @@ package struct DirectoryEvidence: Sendable {
     hasSnapshot || votes.contains { $0.file?.isClusterMember == true }
   }
   /// Whether the directory belongs to a cluster member or to a node that is still bootstrapping.
-  package var isOfNode: Bool { isClusterMember || files.contains { $0.name == Names.forming } }
+  package var belongsToNode: Bool {
+    isClusterMember || files.contains { $0.name == FileNames.bootstrap }
+  }
   package var hasSnapshot: Bool { files.contains { SnapshotName($0.name) != nil } }
 
-  var stop: BreakFacts.Stop {
+  var shutdown: BreakFacts.Shutdown {
     isLive ? .live : manifest?.state.isClosed == true ? .clean : .unclean
   }
 
@@ -111,7 +115,7 @@ package struct DirectoryEvidence: Sendable {
     var names = zip(ManifestHeader.names, manifests)
       .filter { $0.1.scan?.isWritable == false }.map(\.0)
     names += segments.filter(\.isReadOnly).map(\.record.fileName)
-    return names + unknown.filter { $0.scan?.header.isReadOnly == true }.map(\.file.name)
+    return names + unlistedFiles.filter { $0.scan?.header.isReadOnly == true }.map(\.file.name)
   }
 
   /// Whether the directory shows any sign of a previously initialized log, such as a batch or a
@@ -119,13 +123,13 @@ package struct DirectoryEvidence: Sendable {
   ///
   /// An interrupted initialization leaves only vote files of generation 0 and an empty first
   /// segment.
-  var isBorn: Bool {
+  var isInitialized: Bool {
     segments.contains { ($0.scan?.end.ordinal ?? 1) > 0 }
-      || unknown.contains {
-        $0.content != .empty && $0.content != .unfinished && SegmentName($0.file.name) != nil
+      || unlistedFiles.contains {
+        $0.content != .empty && $0.content != .leftover && SegmentName($0.file.name) != nil
       }
-      || unknown.contains { !$0.mayBeFirst }
-      || files.contains { $0.name == Names.reserve && $0.isRegular }
+      || unlistedFiles.contains { !$0.mayBeFirstSegment }
+      || files.contains { $0.name == FileNames.reserve && $0.isRegular }
       || votes.contains { ($0.file?.generation ?? 0) > 0 || $0.failure != nil }
   }
 }
@@ -135,48 +139,50 @@ public typealias ProgressHandler = (_ done: Int, _ total: Int) -> Void
 
 extension DirectoryEvidence {
   /// The names of auxiliary files in a log directory.
-  package enum Names {
+  package enum FileNames {
     package static let lock = "LOCK"
     package static let quarantine = "quarantine"
     package static let reserve = "reserve"
     /// The file that stores a node's state during cluster bootstrap.
-    package static let forming = "forming"
-    package static let formingTemporary = "forming.tmp"
-    package static func spare(_ number: UInt64) -> String { "spare-\(number)" }
+    package static let bootstrap = "forming"
+    package static let bootstrapTemporary = "forming.tmp"
+    package static func preallocated(_ number: UInt64) -> String { "spare-\(number)" }
 
     /// Returns whether `name` is a temporary or preallocated file of the log. The match is exact
     /// because recovery deletes these files, and a similar name may belong to a user's file.
-    static func isUnfinished(_ name: String) -> Bool {
+    static func isTemporary(_ name: String) -> Bool {
       name == ManifestHeader.temporaryName || name == VoteFile.temporaryName
-        || name == formingTemporary || isSpare(name) || isUnfinishedSegment(name)
+        || name == bootstrapTemporary || isPreallocated(name) || isTemporarySegment(name)
     }
     /// Returns the temporary name of a segment that is being built or received.
-    package static func unfinished(_ segment: String) -> String { segment + temporarySuffix }
+    package static func temporary(_ segment: String) -> String { segment + temporarySuffix }
     /// Returns whether the log can run without this file if, for example, a directory occupies its
     /// name.
-    static func isDispensable(_ name: String) -> Bool {
-      name == reserve || isSpare(name) || isUnfinishedSegment(name)
+    static func isOptional(_ name: String) -> Bool {
+      name == reserve || isPreallocated(name) || isTemporarySegment(name)
     }
-    static func isOurs(_ name: String) -> Bool {
-      name == lock || name == reserve || name == forming || ManifestHeader.names.contains(name)
+    static func isAuxiliaryFile(_ name: String) -> Bool {
+      name == lock || name == reserve || name == bootstrap || ManifestHeader.names.contains(name)
         || VoteFile.names.contains(name)
     }
     /// Returns whether `name` is a subdirectory that is allowed in a new or existing log directory.
-    static func isDirectory(_ name: String) -> Bool { name == quarantine || name == "lost+found" }
+    static func isExpectedDirectory(_ name: String) -> Bool {
+      name == quarantine || name == "lost+found"
+    }
 
     private static let temporarySuffix = ".tmp"
 
-    private static func isUnfinishedSegment(_ name: String) -> Bool {
+    private static func isTemporarySegment(_ name: String) -> Bool {
       name.hasSuffix(temporarySuffix)
         && SegmentName(String(name.dropLast(temporarySuffix.count))) != nil
     }
 
-    package static func isSpare(_ name: String) -> Bool {
+    package static func isPreallocated(_ name: String) -> Bool {
       let prefix = "spare-"
       guard name.hasPrefix(prefix), let number = UInt64(name.dropFirst(prefix.count)) else {
         return false
       }
-      return spare(number) == name
+      return preallocated(number) == name
     }
   }
 
@@ -188,43 +194,46 @@ extension DirectoryEvidence {
   ///   - isLive: Whether a writer has the directory locked. If so, a partially written tail is
   ///     expected.
   ///   - progress: Called after each segment that the manifest lists.
-  package static func gather(
-    _ directory: any StorageDirectory, depth: ScanDepth = .opening, isLive: Bool = false,
+  package static func collect(
+    _ directory: any StorageDirectory, depth: ScanDepth = .recovery, isLive: Bool = false,
     progress: ProgressHandler? = nil
   ) throws(StorageError) -> DirectoryEvidence {
     var evidence = DirectoryEvidence(
       path: directory.path,
-      files: try directory.list().filter { $0.kind != .directory || !Names.isDirectory($0.name) },
+      files: try directory.list().filter {
+        $0.kind != .directory || !FileNames.isExpectedDirectory($0.name)
+      },
       manifests: [], votes: [],
       isLive: isLive)
-    var manifest: ManifestCopy.Reading?
+    var manifest: ManifestCopy.CachedScan?
     for name in ManifestHeader.names {
-      evidence.manifests.append(try ManifestCopy.read(name, in: directory, besides: &manifest))
+      evidence.manifests.append(try ManifestCopy.read(name, in: directory, cache: &manifest))
     }
     for name in VoteFile.names {
       evidence.votes.append(try VoteCopy.read(name, in: directory))
     }
     if let state = evidence.manifest?.state { evidence.checkVotes(against: state) }
     let sizes = Dictionary(evidence.files.map { ($0.name, $0.size) }, uniquingKeysWith: { $1 })
-    let total = sizes.values.reduce(0) { Self.sum($0, $1) }
+    let total = sizes.values.reduce(0) { Self.saturatingSum($0, $1) }
     var done = 0
     let state = evidence.manifest?.state
     let records = state?.segments ?? []
     for (i, record) in records.enumerated() {
-      var segment = try examine(
+      var segment = try readSegment(
         record, group: state!.group, in: directory, isActive: i == records.count - 1,
         depth: depth, listedBytes: sizes[record.fileName])
-      try segment.count(stop: evidence.stop, group: state!.group, in: directory)
+      try segment.computeRetainedScan(
+        shutdown: evidence.shutdown, group: state!.group, in: directory)
       evidence.segments.append(segment)
-      done = Self.sum(done, sizes[record.fileName] ?? 0)
+      done = Self.saturatingSum(done, sizes[record.fileName] ?? 0)
       progress?(done, total)
     }
-    try evidence.gatherUnknown(directory, state: state)
+    try evidence.collectUnlistedFiles(directory, state: state)
     return evidence
   }
 
   /// Adds file sizes for progress reporting. Saturates because a file can report any size.
-  private static func sum(_ a: Int, _ b: Int) -> Int {
+  private static func saturatingSum(_ a: Int, _ b: Int) -> Int {
     let (sum, overflow) = a.addingReportingOverflow(b)
     return overflow ? .max : sum
   }
@@ -242,18 +251,18 @@ extension DirectoryEvidence {
     }
   }
 
-  private static func examine(
+  private static func readSegment(
     _ record: SegmentRecord, group: UID, in directory: any StorageDirectory, isActive: Bool,
     depth: ScanDepth, listedBytes: Int?
   ) throws(StorageError) -> SegmentEvidence {
     var evidence = SegmentEvidence(record: record, isActive: isActive)
     do {
-      try evidence.examine(
+      try evidence.load(
         try directory.open(record.fileName, .read), header: record.header(group: group),
         depth: depth)
     } catch {
       if error.isNotFound { return evidence }
-      guard error.concernsFile else { throw error }
+      guard error.isFileSpecific else { throw error }
       // Record the file as unreadable rather than missing, and continue with the other files.
       evidence = SegmentEvidence(record: record, isActive: isActive)
       evidence.fileBytes = listedBytes ?? 0
@@ -263,95 +272,95 @@ extension DirectoryEvidence {
   }
 
   /// Classifies every file that the manifest does not list.
-  private mutating func gatherUnknown(
+  private mutating func collectUnlistedFiles(
     _ directory: any StorageDirectory, state: ManifestState?
   ) throws(StorageError) {
     let known = Set(segments.map(\.record.fileName))
     let dropped = Set((state?.dropped ?? []).map(\.description))
     for file in files where !known.contains(file.name) {
-      if !file.isRegular, Names.isDispensable(file.name) || dropped.contains(file.name) {
-        strangers.append(file)
+      if !file.isRegular, FileNames.isOptional(file.name) || dropped.contains(file.name) {
+        unrecognizedFiles.append(file)
         continue
       }
       // The log did not create this entry, so report it and let the operator remove it. Manifest
       // and vote copies have their own findings.
-      if !file.isRegular, Names.isOurs(file.name) || Names.isUnfinished(file.name) {
+      if !file.isRegular, FileNames.isAuxiliaryFile(file.name) || FileNames.isTemporary(file.name) {
         let copyNames = ManifestHeader.names + VoteFile.names
-        if !copyNames.contains(file.name) { unknown.append(unopenable(file)) }
+        if !copyNames.contains(file.name) { unlistedFiles.append(nonRegularFileEvidence(file)) }
         continue
       }
-      if Names.isOurs(file.name) { continue }
+      if FileNames.isAuxiliaryFile(file.name) { continue }
       if SegmentName(file.name) != nil, !file.isRegular {
-        unknown.append(unopenable(file))
-      } else if dropped.contains(file.name) || Names.isUnfinished(file.name) {
+        unlistedFiles.append(nonRegularFileEvidence(file))
+      } else if dropped.contains(file.name) || FileNames.isTemporary(file.name) {
         let detail =
           dropped.contains(file.name)
           ? "segment was dropped from the log" : "temporary or preallocated file"
-        unknown.append(UnknownEvidence(file: file, content: .unfinished, detail: detail))
+        unlistedFiles.append(UnlistedFileEvidence(file: file, content: .leftover, detail: detail))
       } else if SegmentName(file.name) != nil {
-        if let unlisted = try examineUnknown(file, in: directory, state: state) {
-          unknown.append(unlisted)
+        if let unlisted = try classifyUnlistedSegment(file, in: directory, state: state) {
+          unlistedFiles.append(unlisted)
         }
       } else {
-        strangers.append(file)
+        unrecognizedFiles.append(file)
       }
     }
   }
 
   /// Returns the evidence for a directory entry that has a log file's name but is not a regular
   /// file.
-  private func unopenable(_ file: FileInfo) -> UnknownEvidence {
+  private func nonRegularFileEvidence(_ file: FileInfo) -> UnlistedFileEvidence {
     let isSegment = SegmentName(file.name) != nil
     var error = StorageError(opening: file, in: path)
-    if file.name == Names.lock {
+    if file.name == FileNames.lock {
       error = StorageError(.lock, path: error.path, errno: error.errno)
     }
-    return UnknownEvidence(
-      file: file, content: .undelivered,
+    return UnlistedFileEvidence(
+      file: file, content: .unreadable,
       detail: isSegment ? "name is reserved for a segment" : "name is reserved for a log file",
       failure: ReadFailure(error))
   }
 
-  private func examineUnknown(
+  private func classifyUnlistedSegment(
     _ info: FileInfo, in directory: any StorageDirectory, state: ManifestState?
-  ) throws(StorageError) -> UnknownEvidence? {
+  ) throws(StorageError) -> UnlistedFileEvidence? {
     do {
-      return try examineUnknown(try directory.open(info.name, .read), info, state: state)
+      return try classifyUnlistedSegment(try directory.open(info.name, .read), info, state: state)
     } catch {
       // A live writer removed the file after the directory was listed.
       if error.isNotFound { return nil }
-      guard error.concernsFile else { throw error }
-      return UnknownEvidence(
-        file: info, content: .undelivered, detail: "unreadable file with a segment name",
+      guard error.isFileSpecific else { throw error }
+      return UnlistedFileEvidence(
+        file: info, content: .unreadable, detail: "unreadable file with a segment name",
         failure: ReadFailure(error))
     }
   }
 
-  private func examineUnknown(
+  private func classifyUnlistedSegment(
     _ file: any StorageFile, _ info: FileInfo, state: ManifestState?
-  ) throws(StorageError) -> UnknownEvidence {
+  ) throws(StorageError) -> UnlistedFileEvidence {
     let headerRead = try file.readTolerantly(Layout.segmentHeader, at: 0)
     var failure: ReadFailure?
-    failure.note(headerRead)
+    failure.record(headerRead)
     let header: SegmentHeader
     do throws(FormatError) {
       header = try SegmentHeader(decoding: headerRead.bytes.span)
     } catch {
       let isNewerFormat = error.code == .unsupported
-      var content: UnknownFile = isNewerFormat ? .newer : .unreadable
+      var content: UnlistedFileKind = isNewerFormat ? .newerFormat : .invalidHeader
       if !isNewerFormat {
         var window = try FileWindow(file)
         // If only zeros follow, the host crashed while writing the header. Unreadable sectors do
         // not count as zeros, because they may contain a frame.
         let isBlank = try window.isZero(from: Layout.segmentHeader)
-        failure = ReadFailure.joining(failure, window.failure)
-        content = isBlank ? .unfinished : failure == nil ? .unreadable : .undelivered
+        failure = ReadFailure.merging(failure, window.failure)
+        content = isBlank ? .leftover : failure == nil ? .invalidHeader : .unreadable
       }
-      return UnknownEvidence(
+      return UnlistedFileEvidence(
         file: info, content: content, detail: error.message, failure: failure)
     }
     if let state, header.group != state.group {
-      return UnknownEvidence(
+      return UnlistedFileEvidence(
         file: info, content: .otherGroup, detail: "segment has group ID \(header.group)")
     }
     var scan = try SegmentScan.scan(file, header: header)
@@ -359,14 +368,14 @@ extension DirectoryEvidence {
     // frames refer to the peer's manifest edits.
     let isFromPeer = SegmentName(info.name).map { $0.sequence != header.sequence } ?? false
     if isFromPeer { scan.manifestEdit = 0 }
-    failure = ReadFailure.joining(failure, scan.failure)
+    failure = ReadFailure.merging(failure, scan.failure)
     let isEmpty = scan.end.ordinal == 0 && scan.breaks.allSatisfy { $0.shape == .zeros }
     let last = segments.last?.scan
-    let content: UnknownFile
+    let content: UnlistedFileKind
     let batches = RangeFormat.count(scan.readableBatches.count, "batch", "batches")
     var detail = "segment with \(batches) is not listed in the manifest"
     if let error = scan.unsupported {
-      content = .newer
+      content = .newerFormat
       detail = error.message
     } else if isEmpty {
       content = .empty
@@ -374,17 +383,17 @@ extension DirectoryEvidence {
     } else if scan.failure != nil {
       // Without the unreadable bytes, a redundant copy cannot be distinguished from part of the
       // log.
-      content = .undelivered
+      content = .unreadable
     } else if header.purpose != .roll {
-      content = isUnfinishedCopy(scan) ? .copy : .stray
+      content = isRedundantCopy(scan) ? .redundantCopy : .orphan
     } else if !isFromPeer, let last, header.previousIndex == last.end.index,
       header.sequence > last.header.sequence
     {
-      content = .continues
+      content = .continuesLog
     } else {
-      content = .stray
+      content = .orphan
     }
-    return UnknownEvidence(
+    return UnlistedFileEvidence(
       file: info, content: content, scan: scan, detail: detail, failure: failure)
   }
 
@@ -400,8 +409,8 @@ extension DirectoryEvidence {
   ///   lost source entries that were only in the page cache, or the manifest was replaced by an
   ///   older version. The two causes are indistinguishable and the first is an ordinary crash, so
   ///   the log opens and the copy is quarantined.
-  private func isUnfinishedCopy(_ scan: SegmentScan) -> Bool {
-    !scan.holdsAppended && scan.isHeld(by: segments.compactMap(\.scan))
+  private func isRedundantCopy(_ scan: SegmentScan) -> Bool {
+    !scan.hasAppendedFrames && scan.isContained(in: segments.compactMap(\.scan))
   }
 }
 
@@ -412,25 +421,27 @@ extension SegmentEvidence {
 
 extension SegmentEvidence {
   /// Returns the decision table's inputs for a break in this segment.
-  func facts(of segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Stop) -> BreakFacts {
+  func facts(of segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Shutdown) -> BreakFacts {
     let watermark = max(record.durableThrough, scan?.durableOrdinal ?? 0)
     return BreakFacts(
-      shape: segmentBreak.shape, later: segmentBreak.later, mark: segmentBreak.ordinal <= watermark ? .atOrBelow : .above,
-      place: isActive ? .active : .ended, stop: shutdown,
-      hidesLater: scan?.mayHideWitness(of: segmentBreak) == true)
+      shape: segmentBreak.shape, later: segmentBreak.later,
+      watermark: segmentBreak.ordinal <= watermark ? .atOrBelow : .above,
+      segment: isActive ? .active : .ended, shutdown: shutdown,
+      mayHaveUnreadableProof: scan?.mayHaveUnreadableProof(for: segmentBreak) == true)
   }
 
   /// Sets `retainedScan` by excluding the tail that recovery would discard.
-  fileprivate mutating func count(
-    stop: BreakFacts.Stop, group: UID, in directory: any StorageDirectory
+  fileprivate mutating func computeRetainedScan(
+    shutdown: BreakFacts.Shutdown, group: UID, in directory: any StorageDirectory
   ) throws(StorageError) {
-    counted = scan
+    retainedScan = scan
     let discardPoint = scan?.breaks.first {
-      $0.shape != .zeros && !Verdict.decide(.segmentBreak(facts(of: $0, stop))).refusesOpening
+      $0.shape != .zeros && !Verdict.decide(.segmentBreak(facts(of: $0, shutdown))).preventsOpen
     }
     guard let scan, let discardPoint, isActive else { return }
     do {
-      counted = try scan.counted(upTo: discardPoint, of: directory.open(record.fileName, .read))
+      retainedScan = try scan.discardingTail(
+        from: discardPoint, of: directory.open(record.fileName, .read))
     } catch {
       // A live writer removed the file after it was scanned.
       guard error.isNotFound else { throw error }
@@ -438,31 +449,31 @@ extension SegmentEvidence {
   }
 
   /// Reads the header, and the footer and frames if `depth` or the segment's state requires them.
-  fileprivate mutating func examine(
+  fileprivate mutating func load(
     _ file: any StorageFile, header expected: SegmentHeader, depth: ScanDepth
   ) throws(StorageError) {
     fileBytes = try file.size()
     let headerRead = try file.readTolerantly(Layout.segmentHeader, at: 0)
-    failure.note(headerRead)
-    examineHeader(headerRead.bytes, expected: expected)
-    guard header == .valid || header == .damaged else { return }
+    failure.record(headerRead)
+    checkHeader(headerRead.bytes, expected: expected)
+    guard header == .valid || header == .corrupt else { return }
     if isActive {
       scan = try SegmentScan.scan(file, header: expected, capacity: record.capacity)
     } else if let seal = record.seal, let end = record.end {
-      try examineFooter(file, seal: seal, header: expected, batchIndex: depth != .opening)
-      if footer == nil || depth == .everything {
+      try loadFooter(file, seal: seal, header: expected, batchIndex: depth != .recovery)
+      if footer == nil || depth == .full {
         scan = try SegmentScan.scan(
           file, header: expected, limit: max(end.offset, footer?.offset ?? 0))
         compareDigest()
       }
-    } else if let end = record.end, !record.isCut || depth == .everything {
+    } else if let end = record.end, !record.hasDiscardedTail || depth == .full {
       scan = try SegmentScan.scan(file, header: expected, limit: end.offset)
     }
     // The frames of a segment written by a peer refer to that peer's manifest edits.
-    if record.author != nil { scan?.manifestEdit = 0 }
+    if record.origin != nil { scan?.manifestEdit = 0 }
   }
 
-  fileprivate mutating func examineHeader(_ bytes: Bytes, expected: SegmentHeader) {
+  fileprivate mutating func checkHeader(_ bytes: Bytes, expected: SegmentHeader) {
     do throws(FormatError) {
       let actual = try SegmentHeader(decoding: bytes.span)
       if actual.group != expected.group {
@@ -476,7 +487,7 @@ extension SegmentEvidence {
         isReadOnly = actual.isReadOnly
       }
     } catch {
-      header = error.code == .unsupported ? .newer : .damaged
+      header = error.code == .unsupported ? .newerFormat : .corrupt
       headerDetail = error.message
     }
   }
@@ -493,7 +504,7 @@ extension SegmentEvidence {
   }
 
   /// Loads the footer if the file size and the footer's digest match the manifest.
-  fileprivate mutating func examineFooter(
+  fileprivate mutating func loadFooter(
     _ file: any StorageFile, seal: SegmentSeal, header: SegmentHeader, batchIndex: Bool
   ) throws(StorageError) {
     guard fileBytes == seal.size else {
@@ -535,7 +546,7 @@ extension SegmentFooter {
         throw FormatError(.truncated, "file is too short for a footer (\(size) bytes)")
       }
       let trailer = try file.readTolerantly(16, at: size - 16)
-      failure.note(trailer)
+      failure.record(trailer)
       let offset = try SegmentFooter.offset(trailer: trailer.bytes.span)
       guard offset < size else {
         throw FormatError(.outOfRange, "footer offset is past the end of the file")
@@ -543,13 +554,14 @@ extension SegmentFooter {
       // The offset may be corrupt. Check it against the footer's own size before allocating a large
       // buffer.
       let firstPage = try file.readTolerantly(min(Layout.page, size - offset), at: offset)
-      failure.note(firstPage)
-      guard try SegmentFooter.size(front: firstPage.bytes.span, at: offset) == size - offset else {
+      failure.record(firstPage)
+      guard try SegmentFooter.size(prefix: firstPage.bytes.span, at: offset) == size - offset else {
         throw FormatError(.inconsistent, "footer does not end at the end of the file")
       }
       if !batchIndex, size - offset > Layout.page {
         do throws(FormatError) {
-          return try SegmentFooter(decoding: firstPage.bytes.span, header: header, batchIndex: false)
+          return try SegmentFooter(
+            decoding: firstPage.bytes.span, header: header, batchIndex: false)
         } catch {
           // If the term runs extend past the first page, read the entire footer below.
           guard error.code == .truncated else { throw error }
@@ -560,8 +572,9 @@ extension SegmentFooter {
           decoding: firstPage.bytes.span, header: header, batchIndex: batchIndex)
       }
       let fullRead = try file.readTolerantly(size - offset, at: offset)
-      failure.note(fullRead)
-      return try SegmentFooter(decoding: fullRead.bytes.span, header: header, batchIndex: batchIndex)
+      failure.record(fullRead)
+      return try SegmentFooter(
+        decoding: fullRead.bytes.span, header: header, batchIndex: batchIndex)
     } catch let error as FormatError {
       throw error
     } catch {

@@ -29,7 +29,7 @@ struct FileWindow {
     if range.lowerBound < start || end > start + buffer.count {
       let count = max(end - range.lowerBound, min(windowBytes, size - range.lowerBound))
       let read = try file.readTolerantly(count, at: range.lowerBound)
-      failure.note(read)
+      failure.record(read)
       start = range.lowerBound
       buffer = read.bytes
     }
@@ -39,7 +39,7 @@ struct FileWindow {
   }
 
   /// Discards the buffer so that the next read sees the file's current contents.
-  mutating func forget() {
+  mutating func discardBuffer() {
     start = 0
     buffer = Bytes()
   }
@@ -51,14 +51,16 @@ struct FileWindow {
   ///
   /// Unreadable sectors count as nonzero unless `skippingUnreadable` is true.
   mutating func isZero(
-    from offset: Int, passingUndelivered skippingUnreadable: Bool = false
+    from offset: Int, skippingUnreadable: Bool = false
   ) throws(StorageError) -> Bool {
     var position = offset
     while position < size {
       let chunk = try bytes(position..<min(position + windowBytes, size))
       if chunk.isEmpty { return true }
       var start = position
-      let skipped = skippingUnreadable ? failure?.within(position..<position + chunk.count)?.unreadable ?? [] : []
+      let skipped =
+        skippingUnreadable
+        ? failure?.within(position..<position + chunk.count)?.unreadable ?? [] : []
       for range in skipped {
         if !chunk[start - position..<range.lowerBound - position].span.isZero { return false }
         start = range.upperBound

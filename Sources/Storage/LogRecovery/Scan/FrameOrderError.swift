@@ -27,7 +27,8 @@ extension FrameOrderError: CustomStringConvertible {
     switch self {
     case .ordinalTooLarge(let ordinal, let limit):
       "frame ordinal \(ordinal) exceeds the file's capacity of \(limit) frames"
-    case .ordinalRegressed(let ordinal, let previous): "found frame \(ordinal) after frame \(previous)"
+    case .ordinalRegressed(let ordinal, let previous):
+      "found frame \(ordinal) after frame \(previous)"
     case .unexpectedOrdinal(let ordinal, let expected):
       "found frame \(ordinal), expected frame \(expected)"
     case .brokenChain: "frame is not chained to the previous frame's checksum"
@@ -35,7 +36,8 @@ extension FrameOrderError: CustomStringConvertible {
       "truncation after index \(index) is outside the segment, which ends at \(lastIndex)"
     case .foreignGroup(let group): "batch has the foreign group ID \(group)"
     case .allEntriesSkipped: "frame skips every entry of its batch"
-    case .unexpectedIndex(let index, let expected): "batch starts at index \(index), expected \(expected)"
+    case .unexpectedIndex(let index, let expected):
+      "batch starts at index \(index), expected \(expected)"
     case .termRegressed(let index): "term decreases at index \(index)"
     }
   }

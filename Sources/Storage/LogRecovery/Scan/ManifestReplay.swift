@@ -13,7 +13,7 @@ package struct ManifestReplay {
   private var next: [Int] = []
   private var previous: [Int] = []
   /// The position in `records` of each current segment.
-  private var places: [UID: Int] = [:]
+  private var positions: [UID: Int] = [:]
   /// The names of the current segments.
   private var names: Set<SegmentName> = []
   /// The names of dropped segments whose deletion has not been recorded yet.
@@ -23,7 +23,7 @@ package struct ManifestReplay {
   private var dropped: [SegmentName] = []
   /// For each deleted file, the length of `dropped` when the deletion was recorded. Earlier
   /// occurrences of that name in `dropped` are obsolete.
-  private var forgotten: [SegmentName: Int] = [:]
+  private var deletedAt: [SegmentName: Int] = [:]
   /// The segments to revalidate because the current edit changed them or dropped their predecessor.
   private var touched: [Int] = []
 
@@ -42,7 +42,7 @@ package struct ManifestReplay {
       state.segments.append(records[i])
       i = next[i]
     }
-    state.dropped = dropped.enumerated().filter { $0.offset >= forgotten[$0.element] ?? 0 }
+    state.dropped = dropped.enumerated().filter { $0.offset >= deletedAt[$0.element] ?? 0 }
       .map(\.element)
     return state
   }
@@ -58,7 +58,7 @@ package struct ManifestReplay {
     switch change {
     case .identity where first != Self.none:
       throw FormatError(.inconsistent, "manifest identity is set after initialization")
-    case .identity, .opened, .first: try base.apply(change)
+    case .identity, .opened, .logStart: try base.apply(change)
     case .closed(let uid, let ordinal):
       guard last != Self.none, records[last].uid == uid else {
         throw FormatError(.inconsistent, "close record does not refer to the last segment")
@@ -67,20 +67,20 @@ package struct ManifestReplay {
       base.isClosed = true
     case .added(let record): try add(record)
     case .ended(let uid, let end, let isCut):
-      let i = try place(of: uid)
-      try records[i].finish(at: end, isCut: isCut)
+      let i = try position(of: uid)
+      try records[i].finish(at: end, hasDiscardedTail: isCut)
       touched.append(i)
     case .sealed(let uid, let seal):
-      try records[try place(of: uid)].seal(as: seal)
-    case .replaced(let uid, let record): try replace(try place(of: uid), by: record)
-    case .dropped(let uid): remove(try place(of: uid), uid)
+      try records[try position(of: uid)].seal(as: seal)
+    case .replaced(let uid, let record): try replace(try position(of: uid), by: record)
+    case .dropped(let uid): remove(try position(of: uid), uid)
     case .droppedName(let name):
       guard !names.contains(name) else {
         throw FormatError(.inconsistent, "segment \(name) is listed as both current and dropped")
       }
       drop(name)
-    case .forgotten(let name):
-      forgotten[name] = dropped.count
+    case .deleted(let name):
+      deletedAt[name] = dropped.count
       droppedNames.remove(name)
     }
   }
@@ -91,14 +91,14 @@ package struct ManifestReplay {
         .inconsistent, "segment \(record.fileName) is not contiguous with the previous segment")
     }
     try record.validate()
-    guard places[record.uid] == nil, !droppedNames.contains(record.name),
+    guard positions[record.uid] == nil, !droppedNames.contains(record.name),
       names.insert(record.name).inserted
-    else { throw record.isThereTwice }
+    else { throw record.duplicateError }
     let i = records.count
     records.append(record)
     previous.append(last)
     next.append(Self.none)
-    places[record.uid] = i
+    positions[record.uid] = i
     if last == Self.none { first = i } else { next[last] = i }
     last = i
     touched.append(i)
@@ -106,14 +106,14 @@ package struct ManifestReplay {
 
   private mutating func replace(_ i: Int, by record: SegmentRecord) throws(FormatError) {
     let old = records[i]
-    try old.validate(successor: record)
-    guard places[record.uid] == nil, !droppedNames.contains(record.name),
+    try old.validate(replacement: record)
+    guard positions[record.uid] == nil, !droppedNames.contains(record.name),
       names.insert(record.name).inserted
-    else { throw record.isThereTwice }
-    places[old.uid] = nil
+    else { throw record.duplicateError }
+    positions[old.uid] = nil
     names.remove(old.name)
     drop(old.name)
-    places[record.uid] = i
+    positions[record.uid] = i
     records[i] = record
     touched.append(i)
   }
@@ -122,7 +122,7 @@ package struct ManifestReplay {
     let (before, after) = (previous[i], next[i])
     if before == Self.none { first = after } else { next[before] = after }
     if after == Self.none { last = before } else { previous[after] = before }
-    places[uid] = nil
+    positions[uid] = nil
     names.remove(records[i].name)
     drop(records[i].name)
     // A link to itself identifies a removed record.
@@ -135,8 +135,8 @@ package struct ManifestReplay {
     droppedNames.insert(name)
   }
 
-  private func place(of uid: UID) throws(FormatError) -> Int {
-    guard let i = places[uid] else {
+  private func position(of uid: UID) throws(FormatError) -> Int {
+    guard let i = positions[uid] else {
       throw FormatError(.inconsistent, "segment \(uid) is not in the manifest")
     }
     return i
@@ -147,7 +147,7 @@ package struct ManifestReplay {
   private func validate() throws(FormatError) {
     for i in touched where previous[i] != i {
       try validate(i)
-      if next[i] != Self.none { try validateJoint(next[i]) }
+      if next[i] != Self.none { try validateContinuity(next[i]) }
     }
     // Check the log-wide invariants on a reduced state that contains only the first segment.
     var reduced = base
@@ -167,12 +167,12 @@ package struct ManifestReplay {
 
   /// Validates a segment's end and its continuity with the previous segment.
   private func validate(_ i: Int) throws(FormatError) {
-    try validateJoint(i)
+    try validateContinuity(i)
     guard let end = records[i].end else { return }
     try ManifestState.validate(end, of: records[i])
   }
 
-  private func validateJoint(_ i: Int) throws(FormatError) {
+  private func validateContinuity(_ i: Int) throws(FormatError) {
     guard previous[i] != Self.none else { return }
     let (before, segment) = (records[previous[i]], records[i])
     guard before.end?.index == segment.previousIndex else {

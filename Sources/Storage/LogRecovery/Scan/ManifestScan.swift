@@ -9,11 +9,11 @@ package struct ManifestScan: Sendable {
     /// Only zeros follow, or the file ends.
     case clean
     /// Nonzero bytes follow that do not form a valid edit.
-    case damaged(FormatError)
+    case corrupt(FormatError)
   }
 
   /// The number of the last valid edit.
-  package var number: UInt64
+  package var lastEditNumber: UInt64
   /// The state after applying all valid edits.
   package var state: ManifestState
   package var tail: Tail
@@ -30,7 +30,7 @@ package struct ManifestScan: Sendable {
 
   package var isClean: Bool { tail == .clean }
   /// Whether unreadable bytes after the last valid edit may contain more edits.
-  package var hidesTail: Bool { !isClean && unreadable.contains { $0.upperBound > end } }
+  package var hasUnreadableTail: Bool { !isClean && unreadable.contains { $0.upperBound > end } }
 }
 
 /// The result of reading one copy of the manifest.
@@ -69,18 +69,18 @@ extension ManifestCopy {
   package static func read(
     _ name: String, in directory: any StorageDirectory
   ) throws(StorageError) -> ManifestCopy {
-    var cache: Reading?
-    return try read(name, in: directory, besides: &cache)
+    var cache: CachedScan?
+    return try read(name, in: directory, cache: &cache)
   }
 
   /// The raw bytes of a copy and the result of decoding them.
-  typealias Reading = (bytes: Bytes, scan: ManifestScan)
+  typealias CachedScan = (bytes: Bytes, scan: ManifestScan)
 
   /// Reads the manifest file `name`, reusing the scan in `cache` if the bytes are identical.
   ///
   /// The two copies are usually identical, so this avoids replaying the edits twice.
   static func read(
-    _ name: String, in directory: any StorageDirectory, besides cache: inout Reading?
+    _ name: String, in directory: any StorageDirectory, cache: inout CachedScan?
   ) throws(StorageError) -> ManifestCopy {
     let contents: TolerantRead
     do {
@@ -93,11 +93,11 @@ extension ManifestCopy {
       contents = try file.readTolerantly(size, at: 0)
     } catch {
       if error.isNotFound { return .missing }
-      guard error.concernsFile else { throw error }
+      guard error.isFileSpecific else { throw error }
       return .unreadable(ReadFailure(error))
     }
     var failure: ReadFailure?
-    failure.note(contents)
+    failure.record(contents)
     if failure == nil, let cache, cache.bytes == contents.bytes { return .usable(cache.scan) }
     do throws(FormatError) {
       var scan = try scan(contents.bytes)
@@ -123,7 +123,7 @@ extension ManifestCopy {
       if rest[0..<min(Layout.sector, rest.count)].span.isZero, rest.span.isZero { break }
       do throws(FormatError) {
         let next = try ManifestEdit.decode(rest.span)
-        guard next.edit.number == header.firstNumber + UInt64(edits.count),
+        guard next.edit.number == header.firstEditNumber + UInt64(edits.count),
           next.previousChecksum == previousChecksum
         else {
           throw FormatError(
@@ -143,17 +143,17 @@ extension ManifestCopy {
         offset += min(next.extent, rest.count)
       } catch {
         if error.code == .unsupported { throw error }
-        tail = .damaged(
+        tail = .corrupt(
           FormatError(error.code, error.message, at: offset + error.offset))
         break
       }
     }
     guard let last = edits.last else {
-      if case .damaged(let error) = tail { throw error }
+      if case .corrupt(let error) = tail { throw error }
       throw FormatError(.truncated, "manifest contains no edits", at: Layout.manifestHeader)
     }
     return ManifestScan(
-      number: last.number, state: replay.state, tail: tail, end: offset, edits: edits,
+      lastEditNumber: last.number, state: replay.state, tail: tail, end: offset, edits: edits,
       fileBytes: bytes.count,
       isWritable: header.features.access(major: header.major) == .readWrite)
   }
@@ -191,7 +191,7 @@ package enum VoteCopy: Hashable, Sendable {
       contents = try file.readTolerantly(Layout.voteFile + 1, at: 0)
     } catch {
       if error.isNotFound { return .missing }
-      guard error.concernsFile else { throw error }
+      guard error.isFileSpecific else { throw error }
       return .unreadable(ReadFailure(error))
     }
     do throws(FormatError) {

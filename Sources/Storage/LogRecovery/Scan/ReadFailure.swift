@@ -19,7 +19,7 @@ public struct ReadFailure: Hashable, Sendable {
   }
 
   /// Whether the file cannot be read at all.
-  public var isWhole: Bool { unreadable.isEmpty }
+  public var affectsEntireFile: Bool { unreadable.isEmpty }
 
   /// Adds byte ranges, merging any that overlap or touch.
   mutating func add(_ ranges: [Range<Int>]) {
@@ -42,7 +42,7 @@ public struct ReadFailure: Hashable, Sendable {
   }
 
   /// Returns the part of this failure that `others` do not cover, or `nil` if that part is empty.
-  func without(_ others: [ReadFailure]) -> ReadFailure? {
+  func subtracting(_ others: [ReadFailure]) -> ReadFailure? {
     var remaining = unreadable
     for excluded in others.flatMap(\.unreadable) {
       remaining = remaining.flatMap { range in
@@ -57,7 +57,7 @@ public struct ReadFailure: Hashable, Sendable {
   }
 
   /// Combines two failures of the same file, keeping the first error.
-  static func joining(_ a: ReadFailure?, _ b: ReadFailure?) -> ReadFailure? {
+  static func merging(_ a: ReadFailure?, _ b: ReadFailure?) -> ReadFailure? {
     guard var joined = a, let b else { return a ?? b }
     joined.add(b.unreadable)
     return joined
@@ -67,17 +67,17 @@ public struct ReadFailure: Hashable, Sendable {
 extension ReadFailure: CustomStringConvertible {
   /// The unreadable ranges and the error, followed by a remedy if one is known.
   public var description: String {
-    if isWhole { return "\(error)\(advice)" }
+    if affectsEntireFile { return "\(error)\(remedy)" }
     let ranges = unreadable.map { "\($0.lowerBound)-\($0.upperBound - 1)" }
     return "read error at bytes \(ranges.joined(separator: ", ")) (\(error.errno))"
   }
 
-  private var advice: String {
+  private var remedy: String {
     if error.isSymbolicLink {
       "; the path is a symbolic link; replace the link with the file it points to"
-    } else if error.isNoRegularFile {
+    } else if error.isNotRegularFile {
       "; the path is not a regular file; restore the original file"
-    } else if error.isDenied {
+    } else if error.isPermissionDenied {
       "; grant the current user read access, or run as the user that owns the log"
     } else {
       ""
@@ -87,8 +87,8 @@ extension ReadFailure: CustomStringConvertible {
 
 extension ReadFailure? {
   /// Adds the unreadable ranges of `read`, if any.
-  mutating func note(_ read: TolerantRead) {
+  mutating func record(_ read: TolerantRead) {
     guard let error = read.error else { return }
-    self = ReadFailure.joining(self, ReadFailure(error, unreadable: read.unreadable))
+    self = ReadFailure.merging(self, ReadFailure(error, unreadable: read.unreadable))
   }
 }

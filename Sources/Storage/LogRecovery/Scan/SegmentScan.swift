@@ -8,18 +8,18 @@ package enum BreakShape: String, Hashable, Sendable, CaseIterable {
   case zeros
   /// The frame is valid, but its body is invalid and has more zero sectors than the frame recorded.
   /// This suggests a torn write.
-  case bodyCutByZeros
+  case bodyTorn
   /// The frame is valid, but its body is invalid and has no unexpected zero sectors.
-  case bodyDamaged
+  case bodyCorrupt
   /// The frame's sector is zero, but nonzero bytes follow.
   case frameMissing
   /// The frame's sector is nonzero and does not contain a valid frame.
-  case frameDamaged
+  case frameCorrupt
   /// The frame is valid, but its ordinal, checksum chain, index, term, group ID or truncation point
   /// is wrong for this position.
   case outOfOrder
   /// The file is shorter than its allocated size, which a crash cannot cause.
-  case fileEnds
+  case fileTruncated
   /// An I/O error prevented reading the frame or part of its body.
   case unreadable
 }
@@ -29,9 +29,9 @@ package enum LaterFrames: String, Hashable, Sendable, CaseIterable {
   /// No valid frame follows.
   case none
   /// Valid frames follow, but none records that the broken frame was synced.
-  case notVouching
+  case inconclusive
   /// A later frame records that the broken frame was synced.
-  case vouching
+  case proveDurable
 }
 
 /// A position in a segment where a valid frame was expected but not found.
@@ -50,26 +50,30 @@ package struct SegmentBreak: Hashable, Sendable {
   ///
   /// Any lost frame may have been a truncation. The value is `nil` if the frame itself, its batch
   /// header or a later frame shows where the log continued.
-  package var uncertainFrom: LogIndex?
+  package var possiblyTruncatedFrom: LogIndex?
   /// If the broken frame truncated the log, the log's last index before that truncation.
-  package var takenBackThrough: LogIndex?
+  package var truncatedThrough: LogIndex?
   /// The byte offset of the next valid frame, if any.
   package var resumesAt: Int?
   /// The information in the broken frame, if only its body is invalid.
-  var word: FrameClaim?
+  var claim: FrameClaim?
   /// A human-readable description of the check that failed.
   package var detail: String
 
   /// Returns the last index lost at this break, or `nil` if it is unknown or later frames are
   /// missing too. `watermark` is the segment's durable watermark.
   func lastIndex(durableThrough watermark: UInt32) -> LogIndex? {
-    hidesFrames(durableThrough: watermark) ? nil : lastIndex
+    isMissingLaterFrames(durableThrough: watermark) ? nil : lastIndex
   }
 
   /// Returns the readable entries before this break that a lost frame may have truncated. The range
   /// starts no earlier than `first`.
-  func uncertain(durableThrough watermark: UInt32, from first: LogIndex) -> ClosedRange<LogIndex>? {
-    guard let lower = uncertainFrom ?? (hidesFrames(durableThrough: watermark) ? first : nil),
+  func possiblyTruncated(durableThrough watermark: UInt32, from first: LogIndex) -> ClosedRange<
+    LogIndex
+  >? {
+    guard
+      let lower = possiblyTruncatedFrom
+        ?? (isMissingLaterFrames(durableThrough: watermark) ? first : nil),
       max(lower, first) < firstIndex
     else { return nil }
     return max(lower, first)...firstIndex - 1
@@ -77,8 +81,8 @@ package struct SegmentBreak: Hashable, Sendable {
 
   /// Returns whether later frames are missing too, with no valid frame after them to bound the
   /// loss.
-  private func hidesFrames(durableThrough watermark: UInt32) -> Bool {
-    resumesAt == nil && (shape == .fileEnds || ordinal < watermark)
+  private func isMissingLaterFrames(durableThrough watermark: UInt32) -> Bool {
+    resumesAt == nil && (shape == .fileTruncated || ordinal < watermark)
   }
 }
 
@@ -89,7 +93,7 @@ struct FrameClaim: Hashable, Sendable {
   /// The byte offset just past the frame.
   var end: Int
   /// Whether a gap in the ordinals shows that preceding frames are missing.
-  var skipsFrames: Bool
+  var followsOrdinalGap: Bool
   /// The index after which the frame truncates the log. The log contained every entry through this
   /// index.
   var truncateAfter: LogIndex?
@@ -99,13 +103,13 @@ struct FrameClaim: Hashable, Sendable {
 
 extension SegmentBreak {
   /// Narrows the lost and possibly truncated ranges, using the first frame that recovery discards.
-  fileprivate mutating func settle(by claim: FrameClaim) {
+  fileprivate mutating func refine(with claim: FrameClaim) {
     if let index = claim.truncateAfter {
       // The discarded truncation is not applied, but it proves that the entries through `index`
       // were still in the log.
-      uncertainFrom = uncertainFrom.map { max($0, index + 1) }
+      possiblyTruncatedFrom = possiblyTruncatedFrom.map { max($0, index + 1) }
     } else if let index = claim.firstIndex {
-      uncertainFrom = nil
+      possiblyTruncatedFrom = nil
       lastIndex = lastIndex ?? max(index, firstIndex) - 1
     }
   }
@@ -142,60 +146,60 @@ package struct SegmentScan: Sendable {
   /// The highest ordinal that a frame in the valid prefix records as synced.
   package internal(set) var durableOrdinal: UInt32 = 0
   /// The highest ordinal that any valid frame records as synced, including frames after a break.
-  package internal(set) var durableOrdinalAnywhere: UInt32 = 0
+  package internal(set) var highestDurableOrdinal: UInt32 = 0
   /// The highest manifest edit number that any valid frame references.
   package internal(set) var manifestEdit: UInt64 = 0
   /// The breaks in file order. Empty if the valid prefix extends to the scan's limit.
   package internal(set) var breaks: [SegmentBreak] = []
   /// The valid batches after the first break, used for reports, salvage and repair.
-  package internal(set) var batchesBehindBreak: [BatchLocation] = []
+  package internal(set) var batchesAfterBreak: [BatchLocation] = []
   /// The lowest truncation point of any frame at or after the first break.
-  package internal(set) var truncatedBehindBreak: LogIndex?
+  package internal(set) var truncationAfterBreak: LogIndex?
   /// All valid batches before and after breaks, excluding truncated entries.
   package var readableBatches: [BatchLocation] {
-    batches.clamped(to: truncatedBehindBreak ?? .max) + batchesBehindBreak
+    batches.clamped(to: truncationAfterBreak ?? .max) + batchesAfterBreak
   }
   /// Set if a frame requires a newer version of raftlog.
   package internal(set) var unsupported: FormatError?
   /// The offsets of frames with corrupt padding, which affects no entries.
-  package internal(set) var paddingDamage: [Int] = []
+  package internal(set) var corruptPaddingOffsets: [Int] = []
   /// The read errors in the scanned part of the file.
   package internal(set) var failure: ReadFailure?
   /// The unreadable byte ranges in the scanned part of the file.
   package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
   /// Returns whether a frame could start in an unreadable sector at or after `offset`. Frames start
   /// only in the first sector of a page.
-  private func mayHideFrame(from offset: Int) -> Bool {
+  private func mayHaveUnreadableFrame(from offset: Int) -> Bool {
     unreadable.contains { range in
-      Layout.pages(max(range.lowerBound - Layout.sector + 1, offset)) < range.upperBound
+      Layout.roundUpToPage(max(range.lowerBound - Layout.sector + 1, offset)) < range.upperBound
     }
   }
   /// Returns whether unreadable bytes could change the verdict for a break.
   ///
   /// They may contain a later frame that proves the broken frame durable. If the broken frame's
   /// length is unknown, they may also be part of that frame.
-  func mayHideWitness(of segmentBreak: SegmentBreak) -> Bool {
+  func mayHaveUnreadableProof(for segmentBreak: SegmentBreak) -> Bool {
     switch segmentBreak.shape {
-    case .frameDamaged, .fileEnds: unreadable.contains { $0.upperBound > segmentBreak.offset }
-    case .zeros, .bodyCutByZeros, .bodyDamaged, .frameMissing, .outOfOrder, .unreadable:
-      mayHideFrame(from: segmentBreak.offset)
+    case .frameCorrupt, .fileTruncated: unreadable.contains { $0.upperBound > segmentBreak.offset }
+    case .zeros, .bodyTorn, .bodyCorrupt, .frameMissing, .outOfOrder, .unreadable:
+      mayHaveUnreadableFrame(from: segmentBreak.offset)
     }
   }
   /// Returns the first unreadable range in the broken frame or in lost frames that may follow it.
-  func withheld(from segmentBreak: SegmentBreak) -> Range<Int>? {
+  func firstUnreadableRange(at segmentBreak: SegmentBreak) -> Range<Int>? {
     // Stop at the end of the broken frame, unless an unreadable frame may follow.
-    let frameEnd = mayHideWitness(of: segmentBreak) ? nil : segmentBreak.word?.end
+    let frameEnd = mayHaveUnreadableProof(for: segmentBreak) ? nil : segmentBreak.claim?.end
     let end = segmentBreak.resumesAt ?? frameEnd ?? .max
     return unreadable.first { $0.overlaps(segmentBreak.offset..<max(end, segmentBreak.offset + 1)) }
   }
   /// The CRC32C of the file up to `end`.
   package internal(set) var digest: UInt32
   /// The frames in the valid prefix.
-  var marks: [FrameBoundary] = []
+  var frames: [FrameBoundary] = []
   /// The valid frames after the first break.
-  var marksBehindBreak: [FrameBoundary] = []
+  var framesAfterBreak: [FrameBoundary] = []
   /// Whether any frame, before or after a break, truncates the log.
-  var holdsTruncation = false
+  var containsTruncation = false
 
   init(header: SegmentHeader, fileBytes: Int) {
     self.header = header
@@ -212,7 +216,7 @@ package struct SegmentScan: Sendable {
     var end = end
     end.termRuns = termRuns
     guard ordinal < end.ordinal else { return end }
-    let frame = ordinal == 0 ? nil : marks[Int(ordinal) - 1]
+    let frame = ordinal == 0 ? nil : frames[Int(ordinal) - 1]
     let last = batches.last { $0.ordinal <= ordinal }
     let index = last?.lastIndex ?? header.previousIndex
     return SegmentEnd(
@@ -227,13 +231,13 @@ package struct SegmentScan: Sendable {
   }
 
   /// Returns whether the valid prefix contains only sync markers after frame `ordinal`.
-  func holdsOnlyMarkers(after ordinal: UInt32) -> Bool {
-    marks.dropFirst(Int(ordinal)).allSatisfy { $0.kind == .marker }
+  func containsOnlyMarkers(after ordinal: UInt32) -> Bool {
+    frames.dropFirst(Int(ordinal)).allSatisfy { $0.kind == .marker }
   }
 
   /// Whether a writer appended frames after the segment joined the log. Appended frames reference a
   /// manifest edit or a synced ordinal, whereas copied frames reference neither.
-  var holdsAppended: Bool { manifestEdit > 0 || durableOrdinalAnywhere > 0 }
+  var hasAppendedFrames: Bool { manifestEdit > 0 || highestDurableOrdinal > 0 }
 
   /// Returns a segment end, on a frame boundary, that keeps only the entries before `index`.
   func end(before index: LogIndex) -> SegmentEnd {
@@ -244,15 +248,18 @@ package struct SegmentScan: Sendable {
 
   /// Returns the entries lost at a break. The loss is open-ended if unreadable frames may follow.
   func loss(at segmentBreak: SegmentBreak, durableThrough watermark: UInt32) -> Loss {
-    let mayHideMore = segmentBreak.resumesAt == nil && mayHideFrame(from: segmentBreak.offset + Layout.page)
+    let mayHideMore =
+      segmentBreak.resumesAt == nil
+      && mayHaveUnreadableFrame(from: segmentBreak.offset + Layout.page)
     return Loss(
-      first: segmentBreak.firstIndex, last: mayHideMore ? nil : segmentBreak.lastIndex(durableThrough: watermark))
+      first: segmentBreak.firstIndex,
+      last: mayHideMore ? nil : segmentBreak.lastIndex(durableThrough: watermark))
   }
 
   /// Returns the entries lost by discarding the rest of the segment, starting at a break.
-  func lossOfCut(at segmentBreak: SegmentBreak, durableThrough watermark: UInt32) -> Loss {
+  func lossIfDiscarded(at segmentBreak: SegmentBreak, durableThrough watermark: UInt32) -> Loss {
     let laterBreaks = breaks.filter { $0.offset > segmentBreak.offset && $0.shape != .zeros }
-    var last = batchesBehindBreak.last { $0.offset > segmentBreak.offset }?.lastIndex ?? 0
+    var last = batchesAfterBreak.last { $0.offset > segmentBreak.offset }?.lastIndex ?? 0
     for current in [segmentBreak] + laterBreaks {
       guard let end = loss(at: current, durableThrough: watermark).last else {
         return Loss(first: segmentBreak.firstIndex)
@@ -264,20 +271,22 @@ package struct SegmentScan: Sendable {
 
   /// Returns the truncated entries that reappear if the rest of the segment is discarded at a
   /// break. They reappear because the frame that truncated them is discarded.
-  func restoredByCut(at segmentBreak: SegmentBreak) -> ClosedRange<LogIndex>? {
-    if segmentBreak == breaks.first, let index = truncatedBehindBreak, index < end.index {
+  func restoredIfDiscarded(at segmentBreak: SegmentBreak) -> ClosedRange<LogIndex>? {
+    if segmentBreak == breaks.first, let index = truncationAfterBreak, index < end.index {
       return index + 1...end.index
     }
-    return segmentBreak.takenBackThrough.map { segmentBreak.firstIndex...max(segmentBreak.firstIndex, $0) }
+    return segmentBreak.truncatedThrough.map {
+      segmentBreak.firstIndex...max(segmentBreak.firstIndex, $0)
+    }
   }
 
   /// Returns whether `others` contain every readable entry of this segment in an identical batch.
   ///
   /// Only the valid prefixes of `others` are searched unless `includingAfterBreaks` is true.
-  func isHeld(by others: [SegmentScan], behindBreaks: Bool = false) -> Bool {
+  func isContained(in others: [SegmentScan], includingAfterBreaks: Bool = false) -> Bool {
     var locations: [BatchIdentity: [BatchLocation]] = [:]
     for other in others {
-      for batch in behindBreaks ? other.readableBatches : other.batches {
+      for batch in includingAfterBreaks ? other.readableBatches : other.batches {
         if let body = other.identity(of: batch) { locations[body, default: []].append(batch) }
       }
     }
@@ -290,7 +299,7 @@ package struct SegmentScan: Sendable {
   }
 
   private func identity(of batch: BatchLocation) -> BatchIdentity? {
-    for boundaries in [marks, marksBehindBreak] {
+    for boundaries in [frames, framesAfterBreak] {
       let i = boundaries.partitioningIndex { $0.offset >= batch.offset }
       if i < boundaries.count, boundaries[i].offset == batch.offset { return boundaries[i].body }
     }
@@ -342,36 +351,39 @@ extension SegmentScan {
 extension SegmentScan {
   /// Returns the scan that results from discarding the file's contents from `discardPoint` onward.
   /// `discardPoint` must be an element of `breaks`.
-  func counted(upTo discardPoint: SegmentBreak, of file: any StorageFile) throws(StorageError) -> SegmentScan
+  func discardingTail(from discardPoint: SegmentBreak, of file: any StorageFile)
+    throws(StorageError) -> SegmentScan
   {
     guard discardPoint == breaks.first else {
       var retained = try SegmentScan.scan(file, header: header, limit: discardPoint.offset)
       // Truncations in the discarded tail do not apply, so take the extent of each loss from the
       // shorter scan.
-      let rescannedBreaks = Dictionary(retained.breaks.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
+      let rescannedBreaks = Dictionary(
+        retained.breaks.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
       retained.breaks = breaks.filter { $0.offset < discardPoint.offset }
       for i in retained.breaks.indices {
         let rescanned = rescannedBreaks[retained.breaks[i].offset]
         retained.breaks[i].lastIndex = rescanned?.lastIndex
-        retained.breaks[i].uncertainFrom = rescanned == nil ? header.firstIndex : rescanned?.uncertainFrom
+        retained.breaks[i].possiblyTruncatedFrom =
+          rescanned == nil ? header.firstIndex : rescanned?.possiblyTruncatedFrom
       }
-      if let claim = discardPoint.word {
-        if claim.skipsFrames, let last = retained.breaks.indices.last {
+      if let claim = discardPoint.claim {
+        if claim.followsOrdinalGap, let last = retained.breaks.indices.last {
           retained.breaks[last].lastIndex = nil
-          retained.breaks[last].uncertainFrom = header.firstIndex
+          retained.breaks[last].possiblyTruncatedFrom = header.firstIndex
         }
-        for i in retained.breaks.indices { retained.breaks[i].settle(by: claim) }
+        for i in retained.breaks.indices { retained.breaks[i].refine(with: claim) }
       }
-      retained.durableOrdinalAnywhere = durableOrdinalAnywhere
+      retained.highestDurableOrdinal = highestDurableOrdinal
       retained.manifestEdit = manifestEdit
       return retained
     }
     // Only the valid prefix remains, so a rescan is unnecessary.
     var retained = self
     retained.breaks = []
-    retained.batchesBehindBreak = []
-    retained.marksBehindBreak = []
-    retained.truncatedBehindBreak = nil
+    retained.batchesAfterBreak = []
+    retained.framesAfterBreak = []
+    retained.truncationAfterBreak = nil
     return retained
   }
 

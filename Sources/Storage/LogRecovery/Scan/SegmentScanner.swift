@@ -16,21 +16,21 @@ struct SegmentScanner {
   /// Whether the file is shorter than its allocated size.
   private let isShort: Bool
   /// False if the scan stops at the end of the valid prefix.
-  private let looksBehind: Bool
+  private let scansPastBreaks: Bool
   private var offset = Layout.segmentHeader
   /// Whether the scanner has passed the first break.
-  private var isBroken = false
+  private var isPastBreak = false
   private var expectedOrdinal: UInt32 = 1
   /// The highest possible ordinal, given that each frame occupies at least one page.
   private let ordinalMax: UInt32
   /// The best estimate of the next entry's index. Used only after a break.
   private var nextIndex: LogIndex = 0
   /// The positions in `scan.breaks` of breaks whose last lost index is not known yet.
-  private var unresolved: [Int] = []
+  private var openEndedBreaks: [Int] = []
   /// The positions in `scan.breaks` of breaks that may still conceal a truncation.
-  private var uncertain: [Int] = []
+  private var possibleTruncations: [Int] = []
   /// The valid frames after the first break, or `nil` before a break is found.
-  private var witnesses: TrailingFrames?
+  private var trailingFrames: TrailingFrames?
 
   init(
     _ file: any StorageFile, header: SegmentHeader, limit: Int?, capacity: Int?
@@ -41,7 +41,7 @@ struct SegmentScanner {
     seed = header.seed
     isShort = window.size < capacity ?? 0
     self.limit = min(limit ?? Int.max, window.size)
-    looksBehind = true
+    scansPastBreaks = true
     // Use the expected header, because recovery restores a corrupt header before sealing the file.
     scan.digest = CRC32C.checksum(header.encoded().span)
   }
@@ -55,13 +55,13 @@ struct SegmentScanner {
     expectedOrdinal = scan.end.ordinal + 1
     self.scan = scan
     self.scan.breaks = []
-    self.scan.batchesBehindBreak = []
-    self.scan.marksBehindBreak = []
-    self.scan.truncatedBehindBreak = nil
+    self.scan.batchesAfterBreak = []
+    self.scan.framesAfterBreak = []
+    self.scan.truncationAfterBreak = nil
     self.scan.fileBytes = window.size
     isShort = false
     limit = window.size
-    looksBehind = false
+    scansPastBreaks = false
   }
 
   /// Returns the file's page count. The size is limited to twice the maximum segment size so that
@@ -73,30 +73,30 @@ struct SegmentScanner {
   mutating func run() throws(StorageError) {
     defer {
       let failure = window.failure?.within(Layout.segmentHeader..<max(limit, Layout.segmentHeader))
-      scan.failure = ReadFailure.joining(scan.failure, failure)
+      scan.failure = ReadFailure.merging(scan.failure, failure)
     }
     // Also check the position at the end of the file, to detect a file that is too short.
     while offset < limit || limit == window.size {
-      switch try examine(offset) {
+      switch try readFrame(offset) {
       case .frame(let frame, let batch, let bytes):
         accept(frame, batch, bytes)
       case .unsupported(let error):
         scan.unsupported = error
         return
       case .broken(let shape, let frame, let body, let detail):
-        guard try passBreak(shape, frame, body, detail) else { return }
+        guard try recordBreak(shape, frame, body, detail) else { return }
       }
     }
   }
 
-  private enum Examination {
+  private enum FrameResult {
     case frame(Frame, Batch?, Bytes)
     case unsupported(FormatError)
     case broken(BreakShape, Frame?, BatchHeader?, String)
   }
 
   /// Reads and validates the frame at `offset`.
-  private mutating func examine(_ offset: Int) throws(StorageError) -> Examination {
+  private mutating func readFrame(_ offset: Int) throws(StorageError) -> FrameResult {
     let page = try window.bytes(offset..<offset + Layout.page)
     let frame: Frame
     do {
@@ -105,7 +105,8 @@ struct SegmentScanner {
       if error.code == .unsupported {
         return .unsupported(FormatError(.unsupported, error.message, at: offset))
       }
-      return try .broken(missingFrame(page), nil, unframedBody(page), error.message)
+      return try .broken(
+        classifyInvalidFrame(page), nil, batchHeaderAfterInvalidFrame(page), error.message)
     }
     if let error = orderError(frame) { return .broken(.outOfOrder, frame, nil, error.description) }
     if !frame.kind.isKnown && !frame.kind.isIgnorable {
@@ -114,10 +115,10 @@ struct SegmentScanner {
     }
     let bytes = try window.bytes(offset..<offset + frame.extent)
     guard frame.kind == .batch else { return .frame(frame, nil, bytes) }
-    return examineBody(frame, bytes)
+    return validateBody(frame, bytes)
   }
 
-  private func examineBody(_ frame: Frame, _ bytes: Bytes) -> Examination {
+  private func validateBody(_ frame: Frame, _ bytes: Bytes) -> FrameResult {
     let available = min(bytes.count, Layout.frame + frame.bodyBytes)
     let body = bytes[min(Layout.frame, available)..<available]
     var header: BatchHeader?
@@ -140,23 +141,23 @@ struct SegmentScanner {
       return .frame(frame, batch, bytes)
     } catch {
       // If the body matches its frame, it uses a newer format and is not corrupt.
-      if error.code == .unsupported, names(frame, body) {
+      if error.code == .unsupported, bodyChecksumMatches(frame, body) {
         return .unsupported(FormatError(.unsupported, error.message, at: offset))
       }
       // Count sectors past the end of the file as unwritten zeros.
       let missing = (frame.extent - bytes.count) / Layout.sector
-      let zeros = bytes.span.zeroPieces(of: Layout.sector) + missing
+      let zeros = bytes.span.countZeroBlocks(ofSize: Layout.sector) + missing
       let isUnreadable = window.isUnreadable(offset..<offset + frame.extent)
       let shape: BreakShape =
         missing > 0 && isShort
-        ? .fileEnds
-        : zeros > frame.blankSectors ? .bodyCutByZeros : isUnreadable ? .unreadable : .bodyDamaged
+        ? .fileTruncated
+        : zeros > frame.blankSectors ? .bodyTorn : isUnreadable ? .unreadable : .bodyCorrupt
       return .broken(shape, frame, header, error.message)
     }
   }
 
   /// Returns whether the checksum field at the start of `body` equals the frame's body checksum.
-  private func names(_ frame: Frame, _ body: Bytes) -> Bool {
+  private func bodyChecksumMatches(_ frame: Frame, _ body: Bytes) -> Bool {
     var reader = ByteReader(body.span)
     guard let checksum = try? reader.u32() else { return false }
     return checksum == frame.bodyChecksum
@@ -164,7 +165,7 @@ struct SegmentScanner {
 
   /// Returns the batch header that follows an invalid frame, if it is valid and has this log's
   /// group ID.
-  private func unframedBody(_ page: Bytes) -> BatchHeader? {
+  private func batchHeaderAfterInvalidFrame(_ page: Bytes) -> BatchHeader? {
     guard page.count > Layout.frame else { return nil }
     let body = page[Layout.frame..<page.count]
     guard let header = try? BatchHeader(decoding: body.span), header.group == scan.header.group
@@ -172,18 +173,18 @@ struct SegmentScanner {
     return header
   }
 
-  private mutating func missingFrame(_ page: Bytes) throws(StorageError) -> BreakShape {
-    guard looksBehind else { return .frameMissing }
+  private mutating func classifyInvalidFrame(_ page: Bytes) throws(StorageError) -> BreakShape {
+    guard scansPastBreaks else { return .frameMissing }
     let sector = page[0..<min(Layout.sector, page.count)]
     if window.isUnreadable(offset..<offset + Layout.sector) { return .unreadable }
-    guard sector.span.isZero else { return .frameDamaged }
+    guard sector.span.isZero else { return .frameCorrupt }
     // A later frame implies nonzero bytes. This shortcut avoids rereading the file for each missing
     // frame.
-    if let witnesses, witnesses.isAny(from: offset) { return .frameMissing }
+    if let trailingFrames, trailingFrames.containsFrame(from: offset) { return .frameMissing }
     // Unreadable sectors are reported separately. They are treated as free space here, because a
     // later frame would have been preceded by a frame at this offset.
-    guard try window.isZero(from: offset, passingUndelivered: true) else { return .frameMissing }
-    return isShort ? .fileEnds : .zeros
+    guard try window.isZero(from: offset, skippingUnreadable: true) else { return .frameMissing }
+    return isShort ? .fileTruncated : .zeros
   }
 
   /// Describes why a frame with a valid checksum does not belong here, or returns `nil` if it does.
@@ -191,7 +192,7 @@ struct SegmentScanner {
     if frame.ordinal > ordinalMax {
       return .ordinalTooLarge(frame.ordinal, limit: ordinalMax)
     }
-    if isBroken {
+    if isPastBreak {
       return frame.ordinal < expectedOrdinal
         ? .ordinalRegressed(frame.ordinal, previous: expectedOrdinal - 1) : nil
     }
@@ -218,7 +219,7 @@ struct SegmentScanner {
   private func orderError(_ frame: Frame, _ rows: BatchRows, _ header: BatchHeader)
     -> FrameOrderError?
   {
-    if isBroken { return nil }
+    if isPastBreak { return nil }
     let last = frame.truncateAfter ?? scan.end.index
     let first = header.firstIndex + LogIndex(frame.skip)
     if first != last + 1 { return .unexpectedIndex(first, expected: last + 1) }
@@ -229,24 +230,24 @@ struct SegmentScanner {
   /// Records a valid frame and advances past it.
   private mutating func accept(_ frame: Frame, _ batch: Batch?, _ bytes: Bytes) {
     scan.manifestEdit = max(scan.manifestEdit, frame.manifestEdit)
-    scan.durableOrdinalAnywhere = max(scan.durableOrdinalAnywhere, frame.durableOrdinal)
+    scan.highestDurableOrdinal = max(scan.highestDurableOrdinal, frame.durableOrdinal)
     // Check only the padding that exists. A short file is reported separately.
     let end = min(frame.extent, bytes.count)
     let padding = min(Layout.frame + frame.bodyBytes, end)..<end
     if !bytes[padding].span.isFilled(with: Layout.padding) {
-      scan.paddingDamage.append(offset)
+      scan.corruptPaddingOffsets.append(offset)
     }
-    if frame.truncateAfter != nil { scan.holdsTruncation = true }
-    if isBroken {
-      acceptBehindBreak(frame, batch)
+    if frame.truncateAfter != nil { scan.containsTruncation = true }
+    if isPastBreak {
+      acceptAfterBreak(frame, batch)
     } else {
-      acceptInChain(frame, batch, bytes)
+      acceptInPrefix(frame, batch, bytes)
     }
     expectedOrdinal = frame.ordinal + 1
     offset += frame.extent
   }
 
-  private mutating func acceptInChain(_ frame: Frame, _ batch: Batch?, _ bytes: Bytes) {
+  private mutating func acceptInPrefix(_ frame: Frame, _ batch: Batch?, _ bytes: Bytes) {
     scan.durableOrdinal = max(scan.durableOrdinal, frame.durableOrdinal)
     if let truncation = frame.truncateAfter { truncate(after: truncation) }
     if let batch, let rows = try? batch.rows() {
@@ -268,13 +269,13 @@ struct SegmentScanner {
       scan.end.index = batch.header.lastIndex
     }
     scan.digest = CRC32C.extend(scan.digest, with: bytes.span)
-    scan.marks.append(mark(frame, batch))
+    scan.frames.append(boundary(frame, batch))
     scan.end.ordinal = frame.ordinal
     scan.end.offset = offset + frame.extent
     scan.end.checksum = frame.checksum
   }
 
-  private func mark(_ frame: Frame, _ batch: Batch?) -> FrameBoundary {
+  private func boundary(_ frame: Frame, _ batch: Batch?) -> FrameBoundary {
     FrameBoundary(
       kind: frame.kind, offset: offset, end: offset + frame.extent, checksum: frame.checksum,
       body: batch?.header.identity)
@@ -288,21 +289,21 @@ struct SegmentScanner {
     scan.end.term = scan.term(at: index)
   }
 
-  private mutating func acceptBehindBreak(_ frame: Frame, _ batch: Batch?) {
-    if frame.ordinal > expectedOrdinal, unresolved.isEmpty {
+  private mutating func acceptAfterBreak(_ frame: Frame, _ batch: Batch?) {
+    if frame.ordinal > expectedOrdinal, openEndedBreaks.isEmpty {
       // The ordinals skip frames whose entries are not known yet.
       scan.breaks[scan.breaks.count - 1].lastIndex = nil
-      unresolved = [scan.breaks.count - 1]
+      openEndedBreaks = [scan.breaks.count - 1]
     }
-    if frame.ordinal > expectedOrdinal { loseFrames() }
-    if let index = frame.truncateAfter { confirm(before: index + 1) }
-    scan.marksBehindBreak.append(mark(frame, batch))
+    if frame.ordinal > expectedOrdinal { recordMissingFrames() }
+    if let index = frame.truncateAfter { recordContinuation(at: index + 1) }
+    scan.framesAfterBreak.append(boundary(frame, batch))
     guard let batch else { return }
     let first = batch.header.firstIndex + LogIndex(frame.skip)
-    confirm(before: first)
-    resolve(before: first)
+    recordContinuation(at: first)
+    endOpenLosses(before: first)
     nextIndex = batch.header.lastIndex + 1
-    scan.batchesBehindBreak.append(
+    scan.batchesAfterBreak.append(
       BatchLocation(
         offset: offset, ordinal: frame.ordinal, firstIndex: first,
         lastIndex: batch.header.lastIndex))
@@ -310,100 +311,104 @@ struct SegmentScanner {
 
   /// Ends the lost range of every unresolved break just before `index`. An unexplained gap in the
   /// indexes is attributed to the most recent break.
-  private mutating func resolve(before index: LogIndex) {
-    if unresolved.isEmpty, index > nextIndex, !scan.breaks.isEmpty {
-      unresolved = [scan.breaks.count - 1]
+  private mutating func endOpenLosses(before index: LogIndex) {
+    if openEndedBreaks.isEmpty, index > nextIndex, !scan.breaks.isEmpty {
+      openEndedBreaks = [scan.breaks.count - 1]
     }
-    for i in unresolved { scan.breaks[i].lastIndex = max(index, scan.breaks[i].firstIndex) - 1 }
-    unresolved = []
+    for i in openEndedBreaks {
+      scan.breaks[i].lastIndex = max(index, scan.breaks[i].firstIndex) - 1
+    }
+    openEndedBreaks = []
   }
 
   /// Records that a valid frame continues the log at `index`.
   ///
   /// This resolves any possible truncation at earlier breaks. Entries before `index` remain in the
   /// log. Any later entries were truncated, either by this frame or by a lost frame.
-  private mutating func confirm(before index: LogIndex) {
-    if index < nextIndex { truncateBehindBreak(after: index - 1) }
-    for i in uncertain { scan.breaks[i].uncertainFrom = nil }
-    uncertain = []
+  private mutating func recordContinuation(at index: LogIndex) {
+    if index < nextIndex { recordTruncation(after: index - 1) }
+    for i in possibleTruncations { scan.breaks[i].possiblyTruncatedFrom = nil }
+    possibleTruncations = []
   }
 
   /// Records that frames are missing after the last break. Any of them may have been a truncation.
-  private mutating func loseFrames() {
-    guard let last = scan.breaks.indices.last, scan.breaks[last].uncertainFrom == nil
+  private mutating func recordMissingFrames() {
+    guard let last = scan.breaks.indices.last, scan.breaks[last].possiblyTruncatedFrom == nil
     else { return }
-    scan.breaks[last].uncertainFrom = scan.header.firstIndex
-    uncertain.append(last)
+    scan.breaks[last].possiblyTruncatedFrom = scan.header.firstIndex
+    possibleTruncations.append(last)
   }
 
   /// Applies a truncation found at or after the first break, leaving the valid prefix unchanged.
-  private mutating func truncateBehindBreak(after index: LogIndex) {
-    scan.truncatedBehindBreak = min(scan.truncatedBehindBreak ?? .max, index)
-    scan.batchesBehindBreak.clamp(to: index)
+  private mutating func recordTruncation(after index: LogIndex) {
+    scan.truncationAfterBreak = min(scan.truncationAfterBreak ?? .max, index)
+    scan.batchesAfterBreak.clamp(to: index)
     nextIndex = min(nextIndex, index + 1)
   }
 
   /// Records a break and advances to the next valid frame. Returns false if the scan should stop.
-  private mutating func passBreak(
+  private mutating func recordBreak(
     _ shape: BreakShape, _ frame: Frame?, _ body: BatchHeader?, _ detail: String
   ) throws(StorageError) -> Bool {
-    guard looksBehind else { return false }
+    guard scansPastBreaks else { return false }
     // A valid frame gives its own length. Otherwise, the next frame may start on any later page.
     let next = offset + (shape == .outOfOrder ? Layout.page : frame?.extent ?? Layout.page)
-    if !isBroken, shape != .zeros, try hasCome(behind: next) { return true }
-    if !isBroken { nextIndex = scan.end.index + 1 }
+    if !isPastBreak, shape != .zeros, try wasWrittenConcurrently(nextOffset: next) { return true }
+    if !isPastBreak { nextIndex = scan.end.index + 1 }
     // Apply a valid frame's truncation even if its body is invalid. Otherwise, readers would see
     // the truncated entries instead of their lost replacements.
     var truncatedThrough: LogIndex?
     if let frame, shape != .outOfOrder {
-      if frame.ordinal > expectedOrdinal { loseFrames() }
+      if frame.ordinal > expectedOrdinal { recordMissingFrames() }
       if let index = frame.truncateAfter {
         if index + 1 < nextIndex { truncatedThrough = nextIndex - 1 }
-        confirm(before: index + 1)
-        scan.holdsTruncation = true
+        recordContinuation(at: index + 1)
+        scan.containsTruncation = true
       }
     }
     var segmentBreak = SegmentBreak(
       shape: shape, offset: offset, ordinal: expectedOrdinal, later: .none, firstIndex: nextIndex,
-      lastIndex: nil, takenBackThrough: truncatedThrough, resumesAt: nil, detail: detail)
+      lastIndex: nil, truncatedThrough: truncatedThrough, resumesAt: nil, detail: detail)
     if let frame, shape != .outOfOrder {
-      segmentBreak.word = FrameClaim(
-        end: next, skipsFrames: frame.ordinal > expectedOrdinal,
+      segmentBreak.claim = FrameClaim(
+        end: next, followsOrdinalGap: frame.ordinal > expectedOrdinal,
         truncateAfter: frame.truncateAfter)
     }
     // The lost frame may have truncated any entry in this segment.
-    if frame == nil || shape == .outOfOrder { segmentBreak.uncertainFrom = scan.header.firstIndex }
+    if frame == nil || shape == .outOfOrder {
+      segmentBreak.possiblyTruncatedFrom = scan.header.firstIndex
+    }
     if shape != .outOfOrder, let body, let frame, frame.skip < body.count {
       // The batch header is intact and identifies the lost entries.
-      confirm(before: body.firstIndex + LogIndex(frame.skip))
+      recordContinuation(at: body.firstIndex + LogIndex(frame.skip))
       segmentBreak.firstIndex = body.firstIndex + LogIndex(frame.skip)
       segmentBreak.lastIndex = body.lastIndex
-      segmentBreak.word?.firstIndex = segmentBreak.firstIndex
+      segmentBreak.claim?.firstIndex = segmentBreak.firstIndex
       // After a truncation, the batch's first index does not show where earlier losses ended.
-      if frame.truncateAfter == nil { resolve(before: segmentBreak.firstIndex) }
+      if frame.truncateAfter == nil { endOpenLosses(before: segmentBreak.firstIndex) }
       nextIndex = body.lastIndex + 1
     } else if shape != .zeros {
-      unresolved.append(scan.breaks.count)
+      openEndedBreaks.append(scan.breaks.count)
     }
     defer {
-      if segmentBreak.uncertainFrom != nil { uncertain.append(scan.breaks.count) }
+      if segmentBreak.possiblyTruncatedFrom != nil { possibleTruncations.append(scan.breaks.count) }
       scan.breaks.append(segmentBreak)
     }
     guard shape != .zeros, offset < window.size else { return false }
-    isBroken = true
+    isPastBreak = true
     let ordinal = expectedOrdinal
     if let frame, shape != .outOfOrder {
       expectedOrdinal = max(expectedOrdinal, frame.ordinal) + 1
     }
-    let later = witnesses?.first(from: next, above: ordinal)
-    if frame == nil, let body, let first = try firstIndex(of: body, before: later) {
-      unresolved.removeLast()
-      segmentBreak.uncertainFrom = nil
+    let later = trailingFrames?.first(from: next, above: ordinal)
+    if frame == nil, let body, let first = try firstLostIndex(of: body, before: later) {
+      openEndedBreaks.removeLast()
+      segmentBreak.possiblyTruncatedFrom = nil
       if first < nextIndex {
-        segmentBreak.takenBackThrough = nextIndex - 1
-        truncateBehindBreak(after: first - 1)
+        segmentBreak.truncatedThrough = nextIndex - 1
+        recordTruncation(after: first - 1)
       }
-      resolve(before: first)
+      endOpenLosses(before: first)
       segmentBreak.firstIndex = first
       segmentBreak.lastIndex = body.lastIndex
       nextIndex = body.lastIndex + 1
@@ -411,7 +416,7 @@ struct SegmentScanner {
     }
     guard let later else { return false }
     segmentBreak.resumesAt = later.offset
-    segmentBreak.later = later.durableOrdinal >= ordinal ? .vouching : .notVouching
+    segmentBreak.later = later.durableOrdinal >= ordinal ? .proveDurable : .inconclusive
     offset = later.offset
     return true
   }
@@ -421,13 +426,13 @@ struct SegmentScanner {
   ///
   /// The scanner may read this frame before a write and later frames after that write, which would
   /// look like corruption. The frame is therefore read again if any valid frame follows it.
-  private mutating func hasCome(behind next: Int) throws(StorageError) -> Bool {
-    let frames = try gatherWitnesses(from: next)
-    if frames.isAny(from: next) {
-      window.forget()
-      if case .frame = try examine(offset) { return true }
+  private mutating func wasWrittenConcurrently(nextOffset next: Int) throws(StorageError) -> Bool {
+    let frames = try collectTrailingFrames(from: next)
+    if frames.containsFrame(from: next) {
+      window.discardBuffer()
+      if case .frame = try readFrame(offset) { return true }
     }
-    witnesses = frames
+    trailingFrames = frames
     return false
   }
 
@@ -442,16 +447,16 @@ struct SegmentScanner {
   ///
   /// The result affects only the reported loss, which an operator must accept before a repair. No
   /// entries are read from the batch, and recovery discards nothing because of it.
-  private mutating func firstIndex(
-    of body: BatchHeader, before later: TrailingFrames.Found?
+  private mutating func firstLostIndex(
+    of body: BatchHeader, before later: TrailingFrames.FrameInfo?
   ) throws(StorageError) -> LogIndex? {
     // The first batch of a copied segment may start before the segment's first index.
     let isFirst = expectedOrdinal == 1
     let first = isFirst ? max(body.firstIndex, scan.header.firstIndex) : body.firstIndex
     guard first >= scan.header.firstIndex, first <= body.lastIndex else { return nil }
     // A gap is plausible only if an earlier break lost an unknown number of entries.
-    guard first <= nextIndex || unresolved.count > 1 else { return nil }
-    let end = offset + Layout.pages(Layout.frame + body.bodyBytes)
+    guard first <= nextIndex || openEndedBreaks.count > 1 else { return nil }
+    let end = offset + Layout.roundUpToPage(Layout.frame + body.bodyBytes)
     if let later {
       return later.offset == end && later.ordinal == expectedOrdinal + 1 ? first : nil
     }
@@ -464,10 +469,10 @@ struct SegmentScanner {
   ///
   /// Pages within another frame's extent are searched too, because a valid frame is evidence of a
   /// write wherever it appears.
-  private mutating func gatherWitnesses(
+  private mutating func collectTrailingFrames(
     from start: Int
   ) throws(StorageError) -> TrailingFrames {
-    var frames: [TrailingFrames.Found] = []
+    var frames: [TrailingFrames.FrameInfo] = []
     var position = start
     while position < limit {
       let page = try window.bytes(position..<position + Layout.frame)

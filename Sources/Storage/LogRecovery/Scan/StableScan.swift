@@ -19,7 +19,7 @@ public struct StableScan: Sendable {
   public var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
   /// The number of scans after which findings are accepted even if the directory keeps changing.
-  private static let looksMax = 5
+  private static let attemptsMax = 5
 
   /// Scans a log directory without locking it.
   ///
@@ -31,7 +31,7 @@ public struct StableScan: Sendable {
   /// - Throws: `StorageError` if an I/O error prevents the scan. Errors confined to one file are
   ///   normally reported as findings.
   public init(
-    _ directory: any StorageDirectory, depth: ScanDepth = .opening,
+    _ directory: any StorageDirectory, depth: ScanDepth = .recovery,
     progress: ProgressHandler? = nil, pause: () -> Void = {}
   ) throws(StorageError) {
     // The findings common to all scans that ran concurrently with a writer, or nil if no scan has.
@@ -39,14 +39,14 @@ public struct StableScan: Sendable {
     for attempt in 1... {
       let wasLive = try directory.isLocked()
       let diagnosis = Diagnosis(
-        try DirectoryEvidence.gather(
+        try DirectoryEvidence.collect(
           directory, depth: depth, isLive: wasLive, progress: progress))
       if diagnosis.findings.isEmpty {
         self.init(diagnosis, [], isLive: wasLive)
         return
       }
       let isLive = try directory.isLocked()
-      let didChange = try Self.hasMoved(diagnosis.evidence, directory)
+      let didChange = try Self.hasChanged(diagnosis.evidence, directory)
       let isUnchanged = isLive == wasLive && !didChange
       if isUnchanged, !isLive {
         self.init(diagnosis, diagnosis.findings, isLive: false)
@@ -54,17 +54,17 @@ public struct StableScan: Sendable {
       }
       let isConfirmed = confirmed != nil
       if wasLive {
-        let seen = Set(Self.damage(diagnosis).map(FindingKey.init))
+        let seen = Set(Self.unexplainedFindings(diagnosis).map(FindingKey.init))
         confirmed = confirmed?.intersection(seen) ?? seen
       }
       let isStable = isUnchanged && isLive && (isConfirmed || confirmed?.isEmpty == true)
-      guard isStable || attempt == Self.looksMax else {
+      guard isStable || attempt == Self.attemptsMax else {
         pause()
         continue
       }
       // If no scan started while a writer held the lock, use the last scan's findings.
       let confirmedFindings = confirmed.map { seen in
-        Self.damage(diagnosis).filter { seen.contains(FindingKey($0)) }
+        Self.unexplainedFindings(diagnosis).filter { seen.contains(FindingKey($0)) }
       }
       self.init(diagnosis, confirmedFindings ?? diagnosis.findings, isLive: isLive)
       return
@@ -79,11 +79,13 @@ public struct StableScan: Sendable {
   }
 
   /// Returns whether a manifest or vote file has changed since `evidence` was collected.
-  private static func hasMoved(
+  private static func hasChanged(
     _ evidence: DirectoryEvidence, _ directory: any StorageDirectory
   ) throws(StorageError) -> Bool {
     for (name, copy) in zip(ManifestHeader.names, evidence.manifests) {
-      if try ManifestCopy.read(name, in: directory).scan?.number != copy.scan?.number {
+      if try ManifestCopy.read(name, in: directory).scan?.lastEditNumber
+        != copy.scan?.lastEditNumber
+      {
         return true
       }
     }
@@ -97,23 +99,24 @@ public struct StableScan: Sendable {
   ///
   /// A writer updates the two manifest or vote copies one after the other. If it crashes in
   /// between, a later scan without a writer reports the mismatch.
-  private static func damage(_ diagnosis: Diagnosis) -> [Finding] {
+  private static func unexplainedFindings(_ diagnosis: Diagnosis) -> [Finding] {
     diagnosis.findings.filter { finding in
       switch finding.verdict {
-      case .badManifestCopy: !isEditUnderWay(diagnosis.evidence)
-      case .badVoteCopy: !isVoteUnderWay(diagnosis.evidence)
+      case .badManifestCopy: !isEditInProgress(diagnosis.evidence)
+      case .badVoteCopy: !isVoteInProgress(diagnosis.evidence)
       default: true
       }
     }
   }
 
-  private static func isEditUnderWay(_ evidence: DirectoryEvidence) -> Bool {
+  private static func isEditInProgress(_ evidence: DirectoryEvidence) -> Bool {
     let scans = evidence.manifests.compactMap(\.scan)
     guard scans.count == 2, scans.allSatisfy(\.isClean) else { return false }
-    return max(scans[0].number, scans[1].number) - min(scans[0].number, scans[1].number) == 1
+    return max(scans[0].lastEditNumber, scans[1].lastEditNumber)
+      - min(scans[0].lastEditNumber, scans[1].lastEditNumber) == 1
   }
 
-  private static func isVoteUnderWay(_ evidence: DirectoryEvidence) -> Bool {
+  private static func isVoteInProgress(_ evidence: DirectoryEvidence) -> Bool {
     let votes = evidence.votes.compactMap { $0.file?.generation }
     return votes.count == 2 && max(votes[0], votes[1]) - min(votes[0], votes[1]) == 1
   }
@@ -125,7 +128,7 @@ public struct StableScan: Sendable {
 /// segment grows.
 private struct FindingKey: Hashable {
   let verdict: Verdict?
-  let refusesOpening: Bool
+  let preventsOpen: Bool
   let file: String
   let offset: Int?
   let detail: String
@@ -133,7 +136,7 @@ private struct FindingKey: Hashable {
   init(_ finding: Finding) {
     let isBreak = if case .segmentBreak = finding.evidence { true } else { false }
     verdict = isBreak ? nil : finding.verdict
-    refusesOpening = finding.verdict.refusesOpening
+    preventsOpen = finding.verdict.preventsOpen
     file = finding.file
     offset = finding.offset
     detail = isBreak ? "" : finding.detail

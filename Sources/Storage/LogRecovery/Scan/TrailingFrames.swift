@@ -3,7 +3,7 @@
 /// The frames are collected in one pass and queried in order of offset and ordinal. This avoids
 /// searching the rest of the file again for each break.
 struct TrailingFrames {
-  struct Found {
+  struct FrameInfo {
     var offset: Int
     /// The frame's ordinal, or `UInt32.max` if the frame uses a newer format.
     var ordinal: UInt32
@@ -11,12 +11,12 @@ struct TrailingFrames {
     var durableOrdinal: UInt32
   }
 
-  private let frames: [Found]
+  private let frames: [FrameInfo]
   /// The position of the first frame that earlier queries have not skipped.
   private var next = 0
 
   /// Creates an index from frames sorted by offset, each with its own `durableOrdinal`.
-  init(_ frames: [Found]) {
+  init(_ frames: [FrameInfo]) {
     var frames = frames
     var highest: UInt32 = 0
     for i in frames.indices.reversed() {
@@ -27,12 +27,12 @@ struct TrailingFrames {
   }
 
   /// Returns whether a frame starts at or after `offset`.
-  func isAny(from offset: Int) -> Bool { frames.last.map { $0.offset >= offset } ?? false }
+  func containsFrame(from offset: Int) -> Bool { frames.last.map { $0.offset >= offset } ?? false }
 
   /// Returns the first frame at or after `offset` with an ordinal greater than `ordinal`.
   ///
   /// Neither argument may decrease between calls.
-  mutating func first(from offset: Int, above ordinal: UInt32) -> Found? {
+  mutating func first(from offset: Int, above ordinal: UInt32) -> FrameInfo? {
     while next < frames.count, frames[next].offset < offset || frames[next].ordinal <= ordinal {
       next += 1
     }

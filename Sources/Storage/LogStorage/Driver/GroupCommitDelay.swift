@@ -16,7 +16,7 @@ package import Synchronization
 ///
 /// A single appender is never delayed.
 package struct GroupCommitDelay {
-  private static let longest = Duration.microseconds(100)
+  private static let delayMax = Duration.microseconds(100)
   /// Disables the delay for some batches after a wait times out.
   package private(set) var backoff = ExponentialBackoff()
 
@@ -34,7 +34,7 @@ package struct GroupCommitDelay {
   ) {
     guard count > 1 else { return }
     if backoff.skipRound() { return }
-    let deadline = monotonicNow() + min(limit, Self.longest)
+    let deadline = monotonicNow() + min(limit, Self.delayMax)
     while arrivals.load(ordering: .relaxed) - start < count {
       if monotonicNow() >= deadline {
         backoff.recordFailure()

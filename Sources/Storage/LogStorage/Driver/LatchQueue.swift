@@ -6,14 +6,14 @@ package import LogIO
 /// them all.
 package struct LatchQueue {
   private struct Entry {
-    let gate: Latch
-    var last: Ticket
-    var waiting: Int
+    let latch: Latch
+    var lastTicket: Ticket
+    var waiterCount: Int
   }
 
   private var entries: [Entry] = []
   /// Whether a job has started since the last latch was created. New waiters then need a new latch.
-  private var isLastShut = true
+  private var needsNewLatch = true
 
   package init() {}
 
@@ -21,31 +21,32 @@ package struct LatchQueue {
 
   /// Registers a waiting thread and returns a latch that opens after `ticket` completes.
   package mutating func join(_ ticket: Ticket) -> Latch {
-    if isLastShut || entries.isEmpty {
-      entries.append(Entry(gate: Latch(), last: ticket, waiting: 0))
-      isLastShut = false
+    if needsNewLatch || entries.isEmpty {
+      entries.append(Entry(latch: Latch(), lastTicket: ticket, waiterCount: 0))
+      needsNewLatch = false
     }
     let i = entries.count - 1
-    entries[i].last = max(entries[i].last, ticket)
-    entries[i].waiting += 1
-    return entries[i].gate
+    entries[i].lastTicket = max(entries[i].lastTicket, ticket)
+    entries[i].waiterCount += 1
+    return entries[i].latch
   }
 
   /// Makes later waiters use a new latch.
-  package mutating func shut() { isLastShut = true }
+  package mutating func endBatch() { needsNewLatch = true }
 
   /// Removes the latches whose tickets are all at or below `written`.
   ///
   /// - Returns: The latches to open, and the number of threads waiting on them.
-  package mutating func takeDone(through written: Ticket) -> (latches: [Latch], waiting: Int) {
-    guard let first = entries.first, first.last <= written else { return ([], 0) }
-    let done = entries.prefix { $0.last <= written }
+  package mutating func removeCompleted(through written: Ticket) -> (latches: [Latch], waiting: Int)
+  {
+    guard let first = entries.first, first.lastTicket <= written else { return ([], 0) }
+    let done = entries.prefix { $0.lastTicket <= written }
     defer { entries.removeFirst(done.count) }
-    return (done.map(\.gate), done.reduce(0) { $0 + $1.waiting })
+    return (done.map(\.latch), done.reduce(0) { $0 + $1.waiterCount })
   }
 
-  package mutating func takeAll() -> [Latch] {
+  package mutating func removeAll() -> [Latch] {
     defer { entries = [] }
-    return entries.map(\.gate)
+    return entries.map(\.latch)
   }
 }

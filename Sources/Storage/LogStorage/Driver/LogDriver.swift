@@ -40,13 +40,13 @@ final class ThreadWaiter: Sendable {
 /// A condition that a caller can wait for.
 enum WaitCondition: Sendable {
   /// The request is written, and also synced if the sync mode requires it.
-  case done(Ticket)
+  case completed(Ticket)
   /// The request is synced.
   case durable(Ticket)
   /// The entry at this index is written, or the truncation count no longer equals `truncations`.
   case readable(LogIndex, truncations: Int)
   /// The write queue can accept more appends.
-  case room
+  case capacity
 }
 
 /// Runs a `LogEngine` under a mutex, executes its jobs on one thread per lane, and notifies
@@ -60,27 +60,27 @@ final class LogDriver: Sendable {
   struct State: ~Copyable {
     var engine: LogEngine
     var waiters = WaiterTable()
-    var gates = LatchQueue()
-    var failed = FailedTickets()
+    var latches = LatchQueue()
+    var failedTickets = FailedTickets()
     /// Whether the writer thread will poll the engine again without being woken.
     var writerIsAwake = true
     var backgroundIsAwake = true
     /// The time at which the sleeping writer thread times out, or `nil` if it has no timeout.
     var writerWakesAt: Duration?
     /// Whether the writer's next job is blocked on the background lane.
-    var writerIsStuck = false
+    var writerIsBlocked = false
     var isStopping = false
     /// The number of running lane threads, plus blocking appenders that are executing a job.
-    var threads = 2
+    var activeThreads = 2
   }
 
   /// The wake-ups and log messages that a state change produces. They are issued after unlocking.
   fileprivate struct Notifications {
     var finished: [WaiterTable.Finished] = []
-    var gates: [Latch] = []
+    var latches: [Latch] = []
     /// The number of tasks and threads whose wait has ended.
     var released = 0
-    var opening = Latch.Opening.done
+    var latchReason = Latch.Reason.done
     var poison: LogError?
     var warnings: [StorageError] = []
     var wakesWriter = false
@@ -129,24 +129,24 @@ final class LogDriver: Sendable {
   ///
   /// - Returns: The result of `body`, and the number of waiters released.
   @discardableResult
-  private func change<Result, Failure: Error>(
+  private func updateState<Result, Failure: Error>(
     _ body: (inout State) throws(Failure) -> Result
   ) throws(Failure) -> (result: Result, released: Int) {
     // Filled in place, because returning it in a tuple with a generic result would copy it.
     var notifications = Notifications()
     let result = try state.withLock { state throws(Failure) in
       let result = try body(&state)
-      state.takeNews(into: &notifications)
+      state.collectNotifications(into: &notifications)
       return result
     }
-    tell(notifications)
+    deliver(notifications)
     return (result, notifications.released)
   }
 
-  private func tell(_ notifications: Notifications) {
+  private func deliver(_ notifications: Notifications) {
     if let poison = notifications.poison { reporter.report(poison: poison) }
     for warning in notifications.warnings { reporter.report(warning: warning) }
-    for latch in notifications.gates { latch.open(notifications.opening) }
+    for latch in notifications.latches { latch.open(notifications.latchReason) }
     for finished in notifications.finished { finished.waiter.finish(finished.result) }
     if notifications.wakesWriter { writerParker.wake() }
     if notifications.wakesBackground { backgroundParker.wake() }
@@ -167,7 +167,7 @@ final class LogDriver: Sendable {
   }
 
   /// The next action of a lane thread.
-  private enum Next {
+  private enum LaneAction {
     case job(DiskJob)
     /// Sleeps until woken, or until the timeout expires if there is one.
     case sleep(Duration?)
@@ -177,7 +177,7 @@ final class LogDriver: Sendable {
   private func runWriter() {
     var commitDelay = GroupCommitDelay()
     loop: while true {
-      switch nextForWriter() {
+      switch nextWriterAction() {
       case .job(let job):
         let start = monotonicNow()
         // Read the counter before the waiters are released and can append again.
@@ -195,8 +195,8 @@ final class LogDriver: Sendable {
 
   private func runBackground() {
     loop: while true {
-      switch nextForBackground() {
-      case .job(let job): execute(job, .background) { $0.writerIsStuck = false }
+      switch nextBackgroundAction() {
+      case .job(let job): execute(job, .background) { $0.writerIsBlocked = false }
       case .sleep: backgroundParker.park()
       case .stop: break loop
       }
@@ -206,8 +206,8 @@ final class LogDriver: Sendable {
 
   private func threadEnded() {
     let isLast = state.withLock { state in
-      state.threads -= 1
-      return state.threads == 0
+      state.activeThreads -= 1
+      return state.activeThreads == 0
     }
     if isLast { idle.open(.done) }
   }
@@ -216,23 +216,23 @@ final class LogDriver: Sendable {
   ///
   /// Finding no job and clearing `writerIsAwake` happen in one critical section, so a later request
   /// always wakes the thread.
-  private func nextForWriter() -> Next {
+  private func nextWriterAction() -> LaneAction {
     let now = monotonicNow()
-    return change { state in
+    return updateState { state in
       if state.isStopping { return .stop }
-      if let job = state.takeWriterJob(now: now) { return .job(job) }
+      if let job = state.nextWriterJob(now: now) { return .job(job) }
       state.writerIsAwake = false
       // A blocking appender that executes its own jobs sets a new deadline after each one. Polling
       // is cheaper than being woken for every deadline.
-      let pollTime = state.engine.isWriting ? now + state.engine.options.markerDelay : nil
+      let pollTime = state.engine.isWriting ? now + state.engine.options.syncMarkerDelay : nil
       state.writerWakesAt = state.engine.deadline ?? pollTime
       return .sleep(state.writerWakesAt.map { $0 - now })
     }.result
   }
 
-  private func nextForBackground() -> Next {
+  private func nextBackgroundAction() -> LaneAction {
     let now = monotonicNow()
-    return change { state in
+    return updateState { state in
       if state.isStopping { return .stop }
       if let job = state.engine.nextJob(.background, now: now) { return .job(job) }
       state.backgroundIsAwake = false
@@ -249,7 +249,7 @@ final class LogDriver: Sendable {
     let executor = lane == .writer ? writerLane : backgroundLane
     let failure = executor.executor.execute(job.steps)
     let now = monotonicNow()
-    return change { state in
+    return updateState { state in
       state.engine.completed(job.id, failure, now: now)
       return body(&state)
     }
@@ -264,14 +264,14 @@ final class LogDriver: Sendable {
       return !state.isStopping
     }
     guard isFirstCall else {
-      _ = stopped.pass()
+      _ = stopped.wait()
       return
     }
     writerParker.wake()
     backgroundParker.wake()
-    _ = idle.pass()
-    let (waiters, latches) = state.withLock { ($0.waiters.removeAll(), $0.gates.takeAll()) }
-    for latch in latches { latch.open(.lookAgain) }
+    _ = idle.wait()
+    let (waiters, latches) = state.withLock { ($0.waiters.removeAll(), $0.latches.removeAll()) }
+    for latch in latches { latch.open(.recheck) }
     for waiter in waiters { waiter.finish(.failure(LogError(.closed, "the log is closed"))) }
     lock.release()
     stopped.open(.done)
@@ -283,57 +283,57 @@ final class LogDriver: Sendable {
   func request<Result>(
     _ body: (inout LogEngine) throws(LogError) -> Result
   ) throws(LogError) -> Result {
-    try change { state throws(LogError) in try body(&state.engine) }.result
+    try updateState { state throws(LogError) in try body(&state.engine) }.result
   }
 
   /// Queues entries for appending, or returns `nil` if the write queue is full.
-  func append(_ entries: Entries) throws(LogError) -> AppendReceipt? {
-    try change { state throws(LogError) in
-      let receipt = try state.take(entries)
+  func append(_ entries: AppendArguments) throws(LogError) -> AppendReceipt? {
+    try updateState { state throws(LogError) in
+      let receipt = try state.enqueue(entries)
       if receipt != nil { arrivals.add(1, ordering: .relaxed) }
       return receipt
     }.result
   }
 
   /// The next action of a thread in `appendBlocking`.
-  fileprivate enum Turn {
-    case over(Result<Void, LogError>)
+  fileprivate enum AppenderAction {
+    case finished(Result<Void, LogError>)
     /// The writer lane is idle, so the calling thread executes the job itself.
-    case carry(DiskJob)
+    case execute(DiskJob)
     case wait(Latch)
   }
 
   /// Appends entries and blocks until they complete. The caller executes writer jobs if the lane is
   /// idle.
-  func appendBlocking(_ entries: Entries) throws(LogError) -> ClosedRange<LogIndex> {
+  func appendBlocking(_ entries: AppendArguments) throws(LogError) -> ClosedRange<LogIndex> {
     while true {
       let now = monotonicNow()
-      let accepted = try change { state throws(LogError) -> (AppendReceipt, Turn)? in
-        guard let receipt = try state.take(entries) else { return nil }
+      let accepted = try updateState { state throws(LogError) -> (AppendReceipt, AppenderAction)? in
+        guard let receipt = try state.enqueue(entries) else { return nil }
         arrivals.add(1, ordering: .relaxed)
-        return (receipt, state.turn(for: receipt.ticket, now: now))
+        return (receipt, state.nextAction(for: receipt.ticket, now: now))
       }.result
       if let (receipt, action) = accepted {
-        try finish(action, for: receipt.ticket)
+        try runToCompletion(action, for: receipt.ticket)
         return receipt.indices
       }
       let waiter = ThreadWaiter()
-      wait(.thread(waiter), for: .room)
+      wait(.thread(waiter), for: .capacity)
       try waiter.wait()
     }
   }
 
-  private func finish(_ first: Turn, for ticket: Ticket) throws(LogError) {
+  private func runToCompletion(_ first: AppenderAction, for ticket: Ticket) throws(LogError) {
     var action = first
     while true {
       switch action {
-      case .over(let result): return try result.get()
-      case .carry(let job):
-        action = execute(job, .writer) { $0.turn(for: ticket, now: monotonicNow()) }.result
+      case .finished(let result): return try result.get()
+      case .execute(let job):
+        action = execute(job, .writer) { $0.nextAction(for: ticket, now: monotonicNow()) }.result
         threadEnded()
       case .wait(let latch):
-        if latch.pass() == .done { return }
-        action = change { $0.turn(for: ticket, now: monotonicNow()) }.result
+        if latch.wait() == .done { return }
+        action = updateState { $0.nextAction(for: ticket, now: monotonicNow()) }.result
       }
     }
   }
@@ -344,9 +344,9 @@ final class LogDriver: Sendable {
   ///
   /// - Returns: A registration to pass to `cancel`, or `nil` if the waiter was already resumed.
   @discardableResult
-  func wait(_ waiter: Waiter, for condition: WaitCondition) -> WaiterTable.Place? {
+  func wait(_ waiter: Waiter, for condition: WaitCondition) -> WaiterTable.Registration? {
     let outcome = state.withLock {
-      state -> (registration: WaiterTable.Place?, result: Result<Void, LogError>?) in
+      state -> (registration: WaiterTable.Registration?, result: Result<Void, LogError>?) in
       if let result = state.outcome(of: condition) { return (nil, result) }
       return (state.waiters.add(waiter, for: condition), nil)
     }
@@ -355,17 +355,17 @@ final class LogDriver: Sendable {
   }
 
   /// Resumes a waiter with a `cancelled` error. Its request, if any, is not withdrawn.
-  func cancel(_ registration: WaiterTable.Place) {
+  func cancel(_ registration: WaiterTable.Registration) {
     let waiter = state.withLock { $0.waiters.remove(registration) }
     let consequence =
-      registration.isOfRequest
+      registration.isForRequest
       ? "the request may still take effect" : "the log was not modified"
     waiter?.finish(.failure(LogError(.cancelled, "the wait was cancelled; \(consequence)")))
   }
 }
 
 /// The arguments of one append.
-struct Entries {
+struct AppendArguments {
   let payloads: [Bytes]
   let kind: EntryKind
   /// The term of the entries, or `nil` for the term of the last entry.
@@ -376,9 +376,9 @@ struct Entries {
 
 extension LogDriver.State {
   /// Queues all of the entries, or returns `nil` if the write queue is full.
-  fileprivate mutating func take(_ entries: Entries) throws(LogError) -> AppendReceipt? {
+  fileprivate mutating func enqueue(_ entries: AppendArguments) throws(LogError) -> AppendReceipt? {
     if isStopping { throw LogError(.closed, "the log is closed") }
-    guard engine.hasRoom || engine.poison != nil else { return nil }
+    guard engine.hasQueueCapacity || engine.poison != nil else { return nil }
     if let expecting = entries.expecting, expecting != engine.lastIndex + 1, engine.poison == nil {
       throw LogError(
         .unexpectedIndex,
@@ -388,51 +388,54 @@ extension LogDriver.State {
     return try engine.append(entries.payloads, kind: entries.kind, term: entries.term)
   }
 
-  fileprivate mutating func takeWriterJob(now: Duration) -> DiskJob? {
+  fileprivate mutating func nextWriterJob(now: Duration) -> DiskJob? {
     guard let job = engine.nextJob(.writer, now: now) else {
       // An idle lane that has work but no job is waiting for the background lane.
-      writerIsStuck = !engine.isWriting && engine.hasWork(.writer)
+      writerIsBlocked = !engine.isWriting && engine.hasWork(.writer)
       return nil
     }
-    gates.shut()
+    latches.endBatch()
     return job
   }
 
   /// Returns the next action of a blocking appender that is waiting for `ticket`.
-  fileprivate mutating func turn(for ticket: Ticket, now: Duration) -> LogDriver.Turn {
-    if let result = outcome(of: .done(ticket)) { return .over(result) }
-    if !writerIsAwake, let job = takeWriterJob(now: now) {
-      threads += 1
-      return .carry(job)
+  fileprivate mutating func nextAction(for ticket: Ticket, now: Duration)
+    -> LogDriver.AppenderAction
+  {
+    if let result = outcome(of: .completed(ticket)) { return .finished(result) }
+    if !writerIsAwake, let job = nextWriterJob(now: now) {
+      activeThreads += 1
+      return .execute(job)
     }
     // Polling for a job may have failed the request because of the quota.
-    takeFailures()
-    if let result = outcome(of: .done(ticket)) { return .over(result) }
-    return .wait(gates.join(ticket))
+    recordFailures()
+    if let result = outcome(of: .completed(ticket)) { return .finished(result) }
+    return .wait(latches.join(ticket))
   }
 
-  private mutating func takeFailures() {
-    for failure in engine.takeFailures() { failed.add(failure) }
+  private mutating func recordFailures() {
+    for failure in engine.drainFailures() { failedTickets.add(failure) }
   }
 
   /// Collects the notifications that have become due since the last call.
-  fileprivate mutating func takeNews(into notifications: inout LogDriver.Notifications) {
+  fileprivate mutating func collectNotifications(into notifications: inout LogDriver.Notifications)
+  {
     notifications.warnings = engine.drainWarnings()
-    takeFailures()
-    let hasFailed = failed.isFresh
+    recordFailures()
+    let hasFailed = failedTickets.hasNewFailures
     if hasFailed { notifications.poison = engine.poison }
-    notifications.finished = settled()
-    failed.isFresh = false
+    notifications.finished = removeFinishedWaiters()
+    failedTickets.hasNewFailures = false
     notifications.released = notifications.finished.count
     if hasFailed || engine.poison != nil {
-      notifications.gates = gates.takeAll()
-      notifications.opening = .lookAgain
-    } else if !gates.isEmpty {
-      let done = gates.takeDone(through: engine.writtenTicket)
-      notifications.gates = done.latches
+      notifications.latches = latches.removeAll()
+      notifications.latchReason = .recheck
+    } else if !latches.isEmpty {
+      let done = latches.removeCompleted(through: engine.writtenTicket)
+      notifications.latches = done.latches
       notifications.released += done.waiting
     }
-    if isWriterWanted {
+    if shouldWakeWriter {
       writerIsAwake = true
       notifications.wakesWriter = true
     }
@@ -445,9 +448,9 @@ extension LogDriver.State {
   /// Whether the sleeping writer thread has new work or an earlier deadline.
   ///
   /// This is `false` while a job is in flight, because completing the job repeats the check.
-  private var isWriterWanted: Bool {
+  private var shouldWakeWriter: Bool {
     guard !writerIsAwake, !engine.isWriting else { return false }
-    if engine.hasWork(.writer) { return !writerIsStuck }
+    if engine.hasWork(.writer) { return !writerIsBlocked }
     guard let deadline = engine.deadline else { return false }
     return writerWakesAt.map { deadline < $0 } ?? true
   }
@@ -457,17 +460,19 @@ extension LogDriver.State {
   /// Returns the result of waiting for `condition`, or `nil` if the caller must keep waiting.
   fileprivate func outcome(of condition: WaitCondition) -> Result<Void, LogError>? {
     switch condition {
-    case .done(let ticket):
-      if let error = failed.error(for: ticket) { return .failure(error) }
+    case .completed(let ticket):
+      if let error = failedTickets.error(for: ticket) { return .failure(error) }
       if ticket <= engine.writtenTicket { return .success(()) }
     case .durable(let ticket):
-      if let error = failed.error(for: ticket) { return .failure(error) }
+      if let error = failedTickets.error(for: ticket) { return .failure(error) }
       if ticket <= engine.durableTicket { return .success(()) }
     case .readable(let index, let truncations):
-      if index <= engine.writtenIndex || truncations != engine.truncations { return .success(()) }
+      if index <= engine.writtenIndex || truncations != engine.truncationCount {
+        return .success(())
+      }
       if engine.isClosed { return .failure(LogError(.closed, "the log is closed")) }
-    case .room:
-      if engine.hasRoom { return .success(()) }
+    case .capacity:
+      if engine.hasQueueCapacity { return .success(()) }
     }
     // Checked last, so that a completed request still succeeds after the log stops or is poisoned.
     if isStopping { return .failure(LogError(.closed, "the log is closed")) }
@@ -475,16 +480,16 @@ extension LogDriver.State {
   }
 
   /// Removes and returns the waiters whose results are known.
-  mutating func settled() -> [WaiterTable.Finished] {
+  mutating func removeFinishedWaiters() -> [WaiterTable.Finished] {
     guard !waiters.isEmpty else { return [] }
     // Each queue is in completion order, so stop at the first waiter that has no result.
     var finished: [WaiterTable.Finished] = []
-    for queue in WaiterTable.Line.allCases {
+    for queue in WaiterTable.QueueKind.allCases {
       while let condition = waiters.first(in: queue), let result = outcome(of: condition) {
         finished.append(.init(waiter: waiters.removeFirst(in: queue), result: result))
       }
     }
-    guard failed.isFresh else { return finished }
+    guard failedTickets.hasNewFailures else { return finished }
     // Requests can fail out of order, so a new failure requires a full scan.
     var table = WaiterTable()
     swap(&table, &waiters)

@@ -16,15 +16,15 @@ package enum LogOpener {
   ) throws(LogError) -> any DirectoryLock {
     try options.validate()
     do {
-      if try !hasLock(directory) {
-        var recoveryOptions = openingOptions(options, group: group)
+      if try !hasLockFile(directory) {
+        var recoveryOptions = makeRecoveryOptions(options, group: group)
         recoveryOptions.isMember = isMember
         _ = try plan(directory, recoveryOptions, seed: seed)
       }
     } catch {
       // If the lock file exists now, the check may have raced with another writer. Ignore its
       // error.
-      guard try hasLock(directory) else { throw error }
+      guard try hasLockFile(directory) else { throw error }
     }
     do {
       return try directory.lock()
@@ -33,10 +33,10 @@ package enum LogOpener {
     }
   }
 
-  private static func hasLock(_ directory: any StorageDirectory) throws(LogError) -> Bool {
+  private static func hasLockFile(_ directory: any StorageDirectory) throws(LogError) -> Bool {
     do {
       if try directory.isLocked() { return true }
-      return try directory.list().contains { $0.name == DirectoryEvidence.Names.lock }
+      return try directory.list().contains { $0.name == DirectoryEvidence.FileNames.lock }
     } catch {
       throw LogError(error)
     }
@@ -63,7 +63,7 @@ package enum LogOpener {
     incarnation: UID? = nil, isMember: Bool = false, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) -> RecoveryPlan {
     try options.validate()
-    var recoveryOptions = openingOptions(options, group: group)
+    var recoveryOptions = makeRecoveryOptions(options, group: group)
     recoveryOptions.incarnation = incarnation
     recoveryOptions.isMember = isMember
     var reported: Set<Finding> = []
@@ -88,11 +88,13 @@ package enum LogOpener {
     }
   }
 
-  private static func openingOptions(_ options: EngineOptions, group: UID?) -> RecoveryOptions {
-    let segmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
+  private static func makeRecoveryOptions(_ options: EngineOptions, group: UID?) -> RecoveryOptions
+  {
+    let segmentBytes = min(options.segmentBytes, options.initialSegmentBytes)
     return RecoveryOptions(
       group: group, segmentBytes: segmentBytes,
-      copyWholeBytesMax: min(256 << 10, segmentBytes / 2), manifestRoom: options.manifestRoom)
+      fullCopyBytesMax: min(256 << 10, segmentBytes / 2),
+      manifestHeadroomBytes: options.manifestHeadroomBytes)
   }
 
   private static func execute(
@@ -112,9 +114,9 @@ package enum LogOpener {
   ) throws(LogError) -> RecoveryPlan {
     do {
       var random = SplitMix64(seed: seed)
-      let evidence = try DirectoryEvidence.gather(directory)
+      let evidence = try DirectoryEvidence.collect(directory)
       // Only the node may write to its log, because the rest of the cluster relies on the contents.
-      guard options.isMember || !evidence.isOfNode else {
+      guard options.isMember || !evidence.belongsToNode else {
         throw RecoveryError(
           .foreign,
           "\(directory.path) belongs to a cluster node and was not modified; append through the "
@@ -134,7 +136,7 @@ package enum LogOpener {
   /// Deletes the reserve to free space for recovery, and returns whether that succeeded.
   private static func releaseReserve(_ directory: any StorageDirectory) -> Bool {
     do {
-      try directory.remove(DirectoryEvidence.Names.reserve)
+      try directory.remove(DirectoryEvidence.FileNames.reserve)
       // A journaling file system may not reuse the freed blocks until the directory is synced.
       try directory.sync(nil)
       return true

@@ -21,7 +21,7 @@ package struct StorageReporter: Sendable {
       case .clean: .info
       // Expected after a crash. No acknowledged data is affected.
       case .recoverable: .notice
-      case .damaged, .lost, .refused, .inputOutput: .error
+      case .corrupt, .lost, .refused, .inputOutput: .error
       }
     logger?.log(
       level: level, "recovery finding",

@@ -34,7 +34,7 @@ package struct SynchronousDriver: ~Copyable {
       throw LogError(error)
     }
     guard engine.durableTicket >= ticket else {
-      throw engine.takeFailures().first?.error ?? engine.poison
+      throw engine.drainFailures().first?.error ?? engine.poison
         ?? LogError(.poisoned, "the log stalled before a request became durable")
     }
   }

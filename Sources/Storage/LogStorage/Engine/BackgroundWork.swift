@@ -7,25 +7,25 @@ enum BackgroundState {
   case busy(JobID, BackgroundWork)
 
   var isIdle: Bool { if case .idle = self { true } else { false } }
-  var isCreatingReserve: Bool { if case .busy(_, .reserve) = self { true } else { false } }
+  var isCreatingReserve: Bool { if case .busy(_, .createReserve) = self { true } else { false } }
 }
 
 /// The purpose of a background job, which determines how the engine handles its result.
 indirect enum BackgroundWork {
   /// Preallocates the next segment.
-  case spare(PreallocatedSegment)
+  case preallocate(PreallocatedSegment)
   /// Writes the footer of an ended segment.
   case seal(UID, SegmentSeal)
   /// Deletes segments that the manifest has dropped.
-  case remove([SegmentName])
+  case deleteSegments([SegmentName])
   /// Creates the reserve file.
-  case reserve
+  case createReserve
   /// Moves a corrupt segment to the quarantine directory after it has been replaced.
   case quarantine(SegmentName)
   /// Writes the replacement for a corrupt segment.
-  case remake(UID)
+  case writeReplacement(UID)
   /// Deletes leftover temporary files.
-  case clean([String])
+  case deleteTemporaryFiles([String])
 }
 
 /// A background job that has not been assigned an ID yet.

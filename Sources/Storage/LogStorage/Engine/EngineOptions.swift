@@ -44,7 +44,7 @@ public struct EngineOptions: Sendable {
   /// MiB.
   ///
   /// Later segments grow fourfold until they reach `segmentBytes`, which also limits this value.
-  public var segmentBytesFirst: Int = 1 << 20
+  public var initialSegmentBytes: Int = 1 << 20
   /// The number of bytes to zero-fill after a small write, up to 1 MiB. The default is 512 KiB.
   ///
   /// Later appends then overwrite initialized blocks, which halves sync latency compared with
@@ -52,7 +52,7 @@ public struct EngineOptions: Sendable {
   /// write that carries the zeros: 512 KiB adds 2 ms on a device that syncs in 0.1 ms.
   ///
   /// Zero fill applies only to `SyncMode.always`. Set this to 0 to disable it.
-  public var zerosAheadBytes: Int = 512 << 10
+  public var zeroFillBytes: Int = 512 << 10
   /// The write size at or above which the log skips zero fill. The default is 32 KiB.
   ///
   /// Zero fill writes every block twice, which would halve the bandwidth available to large writes.
@@ -76,7 +76,7 @@ public struct EngineOptions: Sendable {
   ///
   /// Writes bypass the page cache, so readers at the end of the log rely on this cache to avoid
   /// disk reads. Set this to 0 to disable it.
-  public var recentBytesMax: Int = 1 << 20
+  public var tailCacheBytesMax: Int = 1 << 20
   /// The disk quota, including preallocated space and the reserve. The default is `nil` (no quota).
   ///
   /// An append that would exceed the quota fails with `LogError.Code.quotaExceeded`. The quota must
@@ -92,12 +92,12 @@ public struct EngineOptions: Sendable {
   ///
   /// The marker proves that the last batch was durable. Without it, crash recovery cannot
   /// distinguish corruption in that batch from a torn write.
-  public var markerDelay: Duration = .milliseconds(5)
+  public var syncMarkerDelay: Duration = .milliseconds(5)
   /// The space that each manifest file leaves for future edits, up to 16 MiB. The default is 32
   /// KiB.
   ///
   /// The log rewrites the manifest when this space is used up.
-  public var manifestRoom: Int = 32 << 10
+  public var manifestHeadroomBytes: Int = 32 << 10
   /// The size of the reserve file, up to 4 GiB. The default is 2 MiB.
   ///
   /// The log deletes this file if recovery or a manifest rewrite runs out of space, so that it can
@@ -112,9 +112,9 @@ public struct EngineOptions: Sendable {
   /// The maximum value of `manifestHeadroomBytes`: 16 MiB.
   ///
   /// The limit exists because recovery reads the entire manifest into memory.
-  public static let manifestRoomMax = 16 << 20
+  public static let manifestHeadroomBytesMax = 16 << 20
   /// The maximum value of `zeroFillBytes`: 1 MiB.
-  public static let zerosAheadBytesMax = 1 << 20
+  public static let zeroFillBytesMax = 1 << 20
 
   /// Checks that the options are within their valid ranges. Opening a log does this automatically.
   ///
@@ -126,15 +126,15 @@ public struct EngineOptions: Sendable {
         "invalid segment size of \(segmentBytes) bytes; segmentBytes must be between "
           + "\(Self.segmentBytesMin) and \(Layout.segmentBytesMax)")
     }
-    guard segmentBytesFirst >= Self.segmentBytesMin, segmentBytesFirst <= Layout.segmentBytesMax
+    guard initialSegmentBytes >= Self.segmentBytesMin, initialSegmentBytes <= Layout.segmentBytesMax
     else {
       throw LogError(
         .invalidOptions,
-        "invalid initial segment size of \(segmentBytesFirst) bytes; initialSegmentBytes must be "
+        "invalid initial segment size of \(initialSegmentBytes) bytes; initialSegmentBytes must be "
           + "between \(Self.segmentBytesMin) and \(Layout.segmentBytesMax)")
     }
-    guard batchBytesMax >= 1, pendingBytesMax >= 1, manifestRoom >= 0, reserveBytes >= 0,
-      recentBytesMax >= 0, markerDelay > .zero
+    guard batchBytesMax >= 1, pendingBytesMax >= 1, manifestHeadroomBytes >= 0, reserveBytes >= 0,
+      tailCacheBytesMax >= 0, syncMarkerDelay > .zero
     else {
       throw LogError(
         .invalidOptions,
@@ -151,24 +151,26 @@ public struct EngineOptions: Sendable {
         "invalid entry size limit of \(entryBytesMax) bytes; entryBytesMax must be between 1 and "
           + "\(Layout.entryBytesMax)")
     }
-    guard (0...Self.zerosAheadBytesMax).contains(zerosAheadBytes) else {
+    guard (0...Self.zeroFillBytesMax).contains(zeroFillBytes) else {
       throw LogError(
         .invalidOptions,
-        "invalid zero fill of \(zerosAheadBytes) bytes; zeroFillBytes must be between 0 and "
-          + "\(Self.zerosAheadBytesMax)")
+        "invalid zero fill of \(zeroFillBytes) bytes; zeroFillBytes must be between 0 and "
+          + "\(Self.zeroFillBytesMax)")
     }
-    guard manifestRoom <= Self.manifestRoomMax, reserveBytes <= Layout.segmentBytesMax else {
+    guard manifestHeadroomBytes <= Self.manifestHeadroomBytesMax,
+      reserveBytes <= Layout.segmentBytesMax
+    else {
       throw LogError(
         .invalidOptions,
-        "manifestHeadroomBytes (\(manifestRoom), limit \(Self.manifestRoomMax)) or reserveBytes "
+        "manifestHeadroomBytes (\(manifestHeadroomBytes), limit \(Self.manifestHeadroomBytesMax)) or reserveBytes "
           + "(\(reserveBytes), limit \(Layout.segmentBytesMax)) is too large")
     }
-    try validateCap()
+    try validateQuota()
   }
 
-  private func validateCap() throws(LogError) {
-    let initialBytes = min(segmentBytes, segmentBytesFirst)
-    let minimum = 4 * initialBytes + reserveBytes + 2 * (manifestRoom + Layout.page)
+  private func validateQuota() throws(LogError) {
+    let initialBytes = min(segmentBytes, initialSegmentBytes)
+    let minimum = 4 * initialBytes + reserveBytes + 2 * (manifestHeadroomBytes + Layout.page)
     if let bytesMax, bytesMax < minimum {
       throw LogError(
         .invalidOptions,

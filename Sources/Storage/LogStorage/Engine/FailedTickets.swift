@@ -15,9 +15,9 @@ package struct FailedTickets {
   /// Sorted by ticket. A new range extends an adjacent earlier range with the same error code.
   private var failures: [Failure] = []
   /// The newest evicted failure. The results of all tickets through its range are unknown.
-  private var forgotten: Failure?
+  private var lastEvicted: Failure?
   /// Whether a failure was added since the driver last notified waiters.
-  package var isFresh = false
+  package var hasNewFailures = false
 
   /// Bounds memory use. An application can hold a receipt indefinitely, so failures never become
   /// obsolete.
@@ -31,12 +31,12 @@ package struct FailedTickets {
   mutating func add(_ failure: FailedRequests) { add(failure.tickets, failure.error) }
 
   package mutating func add(_ ranges: [ClosedRange<Ticket>], _ error: LogError) {
-    isFresh = true
+    hasNewFailures = true
     for tickets in ranges { add(tickets, error) }
     guard failures.count > Self.rangesMax else { return }
     // Evict half of the ranges at once to amortize the cost.
     let evictedCount = failures.count - Self.rangesMax / 2
-    forgotten = failures[evictedCount - 1]
+    lastEvicted = failures[evictedCount - 1]
     failures.removeFirst(evictedCount)
   }
 
@@ -74,7 +74,7 @@ package struct FailedTickets {
   /// At least the last `rangesMax / 2` ranges are retained. If a ticket's history was evicted, this
   /// returns an error that reports an unknown outcome, with the code of the newest evicted failure.
   package func error(for ticket: Ticket) -> LogError? {
-    if let evicted = forgotten, ticket <= evicted.tickets.upperBound {
+    if let evicted = lastEvicted, ticket <= evicted.tickets.upperBound {
       return LogError(
         evicted.error.code,
         "request \(ticket) is too old for its outcome to be known, and may have failed "

@@ -41,16 +41,16 @@ struct FileCleaner: ~Copyable {
   func nextTask() -> BackgroundTask? {
     if !temporaryFiles.isEmpty {
       return BackgroundTask(
-        work: .clean(temporaryFiles),
+        work: .deleteTemporaryFiles(temporaryFiles),
         steps: temporaryFiles.map { .remove($0) } + [.syncDirectory(nil)])
     }
     if !droppedSegments.isEmpty {
       return BackgroundTask(
-        work: .remove(droppedSegments),
+        work: .deleteSegments(droppedSegments),
         steps: droppedSegments.map { .remove($0.description) } + [.syncDirectory(nil)])
     }
     guard let (name, edit) = corruptSegments.first else { return nil }
-    let directory = DirectoryEvidence.Names.quarantine
+    let directory = DirectoryEvidence.FileNames.quarantine
     return BackgroundTask(
       work: .quarantine(name),
       steps: [

@@ -23,7 +23,7 @@ struct HardStateStore: ~Copyable {
   private let isClusterMember: Bool
 
   init(_ opened: OpenedLog) {
-    let contents = Contents(hardState: opened.hardState, lossRecord: opened.mark)
+    let contents = Contents(hardState: opened.hardState, lossRecord: opened.lossRecord)
     stored = contents
     requested = contents
     generation = opened.voteGeneration
@@ -58,7 +58,7 @@ struct HardStateStore: ~Copyable {
   func steps(storing contents: Contents, group: UID, incarnation: UID) -> [DiskStep] {
     let vote = VoteFile(
       generation: generation + 1, state: contents.hardState, incarnation: incarnation, group: group,
-      mark: contents.lossRecord, isClusterMember: isClusterMember)
+      lossRecord: contents.lossRecord, isClusterMember: isClusterMember)
     let bytes = vote.encoded()
     return VoteFile.names.flatMap { name -> [DiskStep] in
       [.write(name, bytes, at: 0), .sync(name)]

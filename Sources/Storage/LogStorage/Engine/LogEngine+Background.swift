@@ -6,7 +6,7 @@ import LogRecovery
 extension LogEngine {
   mutating func nextBackgroundJob() -> DiskJob? {
     guard background.isIdle, !isClosed, let task = nextBackgroundTask() else { return nil }
-    let job = newJob(task.steps)
+    let job = makeJob(task.steps)
     background = .busy(job.id, task.work)
     return job
   }
@@ -19,24 +19,24 @@ extension LogEngine {
     if let replacement = pendingReplacement, case .writing = replacement.stage {
       let segment = replacement.segment
       // These steps sync the file, so that it is complete before the manifest refers to it.
-      return BackgroundTask(work: .remake(segment.record.uid), steps: segment.writing)
+      return BackgroundTask(work: .writeReplacement(segment.record.uid), steps: segment.writeSteps)
     }
-    return wantsReserve ? reserve.creationTask : nil
+    return shouldCreateReserve ? reserve.creationTask : nil
   }
 
   // MARK: Preallocation
 
   /// Requests the next segment early, once one sixteenth of the active segment is used.
-  mutating func prepareSpareInTime() {
+  mutating func preallocateIfDue() {
     let used = appender.end.offset - Layout.segmentHeader
-    if used * 16 >= appender.record.capacity { prepareSpare() }
+    if used * 16 >= appender.record.capacity { requestPreallocation() }
   }
 
   /// Requests the next segment, unless it is already requested or would exceed the quota.
-  mutating func prepareSpare() {
+  mutating func requestPreallocation() {
     // Checked first because this runs for most writes, and `remainingQuota` visits every segment.
     guard allocator.canRequestAhead else { return }
-    allocator.requestAhead(allowance: allowance)
+    allocator.requestAhead(allowance: remainingQuota)
   }
 
   /// Returns the preallocated segment if it can hold a batch of `bytes`.
@@ -47,12 +47,14 @@ extension LogEngine {
   ///   - bytes: The space that the batch occupies in a segment.
   ///   - freesSpace: Whether the operation frees more space than it uses, and so may exceed the
   ///     quota.
-  mutating func takeSpare(needs bytes: Int, frees: Bool = false) -> PreallocatedSegment? {
+  mutating func acquireSegment(requiredBytes bytes: Int, freesSpace: Bool = false)
+    -> PreallocatedSegment?
+  {
     let neededBytes = SegmentAllocator.minimumBytes(forBatchOf: bytes)
     if let segment = allocator.preallocated, segment.bytes >= neededBytes { return segment }
     discardPreallocatedSegment()
-    let minimumBytes = Layout.pages(neededBytes)
-    let allowance = frees ? max(allowance, minimumBytes) : allowance
+    let minimumBytes = Layout.roundUpToPage(neededBytes)
+    let allowance = freesSpace ? max(remainingQuota, minimumBytes) : remainingQuota
     if allocator.requestNow(minimumBytes: minimumBytes, allowance: allowance) { return nil }
     // Before failing, reclaim segments left by crash recovery, if the log has advanced since.
     let hasAdvanced = appender.durableOrdinal > appender.record.durableThrough
@@ -72,47 +74,47 @@ extension LogEngine {
   }
 
   /// The number of bytes by which the log may grow before it exceeds its quota.
-  var allowance: Int { options.bytesMax.map { $0 - diskBytes } ?? Int.max }
+  var remainingQuota: Int { options.bytesMax.map { $0 - diskBytes } ?? Int.max }
 
   // MARK: Reserve
 
   /// Whether the reserve is missing and can be created now.
-  var wantsReserve: Bool {
+  var shouldCreateReserve: Bool {
     reserve.needsCreation && !isClosing
-      && !allocator.hasRequest && reserve.bytes <= allowance
+      && !allocator.hasRequest && reserve.bytes <= remainingQuota
   }
 
   // MARK: Completion
 
-  mutating func finished(_ work: BackgroundWork) {
+  mutating func didFinish(_ work: BackgroundWork) {
     switch work {
-    case .spare(let segment):
+    case .preallocate(let segment):
       allocator.didPreallocate(segment)
     case .seal(let uid, let seal):
       if sealer.didWriteFooter(of: uid) {
         manifestWriter.recordSeal(seal, of: uid)
       }
-    case .remove(let names):
+    case .deleteSegments(let names):
       cleaner.didDelete(segments: names)
       manifestWriter.recordDeletion(of: names)
       reserve.resume()
       allocator.resume()
       sealer.resume()
-    case .reserve:
+    case .createReserve:
       reserve.didCreate()
     case .quarantine(let name):
       cleaner.didQuarantine()
       manifestWriter.recordDeletion(of: [name])
-    case .remake(let uid):
+    case .writeReplacement(let uid):
       if pendingReplacement?.segment.record.uid == uid {
         pendingReplacement?.stage = .written
       }
-    case .clean(let names):
+    case .deleteTemporaryFiles(let names):
       cleaner.didDelete(temporaryFiles: names)
     }
   }
 
-  mutating func failed(_ work: BackgroundWork, _ failure: StepFailure) {
+  mutating func didFail(_ work: BackgroundWork, _ failure: StepFailure) {
     let error = failure.error
     let cause = LogError(writing: error)
     if case .quarantine = work, error.hadNoEffect || cause.code == .diskFull {
@@ -125,18 +127,18 @@ extension LogEngine {
       return
     }
     switch work {
-    case .spare(let segment):
+    case .preallocate(let segment):
       cleaner.delete(temporaryFile: segment.name)
       // Requests fail only if the writer is blocked on this file.
       if allocator.isAwaited { failQueuedWrites(cause, []) }
       allocator.didFailToPreallocate()
-    case .reserve:
+    case .createReserve:
       cleaner.delete(temporaryFile: SpaceReserve.fileName)
       reserve.didFailToCreate()
     case .seal:
       sealer.didRunOutOfSpace()
-    case .remake(let uid): discard(uid)
-    case .remove, .clean, .quarantine:
+    case .writeReplacement(let uid): discardReplacement(uid)
+    case .deleteSegments, .deleteTemporaryFiles, .quarantine:
       poison(LogError(poisoning: error))
     }
   }
@@ -150,19 +152,19 @@ extension LogEngine {
   private mutating func tolerateFailure(_ work: BackgroundWork, _ failure: StepFailure) -> Bool {
     let error = failure.error
     switch work {
-    case .spare(let segment):
+    case .preallocate(let segment):
       if allocator.isAwaited {
-        failQueuedWrites(LogError(obstructed: error, name: segment.name), [])
+        failQueuedWrites(LogError(creatingFile: error, name: segment.name), [])
       }
       allocator.didFailToPreallocate()
-    case .reserve:
+    case .createReserve:
       reserve.didFailToCreate()
-    case .remove(let names):
+    case .deleteSegments(let names):
       cleaner.didFailToDelete(segments: names, at: failure.step)
-    case .clean(let names):
+    case .deleteTemporaryFiles(let names):
       cleaner.didFailToDelete(temporaryFiles: names, at: failure.step)
     // The corrupt segment stays in the log, and the scrubber will retry the repair.
-    case .remake(let uid): discard(uid)
+    case .writeReplacement(let uid): discardReplacement(uid)
     case .seal(let uid, _):
       guard error.isNotFound else { return false }
       sealer.didFindFileMissing(uid)

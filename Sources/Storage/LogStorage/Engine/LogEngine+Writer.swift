@@ -10,17 +10,17 @@ extension LogEngine {
     guard case .idle = writer else { return nil }
     if let erasure {
       self.erasure = nil
-      return eraseJob(erasure.tickets, erasure.cause, frames: erasure.frameOffsets)
+      return eraseJob(erasure.tickets, erasure.cause, frameOffsets: erasure.frameOffsets)
     }
-    if reserve.needsRelease { return start(.release, reserve.releaseSteps) }
-    if let work = interrupted {
-      interrupted = nil
+    if reserve.needsRelease { return start(.releaseReserve, reserve.releaseSteps) }
+    if let work = interruptedWork {
+      interruptedWork = nil
       return start(work, work.update?.steps ?? [])
     }
-    if let job = noteJob() { return job }
+    if let job = flushManifestJob() { return job }
     // Check the sync deadline before the queue, which may never drain under sustained load.
     if let syncDeadline, now >= syncDeadline { return syncJob(ticket: nil) }
-    if appender.isCorrupt, let job = leaveJob() { return job }
+    if appender.isCorrupt, let job = rollCorruptSegmentJob() { return job }
     while let item = queue.first {
       if let job = job(for: item) { return job }
       // If the request is still queued, it is blocked on the background lane. Otherwise it failed,
@@ -32,29 +32,29 @@ extension LogEngine {
   }
 
   mutating func start(_ work: WriterWork, _ steps: [DiskStep]) -> DiskJob {
-    let job = newJob(steps)
+    let job = makeJob(steps)
     writer = .busy(job.id, work)
     return job
   }
 
   private mutating func job(for item: PendingWrite) -> DiskJob? {
     switch item {
-    case .batch, .ready:
-      return frameJob(needs: item.batchBytes!, truncateAfter: nil)
+    case .batch, .encoded:
+      return frameJob(requiredBytes: item.batchBytes!, truncateAfter: nil)
     case .truncate(let index, let ticket):
-      if index < appender.record.previousIndex { return cutJob(after: index, ticket) }
-      if let bytes = queue.second?.batchBytes, hasRoom(for: bytes) {
-        return frameJob(needs: bytes, truncateAfter: index)
+      if index < appender.record.previousIndex { return truncateSegmentsJob(after: index, ticket) }
+      if let bytes = queue.second?.batchBytes, activeSegmentHasSpace(for: bytes) {
+        return frameJob(requiredBytes: bytes, truncateAfter: index)
       }
       if index == appender.end.index { return syncJob(ticket: ticket) }
       // Write the truncation alone. A following batch that does not fit goes to the next segment.
-      return frameJob(needs: Layout.page, truncateAfter: index)
+      return frameJob(requiredBytes: Layout.page, truncateAfter: index)
     case .hardState(let contents, let ticket):
       return hardStateJob(contents, ticket)
     case .compact(let index, let ticket):
       return compactJob(through: index, ticket)
-    case .restart(let index, let term, let ticket):
-      return restartJob(after: index, of: term, ticket)
+    case .reset(let index, let term, let ticket):
+      return resetJob(after: index, term: term, ticket)
     case .adopt(let segment, let ticket): return adoptJob(segment, ticket)
     case .sync(let ticket):
       return syncJob(ticket: ticket)
@@ -70,15 +70,16 @@ extension LogEngine {
   ///
   /// In `SyncMode.always`, the job also syncs the segment, so that acknowledged entries survive a
   /// power failure.
-  private mutating func frameJob(needs bytes: Int, truncateAfter: LogIndex?) -> DiskJob? {
-    guard hasRoom(for: bytes) else { return rollJob(needs: bytes) }
-    prepareSpareInTime()
+  private mutating func frameJob(requiredBytes bytes: Int, truncateAfter: LogIndex?) -> DiskJob? {
+    guard activeSegmentHasSpace(for: bytes) else { return rollJob(requiredBytes: bytes) }
+    preallocateIfDue()
     let syncs = options.syncMode == .always
     var tickets: ClosedRange<Ticket>
     var write: FramedWrite
     var item = queue.removeFirst()
     tickets = item.tickets
-    if truncateAfter != nil, let bytes = queue.first?.batchBytes, hasRoom(for: bytes) {
+    if truncateAfter != nil, let bytes = queue.first?.batchBytes, activeSegmentHasSpace(for: bytes)
+    {
       item = queue.removeFirst()
       tickets = tickets.lowerBound...item.tickets.upperBound
     }
@@ -89,7 +90,7 @@ extension LogEngine {
       last = framed.lastIndex
       write = appender.frame(
         framed, truncateAfter: truncateAfter, manifestEdit: manifestWriter.editNumber)
-    case .ready(let encoded, _):
+    case .encoded(let encoded, _):
       last = encoded.last
       write = appender.frame(
         encoded.framed(), from: encoded.first, truncateAfter: truncateAfter,
@@ -97,12 +98,12 @@ extension LogEngine {
     default:
       write = appender.frameTruncation(after: last, manifestEdit: manifestWriter.editNumber)
     }
-    if let merged = frameMore(behind: write) {
+    if let merged = mergeEncodedBatches(into: write) {
       (write, last) = (merged.write, merged.write.end.index)
       tickets = tickets.lowerBound...merged.last
     }
     let file = appender.fileName
-    write.trailingZeros = appender.zeros(behind: write, options)
+    write.trailingZeros = appender.trailingZeros(after: write, options)
     let step = DiskStep.write(
       file, write.bytes, at: write.offset, trailingZeros: write.trailingZeros)
     return start(
@@ -115,31 +116,31 @@ extension LogEngine {
   /// A follower often receives many such batches at once.
   ///
   /// - Returns: The merged write and its last ticket, or `nil` if no batch could be added.
-  private mutating func frameMore(
-    behind first: FramedWrite
+  private mutating func mergeEncodedBatches(
+    into first: FramedWrite
   ) -> (write: FramedWrite, last: Ticket)? {
-    guard case .ready? = queue.first else { return nil }
+    guard case .encoded? = queue.first else { return nil }
     var writes = [first]
     var last: Ticket?
     var bytes = first.bytes.count
-    while case .ready(let encoded, let ticket)? = queue.first {
+    while case .encoded(let encoded, let ticket)? = queue.first {
       bytes += encoded.segmentBytes
       guard bytes <= options.batchBytesMax,
-        encoded.segmentBytes <= appender.bytesFree(behind: writes)
+        encoded.segmentBytes <= appender.bytesFree(after: writes)
       else { break }
       _ = queue.removeFirst()
       writes.append(
         appender.frame(
           encoded.framed(), from: encoded.first, truncateAfter: nil,
           manifestEdit: manifestWriter.editNumber,
-          behind: writes.last))
+          after: writes.last))
       last = ticket
     }
     return last.map { (.joined(writes), $0) }
   }
 
   /// Returns whether the active segment is writable and has space for a frame of `bytes`.
-  private func hasRoom(for bytes: Int) -> Bool {
+  private func activeSegmentHasSpace(for bytes: Int) -> Bool {
     bytes <= appender.bytesFree && !appender.isTainted
   }
 
@@ -149,14 +150,14 @@ extension LogEngine {
   /// repair without a manifest treats every readable frame as possibly acknowledged. The sync
   /// prevents the failed batches from reappearing after a power failure.
   private mutating func eraseJob(
-    _ tickets: ClosedRange<Ticket>, _ cause: LogError, frames: [Int]
+    _ tickets: ClosedRange<Ticket>, _ cause: LogError, frameOffsets: [Int]
   ) -> DiskJob? {
     var zeros = ByteWriter(capacity: Layout.page)
     zeros.fill(0, count: Layout.page)
     let (page, file) = (zeros.finish(), appender.fileName)
     return start(
       .erase(tickets: tickets, cause),
-      frames.map { .write(file, page, at: $0) } + [.sync(file)])
+      frameOffsets.map { .write(file, page, at: $0) } + [.sync(file)])
   }
 
   /// Appends a sync marker, which proves to recovery that the preceding frames were durable.
@@ -184,36 +185,40 @@ extension LogEngine {
   // MARK: New segments
 
   /// Ends the active segment and activates the next one, once a large enough file is preallocated.
-  private mutating func rollJob(needs bytes: Int) -> DiskJob? {
-    guard let preallocated = takeSpare(needs: bytes) else { return noteJob() }
-    let record = newRecord(
-      firstIndex: appender.end.index + 1, previousTerm: appender.end.term, capacity: preallocated.bytes)
+  private mutating func rollJob(requiredBytes bytes: Int) -> DiskJob? {
+    guard let preallocated = acquireSegment(requiredBytes: bytes) else { return flushManifestJob() }
+    let record = makeSegmentRecord(
+      firstIndex: appender.end.index + 1, previousTerm: appender.end.term,
+      capacity: preallocated.bytes)
     let update = manifestWriter.prepare([
-      .ended(appender.record.uid, appender.end, isCut: false), .added(record),
+      .ended(appender.record.uid, appender.end, hasDiscardedTail: false), .added(record),
     ])
     // Sync the old segment first, because the edit declares all of its frames durable.
     var steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
-    steps += activation(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps
+    steps +=
+      activationSteps(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps
     return start(.roll(record, update), steps)
   }
 
   /// Rolls away from a corrupt active segment if the next file is ready.
   ///
   /// Until then, appends continue in the corrupt segment instead of blocking.
-  private mutating func leaveJob() -> DiskJob? {
+  private mutating func rollCorruptSegmentJob() -> DiskJob? {
     guard allocator.preallocated != nil else {
-      prepareSpare()
+      requestPreallocation()
       return nil
     }
-    return rollJob(needs: Layout.page)
+    return rollJob(requiredBytes: Layout.page)
   }
 
   /// Truncates the log to an index before the active segment.
   ///
   /// One atomic manifest edit drops the later segments, ends the segment that contains `index` at
   /// that entry, and adds a new active segment.
-  private mutating func cutJob(after index: LogIndex, _ ticket: Ticket) -> DiskJob? {
-    guard let preallocated = takeSpare(needs: Layout.page, frees: true) else { return noteJob() }
+  private mutating func truncateSegmentsJob(after index: LogIndex, _ ticket: Ticket) -> DiskJob? {
+    guard let preallocated = acquireSegment(requiredBytes: Layout.page, freesSpace: true) else {
+      return flushManifestJob()
+    }
     let term = writtenTerm(at: index)
     var changes: [ManifestChange] = []
     for segment in manifest.segments.reversed() {
@@ -225,37 +230,41 @@ extension LogEngine {
         end.index = index
         end.term = term
         end.termRuns.removeAll { $0.firstIndex > index }
-        changes.append(.ended(segment.uid, end, isCut: segment.isCut))
+        changes.append(.ended(segment.uid, end, hasDiscardedTail: segment.hasDiscardedTail))
       }
       break
     }
-    let record = newRecord(firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
+    let record = makeSegmentRecord(
+      firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
     changes.append(.added(record))
     let update = manifestWriter.prepare(changes)
     return start(
-      .cut(record, update, after: index, ticket),
-      activation(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)
+      .truncateSegments(record, update, after: index, ticket),
+      activationSteps(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)
   }
 
   /// Makes the log start after the last entry of a snapshot.
   ///
   /// If the log contains that entry, this is a compaction. Otherwise, one atomic manifest edit
   /// replaces all segments with a new, empty segment.
-  private mutating func restartJob(
-    after index: LogIndex, of term: Term, _ ticket: Ticket
+  private mutating func resetJob(
+    after index: LogIndex, term: Term, _ ticket: Ticket
   ) -> DiskJob? {
-    if holds(index, of: term) { return compactJob(through: index, ticket) }
-    guard let preallocated = takeSpare(needs: Layout.page, frees: true) else { return noteJob() }
-    let record = newRecord(firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
+    if hasWrittenEntry(index, term: term) { return compactJob(through: index, ticket) }
+    guard let preallocated = acquireSegment(requiredBytes: Layout.page, freesSpace: true) else {
+      return flushManifestJob()
+    }
+    let record = makeSegmentRecord(
+      firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
     let update = manifestWriter.prepare(
-      [.first(index + 1, previousTerm: term)] + manifest.segments.map { .dropped($0.uid) }
+      [.logStart(index + 1, previousTerm: term)] + manifest.segments.map { .dropped($0.uid) }
         + [.added(record)])
     return start(
-      .restart(record, update, ticket),
-      activation(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)
+      .reset(record, update, ticket),
+      activationSteps(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)
   }
 
-  private func holds(_ index: LogIndex, of term: Term) -> Bool {
+  private func hasWrittenEntry(_ index: LogIndex, term: Term) -> Bool {
     index <= appender.end.index && index >= manifest.previousIndex && writtenTerm(at: index) == term
   }
 
@@ -271,7 +280,7 @@ extension LogEngine {
     return manifest.previousTerm
   }
 
-  mutating func newRecord(
+  mutating func makeSegmentRecord(
     firstIndex: LogIndex, previousTerm: Term, capacity: Int
   ) -> SegmentRecord {
     // Each attempt gets a new sequence number, so a retry never reuses a failed roll's file name.
@@ -284,8 +293,8 @@ extension LogEngine {
   ///
   /// The file sync and the directory sync make the header and the name durable before the caller's
   /// manifest edit refers to them. `renames` are additional steps that share the directory sync.
-  func activation(
-    of preallocated: PreallocatedSegment, as record: SegmentRecord, besides renames: [DiskStep] = []
+  func activationSteps(
+    of preallocated: PreallocatedSegment, as record: SegmentRecord, renames: [DiskStep] = []
   ) -> [DiskStep] {
     [
       .write(preallocated.name, record.header(group: group).encoded(), at: 0),
@@ -303,14 +312,14 @@ extension LogEngine {
   }
 
   /// Records finished seals, deletions and an approved segment replacement in the manifest.
-  mutating func noteJob() -> DiskJob? {
+  mutating func flushManifestJob() -> DiskJob? {
     guard needsManifestEdit else { return nil }
-    let replacement = takeApproved()
+    let replacement = validateApprovedReplacement()
     guard replacement != nil || manifestWriter.hasPendingChanges else { return nil }
     let update = manifestWriter.preparePendingChanges(with: replacement)
     // These steps sync the directory, so that the edit never refers to a missing file.
-    let renameSteps = replacement?.segment.naming ?? []
-    return start(.note(update, replacement?.damaged), renameSteps + update.steps)
+    let renameSteps = replacement?.segment.renameSteps ?? []
+    return start(.flushManifest(update, replacement?.corruptUID), renameSteps + update.steps)
   }
 
   private mutating func compactJob(through index: LogIndex, _ ticket: Ticket) -> DiskJob? {
@@ -330,7 +339,7 @@ extension LogEngine {
       return nil
     }
     var changes: [ManifestChange] = [
-      .first(index + 1, previousTerm: writtenTerm(at: index))
+      .logStart(index + 1, previousTerm: writtenTerm(at: index))
     ]
     for segment in manifest.segments.dropLast() where segment.end!.index <= index {
       changes.append(.dropped(segment.uid))
@@ -353,7 +362,7 @@ extension LogEngine {
   /// Records a clean shutdown as the last manifest edit, once all background work has finished.
   private mutating func closeJob(_ ticket: Ticket) -> DiskJob? {
     allocator.cancelRequest()
-    discard()
+    discardReplacement()
     discardPreallocatedSegment()
     guard background.isIdle, !needsManifestEdit, !sealer.hasWork, !cleaner.hasWork else {
       return nil

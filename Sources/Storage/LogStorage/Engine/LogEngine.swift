@@ -68,14 +68,14 @@ package struct LogEngine: ~Copyable {
   /// A write that ran out of space. Its frames must be erased before its failure is reported.
   var erasure: (tickets: ClosedRange<Ticket>, cause: LogError, frameOffsets: [Int])?
   /// Work whose manifest rewrite ran out of space and is retried after releasing the reserve.
-  var interrupted: WriterWork?
+  var interruptedWork: WriterWork?
   var background = BackgroundState.idle
   /// The rebuilt segment that will replace a corrupt one.
-  var pendingReplacement: Replacement?
+  var pendingReplacement: SegmentReplacement?
   /// The ticket of the pending `reset` request, if any.
-  var restarting: Ticket?
+  var resetTicket: Ticket?
   /// The ticket of the `close` request. It stays set after the log has closed.
-  var closing: Ticket?
+  var closeTicket: Ticket?
   /// The highest index that an accepted compaction removes. Truncations must not go below it.
   var compactingThrough: LogIndex = 0
 
@@ -91,7 +91,7 @@ package struct LogEngine: ~Copyable {
   var syncDeadline: Duration?
   /// The time at which an idle writer appends a sync marker.
   var markerDeadline: Duration?
-  var recent: TailCache
+  var tailCache: TailCache
   /// Lets readers detect truncations.
   let truncationHistory = TruncationHistory()
   /// The approximate number of syncs on the writer lane, for diagnostics.
@@ -100,13 +100,13 @@ package struct LogEngine: ~Copyable {
   /// Creates an engine for a recovered log. `seed` determines segment UIDs and checksum salts.
   package init(_ opened: OpenedLog, options: EngineOptions, seed: UInt64) {
     self.options = options
-    manifestWriter = ManifestWriter(opened, headroomBytes: options.manifestRoom)
+    manifestWriter = ManifestWriter(opened, headroomBytes: options.manifestHeadroomBytes)
     hardStateStore = HardStateStore(opened)
     appender = SegmentAppender(opened.active, group: opened.manifest.group)
     boot = opened.boot
     reserve = SpaceReserve(bytes: options.reserveBytes, existingBytes: opened.reserveBytes)
     allocator = SegmentAllocator(options: options, lastSequence: opened.lastSequence, seed: seed)
-    recent = TailCache(bytesMax: options.recentBytesMax)
+    tailCache = TailCache(bytesMax: options.tailCacheBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
     watermarks = Watermarks(durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
     precondition(terms.lastIndex == writtenIndex, "term table does not end at the written index")
@@ -135,12 +135,12 @@ package struct LogEngine: ~Copyable {
   /// The durable term and vote.
   package var hardState: HardState { hardStateStore.stored.hardState }
   /// The durable loss record, which is set while this node may be missing acknowledged entries.
-  package var mark: LossRecord? { hardStateStore.stored.lossRecord }
+  package var lossRecord: LossRecord? { hardStateStore.stored.lossRecord }
   /// Whether the write queue is below its limit. If not, the driver should apply backpressure.
-  package var hasRoom: Bool { queue.pendingBytes < options.pendingBytesMax }
+  package var hasQueueCapacity: Bool { queue.pendingBytes < options.pendingBytesMax }
   /// Whether a writer job is in flight.
   package var isWriting: Bool { if case .busy = writer { true } else { false } }
-  var isClosing: Bool { closing != nil }
+  var isClosing: Bool { closeTicket != nil }
   package var isClosed: Bool { if case .closed = writer { true } else { false } }
 
   /// The size of the log's files, including preallocated space and the reserve.
@@ -151,7 +151,7 @@ package struct LogEngine: ~Copyable {
   }
 
   /// Returns the total size of the segments that contain the entries after `index`.
-  package func bytes(behind index: LogIndex) -> Int {
+  package func bytes(after index: LogIndex) -> Int {
     var bytes = 0
     for segment in manifest.segments.reversed() {
       bytes += self.bytes(of: segment)
@@ -163,7 +163,7 @@ package struct LogEngine: ~Copyable {
   /// Returns the first index of the newest segments whose total size is at most `bytes`.
   ///
   /// The newest non-empty segment is always included.
-  package func start(ofLast bytes: Int) -> LogIndex {
+  package func startIndex(ofLastBytes bytes: Int) -> LogIndex {
     var remaining = bytes
     var start = lastIndex + 1
     for segment in manifest.segments.reversed() {
@@ -180,7 +180,7 @@ package struct LogEngine: ~Copyable {
   }
 
   /// The number of completed truncations. It increases as their entries become unreadable.
-  package var truncations: Int { truncationHistory.count }
+  package var truncationCount: Int { truncationHistory.count }
 
   /// The active segment and its batch index.
   package var active: (record: SegmentRecord, batches: [BatchLocation]) {
@@ -195,21 +195,21 @@ package struct LogEngine: ~Copyable {
 
   // MARK: Requests
 
-  private mutating func admit() throws(LogError) {
+  private mutating func requireOpen() throws(LogError) {
     if let poison { throw poison }
     if isClosing || isClosed { throw LogError(.closed, "the log is closed") }
   }
 
   /// Throws unless the log can accept a request that adds or truncates entries.
-  mutating func admitChange() throws(LogError) {
-    try admit()
-    guard restarting == nil else {
+  mutating func requireAppendable() throws(LogError) {
+    try requireOpen()
+    guard resetTicket == nil else {
       throw LogError(
         .unexpectedIndex, "the log is being reset to a snapshot; retry after the reset completes")
     }
   }
 
-  mutating func ticket() -> Ticket {
+  mutating func makeTicket() -> Ticket {
     lastTicket += 1
     return lastTicket
   }
@@ -218,14 +218,14 @@ package struct LogEngine: ~Copyable {
   package mutating func append(
     _ payload: RawSpan, kind: EntryKind = .data, term: Term
   ) throws(LogError) -> (index: LogIndex, ticket: Ticket) {
-    try admitChange()
+    try requireAppendable()
     guard payload.byteCount <= options.entryBytesMax else {
       throw LogError(
         .entryTooLarge,
         "entry is too large: \(payload.byteCount) bytes (limit \(options.entryBytesMax) bytes)")
     }
-    try requireNumbers(for: 1, behind: terms.lastIndex, terms.lastTerm, term: term)
-    return take(payload, kind: kind, term: term)
+    try validateAppend(count: 1, after: terms.lastIndex, terms.lastTerm, term: term)
+    return enqueue(payload, kind: kind, term: term)
   }
 
   /// Queues one entry per payload. If any entry is invalid, none are queued.
@@ -234,18 +234,18 @@ package struct LogEngine: ~Copyable {
   package mutating func append(
     _ payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) throws(LogError) -> AppendReceipt {
-    try admitChange()
-    try requireSizes(payloads)
+    try requireAppendable()
+    try validatePayloads(payloads)
     let term = term ?? terms.lastTerm
-    try requireNumbers(for: payloads.count, behind: terms.lastIndex, terms.lastTerm, term: term)
-    return take(payloads, kind: kind, term: term)
+    try validateAppend(count: payloads.count, after: terms.lastIndex, terms.lastTerm, term: term)
+    return enqueue(payloads, kind: kind, term: term)
   }
 
   /// Queues the deletion of all entries after `index`. The next append may share its write.
   package mutating func truncate(after index: LogIndex) throws(LogError) -> Ticket {
-    try admitChange()
-    try requireCut(after: index)
-    return take(truncationAfter: index)
+    try requireAppendable()
+    try validateTruncation(after: index)
+    return enqueue(truncationAfter: index)
   }
 
   /// Queues a truncation after `index` followed by an append. If either is invalid, neither is
@@ -255,14 +255,14 @@ package struct LogEngine: ~Copyable {
   package mutating func replace(
     after index: LogIndex, with payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) throws(LogError) -> AppendReceipt {
-    try admitChange()
-    try requireCut(after: index)
-    try requireSizes(payloads)
+    try requireAppendable()
+    try validateTruncation(after: index)
+    try validatePayloads(payloads)
     let lastTerm = terms.term(at: index)!
     let term = term ?? lastTerm
-    try requireNumbers(for: payloads.count, behind: index, lastTerm, term: term)
-    _ = take(truncationAfter: index)
-    return take(payloads, kind: kind, term: term)
+    try validateAppend(count: payloads.count, after: index, lastTerm, term: term)
+    _ = enqueue(truncationAfter: index)
+    return enqueue(payloads, kind: kind, term: term)
   }
 
   /// Queues an encoded batch, which is written unchanged. Its entries before `first` are skipped.
@@ -270,7 +270,7 @@ package struct LogEngine: ~Copyable {
   /// - Throws: `LogError` with `unexpectedIndex` unless `first` is the next index and is in the
   ///   batch, or `corrupt` if the batch has the wrong group ID or fails verification.
   package mutating func append(_ batch: Batch, from first: LogIndex) throws(LogError) -> Ticket {
-    try admitChange()
+    try requireAppendable()
     let header = batch.header
     guard first == terms.lastIndex + 1, header.indices.contains(first) else {
       throw LogError(
@@ -279,21 +279,21 @@ package struct LogEngine: ~Copyable {
           + "ends at \(terms.lastIndex)")
     }
     guard header.group == group else {
-      throw LogError(.damaged, "batch has group ID \(header.group), expected \(group)")
+      throw LogError(.corrupt, "batch has group ID \(header.group), expected \(group)")
     }
     let encoded: EncodedBatch
     do throws(FormatError) {
       try batch.verifyChecksums()
       encoded = try EncodedBatch(batch, from: first)
     } catch {
-      throw LogError(.damaged, "batch at index \(first) is corrupt: \(error.message)")
+      throw LogError(.corrupt, "batch at index \(first) is corrupt: \(error.message)")
     }
-    try requireNumbers(
-      for: Int(header.lastIndex - first) + 1, behind: terms.lastIndex, terms.lastTerm,
+    try validateAppend(
+      count: Int(header.lastIndex - first) + 1, after: terms.lastIndex, terms.lastTerm,
       term: encoded.termRuns[0].term)
-    let ticket = ticket()
+    let ticket = makeTicket()
     terms.append(encoded.termRuns, through: encoded.last)
-    queue.append(.ready(encoded, ticket))
+    queue.append(.encoded(encoded, ticket))
     markerDeadline = nil
     return ticket
   }
@@ -303,8 +303,8 @@ package struct LogEngine: ~Copyable {
   /// If the log has an entry with this index and term, it keeps the later entries. Otherwise it
   /// discards all entries (Raft paper, section 7). Appends and truncations are rejected until the
   /// reset completes.
-  package mutating func reset(after index: LogIndex, of term: Term) throws(LogError) -> Ticket {
-    try admitChange()
+  package mutating func reset(after index: LogIndex, term: Term) throws(LogError) -> Ticket {
+    try requireAppendable()
     guard index >= max(firstIndex, compactingThrough) else {
       throw LogError(
         .compacted, "cannot reset to compacted index \(index): the log begins at \(firstIndex)")
@@ -314,19 +314,19 @@ package struct LogEngine: ~Copyable {
         .outOfRange, "cannot reset to index \(index), term \(term): the limit is \(Layout.indexMax)"
       )
     }
-    let ticket = ticket()
-    restarting = ticket
-    queue.append(.restart(after: index, of: term, ticket))
+    let ticket = makeTicket()
+    resetTicket = ticket
+    queue.append(.reset(after: index, term: term, ticket))
     return ticket
   }
 
   // MARK: Queueing and validation
 
-  private mutating func take(
+  private mutating func enqueue(
     _ payload: RawSpan, kind: EntryKind, term: Term
   ) -> (index: LogIndex, ticket: Ticket) {
     let index = terms.lastIndex + 1
-    let ticket = ticket()
+    let ticket = makeTicket()
     terms.append(through: index, term: term)
     queue.append(
       payload, kind: kind, term: term, index: index, group: group, ticket: ticket,
@@ -335,25 +335,25 @@ package struct LogEngine: ~Copyable {
     return (index, ticket)
   }
 
-  private mutating func take(
+  private mutating func enqueue(
     _ payloads: [Bytes], kind: EntryKind, term: Term
   ) -> AppendReceipt {
     let first = terms.lastIndex + 1
     queue.expect(bytes: payloads.reduce(0) { $0 + $1.count })
     var ticket: Ticket = 0
-    for payload in payloads { ticket = take(payload.span, kind: kind, term: term).ticket }
+    for payload in payloads { ticket = enqueue(payload.span, kind: kind, term: term).ticket }
     return AppendReceipt(indices: first...terms.lastIndex, ticket: ticket)
   }
 
-  private mutating func take(truncationAfter index: LogIndex) -> Ticket {
-    let ticket = ticket()
+  private mutating func enqueue(truncationAfter index: LogIndex) -> Ticket {
+    let ticket = makeTicket()
     // Queue it even if the log already ends at `index`: an earlier truncation may still fail.
     terms.truncate(after: index)
     queue.append(.truncate(after: index, ticket))
     return ticket
   }
 
-  private func requireSizes(_ payloads: [Bytes]) throws(LogError) {
+  private func validatePayloads(_ payloads: [Bytes]) throws(LogError) {
     guard !payloads.isEmpty else {
       throw LogError(.outOfRange, "an append must contain at least one entry")
     }
@@ -366,8 +366,8 @@ package struct LogEngine: ~Copyable {
   }
 
   /// Throws unless `count` entries of `term` may follow the entry at index `last`.
-  func requireNumbers(
-    for count: Int, behind last: LogIndex, _ lastTerm: Term, term: Term
+  func validateAppend(
+    count: Int, after last: LogIndex, _ lastTerm: Term, term: Term
   ) throws(LogError) {
     guard term >= lastTerm else {
       throw LogError(
@@ -382,7 +382,7 @@ package struct LogEngine: ~Copyable {
     }
   }
 
-  private func requireCut(after index: LogIndex) throws(LogError) {
+  private func validateTruncation(after index: LogIndex) throws(LogError) {
     guard index >= max(firstIndex - 1, compactingThrough) else {
       throw LogError(
         .compacted,
@@ -399,14 +399,14 @@ package struct LogEngine: ~Copyable {
 
   /// Queues the deletion of all entries through `index`, which must be durable.
   package mutating func compact(through index: LogIndex) throws(LogError) -> Ticket {
-    try admit()
+    try requireOpen()
     guard index <= durableIndex, index <= lastIndex else {
       throw LogError(
         .outOfRange,
         "cannot compact through entry \(index): the last durable entry is "
           + "\(min(durableIndex, lastIndex))")
     }
-    let ticket = ticket()
+    let ticket = makeTicket()
     compactingThrough = max(compactingThrough, index)
     queue.append(.compact(through: index, ticket))
     return ticket
@@ -414,26 +414,26 @@ package struct LogEngine: ~Copyable {
 
   /// Queues an atomic write of the term and vote.
   package mutating func save(_ state: HardState) throws(LogError) -> Ticket {
-    try admit()
+    try requireOpen()
     return enqueue(try hardStateStore.request(state))
   }
 
   /// Queues a write that sets the loss record, or clears it if `lossRecord` is `nil`.
-  package mutating func save(mark: LossRecord?) throws(LogError) -> Ticket {
-    try admit()
-    return enqueue(hardStateStore.request(lossRecord: mark))
+  package mutating func save(lossRecord: LossRecord?) throws(LogError) -> Ticket {
+    try requireOpen()
+    return enqueue(hardStateStore.request(lossRecord: lossRecord))
   }
 
   private mutating func enqueue(_ contents: HardStateStore.Contents) -> Ticket {
-    let ticket = ticket()
+    let ticket = makeTicket()
     queue.append(.hardState(contents, ticket))
     return ticket
   }
 
   /// Queues a sync of all earlier requests, regardless of the sync mode.
   package mutating func sync() throws(LogError) -> Ticket {
-    try admit()
-    let ticket = ticket()
+    try requireOpen()
+    let ticket = makeTicket()
     queue.append(.sync(ticket))
     return ticket
   }
@@ -442,16 +442,16 @@ package struct LogEngine: ~Copyable {
   ///
   /// Repeated calls return the same ticket.
   package mutating func close() throws(LogError) -> Ticket {
-    if let ticket = closing { return ticket }
-    try admit()
-    let ticket = ticket()
-    closing = ticket
+    if let ticket = closeTicket { return ticket }
+    try requireOpen()
+    let ticket = makeTicket()
+    closeTicket = ticket
     queue.append(.close(ticket))
     return ticket
   }
 
   /// Returns the requests that have failed since the last call.
-  package mutating func takeFailures() -> [FailedRequests] {
+  package mutating func drainFailures() -> [FailedRequests] {
     defer { failures = [] }
     return failures
   }
@@ -475,12 +475,12 @@ package struct LogEngine: ~Copyable {
     guard poison == nil else { return false }
     switch lane {
     case .writer:
-      return !queue.isEmpty || needsManifestEdit || erasure != nil || interrupted != nil
+      return !queue.isEmpty || needsManifestEdit || erasure != nil || interruptedWork != nil
         || reserve.needsRelease
     case .background:
       guard background.isIdle else { return false }
       return cleaner.hasWork || allocator.hasRequest || sealer.hasWork
-        || (wantsReserve && !isClosed)
+        || (shouldCreateReserve && !isClosed)
     }
   }
 
@@ -502,17 +502,17 @@ package struct LogEngine: ~Copyable {
       writer = .idle
       // Ignore the result if the other lane poisoned the log while this job was running.
       guard poison == nil else { return }
-      if let failure { failed(work, failure) } else { finished(work, now: now) }
+      if let failure { didFail(work, failure) } else { didFinish(work, now: now) }
     } else if case .busy(let job, let work) = background, job == id {
       background = .idle
       guard poison == nil else { return }
-      if let failure { failed(work, failure) } else { finished(work) }
+      if let failure { didFail(work, failure) } else { didFinish(work) }
     } else {
       preconditionFailure("completed job is not in flight")
     }
   }
 
-  mutating func newJob(_ steps: [DiskStep]) -> DiskJob {
+  mutating func makeJob(_ steps: [DiskStep]) -> DiskJob {
     defer { nextJobNumber += 1 }
     return DiskJob(id: JobID(nextJobNumber), steps: steps)
   }

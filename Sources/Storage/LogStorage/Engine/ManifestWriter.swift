@@ -74,7 +74,7 @@ struct ManifestWriter: ~Copyable {
       .encoded(previousChecksum: position.checksum)
     guard position.end + edit.bytes.count <= position.fileBytes else {
       var options = RecoveryOptions()
-      options.manifestRoom = headroomBytes
+      options.manifestHeadroomBytes = headroomBytes
       let (image, position) = RecoveryPlan.manifestImage(state, number: number, options)
       return ManifestUpdate(
         state: state, position: position, steps: RecoveryPlan.replaceManifests(image))
@@ -92,17 +92,17 @@ struct ManifestWriter: ~Copyable {
   }
 
   /// Prepares one edit with all pending changes and, optionally, a segment replacement.
-  func preparePendingChanges(with replacement: Replacement?) -> ManifestUpdate {
+  func preparePendingChanges(with replacement: SegmentReplacement?) -> ManifestUpdate {
     let live = Set(state.segments.map(\.uid))
     var changes: [ManifestChange] = []
     for (uid, seal) in pending.sealed where live.contains(uid) {
       changes.append(.sealed(uid, seal))
     }
     if let replacement {
-      changes.append(.replaced(replacement.damaged, by: replacement.segment.record))
+      changes.append(.replaced(replacement.corruptUID, by: replacement.segment.record))
     }
     for uid in pending.superseded where live.contains(uid) { changes.append(.dropped(uid)) }
-    for name in pending.deleted { changes.append(.forgotten(name)) }
+    for name in pending.deleted { changes.append(.deleted(name)) }
     var update = prepare(changes)
     update.flushed = pending
     return update
@@ -134,7 +134,9 @@ struct ManifestWriter: ~Copyable {
   /// - Returns: Whether there are any such segments.
   @discardableResult
   mutating func dropSupersededSegments() -> Bool {
-    let empty = state.segments.dropLast().filter { $0.isCut && $0.end?.index == $0.previousIndex }
+    let empty = state.segments.dropLast().filter {
+      $0.hasDiscardedTail && $0.end?.index == $0.previousIndex
+    }
     pending.superseded = empty.map(\.uid)
     return !empty.isEmpty
   }

@@ -36,11 +36,13 @@ struct SegmentAllocator: ~Copyable {
   private var random: SplitMix64
 
   init(options: EngineOptions, lastSequence: UInt64, seed: UInt64) {
-    initialSegmentBytes = min(options.segmentBytes, options.segmentBytesFirst)
+    initialSegmentBytes = min(options.segmentBytes, options.initialSegmentBytes)
     nextSegmentBytes = initialSegmentBytes
     // Compaction deletes entire segments. Under a quota they must be small enough that it can free
     // space for the next one before the quota is reached.
-    let quotaShare = options.bytesMax.map { max(Layout.pages($0 / 16), options.segmentBytesFirst) }
+    let quotaShare = options.bytesMax.map {
+      max(Layout.roundUpToPage($0 / 16), options.initialSegmentBytes)
+    }
     segmentBytesMax = min(options.segmentBytes, quotaShare ?? .max)
     self.lastSequence = lastSequence
     random = SplitMix64(seed: seed)
@@ -107,12 +109,12 @@ struct SegmentAllocator: ~Copyable {
 
   mutating func nextTask() -> BackgroundTask? {
     guard let bytes = requestedBytes else { return nil }
-    let name = DirectoryEvidence.Names.spare(nextFileNumber)
+    let name = DirectoryEvidence.FileNames.preallocated(nextFileNumber)
     nextFileNumber += 1
     // This sync only reduces latency. It persists the allocation now, so that the sync at
     // activation, which appends wait for, has less to do.
     return BackgroundTask(
-      work: .spare(PreallocatedSegment(name: name, bytes: bytes)),
+      work: .preallocate(PreallocatedSegment(name: name, bytes: bytes)),
       steps: [.create(name, zeros: bytes), .sync(name), .close(name)])
   }
 

@@ -5,7 +5,7 @@ import LogRecovery
 /// The location and the tail cache item of one batch in a `FramedWrite`.
 struct WrittenBatch {
   let location: BatchLocation
-  let recent: TailCache.Item
+  let cacheItem: TailCache.Item
 }
 
 /// One or more consecutive frames, encoded and ready to be written.
@@ -22,7 +22,7 @@ struct FramedWrite {
   var trailingZeros = 0
 
   /// The file offset of each frame.
-  var frames: [Int] { batches.isEmpty ? [offset] : batches.map(\.location.offset) }
+  var frameOffsets: [Int] { batches.isEmpty ? [offset] : batches.map(\.location.offset) }
 
   /// Concatenates consecutive writes into one.
   static func joined(_ writes: [FramedWrite]) -> FramedWrite {
@@ -65,7 +65,7 @@ struct SegmentAppender {
     end = active.end
     // Skip the range that an earlier boot may have zero-filled. Zero fill is crash-safe only in
     // unwritten extents; in initialized blocks, a torn write could leave garbage.
-    if end.ordinal > 0 { zeroedEnd = end.offset + EngineOptions.zerosAheadBytesMax }
+    if end.ordinal > 0 { zeroedEnd = end.offset + EngineOptions.zeroFillBytesMax }
     durableOrdinal = active.durableOrdinal
     batches = active.batches
     digest = active.digest
@@ -96,14 +96,14 @@ struct SegmentAppender {
   var bytesFree: Int { bytesFreeForMarker - Layout.page }
 
   /// The space available for a sync marker, leaving enough for the footer.
-  var bytesFreeForMarker: Int { bytesFree(behind: end, batches: batches.count) }
+  var bytesFreeForMarker: Int { bytesFree(after: end, batches: batches.count) }
 
   /// Returns the space available for another batch after the uncommitted `writes`.
-  func bytesFree(behind writes: [FramedWrite]) -> Int {
-    bytesFree(behind: writes.last?.end ?? end, batches: batches.count + writes.count) - Layout.page
+  func bytesFree(after writes: [FramedWrite]) -> Int {
+    bytesFree(after: writes.last?.end ?? end, batches: batches.count + writes.count) - Layout.page
   }
 
-  private func bytesFree(behind end: SegmentEnd, batches: Int) -> Int {
+  private func bytesFree(after end: SegmentEnd, batches: Int) -> Int {
     record.capacity - end.offset
       - SegmentFooter.size(termRuns: end.termRuns.count + 2, batches: batches + 1)
   }
@@ -121,11 +121,11 @@ struct SegmentAppender {
   /// If several frames share one write, `previous` is the preceding, uncommitted frame.
   func frame(
     _ batch: consuming FramedBatch, from first: LogIndex, truncateAfter: LogIndex?,
-    manifestEdit: UInt64, behind previous: FramedWrite? = nil
+    manifestEdit: UInt64, after previous: FramedWrite? = nil
   ) -> FramedWrite {
     let (last, runs, end) = (batch.lastIndex, batch.termRuns, previous?.end ?? end)
     var frame = nextFrame(
-      .batch, behind: end, truncateAfter: truncateAfter, manifestEdit: manifestEdit)
+      .batch, after: end, truncateAfter: truncateAfter, manifestEdit: manifestEdit)
     frame.skip = Int(first - batch.firstIndex)
     let written = batch.framed(frame, seed: seed)
     var next = end.advanced(by: written.bytes, written.frame)
@@ -145,14 +145,15 @@ struct SegmentAppender {
       batches: [
         WrittenBatch(
           location: location,
-          recent: .init(first: first, last: last, body: body, extent: written.bytes.count))
+          cacheItem: .init(first: first, last: last, body: body, retainedBytes: written.bytes.count)
+        )
       ], truncateAfter: truncateAfter)
   }
 
   /// Encodes a truncation frame without a batch.
   func frameTruncation(after index: LogIndex, manifestEdit: UInt64) -> FramedWrite {
     let frame = nextFrame(
-      .truncation, behind: end, truncateAfter: index, manifestEdit: manifestEdit)
+      .truncation, after: end, truncateAfter: index, manifestEdit: manifestEdit)
     let written = frame.encoded(seed: seed)
     var next = end.advanced(by: written.bytes, written.frame)
     next.termRuns.removeAll { $0.firstIndex > index }
@@ -164,7 +165,7 @@ struct SegmentAppender {
 
   /// Encodes a sync marker, which records that the frames through `durableOrdinal` are durable.
   func frameMarker(manifestEdit: UInt64) -> FramedWrite {
-    let frame = nextFrame(.marker, behind: end, truncateAfter: nil, manifestEdit: manifestEdit)
+    let frame = nextFrame(.marker, after: end, truncateAfter: nil, manifestEdit: manifestEdit)
     let written = frame.encoded(seed: seed)
     return FramedWrite(
       bytes: written.bytes, offset: end.offset,
@@ -174,16 +175,16 @@ struct SegmentAppender {
   /// Returns the number of bytes to zero-fill after `write`.
   ///
   /// Only a small, synced write that extends past the zero-filled range gets any.
-  func zeros(behind write: FramedWrite, _ options: EngineOptions) -> Int {
+  func trailingZeros(after write: FramedWrite, _ options: EngineOptions) -> Int {
     guard options.syncMode == .always, write.bytes.count < options.bulkWriteBytes,
       write.end.offset > zeroedEnd
     else { return 0 }
     let available = (record.capacity - write.end.offset) / Layout.page * Layout.page
-    return min(Layout.pages(options.zerosAheadBytes), available)
+    return min(Layout.roundUpToPage(options.zeroFillBytes), available)
   }
 
   private func nextFrame(
-    _ kind: FrameKind, behind end: SegmentEnd, truncateAfter: LogIndex?, manifestEdit: UInt64
+    _ kind: FrameKind, after end: SegmentEnd, truncateAfter: LogIndex?, manifestEdit: UInt64
   ) -> Frame {
     Frame(
       kind: kind, ordinal: end.ordinal + 1, durableOrdinal: durableOrdinal,

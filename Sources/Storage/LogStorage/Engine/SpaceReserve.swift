@@ -17,7 +17,7 @@ struct SpaceReserve: ~Copyable {
     case releasing
   }
 
-  static var fileName: String { DirectoryEvidence.Names.reserve }
+  static var fileName: String { DirectoryEvidence.FileNames.reserve }
 
   /// The configured size. Zero disables the reserve.
   let bytes: Int
@@ -42,7 +42,7 @@ struct SpaceReserve: ~Copyable {
   var creationTask: BackgroundTask {
     let name = Self.fileName
     return BackgroundTask(
-      work: .reserve,
+      work: .createReserve,
       steps: [.create(name, zeros: bytes), .sync(name), .close(name), .syncDirectory(nil)])
   }
 

@@ -15,29 +15,30 @@ package final class TruncationHistory: Sendable {
     let lastIndex: LogIndex
   }
 
-  private let number = Atomic<Int>(0)
+  private let counter = Atomic<Int>(0)
   /// The truncations not superseded by a later, deeper one. Numbers and indices both increase.
-  private let lows = Mutex<[Truncation]>([])
-  private static let lowsMax = 64
+  private let truncations = Mutex<[Truncation]>([])
+  private static let truncationsMax = 64
 
   package init() {}
 
   /// The number of completed truncations.
-  package var count: Int { number.load(ordering: .acquiring) }
+  package var count: Int { counter.load(ordering: .acquiring) }
 
   /// Records a completed truncation that removed the entries after `lastIndex`.
-  package func note(after lastIndex: LogIndex) {
-    lows.withLock { truncations in
-      let next = number.load(ordering: .relaxed) + 1
+  package func record(after lastIndex: LogIndex) {
+    truncations.withLock { truncations in
+      let next = counter.load(ordering: .relaxed) + 1
       while let last = truncations.last, last.lastIndex >= lastIndex { truncations.removeLast() }
       truncations.append(Truncation(number: next, lastIndex: lastIndex))
-      if truncations.count > Self.lowsMax {
+      if truncations.count > Self.truncationsMax {
         // Merge the two oldest records and keep the lower index. A reader that has seen only the
         // first will rewind further than necessary.
-        truncations[1] = Truncation(number: truncations[1].number, lastIndex: truncations[0].lastIndex)
+        truncations[1] = Truncation(
+          number: truncations[1].number, lastIndex: truncations[0].lastIndex)
         truncations.removeFirst()
       }
-      number.store(next, ordering: .releasing)
+      counter.store(next, ordering: .releasing)
     }
   }
 
@@ -47,10 +48,10 @@ package final class TruncationHistory: Sendable {
   /// Returns `nil` if there have been no further truncations.
   package func lowest(since count: Int) -> (lastIndex: LogIndex, count: Int)? {
     guard self.count != count else { return nil }
-    return lows.withLock { truncations in
+    return truncations.withLock { truncations in
       let i = truncations.partitioningIndex { $0.number > count }
       guard i < truncations.count else { return nil }
-      return (truncations[i].lastIndex, number.load(ordering: .relaxed))
+      return (truncations[i].lastIndex, counter.load(ordering: .relaxed))
     }
   }
 }

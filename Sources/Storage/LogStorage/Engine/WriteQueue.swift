@@ -77,8 +77,8 @@ struct EncodedBatch {
   var pendingBytes: Int { batch.bytes.count }
   /// The segment space that the batch needs, including its share of the footer.
   var segmentBytes: Int {
-    Layout.pages(Layout.frame + batch.bytes.count)
-      + Layout.pages(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
+    Layout.roundUpToPage(Layout.frame + batch.bytes.count)
+      + Layout.roundUpToPage(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
   }
 
   /// Returns the batch in a buffer that has leading space for the frame header.
@@ -88,12 +88,12 @@ struct EncodedBatch {
 /// A request that is queued for the writer lane.
 enum PendingWrite {
   case batch(PendingBatch)
-  indirect case ready(EncodedBatch, Ticket)
+  indirect case encoded(EncodedBatch, Ticket)
   case truncate(after: LogIndex, Ticket)
   indirect case hardState(HardStateStore.Contents, Ticket)
   case compact(through: LogIndex, Ticket)
   /// Makes the log start after the last entry of a snapshot.
-  indirect case restart(after: LogIndex, of: Term, Ticket)
+  indirect case reset(after: LogIndex, term: Term, Ticket)
   /// Appends a segment received from another node.
   indirect case adopt(VerifiedSegment, Ticket)
   case sync(Ticket)
@@ -102,8 +102,8 @@ enum PendingWrite {
   var tickets: ClosedRange<Ticket> {
     switch self {
     case .batch(let batch): batch.firstTicket...batch.lastTicket
-    case .truncate(_, let ticket), .ready(_, let ticket), .hardState(_, let ticket),
-      .compact(_, let ticket), .restart(_, _, let ticket), .adopt(_, let ticket),
+    case .truncate(_, let ticket), .encoded(_, let ticket), .hardState(_, let ticket),
+      .compact(_, let ticket), .reset(_, _, let ticket), .adopt(_, let ticket),
       .sync(let ticket), .close(let ticket):
       ticket...ticket
     }
@@ -112,7 +112,7 @@ enum PendingWrite {
   /// Whether the request needs new disk space, and therefore fails when the disk is full.
   var needsSpace: Bool {
     switch self {
-    case .batch, .ready, .truncate, .restart, .adopt: true
+    case .batch, .encoded, .truncate, .reset, .adopt: true
     case .hardState, .compact, .sync, .close: false
     }
   }
@@ -121,7 +121,7 @@ enum PendingWrite {
   var batchBytes: Int? {
     switch self {
     case .batch(let batch): batch.segmentBytes
-    case .ready(let batch, _): batch.segmentBytes
+    case .encoded(let batch, _): batch.segmentBytes
     default: nil
     }
   }
@@ -130,7 +130,7 @@ enum PendingWrite {
   fileprivate var pendingBytes: Int {
     switch self {
     case .batch(let batch): batch.pendingBytes
-    case .ready(let batch, _): batch.pendingBytes
+    case .encoded(let batch, _): batch.pendingBytes
     default: 0
     }
   }
@@ -186,7 +186,8 @@ struct WriteQueue {
   /// Estimates the buffer size of a batch, including metadata. Many tiny entries can exceed the
   /// estimate.
   private static func capacity(for payloadBytes: Int) -> Int {
-    Layout.pages(Layout.frame + Layout.bodyHeader + Layout.tableRow + payloadBytes + payloadBytes / 64)
+    Layout.roundUpToPage(
+      Layout.frame + Layout.bodyHeader + Layout.tableRow + payloadBytes + payloadBytes / 64)
   }
 
   mutating func removeFirst() -> PendingWrite {

@@ -25,13 +25,13 @@ indirect enum WriterWork {
   /// Ends the active segment and activates a new one.
   case roll(SegmentRecord, ManifestUpdate)
   /// Replaces all segments with an empty segment that starts after a snapshot.
-  case restart(SegmentRecord, ManifestUpdate, Ticket)
+  case reset(SegmentRecord, ManifestUpdate, Ticket)
   /// Adds a segment received from another node, followed by a new active segment.
   case adopt(SegmentRecord, ManifestUpdate, Ticket)
   /// Truncates to an index before the active segment and activates a new segment.
-  case cut(SegmentRecord, ManifestUpdate, after: LogIndex, Ticket)
+  case truncateSegments(SegmentRecord, ManifestUpdate, after: LogIndex, Ticket)
   /// Records pending manifest changes. The UID identifies a corrupt segment that is being replaced.
-  case note(ManifestUpdate, UID?)
+  case flushManifest(ManifestUpdate, UID?)
   /// Advances the first index and drops the segments before it.
   case compact(ManifestUpdate, through: LogIndex, Ticket)
   /// Writes both vote files.
@@ -39,14 +39,14 @@ indirect enum WriterWork {
   /// Records a clean shutdown.
   case close(ManifestUpdate, Ticket)
   /// Deletes the reserve so that a manifest rewrite can finish.
-  case release
+  case releaseReserve
 }
 
 extension WriterWork {
   /// The segment that this work activates, if any.
   var newSegment: SegmentRecord? {
     switch self {
-    case .roll(let record, _), .cut(let record, _, _, _), .restart(let record, _, _),
+    case .roll(let record, _), .truncateSegments(let record, _, _, _), .reset(let record, _, _),
       .adopt(let record, _, _):
       record
     default: nil
@@ -56,11 +56,11 @@ extension WriterWork {
   /// The manifest edit that this work writes, if any.
   var update: ManifestUpdate? {
     switch self {
-    case .roll(_, let update), .cut(_, let update, _, _), .restart(_, let update, _),
+    case .roll(_, let update), .truncateSegments(_, let update, _, _), .reset(_, let update, _),
       .adopt(_, let update, _),
-      .note(let update, _), .compact(let update, _, _), .close(let update, _):
+      .flushManifest(let update, _), .compact(let update, _, _), .close(let update, _):
       update
-    case .frame, .marker, .erase, .sync, .hardState, .release: nil
+    case .frame, .marker, .erase, .sync, .hardState, .releaseReserve: nil
     }
   }
 }

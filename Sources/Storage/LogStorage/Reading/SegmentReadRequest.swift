@@ -59,13 +59,13 @@ package struct SegmentReadRequest: Sendable {
   /// - Throws: `LogError` with `compacted` if the file no longer exists, or with `corrupt` or
   ///   `storage` if the first batch cannot be read.
   package func read(
-    bytesMax: Int, in directory: any StorageDirectory, _ cache: BatchIndex = BatchIndex()
+    bytesMax: Int, in directory: any StorageDirectory, _ cache: BatchIndexCache = BatchIndexCache()
   ) throws(LogError) -> [StoredBatch] {
     do {
       return try read(bytesMax, directory.open(record.fileName, .read), directory.path, cache)
     } catch let error as RecoveryError {
       // The cached index may come from a faulty read, so reload it next time.
-      cache.forget()
+      cache.clear()
       throw LogError(error)
     } catch let error as StorageError {
       guard error.isNotFound else { throw LogError(error) }
@@ -76,12 +76,12 @@ package struct SegmentReadRequest: Sendable {
   }
 
   private func read(
-    _ bytesMax: Int, _ file: any StorageFile, _ path: String, _ cache: BatchIndex
+    _ bytesMax: Int, _ file: any StorageFile, _ path: String, _ cache: BatchIndexCache
   ) throws -> [StoredBatch] {
     let batches =
       try batches
       ?? cache.batches(of: record) {
-        try SegmentIndex.load(record, header: header, from: file).complete()
+        try SegmentIndex.load(record, header: header, from: file).requireComplete()
       }
     var reader = try BatchReader(
       file, header: header, path: "\(path)/\(record.fileName)",
@@ -95,7 +95,7 @@ package struct SegmentReadRequest: Sendable {
       if result.isEmpty { throw error }
     }
     guard result.first?.indices.lowerBound == first else {
-      throw RecoveryError(.damaged, "entry \(first) is missing from \(path)/\(record.fileName)")
+      throw RecoveryError(.corrupt, "entry \(first) is missing from \(path)/\(record.fileName)")
     }
     return result
   }
@@ -110,7 +110,7 @@ package struct SegmentReadRequest: Sendable {
       // An index built by scanning omits corrupt batches. Stop at the gap; the next read reports
       // it.
       guard location.firstIndex <= next else { break }
-      let batch = try reader.whole(at: location)
+      let batch = try reader.verifiedBatch(at: location)
       bytes += batch.bytes.count
       if bytes > bytesMax, !result.isEmpty { break }
       let indices = max(first, location.firstIndex)...min(last, location.lastIndex)
@@ -124,7 +124,7 @@ extension LogEngine {
   /// Returns a request that reads from `index` toward the end of its segment.
   ///
   /// Returns `nil` if the entry is compacted or not written yet.
-  package func place(of index: LogIndex) -> SegmentReadRequest? {
+  package func readRequest(from index: LogIndex) -> SegmentReadRequest? {
     guard index >= manifest.firstIndex, index <= writtenIndex else { return nil }
     let segments = manifest.segments
     let record = segments[segments.partitioningIndex { ($0.end?.index ?? .max) >= index }]

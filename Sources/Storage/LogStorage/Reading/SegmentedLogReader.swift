@@ -12,7 +12,7 @@ import Synchronization
 /// - A file that compaction deletes during a read is either read successfully or reported as
 ///   compacted, never as corrupt.
 final class SegmentedLogReader: Sendable {
-  private let core: LogDriver
+  private let driver: LogDriver
   /// A FIFO cache of the batch indexes loaded from segment files.
   private let indexes = Mutex<[(uid: UID, batches: [BatchLocation])]>([])
   private static let indexesMax = 8
@@ -20,12 +20,12 @@ final class SegmentedLogReader: Sendable {
   private let history: TruncationHistory
 
   init(_ driver: LogDriver) {
-    self.core = driver
+    self.driver = driver
     history = driver.state.withLock { $0.engine.truncationHistory }
   }
 
   /// The location of consecutive entries within one segment.
-  private struct Place {
+  private struct SegmentSlice {
     let record: SegmentRecord
     let header: SegmentHeader
     /// The batches from the first requested entry onward, or `nil` if the index must be loaded from
@@ -47,11 +47,11 @@ final class SegmentedLogReader: Sendable {
     var bytes = 0
     var next = first
     // The number of truncations that `entries` accounts for.
-    var truncations = core.state.withLock { _ in history.count }
+    var truncations = driver.state.withLock { _ in history.count }
     repeat {
       var chunk: (entries: [Entry], isLast: Bool) = ([], false)
       do throws(LogError) {
-        chunk = try readRound(
+        chunk = try readChunk(
           next...max(next, last), bytesLeft: bytesMax - bytes, atLeastOne: entries.isEmpty)
       } catch {
         // Retry if a concurrent truncation may have caused the error.
@@ -59,7 +59,9 @@ final class SegmentedLogReader: Sendable {
       }
       entries += chunk.entries
       bytes += chunk.entries.reduce(0) { $0 + $1.payload.count }
-      if let (lastRetained, count) = core.state.withLock({ _ in history.lowest(since: truncations) }) {
+      if let (lastRetained, count) = driver.state.withLock({ _ in history.lowest(since: truncations)
+        })
+      {
         truncations = count
         if let end = entries.firstIndex(where: { $0.index > lastRetained }) {
           entries.removeSubrange(end...)
@@ -75,10 +77,10 @@ final class SegmentedLogReader: Sendable {
 
   /// Reads entries from the tail cache or from one segment. `isLast` means that the byte limit was
   /// reached.
-  private func readRound(
+  private func readChunk(
     _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
   ) throws(LogError) -> (entries: [Entry], isLast: Bool) {
-    if let cached = try recentEntries(range, bytesLeft: bytesLeft, atLeastOne: atLeastOne) {
+    if let cached = try cachedEntries(range, bytesLeft: bytesLeft, atLeastOne: atLeastOne) {
       return cached
     }
     let (read, end) = try readFile(range, bytesLeft: bytesLeft, atLeastOne: atLeastOne)
@@ -86,13 +88,13 @@ final class SegmentedLogReader: Sendable {
   }
 
   /// Reads entries from the tail cache, or returns `nil` if the first entry is not cached.
-  private func recentEntries(
+  private func cachedEntries(
     _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
   ) throws(LogError) -> (entries: [Entry], isLast: Bool)? {
-    let batches = core.state.withLock { state in
+    let batches = driver.state.withLock { state in
       range.lowerBound < state.engine.firstIndex
         ? []
-        : state.engine.recent.batches(
+        : state.engine.tailCache.batches(
           from: range.lowerBound, to: range.upperBound, limit: min(bytesLeft, 1 << 20))
     }
     guard !batches.isEmpty else { return nil }
@@ -108,14 +110,14 @@ final class SegmentedLogReader: Sendable {
         }
       } catch {
         throw LogError(
-          .damaged, "entries \(indices.lowerBound)-\(indices.upperBound) are corrupt in memory")
+          .corrupt, "entries \(indices.lowerBound)-\(indices.upperBound) are corrupt in memory")
       }
     }
     return (entries, false)
   }
 
   private func isWritten(_ index: LogIndex) -> Bool {
-    core.state.withLock { $0.engine.writtenIndex >= index }
+    driver.state.withLock { $0.engine.writtenIndex >= index }
   }
 
   /// Reads entries from one segment. `end` is the last index that the read would reach without the
@@ -144,9 +146,9 @@ final class SegmentedLogReader: Sendable {
     }
   }
 
-  private func locate(_ range: ClosedRange<LogIndex>) throws(LogError) -> Place {
+  private func locate(_ range: ClosedRange<LogIndex>) throws(LogError) -> SegmentSlice {
     let index = range.lowerBound
-    return try core.state.withLock { state throws(LogError) in
+    return try driver.state.withLock { state throws(LogError) in
       guard index > 0 else { throw LogError(.outOfRange, "invalid index 0: indices start at 1") }
       guard index >= state.engine.firstIndex else {
         throw LogError(
@@ -161,7 +163,7 @@ final class SegmentedLogReader: Sendable {
       let segments = state.engine.manifest.segments
       let record = segments[segments.partitioningIndex { ($0.end?.index ?? .max) >= index }]
       let batches = Self.locations(of: range, in: state.engine.batches(of: record.uid))
-      return Place(
+      return SegmentSlice(
         record: record, header: record.header(group: state.engine.group), batches: batches,
         last: min(
           batches?.last?.lastIndex ?? .max, record.end?.index ?? state.engine.writtenIndex))
@@ -181,13 +183,13 @@ final class SegmentedLogReader: Sendable {
   }
 
   private func read(
-    _ slice: Place, _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
+    _ slice: SegmentSlice, _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
   ) throws(LogError) -> [Entry] {
     do {
-      let file = try core.directory.open(slice.record.fileName, .read)
+      let file = try driver.directory.open(slice.record.fileName, .read)
       let batches = try slice.batches ?? self.batches(slice, in: file)
       var reader = try BatchReader(
-        file, header: slice.header, path: "\(core.directory.path)/\(slice.record.fileName)",
+        file, header: slice.header, path: "\(driver.directory.path)/\(slice.record.fileName)",
         windowBytes: min(1 << 20, max(64 << 10, bytesLeft == .max ? 0 : bytesLeft)))
       var entries: [Entry] = []
       var bytes = 0
@@ -198,7 +200,7 @@ final class SegmentedLogReader: Sendable {
         guard first <= last else { break }
         // An index built by scanning omits corrupt batches, so check for a gap.
         let next = range.lowerBound + LogIndex(entries.count)
-        guard first == next else { throw Self.isMissing(next, in: slice) }
+        guard first == next else { throw Self.missingEntryError(next, in: slice) }
         for entry in try reader.entries(at: location, in: first...last) {
           bytes += entry.payload.count
           if bytes > bytesLeft, !entries.isEmpty || !atLeastOne { return entries }
@@ -207,7 +209,7 @@ final class SegmentedLogReader: Sendable {
         if bytes >= bytesLeft { break }
       }
       guard !entries.isEmpty else {
-        throw Self.isMissing(range.lowerBound, in: slice)
+        throw Self.missingEntryError(range.lowerBound, in: slice)
       }
       return entries
     } catch let error as LogError {
@@ -221,18 +223,19 @@ final class SegmentedLogReader: Sendable {
     }
   }
 
-  private static func isMissing(_ index: LogIndex, in slice: Place) -> LogError {
-    LogError(.damaged, "entry \(index) is missing from \(slice.record.fileName)")
+  private static func missingEntryError(_ index: LogIndex, in slice: SegmentSlice) -> LogError {
+    LogError(.corrupt, "entry \(index) is missing from \(slice.record.fileName)")
   }
 
   private func batches(
-    _ slice: Place, in file: any StorageFile
+    _ slice: SegmentSlice, in file: any StorageFile
   ) throws(StorageError) -> [BatchLocation] {
     if let cached = indexes.withLock({ $0.first { $0.uid == slice.record.uid }?.batches }) {
       return cached
     }
     // A read error may be transient, so throw instead of caching an incomplete index.
-    let batches = try SegmentIndex.load(slice.record, header: slice.header, from: file).complete()
+    let batches = try SegmentIndex.load(slice.record, header: slice.header, from: file)
+      .requireComplete()
     indexes.withLock {
       $0.append((slice.record.uid, batches))
       if $0.count > Self.indexesMax { $0.removeFirst() }

@@ -16,7 +16,7 @@ struct TailCache {
     var last: LogIndex
     let body: Bytes
     /// The memory that `body` retains, including the frame header and padding.
-    let extent: Int
+    let retainedBytes: Int
   }
 
   private var items = Deque<Item>()
@@ -28,15 +28,15 @@ struct TailCache {
   /// Adds a written batch and evicts the oldest batches as needed. An oversized batch empties the
   /// cache.
   mutating func append(_ item: Item) {
-    guard item.extent <= bytesMax else {
+    guard item.retainedBytes <= bytesMax else {
       removeAll()
       return
     }
     precondition(
       items.last.map { $0.last + 1 == item.first } ?? true, "cached batches are not consecutive")
     items.append(item)
-    bytes += item.extent
-    while bytes > bytesMax { bytes -= items.removeFirst().extent }
+    bytes += item.retainedBytes
+    while bytes > bytesMax { bytes -= items.removeFirst().retainedBytes }
   }
 
   mutating func truncate(after index: LogIndex) {
@@ -45,7 +45,7 @@ struct TailCache {
         items[items.count - 1].last = index
         return
       }
-      bytes -= last.extent
+      bytes -= last.retainedBytes
       items.removeLast()
     }
   }

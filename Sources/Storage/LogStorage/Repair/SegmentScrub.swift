@@ -6,11 +6,11 @@ package import LogRecovery
 /// The result of scrubbing a segment.
 package enum SegmentHealth: Sendable {
   /// The segment passed all checks.
-  case sound
+  case intact
   /// The segment is corrupt. `missing` lists the entries that could not be recovered, if any.
-  case damaged(SegmentFault, lacking: [ClosedRange<LogIndex>])
+  case corrupt(SegmentFault, missing: [ClosedRange<LogIndex>])
   /// The segment is corrupt, and a complete replacement was built.
-  case remade(RebuiltSegment)
+  case rebuilt(RebuiltSegment)
 }
 
 /// Verifies a segment and optionally rebuilds it if it is corrupt.
@@ -31,13 +31,13 @@ package struct SegmentScrub: Sendable {
   private let first: LogIndex
   private let terms: TermTable
   /// The header for the rebuilt segment, or `nil` to verify without rebuilding.
-  private let successor: SegmentHeader?
+  private let replacementHeader: SegmentHeader?
   /// Batches fetched from peers, sorted by index.
-  private let spares: [StoredBatch]
+  private let peerBatches: [StoredBatch]
 
   init(
     _ record: SegmentRecord, group: UID, fileName: String? = nil, end: SegmentEnd,
-    first: LogIndex, successor: SegmentHeader? = nil, spares: [StoredBatch] = []
+    first: LogIndex, replacementHeader: SegmentHeader? = nil, peerBatches: [StoredBatch] = []
   ) {
     self.record = record
     header = record.header(group: group)
@@ -47,8 +47,8 @@ package struct SegmentScrub: Sendable {
     var terms = TermTable(firstIndex: record.firstIndex, previousTerm: record.previousTerm)
     terms.append(TermRuns(end.termRuns), through: end.index)
     self.terms = terms
-    self.successor = successor
-    self.spares = spares
+    self.replacementHeader = replacementHeader
+    self.peerBatches = peerBatches
   }
 
   /// The number of bytes to scan.
@@ -60,9 +60,9 @@ package struct SegmentScrub: Sendable {
   package func run(in directory: any StorageDirectory) throws(LogError) -> SegmentHealth {
     do throws(StorageError) {
       let file = try open(directory)
-      let scan = try file.map(scanned)
-      guard let fault = try fault(file, scan) else { return .sound }
-      return remade(file, scan, because: fault)
+      let scan = try file.map(scanFrames)
+      guard let fault = try findFault(file, scan) else { return .intact }
+      return rebuild(file, scan, fault: fault)
     } catch {
       throw LogError(error)
     }
@@ -74,22 +74,22 @@ package struct SegmentScrub: Sendable {
     do throws(StorageError) {
       let file = try directory.open(fileName, .read)
       // Verify the data on the device, not a cached copy.
-      file.forgetCached()
+      file.dropPageCache()
       return file
     } catch {
-      guard error.isNotFound || error.isNoRegularFile else { throw error }
+      guard error.isNotFound || error.isNotRegularFile else { throw error }
       return nil
     }
   }
 
-  private func scanned(_ file: any StorageFile) throws(StorageError) -> SegmentScan {
+  private func scanFrames(_ file: any StorageFile) throws(StorageError) -> SegmentScan {
     try SegmentScan.scan(file, header: header, limit: end.offset)
   }
 
   // MARK: Verification
 
   /// Returns the first problem in the segment, or `nil` if it is intact.
-  private func fault(
+  private func findFault(
     _ file: (any StorageFile)?, _ scan: SegmentScan?
   ) throws(StorageError) -> SegmentFault? {
     guard let file, let scan else { return .fileMissing }
@@ -104,10 +104,10 @@ package struct SegmentScrub: Sendable {
     guard let written = try? SegmentHeader(decoding: headerBytes.span),
       written.checksum == header.checksum
     else { return .headerMismatch }
-    return record.seal.flatMap { fault($0, file, scan) }
+    return record.seal.flatMap { findFault($0, file, scan) }
   }
 
-  private func fault(
+  private func findFault(
     _ seal: SegmentSeal, _ file: any StorageFile, _ scan: SegmentScan
   ) -> SegmentFault? {
     guard scan.digest == seal.digest else { return .digestMismatch }
@@ -121,16 +121,16 @@ package struct SegmentScrub: Sendable {
 
   // MARK: Rebuilding
 
-  private func remade(
-    _ file: (any StorageFile)?, _ scan: SegmentScan?, because fault: SegmentFault
+  private func rebuild(
+    _ file: (any StorageFile)?, _ scan: SegmentScan?, fault: SegmentFault
   ) -> SegmentHealth {
-    var copy = successor.map { SegmentCopy(header: $0) }
+    var copy = replacementHeader.map { SegmentCopy(header: $0) }
     let batches = scan?.readableBatches ?? []
-    let localRows = spares.isEmpty ? [:] : tables(file, scan)
+    let localRows = peerBatches.isEmpty ? [:] : survivingRows(file, scan)
     var missing: [ClosedRange<LogIndex>] = []
     var next = first
     while next <= end.index {
-      guard let stored = own(next, file, batches) ?? spare(next, localRows) else {
+      guard let stored = localBatch(next, file, batches) ?? peerBatch(next, localRows) else {
         let begin = missing.last?.upperBound == next - 1 ? missing.removeLast().lowerBound : next
         missing.append(begin...next)
         next += 1
@@ -145,13 +145,13 @@ package struct SegmentScrub: Sendable {
       }
       next = stored.indices.upperBound + 1
     }
-    guard missing.isEmpty, let copy else { return .damaged(fault, lacking: missing) }
-    return .remade(copy.sealed())
+    guard missing.isEmpty, let copy else { return .corrupt(fault, missing: missing) }
+    return .rebuilt(copy.sealed())
   }
 
   /// Returns the intact local batch that contains `index`, restricted to live entries from `index`
   /// onward.
-  private func own(
+  private func localBatch(
     _ index: LogIndex, _ file: (any StorageFile)?, _ batches: [BatchLocation]
   ) -> StoredBatch? {
     let i = batches.partitioningIndex { $0.lastIndex >= index }
@@ -162,17 +162,17 @@ package struct SegmentScrub: Sendable {
   }
 
   /// Returns the peer batch that contains `index`, restricted to entries that match the local log.
-  private func spare(_ index: LogIndex, _ localRows: [LogIndex: BatchRow]) -> StoredBatch? {
-    let i = spares.partitioningIndex { $0.indices.upperBound >= index }
-    guard i < spares.count, spares[i].indices.contains(index) else { return nil }
-    let last = min(spares[i].indices.upperBound, end.index)
-    let stored = terms.entries(of: spares[i].batch, from: index, through: last)
-    return stored.flatMap { agrees($0, with: localRows) ? $0 : nil }
+  private func peerBatch(_ index: LogIndex, _ localRows: [LogIndex: BatchRow]) -> StoredBatch? {
+    let i = peerBatches.partitioningIndex { $0.indices.upperBound >= index }
+    guard i < peerBatches.count, peerBatches[i].indices.contains(index) else { return nil }
+    let last = min(peerBatches[i].indices.upperBound, end.index)
+    let stored = terms.entries(of: peerBatches[i].batch, from: index, through: last)
+    return stored.flatMap { checksumsMatch($0, with: localRows) ? $0 : nil }
   }
 
   /// Returns whether a peer's entries match every surviving local checksum for the same index and
   /// term.
-  private func agrees(_ stored: StoredBatch, with localRows: [LogIndex: BatchRow]) -> Bool {
+  private func checksumsMatch(_ stored: StoredBatch, with localRows: [LogIndex: BatchRow]) -> Bool {
     guard !localRows.isEmpty, let rows = try? stored.batch.rows() else { return localRows.isEmpty }
     return stored.indices.allSatisfy { index in
       let row = rows[Int(index - stored.batch.header.firstIndex)]
@@ -184,7 +184,7 @@ package struct SegmentScrub: Sendable {
   /// Returns the entry table rows that survive in corrupt batches.
   ///
   /// A table has its own checksum, so it can be trusted even if the payloads are corrupt.
-  private func tables(
+  private func survivingRows(
     _ file: (any StorageFile)?, _ scan: SegmentScan?
   ) -> [LogIndex: BatchRow] {
     var localRows: [LogIndex: BatchRow] = [:]

@@ -16,9 +16,10 @@ package struct VerifiedSegment: Sendable {
   let end: SegmentEnd
 
   /// Returns the manifest record for the segment under a local sequence number.
-  func record(as localSequence: UInt64) -> SegmentRecord {
+  func record(localSequence: UInt64) -> SegmentRecord {
     var record = SegmentRecord(
-      header: header, as: localSequence, capacity: info.bytes, durableThrough: end.ordinal)
+      header: header, localSequence: localSequence, capacity: info.bytes,
+      durableThrough: end.ordinal)
     record.end = end
     record.seal = SegmentSeal(size: info.bytes, digest: info.digest)
     return record
@@ -43,7 +44,7 @@ package struct IncomingSegment: Sendable {
   /// Recovery deletes this file after a crash.
   package var fileName: String {
     // Sequence number 0 cannot collide with a real segment.
-    DirectoryEvidence.Names.unfinished(
+    DirectoryEvidence.FileNames.temporary(
       SegmentName(sequence: 0, firstIndex: info.previous.index + 1).description)
   }
 
@@ -60,7 +61,7 @@ package struct IncomingSegment: Sendable {
         let footer = try? SegmentFooter.read(file, size: info.bytes, header: header)
       else { return nil }
       let scan = try SegmentScan.scan(file, header: header, limit: footer.offset)
-      guard isWhole(scan), footer == scan.footer,
+      guard isComplete(scan), footer == scan.footer,
         let configurations = try? configurations(scan, file)
       else { return nil }
       return VerifiedSegment(
@@ -75,14 +76,14 @@ package struct IncomingSegment: Sendable {
   private func isExpected(_ header: SegmentHeader) -> Bool {
     header.group == group && header.uid == info.uid && header.previousIndex == info.previous.index
       && header.previousTerm == info.previous.term && !header.isReadOnly
-      && header.purpose != .shipped
+      && header.purpose != .transferred
   }
 
   /// Returns whether the file is intact and ends exactly at `info.last`.
   ///
   /// If the sender truncated its log within the sealed segment, the file still contains the deleted
   /// entries and fails this check.
-  private func isWhole(_ scan: SegmentScan) -> Bool {
+  private func isComplete(_ scan: SegmentScan) -> Bool {
     scan.breaks.isEmpty && scan.unsupported == nil && scan.failure == nil
       && scan.digest == info.digest && scan.end.index == info.last.index
       && scan.end.term == info.last.term

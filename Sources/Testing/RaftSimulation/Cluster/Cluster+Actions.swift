@@ -7,23 +7,26 @@ import SimulatedIO
 // Executes `ClusterAction` values. Parameters named `bits` hold random bits from which a method
 // derives its choices.
 extension Cluster {
-  /// Processes all events due by `end`. Stops early on a violation or after `stepsMax` total steps.
+  /// Processes all events due by `end`. Stops early on a violation or after `pollsMax` total steps.
   func advance(to end: UInt64, stepsMax: Int) {
-    while let next = nextTime, next <= end, steps < stepsMax, oracle.finding == nil { advance() }
-    if steps < stepsMax { pass(to: end) }
+    while let next = nextTime, next <= end, steps < stepsMax, oracle.violation == nil {
+      processNextEvent()
+    }
+    if steps < stepsMax { advanceClock(to: end) }
   }
 
   /// Performs an action and returns its target, or `nil` if it affects several nodes.
   @discardableResult
   func perform(_ action: ClusterAction) -> SimulatedMember? {
-    let (targetBits, bits) = (action.a, action.b)
+    let (targetBits, bits) = (action.targetBits, action.parameterBits)
     let randomMember = members[Int(targetBits % UInt64(members.count))]
-    let target = target(targetBits >> 32, or: randomMember)
+    let target = chooseTarget(targetBits >> 32, or: randomMember)
     defer { restartHalted() }
     switch action.kind {
     case .propose: propose(to: target, bits)
-    case .change: change(change(bits), by: target)
-    case .transfer: transfer(to: NodeID(1 + bits % UInt64(members.count)), from: target)
+    case .changeMembers: changeMembers(chooseChange(bits), by: target)
+    case .transferLeadership:
+      transferLeadership(to: NodeID(1 + bits % UInt64(members.count)), from: target)
     case .read:
       read(from: randomMember)
       return randomMember
@@ -31,25 +34,25 @@ extension Cluster {
       takeSnapshot(of: randomMember, padding: Int(bits % 3000))
       return randomMember
     case .wipe:
-      wipeIfPossible(randomMember)
+      wipeIfSafe(randomMember)
       return randomMember
-    case .rot:
-      rotIfPossible(randomMember, bits)
+    case .corruptSector:
+      corruptIfSafe(randomMember, bits)
       return randomMember
-    case .jump:
-      trouble(randomMember, .jump, bits)
+    case .clockJump:
+      injectFault(randomMember, .clockJump, bits)
       return randomMember
     case .isolate:
       let member = targetBits >> 33 & 1 == 0 ? leader ?? randomMember : randomMember
-      trouble(member, .isolate, bits)
+      injectFault(member, .isolate, bits)
       return member
-    case .partition, .clog, .heal, .blackout:
-      disturb(action.kind, randomMember, bits)
+    case .partition, .stallLink, .heal, .blackout:
+      performMultiNodeAction(action.kind, randomMember, bits)
       return nil
     case .close: if target.isUp, !target.isHalted { close(target) }
-    case .pause, .crash, .powerCut, .slowDisk, .failWrite, .failSync, .failRead, .cutWrite,
+    case .pause, .crash, .powerLoss, .slowDisk, .failWrite, .failSync, .failRead, .shortWrite,
       .fillDisk:
-      trouble(target, action.kind, bits)
+      injectFault(target, action.kind, bits)
     }
     return target
   }
@@ -58,55 +61,59 @@ extension Cluster {
     let count = 1 + Int(bits >> 32 & 3 == 0 ? bits >> 40 & 3 : 0)
     // Fence one proposal in 16 to either the current or the previous term.
     let isFenced = bits >> 48 & 15 == 0
-    let term = member.glance.term
+    let term = member.observation.term
     propose(
       to: member, count: count, bytes: Int(bits % 20 == 0 ? 4000 : 8 + bits % 300),
       fence: isFenced ? term - min(term, bits >> 52 & 1) : nil)
   }
 
   /// Performs an action that affects several nodes.
-  private func disturb(_ kind: ClusterAction.Kind, _ member: SimulatedMember, _ bits: UInt64) {
+  private func performMultiNodeAction(
+    _ kind: ClusterAction.Kind, _ member: SimulatedMember, _ bits: UInt64
+  ) {
     switch kind {
     case .partition: partition(bits)
-    case .clog:
+    case .stallLink:
       let other = members[Int(bits % UInt64(members.count))]
-      network.clog(member.id, other.id, until: time + bits % 500_000_000)
+      network.stall(member.id, other.id, until: time + bits % 500_000_000)
     case .heal: network.heal()
     default: blackout(weakDirectory: bits & 1 == 0)
     }
   }
 
   /// Injects a fault for which `ClusterAction.Kind.isSingleNodeFault` is true.
-  func trouble(_ member: SimulatedMember, _ kind: ClusterAction.Kind, _ bits: UInt64) {
+  func injectFault(_ member: SimulatedMember, _ kind: ClusterAction.Kind, _ bits: UInt64) {
     let disk = member.disk
     switch kind {
-    case .isolate where bits >> 3 & 1 == 0: isolate(member, oneWay: bits & 3)
+    case .isolate where bits >> 3 & 1 == 0: isolate(member, direction: bits & 3)
     case .isolate: network.silence(member.id, after: Int(bits >> 4) % 8)
     case .pause: member.pausedUntil = time + bits % 400_000_000
     case .slowDisk: member.slowUntil = time + bits % 600_000_000
-    case .jump: jump(member, bits)
+    case .clockJump: jumpClock(member, bits)
     case .crash: crash(member) { kill($0) }
-    case .powerCut:
+    case .powerLoss:
       crash(member) { cutPower($0, weakDirectory: bits & 1 == 0, withGarbage: bits & 6 == 0) }
     case _ where !member.isUp: break
-    case .failWrite: disk.faults.append(.fail(call: disk.changes + 1 + Int(bits % 20), errno: 5))
+    case .failWrite:
+      disk.faults.append(.fail(call: disk.mutationCount + 1 + Int(bits % 20), errno: 5))
     case .failSync: disk.failNextSync()
-    case .failRead: disk.faults.append(.failRead(call: disk.reads + 1 + Int(bits % 5), errno: 5))
-    case .cutWrite: disk.faults.append(.shortWrite(call: disk.writes + 1 + Int(bits % 5)))
+    case .failRead:
+      disk.faults.append(.failRead(call: disk.readCount + 1 + Int(bits % 5), errno: 5))
+    case .shortWrite: disk.faults.append(.shortWrite(call: disk.writeCount + 1 + Int(bits % 5)))
     case .fillDisk: fillDisk(of: member, bits)
     default: preconditionFailure("\(kind) is not a single-node fault")
     }
   }
 
   /// Moves the member's clock by up to 1 second. One jump in four goes backward.
-  private func jump(_ member: SimulatedMember, _ bits: UInt64) {
+  private func jumpClock(_ member: SimulatedMember, _ bits: UInt64) {
     let distance = bits % 1_000_000_000
-    let due = member.wakeAt
+    let due = member.timerDeadline
     if bits >> 40 & 3 == 0 {
-      if member.jumpBack(distance) > 0, due != nil { report.count(.jump) }
+      if member.jumpClockBack(distance) > 0, due != nil { report.count(.clockJump) }
     } else {
-      member.jump(distance)
-      if let due, due - min(due, time) < distance { report.count(.jump) }
+      member.jumpClockForward(distance)
+      if let due, due - min(due, time) < distance { report.count(.clockJump) }
     }
   }
 
@@ -115,12 +122,12 @@ extension Cluster {
   /// Half of the actions go to the current leader. A quarter go to a node that rotates about once
   /// per second, so that a crashed node receives requests right after it restarts. The rest go to a
   /// possibly stale leader or to `randomMember`.
-  private func target(_ bits: UInt64, or randomMember: SimulatedMember) -> SimulatedMember {
+  private func chooseTarget(_ bits: UInt64, or randomMember: SimulatedMember) -> SimulatedMember {
     switch bits & 7 {
     case 0: return randomMember
     case 2, 3: return members[Int(time >> 30) % members.count]
     case 1:
-      let leaders = members.filter { $0.isUp && $0.glance.role == .leader }
+      let leaders = members.filter { $0.isUp && $0.observation.role == .leader }
       return leaders.isEmpty ? randomMember : leaders[Int(bits >> 3) % leaders.count]
     default: return leader ?? randomMember
     }
@@ -136,7 +143,7 @@ extension Cluster {
   /// members are restarted, because the others must not halt.
   func restartHalted() {
     for member in members
-    where member.isUp && member.isHalted && !member.isClosing && isHostile(to: member) {
+    where member.isUp && member.isHalted && !member.isClosing && faultsEnabled(for: member) {
       kill(member)
       start(member, after: restartDelay())
     }
@@ -149,17 +156,19 @@ extension Cluster {
       for receiver in members where sender.id != receiver.id {
         let crossesPartition = bits >> sender.id & 1 != bits >> receiver.id & 1
         let isNextInRing = receiver.id == sender.id % UInt64(members.count) + 1
-        if bits >> 40 & 3 == 0 ? !isNextInRing : crossesPartition { network.cut(sender.id, receiver.id) }
+        if bits >> 40 & 3 == 0 ? !isNextInRing : crossesPartition {
+          network.block(sender.id, receiver.id)
+        }
       }
     }
   }
 
   /// Blocks the member's links: inbound if `direction` is 1, outbound if it is 2, and otherwise
   /// both.
-  private func isolate(_ member: SimulatedMember, oneWay: UInt64) {
+  private func isolate(_ member: SimulatedMember, direction: UInt64) {
     for other in members where other.id != member.id {
-      if oneWay != 1 { network.cut(member.id, other.id) }
-      if oneWay != 2 { network.cut(other.id, member.id) }
+      if direction != 1 { network.block(member.id, other.id) }
+      if direction != 2 { network.block(other.id, member.id) }
     }
   }
 
@@ -167,40 +176,40 @@ extension Cluster {
   ///
   /// Only one node may lose data in a run, and the configuration must have at least three voters.
   /// That configuration must be committed, because an uncommitted third voter adds no redundancy.
-  private var mayLoseDisk: Bool {
-    guard let status = mostComplete, status.configuration.index <= status.commit,
+  private var canTolerateDataLoss: Bool {
+    guard let status = mostUpToDateStatus, status.configuration.index <= status.commit,
       status.configuration.configuration.joint == nil
     else { return false }
     let configuration = status.configuration.configuration
     return configuration.members.count { configuration.isVoter($0.id) } >= 3
-      && members.allSatisfy { $0.lost == nil && !$0.hasLossRecord }
+      && members.allSatisfy { $0.stateBeforeLoss == nil && !$0.mayHaveLossRecord }
   }
 
-  private func wipeIfPossible(_ member: SimulatedMember) {
-    guard mayLoseDisk else { return }
+  private func wipeIfSafe(_ member: SimulatedMember) {
+    guard canTolerateDataLoss else { return }
     wipe(member)
     start(member, after: restartDelay())
   }
 
   /// Corrupts a durable sector, either after a power loss or while the node is running.
-  private func rotIfPossible(_ member: SimulatedMember, _ bits: UInt64) {
-    guard mayLoseDisk, member.isUp else { return }
+  private func corruptIfSafe(_ member: SimulatedMember, _ bits: UInt64) {
+    guard canTolerateDataLoss, member.isUp else { return }
     if bits >> 50 & 1 == 0 { cutPower(member, weakDirectory: false, withGarbage: false) }
-    if member.rot(bits) {
-      member.hasLossRecord = true
-      member.hasRotted = true
+    if member.injectCorruption(bits) {
+      member.mayHaveLossRecord = true
+      member.wasCorrupted = true
     }
     start(member, after: restartDelay())
   }
 
   /// The configuration of the running node with the most up-to-date log.
-  var latest: ConfigurationEntry? { mostComplete?.configuration }
+  var latestConfiguration: ConfigurationEntry? { mostUpToDateStatus?.configuration }
 
-  private var mostComplete: Status? {
+  private var mostUpToDateStatus: Status? {
     members.filter(\.isUp).map(\.status).max { $0.last < $1.last }
   }
 
-  private func change(_ bits: UInt64) -> MembershipChange {
+  private func chooseChange(_ bits: UInt64) -> MembershipChange {
     func memberChange(_ bits: UInt64) -> MemberChange {
       let member = members[Int((bits >> 4) % UInt64(members.count))]
       let configured = Member(id: member.id, incarnation: member.incarnation)

@@ -12,9 +12,9 @@ extension Cluster {
   }
 
   /// Ends the process after a clean shutdown and schedules a restart.
-  func exited(_ member: SimulatedMember) {
+  func handleExit(_ member: SimulatedMember) {
     report.reach(.closed)
-    if elected?.member === member { elected = nil }
+    if lastElected?.member === member { lastElected = nil }
     kill(member)
     start(member, after: restartDelay())
   }
@@ -23,17 +23,17 @@ extension Cluster {
   func kill(_ member: SimulatedMember) {
     guard member.isUp else { return }
     if member.lanes.isWriting { report.count(.crash) }
-    oracle.stopped(member.id)
+    oracle.recordStop(member.id)
     member.stop()
-    healDisk(of: member)
+    clearDiskFaults(of: member)
     trace(member, "crash")
   }
 
   /// Adds the disk's fault counts to the report and removes its injected faults.
-  func healDisk(of member: SimulatedMember) {
+  func clearDiskFaults(of member: SimulatedMember) {
     report.count(.failedRead, member.disk.failedReads)
-    report.count(.cutWrite, member.disk.cutWrites)
-    member.disk.heal()
+    report.count(.shortWrite, member.disk.shortWrites)
+    member.disk.clearFaults()
   }
 
   /// Simulates a power loss, in which each unsynced write may or may not survive.
@@ -41,18 +41,18 @@ extension Cluster {
   /// If `withGarbage` is set, unsynced sectors may also end up with arbitrary bytes. Garbage can
   /// cause a loss record, so it is allowed on only one node at a time.
   func cutPower(_ member: SimulatedMember, weakDirectory: Bool, withGarbage: Bool) {
-    oracle.stopped(member.id)
+    oracle.recordStop(member.id)
     if member.isUp { member.stop() }
     trace(member, "powerLoss")
     let images = CrashImages(
       state: member.disk.state, directory: weakDirectory ? .weak : .ordered,
-      garbage: withGarbage && members.allSatisfy { !$0.hasLossRecord }, exhaustiveMax: 3)
-    let image = images.draw(using: &random)
-    healDisk(of: member)
-    report.count(.powerCut, sectorsLost(member.disk.state, image))
+      allowsGarbage: withGarbage && members.allSatisfy { !$0.mayHaveLossRecord }, exhaustiveMax: 3)
+    let image = images.randomImage(using: &random)
+    clearDiskFaults(of: member)
+    report.count(.powerLoss, sectorsLost(member.disk.state, image))
     if image.hasGarbage {
       report.count(.garbage)
-      member.hasLossRecord = true
+      member.mayHaveLossRecord = true
     }
     member.disk = SimulatedDisk(image.state)
   }
@@ -62,9 +62,11 @@ extension Cluster {
     var lost = 0
     for file in image.files {
       guard let inode = state.entries[file.name] else { continue }
-      for sector in state.inodes[inode].dirty {
+      for sector in state.inodes[inode].dirtySectors {
         let (old, new) = (state.inodes[inode].content, file.content)
-        let (oldRange, newRange) = (DiskState.range(sector, old.count), DiskState.range(sector, new.count))
+        let (oldRange, newRange) = (
+          DiskState.byteRange(sector, old.count), DiskState.byteRange(sector, new.count)
+        )
         if old[oldRange] != new[newRange] { lost += 1 }
       }
     }
@@ -72,8 +74,8 @@ extension Cluster {
   }
 
   func wipe(_ member: SimulatedMember) {
-    report.count(.wipe, Int(member.durable.durable))
-    oracle.stopped(member.id)
+    report.count(.wipe, Int(member.durableLog.durableIndex))
+    oracle.recordStop(member.id)
     member.wipe()
     trace(member, "wipe")
   }
@@ -96,32 +98,34 @@ extension Cluster {
 
   /// Handles a node that restarted without some durable entries. This is a violation unless
   /// corruption was injected and the node has a loss record.
-  func forgot(_ member: SimulatedMember, _ loss: String) {
-    guard member.node.mark != nil, member.hasRotted else {
-      let record = member.node.mark.map { "\($0)" } ?? "none"
-      let cause = member.hasRotted ? "corruption injected" : "no corruption injected"
-      return oracle.find("node \(member.id): \(loss) (\(cause), loss record: \(record))")
+  func handleEntryLoss(_ member: SimulatedMember, _ loss: String) {
+    guard member.node.lossRecord != nil, member.wasCorrupted else {
+      let record = member.node.lossRecord.map { "\($0)" } ?? "none"
+      let cause = member.wasCorrupted ? "corruption injected" : "no corruption injected"
+      return oracle.recordViolation("node \(member.id): \(loss) (\(cause), loss record: \(record))")
     }
-    report.reach(.forgot)
-    member.forget()
+    report.reach(.durableEntriesLost)
+    member.recordDataLoss()
   }
 
   /// Replaces the disk of a node that failed to start, or records a violation if no corruption was
   /// injected.
-  func refuse(_ reason: String, _ member: SimulatedMember) {
-    guard member.hasRotted else {
-      return oracle.find("node \(member.id) failed to open: \(reason)")
+  func handleFailedStart(_ reason: String, _ member: SimulatedMember) {
+    guard member.wasCorrupted else {
+      return oracle.recordViolation("node \(member.id) failed to open: \(reason)")
     }
-    noticeRot(of: member)
-    replace(member)
+    recordDetectedCorruption(on: member)
+    replaceDisk(member)
   }
 
-  func noticeRot(of member: SimulatedMember) { if member.noticeRot() { report.count(.rot) } }
+  func recordDetectedCorruption(on member: SimulatedMember) {
+    if member.markCorruptionDetected() { report.count(.corruptSector) }
+  }
 
   /// Simulates an operator who replaces a corrupt disk and restarts the node.
-  func replace(_ member: SimulatedMember) {
-    report.reach(.refusedDamage)
-    member.hasLossRecord = false
+  func replaceDisk(_ member: SimulatedMember) {
+    report.reach(.diskReplaced)
+    member.mayHaveLossRecord = false
     wipe(member)
     start(member, after: 1_000_000)
   }
@@ -129,17 +133,17 @@ extension Cluster {
   /// Occasionally runs a recovery that ends in a process crash or power loss.
   ///
   /// - Returns: `true` if the node crashed, in which case another start is scheduled.
-  func cutsOpening(of member: SimulatedMember) -> Bool {
-    guard isHostile(to: member), plan.cutsOpenings else { return false }
+  func maybeInterruptRecovery(of member: SimulatedMember) -> Bool {
+    guard faultsEnabled(for: member), plan.interruptsRecovery else { return false }
     let bits = random.next()
     guard bits % 6 == 0 else { return false }
-    let call = member.disk.changes + 1 + Int(bits >> 8) % 40
-    member.disk.faults = [.failForGood(from: call, errno: 5)]
+    let call = member.disk.mutationCount + 1 + Int(bits >> 8) % 40
+    member.disk.faults = [.failPersistently(from: call, errno: 5)]
     let opened = try? NodeOpener.open(
       member.id, member.disk, group: group, options: plan.options(of: member.id),
       seed: random.next(), reporter: .silent)
-    if opened == nil, member.disk.failures > 0 { report.count(.cutOpening) }
-    healDisk(of: member)
+    if opened == nil, member.disk.failureCount > 0 { report.count(.interruptedRecovery) }
+    clearDiskFaults(of: member)
     if bits >> 40 & 1 == 0 { cutPower(member, weakDirectory: false, withGarbage: false) }
     start(member, after: random.next() % 100_000_000)
     return true

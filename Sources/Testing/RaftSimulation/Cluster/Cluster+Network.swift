@@ -12,29 +12,29 @@ extension Cluster {
     guard to >= 1, to <= NodeID(members.count) else { return }
     // The transport only occasionally detects that the recipient is down.
     if !member(to).isUp, random.next() % 4 == 0 {
-      if steps % 2 == 0 { later(member(from), .unreachable(to), after: 1000) }
-      return later(member(from), .notSent(packet.envelope), after: 1000)
+      if steps % 2 == 0 { scheduleEvent(member(from), .unreachable(to), after: 1000) }
+      return scheduleEvent(member(from), .notSent(packet.envelope), after: 1000)
     }
-    guard network.mayLeave(from) else { return count(.partition, of: packet) }
-    let injectsFaults = isHostile(to: member(from)) || isHostile(to: member(to))
+    guard network.consumeSendBudget(from) else { return recordFault(.partition, of: packet) }
+    let injectsFaults = faultsEnabled(for: member(from)) || faultsEnabled(for: member(to))
     if injectsFaults {
-      if random.next() % 1000 < plan.losses { return count(.loss, of: packet) }
-      if random.next() % 1000 < plan.corruptions { return corrupt(packet) }
+      if random.next() % 1000 < plan.lossesPerThousand { return recordFault(.loss, of: packet) }
+      if random.next() % 1000 < plan.corruptionsPerThousand { return corrupt(packet) }
     }
-    let copies = injectsFaults && random.next() % 1000 < plan.duplicates ? 2 : 1
+    let copies = injectsFaults && random.next() % 1000 < plan.duplicatesPerThousand ? 2 : 1
     if copies == 2 { report.count(.duplication) }
     for _ in 0..<copies {
       var arrival = time + 50_000 + random.next() % (plan.delayMax * 1000)
-      if let until = network.clogged(from, to), until > arrival {
+      if let until = network.stallEnd(from, to), until > arrival {
         arrival = until
-        count(.clog, of: packet)
+        recordFault(.stalledLink, of: packet)
       }
-      if network.sent(from, to, arriving: arrival) { report.count(.reordering) }
+      if network.recordArrival(from, to, at: arrival) { report.count(.reordering) }
       queue.add(.deliver(packet, from: member(from).incarnation), at: arrival)
     }
   }
 
-  private func count(_ fault: ClusterFault, of packet: Packet) {
+  private func recordFault(_ fault: ClusterFault, of packet: Packet) {
     report.count(fault)
     switch packet.envelope.message {
     case .preVote, .preVoteReply, .vote, .voteReply: report.count(.lateVote)
@@ -47,27 +47,32 @@ extension Cluster {
     var bytes = packet.encoded.array
     bytes[Int(random.next() % UInt64(bytes.count))] ^= UInt8(1 << (random.next() % 8))
     if (try? Packet(decoding: Bytes(bytes), group: group)) != nil {
-      oracle.find("a message with a flipped bit decoded successfully: \(packet.envelope)")
+      oracle.recordViolation(
+        "a message with a flipped bit decoded successfully: \(packet.envelope)")
     }
-    count(.corruption, of: packet)
+    recordFault(.corruption, of: packet)
   }
 
   func deliver(_ packet: Packet, from incarnation: UID) {
     let member = member(packet.envelope.to)
     let sender = self.member(packet.envelope.from)
-    if network.isCut(sender.id, member.id) { return count(.partition, of: packet) }
-    guard member.isUp, !postpone(.deliver(packet, from: incarnation), for: member) else { return }
-    if sender.incarnation == incarnation {
-      sender.heardTerm = max(sender.heardTerm, packet.envelope.term)
+    if network.isBlocked(sender.id, member.id) { return recordFault(.partition, of: packet) }
+    guard member.isUp, !postponeIfPaused(.deliver(packet, from: incarnation), for: member) else {
+      return
     }
-    if steps % 8 == 5 { step(member, .hears(packet.envelope.from, from: incarnation)) }
+    if sender.incarnation == incarnation {
+      sender.termSeenByPeers = max(sender.termSeenByPeers, packet.envelope.term)
+    }
+    if steps % 8 == 5 {
+      step(member, .receivedPartialMessage(packet.envelope.from, from: incarnation))
+    }
     // Pass about one packet in four through the wire encoding.
     guard steps % 4 == 0 else { return step(member, .received(packet, from: incarnation)) }
     do throws(FormatError) {
       let decoded = try Packet(decoding: packet.encoded, group: group)
       step(member, .received(decoded, from: incarnation))
     } catch {
-      oracle.find("cannot decode message \(packet.envelope): \(error.message)")
+      oracle.recordViolation("cannot decode message \(packet.envelope): \(error.message)")
     }
   }
 }

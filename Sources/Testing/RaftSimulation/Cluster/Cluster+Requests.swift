@@ -7,12 +7,12 @@ import SimulatedIO
 /// Identifies a request across nodes and boots.
 struct RequestKey: Hashable {
   var node: NodeID
-  var life: Int
+  var boot: Int
   var request: RequestID
 
   init(_ member: SimulatedMember, _ request: RequestID) {
     node = member.id
-    life = member.life
+    boot = member.boot
     self.request = request
   }
 }
@@ -21,43 +21,45 @@ struct RequestKey: Hashable {
 enum ClusterRequest {
   /// A proposal. If `fence` is set, the entries may be appended only in that term.
   case proposal([ProposedEntry], fence: Term?)
-  case change
-  case transfer
+  case membershipChange
+  case leadershipTransfer
 }
 
 // Submits client and operator requests, and passes their outcomes to the oracle.
 extension Cluster {
   func resolve(_ id: RequestID, _ outcome: RequestOutcome, _ member: SimulatedMember) {
-    guard member.openRequests.remove(id.rawValue) != nil,
+    guard member.pendingRequests.remove(id.rawValue) != nil,
       let request = requests.removeValue(forKey: RequestKey(member, id))
-    else { return oracle.find("node \(member.id) completed request \(id.rawValue) twice") }
+    else {
+      return oracle.recordViolation("node \(member.id) completed request \(id.rawValue) twice")
+    }
     switch outcome {
-    case .done(let position): isDone(request, at: position)
+    case .done(let position): checkCompleted(request, at: position)
     case .unknown: report.reach(.unknownOutcome)
     case .rejected(let reason):
       if case .overloaded = reason { report.reach(.overloaded) }
-      if case .proposal(let entries, _) = request { oracle.refused(entries) }
+      if case .proposal(let entries, _) = request { oracle.recordRejection(entries) }
     }
   }
 
-  private func isDone(_ request: ClusterRequest, at position: LogPosition) {
+  private func checkCompleted(_ request: ClusterRequest, at position: LogPosition) {
     switch request {
     case .proposal(let entries, let fence):
       if let fence, position.term != fence {
-        oracle.find("a proposal fenced to term \(fence) was committed at \(position)")
+        oracle.recordViolation("a proposal fenced to term \(fence) was committed at \(position)")
       }
-      oracle.acknowledged(entries, through: position.index)
-      oracle.isDone(position)
-    case .change:
-      oracle.isDone(position)
+      oracle.recordAcknowledgement(entries, through: position.index)
+      oracle.checkCommitted(position)
+    case .membershipChange:
+      oracle.checkCommitted(position)
       report.changes += 1
-    case .transfer: report.changes += 1
+    case .leadershipTransfer: report.changes += 1
     }
   }
 
   /// Assigns an ID to a request and records it as pending.
-  private func number(_ request: ClusterRequest, of member: SimulatedMember) -> RequestID {
-    let id = member.newRequest()
+  private func register(_ request: ClusterRequest, of member: SimulatedMember) -> RequestID {
+    let id = member.nextRequestID()
     requests[RequestKey(member, id)] = request
     return id
   }
@@ -71,7 +73,7 @@ extension Cluster {
   ///   - fence: The only term in which the entries may be appended, or `nil` for any term.
   func propose(to member: SimulatedMember, count: Int = 1, bytes: Int, fence: Term? = nil) {
     guard member.isUp, !member.isHalted else { return }
-    let tags = ProposalTag.row(of: count, using: &random)
+    let tags = ProposalTag.makeTags(count: count, using: &random)
     let payloads = tags.map { tag in
       var writer = ByteWriter(capacity: bytes + 8)
       writer.u64(tag.rawValue)
@@ -82,33 +84,34 @@ extension Cluster {
       ProposedEntry(tag: $0, checksum: CRC32C.checksum($1.span))
     }
     step(
-      member, .propose(number(.proposal(entries, fence: fence), of: member), payloads, fence: fence)
+      member,
+      .propose(register(.proposal(entries, fence: fence), of: member), payloads, fence: fence)
     )
   }
 
   func read(from member: SimulatedMember) {
     guard member.isUp, !member.isHalted else { return }
-    let id = member.newRequest()
-    oracle.began(.init(node: member.id, life: member.life, read: id))
+    let id = member.nextRequestID()
+    oracle.recordReadStart(.init(node: member.id, boot: member.boot, read: id))
     step(member, .read(id))
   }
 
-  func change(_ change: MembershipChange, by member: SimulatedMember) {
+  func changeMembers(_ change: MembershipChange, by member: SimulatedMember) {
     guard member.isUp, !member.isHalted else { return }
-    step(member, .changeMembers(number(.change, of: member), change))
+    step(member, .changeMembers(register(.membershipChange, of: member), change))
   }
 
-  func transfer(to id: NodeID, from member: SimulatedMember) {
+  func transferLeadership(to id: NodeID, from member: SimulatedMember) {
     guard member.isUp, !member.isHalted else { return }
-    step(member, .transfer(number(.transfer, of: member), to: id))
+    step(member, .transferLeadership(register(.leadershipTransfer, of: member), to: id))
   }
 
   func takeSnapshot(of member: SimulatedMember, padding: Int) {
-    guard member.isUp, !member.isHalted, member.machine.applied > 0 else { return }
-    if latest?.configuration.joint != nil { report.reach(.snapshotDuringJoint) }
+    guard member.isUp, !member.isHalted, member.stateMachine.applied > 0 else { return }
+    if latestConfiguration?.configuration.joint != nil { report.reach(.snapshotDuringJoint) }
     // Deliver the captured state after a delay, during which the node keeps applying entries.
-    let state = member.machine.state(padding: padding)
+    let state = member.stateMachine.encoded(padding: padding)
     let dueTime = time + 1000 + random.next() % 3_000_000
-    queue.add(.captured(member.id, member.life, member.machine.applied, state), at: dueTime)
+    queue.add(.captured(member.id, member.boot, member.stateMachine.applied, state), at: dueTime)
   }
 }

@@ -6,22 +6,24 @@ import LogFormat
 /// failing run can therefore be shrunk by removing actions.
 package struct ClusterAction: Hashable, Sendable {
   package enum Kind: String, Hashable, Sendable, CaseIterable {
-    case propose, read, change, transfer, snapshot
-    case partition, isolate, clog, heal, pause, crash, powerCut, wipe, jump, slowDisk, failWrite
-    case failSync, rot, close, fillDisk, failRead, cutWrite, blackout
+    case propose, read, changeMembers, transferLeadership, snapshot
+    case partition, isolate, stallLink, heal, pause, crash, powerLoss, wipe, clockJump, slowDisk,
+      failWrite
+    case failSync, corruptSector, close, fillDisk, failRead, shortWrite, blackout
 
     var isFault: Bool {
       switch self {
-      case .propose, .read, .change, .transfer, .snapshot, .heal, .close: false
+      case .propose, .read, .changeMembers, .transferLeadership, .snapshot, .heal, .close: false
       default: true
       }
     }
 
     /// Whether this is a transient fault that affects only one node.
-    var isOfOneNode: Bool {
+    var isSingleNodeFault: Bool {
       switch self {
-      case .isolate, .pause, .crash, .powerCut, .jump, .slowDisk, .failWrite, .failSync, .failRead,
-        .cutWrite, .fillDisk:
+      case .isolate, .pause, .crash, .powerLoss, .clockJump, .slowDisk, .failWrite, .failSync,
+        .failRead,
+        .shortWrite, .fillDisk:
         true
       default: false
       }
@@ -35,30 +37,30 @@ package struct ClusterAction: Hashable, Sendable {
       switch self {
       case .propose: 300
       case .read: 60
-      case .change, .transfer: 8
+      case .changeMembers, .transferLeadership: 8
       case .snapshot: 20
       case .heal: 20
-      case .partition, .isolate, .clog, .pause: 10
-      case .crash, .powerCut: 8
-      case .rot: 4
-      case .wipe, .failWrite, .failSync, .close, .failRead, .cutWrite: 2
+      case .partition, .isolate, .stallLink, .pause: 10
+      case .crash, .powerLoss: 8
+      case .corruptSector: 4
+      case .wipe, .failWrite, .failSync, .close, .failRead, .shortWrite: 2
       case .blackout: 1
       case .fillDisk: 4
-      case .jump, .slowDisk: 6
+      case .clockJump, .slowDisk: 6
       }
     }
   }
 
   package var kind: Kind
   /// Random bits that select the target node.
-  package var a: UInt64
+  package var targetBits: UInt64
   /// Random bits that select the action's parameters, such as a size or duration.
-  package var b: UInt64
+  package var parameterBits: UInt64
   /// The simulation time in nanoseconds.
-  package var at: UInt64
+  package var time: UInt64
 
   init(_ plan: ClusterPlan, after previousTime: UInt64, _ random: inout SplitMix64) {
-    at = previousTime + 1 + random.next() % (2 * plan.actionEvery * 1000)
+    time = previousTime + 1 + random.next() % (2 * plan.actionInterval * 1000)
     var remaining = random.next() % plan.weights.reduce(0, +)
     var kind = 0
     while remaining >= plan.weights[kind] {
@@ -66,7 +68,7 @@ package struct ClusterAction: Hashable, Sendable {
       kind += 1
     }
     self.kind = Kind.allCases[kind]
-    a = random.next()
-    b = random.next()
+    targetBits = random.next()
+    parameterBits = random.next()
   }
 }

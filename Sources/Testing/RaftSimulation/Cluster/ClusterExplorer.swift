@@ -4,15 +4,15 @@ import Raft
 import RaftNode
 
 /// The result of one simulation run.
-package struct ClusterHistory: Sendable {
+package struct ClusterRunResult: Sendable {
   /// The time and description of the first violation, or `nil` if the run passed.
-  package var finding: String?
+  package var violation: String?
   package var report: ClusterReport
   /// A hash of every step. The same seed and step count produce the same hash on every platform.
   package var traceHash: UInt64
   package var actions: [ClusterAction]
   /// One line of text per performed action. Only `ClusterExplorer.run(_:)` fills this in.
-  package var story: [String] = []
+  package var actionLog: [String] = []
 }
 
 /// Runs random requests and faults on a `Cluster` and checks safety and liveness.
@@ -26,7 +26,7 @@ package struct ClusterExplorer {
   // Actions have their own seed, so that replaying them leaves the cluster's random numbers
   // unchanged.
   private let actionSeed: UInt64
-  private let worldSeed: UInt64
+  private let clusterSeed: UInt64
 
   package init(seed: UInt64, steps: Int) {
     var random = SplitMix64(seed: seed)
@@ -34,64 +34,64 @@ package struct ClusterExplorer {
     self.steps = steps
     plan = ClusterPlan(&random)
     actionSeed = random.next()
-    worldSeed = random.next()
+    clusterSeed = random.next()
   }
 
   /// Generates and performs random actions, reporting every node event to `observer`.
-  package func run(observer: ClusterObserver? = nil) -> ClusterHistory {
+  package func run(observer: ClusterObserver? = nil) -> ClusterRunResult {
     var random = SplitMix64(seed: actionSeed)
-    let cluster = Cluster(plan, seed: worldSeed, observer: observer)
+    let cluster = Cluster(plan, seed: clusterSeed, observer: observer)
     var actions: [ClusterAction] = []
-    while cluster.steps < steps, cluster.oracle.finding == nil {
-      let action = ClusterAction(plan, after: actions.last?.at ?? 0, &random)
+    while cluster.steps < steps, cluster.oracle.violation == nil {
+      let action = ClusterAction(plan, after: actions.last?.time ?? 0, &random)
       actions.append(action)
-      cluster.advance(to: action.at, stepsMax: steps)
+      cluster.advance(to: action.time, stepsMax: steps)
       cluster.perform(action)
     }
     return finish(cluster, actions)
   }
 
   /// Replays the given actions on a new cluster with the same plan and seed.
-  package func run(_ actions: [ClusterAction]) -> ClusterHistory {
-    let cluster = Cluster(plan, seed: worldSeed)
+  package func run(_ actions: [ClusterAction]) -> ClusterRunResult {
+    let cluster = Cluster(plan, seed: clusterSeed)
     var actionLog: [String] = []
-    for action in actions where cluster.oracle.finding == nil && cluster.steps < steps {
-      cluster.advance(to: action.at, stepsMax: steps)
+    for action in actions where cluster.oracle.violation == nil && cluster.steps < steps {
+      cluster.advance(to: action.time, stepsMax: steps)
       let member = cluster.perform(action)
       let target = member.map { " node \($0.id)" } ?? ""
-      actionLog.append("\(action.at / 1_000_000) ms: \(action.kind)\(target)")
+      actionLog.append("\(action.time / 1_000_000) ms: \(action.kind)\(target)")
     }
     var result = finish(cluster, actions)
-    result.story = actionLog
+    result.actionLog = actionLog
     return result
   }
 
-  private func finish(_ cluster: Cluster, _ actions: [ClusterAction]) -> ClusterHistory {
-    if cluster.oracle.finding == nil { cluster.converge() }
+  private func finish(_ cluster: Cluster, _ actions: [ClusterAction]) -> ClusterRunResult {
+    if cluster.oracle.violation == nil { cluster.converge() }
     var report = cluster.report
     report.seeds = 1
     report.steps = cluster.steps
     report.time = cluster.time
     report.acknowledgements = cluster.oracle.acknowledgements
-    let violation = cluster.oracle.finding.map {
+    let violation = cluster.oracle.violation.map {
       "at \(cluster.time / 1_000_000) ms, step \(cluster.steps): \($0)"
     }
-    return ClusterHistory(
-      finding: violation, report: report, traceHash: cluster.traceHash, actions: actions)
+    return ClusterRunResult(
+      violation: violation, report: report, traceHash: cluster.traceHash, actions: actions)
   }
 
   /// Shrinks a failing run by removing ever smaller ranges of actions for as long as it still
   /// fails. The result is not necessarily minimal.
   package func shrunk(_ actions: [ClusterAction]) -> [ClusterAction] {
     var kept = actions
-    guard run(kept).finding != nil else { return kept }
+    guard run(kept).violation != nil else { return kept }
     var size = max(1, kept.count / 2)
     while size >= 1 {
       var start = 0
       while start < kept.count {
         var candidate = kept
         candidate.removeSubrange(start..<min(start + size, kept.count))
-        if run(candidate).finding != nil { kept = candidate } else { start += size }
+        if run(candidate).violation != nil { kept = candidate } else { start += size }
       }
       size /= 2
     }

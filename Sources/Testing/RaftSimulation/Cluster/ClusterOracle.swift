@@ -9,134 +9,140 @@ import RaftNode
 /// read linearizability. Checks are incremental, so the cost per step does not grow during a run.
 struct ClusterOracle {
   /// A description of the first violation, if any.
-  private(set) var finding: String?
+  private(set) var violation: String?
   private var leaders: [Term: NodeID] = [:]
   /// The term of the node that first reported the highest commit index.
   private var commitTerm: Term = 0
   /// The term of each committed entry, starting at index 1.
-  private(set) var committed: [Term] = []
+  private(set) var committedTerms: [Term] = []
   /// The state machine hash after each entry, taken from the first node that applied the entry.
-  private var chains: [UInt64] = []
+  private var chainHashes: [UInt64] = []
   /// The payload checksum of each applied entry, starting at index 1.
-  private var payloads: [UInt32] = []
-  private var proposals: Set<ProposalTag> = []
+  private var appliedChecksums: [UInt32] = []
+  private var appliedTags: Set<ProposalTag> = []
   /// The tag that must be applied next, or `nil` between proposals.
-  private var following: ProposalTag?
+  private var expectedTag: ProposalTag?
   /// The tags of rejected proposals, which must never be applied.
-  private var refused: Set<ProposalTag> = []
+  private var rejectedTags: Set<ProposalTag> = []
   /// The payload checksum of each entry that was acknowledged to a client.
   private var acknowledged: [LogIndex: UInt32] = [:]
   private(set) var acknowledgements = 0
   /// Each leader's term and last index, used to check the Leader Append-Only property.
-  private var leading: [NodeID: (term: Term, last: LogIndex)] = [:]
+  private var leaderLogEnds: [NodeID: (term: Term, last: LogIndex)] = [:]
   private var commits: [NodeID: LogIndex] = [:]
   /// The index of the latest configuration known to be committed.
   private var configurationCommit: LogIndex = 0
   /// Each node's active configuration. For a leader, the list starts at its last committed
   /// configuration.
-  private var deciding: [NodeID: [ConfigurationEntry]] = [:]
+  private var recentConfigurations: [NodeID: [ConfigurationEntry]] = [:]
   /// The cluster's commit index when each pending read started.
   private var reads: [ReadKey: LogIndex] = [:]
   /// The first index and preceding term of each term's entries. All logs must agree on them.
-  private var beginnings: [Term: Beginning] = [:]
+  private var termStarts: [Term: TermStart] = [:]
   /// The term of each node's last entry at the previous check.
   private var lastTerms: [NodeID: Term] = [:]
 
-  private struct Beginning: Hashable {
+  private struct TermStart: Hashable {
     var index: LogIndex
-    var previous: Term
+    var previousTerm: Term
   }
 
   struct ReadKey: Hashable {
     var node: NodeID
-    var life: Int
+    var boot: Int
     var read: RequestID
   }
 
   /// The highest commit index reported by any node.
-  var commit: LogIndex { LogIndex(committed.count) }
+  var commit: LogIndex { LogIndex(committedTerms.count) }
 
-  mutating func find(_ message: String) { if finding == nil { finding = message } }
+  mutating func recordViolation(_ message: String) { if violation == nil { violation = message } }
 
   // MARK: Node state
 
-  mutating func look(at member: SimulatedMember, in cluster: Cluster) {
-    let (last, index) = (member.glance.last, member.glance.commit)
-    if member.glance.role == .leader {
-      let term = member.glance.term
-      if let before = leading[member.id], before.term == term, last.index < before.last {
-        find("leader \(member.id) truncated its log from index \(before.last) to \(last.index)")
+  mutating func check(_ member: SimulatedMember, in cluster: Cluster) {
+    let (last, index) = (member.observation.last, member.observation.commit)
+    if member.observation.role == .leader {
+      let term = member.observation.term
+      if let before = leaderLogEnds[member.id], before.term == term, last.index < before.last {
+        recordViolation(
+          "leader \(member.id) truncated its log from index \(before.last) to \(last.index)")
       }
-      leading[member.id] = (term, last.index)
+      leaderLogEnds[member.id] = (term, last.index)
     }
-    if lastTerms[member.id] != last.term { lookAtBeginnings(of: member) }
-    defer { noteConfiguration(of: member) }
-    lookAtConfiguration(of: member)
+    if lastTerms[member.id] != last.term { checkLogMatching(of: member) }
+    defer { recordConfiguration(of: member) }
+    checkConfiguration(of: member)
     guard index != commits[member.id] else { return }
     commits[member.id] = index
-    let terms = member.node.logTerms
+    let terms = member.node.coreTerms
     if index <= commit {
-      if let term = terms.term(at: index), index > 0, term != committed[Int(index) - 1] {
-        find("node \(member.id) committed a conflicting entry at index \(index), term \(term)")
+      if let term = terms.term(at: index), index > 0, term != committedTerms[Int(index) - 1] {
+        recordViolation(
+          "node \(member.id) committed a conflicting entry at index \(index), term \(term)")
       }
       return
     }
-    lookAtCommit(index, terms, of: member, in: cluster)
+    checkCommit(index, terms, of: member, in: cluster)
   }
 
   /// Checks the Log Matching property: in every log, a term's entries must start at the same index
   /// and follow the same term.
-  private mutating func lookAtBeginnings(of member: SimulatedMember) {
-    lastTerms[member.id] = member.glance.last.term
-    let terms = member.node.logTerms
+  private mutating func checkLogMatching(of member: SimulatedMember) {
+    lastTerms[member.id] = member.observation.last.term
+    let terms = member.node.coreTerms
     for (i, run) in terms.runs.enumerated() {
       // Compaction may have removed the start of the log's first term.
       guard i > 0 || terms.firstIndex == 1 else { continue }
-      let start = Beginning(
-        index: run.firstIndex, previous: i > 0 ? terms.runs[i - 1].term : 0)
-      if let known = beginnings.updateValue(start, forKey: run.term), known != start {
-        find("node \(member.id) violates Log Matching at the first entry of term \(run.term)")
+      let start = TermStart(
+        index: run.firstIndex, previousTerm: i > 0 ? terms.runs[i - 1].term : 0)
+      if let known = termStarts.updateValue(start, forKey: run.term), known != start {
+        recordViolation(
+          "node \(member.id) violates Log Matching at the first entry of term \(run.term)")
       }
     }
   }
 
   /// Records a configuration change. On a leader, the new quorums must intersect those of every
   /// configuration that may still be in use.
-  private mutating func noteConfiguration(of member: SimulatedMember) {
-    let index = member.glance.configurationIndex
-    let known = deciding[member.id] ?? []
+  private mutating func recordConfiguration(of member: SimulatedMember) {
+    let index = member.observation.configurationIndex
+    let known = recentConfigurations[member.id] ?? []
     guard known.last?.index != index else { return }
     let entry = member.node.status.configuration
-    guard member.glance.role == .leader else { return deciding[member.id] = [entry] }
-    let start = known.lastIndex { $0.index <= member.glance.commit } ?? 0
-    let inUse = Array(known[start...])
-    for previous in inUse where !overlap(previous.configuration, entry.configuration) {
-      find("node \(member.id) changed from \(previous) to \(entry), which allows disjoint quorums")
+    guard member.observation.role == .leader else {
+      return recentConfigurations[member.id] = [entry]
     }
-    deciding[member.id] = inUse + [entry]
+    let start = known.lastIndex { $0.index <= member.observation.commit } ?? 0
+    let inUse = Array(known[start...])
+    for previous in inUse where !quorumsIntersect(previous.configuration, entry.configuration) {
+      recordViolation(
+        "node \(member.id) changed from \(previous) to \(entry), which allows disjoint quorums")
+    }
+    recentConfigurations[member.id] = inUse + [entry]
   }
 
   /// Discards a node's recorded configurations after a truncation or snapshot installation, which
   /// may put a different configuration at the same index.
-  mutating func forgetConfiguration(of id: NodeID) { deciding[id] = nil }
+  mutating func resetConfigurations(of id: NodeID) { recentConfigurations[id] = nil }
 
   /// Returns whether every quorum of `first` intersects every quorum of `second` (Raft paper,
   /// section 6).
-  private func overlap(_ first: Configuration, _ second: Configuration) -> Bool {
+  private func quorumsIntersect(_ first: Configuration, _ second: Configuration) -> Bool {
     let ids = Array(Set((first.members + second.members).map(\.id))).sorted()
     return (0..<1 << ids.count).allSatisfy { (subset: Int) in
       func isInSubset(_ id: NodeID) -> Bool { subset >> ids.firstIndex(of: id)! & 1 == 1 }
-      return first.quorum.result { isInSubset($0) ? true : nil } != .won
-        || second.quorum.result { isInSubset($0) ? nil : true } != .won
+      return first.quorum.voteResult { isInSubset($0) ? true : nil } != .won
+        || second.quorum.voteResult { isInSubset($0) ? nil : true } != .won
     }
   }
 
   /// Checks that a node's active configuration is no older than the last one it has committed.
-  private mutating func lookAtConfiguration(of member: SimulatedMember) {
-    let (index, commit) = (member.glance.configurationIndex, member.glance.commit)
+  private mutating func checkConfiguration(of member: SimulatedMember) {
+    let (index, commit) = (member.observation.configurationIndex, member.observation.commit)
     if index <= commit { configurationCommit = max(configurationCommit, index) }
     if commit >= configurationCommit, index < configurationCommit {
-      find(
+      recordViolation(
         "node \(member.id) uses the configuration at index \(index), "
           + "but has committed a newer one at index \(configurationCommit)")
     }
@@ -144,7 +150,7 @@ struct ClusterOracle {
 
   /// Records newly committed entries and checks that they are durable on a quorum (Raft paper,
   /// sections 5.3 and 5.4.2).
-  private mutating func lookAtCommit(
+  private mutating func checkCommit(
     _ index: LogIndex, _ terms: TermTable, of member: SimulatedMember, in cluster: Cluster
   ) {
     let status = member.node.status
@@ -154,149 +160,160 @@ struct ClusterOracle {
     if let first = terms.term(at: previousCommit + 1), first < commitTerm {
       cluster.report.reach(.earlierTermCommitted)
     }
-    for i in previousCommit + 1...index { committed.append(terms.term(at: i) ?? 0) }
+    for i in previousCommit + 1...index { committedTerms.append(terms.term(at: i) ?? 0) }
     // If the configuration changed in this step, the previous one may have committed the entry.
     let configurations =
       [status.configuration.configuration]
-      + (deciding[member.id]?.last.map { [$0.configuration] } ?? [])
+      + (recentConfigurations[member.id]?.last.map { [$0.configuration] } ?? [])
     let isOnQuorum = configurations.contains { configuration in
-      configuration.quorum.result {
-        cluster.member($0).held(index, of: term, before: commitTerm) ? true : nil
+      configuration.quorum.voteResult {
+        cluster.member($0).countsTowardQuorum(index, term: term, leaderTerm: commitTerm)
+          ? true : nil
       } == .won
     }
     if !isOnQuorum {
-      find(
+      recordViolation(
         "node \(member.id) committed entry \(index) of term \(term) "
           + "before it was durable on a quorum")
     }
   }
 
   /// Checks the Election Safety and Leader Completeness properties for a new leader.
-  mutating func began(_ term: Term, leader id: NodeID, _ terms: TermTable) {
+  mutating func checkElection(_ term: Term, leader id: NodeID, _ terms: TermTable) {
     if let other = leaders.updateValue(id, forKey: term), other != id {
-      find("nodes \(other) and \(id) were both elected in term \(term)")
+      recordViolation("nodes \(other) and \(id) were both elected in term \(term)")
     }
-    leading[id] = nil
+    leaderLogEnds[id] = nil
     // Given Log Matching, it is enough to check the last committed entry. A leader elected in an
     // older term by delayed votes is exempt, because it cannot commit anything.
-    if term > commitTerm, commit >= terms.firstIndex, terms.term(at: commit) != committed.last! {
-      find("node \(id) was elected in term \(term) without committed entry \(commit)")
+    if term > commitTerm, commit >= terms.firstIndex, terms.term(at: commit) != committedTerms.last!
+    {
+      recordViolation("node \(id) was elected in term \(term) without committed entry \(commit)")
     }
   }
 
-  mutating func stopped(_ id: NodeID) {
-    leading[id] = nil
+  mutating func recordStop(_ id: NodeID) {
+    leaderLogEnds[id] = nil
     commits[id] = nil
-    deciding[id] = nil
+    recentConfigurations[id] = nil
     lastTerms[id] = nil
   }
 
   // MARK: Entries
 
   /// Checks the State Machine Safety property for an entry that a node has just applied.
-  mutating func applied(_ entry: Entry, _ machine: SimulatedMachine, by id: NodeID) {
+  mutating func checkApplied(_ entry: Entry, _ machine: SimulatedStateMachine, by id: NodeID) {
     let i = Int(entry.index) - 1
-    if entry.index > commit { find("node \(id) applied entry \(entry.index) beyond commit index \(commit)") }
-    if i < chains.count {
-      if chains[i] != machine.chain { find("state of node \(id) diverged at index \(entry.index)") }
+    if entry.index > commit {
+      recordViolation("node \(id) applied entry \(entry.index) beyond commit index \(commit)")
+    }
+    if i < chainHashes.count {
+      if chainHashes[i] != machine.chainHash {
+        recordViolation("state of node \(id) diverged at index \(entry.index)")
+      }
       return
     }
-    guard i == chains.count else {
-      return find("node \(id) applied entry \(entry.index) before any node applied its predecessor")
+    guard i == chainHashes.count else {
+      return recordViolation(
+        "node \(id) applied entry \(entry.index) before any node applied its predecessor")
     }
-    chains.append(machine.chain)
-    payloads.append(entry.checksum)
-    lookForProposal(entry)
-    check(entry.index)
+    chainHashes.append(machine.chainHash)
+    appliedChecksums.append(entry.checksum)
+    checkProposal(entry)
+    checkAcknowledgedPayload(entry.index)
   }
 
-  private mutating func lookForProposal(_ entry: Entry) {
+  private mutating func checkProposal(_ entry: Entry) {
     let tag = entry.kind == .data ? try? ProposalTag(of: entry.payload) : nil
-    if let tag, !proposals.insert(tag).inserted || refused.contains(tag) {
-      find("entry \(entry.index) belongs to a duplicated or rejected proposal")
+    if let tag, !appliedTags.insert(tag).inserted || rejectedTags.contains(tag) {
+      recordViolation("entry \(entry.index) belongs to a duplicated or rejected proposal")
     }
-    if following == nil ? tag?.isFirst == false : tag != following {
-      find("a proposal was only partially committed: unexpected entry at index \(entry.index)")
+    if expectedTag == nil ? tag?.isFirst == false : tag != expectedTag {
+      recordViolation(
+        "a proposal was only partially committed: unexpected entry at index \(entry.index)")
     }
-    following = tag?.next
+    expectedTag = tag?.next
   }
 
   /// Checks that a state restored from a snapshot matches the state recorded for its index.
-  mutating func restored(_ machine: SimulatedMachine, by id: NodeID) {
+  mutating func checkRestored(_ machine: SimulatedStateMachine, by id: NodeID) {
     let i = Int(machine.applied) - 1
-    if i >= chains.count || (i >= 0 && chains[i] != machine.chain) {
-      find("node \(id) restored an incorrect state at index \(machine.applied)")
+    if i >= chainHashes.count || (i >= 0 && chainHashes[i] != machine.chainHash) {
+      recordViolation("node \(id) restored an incorrect state at index \(machine.applied)")
     }
   }
 
-  mutating func acknowledged(_ entries: [ProposedEntry], through last: LogIndex) {
+  mutating func recordAcknowledgement(_ entries: [ProposedEntry], through last: LogIndex) {
     acknowledgements += 1
     for (i, entry) in entries.enumerated() {
       let index = last + LogIndex(i + 1) - LogIndex(entries.count)
       if acknowledged.updateValue(entry.checksum, forKey: index) != nil {
-        find("two proposals were acknowledged at index \(index)")
+        recordViolation("two proposals were acknowledged at index \(index)")
       }
-      check(index)
+      checkAcknowledgedPayload(index)
     }
   }
 
   /// Checks that an entry acknowledged to a client is committed.
-  mutating func isDone(_ position: LogPosition) {
-    if position.index > commit || committed[Int(position.index) - 1] != position.term {
-      find("entry \(position) was acknowledged but is not committed (commit index \(commit))")
+  mutating func checkCommitted(_ position: LogPosition) {
+    if position.index > commit || committedTerms[Int(position.index) - 1] != position.term {
+      recordViolation(
+        "entry \(position) was acknowledged but is not committed (commit index \(commit))")
     }
   }
 
   /// Records a rejected proposal and checks that none of its entries was applied.
-  mutating func refused(_ entries: [ProposedEntry]) {
-    for entry in entries where !refused.insert(entry.tag).inserted || proposals.contains(entry.tag)
-    {
-      find("a rejected proposal was already applied or rejected")
+  mutating func recordRejection(_ entries: [ProposedEntry]) {
+    for entry in entries
+    where !rejectedTags.insert(entry.tag).inserted || appliedTags.contains(entry.tag) {
+      recordViolation("a rejected proposal was already applied or rejected")
     }
   }
 
-  private mutating func check(_ index: LogIndex) {
-    guard let checksum = acknowledged[index], Int(index) <= payloads.count,
-      payloads[Int(index) - 1] != checksum
+  private mutating func checkAcknowledgedPayload(_ index: LogIndex) {
+    guard let checksum = acknowledged[index], Int(index) <= appliedChecksums.count,
+      appliedChecksums[Int(index) - 1] != checksum
     else { return }
-    find("the entry applied at index \(index) differs from the acknowledged entry")
+    recordViolation("the entry applied at index \(index) differs from the acknowledged entry")
   }
 
   // MARK: Reads
 
-  mutating func began(_ read: ReadKey) { reads[read] = commit }
+  mutating func recordReadStart(_ read: ReadKey) { reads[read] = commit }
 
   /// Checks that a read sees every entry that was committed before the read started.
-  mutating func isReady(_ read: ReadKey, at index: LogIndex) {
+  mutating func checkRead(_ read: ReadKey, at index: LogIndex) {
     guard let commitAtStart = reads.removeValue(forKey: read) else {
-      return find(
+      return recordViolation(
         "node \(read.node) completed read \(read.read.rawValue), which is not pending")
     }
     if index < commitAtStart {
-      find("stale read on node \(read.node): read index \(index), expected at least \(commitAtStart)")
+      recordViolation(
+        "stale read on node \(read.node): read index \(index), expected at least \(commitAtStart)")
     }
   }
 
-  mutating func failed(_ read: ReadKey) { reads[read] = nil }
+  mutating func recordReadFailure(_ read: ReadKey) { reads[read] = nil }
 
   // MARK: Messages
 
   /// Checks that the term, vote or match index in an outgoing message is durable (Raft paper,
   /// sections 5.1 to 5.3).
-  mutating func look(leaving envelope: Envelope, of member: SimulatedMember) {
+  mutating func checkDurability(of envelope: Envelope, from member: SimulatedMember) {
     let state = member.node.durableState
     if envelope.term > state.term {
-      find("node \(member.id) sent term \(envelope.term), but its durable term is \(state.term)")
+      recordViolation(
+        "node \(member.id) sent term \(envelope.term), but its durable term is \(state.term)")
     }
     switch envelope.message {
     case .voteReply(let reply) where reply.isGranted:
       // One write may release votes from several terms. The disk records only the latest vote.
       if state.term <= reply.term, state != HardState(term: reply.term, vote: envelope.to) {
-        find("node \(member.id) granted a vote before it was durable")
+        recordViolation("node \(member.id) granted a vote before it was durable")
       }
     case .appendReply(let reply):
       if case .matched(let index) = reply.result, index > member.node.durableIndex {
-        find("node \(member.id) acknowledged entry \(index) before it was durable")
+        recordViolation("node \(member.id) acknowledged entry \(index) before it was durable")
       }
     default: break
     }
@@ -308,9 +325,9 @@ extension SimulatedMember {
   ///
   /// The entry must be durable. A lost entry still counts if the member had reached `leaderTerm`
   /// before the loss, because the member may have acknowledged the entry to that leader.
-  func held(_ index: LogIndex, of term: Term, before leaderTerm: Term) -> Bool {
-    if durable.holds(index, of: term) { return true }
-    guard let lost, leaderTerm <= lost.hardState.term else { return false }
-    return lost.holds(index, of: term)
+  func countsTowardQuorum(_ index: LogIndex, term: Term, leaderTerm: Term) -> Bool {
+    if durableLog.contains(index, term: term) { return true }
+    guard let stateBeforeLoss, leaderTerm <= stateBeforeLoss.hardState.term else { return false }
+    return stateBeforeLoss.contains(index, term: term)
   }
 }

@@ -13,22 +13,22 @@ package enum ClusterFault: String, Sendable, CaseIterable {
   case partition = "messages lost to partitions"
   case lateVote = "election messages delayed or lost"
   case forcedElection = "elections caused by faults"
-  case clog = "messages delayed by stalled links"
+  case stalledLink = "messages delayed by stalled links"
   case pause = "events delayed by process pauses"
   case crash = "process crashes during a write"
-  case powerCut = "sectors lost to power failures"
+  case powerLoss = "sectors lost to power failures"
   case garbage = "power failures that left garbage"
   case wipe = "entries lost to wiped disks"
-  case clockRate = "timers shifted by clock drift"
-  case jump = "timers affected by clock jumps"
+  case clockDrift = "timers shifted by clock drift"
+  case clockJump = "timers affected by clock jumps"
   case slowDisk = "I/O operations delayed by slow disks"
   case failedWrite = "nodes halted by failed writes"
   case failedSync = "nodes halted by failed syncs"
   case failedRead = "failed disk reads"
-  case cutWrite = "short writes"
-  case cutOpening = "interrupted recoveries"
+  case shortWrite = "short writes"
+  case interruptedRecovery = "interrupted recoveries"
   case fullDisk = "disk-full errors"
-  case rot = "corrupt sectors detected"
+  case corruptSector = "corrupt sectors detected"
 }
 
 /// The cluster size, node options and fault rates derived from a seed.
@@ -39,14 +39,14 @@ package struct ClusterPlan: Sendable {
   /// The number of initial members.
   package let nodes: Int
   /// The number of nodes that start outside the cluster and may be added later.
-  package let spares: Int
+  package let standbyNodes: Int
   private let options: NodeOptions
   /// Two bits per node that disable pre-vote and check-quorum, or `nil` if all nodes use the same
   /// options.
-  private let mixture: UInt64?
-  let losses: UInt64
-  let duplicates: UInt64
-  let corruptions: UInt64
+  private let electionOptionBits: UInt64?
+  let lossesPerThousand: UInt64
+  let duplicatesPerThousand: UInt64
+  let corruptionsPerThousand: UInt64
   /// The maximum random message delay, in microseconds.
   let delayMax: UInt64
   /// Each node's clock speed in thousandths, where 1000 means no drift.
@@ -54,42 +54,42 @@ package struct ClusterPlan: Sendable {
   /// The relative frequency of each `ClusterAction.Kind`, in declaration order.
   let weights: [UInt64]
   /// The mean time between actions, in microseconds.
-  let actionEvery: UInt64
+  let actionInterval: UInt64
   /// Whether a minority of the voters stays faulty during the liveness phase.
-  let leavesMinorityAway: Bool
+  let hasFaultyMinority: Bool
   /// Whether each election heals the network and then silences the new leader after a few messages.
   /// This produces partially replicated entries that are later overwritten (Raft paper, figure 8).
   let silencesLeaders: Bool
   /// Whether nodes may crash during recovery.
-  let cutsOpenings: Bool
+  let interruptsRecovery: Bool
   /// Every node takes a snapshot at each multiple of this index. Zero disables these snapshots.
   let snapshotEvery: UInt64
 
   init(_ random: inout SplitMix64) {
     nodes = Int(1 + random.next() % 7)
-    spares = Int(random.next() % 3)
+    standbyNodes = Int(random.next() % 3)
     var options = NodeOptions()
     options.engine = StorageExplorer.tinyOptions(&random)
     options.engine.syncMode = .always
     options.engine.entryBytesMax = 6 << 10
-    options.raft = Self.protocolOptions(&random)
-    options.snapshots = Self.snapshots(&random)
+    options.raft = Self.randomRaftOptions(&random)
+    options.snapshots = Self.randomSnapshotPolicy(&random)
     silencesLeaders = random.next() % 8 == 0
     if silencesLeaders {
       // Replicate entries from earlier terms separately from the new leader's own entries.
       options.raft.messageBytesMax = 1
       options.raft.inflightMessagesMax = 1
     }
-    mixture = random.next() % 4 == 0 ? random.next() : nil
+    electionOptionBits = random.next() % 4 == 0 ? random.next() : nil
     func randomRate(_ limit: UInt64, _ random: inout SplitMix64) -> UInt64 {
       random.next() % 2 == 0 ? 0 : 1 + random.next() % limit
     }
-    losses = randomRate(100, &random)
-    duplicates = randomRate(100, &random)
-    corruptions = randomRate(20, &random)
+    lossesPerThousand = randomRate(100, &random)
+    duplicatesPerThousand = randomRate(100, &random)
+    corruptionsPerThousand = randomRate(20, &random)
     delayMax = [500, 5000, 40_000][Int(random.next() % 3)]
     let hasDrift = random.next() % 3 == 0
-    clockRates = (0..<nodes + spares).map { _ in hasDrift ? 700 + random.next() % 600 : 1000 }
+    clockRates = (0..<nodes + standbyNodes).map { _ in hasDrift ? 700 + random.next() % 600 : 1000 }
     // Requests take fewer steps in a small cluster. Send more of them, or restarts would dominate
     // the run.
     let requestFactor: UInt64 = nodes == 1 ? 6 : nodes == 2 ? 2 : 1
@@ -97,17 +97,17 @@ package struct ClusterPlan: Sendable {
       if kind.isFault { return randomRate(kind.weight, &random) }
       return (1 + random.next() % kind.weight) * (kind.isRequest ? requestFactor : 1)
     }
-    actionEvery = [2000, 8000, 20_000][Int(random.next() % 3)]
-    leavesMinorityAway = random.next() % 3 == 0
-    cutsOpenings = random.next() % 2 == 0
+    actionInterval = [2000, 8000, 20_000][Int(random.next() % 3)]
+    hasFaultyMinority = random.next() % 3 == 0
+    interruptsRecovery = random.next() % 2 == 0
     snapshotEvery = random.next() % 2 == 0 ? 0 : 5 + random.next() % 40
     options.scrubCycle = [nil, .seconds(1), .seconds(60)][Int(random.next() % 3)]
-    options.shippedBytesMin = [0, 20_000, .max][Int(random.next() % 3)]
+    options.segmentTransferBytesMin = [0, 20_000, .max][Int(random.next() % 3)]
     // Each reordered chunk causes a retransmission, so use fewer, larger chunks for segment
     // transfers.
-    if options.shippedBytesMin < .max { options.raft.chunkBytes = 9000 }
+    if options.segmentTransferBytesMin < .max { options.raft.chunkBytes = 9000 }
     // Leases are safe only if clocks never jump and their drift stays within the configured bound.
-    let hasClockJumps = weights[ClusterAction.Kind.allCases.firstIndex(of: .jump)!] > 0
+    let hasClockJumps = weights[ClusterAction.Kind.allCases.firstIndex(of: .clockJump)!] > 0
     if !hasClockJumps, random.next() % 2 == 0, options.raft.checkQuorum {
       options.raft.clockDriftMax = hasDrift ? 900 : 0
     }
@@ -115,25 +115,25 @@ package struct ClusterPlan: Sendable {
   }
 
   func options(of id: NodeID) -> NodeOptions {
-    guard let mixture else { return options }
+    guard let electionOptionBits else { return options }
     var options = options
-    options.raft.preVote = mixture >> (2 * id) & 1 == 0
-    options.raft.checkQuorum = mixture >> (2 * id + 1) & 1 == 0
+    options.raft.preVote = electionOptionBits >> (2 * id) & 1 == 0
+    options.raft.checkQuorum = electionOptionBits >> (2 * id + 1) & 1 == 0
     if !options.raft.checkQuorum { options.raft.clockDriftMax = nil }
     return options
   }
 
-  private static func snapshots(_ random: inout SplitMix64) -> SnapshotPolicy {
+  private static func randomSnapshotPolicy(_ random: inout SplitMix64) -> SnapshotPolicy {
     var policy = SnapshotPolicy()
     policy.logBytes = [nil, 10_000, 100_000][Int(random.next() % 3)]
     policy.entries = [nil, 5 + random.next() % 40][Int(random.next() % 2)]
-    policy.pause = .milliseconds(100)
+    policy.retryInterval = .milliseconds(100)
     policy.entriesKept = [0, 5, 10_000][Int(random.next() % 3)]
     policy.bytesKept = [0, 50_000, 1 << 30][Int(random.next() % 3)]
     return policy
   }
 
-  private static func protocolOptions(_ random: inout SplitMix64) -> RaftOptions {
+  private static func randomRaftOptions(_ random: inout SplitMix64) -> RaftOptions {
     var options = RaftOptions()
     options.electionTimeoutMax = .seconds(2)
     options.preVote = random.next() % 4 != 0
@@ -152,18 +152,18 @@ package struct ClusterPlan: Sendable {
   }
 
   /// A one-line description for failure reports.
-  package var words: String {
+  package var summary: String {
     let actions = zip(ClusterAction.Kind.allCases, weights).filter { $0.1 > 0 }.map {
       "\($0.0) \($0.1)"
     }
     return
-      "\(nodes) nodes, \(spares) standby; per 1000 messages: \(losses) lost, "
-      + "\(duplicates) duplicated, \(corruptions) corrupted; "
+      "\(nodes) nodes, \(standbyNodes) standby; per 1000 messages: \(lossesPerThousand) lost, "
+      + "\(duplicatesPerThousand) duplicated, \(corruptionsPerThousand) corrupted; "
       + "delays up to \(delayMax) us; clock rates \(clockRates); "
-      + "\(mixture == nil ? "" : "mixed pre-vote and check-quorum settings; ")"
-      + "\(cutsOpenings ? "crashes during recovery; " : "")"
+      + "\(electionOptionBits == nil ? "" : "mixed pre-vote and check-quorum settings; ")"
+      + "\(interruptsRecovery ? "crashes during recovery; " : "")"
       + "\(silencesLeaders ? "new leaders silenced; " : "")"
-      + "\(leavesMinorityAway ? "permanently faulty minority; " : "")action weights: "
+      + "\(hasFaultyMinority ? "permanently faulty minority; " : "")action weights: "
       + actions.joined(separator: ", ")
   }
 }

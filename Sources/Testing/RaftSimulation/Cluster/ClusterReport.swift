@@ -4,45 +4,45 @@ package enum CoveragePoint: String, Sendable, CaseIterable {
   case readOnLeader = "leader read"
   case readUnderLease = "lease read"
   case readOnFollower = "follower read"
-  case readForFollower = "entries replicated from disk"
+  case replicatedFromDisk = "entries replicated from disk"
   case appliedFromDisk = "entries applied from disk"
   case snapshotInstalled = "snapshot installed"
-  case snapshotGone = "snapshot unavailable during transfer"
+  case snapshotUnavailable = "snapshot unavailable during transfer"
   case transferResumed = "file transfer resumed"
   case segmentReceived = "sealed segment received"
-  case olderSnapshot = "corrupt snapshot skipped at startup"
+  case corruptSnapshotSkipped = "corrupt snapshot skipped at startup"
   case unknownOutcome = "request ended with unknown outcome"
   case overloaded = "proposal rejected due to overload"
   case truncatedSuffix = "conflicting suffix truncated"
   case figure8 = "entry on a majority overwritten (figure 8)"
   case earlierTermCommitted = "entry from an earlier term committed"
   case jointConfiguration = "joint consensus entered"
-  case jointOutlived = "joint consensus left in a later term"
+  case jointLeftInLaterTerm = "joint consensus left in a later term"
   case snapshotDuringJoint = "snapshot during joint consensus"
   case leaderRemoved = "leader removed from the voters"
-  case transferred = "leadership transferred"
+  case leadershipTransferred = "leadership transferred"
   case learner = "configuration with a learner"
   case joined = "joining member promoted"
-  case spareJoined = "standby node became a voter"
+  case standbyJoined = "standby node became a voter"
   case wipedJoined = "wiped node rejoined as a voter"
-  case marked = "node started with a loss record"
-  case forgot = "durable entries lost to corruption"
-  case markLifted = "loss record cleared"
-  case damageFound = "corruption detected by a running node"
-  case healed = "corrupt segment repaired"
-  case lookedUp = "entries sent to repair a peer"
-  case snapshotForLost = "snapshot requested to replace lost entries"
-  case refusedDamage = "corrupt disk replaced"
+  case startedWithLossRecord = "node started with a loss record"
+  case durableEntriesLost = "durable entries lost to corruption"
+  case lossRecordCleared = "loss record cleared"
+  case corruptionDetected = "corruption detected by a running node"
+  case segmentRepaired = "corrupt segment repaired"
+  case repairEntriesSent = "entries sent to repair a peer"
+  case snapshotForLostEntries = "snapshot requested to replace lost entries"
+  case diskReplaced = "corrupt disk replaced"
   case fullDisk = "node waited for disk space"
-  case spaceReturned = "node survived a full disk"
+  case survivedFullDisk = "node survived a full disk"
   case closed = "clean shutdown"
-  case minorityAway = "member permanently down"
-  case minorityDeaf = "member permanently unable to receive"
-  case minorityRestless = "member permanently flaky"
-  case stranger = "incarnation mismatch detected"
+  case minorityDown = "member permanently down"
+  case minoritySendOnly = "member permanently unable to receive"
+  case minorityFlaky = "member permanently flaky"
+  case incarnationMismatch = "incarnation mismatch detected"
 
   /// The minimum number of seeds at which `--require-coverage` enforces this point.
-  package var seeds: Int { self == .snapshotForLost ? 50_000 : 1 }
+  package var seedsMin: Int { self == .snapshotForLostEntries ? 50_000 : 1 }
 }
 
 /// The statistics and coverage counters of one or more `ClusterExplorer` runs.
@@ -58,14 +58,16 @@ package struct ClusterReport: Sendable {
   /// The number of completed membership changes and leadership transfers.
   package var changes = 0
   /// The number of runs in which data loss prevented an election. Such a cluster needs an operator.
-  package var undecidable = 0
-  package private(set) var effects: [ClusterFault: Int] = [:]
-  package private(set) var marks: [CoveragePoint: Int] = [:]
+  package var blockedByDataLoss = 0
+  package private(set) var faultCounts: [ClusterFault: Int] = [:]
+  package private(set) var coverage: [CoveragePoint: Int] = [:]
 
   package init() {}
 
-  mutating func count(_ fault: ClusterFault, _ amount: Int = 1) { effects[fault, default: 0] += amount }
-  mutating func reach(_ point: CoveragePoint) { marks[point, default: 0] += 1 }
+  mutating func count(_ fault: ClusterFault, _ amount: Int = 1) {
+    faultCounts[fault, default: 0] += amount
+  }
+  mutating func reach(_ point: CoveragePoint) { coverage[point, default: 0] += 1 }
 
   package mutating func add(_ other: ClusterReport) {
     seeds += other.seeds
@@ -75,8 +77,8 @@ package struct ClusterReport: Sendable {
     elections += other.elections
     acknowledgements += other.acknowledgements
     changes += other.changes
-    undecidable += other.undecidable
-    effects.merge(other.effects, uniquingKeysWith: +)
-    marks.merge(other.marks, uniquingKeysWith: +)
+    blockedByDataLoss += other.blockedByDataLoss
+    faultCounts.merge(other.faultCounts, uniquingKeysWith: +)
+    coverage.merge(other.coverage, uniquingKeysWith: +)
   }
 }

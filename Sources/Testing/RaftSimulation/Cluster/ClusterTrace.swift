@@ -33,23 +33,23 @@ extension NodeEvent {
     case .propose: "propose"
     case .read: "read"
     case .changeMembers: "changeMembers"
-    case .transfer: "transferLeadership"
-    case .finished: "jobCompleted"
+    case .transferLeadership: "transferLeadership"
+    case .jobCompleted: "jobCompleted"
     case .fetched: "fetched"
-    case .unreadable: "entryUnreadable"
-    case .examined: "segmentScrubbed"
-    case .inspected: "segmentVerified"
+    case .entryUnreadable: "entryUnreadable"
+    case .segmentScrubbed: "segmentScrubbed"
+    case .segmentVerified: "segmentVerified"
     case .scrub: "scrub"
     case .applied: "applied"
     case .stateMachineFailed: "stateMachineFailed"
-    case .wasHeard: "peerObservedTerm"
-    case .captured: "snapshotCaptured"
-    case .saved: "snapshotSaved"
-    case .verified: "snapshotVerified"
-    case .restored: "snapshotRestored"
-    case .fileGone: "fileUnavailable"
+    case .peerObservedTerm: "peerObservedTerm"
+    case .snapshotCaptured: "snapshotCaptured"
+    case .snapshotSaved: "snapshotSaved"
+    case .snapshotVerified: "snapshotVerified"
+    case .snapshotRestored: "snapshotRestored"
+    case .fileUnavailable: "fileUnavailable"
     case .notSent: "notSent"
-    case .hears: "receivedPartialMessage"
+    case .receivedPartialMessage: "receivedPartialMessage"
     case .unreachable: "unreachable"
     case .close: "close"
     }
@@ -73,7 +73,7 @@ extension Cluster {
     guard let observer else { return }
     var event = ClusterTraceEvent(
       time: time, node: member.id, name: name, received: received,
-      hardState: member.isUp ? member.status.hardState : member.durable.hardState,
+      hardState: member.isUp ? member.status.hardState : member.durableLog.hardState,
       status: member.isUp ? member.status : nil)
     for effect in effects {
       switch effect {

@@ -12,10 +12,12 @@ struct ProposalTag: Hashable {
   let rawValue: UInt64
 
   /// Returns the tags for a new proposal of `count` entries.
-  static func row(of count: Int, using random: inout SplitMix64) -> [ProposalTag] {
+  static func makeTags(count: Int, using random: inout SplitMix64) -> [ProposalTag] {
     precondition(1...countMax ~= count)
     let proposalID = random.next() & ~0xF
-    return (0..<UInt64(count)).map { ProposalTag(rawValue: proposalID | $0 << 2 | UInt64(count - 1)) }
+    return (0..<UInt64(count)).map {
+      ProposalTag(rawValue: proposalID | $0 << 2 | UInt64(count - 1))
+    }
   }
 
   private init(rawValue: UInt64) { self.rawValue = rawValue }

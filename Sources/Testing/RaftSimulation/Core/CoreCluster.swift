@@ -11,15 +11,15 @@ package final class CoreCluster {
   /// The undelivered messages, oldest first.
   package var inFlight: [CorePacket] = []
   /// Whether writes, fetches, installs and applies complete automatically after each step.
-  package var isPrompt = true
+  package var autoCompletes = true
   package let options: RaftOptions
   /// Per-node replacements for `options`.
-  private let exceptions: [NodeID: RaftOptions]
+  private let optionOverrides: [NodeID: RaftOptions]
   /// The number of entries covered by a snapshot that compaction keeps in the log.
   package var entriesKept: UInt64 = 10_000
   private let seed: UInt64
   /// Generates snapshot sizes and UIDs. All nodes share this generator so that UIDs are unique.
-  private var snapshots: SplitMix64
+  private var snapshotRandom: SplitMix64
   private(set) var oracle = CoreOracle()
   /// A hash of the execution so far. The same seed and steps produce the same hash on every
   /// platform.
@@ -29,12 +29,12 @@ package final class CoreCluster {
   /// spare nodes, which are not yet members.
   package init(
     voters: Int, spares: Int = 0, learners: Int = 0, options: RaftOptions = RaftOptions(),
-    exceptions: [NodeID: RaftOptions] = [:], seed: UInt64 = 1
+    optionOverrides: [NodeID: RaftOptions] = [:], seed: UInt64 = 1
   ) {
     self.options = options
-    self.exceptions = exceptions
+    self.optionOverrides = optionOverrides
     self.seed = seed
-    snapshots = SplitMix64(seed: ~seed)
+    snapshotRandom = SplitMix64(seed: ~seed)
     var members: [Member] = []
     for id in 1...NodeID(voters) { members.append(Self.member(id)) }
     for id in NodeID(voters) + 1..<NodeID(voters + learners) + 1 {
@@ -57,7 +57,7 @@ package final class CoreCluster {
   private func add(_ member: Member, _ base: ConfigurationEntry) {
     nodes.append(
       CoreNode(
-        member, base: base, options: exceptions[member.id] ?? options,
+        member, base: base, options: optionOverrides[member.id] ?? options,
         seed: seed &* 31 &+ member.id, at: now))
   }
 
@@ -76,11 +76,11 @@ package final class CoreCluster {
   }
 
   /// A description of an invariant violation, or `nil` if none has occurred.
-  package var finding: String? {
+  package var violation: String? {
     for node in nodes {
-      if let violation = node.findings.first { return "node \(node.id): \(violation)" }
+      if let violation = node.violations.first { return "node \(node.id): \(violation)" }
     }
-    return oracle.finding
+    return oracle.violation
   }
 
   // MARK: Steps
@@ -116,7 +116,7 @@ package final class CoreCluster {
   }
 
   /// Advances the clock to a node's deadline and fires only that node's timer.
-  package func expire(_ id: NodeID) {
+  package func fireTimer(_ id: NodeID) {
     guard let deadline = node(id).deadline else { return }
     now = max(now, deadline)
     step(id, .deadline)
@@ -124,7 +124,7 @@ package final class CoreCluster {
 
   /// Advances the clock and fires all timers in order. Matching messages are delivered without
   /// delay.
-  package func pass(_ time: Duration, where predicate: (Envelope) -> Bool = { _ in true }) {
+  package func advanceTime(_ time: Duration, where predicate: (Envelope) -> Bool = { _ in true }) {
     let end = now + time
     deliver(where: predicate)
     while let next = nextDeadline, next.time <= end {
@@ -151,9 +151,9 @@ package final class CoreCluster {
   /// pending work.
   private func settle(_ id: NodeID) {
     let node = node(id)
-    oracle.look(at: node, in: self)
-    trace(node)
-    guard isPrompt else { return }
+    oracle.check(node, in: self)
+    updateTraceHash(node)
+    guard autoCompletes else { return }
     while node.hasWrites || node.hasFetch || node.hasInstall || node.hasUnapplied {
       completeWrites(id)
       completeFetch(id)
@@ -162,7 +162,7 @@ package final class CoreCluster {
     }
   }
 
-  private func trace(_ node: CoreNode) {
+  private func updateTraceHash(_ node: CoreNode) {
     let status = node.status
     let numbers = [
       UInt64(now.components.attoseconds), UInt64(now.components.seconds), node.id,
@@ -177,7 +177,7 @@ package final class CoreCluster {
 
   package func completeWrites(_ id: NodeID, _ count: Int = .max) {
     send(node(id).completeWrites(count, at: now))
-    oracle.look(at: node(id), in: self)
+    oracle.check(node(id), in: self)
   }
 
   package func completeFetch(_ id: NodeID, _ count: Int = 16) {
@@ -186,13 +186,13 @@ package final class CoreCluster {
 
   package func completeInstall(_ id: NodeID) {
     send(node(id).completeInstall(at: now))
-    oracle.look(at: node(id), in: self)
+    oracle.check(node(id), in: self)
   }
 
   package func failInstall(_ id: NodeID) { send(node(id).failInstall(at: now)) }
 
   package func apply(_ id: NodeID, _ count: Int = .max) {
-    send(node(id).apply(count, at: now) { oracle.passed($0, by: id) })
+    send(node(id).apply(count, at: now) { oracle.checkApplied($0, by: id) })
   }
 
   package func crash(_ id: NodeID) { node(id).crash() }
@@ -208,9 +208,10 @@ package final class CoreCluster {
   ///   - id: The node.
   ///   - bytes: The simulated size of the snapshot, or `nil` for a random size.
   package func takeSnapshot(_ id: NodeID, bytes: Int? = nil) {
-    let bytes = bytes ?? 1 + Int(snapshots.next() % 2000)
+    let bytes = bytes ?? 1 + Int(snapshotRandom.next() % 2000)
     send(
-      node(id).takeSnapshot(bytes: bytes, kept: entriesKept, at: now, using: &snapshots))
+      node(id).takeSnapshot(bytes: bytes, entriesKept: entriesKept, at: now, using: &snapshotRandom)
+    )
     settle(id)
   }
 
@@ -226,20 +227,20 @@ package final class CoreCluster {
 
   package func read(_ id: NodeID) -> RequestID {
     let request = node(id).newRequest()
-    oracle.began(request, at: id)
+    oracle.recordReadStart(request, at: id)
     step(id, .read(request))
     return request
   }
 
-  package func change(_ id: NodeID, _ change: MembershipChange) -> RequestID {
+  package func changeMembers(_ id: NodeID, _ change: MembershipChange) -> RequestID {
     let request = node(id).newRequest()
     step(id, .changeMembers(request, change))
     return request
   }
 
-  package func transfer(_ id: NodeID, to target: NodeID) -> RequestID {
+  package func transferLeadership(_ id: NodeID, to target: NodeID) -> RequestID {
     let request = node(id).newRequest()
-    step(id, .transfer(request, to: target))
+    step(id, .transferLeadership(request, to: target))
     return request
   }
 

@@ -7,8 +7,8 @@ package enum CoreAction: Hashable, Sendable {
   case deliver(UInt32)
   case drop(UInt32)
   case duplicate(UInt32)
-  case expireFirst
-  case expire(UInt32)
+  case fireNextTimer
+  case fireTimer(UInt32)
   case write(UInt32, count: UInt32)
   case fetch(UInt32, count: UInt32)
   case install(UInt32)
@@ -20,10 +20,10 @@ package enum CoreAction: Hashable, Sendable {
   case snapshot(UInt32)
   case crash(UInt32)
   case start(UInt32)
-  case cut(UInt32, UInt32)
+  case partition(UInt32, UInt32)
   case heal
-  case forget(UInt32, count: UInt32)
-  case lose(UInt32)
+  case loseTail(UInt32, count: UInt32)
+  case reportLostEntry(UInt32)
 }
 
 /// Runs random actions on a `CoreCluster` and checks safety and liveness.
@@ -43,7 +43,7 @@ package struct CoreExplorer {
   }
 
   /// The number of `CoreAction` cases.
-  package static let kinds = 20
+  package static let actionKindCount = 20
 
   package let seed: UInt64
   package let plan: Plan
@@ -55,7 +55,7 @@ package struct CoreExplorer {
     var plan = Self.plan(&random)
     // Enable `reportLostEntry` for only one seed in four, so that the other seeds still produce the
     // runs that they did before this action existed.
-    if seed % 4 == 3 { plan.weights[Self.kinds - 1] = 10 }
+    if seed % 4 == 3 { plan.weights[Self.actionKindCount - 1] = 10 }
     self.plan = plan
     let weights = plan.weights
     actions = (0..<steps).map { _ in Self.action(weights, &random) }
@@ -120,8 +120,8 @@ package struct CoreExplorer {
     case 0: .deliver(a)
     case 1: .drop(a)
     case 2: .duplicate(a)
-    case 3: .expireFirst
-    case 4: .expire(a)
+    case 3: .fireNextTimer
+    case 4: .fireTimer(a)
     case 5: .write(a, count: 1 + b % 4)
     case 6: .fetch(a, count: 1 + b % 8)
     case 7: .install(a)
@@ -133,10 +133,10 @@ package struct CoreExplorer {
     case 13: .snapshot(a)
     case 14: .crash(a)
     case 15: .start(a)
-    case 16: .cut(a, b)
+    case 16: .partition(a, b)
     case 17: .heal
-    case 18: .forget(a, count: 1 + b % 20)
-    default: .lose(a)
+    case 18: .loseTail(a, count: 1 + b % 20)
+    default: .reportLostEntry(a)
     }
   }
 
@@ -155,11 +155,11 @@ package struct CoreExplorer {
       voters: plan.voters, spares: plan.spares, learners: plan.learners, options: plan.options,
       seed: seed)
     cluster.entriesKept = plan.entriesKept
-    cluster.isPrompt = false
+    cluster.autoCompletes = false
     var links = CoreLinks()
     for (i, action) in actions.enumerated() {
       execute(action, cluster, &links)
-      if let violation = cluster.finding {
+      if let violation = cluster.violation {
         return ("step \(i), \(action): \(violation)", cluster.traceHash)
       }
     }
@@ -175,53 +175,56 @@ package struct CoreExplorer {
     }
     switch action {
     case .deliver(let n):
-      guard let i = message(n) else { return cluster.stepFirstDeadline() }
-      if let packet = links.pass(cluster.inFlight.remove(at: i)) { cluster.deliver(packet) }
+      guard let i = message(n) else { return cluster.fireNextTimer() }
+      if let packet = links.transmit(cluster.inFlight.remove(at: i)) { cluster.deliver(packet) }
     case .drop(let n): if let i = message(n) { cluster.inFlight.remove(at: i) }
     case .duplicate(let n): if let i = message(n) { cluster.inFlight.append(cluster.inFlight[i]) }
-    case .expireFirst: cluster.stepFirstDeadline()
-    case .expire(let n):
+    case .fireNextTimer: cluster.fireNextTimer()
+    case .fireTimer(let n):
       // Fire the timer of a node other than the leader, to provoke an election.
       let id = node(n)
-      cluster.expire(id == cluster.leader ? id % NodeID(cluster.nodes.count) + 1 : id)
+      cluster.fireTimer(id == cluster.leader ? id % NodeID(cluster.nodes.count) + 1 : id)
     case .write(let n, let count): cluster.completeWrites(node(n), Int(count))
     case .fetch(let n, let count): cluster.completeFetch(node(n), Int(count))
     case .install(let n):
       if n % 8 == 0 { cluster.failInstall(node(n >> 3)) } else { cluster.completeInstall(node(n)) }
     case .apply(let n, let count): cluster.apply(node(n), Int(count))
     case .propose(let n, let count, let bytes):
-      _ = cluster.propose(target(n, cluster), count: Int(count), bytes: Int(bytes))
-    case .read(let n): _ = cluster.read(n % 2 == 0 ? node(n >> 1) : target(n >> 1, cluster))
-    case .change(let n, let selector): _ = cluster.change(target(n, cluster), change(selector, cluster))
-    case .transfer(let n, let to): _ = cluster.transfer(target(n, cluster), to: node(to))
+      _ = cluster.propose(chooseTarget(n, cluster), count: Int(count), bytes: Int(bytes))
+    case .read(let n): _ = cluster.read(n % 2 == 0 ? node(n >> 1) : chooseTarget(n >> 1, cluster))
+    case .change(let n, let selector):
+      _ = cluster.changeMembers(chooseTarget(n, cluster), chooseChange(selector, cluster))
+    case .transfer(let n, let to):
+      _ = cluster.transferLeadership(chooseTarget(n, cluster), to: node(to))
     case .snapshot(let n): cluster.takeSnapshot(node(n))
     case .crash(let n): cluster.crash(node(n))
     case .start(let n): if !cluster.node(node(n)).isUp { cluster.start(node(n)) }
-    case .cut(let a, let b): links.cut(self.links(a, b, cluster), holds: b & 16 != 0)
+    case .partition(let a, let b):
+      links.block(self.chooseLinks(a, b, cluster), delaysMessages: b & 16 != 0)
     case .heal: cluster.inFlight += links.heal()
-    case .forget(let n, let count): forget(node(n), Int(count), cluster)
-    case .lose(let n): lose(node(n), cluster)
+    case .loseTail(let n, let count): loseTail(node(n), Int(count), cluster)
+    case .reportLostEntry(let n): reportLostEntry(node(n), cluster)
     }
   }
 
   /// Crashes a voter and deletes its last entries. At most one node has a loss record at a time.
-  private func forget(_ id: NodeID, _ count: Int, _ cluster: CoreCluster) {
-    guard plan.voters >= 3, cluster.nodes.allSatisfy({ $0.disk.mark == nil }),
+  private func loseTail(_ id: NodeID, _ count: Int, _ cluster: CoreCluster) {
+    guard plan.voters >= 3, cluster.nodes.allSatisfy({ $0.disk.lossRecord == nil }),
       cluster[id].configuration.configuration.isVoter(id)
     else { return }
     cluster.crash(id)
-    cluster.node(id).forget(count, isKnown: count % 2 == 0)
+    cluster.node(id).loseTail(count, recordsLastPosition: count % 2 == 0)
   }
 
   /// Reports to a node that its next entry to apply is unreadable. The entry stays in the log, so a
   /// later read may succeed.
-  private func lose(_ id: NodeID, _ cluster: CoreCluster) {
-    if cluster.node(id).hasUnapplied { cluster.step(id, .lacks(cluster[id].applied + 1)) }
+  private func reportLostEntry(_ id: NodeID, _ cluster: CoreCluster) {
+    if cluster.node(id).hasUnapplied { cluster.step(id, .entryLost(cluster[id].applied + 1)) }
   }
 
   /// Chooses the links to block: either one link or all links of a node, in one or both directions.
   /// The choice is biased toward the leader.
-  private func links(_ a: UInt32, _ b: UInt32, _ cluster: CoreCluster) -> [(NodeID, NodeID)] {
+  private func chooseLinks(_ a: UInt32, _ b: UInt32, _ cluster: CoreCluster) -> [(NodeID, NodeID)] {
     let ids = cluster.nodes.map(\.id)
     let source = a % 4 < 2 ? cluster.leader ?? ids[0] : ids[Int(a >> 8) % ids.count]
     let others = b % 4 == 0 ? [ids[Int(b >> 8) % ids.count]] : ids
@@ -230,7 +233,7 @@ package struct CoreExplorer {
 
   /// Chooses the node that receives a request. This is usually the current leader, but sometimes a
   /// stale leader or an arbitrary node.
-  private func target(_ number: UInt32, _ cluster: CoreCluster) -> NodeID {
+  private func chooseTarget(_ number: UInt32, _ cluster: CoreCluster) -> NodeID {
     let anyNode = NodeID(number >> 3) % NodeID(cluster.nodes.count) + 1
     switch number % 8 {
     case 0: return anyNode
@@ -241,7 +244,7 @@ package struct CoreExplorer {
     }
   }
 
-  private func change(_ number: UInt32, _ cluster: CoreCluster) -> MembershipChange {
+  private func chooseChange(_ number: UInt32, _ cluster: CoreCluster) -> MembershipChange {
     func memberChange(_ number: UInt32) -> MemberChange {
       let id = NodeID(number >> 4) % NodeID(cluster.nodes.count) + 1
       let other = NodeID(number >> 7) % NodeID(cluster.nodes.count + 1)
@@ -272,38 +275,40 @@ package struct CoreExplorer {
   /// first more than once.
   private func converge(_ cluster: CoreCluster) -> String? {
     let timeout = plan.options.electionTimeoutMax * 10
-    cluster.heal()
+    cluster.resumeAllNodes()
     let end = cluster.now + timeout
     while cluster.now < end {
-      guard cluster.pass(.seconds(2), messagesMax: 200_000) else {
-        return cluster.finding ?? "livelock: message limit exceeded"
+      guard cluster.advanceTime(.seconds(2), messagesMax: 200_000) else {
+        return cluster.violation ?? "livelock: message limit exceeded"
       }
-      if let violation = cluster.finding { return violation }
+      if let violation = cluster.violation { return violation }
       guard let leader = cluster.leader else { continue }
       let proposal = cluster.propose(leader)
-      guard cluster.pass(.seconds(1), messagesMax: 200_000) else {
-        return cluster.finding ?? "livelock: message limit exceeded"
+      guard cluster.advanceTime(.seconds(1), messagesMax: 200_000) else {
+        return cluster.violation ?? "livelock: message limit exceeded"
       }
-      if let violation = cluster.finding { return violation }
-      if case .done? = cluster.outcome(leader, proposal), cluster.isOfOneMind(leader) { return nil }
+      if let violation = cluster.violation { return violation }
+      if case .done? = cluster.outcome(leader, proposal), cluster.hasConverged(leader) {
+        return nil
+      }
     }
     // Unavailability is expected if a quorum needs a node with a loss record. An operator must
     // intervene in that case.
-    if cluster.needsWhoMayHaveForgotten { return nil }
+    if cluster.isBlockedByDataLoss { return nil }
     return "the cluster did not converge within \(timeout) after faults ended: \(cluster.summary)"
   }
 }
 
 extension CoreCluster {
-  func stepFirstDeadline() {
+  func fireNextTimer() {
     guard let next = nextDeadline else { return }
     now = max(now, next.time)
     step(next.id, .deadline)
   }
 
   /// Restarts all crashed nodes and makes pending work complete automatically.
-  func heal() {
-    isPrompt = true
+  func resumeAllNodes() {
+    autoCompletes = true
     for node in nodes {
       if !node.isUp { start(node.id) } else { step(node.id, .deadline) }
     }
@@ -311,12 +316,12 @@ extension CoreCluster {
 
   /// Advances the clock and delivers all messages. Returns `false` on a violation or after
   /// `messagesMax` messages, which indicates a livelock.
-  func pass(_ time: Duration, messagesMax: Int) -> Bool {
+  func advanceTime(_ time: Duration, messagesMax: Int) -> Bool {
     var remaining = messagesMax
     let end = now + time
     repeat {
       while remaining > 0, deliverOne() { remaining -= 1 }
-      guard remaining > 0, finding == nil else { return false }
+      guard remaining > 0, violation == nil else { return false }
       guard let next = nextDeadline, next.time <= end else { break }
       now = max(now, next.time)
       step(next.id, .deadline)
@@ -328,43 +333,43 @@ extension CoreCluster {
   /// Returns whether all members have applied the leader's entire log and all requests are
   /// resolved. The leader must be a voter, and no automatic exit from joint consensus may be
   /// pending.
-  func isOfOneMind(_ leader: NodeID) -> Bool {
+  func hasConverged(_ leader: NodeID) -> Bool {
     let status = self[leader]
     guard status.configuration.configuration.isVoter(leader),
       status.configuration.configuration.joint != .automatic
     else { return false }
-    guard nodes.allSatisfy({ $0.openRequests.isEmpty }) else { return false }
+    guard nodes.allSatisfy({ $0.pendingRequests.isEmpty }) else { return false }
     return status.configuration.configuration.members.allSatisfy {
       self[$0.id].applied == status.applied
     } && status.applied == status.last.index
   }
 
   /// Whether electing a leader requires the vote of a node that has a loss record.
-  var needsWhoMayHaveForgotten: Bool {
-    !isAnybodyElectable(byMarked: false)
-      && (isAnybodyElectable(byMarked: true) || !hasSoundQuorum)
+  var isBlockedByDataLoss: Bool {
+    !hasElectableNode(ignoringLossRecords: false)
+      && (hasElectableNode(ignoringLossRecords: true) || !hasIntactQuorum)
   }
 
   /// Whether the nodes without a loss record form a quorum of the newest configuration.
   ///
   /// This covers a case that `hasElectableNode` misses: a node was about to become the only voter,
   /// but lost the configuration entry that made it a voter.
-  private var hasSoundQuorum: Bool {
+  private var hasIntactQuorum: Bool {
     let newest = nodes.map(\.status).max { $0.last < $1.last }
-    return newest?.configuration.configuration.quorum.result { id in
-      node(id).disk.mark == nil ? true : nil
+    return newest?.configuration.configuration.quorum.voteResult { id in
+      node(id).disk.lossRecord == nil ? true : nil
     } == .won
   }
 
   /// Returns whether some voter's log is at least as up to date as the logs of a quorum of its own
   /// configuration (Raft section 5.4.1).
-  private func isAnybodyElectable(byMarked: Bool) -> Bool {
-    func isEligible(_ node: CoreNode) -> Bool { byMarked || node.disk.mark == nil }
+  private func hasElectableNode(ignoringLossRecords: Bool) -> Bool {
+    func isEligible(_ node: CoreNode) -> Bool { ignoringLossRecords || node.disk.lossRecord == nil }
     return nodes.contains { candidate in
       let status = candidate.status
       let configuration = status.configuration.configuration
       return isEligible(candidate) && configuration.isVoter(candidate.id)
-        && configuration.quorum.result { id in
+        && configuration.quorum.voteResult { id in
           isEligible(node(id)) && node(id).status.last <= status.last ? true : nil
         } == .won
     }
@@ -377,7 +382,7 @@ extension CoreCluster {
       return
         "\(node.id): \(s.role) term \(s.hardState.term) commit \(s.commit) last \(s.last) applied "
         + "\(s.applied) compacted \(s.compacted) "
-        + "loss record \(s.mark.map { "\($0)" } ?? "none") members \(members) "
+        + "loss record \(s.lossRecord.map { "\($0)" } ?? "none") members \(members) "
         + s.peers.map { "[\($0.id) \($0.state) match \($0.match) next \($0.next)]" }.joined()
     }.joined(separator: "; ")
   }

@@ -23,18 +23,18 @@ package struct CoreRecord: Hashable, Sendable {
 /// A state machine whose state is a hash chain over all applied entries.
 package struct CoreState: Hashable, Sendable {
   package var applied: LogIndex
-  package var chain: UInt64
+  package var chainHash: UInt64
 
-  package init(applied: LogIndex = 0, chain: UInt64 = 0) {
+  package init(applied: LogIndex = 0, chainHash: UInt64 = 0) {
     self.applied = applied
-    self.chain = chain
+    self.chainHash = chainHash
   }
 
   mutating func apply(_ record: CoreRecord, at index: LogIndex) {
     precondition(index == applied + 1, "entries must be applied in order")
     applied = index
-    var mixed = SplitMix64(seed: chain ^ record.fingerprint ^ index)
-    chain = mixed.next()
+    var mixed = SplitMix64(seed: chainHash ^ record.fingerprint ^ index)
+    chainHash = mixed.next()
   }
 }
 
@@ -51,7 +51,7 @@ package struct CorePacket: Sendable {
   /// Creates a packet for a handwritten message and attaches matching synthetic entries.
   package init(scripted envelope: Envelope) {
     self.envelope = envelope
-    if case .chunk(let chunk) = envelope.message, case .segment(let info) = chunk.shipment {
+    if case .chunk(let chunk) = envelope.message, case .segment(let info) = chunk.file {
       records = Self.scripted(info)
     }
     guard case .append(let request) = envelope.message, let entries = request.entries else {
@@ -106,7 +106,7 @@ struct CoreLog {
 
   /// Resets the log to start after `position`. Later entries are kept only if the log has a
   /// matching entry at that position.
-  mutating func restart(at position: LogPosition) {
+  mutating func reset(at position: LogPosition) {
     if self[position.index]?.term == position.term {
       compact(through: position.index)
     } else if base.index < position.index {
@@ -142,26 +142,27 @@ package final class CoreNode {
   package var boot: Boot { disk.boot }
 
   /// The durable log and term just before the last injected data loss.
-  private var forgotten: (log: CoreLog, term: Term)?
+  private var stateBeforeLoss: (log: CoreLog, term: Term)?
 
   // Volatile state, which a crash discards.
   private(set) var log = CoreLog()
   private(set) var state = CoreState()
-  private var writes: [(id: WriteID, change: Change)] = []
+  private var pendingWrites: [(id: WriteID, change: DiskWrite)] = []
   private var held: [(after: WriteID, packet: CorePacket)] = []
-  private var received: CoreState?
-  private var install: (info: SnapshotInfo, state: CoreState)?
+  private var incomingSnapshot: CoreState?
+  private var pendingInstall: (info: SnapshotInfo, state: CoreState)?
   /// The entries of the segment being received.
-  private var arriving: [CoreRecord] = []
+  private var incomingRecords: [CoreRecord] = []
   /// A fully received segment that awaits verification.
-  private var inspection: (info: SegmentInfo, records: [CoreRecord])?
+  private var unverifiedSegment: (info: SegmentInfo, records: [CoreRecord])?
   /// The entries of each segment offered to a follower.
-  private var sealed: [UID: [CoreRecord]] = [:]
+  private var outgoingSegments: [UID: [CoreRecord]] = [:]
   /// The pending log reads. Each holds a copy of the entries from the time the read started.
-  private var fetches: [(id: FetchID, after: LogIndex, records: [CoreRecord], allowsSegment: Bool)] = []
+  private var fetches:
+    [(id: FetchID, after: LogIndex, records: [CoreRecord], allowsSegment: Bool)] = []
   /// The result of the fetch that completes in the current step.
   private var fetched: (after: LogIndex, records: [CoreRecord])?
-  private var gone: [UID] = []
+  private var unavailableFiles: [UID] = []
   private var commit: LogIndex = 0
 
   /// The persistent state, which survives a crash.
@@ -170,11 +171,11 @@ package final class CoreNode {
     var log = CoreLog()
     var base: ConfigurationEntry
     var snapshot: (info: SnapshotInfo, state: CoreState)?
-    var mark: LossRecord?
+    var lossRecord: LossRecord?
     var boot = Boot(counter: 0, random: 0)
   }
 
-  enum Change {
+  enum DiskWrite {
     case append(from: LogIndex, [CoreRecord])
     case save(HardState)
   }
@@ -182,12 +183,12 @@ package final class CoreNode {
   private(set) var disk: Disk
 
   /// The unresolved requests of the current boot.
-  private(set) var openRequests: Set<RequestID> = []
+  private(set) var pendingRequests: Set<RequestID> = []
   /// The results of completed requests other than reads.
   package private(set) var outcomes: [RequestID: RequestOutcome] = [:]
   package private(set) var reads: [RequestID: ReadOutcome] = [:]
   /// The violations detected on this node, oldest first.
-  package private(set) var findings: [Finding] = []
+  package private(set) var violations: [Violation] = []
   /// The terms in which this node became leader.
   package private(set) var termsLed: [Term] = []
   /// Called with the event and the effects of each step.
@@ -195,18 +196,19 @@ package final class CoreNode {
   /// The effects of the last step.
   package private(set) var effects: [Effect] = []
 
-  package enum Finding: Hashable, Sendable, CustomStringConvertible {
+  package enum Violation: Hashable, Sendable, CustomStringConvertible {
     /// A peer sent a message that violates the protocol.
-    case misbehaved(NodeID, ProtocolViolation)
+    case protocolViolation(NodeID, ProtocolViolation)
     case halted(HaltReason)
     /// The core produced an effect that is invalid for any input.
-    case broken(String)
+    case invalidEffect(String)
 
     package var description: String {
       switch self {
-      case .misbehaved(let peer, let message): "protocol violation by node \(peer): \(message)"
+      case .protocolViolation(let peer, let message):
+        "protocol violation by node \(peer): \(message)"
       case .halted(let reason): "halted: \(reason)"
-      case .broken(let message): message
+      case .invalidEffect(let message): message
       }
     }
   }
@@ -234,9 +236,9 @@ package final class CoreNode {
 
   package var status: Status { core.status }
   package var deadline: Duration? { isUp ? core.deadline : nil }
-  package var hasWrites: Bool { isUp && !writes.isEmpty }
-  package var hasInstall: Bool { isUp && (install != nil || inspection != nil) }
-  package var hasFetch: Bool { isUp && !(fetches.isEmpty && gone.isEmpty) }
+  package var hasWrites: Bool { isUp && !pendingWrites.isEmpty }
+  package var hasInstall: Bool { isUp && (pendingInstall != nil || unverifiedSegment != nil) }
+  package var hasFetch: Bool { isUp && !(fetches.isEmpty && unavailableFiles.isEmpty) }
   package var hasUnapplied: Bool { isUp && commit > state.applied }
 
   func record(at index: LogIndex) -> CoreRecord? { log[index] }
@@ -246,7 +248,7 @@ package final class CoreNode {
     lastRequest += 1
     let id = RequestID(rawValue: lastRequest)
     // A node that is down never resolves the request.
-    if isUp { openRequests.insert(id) }
+    if isUp { pendingRequests.insert(id) }
     return id
   }
 
@@ -272,13 +274,13 @@ package final class CoreNode {
   ) {
     switch effect {
     case .append(let write, let append): self.append(write, append, packet)
-    case .save(let write, let hardState): writes.append((write, .save(hardState)))
+    case .save(let write, let hardState): pendingWrites.append((write, .save(hardState)))
     case .send(let envelope, let write):
-      guard let packet = attached(to: envelope) else { return }
+      guard let packet = makePacket(for: envelope) else { return }
       if let write {
         held.append((write, packet))
       } else {
-        check(leaving: envelope)
+        checkDurability(of: envelope)
         outgoing.append(packet)
       }
     case .fetch(let fetch, _, let after, _, let allowsSegment):
@@ -286,35 +288,42 @@ package final class CoreNode {
       fetches.append((fetch, after, Array(log.records[first...]), allowsSegment))
     case .apply(let index): commit = index
     case .resolve(let id, let outcome):
-      openRequests.remove(id)
-      if outcomes.updateValue(outcome, forKey: id) != nil { find("\(id) was resolved twice") }
+      pendingRequests.remove(id)
+      if outcomes.updateValue(outcome, forKey: id) != nil {
+        recordViolation("\(id) was resolved twice")
+      }
     case .readReady(let id, let index): finish(read: id, .ready(index))
     case .readFailed(let id, let reason): finish(read: id, .failed(reason))
-    case .store:
-      received = packet?.state
-      arriving = packet?.records ?? []
-    case .inspect(let info): inspection = (info, arriving)
-    case .install(let info):
-      guard let received else { return find("cannot install a snapshot that was not received") }
-      install = (info, received)
+    case .storeChunk:
+      incomingSnapshot = packet?.state
+      incomingRecords = packet?.records ?? []
+    case .verifySegment(let info): unverifiedSegment = (info, incomingRecords)
+    case .installSnapshot(let info):
+      guard let incomingSnapshot else {
+        return recordViolation("cannot install a snapshot that was not received")
+      }
+      pendingInstall = (info, incomingSnapshot)
     case .compact(let index):
       log.compact(through: index)
       // Pending writes affect only later entries, so the disk can be compacted immediately.
       disk.base = configuration(upTo: index, in: disk)
       disk.log.compact(through: index)
-    case .role(let role, let term, _): if role == .leader { termsLed.append(term) }
-    case .resigned: break
-    case .mark(let lossRecord): disk.mark = lossRecord
-    case .misbehaved(let peer, let message): findings.append(.misbehaved(peer, message))
-    case .halt(let reason): findings.append(.halted(reason))
+    case .roleChanged(let role, let term, _): if role == .leader { termsLed.append(term) }
+    case .steppedDown: break
+    case .saveLossRecord(let lossRecord): disk.lossRecord = lossRecord
+    case .protocolViolation(let peer, let message):
+      violations.append(.protocolViolation(peer, message))
+    case .halt(let reason): violations.append(.halted(reason))
     }
   }
 
-  private func find(_ message: String) { findings.append(.broken(message)) }
+  private func recordViolation(_ message: String) { violations.append(.invalidEffect(message)) }
 
   private func finish(read id: RequestID, _ outcome: ReadOutcome) {
-    openRequests.remove(id)
-    if reads.updateValue(outcome, forKey: id) != nil { find("read \(id) was resolved twice") }
+    pendingRequests.remove(id)
+    if reads.updateValue(outcome, forKey: id) != nil {
+      recordViolation("read \(id) was resolved twice")
+    }
   }
 
   private func append(_ write: WriteID, _ append: Append, _ packet: CorePacket?) {
@@ -336,19 +345,21 @@ package final class CoreNode {
       case .received:
         guard let packet, case .append(let request) = packet.envelope.message,
           let sent = request.entries, sent.indices.contains(index)
-        else { return find("appended entries are missing from the received message") }
+        else { return recordViolation("appended entries are missing from the received message") }
         records.append(packet.records[Int(index - sent.first)])
-      case .segment: records.append(arriving[offset])
+      case .segment: records.append(incomingRecords[offset])
       }
     }
-    if append.truncates != (slice.first <= log.last) { find("Append.truncates is incorrect") }
+    if append.truncates != (slice.first <= log.last) {
+      recordViolation("Append.truncates is incorrect")
+    }
     log.replace(from: slice.first, with: records)
-    writes.append((write, .append(from: slice.first, records)))
+    pendingWrites.append((write, .append(from: slice.first, records)))
   }
 
   /// Attaches the payload to an outgoing message. Returns `nil` if the file to send no longer
   /// exists.
-  private func attached(to envelope: Envelope) -> CorePacket? {
+  private func makePacket(for envelope: Envelope) -> CorePacket? {
     var packet = CorePacket(envelope: envelope)
     switch envelope.message {
     case .append(let request):
@@ -359,20 +370,20 @@ package final class CoreNode {
           entries.first < core.tailFirstIndex
           ? fetched.map { $0.records[Int(index - $0.after) - 1] } : log[index]
         guard let record else {
-          find("entry \(index) was sent but is neither cached nor fetched")
+          recordViolation("entry \(index) was sent but is neither cached nor fetched")
           break
         }
         packet.records.append(record)
       }
     case .chunk(let chunk):
-      let uid = chunk.shipment.uid
-      if let records = sealed[uid] {
+      let uid = chunk.file.uid
+      if let records = outgoingSegments[uid] {
         packet.records = records
       } else if let snapshot = disk.snapshot, snapshot.info.uid == uid {
         packet.state = snapshot.state
       } else {
         // A newer snapshot has replaced the requested snapshot.
-        gone.append(uid)
+        unavailableFiles.append(uid)
         return nil
       }
     default: break
@@ -382,16 +393,18 @@ package final class CoreNode {
 
   /// Checks that the term, vote or entries that a message reports are durable (Raft sections 5.1 to
   /// 5.3).
-  private func check(leaving envelope: Envelope) {
-    if envelope.term > disk.hardState.term { find("a message was sent before its term was durable") }
+  private func checkDurability(of envelope: Envelope) {
+    if envelope.term > disk.hardState.term {
+      recordViolation("a message was sent before its term was durable")
+    }
     switch envelope.message {
     case .voteReply(let reply) where reply.isGranted:
       if disk.hardState != HardState(term: reply.term, vote: envelope.to) {
-        find("a vote was sent before it was durable")
+        recordViolation("a vote was sent before it was durable")
       }
     case .appendReply(let reply):
       if case .matched(let index) = reply.result, index > disk.log.last {
-        find("entry \(index) was acknowledged before it was durable")
+        recordViolation("entry \(index) was acknowledged before it was durable")
       }
     default: break
     }
@@ -401,14 +414,15 @@ package final class CoreNode {
 
   /// Makes the oldest `count` pending writes durable. Returns the messages to send.
   package func completeWrites(_ count: Int = .max, at now: Duration) -> [CorePacket] {
-    guard isUp, !writes.isEmpty else { return [] }
+    guard isUp, !pendingWrites.isEmpty else { return [] }
     var outgoing: [CorePacket] = []
     var lastCompleted = WriteID(rawValue: 0)
-    for (id, change) in writes.prefix(count) {
+    for (id, change) in pendingWrites.prefix(count) {
       switch change {
       case .append(let first, let records):
         guard first > disk.log.base.index, first <= disk.log.last + 1 else {
-          find("\(id) appends at \(first), outside the log \(disk.log.base)...\(disk.log.last)")
+          recordViolation(
+            "\(id) appends at \(first), outside the log \(disk.log.base)...\(disk.log.last)")
           return []
         }
         disk.log.replace(from: first, with: records)
@@ -417,7 +431,7 @@ package final class CoreNode {
       lastCompleted = id
       release(id, &outgoing)
     }
-    writes.removeFirst(min(count, writes.count))
+    pendingWrites.removeFirst(min(count, pendingWrites.count))
     return outgoing + step(.durable(lastCompleted), at: now)
   }
 
@@ -425,7 +439,7 @@ package final class CoreNode {
   private func release(_ write: WriteID, _ outgoing: inout [CorePacket]) {
     held.removeAll { after, packet in
       guard after <= write else { return false }
-      check(leaving: packet.envelope)
+      checkDurability(of: packet.envelope)
       outgoing.append(packet)
       return true
     }
@@ -433,28 +447,32 @@ package final class CoreNode {
 
   /// Completes the pending segment verification or snapshot installation.
   package func completeInstall(at now: Duration) -> [CorePacket] {
-    if isUp, let (info, records) = inspection.take() { return inspected(info, records, at: now) }
-    guard isUp, let (info, state) = install else { return [] }
+    if isUp, let (info, records) = unverifiedSegment.take() {
+      return completeVerification(info, records, at: now)
+    }
+    guard isUp, let (info, state) = pendingInstall else { return [] }
     // Disk operations complete in order, so finish earlier log writes first.
     let outgoing = completeWrites(at: now)
-    install = nil
+    pendingInstall = nil
     disk.snapshot = (info, state)
     disk.base = info.configuration
-    disk.log.restart(at: info.position)
-    log.restart(at: info.position)
+    disk.log.reset(at: info.position)
+    log.reset(at: info.position)
     self.state = state
     commit = info.position.index
-    return outgoing + step(.installed(info.uid), at: now)
+    return outgoing + step(.snapshotInstalled(info.uid), at: now)
   }
 
   /// Fails the pending segment verification or snapshot installation.
   package func failInstall(at now: Duration) -> [CorePacket] {
-    guard let uid = inspection.take()?.info.uid ?? install.take()?.info.uid else { return [] }
-    return step(.shipmentFailed(uid), at: now)
+    guard let uid = unverifiedSegment.take()?.info.uid ?? pendingInstall.take()?.info.uid else {
+      return []
+    }
+    return step(.fileTransferFailed(uid), at: now)
   }
 
   /// Reports to the core that a received segment is valid.
-  private func inspected(
+  private func completeVerification(
     _ info: SegmentInfo, _ records: [CoreRecord], at now: Duration
   ) -> [CorePacket] {
     let first = info.previous.index + 1
@@ -470,15 +488,15 @@ package final class CoreNode {
     }
     let slice = LogSlice(
       first...info.last.index, runs: runs, bytes: info.bytes, configurations: configurations)
-    arriving = records
-    return step(.arrived(info.uid, slice!), at: now)
+    incomingRecords = records
+    return step(.segmentVerified(info.uid, slice!), at: now)
   }
 
   /// Completes the oldest fetch with up to `count` entries. If a file to send was unavailable,
   /// reports that instead.
   package func completeFetch(_ count: Int, at now: Duration) -> [CorePacket] {
     guard isUp else { return [] }
-    if let uid = gone.popLast() { return step(.fileGone(uid), at: now) }
+    if let uid = unavailableFiles.popLast() { return step(.fileUnavailable(uid), at: now) }
     guard !fetches.isEmpty else { return [] }
     let (id, after, records, allowsSegment) = fetches.removeFirst()
     let count = min(count, records.count)
@@ -488,11 +506,11 @@ package final class CoreNode {
       let sent = Array(records.prefix(count))
       let last = LogPosition(term: sent.last!.term, index: after + LogIndex(count))
       let uid = UID(high: id.rawValue, low: disk.boot.counter << 32 | self.id)
-      sealed[uid] = sent
+      outgoingSegments[uid] = sent
       let info = SegmentInfo(
         uid: uid, previous: LogPosition(term: term, index: after), last: last, bytes: count * 300,
         digest: 0)
-      return step(.offered(id, info), at: now)
+      return step(.segmentAvailable(id, info), at: now)
     }
     fetched = (after, Array(records.prefix(count)))
     defer { fetched = nil }
@@ -511,7 +529,7 @@ package final class CoreNode {
     var remaining = count
     while remaining > 0, state.applied < commit {
       guard let record = log[state.applied + 1] else {
-        find("committed entry \(state.applied + 1) is missing from the log")
+        recordViolation("committed entry \(state.applied + 1) is missing from the log")
         return []
       }
       state.apply(record, at: state.applied + 1)
@@ -524,9 +542,9 @@ package final class CoreNode {
   /// Takes a snapshot at the applied index and compacts the log, keeping `entriesKept` applied
   /// entries.
   package func takeSnapshot(
-    bytes: Int, kept: UInt64, at now: Duration, using random: inout SplitMix64
+    bytes: Int, entriesKept: UInt64, at now: Duration, using random: inout SplitMix64
   ) -> [CorePacket] {
-    guard isUp, install == nil, state.applied > disk.snapshot?.info.position.index ?? 0,
+    guard isUp, pendingInstall == nil, state.applied > disk.snapshot?.info.position.index ?? 0,
       let term = disk.log.term(at: state.applied)
     else { return [] }
     let info = SnapshotInfo(
@@ -534,8 +552,8 @@ package final class CoreNode {
       configuration: configuration(upTo: state.applied, in: disk), uid: UID(using: &random),
       bytes: bytes)
     disk.snapshot = (info, state)
-    let index = state.applied - min(state.applied, kept)
-    return step(.tookSnapshot(info, compact: index), at: now)
+    let index = state.applied - min(state.applied, entriesKept)
+    return step(.snapshotTaken(info, compactThrough: index), at: now)
   }
 
   private func configuration(upTo index: LogIndex, in disk: Disk) -> ConfigurationEntry {
@@ -555,16 +573,16 @@ package final class CoreNode {
   /// Stops the node and discards its pending work.
   package func crash() {
     isUp = false
-    openRequests = []
-    writes = []
+    pendingRequests = []
+    pendingWrites = []
     held = []
-    received = nil
-    install = nil
-    arriving = []
-    inspection = nil
-    sealed = [:]
+    incomingSnapshot = nil
+    pendingInstall = nil
+    incomingRecords = []
+    unverifiedSegment = nil
+    outgoingSegments = [:]
     fetches = []
-    gone = []
+    unavailableFiles = []
   }
 
   /// Deletes up to `count` entries from the end of a stopped node's durable log and saves a loss
@@ -572,14 +590,15 @@ package final class CoreNode {
   ///
   /// If `recordsLastPosition` is `true`, the loss record includes the last position before the
   /// loss.
-  func forget(_ count: Int, isKnown: Bool) {
-    precondition(!isUp && disk.mark == nil)
+  func loseTail(_ count: Int, recordsLastPosition: Bool) {
+    precondition(!isUp && disk.lossRecord == nil)
     let last = LogPosition(term: disk.log.term(at: disk.log.last)!, index: disk.log.last)
     // Keep the entries that the snapshot covers.
     let kept = max(disk.log.base.index, disk.snapshot?.info.position.index ?? 0)
-    forgotten = (disk.log, disk.hardState.term)
+    stateBeforeLoss = (disk.log, disk.hardState.term)
     disk.log.records.removeLast(min(count, Int(disk.log.last - min(kept, disk.log.last))))
-    disk.mark = LossRecord(term: disk.hardState.term, mayHaveHeld: isKnown ? last : nil)
+    disk.lossRecord = LossRecord(
+      term: disk.hardState.term, upperBound: recordsLastPosition ? last : nil)
   }
 
   /// Returns whether a leader of `leaderTerm` may count this node's copy of an entry toward a
@@ -587,21 +606,23 @@ package final class CoreNode {
   ///
   /// The entry must be on disk. An entry that the node has lost also counts, unless the leader's
   /// term is later than the term of the loss.
-  func held(_ index: LogIndex, of term: Term, before leaderTerm: Term) -> Bool {
-    func containsEntry(_ log: CoreLog) -> Bool { index <= log.base.index || log.term(at: index) == term }
+  func countsTowardQuorum(_ index: LogIndex, term: Term, leaderTerm: Term) -> Bool {
+    func containsEntry(_ log: CoreLog) -> Bool {
+      index <= log.base.index || log.term(at: index) == term
+    }
     if containsEntry(disk.log) { return true }
-    guard let forgotten, leaderTerm <= forgotten.term else { return false }
-    return containsEntry(forgotten.log)
+    guard let stateBeforeLoss, leaderTerm <= stateBeforeLoss.term else { return false }
+    return containsEntry(stateBeforeLoss.log)
   }
 
   /// Replaces a stopped node's persistent state. The new log has one synthetic entry for each
   /// element of `terms`.
-  package func rewrite(terms: [Term], hardState: HardState, mark: LossRecord? = nil) {
+  package func replaceState(terms: [Term], hardState: HardState, lossRecord: LossRecord? = nil) {
     precondition(!isUp, "the node must be stopped before its state is replaced")
     disk.log = CoreLog()
     disk.log.records = terms.enumerated().map { .scripted($1, at: LogIndex($0) + 1) }
     disk.hardState = hardState
-    disk.mark = mark
+    disk.lossRecord = lossRecord
   }
 
   /// The term of each entry in the log, in index order.
@@ -620,9 +641,10 @@ package final class CoreNode {
       RecoveredState(
         id: id, incarnation: incarnation, boot: disk.boot, hardState: disk.hardState,
         terms: terms, snapshot: disk.snapshot?.info, base: disk.base,
-        configurations: configurations(in: log), applied: state.applied, mark: disk.mark),
+        configurations: configurations(in: log), applied: state.applied, lossRecord: disk.lossRecord
+      ),
       options: options, seed: seed ^ disk.boot.counter, at: now)
-    if let reason = core.status.halt { findings.append(.halted(reason)) }
+    if let reason = core.status.halt { violations.append(.halted(reason)) }
   }
 }
 

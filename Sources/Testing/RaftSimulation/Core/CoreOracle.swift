@@ -16,49 +16,53 @@ struct CoreOracle {
   /// The configuration entries in `committed`.
   private var configurations: [ConfigurationEntry] = []
   /// The state machine hash after each applied index.
-  private var chains: [LogIndex: UInt64] = [0: 0]
+  private var chainHashes: [LogIndex: UInt64] = [0: 0]
   /// The commit index through which each node has been checked.
-  private var seen: [NodeID: LogIndex] = [:]
+  private var checkedCommit: [NodeID: LogIndex] = [:]
   /// The pending reads, each with the cluster's commit index at its start.
   private var reads: [(node: NodeID, id: RequestID, commit: LogIndex)] = []
-  private(set) var finding: String?
+  private(set) var violation: String?
 
   /// The highest commit index observed on any node.
   var commit: LogIndex { LogIndex(committed.count) }
 
-  private mutating func find(_ message: String) { if finding == nil { finding = message } }
+  private mutating func recordViolation(_ message: String) {
+    if violation == nil { violation = message }
+  }
 
   /// Checks a node after a step.
-  mutating func look(at node: CoreNode, in cluster: CoreCluster) {
+  mutating func check(_ node: CoreNode, in cluster: CoreCluster) {
     guard node.isUp else {
-      seen[node.id] = 0
+      checkedCommit[node.id] = 0
       return
     }
     let status = node.status
     if status.role == .leader {
       let term = status.hardState.term
       if let other = leaders.updateValue(node.id, forKey: term), other != node.id {
-        find("nodes \(other) and \(node.id) are both leaders of term \(term)")
+        recordViolation("nodes \(other) and \(node.id) are both leaders of term \(term)")
       }
     }
-    lookAtCommit(of: node, status, cluster)
-    lookAtConfiguration(of: status)
-    lookAtReads(of: node)
+    checkCommit(of: node, status, cluster)
+    checkConfiguration(of: status)
+    checkReads(of: node)
   }
 
-  private mutating func lookAtCommit(
+  private mutating func checkCommit(
     of node: CoreNode, _ status: Status, _ cluster: CoreCluster
   ) {
-    let from = max(seen[node.id] ?? 0, status.compacted)
-    seen[node.id] = status.commit
+    let from = max(checkedCommit[node.id] ?? 0, status.compacted)
+    checkedCommit[node.id] = status.commit
     guard status.commit > from else { return }
     for index in (from + 1)...status.commit {
       guard let record = node.record(at: index) else {
-        return find("node \(node.id) committed entry \(index), which is missing from its log")
+        return recordViolation(
+          "node \(node.id) committed entry \(index), which is missing from its log")
       }
       if index <= commit {
         if committed[Int(index) - 1] != record {
-          find("node \(node.id) committed a conflicting entry at index \(index): \(record)")
+          recordViolation(
+            "node \(node.id) committed a conflicting entry at index \(index): \(record)")
         }
       } else if index == commit + 1 {
         committed.append(record)
@@ -66,44 +70,50 @@ struct CoreOracle {
           configurations.append(ConfigurationEntry(index: index, configuration: configuration))
         }
       } else {
-        find("node \(node.id) committed entry \(index), leaving a gap after entry \(commit)")
+        recordViolation(
+          "node \(node.id) committed entry \(index), leaving a gap after entry \(commit)")
       }
     }
-    if status.role == .leader { lookAtQuorum(of: status, cluster) }
+    if status.role == .leader { checkCommitQuorum(of: status, cluster) }
   }
 
   /// Checks that the entry at the leader's commit index is durable on a quorum.
-  private mutating func lookAtQuorum(of status: Status, _ cluster: CoreCluster) {
+  private mutating func checkCommitQuorum(of status: Status, _ cluster: CoreCluster) {
     let term = committed[Int(status.commit) - 1].term
     let quorum = status.configuration.configuration.quorum
-    let result = quorum.result {
-      cluster.node($0).held(status.commit, of: term, before: status.hardState.term)
+    let result = quorum.voteResult {
+      cluster.node($0).countsTowardQuorum(
+        status.commit, term: term, leaderTerm: status.hardState.term)
     }
     // While a membership change is uncommitted, the previous quorum may have committed the entry.
     if result != .won, status.configuration.index <= status.commit {
-      find("entry \(status.commit) is committed but not durable on a quorum")
+      recordViolation("entry \(status.commit) is committed but not durable on a quorum")
     }
   }
 
-  private mutating func lookAtConfiguration(of status: Status) {
+  private mutating func checkConfiguration(of status: Status) {
     let latest = status.configuration
     guard let known = configurations.last(where: { $0.index <= status.commit }) else { return }
     if latest.index < known.index || (latest.index == known.index && latest != known) {
-      find(
+      recordViolation(
         "node \(status.id) uses the configuration at index \(latest.index) instead of the "
           + "committed configuration at index \(known.index)")
     }
   }
 
-  mutating func passed(_ state: CoreState, by id: NodeID) {
-    if let known = chains.updateValue(state.chain, forKey: state.applied), known != state.chain {
-      find("the state machine of node \(id) diverged at index \(state.applied)")
+  mutating func checkApplied(_ state: CoreState, by id: NodeID) {
+    if let known = chainHashes.updateValue(state.chainHash, forKey: state.applied),
+      known != state.chainHash
+    {
+      recordViolation("the state machine of node \(id) diverged at index \(state.applied)")
     }
   }
 
-  mutating func began(_ read: RequestID, at node: NodeID) { reads.append((node, read, commit)) }
+  mutating func recordReadStart(_ read: RequestID, at node: NodeID) {
+    reads.append((node, read, commit))
+  }
 
-  private mutating func lookAtReads(of node: CoreNode) {
+  private mutating func checkReads(of node: CoreNode) {
     guard !reads.isEmpty else { return }
     var pending: [(node: NodeID, id: RequestID, commit: LogIndex)] = []
     for read in reads {
@@ -112,7 +122,8 @@ struct CoreOracle {
         continue
       }
       if case .ready(let index) = outcome, index < read.commit {
-        find("stale read on node \(node.id): read index \(index), commit index \(read.commit)")
+        recordViolation(
+          "stale read on node \(node.id): read index \(index), commit index \(read.commit)")
       }
     }
     reads = pending

@@ -56,16 +56,16 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
   /// A bit set of the linearized operations and the resulting model state. The search visits each
   /// configuration at most once.
   private struct Configuration: Hashable {
-    var done: [UInt64]
+    var linearized: [UInt64]
     var state: Model.State
 
-    func isDone(_ operation: Int) -> Bool {
-      done[operation / 64] >> UInt64(operation % 64) & 1 == 1
+    func isLinearized(_ operation: Int) -> Bool {
+      linearized[operation / 64] >> UInt64(operation % 64) & 1 == 1
     }
 
     func after(_ operation: Int, _ state: Model.State) -> Configuration {
       var next = self
-      next.done[operation / 64] |= 1 << UInt64(operation % 64)
+      next.linearized[operation / 64] |= 1 << UInt64(operation % 64)
       next.state = state
       return next
     }
@@ -77,16 +77,17 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
     var before: Configuration
     /// The position of the search when it chose the operation. This is the operation's call event
     /// or, if its outcome is unknown, the return event at which the search was stuck.
-    var at: Int
+    var eventIndex: Int
   }
 
-  private func search(_ historyIndices: [Int], in history: [Operation], _ key: String) -> Violation? {
+  private func search(_ historyIndices: [Int], in history: [Operation], _ key: String) -> Violation?
+  {
     let operations = historyIndices.map { history[$0] }
     // Operations with unknown outcomes have no events. Try them only when the search is stuck.
     let indeterminate = operations.indices.filter { operations[$0].output == nil }
     var (events, returns) = Self.events(operations)
     var configuration = Configuration(
-      done: Array(repeating: 0, count: operations.count / 64 + 1), state: model.initial)
+      linearized: Array(repeating: 0, count: operations.count / 64 + 1), state: model.initial)
     var seen: Set<Configuration> = [configuration]
     var steps: [Step] = []
     var longest: (order: [Int], stuckAt: Int) = ([], 0)
@@ -96,10 +97,10 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
     while events[0].next != 0 {
       let event = events[cursor]
       if event.isCall {
-        if let next = reach(event.operation, operations, from: configuration, &seen) {
-          steps.append(Step(operation: event.operation, before: configuration, at: cursor))
+        if let next = tryLinearize(event.operation, operations, from: configuration, &seen) {
+          steps.append(Step(operation: event.operation, before: configuration, eventIndex: cursor))
           configuration = next
-          Self.take(cursor, returns[event.operation], out: &events)
+          Self.unlink(cursor, returns[event.operation], from: &events)
           cursor = events[0].next
         } else {
           cursor = event.next
@@ -113,10 +114,10 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
       while nextIndeterminate < indeterminate.count, !didAdvance {
         let operation = indeterminate[nextIndeterminate]
         nextIndeterminate += 1
-        guard operations[operation].begin <= time, !configuration.isDone(operation),
-          let next = reach(operation, operations, from: configuration, &seen)
+        guard operations[operation].begin <= time, !configuration.isLinearized(operation),
+          let next = tryLinearize(operation, operations, from: configuration, &seen)
         else { continue }
-        steps.append(Step(operation: operation, before: configuration, at: cursor))
+        steps.append(Step(operation: operation, before: configuration, eventIndex: cursor))
         configuration = next
         didAdvance = true
       }
@@ -134,11 +135,11 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
       }
       configuration = last.before
       if operations[last.operation].output == nil {
-        cursor = last.at
+        cursor = last.eventIndex
         nextIndeterminate = indeterminate.firstIndex(of: last.operation)! + 1
       } else {
-        Self.put(last.at, returns[last.operation], back: &events)
-        cursor = events[last.at].next
+        Self.relink(last.eventIndex, returns[last.operation], into: &events)
+        cursor = events[last.eventIndex].next
         nextIndeterminate = 0
       }
     }
@@ -149,7 +150,7 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
   ///
   /// Returns `nil` if the model rejects the operation or the configuration was already visited.
   /// Also returns `nil` if an operation with an unknown outcome leaves the state unchanged.
-  private func reach(
+  private func tryLinearize(
     _ index: Int, _ operations: [Operation], from configuration: Configuration,
     _ seen: inout Set<Configuration>
   ) -> Configuration? {
@@ -189,7 +190,7 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
     return (events, returns)
   }
 
-  private static func take(_ callEvent: Int, _ returnEvent: Int, out events: inout [Event]) {
+  private static func unlink(_ callEvent: Int, _ returnEvent: Int, from events: inout [Event]) {
     for i in [callEvent, returnEvent] {
       events[events[i].previous].next = events[i].next
       events[events[i].next].previous = events[i].previous
@@ -197,7 +198,7 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
   }
 
   /// Undoes `unlink`. The two events must be restored in reverse order.
-  private static func put(_ callEvent: Int, _ returnEvent: Int, back events: inout [Event]) {
+  private static func relink(_ callEvent: Int, _ returnEvent: Int, into events: inout [Event]) {
     for i in [returnEvent, callEvent] {
       events[events[i].previous].next = i
       events[events[i].next].previous = i

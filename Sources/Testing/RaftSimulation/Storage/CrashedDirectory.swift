@@ -48,7 +48,7 @@ package struct CrashedDirectory: Sendable {
   private let image: DiskImage
 
   /// The exit status of both tools if the directory contains no log.
-  package static let noLog = 66
+  package static let noLogStatus = 66
 
   /// Computes the expected results for `image`, which was recovered on `disk`.
   ///
@@ -65,16 +65,17 @@ package struct CrashedDirectory: Sendable {
     lastTerm = recovered.model.lastTerm
     do {
       let crashed = SimulatedDisk(image.state)
-      let diagnosis = Diagnosis(try DirectoryEvidence.gather(crashed))
-      let fullScan = Diagnosis(try DirectoryEvidence.gather(crashed, depth: .everything))
-      verifyStatus = fullScan.isUninitialized ? Self.noLog : fullScan.severity.rawValue
+      let diagnosis = Diagnosis(try DirectoryEvidence.collect(crashed))
+      let fullScan = Diagnosis(try DirectoryEvidence.collect(crashed, depth: .full))
+      verifyStatus = fullScan.isUninitialized ? Self.noLogStatus : fullScan.severity.rawValue
       // `raftlog read` ignores findings that recovery fixes automatically.
       readStatus =
         diagnosis.isUninitialized
-        ? Self.noLog : diagnosis.severity > .recoverable ? diagnosis.severity.rawValue : 0
-      entries = try Self.entries(Diagnosis(try DirectoryEvidence.gather(disk)), in: disk)
+        ? Self.noLogStatus : diagnosis.severity > .recoverable ? diagnosis.severity.rawValue : 0
+      entries = try Self.entries(Diagnosis(try DirectoryEvidence.collect(disk)), in: disk)
       guard try Self.entries(diagnosis, in: crashed) == entries else {
-        throw SimulationFailure(description: "a read-only scan and recovery return different entries")
+        throw SimulationFailure(
+          description: "a read-only scan and recovery return different entries")
       }
     } catch let failure as SimulationFailure {
       throw failure

@@ -61,13 +61,13 @@ package struct FlipExplorer {
         // Rotate through all eight bit positions.
         corrupted.files[i].content[offset] ^= 1 << UInt8((offset / step) % 8)
         report.bytes += 1
-        examine(corrupted, "\(file.name) at byte \(offset)")
+        runCase(corrupted, "\(file.name) at byte \(offset)")
       }
     }
   }
 
   /// Truncates the last segment file to each multiple of `step` bytes in turn.
-  package mutating func shortenAll(every step: Int = 1) {
+  package mutating func truncateAll(every step: Int = 1) {
     guard let i = image.files.lastIndex(where: { SegmentName($0.name) != nil }) else { return }
     let file = image.files[i]
     for length in stride(from: 0, to: file.content.count, by: step) {
@@ -75,7 +75,7 @@ package struct FlipExplorer {
       var corrupted = image
       corrupted.files[i].content.removeLast(file.content.count - length)
       report.lengths += 1
-      examine(corrupted, "\(file.name) truncated to \(length) bytes")
+      runCase(corrupted, "\(file.name) truncated to \(length) bytes")
     }
   }
 
@@ -85,14 +85,14 @@ package struct FlipExplorer {
     let active = image.files.lastIndex { SegmentName($0.name) != nil }
     for (i, file) in image.files.enumerated() where SegmentName(file.name) != nil {
       let count = file.content.count / Layout.page
-      for source in 0..<count where i != active || !isBlank(file, source) {
+      for source in 0..<count where i != active || !hasZeroSector(file, source) {
         for target in 0..<count where target != source {
           guard report.failures.count < 5 else { return }
           var corrupted = image
           corrupted.files[i].content.replaceSubrange(
             Self.page(target), with: file.content[Self.page(source)])
           report.pages += 1
-          examine(corrupted, "\(file.name), page \(source) copied over page \(target)")
+          runCase(corrupted, "\(file.name), page \(source) copied over page \(target)")
         }
       }
     }
@@ -104,29 +104,29 @@ package struct FlipExplorer {
 
   /// Returns whether the page contains a sector of zeros. Copying such a page over the last batch
   /// of the active segment is indistinguishable from a torn write.
-  private func isBlank(_ file: (name: String, content: [UInt8]), _ page: Int) -> Bool {
+  private func hasZeroSector(_ file: (name: String, content: [UInt8]), _ page: Int) -> Bool {
     stride(from: page * Layout.page, to: (page + 1) * Layout.page, by: Layout.sector).contains {
       file.content[$0..<$0 + Layout.sector].allSatisfy { $0 == 0 }
     }
   }
 
-  private mutating func examine(_ corrupted: DiskImage, _ context: String) {
+  private mutating func runCase(_ corrupted: DiskImage, _ context: String) {
     do {
-      let verdict = try look(corrupted)
+      let verdict = try checkScan(corrupted)
       report.verdicts[verdict?.rawValue ?? "A", default: 0] += 1
-      try open(corrupted)
+      try checkRecovery(corrupted)
     } catch {
       report.failures.append("\(log.stop) stop, \(context): \(error)")
     }
   }
 
   /// Checks all readable entries without opening the log. Returns the most severe verdict.
-  private func look(_ corrupted: DiskImage) throws -> Verdict? {
+  private func checkScan(_ corrupted: DiskImage) throws -> Verdict? {
     let disk = SimulatedDisk(corrupted.state)
-    let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk, depth: .everything))
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk, depth: .full))
     let mostSevere = diagnosis.findings.max { $0.verdict.severity < $1.verdict.severity }?.verdict
     guard let view = LogView(diagnosis, in: disk) else {
-      guard diagnosis.severity >= .damaged else {
+      guard diagnosis.severity >= .corrupt else {
         throw SimulationFailure(description: "no manifest, but severity is \(diagnosis.severity)")
       }
       return mostSevere
@@ -135,7 +135,7 @@ package struct FlipExplorer {
     var gaps = 0
     try view.replay(onDamage: { _ in gaps += 1 }) { entries in
       for entry in entries {
-        guard model.holds(entry) else {
+        guard model.contains(entry) else {
           throw SimulationFailure(description: "entry \(entry.index) does not match the model")
         }
         replayed.insert(entry.index)
@@ -151,7 +151,7 @@ package struct FlipExplorer {
   }
 
   /// Checks that the log refuses to open, opens intact or reports its losses.
-  private func open(_ corrupted: DiskImage) throws(SimulationFailure) {
+  private func checkRecovery(_ corrupted: DiskImage) throws(SimulationFailure) {
     let disk = SimulatedDisk(corrupted.state)
     let plan: RecoveryPlan
     do {
@@ -163,7 +163,7 @@ package struct FlipExplorer {
       return
     }
     // Corruption in a sealed segment is detected on read, not during recovery.
-    guard let recovered = try RecoveredImage.read(disk, toleratesDamage: true) else { return }
+    guard let recovered = try RecoveredImage.read(disk, toleratesCorruption: true) else { return }
     let lost = model.indices.filter { $0 > recovered.lastIndex || $0 < recovered.firstIndex }
     for index in lost where !plan.findings.contains(where: { $0.covers(index) }) {
       throw SimulationFailure(

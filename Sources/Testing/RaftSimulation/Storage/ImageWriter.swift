@@ -14,7 +14,7 @@ package final class ImageWriter: CrashVisitor {
   /// The target number of images per origin.
   private let totals: [CrashOrigin: Int]
   /// The part of `totals` allotted to the seeds explored so far.
-  private var allowed: [CrashOrigin: Int] = [:]
+  private var quotas: [CrashOrigin: Int] = [:]
   package private(set) var written: [CrashOrigin: Int] = [:]
   /// The I/O error that stopped the writer, if any.
   package private(set) var failure: StorageError?
@@ -46,16 +46,16 @@ package final class ImageWriter: CrashVisitor {
   ///   - every: The sampling rate. One in this many crash points is tested.
   /// - Returns: The combined report of all seeds, including failures.
   package func run(seeds: ClosedRange<UInt64>, every: UInt64) -> StorageReport {
-    var exploration = StorageExploration()
+    var exploration = ExplorationOptions()
     exploration.pointsEvery = every
     exploration.imagesPerPoint = 1
-    exploration.drawsImages = true
+    exploration.samplesImages = true
     exploration.recoveryCrashEvery = 1
     // Use no more seeds than images, because the extra seeds would have no share.
     let last = min(seeds.upperBound - seeds.lowerBound, UInt64(total) - 1)
     var report = StorageReport()
     for number in 0...last {
-      allow(Int(number) + 1, of: Int(last) + 1)
+      updateQuotas(Int(number) + 1, of: Int(last) + 1)
       let explorer = StorageExplorer(seed: seeds.lowerBound + number, exploration: exploration)
       explorer.visitor = self
       for _ in 0..<Self.sequencesMax where wantsAny && explorer.report.failures.isEmpty {
@@ -69,14 +69,14 @@ package final class ImageWriter: CrashVisitor {
 
   /// Sets the quotas to the combined share of the first `seeds` seeds. An unused share carries over
   /// to the next seed.
-  private func allow(_ seeds: Int, of seedCount: Int) {
-    allowed = totals.mapValues { ($0 * seeds + seedCount - 1) / seedCount }
+  private func updateQuotas(_ seeds: Int, of seedCount: Int) {
+    quotas = totals.mapValues { ($0 * seeds + seedCount - 1) / seedCount }
   }
 
   private var wantsAny: Bool { CrashOrigin.allCases.contains(where: wants) }
 
   package func wants(_ origin: CrashOrigin) -> Bool {
-    failure == nil && written[origin, default: 0] < allowed[origin, default: 0]
+    failure == nil && written[origin, default: 0] < quotas[origin, default: 0]
   }
 
   package func visit(_ crashed: CrashedDirectory) {

@@ -34,7 +34,7 @@ struct LogModel: Hashable, Sendable {
 
   /// Resets the log to start after a snapshot position. Later entries are kept only if the log has
   /// an entry with this index and term.
-  mutating func restart(after index: LogIndex, of term: Term) {
+  mutating func reset(after index: LogIndex, of term: Term) {
     if index < firstIndex { return }
     if index <= lastIndex, entries[Int(index - firstIndex)].term == term {
       return compact(through: index)
@@ -51,7 +51,7 @@ struct LogModel: Hashable, Sendable {
 }
 
 /// The valid results of recovery: the acknowledged state plus any prefix of the pending requests.
-struct Expectation: Hashable, Sendable {
+struct RecoveryExpectation: Hashable, Sendable {
   /// The valid logs in request order, starting with the acknowledged log.
   var logs: [LogModel]
   var hardStates: [HardState]

@@ -22,14 +22,14 @@ struct RecoveredImage {
     } catch {
       throw SimulationFailure(
         description: "the log failed to open: \(error)",
-        isRefusedOpening: error.storageError != nil)
+        isIOErrorOnOpen: error.storageError != nil)
     }
     return RecoveredImage(plan: plan, model: try read(disk))
   }
 
   /// Reads the log on `disk` without running recovery.
   static func read(_ disk: SimulatedDisk) throws(SimulationFailure) -> LogModel {
-    guard let model = try read(disk, toleratesDamage: false) else {
+    guard let model = try read(disk, toleratesCorruption: false) else {
       throw SimulationFailure(description: "the recovered log is corrupt")
     }
     return model
@@ -38,10 +38,10 @@ struct RecoveredImage {
   /// Reads the log on `disk`. Returns `nil` if an entry is corrupt and `toleratesCorruption` is
   /// `true`.
   static func read(
-    _ disk: SimulatedDisk, toleratesDamage: Bool
+    _ disk: SimulatedDisk, toleratesCorruption: Bool
   ) throws(SimulationFailure) -> LogModel? {
     do {
-      let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk))
+      let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk))
       guard let view = LogView(diagnosis, in: disk) else {
         throw SimulationFailure(description: "no manifest exists after recovery")
       }
@@ -63,7 +63,7 @@ struct RecoveredImage {
       return model
     } catch let failure as SimulationFailure {
       throw failure
-    } catch let error as RecoveryError where toleratesDamage && error.code == .damaged {
+    } catch let error as RecoveryError where toleratesCorruption && error.code == .corrupt {
       return nil
     } catch {
       throw SimulationFailure(description: "the recovered log cannot be read: \(error)")
@@ -71,7 +71,7 @@ struct RecoveredImage {
   }
 
   /// Checks that the recovered state meets the expectation and that a crash explains every finding.
-  func check(_ expectation: Expectation, hasGarbage: Bool) throws(SimulationFailure) {
+  func check(_ expectation: RecoveryExpectation, hasGarbage: Bool) throws(SimulationFailure) {
     guard expectation.logs.contains(model) else {
       throw SimulationFailure(
         description: "recovered entries \(model.firstIndex)-\(model.lastIndex) match none of the "
@@ -82,16 +82,17 @@ struct RecoveredImage {
       throw SimulationFailure(
         description: "recovered \(hardState), expected one of \(expectation.hardStates)")
     }
-    for finding in plan.findings where !isCrash(finding.verdict, hasGarbage: hasGarbage) {
+    for finding in plan.findings where !isExplainedByCrash(finding.verdict, hasGarbage: hasGarbage)
+    {
       throw SimulationFailure(description: "a crash was misdiagnosed as \(finding)")
     }
   }
 
   /// Returns whether a crash alone, without corruption of synced data, can produce the verdict.
-  private func isCrash(_ verdict: Verdict, hasGarbage: Bool) -> Bool {
+  private func isExplainedByCrash(_ verdict: Verdict, hasGarbage: Bool) -> Bool {
     switch verdict {
     case .corruptBatch, .corruptOrder, .corruptManifest, .manifestLost, .voteLost, .lostFile,
-      .unknownContinues, .unsupported, .foreign, .badHeader, .badFooter, .inputOutput,
+      .unlistedContinuation, .unsupported, .foreign, .badHeader, .badFooter, .inputOutput,
       .unusedSpace:
       false
     case .ambiguousTail: hasGarbage

@@ -14,14 +14,14 @@ package struct RepairReport: Sendable {
   /// The number of logs with a torn write that would have replaced a suffix.
   package var tornTails = 0
   /// The number of byte ranges zeroed before a torn tail.
-  package var injuriesBeforeTails = 0
+  package var corruptionsBeforeTornTail = 0
   /// The number of points at which a crash during repair was simulated.
   package var crashPoints = 0
   /// The number of crash images on which repair ran a second time.
-  package var states = 0
+  package var images = 0
   /// The number of crash images in which the first repair had not taken effect, so that the log
   /// still refused to open.
-  package var statesRepeated = 0
+  package var unrepairedImages = 0
   /// The number of damaged logs that refused to open with each verdict letter.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
@@ -32,10 +32,10 @@ package struct RepairReport: Sendable {
     repairs += other.repairs
     repairsWithLoss += other.repairsWithLoss
     tornTails += other.tornTails
-    injuriesBeforeTails += other.injuriesBeforeTails
+    corruptionsBeforeTornTail += other.corruptionsBeforeTornTail
     crashPoints += other.crashPoints
-    states += other.states
-    statesRepeated += other.statesRepeated
+    images += other.images
+    unrepairedImages += other.unrepairedImages
     verdicts.merge(other.verdicts, uniquingKeysWith: +)
     failures += other.failures
   }
@@ -53,33 +53,33 @@ package struct RepairReport: Sendable {
 package struct RepairExplorer {
   private enum InjectedFault: String, CaseIterable {
     /// Flips one bit after the header of a segment.
-    case flip
+    case bitFlip
     /// Deletes a segment other than the last.
-    case missing
+    case segmentMissing
     /// Deletes the last segment.
-    case missingLast
+    case lastSegmentMissing
     /// Deletes or corrupts both copies of the manifest.
-    case manifestsMissing, manifestsDamaged
+    case manifestsMissing, manifestsCorrupt
 
-    var takesManifests: Bool { self == .manifestsMissing || self == .manifestsDamaged }
+    var affectsManifests: Bool { self == .manifestsMissing || self == .manifestsCorrupt }
   }
 
   /// An uninterrupted repair, which serves as the reference for interrupted repairs.
-  private struct Repaired {
-    var injured: DiskImage
+  private struct CompletedRepair {
+    var damaged: DiskImage
     var plan: RepairPlan
     var keep: RepairPlan.Keep
     /// The disk state before each mutation, followed by the final state.
     var states: [DiskState]
-    var promised: LogModel
-    var history: String
+    var repairedLog: LogModel
+    var context: String
   }
 
   private let seed: UInt64
   private var random: SplitMix64
   private let options: EngineOptions
   private let imagesPerPoint: Int
-  private var digests: Set<UInt64> = []
+  private var imageHashes: Set<UInt64> = []
   package private(set) var report = RepairReport()
 
   /// Creates an explorer.
@@ -100,11 +100,11 @@ package struct RepairExplorer {
 
   /// Writes a log, makes up to `count` damaged copies, and tests the repair of each copy with every
   /// `RepairPlan.Keep` policy.
-  package mutating func explore(injuries count: Int = 6) {
+  package mutating func explore(corruptions count: Int = 6) {
     do {
-      let written = try write()
+      let written = try writeLog()
       for _ in 0..<count {
-        guard let (damaged, description) = try injure(written.image, isTorn: written.isTorn) else {
+        guard let (damaged, description) = try damage(written.image, isTorn: written.isTorn) else {
           continue
         }
         for keep in RepairPlan.Keep.allCases {
@@ -120,12 +120,12 @@ package struct RepairExplorer {
 
   // MARK: Writing and damaging a log
 
-  private mutating func write() throws(SimulationFailure)
+  private mutating func writeLog() throws(SimulationFailure)
     -> (image: DiskImage, model: LogModel, isTorn: Bool)
   {
     let disk = SimulatedDisk()
     let driver = StorageDriver(disk: disk, options: options, seed: random.next())
-    driver.finishesEach = true
+    driver.runsSerially = true
     let kinds: [StorageOperation] = [
       .append, .batch, .large, .hardState, .idle, .append, .large, .truncate, .append,
     ]
@@ -134,7 +134,7 @@ package struct RepairExplorer {
     }
     let before = driver.expectation.logs[0]
     let isTorn = random.next() % 2 == 0
-    if isTorn, let torn = try tear(driver, disk, before) {
+    if isTorn, let torn = try tearLastWrite(driver, disk, before) {
       return (torn, before, true)
     }
     // Finish any pending requests.
@@ -149,14 +149,14 @@ package struct RepairExplorer {
 
   /// Returns the image of a crash during a write that replaces the last entry, or `nil` if no
   /// attempt produced a torn frame.
-  private mutating func tear(
+  private mutating func tearLastWrite(
     _ driver: StorageDriver, _ disk: SimulatedDisk, _ model: LogModel
   ) throws(SimulationFailure) -> DiskImage? {
     try driver.requestReplacement()
     for _ in 0..<40 {
       // Stop once the truncation is durable, because recovery can no longer return the old suffix.
       guard driver.expectation.logs[0] == model else { return nil }
-      if disk.state.inodes.contains(where: { $0.pending.count > 1 }) {
+      if disk.state.inodes.contains(where: { $0.unsyncedSectors.count > 1 }) {
         for _ in 0..<4 {
           if let image = try tornImage(disk.state, model) { return image }
         }
@@ -171,8 +171,8 @@ package struct RepairExplorer {
   private mutating func tornImage(
     _ state: DiskState, _ model: LogModel
   ) throws(SimulationFailure) -> DiskImage? {
-    let image = CrashImages(state: state, directory: .ordered, garbage: false)
-      .draw(using: &random)
+    let image = CrashImages(state: state, directory: .ordered, allowsGarbage: false)
+      .randomImage(using: &random)
     let findings = try diagnose(SimulatedDisk(image.state)).findings
     guard findings.contains(where: { $0.verdict == .tornBody }) else { return nil }
     let opened = try RecoveredImage.open(
@@ -186,7 +186,7 @@ package struct RepairExplorer {
 
   /// Returns a damaged copy of the log that refuses to open, or `nil` if ten attempts fail to
   /// produce one.
-  private mutating func injure(
+  private mutating func damage(
     _ image: DiskImage, isTorn: Bool
   ) throws(SimulationFailure) -> (DiskImage, description: String)? {
     for _ in 0..<10 {
@@ -195,9 +195,9 @@ package struct RepairExplorer {
       var faults: [InjectedFault] = []
       // Target the data before a torn frame, because that frame may be the only proof that the data
       // was durable.
-      let zeroedRange = isTorn && random.next() % 2 == 0 ? injureLast(&damaged) : nil
+      let zeroedRange = isTorn && random.next() % 2 == 0 ? zeroBeforeTornTail(&damaged) : nil
       if let zeroedRange {
-        faults.append(.flip)
+        faults.append(.bitFlip)
         descriptions.append(zeroedRange)
       }
       for _ in 0..<(descriptions.isEmpty ? 1 : 0) + random.next() % 2 {
@@ -205,15 +205,15 @@ package struct RepairExplorer {
           Int(random.next() % UInt64(InjectedFault.allCases.count))]
         // Allow at most one fault other than a bit flip. Without a manifest, a missing segment may
         // be undetectable.
-        let canCombine = faults.allSatisfy { $0 == .flip } || fault == .flip
-        guard canCombine, let description = inflict(fault, on: &damaged) else { continue }
+        let canCombine = faults.allSatisfy { $0 == .bitFlip } || fault == .bitFlip
+        guard canCombine, let description = inject(fault, into: &damaged) else { continue }
         faults.append(fault)
         descriptions.append(description)
       }
       let diagnosis = try diagnose(SimulatedDisk(damaged.state))
-      guard !diagnosis.refusals.isEmpty else { continue }
-      if zeroedRange != nil { report.injuriesBeforeTails += 1 }
-      for letter in Set(diagnosis.refusals.map(\.verdict.rawValue)) {
+      guard !diagnosis.blockingFindings.isEmpty else { continue }
+      if zeroedRange != nil { report.corruptionsBeforeTornTail += 1 }
+      for letter in Set(diagnosis.blockingFindings.map(\.verdict.rawValue)) {
         report.verdicts[letter, default: 0] += 1
       }
       return (damaged, descriptions.joined(separator: ", "))
@@ -223,7 +223,7 @@ package struct RepairExplorer {
 
   /// Zeroes a page of the last segment, or only a frame header's worth of bytes at its start.
   /// Returns a description of the damage.
-  private mutating func injureLast(_ image: inout DiskImage) -> String? {
+  private mutating func zeroBeforeTornTail(_ image: inout DiskImage) -> String? {
     let segments = image.files.indices.filter { SegmentName(image.files[$0].name) != nil }
     guard let i = segments.last else { return nil }
     let used = image.files[i].content.lastIndex { $0 != 0 } ?? 0
@@ -239,10 +239,10 @@ package struct RepairExplorer {
 
   /// Applies a fault to `image` and returns its description, or `nil` if the image has no suitable
   /// target.
-  private mutating func inflict(_ fault: InjectedFault, on image: inout DiskImage) -> String? {
+  private mutating func inject(_ fault: InjectedFault, into image: inout DiskImage) -> String? {
     let segments = image.files.indices.filter { SegmentName(image.files[$0].name) != nil }
     switch fault {
-    case .flip:
+    case .bitFlip:
       guard !segments.isEmpty else { return nil }
       let i = segments[Int(random.next() % UInt64(segments.count))]
       let used = image.files[i].content.lastIndex { $0 != 0 } ?? 0
@@ -251,16 +251,16 @@ package struct RepairExplorer {
       let offset = Layout.segmentHeader + Int(random.next() % range)
       image.files[i].content[offset] ^= 1 << UInt8(random.next() % 8)
       return "\(image.files[i].name) flipped at byte \(offset)"
-    case .missing, .missingLast:
+    case .segmentMissing, .lastSegmentMissing:
       guard segments.count > 1 else { return nil }
       let i =
-        fault == .missingLast
+        fault == .lastSegmentMissing
         ? segments[segments.count - 1]
         : segments[Int(random.next() % UInt64(segments.count - 1))]
       return "\(image.files.remove(at: i).name) removed"
     case .manifestsMissing:
       image.files.removeAll { ManifestHeader.names.contains($0.name) }
-    case .manifestsDamaged:
+    case .manifestsCorrupt:
       for i in image.files.indices where ManifestHeader.names.contains(image.files[i].name) {
         image.files[i].content[20] ^= 1
       }
@@ -270,7 +270,7 @@ package struct RepairExplorer {
 
   private func diagnose(_ disk: SimulatedDisk) throws(SimulationFailure) -> Diagnosis {
     do {
-      return Diagnosis(try DirectoryEvidence.gather(disk, depth: .everything))
+      return Diagnosis(try DirectoryEvidence.collect(disk, depth: .full))
     } catch {
       throw SimulationFailure(description: "the directory cannot be read: \(error)")
     }
@@ -281,7 +281,7 @@ package struct RepairExplorer {
   private mutating func explore(
     _ damaged: DiskImage, _ model: LogModel, _ keep: RepairPlan.Keep, _ context: String
   ) throws(SimulationFailure) {
-    let repaired: Repaired
+    let repaired: CompletedRepair
     do throws(SimulationFailure) {
       repaired = try repair(damaged, model, keep, context)
     } catch {
@@ -294,11 +294,11 @@ package struct RepairExplorer {
       report.crashPoints += 1
       let images = CrashImages(
         state: state, directory: random.next() % 2 == 0 ? .ordered : .weak,
-        garbage: random.next() % 3 == 0, exhaustiveMax: 3)
+        allowsGarbage: random.next() % 3 == 0, exhaustiveMax: 3)
       for _ in 0..<imagesPerPoint {
-        let image = images.draw(using: &random)
-        guard digests.insert(image.hash).inserted else { continue }
-        report.states += 1
+        let image = images.randomImage(using: &random)
+        guard imageHashes.insert(image.hash).inserted else { continue }
+        report.images += 1
         do throws(SimulationFailure) {
           try repairAgain(image, repaired)
         } catch {
@@ -315,7 +315,8 @@ package struct RepairExplorer {
   ) throws(SimulationFailure) -> RepairPlan {
     var generator = SplitMix64(seed: seed)
     let sizes = RecoveryOptions(
-      segmentBytes: options.segmentBytesFirst, manifestRoom: options.manifestRoom)
+      segmentBytes: options.initialSegmentBytes,
+      manifestHeadroomBytes: options.manifestHeadroomBytes)
     do {
       return try RepairPlan.make(
         for: diagnosis, in: disk, accepting: accepting, keep: keep, options: sizes,
@@ -339,42 +340,44 @@ package struct RepairExplorer {
   /// Repairs the log without a crash and checks that every lost entry was reported.
   private mutating func repair(
     _ damaged: DiskImage, _ model: LogModel, _ keep: RepairPlan.Keep, _ context: String
-  ) throws(SimulationFailure) -> Repaired {
+  ) throws(SimulationFailure) -> CompletedRepair {
     let disk = SimulatedDisk(damaged.state)
     let diagnosis = try diagnose(disk)
     let plan = try plan(
       diagnosis, on: disk, accepting: [Loss(first: 1)], keep, seed: random.next())
     var states: [DiskState] = []
-    disk.onChange = { states.append($0) }
+    disk.willMutate = { states.append($0) }
     try execute(plan, on: disk)
-    disk.onChange = nil
+    disk.willMutate = nil
     states.append(disk.state)
-    try expectSaved(damaged, on: disk)
+    try checkOriginalsPreserved(damaged, on: disk)
     let opened = try RecoveredImage.open(disk, options: options, seed: random.next())
     for (entry, index) in zip(model.entries, model.firstIndex...) {
       let isInAmbiguousTail = diagnosis.findings.contains {
         $0.verdict == .ambiguousTail && index >= $0.firstIndex ?? 1 && index <= $0.lastIndex ?? .max
       }
-      guard !isInAmbiguousTail, !plan.losses.contains(where: { $0.contains(index) }) else { continue }
+      guard !isInAmbiguousTail, !plan.losses.contains(where: { $0.contains(index) }) else {
+        continue
+      }
       guard opened.model.entry(index) == entry else {
         throw SimulationFailure(
           description: "entry \(index) is missing or changed, but the losses are \(plan.losses)")
       }
     }
-    return Repaired(
-      injured: damaged, plan: plan, keep: keep, states: states, promised: opened.model,
-      history: context)
+    return CompletedRepair(
+      damaged: damaged, plan: plan, keep: keep, states: states, repairedLog: opened.model,
+      context: context)
   }
 
   /// Repairs the image of an interrupted repair, accepting only the losses that the first repair
   /// reported.
   private mutating func repairAgain(
-    _ image: DiskImage, _ first: Repaired
+    _ image: DiskImage, _ first: CompletedRepair
   ) throws(SimulationFailure) {
     let disk = SimulatedDisk(image.state)
     let diagnosis = try diagnose(disk)
     if diagnosis.isUninitialized { throw SimulationFailure(description: "the log is missing") }
-    if !diagnosis.refusals.isEmpty { report.statesRepeated += 1 }
+    if !diagnosis.blockingFindings.isEmpty { report.unrepairedImages += 1 }
     let second = try plan(
       diagnosis, on: disk, accepting: first.plan.losses, first.keep,
       seed: random.next())
@@ -384,24 +387,26 @@ package struct RepairExplorer {
           + "\(first.plan.losses)")
     }
     try execute(second, on: disk)
-    try expectSaved(first.injured, on: disk)
+    try checkOriginalsPreserved(first.damaged, on: disk)
     for file in image.files where file.name.hasPrefix("quarantine/") {
       guard disk.state.content(of: file.name) == file.content else {
         throw SimulationFailure(description: "the second repair modified \(file.name)")
       }
     }
     let opened = try RecoveredImage.open(disk, options: options, seed: random.next()).model
-    guard opened.firstIndex == first.promised.firstIndex, opened.entries == first.promised.entries
+    guard opened.firstIndex == first.repairedLog.firstIndex,
+      opened.entries == first.repairedLog.entries
     else {
       throw SimulationFailure(
         description: "entries \(opened.firstIndex)-\(opened.lastIndex) differ from entries "
-          + "\(first.promised.firstIndex)-\(first.promised.lastIndex) of an uninterrupted repair")
+          + "\(first.repairedLog.firstIndex)-\(first.repairedLog.lastIndex) of an uninterrupted repair"
+      )
     }
   }
 
   /// Checks that each manifest and nonempty segment is either unchanged or has an exact copy in
   /// `quarantine/`.
-  private func expectSaved(
+  private func checkOriginalsPreserved(
     _ damaged: DiskImage, on disk: SimulatedDisk
   ) throws(SimulationFailure) {
     let quarantined = disk.state.entries.filter { $0.key.hasPrefix("quarantine/") }

@@ -14,9 +14,9 @@ package struct SectorReport: Sendable {
   /// The number of injected transient read errors.
   package var reads = 0
   /// The number of cases in which the log refused to open.
-  package var refusals = 0
+  package var failedOpens = 0
   /// The number of cases in which the log opened despite the fault.
-  package var openings = 0
+  package var successfulOpens = 0
   /// The number of cases that produced each verdict letter.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
@@ -51,7 +51,7 @@ package struct SectorExplorer {
 
   private init(_ log: StoppedLog) throws {
     self.log = log
-    let evidence = try DirectoryEvidence.gather(SimulatedDisk(log.image.state), depth: .everything)
+    let evidence = try DirectoryEvidence.collect(SimulatedDisk(log.image.state), depth: .full)
     var extents: [String: Int] = [:]
     for file in evidence.files
     where ManifestHeader.names.contains(file.name) || VoteFile.names.contains(file.name) {
@@ -69,7 +69,7 @@ package struct SectorExplorer {
   package var sectors: Int { log.image.files.reduce(0) { $0 + Self.sectors(of: $1.content.count) } }
 
   private static func sectors(of bytes: Int) -> Int {
-    (bytes + DiskState.sector - 1) / DiskState.sector
+    (bytes + DiskState.sectorBytes - 1) / DiskState.sectorBytes
   }
 
   private static let openErrors: [Errno] = [
@@ -78,20 +78,20 @@ package struct SectorExplorer {
 
   /// Tests every kind of fault.
   package mutating func exploreAll() {
-    hideAll()
-    hideCopies()
-    closeAll()
+    failEachSector()
+    failBothCopies()
+    failEachOpen()
     failEachRead()
   }
 
   /// Makes each sector of each file unreadable in turn.
-  package mutating func hideAll() {
+  package mutating func failEachSector() {
     for file in log.image.files {
       for sector in 0..<Self.sectors(of: file.content.count) {
         report.sectors += 1
-        let expectsIOError = sector * DiskState.sector < extents[file.name] ?? 0
-        examine(
-          [.unreadable(file: file.name, sector: sector)], matters: expectsIOError,
+        let expectsIOError = sector * DiskState.sectorBytes < extents[file.name] ?? 0
+        runCase(
+          [.unreadable(file: file.name, sector: sector)], expectsIOError: expectsIOError,
           "\(file.name), sector \(sector)")
       }
     }
@@ -99,30 +99,31 @@ package struct SectorExplorer {
 
   /// Makes one sector unreadable in each copy of the manifest, for every pair of sectors. Repeats
   /// this for the two copies of the hard state.
-  package mutating func hideCopies() {
+  package mutating func failBothCopies() {
     for names in [ManifestHeader.names, VoteFile.names] {
       let counts = names.map { Self.sectors(of: extents[$0] ?? 0) }
       for first in 0..<counts[0] {
         for second in 0..<counts[1] {
           report.sectors += 2
-          examine(
+          runCase(
             [
               .unreadable(file: names[0], sector: first),
               .unreadable(file: names[1], sector: second),
-            ], matters: true, "\(names[0]), sector \(first), and \(names[1]), sector \(second)")
+            ], expectsIOError: true,
+            "\(names[0]), sector \(first), and \(names[1]), sector \(second)")
         }
       }
     }
   }
 
   /// Makes each file fail to open in turn, with each error in `openErrors`.
-  package mutating func closeAll() {
+  package mutating func failEachOpen() {
     for file in log.image.files {
       for errno in Self.openErrors {
         report.files += 1
-        examine(
+        runCase(
           [.unopenable(file: file.name, errno: errno.rawValue)],
-          matters: extents[file.name] != nil, "\(file.name) cannot be opened: \(errno)")
+          expectsIOError: extents[file.name] != nil, "\(file.name) cannot be opened: \(errno)")
       }
     }
   }
@@ -131,16 +132,16 @@ package struct SectorExplorer {
   package mutating func failEachRead() {
     let baseline = SimulatedDisk(log.image.state)
     guard (try? LogOpener.open(baseline, options: log.options, seed: 1, reporter: .silent)) != nil,
-      baseline.reads > 0
+      baseline.readCount > 0
     else {
       report.failures.append("\(log.stop) stop: the log failed to open without any faults")
       return
     }
-    for call in 1...baseline.reads {
+    for call in 1...baseline.readCount {
       guard report.failures.count < 5 else { return }
       report.reads += 1
       do {
-        try open([.failRead(call: call, errno: Errno.ioError.rawValue)])
+        try checkRecovery([.failRead(call: call, errno: Errno.ioError.rawValue)])
       } catch {
         report.failures.append("\(log.stop) stop, read \(call): \(error)")
       }
@@ -149,14 +150,15 @@ package struct SectorExplorer {
 
   /// Scans and opens the log with the given faults. `expectsIOError` is `true` if the faults affect
   /// data that a full scan must read.
-  private mutating func examine(_ faults: [SimulatedFault], matters: Bool, _ context: String) {
+  private mutating func runCase(_ faults: [SimulatedFault], expectsIOError: Bool, _ context: String)
+  {
     guard report.failures.count < 5 else { return }
     do {
-      let diagnosis = try look(faults, matters: matters)
+      let diagnosis = try checkScan(faults, expectsIOError: expectsIOError)
       for verdict in Set(diagnosis.findings.map(\.verdict)) {
         report.verdicts[verdict.rawValue, default: 0] += 1
       }
-      try open(faults)
+      try checkRecovery(faults)
     } catch {
       report.failures.append("\(log.stop) stop, \(context): \(error)")
     }
@@ -169,34 +171,34 @@ package struct SectorExplorer {
   }
 
   /// The verdicts that would misreport unreadable data as missing or invalid.
-  private static let untrue: Set<Verdict> = [
+  private static let misdiagnoses: Set<Verdict> = [
     .manifestLost, .corruptManifest, .voteLost, .lostFile, .uninitialized, .unsupported, .foreign,
   ]
 
   /// Checks the findings, the readable entries and the repair plan without opening the log.
-  private func look(_ faults: [SimulatedFault], matters: Bool) throws -> Diagnosis {
+  private func checkScan(_ faults: [SimulatedFault], expectsIOError: Bool) throws -> Diagnosis {
     let disk = disk(faults)
-    let diagnosis = Diagnosis(try DirectoryEvidence.gather(disk, depth: .everything))
-    if matters, diagnosis.severity != .inputOutput {
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk, depth: .full))
+    if expectsIOError, diagnosis.severity != .inputOutput {
       throw SimulationFailure(
         description: "expected an I/O error, found \(diagnosis.severity): \(diagnosis.findings)")
     }
     try check(diagnosis)
-    try check(Diagnosis(try DirectoryEvidence.gather(disk)))
-    try replay(diagnosis, disk)
-    try planRepair(diagnosis, disk)
+    try check(Diagnosis(try DirectoryEvidence.collect(disk)))
+    try checkReplay(diagnosis, disk)
+    try checkRepairPlan(diagnosis, disk)
     return diagnosis
   }
 
   private func check(_ diagnosis: Diagnosis) throws(SimulationFailure) {
-    for finding in diagnosis.findings where Self.untrue.contains(finding.verdict) {
+    for finding in diagnosis.findings where Self.misdiagnoses.contains(finding.verdict) {
       throw SimulationFailure(description: "a read error was misdiagnosed as \(finding)")
     }
   }
 
-  private func replay(_ diagnosis: Diagnosis, _ disk: SimulatedDisk) throws {
+  private func checkReplay(_ diagnosis: Diagnosis, _ disk: SimulatedDisk) throws {
     guard let view = LogView(diagnosis, in: disk) else {
-      guard diagnosis.refusals.contains(where: { $0.verdict == .inputOutput }) else {
+      guard diagnosis.blockingFindings.contains(where: { $0.verdict == .inputOutput }) else {
         throw SimulationFailure(description: "no manifest: \(diagnosis.findings)")
       }
       return
@@ -205,7 +207,7 @@ package struct SectorExplorer {
     var errors: [RecoveryError] = []
     try view.replay(onDamage: { errors.append($0) }) { entries in
       for entry in entries {
-        guard log.model.holds(entry) else {
+        guard log.model.contains(entry) else {
           throw SimulationFailure(description: "entry \(entry.index) does not match the model")
         }
         replayed.insert(entry.index)
@@ -218,13 +220,14 @@ package struct SectorExplorer {
     for index in log.model.indices where !replayed.contains(index) {
       guard diagnosis.findings.contains(where: { $0.covers(index) }) else {
         throw SimulationFailure(
-          description: "entry \(index) is missing, but no finding reports it: \(diagnosis.findings)")
+          description: "entry \(index) is missing, but no finding reports it: \(diagnosis.findings)"
+        )
       }
     }
   }
 
   /// Checks that repair does not rebuild a manifest that is merely unreadable. Planning may fail.
-  private func planRepair(
+  private func checkRepairPlan(
     _ diagnosis: Diagnosis, _ disk: SimulatedDisk
   ) throws(SimulationFailure) {
     var random = SplitMix64(seed: 1)
@@ -242,22 +245,22 @@ package struct SectorExplorer {
 
   /// Checks that the log either opens intact, or refuses to open and leaves the directory
   /// unchanged.
-  private mutating func open(_ faults: [SimulatedFault]) throws {
+  private mutating func checkRecovery(_ faults: [SimulatedFault]) throws {
     let disk = disk(faults)
     let plan: RecoveryPlan
     do {
       plan = try LogOpener.open(disk, options: log.options, seed: 1, reporter: .silent)
     } catch {
-      report.refusals += 1
+      report.failedOpens += 1
       try requireUntouched(disk, error)
       disk.faults = []
       let recovered = try RecoveredImage.open(disk, options: log.options, seed: 2)
-      try requireWhole(recovered.model, recovered.hardState)
+      try requireIntact(recovered.model, recovered.hardState)
       return
     }
-    report.openings += 1
+    report.successfulOpens += 1
     disk.faults = []
-    try requireWhole(try RecoveredImage.read(disk), plan.opened.hardState)
+    try requireIntact(try RecoveredImage.read(disk), plan.opened.hardState)
   }
 
   private func requireUntouched(
@@ -271,7 +274,7 @@ package struct SectorExplorer {
     }
   }
 
-  private func requireWhole(
+  private func requireIntact(
     _ model: LogModel, _ hardState: HardState
   ) throws(SimulationFailure) {
     guard model == log.model else {

@@ -51,7 +51,7 @@ struct StoppedLog {
     var random = SplitMix64(seed: seed)
     var options = StorageExplorer.tinyOptions(&random)
     options.segmentBytes = segmentBytes
-    options.segmentBytesFirst = segmentBytes
+    options.initialSegmentBytes = segmentBytes
     options.syncMode = .always
     options.batchBytesMax = max(options.batchBytesMax, received * Layout.page)
     options.reserveBytes = 0
@@ -60,7 +60,7 @@ struct StoppedLog {
     let disk = SimulatedDisk()
     let driver = StorageDriver(disk: disk, options: options, seed: random.next())
     // Complete each request before the next, so that all requests are acknowledged.
-    driver.finishesEach = true
+    driver.runsSerially = true
     for operation in operations { try driver.perform(operation) }
     try driver.receive(batches: received)
     switch stop {
@@ -86,7 +86,7 @@ extension DiskState {
 extension Finding {
   /// Returns whether this finding reports that the entry may be unreadable or lost.
   func covers(_ index: LogIndex) -> Bool {
-    guard verdict.severity >= .damaged else { return false }
+    guard verdict.severity >= .corrupt else { return false }
     guard let firstIndex else { return true }
     return index >= firstIndex && index <= lastIndex ?? .max
   }
@@ -96,7 +96,7 @@ extension LogModel {
   var indices: Range<LogIndex> { firstIndex..<lastIndex + 1 }
 
   /// Returns whether the model has an entry with the same index, term and payload.
-  func holds(_ entry: Entry) -> Bool {
+  func contains(_ entry: Entry) -> Bool {
     guard indices.contains(entry.index) else { return false }
     return entries[Int(entry.index - firstIndex)]
       == LogModel.entry(index: entry.index, term: entry.term, payload: entry.payload)

@@ -16,11 +16,11 @@ package enum StorageOperation: String, Sendable, CaseIterable {
 package struct SimulationFailure: Error, Sendable, CustomStringConvertible {
   package var description: String
   /// Whether the log failed to open because of an I/O error.
-  var isRefusedOpening = false
+  var isIOErrorOnOpen = false
 
-  init(description: String, isRefusedOpening: Bool = false) {
+  init(description: String, isIOErrorOnOpen: Bool = false) {
     self.description = description
-    self.isRefusedOpening = isRefusedOpening
+    self.isIOErrorOnOpen = isIOErrorOnOpen
   }
 }
 
@@ -29,7 +29,7 @@ private enum PendingChange {
   case append(Bytes, term: Term)
   case truncate(after: LogIndex)
   case compact(through: LogIndex)
-  case restart(after: LogIndex, of: Term)
+  case reset(after: LogIndex, of: Term)
 
   /// Applies the change to the model. If the failure of an earlier request has put the index out of
   /// range, the model stays unchanged, because the engine will reject the change.
@@ -40,7 +40,7 @@ private enum PendingChange {
       if index >= model.firstIndex - 1, index <= model.lastIndex { model.truncate(after: index) }
     case .compact(let index):
       if index <= model.lastIndex { model.compact(through: index) }
-    case .restart(let index, let term): model.restart(after: index, of: term)
+    case .reset(let index, let term): model.reset(after: index, of: term)
     }
   }
 }
@@ -55,8 +55,8 @@ private struct PendingState {
 }
 
 /// Tracks whether the log has run out of space, and whether it has been compacted since.
-private enum Room {
-  case enough, none, made
+private enum SpaceState {
+  case available, exhausted, reclaimed
 }
 
 /// Runs a `LogEngine` on a `SimulatedDisk` and checks it against a `LogModel`.
@@ -70,7 +70,7 @@ final class StorageDriver {
   private var random: SplitMix64
   /// Chooses between variants of a request, such as a plain or a pre-encoded append. A separate
   /// generator keeps these choices from changing the other random values of existing seeds.
-  private var forms: SplitMix64
+  private var variantRandom: SplitMix64
   private var now: Duration = .zero
   private var writer: LaneState
   private var background: LaneState
@@ -78,56 +78,56 @@ final class StorageDriver {
   /// The log as of the last durable request.
   private var durable = LogModel()
   /// The requests that are not yet durable, oldest first.
-  private var states: [PendingState] = []
+  private var pendingStates: [PendingState] = []
   private var hardStates: [(state: HardState, ticket: Ticket)] = [(HardState(), 0)]
   private var payloadNumber = 0
   /// The ticket of the last truncation since the log was opened.
   private var lastTruncation: Ticket = 0
   /// The number of compactions submitted before an earlier truncation was written.
-  private(set) var compactionsBehindTruncation = 0
+  private(set) var compactionsDuringTruncation = 0
   /// Whether faults are injected, so that requests may fail and the log may become poisoned.
   var expectsFailures = false
   /// Whether each request finishes its disk I/O before the next request is submitted.
-  var finishesEach = false
+  var runsSerially = false
   private(set) var isPoisoned = false
-  private var room = Room.enough
+  private var spaceState = SpaceState.available
   /// The number of failures caused by a full disk or an exceeded quota.
-  private(set) var failuresForSpace = 0
+  private(set) var outOfSpaceFailures = 0
   /// The number of appends that succeeded after compaction freed space in a full log.
   private(set) var appendsResumed = 0
   /// Called whenever `expectation` changes.
-  var onExpectation: ((Expectation) -> Void)?
+  var onExpectation: ((RecoveryExpectation) -> Void)?
 
   init(disk: SimulatedDisk, options: EngineOptions, seed: UInt64) {
     self.disk = disk
     self.options = options
     random = SplitMix64(seed: seed)
-    forms = SplitMix64(seed: ~seed)
+    variantRandom = SplitMix64(seed: ~seed)
     writer = LaneState(.writer, disk)
     background = LaneState(.background, disk)
   }
 
   /// The states that recovery may produce after a crash at this moment.
-  var expectation: Expectation {
-    Expectation(
-      logs: [durable] + states.map(\.model), hardStates: hardStates.map(\.state))
+  var expectation: RecoveryExpectation {
+    RecoveryExpectation(
+      logs: [durable] + pendingStates.map(\.model), hardStates: hardStates.map(\.state))
   }
 
   /// Resets the model to a log and hard state that are already durable.
   func expect(_ model: LogModel, _ hardState: HardState) {
     durable = model
-    states = []
+    pendingStates = []
     hardStates = [(hardState, 0)]
   }
 
   /// The expected log after all pending requests complete.
-  private var model: LogModel { states.last?.model ?? durable }
+  private var model: LogModel { pendingStates.last?.model ?? durable }
 
   private func expect(_ change: PendingChange, _ ticket: Ticket) {
     var state = PendingState(model: model, ticket: ticket, change: change)
     change.apply(to: &state.model)
-    if case .append = change { state.isResumed = room == .made }
-    states.append(state)
+    if case .append = change { state.isResumed = spaceState == .reclaimed }
+    pendingStates.append(state)
     onExpectation?(expectation)
   }
 
@@ -146,7 +146,7 @@ final class StorageDriver {
     case .truncate: try truncate()
     case .compact:
       // Finish pending requests first, so that there are durable entries to compact.
-      try pump()
+      try runDisk()
       if !isPoisoned { try compact() }
     case .hardState: try saveHardState()
     case .idle: now += .milliseconds(50)
@@ -155,7 +155,7 @@ final class StorageDriver {
     case .burst: try burst()
     case .kill:
       // Kill the process partway through the pending disk steps.
-      try pump(steps: Int(random.next() % 6))
+      try runDisk(steps: Int(random.next() % 6))
       try kill()
       return
     case .close:
@@ -163,17 +163,17 @@ final class StorageDriver {
       return
     }
     // Sometimes leave disk steps pending, so that the next request overlaps with this one.
-    if !finishesEach, random.next() % 4 == 0 {
-      try pump(steps: Int(random.next() % 4))
+    if !runsSerially, random.next() % 4 == 0 {
+      try runDisk(steps: Int(random.next() % 4))
     } else {
-      try pump()
+      try runDisk()
     }
   }
 
   /// Submits requests that truncate the last entry, if possible, and append a new entry.
   func requestReplacement() throws(SimulationFailure) {
     let model = self.model
-    let lowest = max(model.firstIndex - 1, waitingCompaction)
+    let lowest = max(model.firstIndex - 1, pendingCompactionIndex)
     if model.lastIndex > lowest { try truncate(after: model.lastIndex - 1) }
     try append(bytes: 3000)
   }
@@ -181,17 +181,17 @@ final class StorageDriver {
   /// Queues several pre-encoded batches, as a follower would, and then writes them together.
   func receive(batches: Int) throws(SimulationFailure) {
     for _ in 0..<batches { try append(bytes: 40, isEncoded: true) }
-    try pump()
+    try runDisk()
   }
 
   /// Runs one pending disk step.
-  func step() throws(SimulationFailure) { try pump(steps: 1) }
+  func step() throws(SimulationFailure) { try runDisk(steps: 1) }
 
   /// Closes and reopens the log, and checks the recovered contents.
   func finish() throws(SimulationFailure) {
     if engine != nil { try close() }
     try open()
-    try pump()
+    try runDisk()
   }
 
   private func request(
@@ -214,24 +214,25 @@ final class StorageDriver {
     let model = self.model
     let term = model.lastTerm + (random.next() % 3 == 0 ? 1 : 0)
     var appended: (index: LogIndex, ticket: Ticket) = (0, 0)
-    let isEncoded = forms.next() % 3 == 0 || isEncoded
-    let skip = Int(forms.next() % 3)
+    let isEncoded = variantRandom.next() % 3 == 0 || isEncoded
+    let skip = Int(variantRandom.next() % 3)
     try request { (engine) throws(LogError) in
       guard isEncoded else { return appended = try engine.append(payload.span, term: term) }
       let first = engine.lastIndex + 1
-      let batch = Self.encoded(
+      let batch = Self.encodeBatch(
         payload, at: first, skip: min(skip, Int(first) - 1), term: term, group: engine.group)
       appended = (first, try engine.append(batch, from: first))
     }
     guard appended.index == model.lastIndex + 1 else {
       throw SimulationFailure(
-        description: "an append after entry \(model.lastIndex) was assigned index \(appended.index)")
+        description: "an append after entry \(model.lastIndex) was assigned index \(appended.index)"
+      )
     }
     expect(.append(payload, term: term), appended.ticket)
   }
 
   /// Encodes a batch as a leader would send it, with `skip` extra entries before `index`.
-  private static func encoded(
+  private static func encodeBatch(
     _ payload: Bytes, at index: LogIndex, skip: Int, term: Term, group: UID
   ) -> Batch {
     var builder = BatchBuilder(group: group, firstIndex: index - LogIndex(skip))
@@ -247,7 +248,7 @@ final class StorageDriver {
   private func truncate() throws(SimulationFailure) {
     let model = self.model
     // A pending compaction limits truncation, even if the engine later rejects that compaction.
-    let lowest = max(model.firstIndex - 1, waitingCompaction)
+    let lowest = max(model.firstIndex - 1, pendingCompactionIndex)
     guard lowest <= model.lastIndex else { return }
     try truncate(after: lowest + random.next() % (model.lastIndex - lowest + 1))
   }
@@ -260,8 +261,8 @@ final class StorageDriver {
   }
 
   /// The highest index that a pending compaction removes, or 0 if no compaction is pending.
-  private var waitingCompaction: LogIndex {
-    states.reduce(0) { highest, state in
+  private var pendingCompactionIndex: LogIndex {
+    pendingStates.reduce(0) { highest, state in
       if case .compact(let index) = state.change { max(highest, index) } else { highest }
     }
   }
@@ -272,9 +273,9 @@ final class StorageDriver {
     let last = min(engine!.engine.durableIndex, model.lastIndex)
     guard last >= model.firstIndex else { return }
     let index = model.firstIndex + random.next() % (last - model.firstIndex + 1)
-    let (variant, resetVariant) = (forms.next() % 6, forms.next() % 3)
-    if variant == 0 { return try restart(from: index, resetVariant) }
-    if lastTruncation > engine!.engine.writtenTicket { compactionsBehindTruncation += 1 }
+    let (variant, resetVariant) = (variantRandom.next() % 6, variantRandom.next() % 3)
+    if variant == 0 { return try resetLog(near: index, resetVariant) }
+    if lastTruncation > engine!.engine.writtenTicket { compactionsDuringTruncation += 1 }
     var ticket: Ticket = 0
     try request { (engine) throws(LogError) in ticket = try engine.compact(through: index) }
     expect(.compact(through: index), ticket)
@@ -284,7 +285,7 @@ final class StorageDriver {
   ///
   /// Depending on `variant`, the position matches an entry, conflicts with an entry's term, or is
   /// past the end of the log.
-  private func restart(from index: LogIndex, _ variant: UInt64) throws(SimulationFailure) {
+  private func resetLog(near index: LogIndex, _ variant: UInt64) throws(SimulationFailure) {
     let model = self.model
     let entry = model.entries[Int(index - model.firstIndex)]
     let position: (index: LogIndex, term: Term) =
@@ -295,10 +296,10 @@ final class StorageDriver {
       }
     var ticket: Ticket = 0
     try request { (engine) throws(LogError) in
-      ticket = try engine.reset(after: position.index, of: position.term)
+      ticket = try engine.reset(after: position.index, term: position.term)
     }
-    expect(.restart(after: position.index, of: position.term), ticket)
-    try pump()
+    expect(.reset(after: position.index, of: position.term), ticket)
+    try runDisk()
   }
 
   private func saveHardState() throws(SimulationFailure) {
@@ -320,29 +321,29 @@ final class StorageDriver {
       case 3: try compact()
       default: try saveHardState()
       }
-      if finishesEach { try pump() }
+      if runsSerially { try runDisk() }
       if isPoisoned { return }
     }
   }
 
   private func close() throws(SimulationFailure) {
     try request { (engine) throws(LogError) in _ = try engine.close() }
-    try pump()
+    try runDisk()
     guard engine!.engine.isClosed else {
       // A poisoned log cannot close cleanly, so restart the process.
       if isPoisoned { return try kill() }
       throw SimulationFailure(description: "the log did not finish closing")
     }
     engine = nil
-    reset()
-    if !expectsFailures { try expectNothingLeft() }
+    resetLanes()
+    if !expectsFailures { try checkCleanClose() }
   }
 
   /// Checks that a full scan reports no findings after a clean close.
-  private func expectNothingLeft() throws(SimulationFailure) {
+  private func checkCleanClose() throws(SimulationFailure) {
     let findings: [Finding]
     do {
-      findings = Diagnosis(try DirectoryEvidence.gather(disk, depth: .everything)).findings
+      findings = Diagnosis(try DirectoryEvidence.collect(disk, depth: .full)).findings
     } catch {
       throw SimulationFailure(description: "the directory cannot be read: \(error)")
     }
@@ -357,19 +358,19 @@ final class StorageDriver {
   /// recovery may still lose the unsynced writes.
   private func kill() throws(SimulationFailure) {
     let written = expectsFailures || isPoisoned ? 0 : engine?.engine.writtenTicket ?? 0
-    let supersededCount = states.prefix { $0.ticket <= written }.count
+    let supersededCount = pendingStates.prefix { $0.ticket <= written }.count
     crash()
-    try open(withoutFirst: supersededCount)
+    try open(excludingOldest: supersededCount)
   }
 
   /// Discards the engine and its pending jobs without changing the disk.
   func crash() {
     engine = nil
     isPoisoned = false
-    reset()
+    resetLanes()
   }
 
-  private func reset() {
+  private func resetLanes() {
     writer = LaneState(.writer, disk)
     background = LaneState(.background, disk)
     lastTruncation = 0
@@ -379,7 +380,7 @@ final class StorageDriver {
   ///
   /// - Parameter supersededCount: The number of states at the start of `expectation.logs` that are
   ///   too old to be a valid result.
-  private func open(withoutFirst supersededCount: Int = 0) throws(SimulationFailure) {
+  private func open(excludingOldest supersededCount: Int = 0) throws(SimulationFailure) {
     let opened = try RecoveredImage.open(disk, options: options, seed: random.next())
     var possible = expectation
     possible.logs.removeFirst(supersededCount)
@@ -394,12 +395,12 @@ final class StorageDriver {
 
   /// Runs up to `steps` disk steps, interleaving the lanes at random. Stops when both lanes are
   /// idle.
-  private func pump(steps: Int = .max) throws(SimulationFailure) {
+  private func runDisk(steps: Int = .max) throws(SimulationFailure) {
     var remaining = steps
     while remaining > 0 {
-      for lane in Lane.allCases { take(lane) }
+      for lane in Lane.allCases { startNextJob(lane) }
       // A request can fail without producing a disk job.
-      try takeFailures()
+      try handleFailures()
       switch (writer.job == nil, background.job == nil) {
       case (true, true): return
       case (false, true): try step(.writer)
@@ -410,7 +411,7 @@ final class StorageDriver {
     }
   }
 
-  private func take(_ lane: Lane) {
+  private func startNextJob(_ lane: Lane) {
     switch lane {
     case .writer where writer.job == nil: writer.begin(engine!.engine.nextJob(.writer, now: now))
     case .background where background.job == nil:
@@ -422,52 +423,52 @@ final class StorageDriver {
   private func step(_ lane: Lane) throws(SimulationFailure) {
     guard let result = lane == .writer ? writer.step() : background.step() else { return }
     engine!.engine.completed(result.id, result.failure, now: now)
-    try takeFailures()
+    try handleFailures()
     isPoisoned = engine!.engine.poison != nil
     acknowledge()
   }
 
-  private func takeFailures() throws(SimulationFailure) {
-    for failure in engine!.engine.takeFailures() {
+  private func handleFailures() throws(SimulationFailure) {
+    for failure in engine!.engine.drainFailures() {
       guard expectsFailures else {
         throw SimulationFailure(description: "a request failed: \(failure.error)")
       }
-      try giveUp(failure)
+      try rollBack(failure)
     }
   }
 
   /// Removes failed requests from the model. If the log is poisoned, their outcome is unknown, so
   /// they stay in the expectation.
-  private func giveUp(_ failure: FailedRequests) throws(SimulationFailure) {
+  private func rollBack(_ failure: FailedRequests) throws(SimulationFailure) {
     switch failure.error.code {
     case .poisoned: return
     case .diskFull, .quotaExceeded:
-      failuresForSpace += 1
-      room = .none
-    case .outOfRange where isCompactionWithoutGround(failure): break
+      outOfSpaceFailures += 1
+      spaceState = .exhausted
+    case .outOfRange where isCompactionPastEnd(failure): break
     default:
       throw SimulationFailure(description: "a request failed unexpectedly: \(failure.error)")
     }
     for tickets in failure.tickets {
-      states.removeAll { tickets.contains($0.ticket) }
+      pendingStates.removeAll { tickets.contains($0.ticket) }
       if hardStates.dropFirst().contains(where: { tickets.contains($0.ticket) }) {
         throw SimulationFailure(description: "a hard state write failed without poisoning the log")
       }
     }
     // Reapply the remaining requests to the durable log.
     var model = durable
-    for i in states.indices {
-      states[i].change.apply(to: &model)
-      states[i].model = model
+    for i in pendingStates.indices {
+      pendingStates[i].change.apply(to: &model)
+      pendingStates[i].model = model
     }
     onExpectation?(expectation)
   }
 
   /// Returns whether every failed request is a compaction past the end of the log. This happens if
   /// entries were truncated and the appends that should have replaced them failed.
-  private func isCompactionWithoutGround(_ failure: FailedRequests) -> Bool {
+  private func isCompactionPastEnd(_ failure: FailedRequests) -> Bool {
     var before = durable
-    for state in states {
+    for state in pendingStates {
       if failure.tickets.contains(where: { $0.contains(state.ticket) }) {
         guard case .compact(let index) = state.change, index > before.lastIndex else {
           return false
@@ -482,14 +483,14 @@ final class StorageDriver {
   /// state.
   private func acknowledge() {
     let last = engine!.engine.durableTicket
-    let count = states.prefix { $0.ticket <= last }.count
-    for state in states.prefix(count) {
+    let count = pendingStates.prefix { $0.ticket <= last }.count
+    for state in pendingStates.prefix(count) {
       if state.isResumed { appendsResumed += 1 }
-      if case .compact = state.change, room == .none { room = .made }
+      if case .compact = state.change, spaceState == .exhausted { spaceState = .reclaimed }
     }
     if count > 0 {
-      durable = states[count - 1].model
-      states.removeFirst(count)
+      durable = pendingStates[count - 1].model
+      pendingStates.removeFirst(count)
     }
     let written = engine!.engine.writtenTicket
     while hardStates.count > 1, hardStates[1].ticket <= written { hardStates.removeFirst() }
@@ -507,7 +508,7 @@ private final class EngineBox {
 /// The current job of an engine lane and its progress.
 private struct LaneState: ~Copyable {
   private(set) var job: DiskJob?
-  private var next = 0
+  private var nextStep = 0
   private var executor: DiskExecutor
 
   init(_ lane: Lane, _ disk: SimulatedDisk) {
@@ -516,22 +517,22 @@ private struct LaneState: ~Copyable {
 
   mutating func begin(_ job: DiskJob?) {
     self.job = job
-    next = 0
+    nextStep = 0
   }
 
   /// Runs the next step. Returns the result if the job completed or failed.
   mutating func step() -> (id: JobID, failure: StepFailure?)? {
     guard let job else { return nil }
-    if next < job.steps.count {
+    if nextStep < job.steps.count {
       do {
-        try executor.run(job.steps[next])
-        next += 1
+        try executor.run(job.steps[nextStep])
+        nextStep += 1
       } catch {
         self.job = nil
-        return (job.id, StepFailure(step: job.steps[next], error: error))
+        return (job.id, StepFailure(step: job.steps[nextStep], error: error))
       }
     }
-    guard next >= job.steps.count else { return nil }
+    guard nextStep >= job.steps.count else { return nil }
     self.job = nil
     return (job.id, nil)
   }

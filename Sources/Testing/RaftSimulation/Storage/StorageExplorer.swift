@@ -11,24 +11,24 @@ package struct StorageReport: Sendable {
   /// The number of points at which a crash was simulated.
   package var crashPoints = 0
   /// The hashes of all recovered disk images. Merging reports removes duplicates.
-  package var digests: Set<UInt64> = []
-  package var states: Int { digests.count }
+  package var imageHashes: Set<UInt64> = []
+  package var images: Int { imageHashes.count }
   /// The number of images from a crash during recovery. Not deduplicated across explorers.
-  package var statesInRecovery = 0
+  package var imagesDuringRecovery = 0
   /// The number of compactions submitted before an earlier truncation was written.
-  package var compactionsBehindTruncation = 0
+  package var compactionsDuringTruncation = 0
   /// The number of injected I/O faults.
   package var faults = 0
   /// The number of images from a power loss after an I/O fault or a run with limited space.
-  package var faultStates = 0
+  package var faultImages = 0
   /// The number of failures caused by a full disk or an exceeded quota.
-  package var failuresForSpace = 0
+  package var outOfSpaceFailures = 0
   /// The number of appends that succeeded after compaction freed space in a full log.
   package var appendsResumed = 0
   /// The number of findings per verdict letter. An image without findings counts as `A`.
   package var verdicts: [String: Int] = [:]
   /// The number of images with each crash outcome, including crashes during recovery.
-  package var fates: [CrashOutcome: Int] = [:]
+  package var crashOutcomes: [CrashOutcome: Int] = [:]
   package var failures: [String] = []
 
   package init() {}
@@ -36,21 +36,21 @@ package struct StorageReport: Sendable {
   package mutating func add(_ other: StorageReport) {
     sequences += other.sequences
     crashPoints += other.crashPoints
-    digests.formUnion(other.digests)
-    statesInRecovery += other.statesInRecovery
-    compactionsBehindTruncation += other.compactionsBehindTruncation
+    imageHashes.formUnion(other.imageHashes)
+    imagesDuringRecovery += other.imagesDuringRecovery
+    compactionsDuringTruncation += other.compactionsDuringTruncation
     faults += other.faults
-    faultStates += other.faultStates
-    failuresForSpace += other.failuresForSpace
+    faultImages += other.faultImages
+    outOfSpaceFailures += other.outOfSpaceFailures
     appendsResumed += other.appendsResumed
     verdicts.merge(other.verdicts, uniquingKeysWith: +)
-    fates.merge(other.fates, uniquingKeysWith: +)
+    crashOutcomes.merge(other.crashOutcomes, uniquingKeysWith: +)
     failures += other.failures
   }
 }
 
 /// The limits and sampling rates of a `StorageExplorer`.
-package struct StorageExploration: Sendable {
+package struct ExplorationOptions: Sendable {
   /// The maximum number of images to recover per crash point.
   package var imagesPerPoint = 600
   /// One in this many images is crashed again during recovery.
@@ -62,20 +62,20 @@ package struct StorageExploration: Sendable {
   /// One in this many crash points is tested. Points after a clean close are always tested.
   package var pointsEvery: UInt64 = 1
   /// Whether the images of a crash point are sampled at random instead of enumerated in order.
-  package var drawsImages = false
+  package var samplesImages = false
 
   package init() {}
 }
 
 /// Records the disk state and the valid recovery results at each crash point.
-private final class CrashRecord {
+private final class CrashPointRecorder {
   struct Point {
     var state: DiskState
-    var expectation: Expectation
+    var expectation: RecoveryExpectation
     var origin: CrashOrigin
   }
 
-  var expectation = Expectation(logs: [LogModel()], hardStates: [HardState()])
+  var expectation = RecoveryExpectation(logs: [LogModel()], hardStates: [HardState()])
   var points: [Point] = []
 
   func add(_ state: DiskState, _ origin: CrashOrigin = .crash) {
@@ -89,25 +89,25 @@ private final class CrashRecord {
 /// model. Runs are deterministic, and each failure includes the seed and operations that reproduce
 /// it.
 package final class StorageExplorer {
-  private let exploration: StorageExploration
+  private let exploration: ExplorationOptions
   let options: EngineOptions
   private var random: SplitMix64
   private let seed: UInt64
   /// Chooses which operations become bursts. A separate generator keeps these choices from changing
   /// the other random values of existing seeds.
-  private var bursts: SplitMix64
+  private var burstRandom: SplitMix64
   package internal(set) var report = StorageReport()
   /// Receives images that were recovered successfully.
   package var visitor: (any CrashVisitor)?
   private var operations: [StorageOperation] = []
 
-  package init(seed: UInt64, exploration: StorageExploration = StorageExploration()) {
+  package init(seed: UInt64, exploration: ExplorationOptions = ExplorationOptions()) {
     self.seed = seed
     self.exploration = exploration
     random = SplitMix64(seed: seed)
-    bursts = SplitMix64(seed: ~seed)
+    burstRandom = SplitMix64(seed: ~seed)
     var options = Self.tinyOptions(&random)
-    (options.bulkWriteBytes, options.zerosAheadBytes) = (6 << 10, 8 << 10)
+    (options.bulkWriteBytes, options.zeroFillBytes) = (6 << 10, 8 << 10)
     self.options = options
   }
 
@@ -116,10 +116,10 @@ package final class StorageExplorer {
   static func tinyOptions(_ random: inout SplitMix64) -> EngineOptions {
     var options = EngineOptions()
     options.segmentBytes = EngineOptions.segmentBytesMin << Int(random.next() % 2)
-    options.segmentBytesFirst = EngineOptions.segmentBytesMin
+    options.initialSegmentBytes = EngineOptions.segmentBytesMin
     options.entryBytesMax = 8 << 10
     options.batchBytesMax = 8 << 10
-    options.manifestRoom = 1 << 10
+    options.manifestHeadroomBytes = 1 << 10
     options.reserveBytes = random.next() % 4 == 0 ? 4096 : 0
     options.compression = random.next() % 4 == 0 ? .lz4 : .none
     options.syncMode =
@@ -137,8 +137,8 @@ package final class StorageExplorer {
     self.operations = operations
     let disk = SimulatedDisk()
     let driver = StorageDriver(disk: disk, options: options, seed: random.next())
-    let recorder = CrashRecord()
-    disk.onChange = { recorder.add($0) }
+    let recorder = CrashPointRecorder()
+    disk.willMutate = { recorder.add($0) }
     driver.onExpectation = { recorder.expectation = $0 }
     do {
       for operation in operations {
@@ -146,82 +146,87 @@ package final class StorageExplorer {
         recorder.expectation = driver.expectation
         recorder.add(disk.state, operation == .close ? .close : .crash)
       }
-      disk.onChange = nil
+      disk.willMutate = nil
       try driver.finish()
     } catch {
       fail(error, image: nil)
       return
     }
-    report.compactionsBehindTruncation += driver.compactionsBehindTruncation
-    for point in recorder.points where point.origin == .close || isTried() {
-      crash(point.state, point.expectation, point.origin)
+    report.compactionsDuringTruncation += driver.compactionsDuringTruncation
+    for point in recorder.points where point.origin == .close || shouldTestCrashPoint() {
+      exploreCrash(point.state, point.expectation, point.origin)
     }
   }
 
   /// Returns `true` with a probability of 1 in `pointsEvery`.
-  private func isTried() -> Bool {
+  private func shouldTestCrashPoint() -> Bool {
     exploration.pointsEvery <= 1 || random.next() % exploration.pointsEvery == 0
   }
 
   /// Recovers and checks the images of one crash point. For a crash during recovery, `original` is
   /// the image that was being recovered.
-  private func crash(
-    _ state: DiskState, _ expectation: Expectation, _ origin: CrashOrigin,
-    during original: DiskImage? = nil
+  private func exploreCrash(
+    _ state: DiskState, _ expectation: RecoveryExpectation, _ origin: CrashOrigin,
+    whileRecovering original: DiskImage? = nil
   ) {
     let isNested = original != nil
     report.crashPoints += 1
     let images = CrashImages(
       state: state, directory: random.next() % 2 == 0 ? .ordered : .weak,
-      garbage: random.next() % 3 == 0, exhaustiveMax: isNested ? 3 : 8)
+      allowsGarbage: random.next() % 3 == 0, exhaustiveMax: isNested ? 3 : 8)
     var remaining = isNested ? min(24, exploration.imagesPerPoint) : exploration.imagesPerPoint
     var generator = random.split()
     func shouldStop(afterChecking image: DiskImage) -> Bool {
       guard remaining > 0, report.failures.count < 5 else { return true }
-      guard report.digests.insert(image.hash).inserted else { return false }
+      guard report.imageHashes.insert(image.hash).inserted else { return false }
       remaining -= 1
-      for outcome in image.fates { report.fates[outcome, default: 0] += 1 }
-      if isNested { report.statesInRecovery += 1 }
+      for outcome in image.outcomes { report.crashOutcomes[outcome, default: 0] += 1 }
+      if isNested { report.imagesDuringRecovery += 1 }
       var image = image
       // Garbage from the first crash may still be on disk.
       image.hasGarbage = image.hasGarbage || original?.hasGarbage == true
       recover(image, expectation, origin)
       return remaining == 0
     }
-    guard exploration.drawsImages else {
+    guard exploration.samplesImages else {
       return images.forEach(using: &generator) { !shouldStop(afterChecking: $0) }
     }
     // Limit the attempts, because samples can repeat and a crash point may have only one image.
-    for _ in 0..<2 * remaining where shouldStop(afterChecking: images.draw(using: &generator)) { break }
+    for _ in 0..<2 * remaining
+    where shouldStop(afterChecking: images.randomImage(using: &generator)) { break }
   }
 
-  private func recover(_ image: DiskImage, _ expectation: Expectation, _ origin: CrashOrigin) {
+  private func recover(
+    _ image: DiskImage, _ expectation: RecoveryExpectation, _ origin: CrashOrigin
+  ) {
     let disk = SimulatedDisk(image.state)
     var recoveryStates: [DiskState] = []
     let crashesAgain =
       origin != .recovery && random.next() % exploration.recoveryCrashEvery == 0
-    if crashesAgain { disk.onChange = { recoveryStates.append($0) } }
+    if crashesAgain { disk.willMutate = { recoveryStates.append($0) } }
     do {
       let recovered = try RecoveredImage.open(disk, options: options, seed: random.next())
-      disk.onChange = nil
+      disk.willMutate = nil
       for finding in recovered.plan.findings {
         report.verdicts[finding.verdict.rawValue, default: 0] += 1
       }
       if recovered.plan.findings.isEmpty { report.verdicts["A", default: 0] += 1 }
       try recovered.check(expectation, hasGarbage: image.hasGarbage)
-      try show(image, recovered, on: disk, origin)
+      try notifyVisitor(image, recovered, on: disk, origin)
       if random.next() % exploration.continueEvery == 0 {
-        try goOn(disk, recovered)
+        try checkWritable(disk, recovered)
       }
       // Recovery may truncate unacknowledged entries along with garbage, so check the second crash
       // against the original expectation.
-      for state in recoveryStates where isTried() { crash(state, expectation, .recovery, during: image) }
+      for state in recoveryStates where shouldTestCrashPoint() {
+        exploreCrash(state, expectation, .recovery, whileRecovering: image)
+      }
     } catch {
       fail(error, image: image)
     }
   }
 
-  private func show(
+  private func notifyVisitor(
     _ image: DiskImage, _ recovered: RecoveredImage, on disk: SimulatedDisk, _ origin: CrashOrigin
   ) throws(SimulationFailure) {
     guard let visitor, visitor.wants(origin) else { return }
@@ -232,7 +237,9 @@ package final class StorageExplorer {
   }
 
   /// Checks that a recovered log accepts appends and retains them across restarts.
-  private func goOn(_ disk: SimulatedDisk, _ recovered: RecoveredImage) throws(SimulationFailure) {
+  private func checkWritable(_ disk: SimulatedDisk, _ recovered: RecoveredImage)
+    throws(SimulationFailure)
+  {
     let driver = StorageDriver(disk: disk, options: options, seed: random.next())
     driver.expect(recovered.model, recovered.hardState)
     for operation in [StorageOperation.append, .large, .kill, .append] {
@@ -241,7 +248,7 @@ package final class StorageExplorer {
     try driver.finish()
   }
 
-  func drawSeed() -> UInt64 { random.next() }
+  func nextRandom() -> UInt64 { random.next() }
 
   private func fail(_ failure: SimulationFailure, image: DiskImage?) {
     let files = image?.files.map { "\($0.name):\($0.content.count)" }.joined(separator: " ") ?? ""
@@ -274,6 +281,6 @@ extension StorageExplorer {
     let count = 4 + Int(random.next() % 9)
     let chosen = (0..<count).map { _ in candidates[Int(random.next() % UInt64(candidates.count))] }
     guard exploration.burstEvery > 0 else { return chosen }
-    return chosen.map { bursts.next() % exploration.burstEvery == 0 ? .burst : $0 }
+    return chosen.map { burstRandom.next() % exploration.burstEvery == 0 ? .burst : $0 }
   }
 }

@@ -26,8 +26,8 @@ struct Diff: InspectCommand {
   var json = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    var left = try IdentityCursor(Inspection(a).readable())
-    var right = try IdentityCursor(Inspection(b).readable())
+    var left = try FingerprintCursor(Inspection(a).requireReadable())
+    var right = try FingerprintCursor(Inspection(b).requireReadable())
     let first = max(left.firstIndex, right.firstIndex)
     let last = min(left.lastIndex, right.lastIndex)
     var report = DiffReport(asJSON: json)
@@ -37,7 +37,8 @@ struct Diff: InspectCommand {
   }
 
   private func compare(
-    _ left: inout IdentityCursor, _ right: inout IdentityCursor, _ range: ClosedRange<LogIndex>,
+    _ left: inout FingerprintCursor, _ right: inout FingerprintCursor,
+    _ range: ClosedRange<LogIndex>,
     _ report: inout DiffReport, to output: inout Output
   ) throws {
     let progress = ProgressLine("comparing")
@@ -47,14 +48,14 @@ struct Diff: InspectCommand {
       var through = index
       switch (a, b) {
       case (.entry(let a), .entry(let b)):
-        if a != b { try report.differ(index, a, b, to: &output) }
+        if a != b { try report.addMismatch(index, a, b, to: &output) }
       case (.unreadable(let end), .entry), (.entry, .unreadable(let end)):
         let isLeft = if case .unreadable = a { true } else { false }
         through = min(end, range.upperBound)
-        try report.unreadable(index...through, isLeft ? ["A"] : ["B"], to: &output)
+        try report.addUnreadable(index...through, isLeft ? ["A"] : ["B"], to: &output)
       case (.unreadable(let a), .unreadable(let b)):
         through = min(a, b, range.upperBound)
-        try report.unreadable(index...through, ["A", "B"], to: &output)
+        try report.addUnreadable(index...through, ["A", "B"], to: &output)
       }
       if index & 0xFFF == 0 {
         progress.show(Int(clamping: index - range.lowerBound), of: Int(clamping: range.count))
@@ -69,41 +70,41 @@ struct Diff: InspectCommand {
 private struct DiffReport {
   /// The number of entries that differ or are unreadable in either log.
   private(set) var differences: UInt64 = 0
-  private var shown = 0
+  private var reportCount = 0
   private let asJSON: Bool
 
-  private static let shownMax = 20
+  private static let reportsMax = 20
   private static let format = "walinspect.diff/1"
 
   init(asJSON: Bool) { self.asJSON = asJSON }
 
   /// Counts a difference that spans `count` entries and returns whether to print it.
-  private mutating func isShown(_ count: UInt64) -> Bool {
+  private mutating func countDifference(_ count: UInt64) -> Bool {
     differences += count
-    shown += 1
-    return shown <= Self.shownMax
+    reportCount += 1
+    return reportCount <= Self.reportsMax
   }
 
-  mutating func differ(
-    _ index: LogIndex, _ a: EntryIdentity, _ b: EntryIdentity, to output: inout Output
+  mutating func addMismatch(
+    _ index: LogIndex, _ a: EntryFingerprint, _ b: EntryFingerprint, to output: inout Output
   ) throws {
-    guard isShown(1) else { return }
+    guard countDifference(1) else { return }
     if asJSON {
       var json = JSONWriter(format: Self.format)
       json.field("type", "difference")
       json.field("index", index)
-      json.object("a") { $0.identity(a) }
-      json.object("b") { $0.identity(b) }
+      json.object("a") { $0.fingerprint(a) }
+      json.object("b") { $0.fingerprint(b) }
       try output.line(json)
     } else {
-      try output.line("entry \(index): A has \(a.words), B has \(b.words)")
+      try output.line("entry \(index): A has \(a.summary), B has \(b.summary)")
     }
   }
 
-  mutating func unreadable(
+  mutating func addUnreadable(
     _ range: ClosedRange<LogIndex>, _ logs: [String], to output: inout Output
   ) throws {
-    guard isShown(range.upperBound - range.lowerBound + 1) else { return }
+    guard countDifference(range.upperBound - range.lowerBound + 1) else { return }
     if asJSON {
       var json = JSONWriter(format: Self.format)
       json.field("type", "unreadable")
@@ -117,7 +118,7 @@ private struct DiffReport {
     }
   }
 
-  func finish(_ a: IdentityCursor, _ b: IdentityCursor, to output: inout Output) throws {
+  func finish(_ a: FingerprintCursor, _ b: FingerprintCursor, to output: inout Output) throws {
     let first = max(a.firstIndex, b.firstIndex)
     let last = min(a.lastIndex, b.lastIndex)
     if asJSON {
@@ -131,7 +132,7 @@ private struct DiffReport {
       try output.line(json)
       return
     }
-    if shown > Self.shownMax { try output.line("... further differences omitted") }
+    if reportCount > Self.reportsMax { try output.line("... further differences omitted") }
     let ranges =
       "A holds \(TextFormat.indices(a.firstIndex, a.lastIndex)), "
       + "B holds \(TextFormat.indices(b.firstIndex, b.lastIndex))"
@@ -146,21 +147,21 @@ private struct DiffReport {
   }
 }
 
-extension EntryIdentity {
-  fileprivate var words: String {
+extension EntryFingerprint {
+  fileprivate var summary: String {
     "term \(term), \(kind), \(TextFormat.count(length, "byte", "bytes")), crc \(Hex.string(checksum))"
   }
 }
 
 extension JSONWriter {
-  fileprivate mutating func identity(_ fingerprint: EntryIdentity) {
+  fileprivate mutating func fingerprint(_ fingerprint: EntryFingerprint) {
     field("term", fingerprint.term)
     field("kind", fingerprint.kind.description)
     field("length", fingerprint.length)
     checksum("crc", fingerprint.checksum)
   }
 
-  fileprivate mutating func range(_ cursor: IdentityCursor) {
+  fileprivate mutating func range(_ cursor: FingerprintCursor) {
     field("firstIndex", cursor.firstIndex)
     field("lastIndex", cursor.lastIndex)
   }

@@ -14,20 +14,20 @@ struct Dump: InspectCommand {
       "compacted" or "not in the log".
       """)
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
   @OptionGroup var range: RangeOptions
 
   @Flag(help: "Print payloads as escaped text, or as base64 with --json.")
   var payload = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection = try Inspection(subject.path).readable()
+    let inspection = try Inspection(options.path).requireReadable()
     let progress = ProgressLine("dumping")
     var done = 0
     let total = inspection.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }
-    for segment in inspection.segments where mayHold(segment) {
+    for segment in inspection.segments where mayOverlapRange(segment) {
       var printer = SegmentPrinter(
-        segment, in: inspection, range: range, withPayload: payload, asJSON: subject.json)
+        segment, in: inspection, range: range, withPayload: payload, asJSON: options.json)
       // If the dump goes to a terminal, the output itself shows the progress.
       try printer.print(to: &output) { offset in
         if !Terminal.output.isTerminal { progress.show(done + offset, of: total) }
@@ -38,7 +38,7 @@ struct Dump: InspectCommand {
   }
 
   /// Returns whether the segment may contain entries in the requested range.
-  private func mayHold(_ segment: SegmentEvidence) -> Bool {
+  private func mayOverlapRange(_ segment: SegmentEvidence) -> Bool {
     let indices = range.indices
     if segment.record.firstIndex > indices.upperBound { return false }
     // Only an unsealed file can contain frames after its recorded end.
@@ -56,11 +56,11 @@ private struct SegmentPrinter {
   private let withPayload: Bool
   private let asJSON: Bool
   /// The batches in this file that are part of the log, keyed by offset.
-  private var log: [Int: BatchLocation] = [:]
+  private var logBatches: [Int: BatchLocation] = [:]
   /// The ordinal that the next frame should have.
-  private var ordinal: UInt32 = 1
+  private var expectedOrdinal: UInt32 = 1
   /// The checksum that the next frame should chain to.
-  private var chain: UInt32
+  private var previousChecksum: UInt32
 
   private static let format = "walinspect.dump/1"
 
@@ -74,13 +74,13 @@ private struct SegmentPrinter {
     self.withPayload = withPayload
     self.asJSON = asJSON
     name = inspection.fileName(segment.record)
-    chain = segment.record.headerChecksum
+    previousChecksum = segment.record.headerChecksum
   }
 
   mutating func print(to output: inout Output, progress: (Int) -> Void) throws {
     guard let manifest = inspection.manifest else { return }
     guard segment.fileBytes != nil, !segment.isUnopenable,
-      segment.header == .valid || segment.header == .damaged
+      segment.header == .valid || segment.header == .corrupt
     else {
       try printUnreadable(to: &output)
       return
@@ -88,16 +88,16 @@ private struct SegmentPrinter {
     let header = segment.record.header(group: manifest.group)
     let file = try inspection.directory.open(segment.record.fileName, .read)
     let batches = try segment.batches(in: file, header: header)
-    log = Dictionary(batches.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
+    logBatches = Dictionary(batches.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
     try print(header, to: &output)
-    var regions = try FrameWalk(file, header: header)
+    var regions = try RegionIterator(file, header: header)
     while let region = try regions.next() {
       switch region {
       case .frame(let frame, let body, let offset):
         try print(frame, body, at: offset, to: &output)
         progress(offset)
       case .footer(let byteRange): try print("footer", byteRange, to: &output)
-      case .damage(let byteRange): try print("corrupt", byteRange, to: &output)
+      case .corrupt(let byteRange): try print("corrupt", byteRange, to: &output)
       case .zeros(let byteRange): try print("zeros", byteRange, to: &output)
       }
     }
@@ -105,7 +105,7 @@ private struct SegmentPrinter {
 
   // MARK: Regions
 
-  private func begin(_ type: String, _ offset: Int) -> JSONWriter {
+  private func makeRecord(_ type: String, _ offset: Int) -> JSONWriter {
     var json = JSONWriter(format: Self.format)
     json.field("type", type)
     json.field("file", name)
@@ -118,7 +118,7 @@ private struct SegmentPrinter {
     let detail =
       openError ?? (segment.fileBytes == nil ? "the file is missing" : segment.headerDetail)
     if asJSON {
-      var json = begin("unreadable", 0)
+      var json = makeRecord("unreadable", 0)
       json.field("firstIndex", segment.record.firstIndex)
       json.field("lastIndex", segment.record.end?.index)
       json.field("detail", detail)
@@ -130,7 +130,7 @@ private struct SegmentPrinter {
 
   private func print(_ header: SegmentHeader, to output: inout Output) throws {
     if asJSON {
-      var json = begin("header", 0)
+      var json = makeRecord("header", 0)
       json.field("group", header.group.description)
       json.field("uid", header.uid.description)
       json.field("purpose", "\(header.purpose)")
@@ -144,7 +144,7 @@ private struct SegmentPrinter {
     }
     let state = segment.header == .valid ? "" : "; corrupt header: \(segment.headerDetail)"
     try output.line(
-      Terminal.output.paint(TextFormat.escaped(name), .heading)
+      Terminal.output.styled(TextFormat.escaped(name), .heading)
         + ": first index \(header.firstIndex), previous term \(header.previousTerm), "
         + "\(header.purpose), uid \(header.uid), group \(header.group), "
         + "crc \(Hex.string(header.checksum))\(state)")
@@ -154,13 +154,13 @@ private struct SegmentPrinter {
   private func print(_ type: String, _ byteRange: Range<Int>, to output: inout Output) throws {
     guard !range.isLimited else { return }
     if asJSON {
-      var json = begin(type, byteRange.lowerBound)
+      var json = makeRecord(type, byteRange.lowerBound)
       json.field("bytes", byteRange.count)
       try output.line(json)
     } else {
-      let tone: Tone = type == "corrupt" ? .bad : .faint
+      let tone: TextStyle = type == "corrupt" ? .bad : .faint
       try output.line(
-        "@\(byteRange.lowerBound) " + Terminal.output.paint(type, tone)
+        "@\(byteRange.lowerBound) " + Terminal.output.styled(type, tone)
           + ": \(TextFormat.count(byteRange.count, "byte", "bytes"))")
     }
   }
@@ -168,9 +168,9 @@ private struct SegmentPrinter {
   private mutating func print(
     _ frame: Frame, _ body: SegmentReader.Body, at offset: Int, to output: inout Output
   ) throws {
-    let isInOrder = frame.ordinal == ordinal && frame.previousChecksum == chain
-    ordinal = frame.ordinal &+ 1
-    chain = frame.checksum
+    let isInOrder = frame.ordinal == expectedOrdinal && frame.previousChecksum == previousChecksum
+    expectedOrdinal = frame.ordinal &+ 1
+    previousChecksum = frame.checksum
     let (header, rows, error) = parts(of: body)
     if range.isLimited {
       guard let header, header.indices.overlaps(range.indices) else { return }
@@ -190,7 +190,7 @@ private struct SegmentPrinter {
     switch body {
     case .none: (nil, [], nil)
     case .batch(let batch, let rows): (batch.header, rows, nil)
-    case .damaged(let header, let rows, let error): (header, rows, error)
+    case .corrupt(let header, let rows, let error): (header, rows, error)
     }
   }
 
@@ -198,7 +198,7 @@ private struct SegmentPrinter {
     _ frame: Frame, _ header: BatchHeader?, at offset: Int, _ isInOrder: Bool,
     _ error: FormatError?, to output: inout Output
   ) throws {
-    var json = begin("frame", offset)
+    var json = makeRecord("frame", offset)
     json.field("bytes", frame.extent)
     json.field("ordinal", frame.ordinal)
     json.field("kind", frame.kind.name)
@@ -235,8 +235,8 @@ private struct SegmentPrinter {
     if frame.skip > 0 { line += ", skips \(frame.skip)" }
     line += ", crc \(Hex.string(frame.checksum))"
     let terminal = Terminal.output
-    if !isInOrder { line += terminal.paint(", not chained to the previous frame", .warning) }
-    if let error { line += terminal.paint(", corrupt: \(error.message)", .bad) }
+    if !isInOrder { line += terminal.styled(", not chained to the previous frame", .warning) }
+    if let error { line += terminal.styled(", corrupt: \(error.message)", .bad) }
     try output.line(line)
   }
 
@@ -250,11 +250,11 @@ private struct SegmentPrinter {
     if withPayload, case .batch(let batch, _) = body, let entries = try? batch.entries() {
       for entry in entries { payloads[entry.index] = entry.payload }
     }
-    let location = log[offset]
+    let location = logBatches[offset]
     for (i, row) in rows.enumerated() {
       let index = header.firstIndex + LogIndex(i)
       guard range.indices.contains(index) else { continue }
-      let status = place(of: index, location)
+      let status = entryStatus(of: index, location)
       let payload = payloads[index]
       if asJSON {
         var json = JSONWriter(format: Self.format)
@@ -266,7 +266,7 @@ private struct SegmentPrinter {
         json.checksum("crc", row.checksum)
         json.field("status", status.rawValue)
         if withPayload {
-          if let payload { json.base64("payload", payload) } else { json.noPayload() }
+          if let payload { json.base64("payload", payload) } else { json.nullPayload() }
         }
         try output.line(json)
       } else {
@@ -276,12 +276,12 @@ private struct SegmentPrinter {
   }
 
   private func text(
-    _ row: BatchRow, _ index: LogIndex, _ status: Place, _ payload: Bytes?
+    _ row: BatchRow, _ index: LogIndex, _ status: EntryStatus, _ payload: Bytes?
   ) -> String {
     var line =
       "  entry \(index): term \(row.term), \(row.kind), "
       + "\(TextFormat.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
-    if status != .log { line += Terminal.output.paint(", \(status.words)", .warning) }
+    if status != .live { line += Terminal.output.styled(", \(status.label)", .warning) }
     if withPayload {
       line += payload.map { " \"\(TextFormat.escaped($0))\"" } ?? ", payload not readable"
     }
@@ -289,29 +289,29 @@ private struct SegmentPrinter {
   }
 
   /// Whether a stored entry is still part of the log.
-  private enum Place: String {
-    case log, compacted, dropped
+  private enum EntryStatus: String {
+    case live, compacted, dropped
 
-    var words: String {
+    var label: String {
       switch self {
-      case .log: "in the log"
+      case .live: "in the log"
       case .compacted: "compacted"
       case .dropped: "not in the log"
       }
     }
   }
 
-  private func place(of index: LogIndex, _ location: BatchLocation?) -> Place {
+  private func entryStatus(of index: LogIndex, _ location: BatchLocation?) -> EntryStatus {
     guard let location, index >= location.firstIndex, index <= location.lastIndex,
       index <= segment.record.end?.index ?? .max
     else { return .dropped }
-    return index < inspection.manifest?.firstIndex ?? 1 ? .compacted : .log
+    return index < inspection.manifest?.firstIndex ?? 1 ? .compacted : .live
   }
 }
 
 extension JSONWriter {
   /// Writes a null payload for an unreadable entry.
-  fileprivate mutating func noPayload() { field("payload", String?.none) }
+  fileprivate mutating func nullPayload() { field("payload", String?.none) }
 }
 
 extension FrameKind {

@@ -8,12 +8,12 @@ struct Explain: InspectCommand {
     abstract: "Shows the location, evidence, affected entries and recovery action of each finding."
   )
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection = try Inspection(subject.path, depth: .everything, label: "reading")
+    let inspection = try Inspection(options.path, depth: .full, label: "reading")
     let snapshots = inspection.snapshots(isDeep: true)
-    if subject.json {
+    if options.json {
       for finding in inspection.findings {
         try output.line(FindingReport(finding, in: inspection).json(format: Self.format))
       }
@@ -55,14 +55,15 @@ struct Explain: InspectCommand {
 
   /// Suggests the next step if there are findings that recovery cannot resolve.
   private static func advice(_ inspection: Inspection) -> String {
-    let blocking = inspection.findings.filter(\.verdict.refusesOpening)
+    let blocking = inspection.findings.filter(\.verdict.preventsOpen)
     if blocking.isEmpty { return "" }
     if inspection.isDetached {
       return "; run `walinspect salvage \(inspection.path) --to FILE` to save the readable entries"
     }
     // Repair cannot resolve I/O errors or files from a newer version or another cluster.
     let isRepairable = blocking.contains { $0.verdict.severity < .refused }
-    return (inspection.isRefused ? "; the log cannot be opened" : "; the log can still be opened")
+    return
+      (inspection.refusesToOpen ? "; the log cannot be opened" : "; the log can still be opened")
       + (isRepairable ? "; run `walinspect repair \(inspection.path)` to see a repair plan" : "")
   }
 
@@ -72,10 +73,10 @@ struct Explain: InspectCommand {
     let unusable = snapshots.filter { $0.fault != nil }
     var json = JSONWriter(format: Self.format)
     json.field("type", "summary")
-    json.field("path", subject.path)
+    json.field("path", options.path)
     json.field("findings", inspection.findings.count + unusable.count)
     json.field("isLive", inspection.isLive)
-    json.field("opens", !inspection.isRefused && unusable.allSatisfy { $0.spare != nil })
+    json.field("opens", !inspection.refusesToOpen && unusable.allSatisfy { $0.fallback != nil })
     return json
   }
 }

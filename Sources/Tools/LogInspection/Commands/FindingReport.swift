@@ -5,16 +5,16 @@ import RaftLogToolSupport
 /// Formats a finding and its evidence as text or JSON.
 struct FindingReport {
   private let finding: Finding
-  private let refusesOpening: Bool
+  private let preventsOpen: Bool
 
   init(_ finding: Finding, in inspection: Inspection) {
     self.finding = finding
-    refusesOpening = inspection.refusesOpening(finding)
+    preventsOpen = inspection.preventsOpen(finding)
   }
 
   /// Describes how recovery handles the finding.
   private var action: String {
-    guard finding.verdict.refusesOpening, !refusesOpening else { return finding.verdict.action }
+    guard finding.verdict.preventsOpen, !preventsOpen else { return finding.verdict.action }
     return "the log opens because recovery does not check this range, but reading these entries "
       + "fails; run `walinspect repair` to see a repair plan"
   }
@@ -24,8 +24,8 @@ struct FindingReport {
     json.field("type", "finding")
     json.field("row", finding.verdict.rawValue)
     json.field("title", finding.verdict.title)
-    json.field("severity", ExitStatus(finding.severity).word)
-    json.field("preventsOpen", refusesOpening)
+    json.field("severity", ExitStatus(finding.severity).label)
+    json.field("preventsOpen", preventsOpen)
     json.field("file", finding.file)
     // A finding about the entire file is reported at offset 0.
     json.field("offset", finding.offset ?? 0)
@@ -39,11 +39,11 @@ struct FindingReport {
         json.field("bytes", range.count)
       }
       json.field("error", "\(failure.error)")
-      json.field("errno", failure.error.number)
+      json.field("errno", failure.error.errorNumber)
     }
     json.object("evidence") { json in
       json.field("kind", finding.evidence.kind)
-      for fact in finding.evidence.facts { json.field(fact.name, fact.value) }
+      for fact in finding.evidence.fields { json.field(fact.name, fact.value) }
     }
     return json
   }
@@ -51,13 +51,13 @@ struct FindingReport {
   /// Returns the text report: the verdict, location, evidence, severity and recovery action.
   func lines(on terminal: Terminal) -> [String] {
     let verdict = finding.verdict
-    let tone: Tone = finding.severity >= .damaged ? .bad : .warning
-    var lines = [terminal.paint("@\(verdict.rawValue) \(verdict.title)", tone)]
+    let tone: TextStyle = finding.severity >= .corrupt ? .bad : .warning
+    var lines = [terminal.styled("@\(verdict.rawValue) \(verdict.title)", tone)]
     func add(_ name: String, _ text: String) {
       lines += Self.wrapped(name, text, width: terminal.width)
     }
-    add("file", TextFormat.escaped(finding.file) + place)
-    add("affects", concerns)
+    add("file", TextFormat.escaped(finding.file) + offsetSuffix)
+    add("affects", affectedData)
     if !finding.detail.isEmpty { add("detail", TextFormat.escaped(finding.detail)) }
     if let failure = finding.failure {
       for range in failure.unreadable {
@@ -66,17 +66,17 @@ struct FindingReport {
       }
       add("error", TextFormat.escaped("\(failure.error)"))
     }
-    for (i, fact) in finding.evidence.facts.enumerated() {
+    for (i, fact) in finding.evidence.fields.enumerated() {
       let name = i == 0 ? "evidence" : ""
       let value = "(\(fact.name): \(fact.value))"
       // Wrap before coloring so that escape sequences do not count toward the line width.
-      let rows = Self.wrapped(name, "\(fact.words) \(value)", width: terminal.width)
+      let rows = Self.wrapped(name, "\(fact.explanation) \(value)", width: terminal.width)
       lines += rows.map { row in
         guard row.hasSuffix(value) else { return row }
-        return String(row.dropLast(value.count)) + terminal.paint(value, .faint)
+        return String(row.dropLast(value.count)) + terminal.styled(value, .faint)
       }
     }
-    add("severity", ExitStatus(finding.severity).word)
+    add("severity", ExitStatus(finding.severity).label)
     add("recovery", action)
     return lines
   }
@@ -89,11 +89,11 @@ struct FindingReport {
     }
   }
 
-  private var place: String { finding.offset.map { ", byte \($0)" } ?? ", entire file" }
+  private var offsetSuffix: String { finding.offset.map { ", byte \($0)" } ?? ", entire file" }
 
   /// Describes the affected data, as an index range if one is known.
-  private var concerns: String {
-    if let indices = finding.indices { return indices }
+  private var affectedData: String {
+    if let indices = finding.rangeDescription { return indices }
     switch finding.verdict {
     case .corruptManifest, .manifestLost: return "metadata stored only in the manifest"
     case .unsupported, .foreign: return "unknown; the contents were not read"

@@ -12,7 +12,7 @@ struct Follow: InspectCommand {
       --from, output starts after the current last entry.
       """)
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
 
   @Option(help: "The first index to print.")
   var from: UInt64?
@@ -22,23 +22,23 @@ struct Follow: InspectCommand {
   }
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection = try Inspection(subject.path)
+    let inspection = try Inspection(options.path)
     let view = try inspection.view()
     if let from, from < view.firstIndex {
-      throw Failure(
+      throw CommandFailure(
         .noLog,
-        "\(subject.path): entry \(from) was compacted; the first index is \(view.firstIndex)")
+        "\(options.path): entry \(from) was compacted; the first index is \(view.firstIndex)")
     }
-    for finding in inspection.findings where finding.severity >= .damaged {
-      Output.complain(
-        "\(subject.path): \(finding); run `walinspect explain \(subject.path)` for details")
+    for finding in inspection.findings where finding.severity >= .corrupt {
+      Output.printDiagnostic(
+        "\(options.path): \(finding); run `walinspect explain \(options.path)` for details")
     }
-    var stream = EntryStream(
+    var stream = EntryPoller(
       inspection.directory, from: from ?? view.lastIndex + 1, last: view.lastIndex,
-      tell: Output.complain)
+      onWarning: Output.printDiagnostic)
     try stream.run(
-      settled: { try output.flush() },
-      pass: { entries in
+      afterPoll: { try output.flush() },
+      onEntries: { entries in
         for entry in entries { try print(entry, to: &output) }
         return true
       })
@@ -46,7 +46,7 @@ struct Follow: InspectCommand {
   }
 
   private func print(_ entry: Entry, to output: inout Output) throws {
-    if subject.json {
+    if options.json {
       try output.line(JSONWriter(format: "walinspect.follow/1", entry: entry))
     } else {
       try output.line(

@@ -2,7 +2,7 @@ import ArgumentParser
 import RaftLogToolSupport
 
 /// The arguments shared by all commands that operate on one log.
-struct SubjectOptions: ParsableArguments {
+struct CommonOptions: ParsableArguments {
   @Argument(help: "A log directory or a single segment file.")
   var path: String
 
@@ -28,14 +28,14 @@ extension InspectCommand {
     do {
       status = try inspect(&output)
       try output.flush()
-    } catch let error as OutputError where error.isAbandoned {
-      Program.endAbandoned()
+    } catch let error as OutputError where error.isBrokenPipe {
+      Program.terminateOnBrokenPipe()
     } catch {
-      let failure = Failure(error)
+      let failure = CommandFailure(error)
       // The partial output is still valid. Ignore a flush error so that it does not mask the
       // original failure.
       try? output.flush()
-      Output.complain(failure.message)
+      Output.printDiagnostic(failure.message)
       throw ExitCode(failure.status)
     }
     if status != .clean { throw ExitCode(status) }

@@ -18,35 +18,35 @@ struct List: InspectCommand {
       after a crash), corrupt, missing.
       """)
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
 
   @Flag(help: "Check every byte, including the contents of sealed segments.")
   var deep = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection = try Inspection(subject.path, depth: deep ? .everything : .batchIndexes)
-    let segments = try inspection.shown.summaries()
-    let files = try inspection.otherFiles()
-    inspection.sayRebuilt()
-    if subject.json {
+    let inspection = try Inspection(options.path, depth: deep ? .full : .batchIndexes)
+    let segments = try inspection.effective.summaries()
+    let files = try inspection.auxiliaryFiles()
+    inspection.warnIfReconstructed()
+    if options.json {
       for segment in segments { try output.line(Self.json(segment)) }
       for file in files { try output.line(Self.json(file)) }
     } else {
       try FileTable(segments, files, on: .output).print(to: &output)
-      try Self.printReach(inspection.shown.unreadSegments, to: &output)
+      try Self.printScanCoverage(inspection.effective.unscannedSegmentCount, to: &output)
     }
     return .clean
   }
 
   /// Prints the number of segments that were not fully checked.
-  private static func printReach(_ unread: Int, to output: inout Output) throws {
+  private static func printScanCoverage(_ unread: Int, to output: inout Output) throws {
     guard unread > 0 else { return }
     let terminal = Terminal.output
     let text =
       TextFormat.count(unread, "segment", "segments")
       + " checked by header and footer only; use --deep for a full check"
     for line in TextFormat.wrapped(text, width: terminal.width) {
-      try output.line(terminal.paint(line, .faint))
+      try output.line(terminal.styled(line, .faint))
     }
   }
 
@@ -59,17 +59,17 @@ struct List: InspectCommand {
     json.field("state", segment.state.rawValue)
     json.field("firstIndex", segment.firstIndex)
     json.field("lastIndex", segment.lastIndex)
-    json.field("batches", segment.batches)
+    json.field("batches", segment.batchCount)
     json.field("bytes", segment.fileBytes)
-    json.field("isScanned", segment.isRead)
-    json.objects("extents", segment.strip.stretches) { json, extent in
-      json.field("kind", extent.use.name)
+    json.field("isScanned", segment.isScanned)
+    json.objects("extents", segment.extentMap.extents) { json, extent in
+      json.field("kind", extent.kind.name)
       json.field("bytes", extent.bytes)
     }
     return json
   }
 
-  private static func json(_ file: OtherFile) -> JSONWriter {
+  private static func json(_ file: AuxiliaryFile) -> JSONWriter {
     var json = JSONWriter(format: format)
     json.field("type", file.kind.rawValue)
     json.field("file", file.name)
@@ -86,11 +86,11 @@ struct List: InspectCommand {
 private struct FileTable {
   private let terminal: Terminal
   private let segments: [SegmentSummary]
-  private let files: [OtherFile]
+  private let files: [AuxiliaryFile]
   private let rows: [[String]]
   private let widths: [Int]
   /// The number of table columns that fit, or 0 to use the stacked layout.
-  private let columns: Int
+  private let columnCount: Int
 
   private static let heading = ["FILE", "BYTES", "STATE", "ENTRIES", "BATCHES"]
   /// Whether each column is numeric and therefore right-aligned.
@@ -104,28 +104,30 @@ private struct FileTable {
   /// The minimum width for a note. If less space remains, the note is printed below the file name.
   private static let noteWidthMin = 16
 
-  init(_ segments: [SegmentSummary], _ files: [OtherFile], on terminal: Terminal) {
+  init(_ segments: [SegmentSummary], _ files: [AuxiliaryFile], on terminal: Terminal) {
     self.terminal = terminal
     self.segments = segments
     self.files = files
     let rows = segments.map(Self.row)
-    let names = files.map { TextFormat.escaped($0.name).columns }.filter { $0 <= Self.nameWidthMax }
+    let names = files.map { TextFormat.escaped($0.name).displayWidth }.filter {
+      $0 <= Self.nameWidthMax
+    }
     let sizes = files.map { TextFormat.bytes($0.bytes).count }
     let widths = (0..<Self.heading.count).map { column in
       let others = column == 0 ? names : column == 1 ? sizes : []
-      let cells = ([Self.heading] + rows).map { $0[column].columns }
+      let cells = ([Self.heading] + rows).map { $0[column].displayWidth }
       return (cells + others).max() ?? 0
     }
     self.rows = rows
     self.widths = widths
     let fitting = [Self.heading.count, Self.columnsMin].first {
-      Self.taken(widths, $0) <= terminal.width
+      Self.tableWidth(widths, $0) <= terminal.width
     }
-    columns = fitting ?? 0
+    columnCount = fitting ?? 0
   }
 
   /// Returns the display width of the first `count` columns, including separators.
-  private static func taken(_ widths: [Int], _ count: Int) -> Int {
+  private static func tableWidth(_ widths: [Int], _ count: Int) -> Int {
     widths.prefix(count).reduce(0, +) + 2 * (count - 1)
   }
 
@@ -135,25 +137,26 @@ private struct FileTable {
       segment.fileBytes.map(TextFormat.bytes) ?? "-",
       segment.state.rawValue,
       TextFormat.indices(segment.firstIndex, segment.lastIndex),
-      segment.batches.map { TextFormat.count($0) } ?? "?",
+      segment.batchCount.map { TextFormat.count($0) } ?? "?",
     ]
   }
 
   func print(to output: inout Output) throws {
-    let inlineWidth = columns == 0 ? 0 : terminal.width - Self.taken(widths, columns) - 3
+    let inlineWidth =
+      columnCount == 0 ? 0 : terminal.width - Self.tableWidth(widths, columnCount) - 3
     let isBarInline = inlineWidth >= Self.barWidthMin
     let barWidthMax = isBarInline ? inlineWidth : terminal.width - 3
-    let largest = segments.map(\.strip.bytes).max() ?? 0
-    if columns > 0 {
-      let heading = (0..<columns).map { cell(Self.heading, $0) }
+    let largest = segments.map(\.extentMap.bytes).max() ?? 0
+    if columnCount > 0 {
+      let heading = (0..<columnCount).map { cell(Self.heading, $0) }
       let line = heading.joined(separator: "  ").withoutTrailingSpaces
-      try output.line(terminal.paint(line, .heading))
+      try output.line(terminal.styled(line, .heading))
     }
     for (row, segment) in zip(rows, segments) {
-      let width = Self.barWidth(segment.strip.bytes, of: largest, room: barWidthMax)
-      let bar = terminal.picture(segment.strip.cells(width))
-      if columns == 0 {
-        try printBelow(row[0], Self.words(segment), Self.tone(segment.state), to: &output)
+      let width = Self.barWidth(segment.extentMap.bytes, of: largest, widthMax: barWidthMax)
+      let bar = terminal.bar(segment.extentMap.cells(width))
+      if columnCount == 0 {
+        try printStacked(row[0], Self.describe(segment), Self.tone(segment.state), to: &output)
       } else {
         let text = text(row, Self.tone(segment.state))
         try output.line(isBarInline ? text + "  " + bar : text.withoutTrailingSpaces)
@@ -161,7 +164,7 @@ private struct FileTable {
       if !isBarInline, !bar.isEmpty { try output.line("  " + bar) }
     }
     for file in files { try print(file, to: &output) }
-    let kinds = Set(segments.flatMap { $0.strip.stretches.map(\.use) })
+    let kinds = Set(segments.flatMap { $0.extentMap.extents.map(\.kind) })
     if !kinds.isEmpty {
       try output.line()
       try output.line(terminal.legend(kinds))
@@ -172,70 +175,71 @@ private struct FileTable {
 
   private func cell(_ row: [String], _ column: Int) -> String {
     Self.numeric[column]
-      ? row[column].leading(widths[column]) : row[column].padded(widths[column])
+      ? row[column].leftPadded(widths[column]) : row[column].padded(widths[column])
   }
 
   /// Formats a row and colors its state column.
-  private func text(_ row: [String], _ tone: Tone) -> String {
-    (0..<columns).map { column in
+  private func text(_ row: [String], _ tone: TextStyle) -> String {
+    (0..<columnCount).map { column in
       let text = cell(row, column)
-      return column == Self.stateColumn ? terminal.paint(text, tone) : text
+      return column == Self.stateColumn ? terminal.styled(text, tone) : text
     }.joined(separator: "  ")
   }
 
-  private static func words(_ segment: SegmentSummary) -> String {
-    let batches = segment.batches.map { ", " + TextFormat.count($0, "batch", "batches") } ?? ""
+  private static func describe(_ segment: SegmentSummary) -> String {
+    let batches = segment.batchCount.map { ", " + TextFormat.count($0, "batch", "batches") } ?? ""
     let entries = RangeFormat.entries(segment.firstIndex, segment.lastIndex)
     return "\(segment.fileBytes.map(TextFormat.bytes) ?? "no file"), \(segment.state.rawValue), "
       + entries + batches
   }
 
   /// Scales a file size to a bar width. A nonempty file gets at least one cell.
-  private static func barWidth(_ bytes: Int, of largest: Int, room: Int) -> Int {
+  private static func barWidth(_ bytes: Int, of largest: Int, widthMax: Int) -> Int {
     guard bytes > 0, largest > 0 else { return 0 }
-    return max(1, Int((Double(bytes) / Double(largest) * Double(room)).rounded()))
+    return max(1, Int((Double(bytes) / Double(largest) * Double(widthMax)).rounded()))
   }
 
   // MARK: Other files
 
-  private func print(_ file: OtherFile, to output: inout Output) throws {
+  private func print(_ file: AuxiliaryFile, to output: inout Output) throws {
     let name = TextFormat.escaped(file.name)
     let bytes = TextFormat.bytes(file.bytes)
     let note = file.note.isEmpty ? "" : ", " + TextFormat.escaped(file.note)
     let details = file.kind.rawValue + note
-    let prefix = name.padded(widths[0]) + "  " + bytes.leading(widths[1]) + "  "
-    let noteWidth = terminal.width - prefix.columns
-    guard columns > 0, noteWidth >= Self.noteWidthMin else {
-      try printBelow(name, "\(bytes), \(details)", Self.tone(file.kind), to: &output)
+    let prefix = name.padded(widths[0]) + "  " + bytes.leftPadded(widths[1]) + "  "
+    let noteWidth = terminal.width - prefix.displayWidth
+    guard columnCount > 0, noteWidth >= Self.noteWidthMin else {
+      try printStacked(name, "\(bytes), \(details)", Self.tone(file.kind), to: &output)
       return
     }
     for (i, line) in TextFormat.wrapped(details, width: noteWidth).enumerated() {
-      let margin = i == 0 ? prefix : String(repeating: " ", count: prefix.columns)
-      try output.line(margin + terminal.paint(line, Self.tone(file.kind)))
+      let margin = i == 0 ? prefix : String(repeating: " ", count: prefix.displayWidth)
+      try output.line(margin + terminal.styled(line, Self.tone(file.kind)))
     }
   }
 
   /// Prints the file name on its own line, followed by indented details.
-  private func printBelow(
-    _ name: String, _ details: String, _ tone: Tone, to output: inout Output
+  private func printStacked(
+    _ name: String, _ details: String, _ tone: TextStyle, to output: inout Output
   ) throws {
     try output.line(name)
     for line in TextFormat.wrapped(details, width: terminal.width - 2) {
-      try output.line("  " + terminal.paint(line, tone))
+      try output.line("  " + terminal.styled(line, tone))
     }
   }
 
-  private static func tone(_ state: SegmentSummary.State) -> Tone {
+  private static func tone(_ state: SegmentSummary.State) -> TextStyle {
     switch state {
     case .active, .sealed, .ended: .plain
     case .cut: .warning
-    case .damaged, .missing: .bad
+    case .corrupt, .missing: .bad
     }
   }
 
-  private static func tone(_ kind: OtherFile.Kind) -> Tone {
+  private static func tone(_ kind: AuxiliaryFile.Kind) -> TextStyle {
     switch kind {
-    case .manifest, .vote, .lock, .reserve, .spare, .leftover, .snapshot, .stranger: .faint
+    case .manifest, .vote, .lock, .reserve, .preallocated, .leftover, .snapshot, .unrecognized:
+      .faint
     case .unknown, .quarantine: .warning
     }
   }

@@ -23,7 +23,7 @@ struct Repair: InspectCommand {
       log for writing truncates such a tail without confirmation.
       """)
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
 
   @Flag(help: "Execute the repair plan.")
   var apply = false
@@ -37,20 +37,21 @@ struct Repair: InspectCommand {
   var acceptLoss: [AcceptedLoss] = []
 
   @Option(help: "Whether to keep the entries before or after the damage.")
-  var keep = Side.before
+  var keep = KeepArgument.before
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
     // Inspect before locking. Locking creates a file, and the path may not be a log directory.
-    let inspection = try Inspection(subject.path, depth: .everything, label: "reading")
+    let inspection = try Inspection(options.path, depth: .full, label: "reading")
     guard !inspection.isDetached else {
-      throw Failure(
-        .usage, "\(subject.path) is a single segment; specify its log directory to repair it")
+      throw CommandFailure(
+        .usage, "\(options.path) is a single segment; specify its log directory to repair it")
     }
     guard apply else {
       if inspection.isLive {
-        Output.complain("\(subject.path): a writer has the log open; stop it before repairing")
+        Output.printDiagnostic(
+          "\(options.path): a writer has the log open; stop it before repairing")
       }
-      try show(try plan(inspection), to: &output)
+      try printPlan(try plan(inspection), to: &output)
       return .clean
     }
     // If the log cannot be repaired, fail now, before the lock file is created.
@@ -58,15 +59,15 @@ struct Repair: InspectCommand {
     let lock = try Self.lock(inspection.directory)
     defer { lock.release() }
     // Scan again, because the log may have changed before the lock was acquired.
-    let evidence = try gather(inspection.directory)
+    let evidence = try collectEvidence(inspection.directory)
     let plan = try plan(Diagnosis(evidence), in: inspection.directory)
-    try show(plan, to: &output)
+    try printPlan(plan, to: &output)
     try output.flush()
-    guard plan.isAccepted else { throw Self.refusal(plan, path: subject.path) }
-    if plan.isNothing { return .clean }
+    guard plan.isAccepted else { throw Self.lossNotAccepted(plan, path: options.path) }
+    if plan.isNoOp { return .clean }
     try execute(plan, in: inspection.directory)
     let isVoteLost = Diagnosis(evidence).findings.contains { $0.verdict == .voteLost }
-    return try check(inspection.directory, isVoteLost: isVoteLost, to: &output)
+    return try verify(inspection.directory, isVoteLost: isVoteLost, to: &output)
   }
 
   private static let format = "walinspect.repair/1"
@@ -82,14 +83,14 @@ struct Repair: InspectCommand {
   ) throws -> RepairPlan {
     var generator = SystemRandomNumberGenerator()
     return try RepairPlan.make(
-      for: diagnosis, in: directory, accepting: acceptLoss.map(\.loss), keep: keep.kept,
+      for: diagnosis, in: directory, accepting: acceptLoss.map(\.loss), keep: keep.side,
       using: &generator)
   }
 
-  private func gather(_ directory: any StorageDirectory) throws -> DirectoryEvidence {
+  private func collectEvidence(_ directory: any StorageDirectory) throws -> DirectoryEvidence {
     let progress = ProgressLine("reading")
-    return try DirectoryEvidence.gather(
-      directory, depth: .everything, progress: { done, total in progress.show(done, of: total) })
+    return try DirectoryEvidence.collect(
+      directory, depth: .full, progress: { done, total in progress.show(done, of: total) })
   }
 
   private static func lock(_ directory: any StorageDirectory) throws -> any DirectoryLock {
@@ -97,66 +98,67 @@ struct Repair: InspectCommand {
       return try directory.lock()
     } catch {
       guard error.isLocked else { throw error }
-      throw Failure(
+      throw CommandFailure(
         .locked,
         "\(directory.path) is locked by another process; stop that process and retry")
     }
   }
 
   /// Returns the error for a plan whose losses `--accept-loss` does not cover.
-  private static func refusal(_ plan: RepairPlan, path: String) -> Failure {
-    Failure(
-      .damaged,
-      "\(path): nothing was changed because the repair would discard \(words(plan.losses)); run "
-        + "`walinspect salvage` to save the readable entries, then retry with \(acceptance(plan))")
+  private static func lossNotAccepted(_ plan: RepairPlan, path: String) -> CommandFailure {
+    CommandFailure(
+      .corrupt,
+      "\(path): nothing was changed because the repair would discard \(describe(plan.losses)); run "
+        + "`walinspect salvage` to save the readable entries, then retry with \(acceptLossArguments(plan))"
+    )
   }
 
   /// Returns the `--accept-loss` arguments that cover exactly the plan's losses.
-  private static func acceptance(_ plan: RepairPlan) -> String {
-    plan.losses.map { "--accept-loss \($0.range)" }.joined(separator: " ")
+  private static func acceptLossArguments(_ plan: RepairPlan) -> String {
+    plan.losses.map { "--accept-loss \($0.argumentValue)" }.joined(separator: " ")
   }
 
   // MARK: Output
 
-  private func show(_ plan: RepairPlan, to output: inout Output) throws {
-    if subject.json {
+  private func printPlan(_ plan: RepairPlan, to output: inout Output) throws {
+    if options.json {
       try output.line(json(plan))
       return
     }
-    if plan.isNothing {
+    if plan.isNoOp {
       try output.line("nothing to repair")
       return
     }
     for reason in plan.reasons { try output.line("reason: " + TextFormat.escaped(reason)) }
     for loss in plan.losses {
-      try output.line(Terminal.output.paint("data loss: \(loss)", .bad))
+      try output.line(Terminal.output.styled("data loss: \(loss)", .bad))
     }
     for note in plan.notes { try output.line("note: " + TextFormat.escaped(note)) }
     if !plan.choices.isEmpty {
       let choices = plan.choices.map {
-        "--keep \($0.keep.rawValue) discards \(Self.words($0.losses))"
+        "--keep \($0.keep.rawValue) discards \(Self.describe($0.losses))"
       }
       try output.line("options: " + choices.joined(separator: "; "))
     }
     for (i, step) in plan.steps.enumerated() {
-      try output.line("\(i + 1)".leading(4) + ". " + TextFormat.escaped(step.words))
+      try output.line("\(i + 1)".leftPadded(4) + ". " + TextFormat.escaped(step.summary))
     }
     if !plan.isAccepted {
-      try output.line("to accept this data loss, rerun with \(Self.acceptance(plan))")
+      try output.line("to accept this data loss, rerun with \(Self.acceptLossArguments(plan))")
     } else if !apply {
       try output.line("nothing was changed; rerun with --apply to execute this plan")
     }
   }
 
-  private static func words(_ losses: [Loss]) -> String {
+  private static func describe(_ losses: [Loss]) -> String {
     losses.isEmpty ? "nothing" : losses.map(\.description).joined(separator: ", ")
   }
 
   private func json(_ plan: RepairPlan) -> JSONWriter {
     var json = JSONWriter(format: Self.format)
     json.field("type", "plan")
-    json.field("path", subject.path)
-    json.field("isEmpty", plan.isNothing)
+    json.field("path", options.path)
+    json.field("isEmpty", plan.isNoOp)
     json.field("isAccepted", plan.isAccepted)
     json.field("isApplied", apply && plan.isAccepted)
     json.strings("reasons", plan.reasons)
@@ -167,8 +169,8 @@ struct Repair: InspectCommand {
       json.objects("losses", choice.losses) { Self.write($1, to: &$0) }
     }
     json.objects("steps", plan.steps) { json, step in
-      json.field("step", step.verb)
-      json.field("description", step.words)
+      json.field("step", step.operationName)
+      json.field("description", step.summary)
     }
     return json
   }
@@ -189,8 +191,8 @@ struct Repair: InspectCommand {
       do {
         try executor.run(step)
       } catch {
-        throw Failure(
-          .inputOutput,
+        throw CommandFailure(
+          .ioError,
           "step \(i + 1) of \(plan.steps.count) failed: \(error); files saved so far are in "
             + "quarantine/, and it is safe to run the repair again")
       }
@@ -198,24 +200,24 @@ struct Repair: InspectCommand {
   }
 
   /// Verifies the repaired log, prints the result and returns the exit status.
-  private func check(
+  private func verify(
     _ directory: any StorageDirectory, isVoteLost: Bool, to output: inout Output
   ) throws -> ExitStatus {
-    let diagnosis = Diagnosis(try gather(directory))
+    let diagnosis = Diagnosis(try collectEvidence(directory))
     let status = ExitStatus(diagnosis.severity)
-    if subject.json {
+    if options.json {
       var json = JSONWriter(format: Self.format)
       json.field("type", "result")
-      json.field("path", subject.path)
-      json.field("verdict", status.word)
+      json.field("path", options.path)
+      json.field("verdict", status.label)
       json.field("findings", diagnosis.findings.count)
-      json.field("opens", diagnosis.refusals.isEmpty)
+      json.field("opens", diagnosis.blockingFindings.isEmpty)
       try output.line(json)
     } else {
       for finding in diagnosis.findings { try output.line(TextFormat.escaped("\(finding)")) }
-      try output.line("repair applied; verdict: \(status.word)")
+      try output.line("repair applied; verdict: \(status.label)")
     }
-    if isVoteLost { try tellVote(diagnosis, to: &output) }
+    if isVoteLost { try reportLostVote(diagnosis, to: &output) }
     // Recoverable findings and a lost vote do not fail the repair. Recovery resolves the former,
     // and no repair can restore a vote.
     let remaining = diagnosis.findings.filter { $0.verdict != .voteLost }.map(\.severity).max()
@@ -223,9 +225,9 @@ struct Repair: InspectCommand {
   }
 
   /// Tells the operator that the repair did not restore the lost vote.
-  private func tellVote(_ diagnosis: Diagnosis, to output: inout Output) throws {
+  private func reportLostVote(_ diagnosis: Diagnosis, to output: inout Output) throws {
     let isStillLost = diagnosis.findings.contains { $0.verdict == .voteLost }
-    guard !subject.json else { return }
+    guard !options.json else { return }
     guard !isStillLost else {
       try output.line("the vote is still lost; the next open will continue without it")
       return
@@ -253,10 +255,10 @@ struct AcceptedLoss: ExpressibleByArgument {
 }
 
 /// The value of `--keep`.
-enum Side: String, ExpressibleByArgument, CaseIterable {
+enum KeepArgument: String, ExpressibleByArgument, CaseIterable {
   case before, after
 
-  var kept: RepairPlan.Keep {
+  var side: RepairPlan.Keep {
     switch self {
     case .before: .before
     case .after: .after

@@ -31,7 +31,7 @@ struct Salvage: InspectCommand {
       replaced by a later write.
       """)
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
 
   @Option(help: "The output file, which must not exist, or - for standard output.")
   var to: String
@@ -43,46 +43,48 @@ struct Salvage: InspectCommand {
   }
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let original = try Inspection(subject.path)
-    let inspection = try original.readable()
-    let target = try Self.target(to)
+    let original = try Inspection(options.path)
+    let inspection = try original.requireReadable()
+    let target = try Self.openOutput(to)
     var salvaged = Output(target, name: to == "-" ? "standard output" : to)
-    var tally: Sum
+    var tally: Tally
     do {
       tally = try salvage(inspection, to: &salvaged)
       try salvaged.flush()
     } catch let error as OutputError where to != "-" {
-      throw Failure(
-        .inputOutput,
+      throw CommandFailure(
+        .ioError,
         "\(error); delete \(to), then free disk space or choose another location and retry")
     }
     if to != "-" { try Self.finish(target, name: to) }
-    for file in original.evidence.unknown where file.content == .continues {
-      Output.complain(
+    for file in original.evidence.unlistedFiles where file.content == .continuesLog {
+      Output.printDiagnostic(
         "\(file.file.name) continues the log but is not in the manifest; "
           + "run `walinspect salvage` on that file separately")
     }
     // Also report losses that did not show up as gaps during the read.
     let known = KnownLosses(original)
-    tally.report(Loss.left(of: known.losses, without: tally.written.map { Loss($0) } + tally.missing))
-    for note in known.notes { Output.complain("note: \(note)") }
-    tally.doubtful = original.findings.filter { $0.verdict == .ambiguousTail }.compactMap(\.uncertain)
-    let written = TextFormat.count(tally.entries, "entry", "entries")
-    Output.complain("\(written) written, \(tally.verdict(isCertain: known.notes.isEmpty))")
-    return tally.missing.isEmpty && tally.doubtful.isEmpty ? .clean : .damaged
+    tally.report(
+      Loss.remainder(of: known.losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
+    for note in known.notes { Output.printDiagnostic("note: \(note)") }
+    tally.possiblyReplaced = original.findings.filter { $0.verdict == .ambiguousTail }.compactMap(
+      \.possiblyTruncated)
+    let written = TextFormat.count(tally.entryCount, "entry", "entries")
+    Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: known.notes.isEmpty))")
+    return tally.missing.isEmpty && tally.possiblyReplaced.isEmpty ? .clean : .corrupt
   }
 
   /// Tracks the exported entries and the ranges reported as missing.
-  private struct Sum {
-    var entries: UInt64 = 0
+  private struct Tally {
+    var entryCount: UInt64 = 0
     /// The exported ranges in index order, with adjacent ranges merged.
     private(set) var written: [ClosedRange<LogIndex>] = []
     private(set) var missing: [Loss] = []
     /// Exported entries that a batch in an ambiguous tail may have replaced.
-    var doubtful: [ClosedRange<LogIndex>] = []
+    var possiblyReplaced: [ClosedRange<LogIndex>] = []
 
     mutating func add(_ range: ClosedRange<LogIndex>) {
-      entries += range.upperBound - range.lowerBound + 1
+      entryCount += range.upperBound - range.lowerBound + 1
       if let last = written.last, range.lowerBound == last.upperBound + 1 {
         written[written.count - 1] = last.lowerBound...range.upperBound
       } else {
@@ -94,15 +96,15 @@ struct Salvage: InspectCommand {
     mutating func report(_ losses: [Loss]) {
       guard !losses.isEmpty else { return }
       missing += losses
-      Output.complain("missing: " + losses.map(\.description).joined(separator: ", "))
+      Output.printDiagnostic("missing: " + losses.map(\.description).joined(separator: ", "))
     }
 
     /// Summarizes the gaps for the final status line.
     ///
     /// - Parameter isCertain: Whether the log's original first and last index are known.
-    func verdict(isCertain: Bool) -> String {
+    func summary(isCertain: Bool) -> String {
       if !missing.isEmpty { return TextFormat.count(missing.count, "gap", "gaps") }
-      if let range = doubtful.first {
+      if let range = possiblyReplaced.first {
         return "no gaps, but a later write may have replaced \(RangeFormat.entries(range))"
       }
       return isCertain
@@ -110,23 +112,23 @@ struct Salvage: InspectCommand {
     }
   }
 
-  private func salvage(_ inspection: Inspection, to output: inout Output) throws -> Sum {
+  private func salvage(_ inspection: Inspection, to output: inout Output) throws -> Tally {
     let view = try inspection.view()
     let progress = ProgressLine("salvaging")
     let count = Int(clamping: view.lastIndex &- view.firstIndex)
-    var salvager = DamagedBatches(inspection)
-    var tally = Sum()
+    var salvager = BatchSalvager(inspection)
+    var tally = Tally()
     var next = view.firstIndex
     try view.replay(
       onDamage: { damage in
         progress.clear()
-        Output.complain(damage.message)
+        Output.printDiagnostic(damage.message)
       },
       into: { entries in
         let (first, last) = (entries.first!.index, entries.last!.index)
         if first > next {
           progress.clear()
-          try fill(next, first - 1, from: &salvager, &tally, to: &output)
+          try salvageGap(next, first - 1, from: &salvager, &tally, to: &output)
         }
         for entry in entries { try print(entry, to: &output) }
         tally.add(first...last)
@@ -135,27 +137,27 @@ struct Salvage: InspectCommand {
         return true
       })
     progress.clear()
-    let tail = Self.tail(inspection, behind: max(view.lastIndex + 1, next))
+    let tail = Self.damagedTail(inspection, from: max(view.lastIndex + 1, next))
     if let tail, tail.isOpenEnded {
-      try fill(next, nil, from: &salvager, &tally, to: &output)
+      try salvageGap(next, nil, from: &salvager, &tally, to: &output)
       return tally
     }
     if next <= view.lastIndex {
-      try fill(next, view.lastIndex, from: &salvager, &tally, to: &output)
+      try salvageGap(next, view.lastIndex, from: &salvager, &tally, to: &output)
     }
-    if let tail { try fill(tail.first, tail.last, from: &salvager, &tally, to: &output) }
+    if let tail { try salvageGap(tail.first, tail.last, from: &salvager, &tally, to: &output) }
     return tally
   }
 
   /// Returns the entries at or after `index` that are in an ambiguous tail or in a corrupt range
   /// with no known end.
-  private static func tail(_ inspection: Inspection, behind index: LogIndex) -> Loss? {
+  private static func damagedTail(_ inspection: Inspection, from index: LogIndex) -> Loss? {
     guard let name = inspection.segments.last?.record.fileName else { return nil }
     for finding in inspection.diagnosis.findings where finding.file == name {
       guard let first = finding.firstIndex else { continue }
-      let isOpenEnded = finding.lastIndex == nil && finding.verdict.refusesOpening
+      let isOpenEnded = finding.lastIndex == nil && finding.verdict.preventsOpen
       guard isOpenEnded || finding.verdict == .ambiguousTail else { continue }
-      if !isOpenEnded { Output.complain("\(finding): \(finding.verdict.action)") }
+      if !isOpenEnded { Output.printDiagnostic("\(finding): \(finding.verdict.action)") }
       if let last = finding.lastIndex, last < max(first, index) { continue }
       return Loss(first: max(first, index), last: finding.lastIndex)
     }
@@ -164,8 +166,8 @@ struct Salvage: InspectCommand {
 
   /// Exports the salvageable entries from `first` through `last` and reports the rest as missing.
   /// `last` is `nil` if the end of the gap is unknown.
-  private func fill(
-    _ first: LogIndex, _ last: LogIndex?, from salvager: inout DamagedBatches, _ tally: inout Sum,
+  private func salvageGap(
+    _ first: LogIndex, _ last: LogIndex?, from salvager: inout BatchSalvager, _ tally: inout Tally,
     to output: inout Output
   ) throws {
     var missing: [Loss] = []
@@ -181,36 +183,37 @@ struct Salvage: InspectCommand {
   }
 
   private func print(_ entry: Entry, to output: inout Output) throws {
-    if subject.json {
+    if options.json {
       try output.line(JSONWriter(format: "walinspect.salvage/1", entry: entry))
     } else {
       try output.line(entry.payload)
     }
   }
 
-  private static func target(_ name: String) throws -> FileDescriptor {
+  private static func openOutput(_ name: String) throws -> FileDescriptor {
     if name == "-" { return .standardOutput }
     do {
       return try FileDescriptor.open(
         FilePath(name), .writeOnly, options: [.create, .exclusiveCreate],
         permissions: [.ownerReadWrite])
     } catch Errno.fileExists {
-      throw Failure(.usage, "\(name) already exists; specify another file with --to")
+      throw CommandFailure(.usage, "\(name) already exists; specify another file with --to")
     } catch {
-      throw Failure(.inputOutput, "cannot create \(name): \(error); specify another file with --to")
+      throw CommandFailure(
+        .ioError, "cannot create \(name): \(error); specify another file with --to")
     }
   }
 
   /// Syncs and closes the output file, so that the salvaged entries survive a power failure.
   private static func finish(_ file: FileDescriptor, name: String) throws {
     guard fullSync(file.rawValue) == 0 else {
-      throw Failure(
-        .inputOutput, "cannot sync \(name): \(Errno(rawValue: errno)); it may be incomplete")
+      throw CommandFailure(
+        .ioError, "cannot sync \(name): \(Errno(rawValue: errno)); it may be incomplete")
     }
     do {
       try file.close()
     } catch {
-      throw Failure(.inputOutput, "cannot close \(name): \(error); it may be incomplete")
+      throw CommandFailure(.ioError, "cannot close \(name): \(error); it may be incomplete")
     }
     try syncDirectory(of: name)
   }
@@ -221,8 +224,8 @@ struct Salvage: InspectCommand {
     do {
       try POSIXDirectory(path: parent.isEmpty ? "." : parent).sync(nil)
     } catch {
-      throw Failure(
-        .inputOutput, "\(error); \(name) was written, but may not survive a power failure")
+      throw CommandFailure(
+        .ioError, "\(error); \(name) was written, but may not survive a power failure")
     }
   }
 }

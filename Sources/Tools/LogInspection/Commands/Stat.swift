@@ -12,16 +12,16 @@ struct Stat: InspectCommand {
       is lost, segments are ordered by their headers.
       """)
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
 
   @Flag(help: "Check every byte, including the contents of sealed segments.")
   var deep = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection = try Inspection(subject.path, depth: deep ? .everything : .batchIndexes)
+    let inspection = try Inspection(options.path, depth: deep ? .full : .batchIndexes)
     let summary = try LogSummary(inspection)
-    inspection.sayRebuilt()
-    if subject.json {
+    inspection.warnIfReconstructed()
+    if options.json {
       try output.line(summary.json)
     } else {
       let indent = (summary.lines.map(\.name.count).max() ?? 0) + 2
@@ -30,10 +30,10 @@ struct Stat: InspectCommand {
         let rows = TextFormat.wrapped(line.value, width: terminal.width - indent)
         for (i, row) in rows.enumerated() {
           let name = (i == 0 ? line.name : "").padded(indent)
-          try output.line(terminal.paint(name, .heading) + terminal.paint(row, line.tone))
+          try output.line(terminal.styled(name, .heading) + terminal.styled(row, line.tone))
         }
       }
-      try summary.printPicture(to: &output, on: terminal)
+      try summary.printUsageBar(to: &output, on: terminal)
     }
     return .clean
   }
@@ -48,37 +48,37 @@ private struct LogSummary {
   private let segments: [SegmentSummary]
   private let terms: [TermSpan]
   /// The extents of all segments in log order, followed by the preallocated segments.
-  private let strip: ExtentMap
+  private let extentMap: ExtentMap
   /// Disk usage in bytes, by category.
-  private let bytes: [(String, Int)]
+  private let diskUsage: [(String, Int)]
   private let lastIndex: LogIndex
 
   init(_ inspection: Inspection) throws {
     self.inspection = inspection
-    log = inspection.shown
+    log = inspection.effective
     segments = try log.summaries()
-    let files = try inspection.otherFiles()
+    let files = try inspection.auxiliaryFiles()
     terms = TermSpan.spans(of: segments, from: log.manifest)
     var extentMap = ExtentMap()
-    for segment in segments { extentMap.append(segment.strip) }
-    for file in files where file.kind == .spare { extentMap.append(.free, file.bytes) }
-    self.strip = extentMap
+    for segment in segments { extentMap.append(segment.extentMap) }
+    for file in files where file.kind == .preallocated { extentMap.append(.free, file.bytes) }
+    self.extentMap = extentMap
     lastIndex = segments.last?.lastIndex ?? 0
     var segmentExtents = ExtentMap()
-    for segment in segments { segmentExtents.append(segment.strip) }
+    for segment in segments { segmentExtents.append(segment.extentMap) }
     var bytes = ExtentKind.allCases.filter { $0 != .missing }.map {
       ($0.name, segmentExtents.bytes(of: $0))
     }
-    for kind in OtherFile.Kind.allCases {
+    for kind in AuxiliaryFile.Kind.allCases {
       bytes.append((kind.rawValue, files.reduce(0) { $0 + ($1.kind == kind ? $1.bytes : 0) }))
     }
-    self.bytes = bytes
+    self.diskUsage = bytes
   }
 
   /// Whether a real or synthetic manifest is available.
-  private var isKnown: Bool { log.manifest != nil }
+  private var hasManifest: Bool { log.manifest != nil }
   /// Whether the log was reconstructed from segment headers.
-  private var isRebuilt: Bool { inspection.manifest == nil && isKnown }
+  private var isReconstructed: Bool { inspection.manifest == nil && hasManifest }
   private var firstIndex: LogIndex { log.manifest?.firstIndex ?? 1 }
   private var entryCount: LogIndex { lastIndex < firstIndex ? 0 : lastIndex - firstIndex + 1 }
 
@@ -89,8 +89,8 @@ private struct LogSummary {
   /// Whether the log was closed cleanly, or `nil` if a writer has it open or the manifest is lost.
   private var isClosed: Bool? { inspection.isLive ? nil : inspection.manifest?.isClosed }
 
-  private var states: [(String, Int)] {
-    let order: [SegmentSummary.State] = [.sealed, .ended, .cut, .active, .damaged, .missing]
+  private var stateCounts: [(String, Int)] {
+    let order: [SegmentSummary.State] = [.sealed, .ended, .cut, .active, .corrupt, .missing]
     return order.map { state in
       (state.rawValue, segments.count { $0.state == state })
     }
@@ -106,32 +106,32 @@ private struct LogSummary {
     json.field("group", log.manifest?.group.description)
     json.field(
       "incarnation", inspection.isDetached ? nil : inspection.manifest?.incarnation.description)
-    json.field("firstIndex", isKnown ? firstIndex : nil)
-    json.field("lastIndex", isKnown ? lastIndex : nil)
-    json.field("entries", isKnown ? entryCount : nil)
+    json.field("firstIndex", hasManifest ? firstIndex : nil)
+    json.field("lastIndex", hasManifest ? lastIndex : nil)
+    json.field("entries", hasManifest ? entryCount : nil)
     json.objects("terms", terms) { json, span in
       json.field("firstIndex", span.firstIndex)
       json.field("lastIndex", span.lastIndex)
       json.field("term", span.term)
     }
-    directoryFields(&json)
+    addDirectoryFields(&json)
     json.field("segments", segments.count)
     json.object("segmentStates") { json in
-      for (name, count) in states { json.field(name, count) }
+      for (name, count) in stateCounts { json.field(name, count) }
     }
     json.object("bytes") { json in
-      for (name, count) in bytes { json.field(name, count) }
+      for (name, count) in diskUsage { json.field(name, count) }
     }
     json.field("isLive", inspection.isLive)
-    json.field("checked", log.unreadSegments == 0 ? "everything" : "footers")
-    json.field("segmentsNotRead", log.unreadSegments)
-    json.field("verdict", ExitStatus(inspection.severity).word)
+    json.field("checked", log.unscannedSegmentCount == 0 ? "everything" : "footers")
+    json.field("segmentsNotRead", log.unscannedSegmentCount)
+    json.field("verdict", ExitStatus(inspection.severity).label)
     json.field("findings", inspection.findings.count)
     return json
   }
 
   /// Adds the fields that do not apply to a single segment file.
-  private func directoryFields(_ json: inout JSONWriter) {
+  private func addDirectoryFields(_ json: inout JSONWriter) {
     guard !inspection.isDetached else { return }
     let manifest = inspection.manifest
     json.objects("boots", manifest?.boots ?? []) { json, boot in
@@ -145,7 +145,7 @@ private struct LogSummary {
         json.field("generation", vote.generation)
       }
     }
-    json.field("manifestEdit", inspection.evidence.manifest?.number)
+    json.field("manifestEdit", inspection.evidence.manifest?.lastEditNumber)
     if let isClosed { json.field("isClosed", isClosed) }
   }
 
@@ -154,7 +154,7 @@ private struct LogSummary {
   struct Line {
     var name: String
     var value: String
-    var tone = Tone.plain
+    var tone = TextStyle.plain
   }
 
   var lines: [Line] {
@@ -164,7 +164,7 @@ private struct LogSummary {
         name: "log",
         value: TextFormat.escaped(inspection.path)
           + (inspection.isDetached ? " (single segment)" : "")),
-      Line(name: "group", value: group.map { $0 + byHeaders } ?? "unknown (manifest lost)"),
+      Line(name: "group", value: group.map { $0 + sourceSuffix } ?? "unknown (manifest lost)"),
     ]
     if !inspection.isDetached { lines += directoryLines }
     lines += [
@@ -178,14 +178,14 @@ private struct LogSummary {
     return lines
   }
 
-  private var byHeaders: String { isRebuilt ? ", from segment headers" : "" }
+  private var sourceSuffix: String { isReconstructed ? ", from segment headers" : "" }
 
   private var directoryLines: [Line] {
     let manifest = inspection.manifest
     let boot = manifest?.boots.last.map { "number \($0.counter) (\(Hex.string($0.random)))" }
     let copies = inspection.evidence.manifests.count { $0.scan != nil }
     let edit = inspection.evidence.manifest.map {
-      "edit \($0.number), \(copies == 2 ? "both copies" : "one copy only")"
+      "edit \($0.lastEditNumber), \(copies == 2 ? "both copies" : "one copy only")"
     }
     return [
       Line(name: "incarnation", value: manifest?.incarnation.description ?? "unknown"),
@@ -211,65 +211,65 @@ private struct LogSummary {
   }
 
   private var entriesLine: String {
-    guard isKnown else { return "unknown (manifest lost)" }
+    guard hasManifest else { return "unknown (manifest lost)" }
     guard entryCount > 0 else {
-      return "none (next index \(max(lastIndex, firstIndex - 1) + 1))" + byHeaders
+      return "none (next index \(max(lastIndex, firstIndex - 1) + 1))" + sourceSuffix
     }
-    let isCompacted = firstIndex > 1 && !inspection.isDetached && !isRebuilt
+    let isCompacted = firstIndex > 1 && !inspection.isDetached && !isReconstructed
     let compaction = isCompacted ? ", prefix compacted" : ""
     return TextFormat.indices(firstIndex, lastIndex)
       + " (\(TextFormat.count(entryCount, "entry", "entries"))\(compaction))"
-      + byHeaders + damageWords
+      + sourceSuffix + damageSuffix
   }
 
   /// Lists up to three ranges of corrupt or lost entries.
-  private var damageWords: String {
+  private var damageSuffix: String {
     let ranges = inspection.findings
-      .filter { $0.verdict.severity >= .damaged && $0.verdict.severity < .refused }
-      .compactMap(\.indices)
+      .filter { $0.verdict.severity >= .corrupt && $0.verdict.severity < .refused }
+      .compactMap(\.rangeDescription)
     let more = ranges.count > 3 ? ", and more" : ""
     return ranges.isEmpty
       ? "" : ", corrupt or lost: " + ranges.prefix(3).joined(separator: ", ") + more
   }
 
   private var termsLine: String {
-    guard isKnown else { return "unknown" }
+    guard hasManifest else { return "unknown" }
     guard let first = terms.first, let last = terms.last else { return "none" }
     if terms.count == 1 { return "\(first.term)" }
     return "\(first.term) to \(last.term), in \(TextFormat.count(terms.count)) runs"
   }
 
   private var segmentsLine: String {
-    let parts = states.filter { $0.1 > 0 }.map { "\(TextFormat.count($0.1)) \($0.0)" }
+    let parts = stateCounts.filter { $0.1 > 0 }.map { "\(TextFormat.count($0.1)) \($0.0)" }
     return TextFormat.count(segments.count)
       + (parts.isEmpty ? "" : ": " + parts.joined(separator: ", "))
   }
 
   private var diskLine: String {
-    let parts = bytes.filter { $0.1 > 0 }.map { "\($0.0) \(TextFormat.bytes($0.1))" }
-    return TextFormat.bytes(bytes.reduce(0) { $0 + $1.1 })
+    let parts = diskUsage.filter { $0.1 > 0 }.map { "\($0.0) \(TextFormat.bytes($0.1))" }
+    return TextFormat.bytes(diskUsage.reduce(0) { $0 + $1.1 })
       + (parts.isEmpty ? "" : ": " + parts.joined(separator: ", "))
   }
 
   private var verdictLine: Line {
     let severity = inspection.severity
-    let clean: Tone = isChecked ? .good : .plain
-    let tone: Tone = severity == .clean ? clean : severity == .recoverable ? .warning : .bad
+    let clean: TextStyle = isFullyChecked ? .good : .plain
+    let tone: TextStyle = severity == .clean ? clean : severity == .recoverable ? .warning : .bad
     let live = inspection.isLive ? " (live)" : ""
     let count = inspection.findings.count
     let findings =
       count == 0
       ? "" : ": " + TextFormat.count(count, "finding", "findings") + ", see `walinspect explain`"
-    let caveat = isChecked ? "" : " (partial check)"
+    let caveat = isFullyChecked ? "" : " (partial check)"
     return Line(
-      name: "verdict", value: ExitStatus(severity).word + live + findings + caveat, tone: tone)
+      name: "verdict", value: ExitStatus(severity).label + live + findings + caveat, tone: tone)
   }
 
-  private var isChecked: Bool { log.unreadSegments == 0 }
+  private var isFullyChecked: Bool { log.unscannedSegmentCount == 0 }
 
   /// Describes how much of the log was checked to reach the verdict.
   private var checkedLine: String {
-    let unread = log.unreadSegments
+    let unread = log.unscannedSegmentCount
     if unread == 0 { return "everything" }
     let rest = unread == segments.count ? "" : ", the rest in full"
     return TextFormat.count(unread, "segment", "segments")
@@ -277,14 +277,14 @@ private struct LogSummary {
   }
 
   /// Prints one usage bar for the entire log, followed by an index ruler and a legend.
-  func printPicture(to output: inout Output, on terminal: Terminal) throws {
-    guard strip.bytes > 0 else { return }
+  func printUsageBar(to output: inout Output, on terminal: Terminal) throws {
+    guard extentMap.bytes > 0 else { return }
     let width = terminal.width - 2
     try output.line()
-    try output.line(" " + terminal.picture(strip.cells(width)))
+    try output.line(" " + terminal.bar(extentMap.cells(width)))
     let ruler = ruler(width)
-    if !ruler.isEmpty { try output.line(" " + terminal.paint(ruler, .faint)) }
-    try output.line(" " + terminal.legend(strip.stretches.map(\.use)))
+    if !ruler.isEmpty { try output.line(" " + terminal.styled(ruler, .faint)) }
+    try output.line(" " + terminal.legend(extentMap.extents.map(\.kind)))
   }
 
   /// Returns a line with each segment's first index under the cell where the segment starts. Labels
@@ -294,8 +294,8 @@ private struct LogSummary {
     var bytes = 0
     for segment in segments {
       let label = "\(segment.firstIndex)"
-      let cell = bytes * width / strip.bytes
-      bytes += segment.strip.bytes
+      let cell = bytes * width / extentMap.bytes
+      bytes += segment.extentMap.bytes
       let isCellFree = ruler.isEmpty || ruler.count < cell
       let isEmpty = segment.lastIndex < segment.firstIndex
       if isCellFree, !isEmpty, cell + label.count <= width { ruler = ruler.padded(cell) + label }

@@ -8,14 +8,14 @@ struct Terms: InspectCommand {
   static let configuration = CommandConfiguration(
     abstract: "Prints one line per term: first index, last index, term.")
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection = try Inspection(subject.path).readable()
+    let inspection = try Inspection(options.path).requireReadable()
     let segments = try inspection.summaries()
     let spans = TermSpan.spans(of: segments, from: inspection.manifest)
     for span in spans {
-      if subject.json {
+      if options.json {
         var json = JSONWriter(format: "walinspect.terms/1")
         json.field("firstIndex", span.firstIndex)
         json.field("lastIndex", span.lastIndex)
@@ -27,7 +27,8 @@ struct Terms: InspectCommand {
     }
     let last = segments.last?.lastIndex ?? 0
     for gap in TermSpan.gaps(in: spans, from: inspection.manifest?.firstIndex ?? 1, to: last) {
-      Output.complain("cannot determine the term of \(RangeFormat.entries(gap)) because of damage")
+      Output.printDiagnostic(
+        "cannot determine the term of \(RangeFormat.entries(gap)) because of damage")
     }
     return .clean
   }

@@ -17,14 +17,14 @@ struct Verify: InspectCommand {
         66  no log at PATH
       """)
 
-  @OptionGroup var subject: SubjectOptions
+  @OptionGroup var options: CommonOptions
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
     let inspection: Inspection
     do {
-      inspection = try Inspection(subject.path, depth: .everything, label: "verifying")
+      inspection = try Inspection(options.path, depth: .full, label: "verifying")
     } catch {
-      let failure = Failure(error)
+      let failure = CommandFailure(error)
       try printVerdict(failure.status, isLive: false, findings: 0, to: &output)
       throw failure
     }
@@ -33,21 +33,21 @@ struct Verify: InspectCommand {
     // An I/O error has the highest severity, because unreadable data may hide other damage.
     let status = ExitStatus(faults.map(\.severity).reduce(inspection.severity, max))
     for finding in inspection.findings {
-      if subject.json {
+      if options.json {
         try output.line(FindingReport(finding, in: inspection).json(format: Self.format))
       } else {
         try output.line(TextFormat.escaped("\(finding)"))
       }
     }
     for snapshot in snapshots {
-      if subject.json {
+      if options.json {
         if let json = snapshot.json(format: Self.format) { try output.line(json) }
       } else if let line = snapshot.line {
         try output.line(line)
       }
     }
     for note in inspection.notes {
-      if subject.json {
+      if options.json {
         try output.line(note.json(format: Self.format))
       } else {
         try output.line(note.line)
@@ -64,20 +64,20 @@ struct Verify: InspectCommand {
   private func printVerdict(
     _ status: ExitStatus, isLive: Bool, findings: Int, to output: inout Output
   ) throws {
-    if subject.json {
+    if options.json {
       var json = JSONWriter(format: Self.format)
       json.field("type", "verdict")
-      json.field("path", subject.path)
-      json.field("verdict", status.word)
+      json.field("path", options.path)
+      json.field("verdict", status.label)
       json.field("status", status.rawValue)
       json.field("isLive", isLive)
       json.field("findings", findings)
       try output.line(json)
       return
     }
-    let tone: Tone = status == .clean ? .good : status == .mended ? .warning : .bad
+    let tone: TextStyle = status == .clean ? .good : status == .recoverable ? .warning : .bad
     let count = findings == 0 ? "" : ": " + TextFormat.count(findings, "finding", "findings")
     try output.line(
-      "verdict: " + Terminal.output.paint(status.word, tone) + (isLive ? " (live)" : "") + count)
+      "verdict: " + Terminal.output.styled(status.label, tone) + (isLive ? " (live)" : "") + count)
   }
 }

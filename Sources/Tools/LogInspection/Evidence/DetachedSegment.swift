@@ -41,7 +41,7 @@ struct DetachedSegment {
       return try directory.open(name, .read)
     } catch {
       guard error.isNotFound else { throw error }
-      throw Failure(.noLog, "no log at \(directory.path)/\(name): no such file or directory")
+      throw CommandFailure(.noLog, "no log at \(directory.path)/\(name): no such file or directory")
     }
   }
 
@@ -59,14 +59,15 @@ struct DetachedSegment {
       if let failure = result.error { throw failure }
       switch error.code {
       case .badMagic, .truncated:
-        throw Failure(
+        throw CommandFailure(
           .noLog,
           "no log at \(path): \(error.message); specify a log directory or a segment file")
       case .unsupported:
-        throw Failure(.refused, "\(path): \(error.message); use the version that wrote the file")
+        throw CommandFailure(
+          .refused, "\(path): \(error.message); use the version that wrote the file")
       default:
-        throw Failure(
-          .damaged,
+        throw CommandFailure(
+          .corrupt,
           "\(path) at byte \(error.offset): \(error.message); a segment with a corrupt header "
             + "cannot be read on its own, so specify its log directory instead")
       }
@@ -77,7 +78,7 @@ struct DetachedSegment {
     let trailer = try file.readTolerantly(16, at: max(fileBytes - 16, 0)).bytes
     let footerOffset = try? SegmentFooter.offset(trailer: trailer.span)
     if let footerOffset, footerOffset < fileBytes,
-      let footer = try footer(in: file, at: footerOffset).get()
+      let footer = try footer(in: file, at: footerOffset).validFooter()
     {
       end = SegmentEnd(
         ordinal: footer.lastOrdinal, offset: footer.offset, index: footer.lastIndex,
@@ -88,31 +89,31 @@ struct DetachedSegment {
     let scan = try SegmentScan.scan(file, header: header, limit: footerOffset)
     self.scan = scan
     let isSealed =
-      try scan.end.offset == footerOffset || footer(in: file, at: scan.end.offset).isOne
+      try scan.end.offset == footerOffset || footer(in: file, at: scan.end.offset).isPresent
     if isSealed {
       // The footer is corrupt, but all frames before it are intact.
       end = scan.end(at: scan.end.ordinal)
       seal = SegmentSeal(size: fileBytes, digest: scan.digest)
-    } else if try scan.isCutOff(file) {
+    } else if try scan.isFileTruncated(file) {
       capacity = fileBytes + 1
     }
   }
 
   /// The result of trying to decode a footer at a given offset.
-  private enum FooterPlace {
-    case whole(SegmentFooter)
+  private enum FooterProbe {
+    case valid(SegmentFooter)
     /// The magic number matches, but the footer is invalid.
-    case damaged
+    case corrupt
     case none
 
-    var isOne: Bool { if case .none = self { false } else { true } }
+    var isPresent: Bool { if case .none = self { false } else { true } }
 
-    func get() -> SegmentFooter? {
-      if case .whole(let footer) = self { footer } else { nil }
+    func validFooter() -> SegmentFooter? {
+      if case .valid(let footer) = self { footer } else { nil }
     }
   }
 
-  private func footer(in file: any StorageFile, at offset: Int) throws -> FooterPlace {
+  private func footer(in file: any StorageFile, at offset: Int) throws -> FooterProbe {
     let bytes = try file.readTolerantly(
       min(max(fileBytes - offset, 0), Layout.segmentBytesMax / 16), at: offset
     ).bytes
@@ -121,20 +122,20 @@ struct DetachedSegment {
       let isConsistent =
         footer.offset == offset && footer.lastIndex >= header.previousIndex
         && footer.lastIndex <= Layout.indexMax
-      return isConsistent ? .whole(footer) : .damaged
+      return isConsistent ? .valid(footer) : .corrupt
     } catch {
-      return error.code == .badMagic || error.code == .truncated ? .none : .damaged
+      return error.code == .badMagic || error.code == .truncated ? .none : .corrupt
     }
   }
 }
 
 extension DetachedSegment {
   /// The end of all readable data in the file, including batches after a corrupt range.
-  private var wholeEnd: SegmentEnd {
+  private var readableEnd: SegmentEnd {
     if let end { return end }
     guard let scan else { preconditionFailure("a segment without a footer must have been scanned") }
     var end = scan.end(at: scan.end.ordinal)
-    if let last = scan.batchesBehindBreak.last {
+    if let last = scan.batchesAfterBreak.last {
       end.ordinal = max(end.ordinal, last.ordinal)
       end.offset = fileBytes
       end.index = max(end.index, last.lastIndex)
@@ -152,23 +153,23 @@ extension DetachedSegment {
   }
 
   /// The file name under which a manifest would refer to this segment.
-  var logName: String {
+  var canonicalName: String {
     SegmentName(sequence: sequence, firstIndex: header.firstIndex).description
   }
 
   /// Whether the segment contains no frames.
-  private var isEmpty: Bool { wholeEnd.ordinal == 0 }
+  private var isEmpty: Bool { readableEnd.ordinal == 0 }
 
   /// Builds the manifest record for this segment.
   ///
   /// - Parameter next: The first index of the following segment, or `nil` for the last segment.
-  private func record(leavingAt next: LogIndex?) -> SegmentRecord {
-    var record = SegmentRecord(header: header, as: sequence, capacity: capacity)
+  private func record(endingBefore next: LogIndex?) -> SegmentRecord {
+    var record = SegmentRecord(header: header, localSequence: sequence, capacity: capacity)
     record.seal = seal
     record.end = end
     guard let next else { return record }
     // The record covers every index before `next`. Entries that the file lacks show as missing.
-    var end = wholeEnd
+    var end = readableEnd
     end.index = next - 1
     end.termRuns.removeAll { $0.firstIndex >= next }
     // A manifest needs a term for every entry, but corruption can hide the first terms. Use the
@@ -189,58 +190,58 @@ extension DetachedSegment {
   static func directory(
     of segments: [DetachedSegment], over base: any StorageDirectory, path: String
   ) throws -> any StorageDirectory {
-    let log = inOrder(segments)
+    let log = inLogOrder(segments)
     guard let first = log.first, let last = log.last else {
-      throw Failure(.lost, "\(path): no segment has a readable header")
+      throw CommandFailure(.lost, "\(path): no segment has a readable header")
     }
     var state = ManifestState(group: first.header.group, incarnation: first.header.uid)
     state.firstIndex = first.header.firstIndex
     state.previousTerm = first.header.previousTerm
     for (i, segment) in log.enumerated() {
       let next = i + 1 < log.count ? log[i + 1].header.firstIndex : nil
-      state.segments.append(segment.record(leavingAt: next))
+      state.segments.append(segment.record(endingBefore: next))
     }
     var contents: [String: Bytes] = [:]
     if let end = last.end {
-      let empty = emptySegment(behind: last, end)
-      state.segments.append(SegmentRecord(header: empty, capacity: emptySegmentBytes))
-      var writer = ByteWriter(capacity: emptySegmentBytes)
+      let empty = placeholderHeader(after: last, end)
+      state.segments.append(SegmentRecord(header: empty, capacity: placeholderBytes))
+      var writer = ByteWriter(capacity: placeholderBytes)
       let header = empty.encoded()
       writer.bytes(header.span)
-      writer.fill(0, count: emptySegmentBytes - writer.count)
+      writer.fill(0, count: placeholderBytes - writer.count)
       contents[empty.fileName] = writer.finish()
     }
     // Use the highest possible edit number so that no frame can refer to a later edit, which would
     // make the manifest look stale.
-    let manifest = ManifestImage(state: state, number: Layout.indexMax, room: 0).bytes
+    let manifest = ManifestImage(state: state, number: Layout.indexMax, headroom: 0).bytes
     for name in ManifestHeader.names { contents[name] = manifest }
     let vote = VoteFile(
       generation: 0, state: HardState(), incarnation: state.incarnation, group: state.group)
     for name in VoteFile.names { contents[name] = vote.encoded() }
-    let names = log.map { ($0.logName, $0.fileName) }
+    let names = log.map { ($0.canonicalName, $0.fileName) }
     return OverlayDirectory(
       path: path, base: base, contents: contents,
-      names: Dictionary(names, uniquingKeysWith: { $1 }))
+      baseNames: Dictionary(names, uniquingKeysWith: { $1 }))
   }
 
-  private static let emptySegmentBytes = Layout.segmentHeader + Layout.page
+  private static let placeholderBytes = Layout.segmentHeader + Layout.page
 
   /// Returns the header of an empty segment to follow a sealed last segment, because every log must
   /// end with an active segment.
-  private static func emptySegment(
-    behind last: DetachedSegment, _ end: SegmentEnd
+  private static func placeholderHeader(
+    after last: DetachedSegment, _ end: SegmentEnd
   ) -> SegmentHeader {
     SegmentHeader(
-      purpose: .roll, group: last.header.group, uid: inventedUID, salt: 0,
+      purpose: .roll, group: last.header.group, uid: placeholderUID, salt: 0,
       sequence: last.sequence &+ 1, firstIndex: end.index + 1, previousTerm: end.term)
   }
 
   /// The ID of the placeholder segment, which exists only in memory.
-  static let inventedUID = UID(high: 0, low: 0)
+  static let placeholderUID = UID(high: 0, low: 0)
 
   /// Sorts segments into log order. Drops segments that are fully replaced, are empty (except the
   /// first), or have a different group ID than the oldest segment.
-  private static func inOrder(_ segments: [DetachedSegment]) -> [DetachedSegment] {
+  private static func inLogOrder(_ segments: [DetachedSegment]) -> [DetachedSegment] {
     let ordered = segments.sorted { $0.sequence < $1.sequence }
     var log: [DetachedSegment] = []
     for segment in ordered where segment.header.group == ordered[0].header.group {

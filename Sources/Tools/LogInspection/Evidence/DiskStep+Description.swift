@@ -4,7 +4,7 @@ import RaftLogToolSupport
 
 extension DiskStep {
   /// A description of the step for the operator who reviews a repair plan.
-  var words: String {
+  var summary: String {
     switch self {
     case .create(let name, let zeros):
       zeros == 0
@@ -25,7 +25,7 @@ extension DiskStep {
   }
 
   /// The name of the operation in JSON output.
-  var verb: String {
+  var operationName: String {
     switch self {
     case .create: "create"
     case .write: "write"

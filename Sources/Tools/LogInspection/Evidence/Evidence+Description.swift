@@ -1,13 +1,13 @@
 import LogRecovery
 
 /// One input to a recovery verdict, in machine-readable and human-readable form.
-struct Fact {
+struct EvidenceField {
   /// The JSON key.
   var name: String
   /// The JSON value, usually the name of an enum case.
   var value: String
   /// The text that `walinspect explain` prints.
-  var words: String
+  var explanation: String
 }
 
 extension Evidence {
@@ -21,99 +21,103 @@ extension Evidence {
     case .manifest: "manifest"
     case .votes: "votes"
     case .missing: "missing"
-    case .unknown: "unknown"
+    case .unlisted: "unknown"
     case .unknownKind: "unknownKind"
     case .unopenable: "unopenable"
     case .unusedSpace: "unusedSpace"
     }
   }
 
-  var facts: [Fact] {
+  var fields: [EvidenceField] {
     switch self {
-    case .segmentBreak(let facts): facts.facts
-    case .header(let facts): [Fact(name: "header", value: "\(facts)", words: facts.words)]
-    case .footer(let facts): [Fact(name: "footer", value: "\(facts)", words: facts.words)]
+    case .segmentBreak(let facts): facts.fields
+    case .header(let facts):
+      [EvidenceField(name: "header", value: "\(facts)", explanation: facts.explanation)]
+    case .footer(let facts):
+      [EvidenceField(name: "footer", value: "\(facts)", explanation: facts.explanation)]
     case .unsealed:
       [
-        Fact(
+        EvidenceField(
           name: "seal", value: "none",
-          words: "the segment has ended, but its footer has not been written")
+          explanation: "the segment has ended, but its footer has not been written")
       ]
-    case .manifest(let facts): facts.facts
-    case .votes(let facts): facts.facts
+    case .manifest(let facts): facts.fields
+    case .votes(let facts): facts.fields
     case .missing(let holdsEntries):
       [
-        Fact(
+        EvidenceField(
           name: "holdsEntries", value: "\(holdsEntries)",
-          words: holdsEntries
+          explanation: holdsEntries
             ? "the missing file contained log entries"
             : "the missing file contained no log entries")
       ]
-    case .unknown(let content, let isLive):
+    case .unlisted(let content, let isLive):
       [
-        Fact(name: "content", value: "\(content)", words: content.words),
-        Fact(
+        EvidenceField(name: "content", value: "\(content)", explanation: content.explanation),
+        EvidenceField(
           name: "isLive", value: "\(isLive)",
-          words: isLive ? "a writer has the log open" : "no writer has the log open"),
+          explanation: isLive ? "a writer has the log open" : "no writer has the log open"),
       ]
     case .unknownKind:
       [
-        Fact(
+        EvidenceField(
           name: "frameKind", value: "unknown",
-          words: "this version does not support the frame kind, and the frame cannot be skipped")
+          explanation:
+            "this version does not support the frame kind, and the frame cannot be skipped")
       ]
-    case .unopenable(let file): [Fact(name: "file", value: "\(file)", words: file.words)]
+    case .unopenable(let file):
+      [EvidenceField(name: "file", value: "\(file)", explanation: file.explanation)]
     case .unusedSpace:
       [
-        Fact(
+        EvidenceField(
           name: "space", value: "unused",
-          words: "the unreadable range contains no entries or required metadata")
+          explanation: "the unreadable range contains no entries or required metadata")
       ]
     }
   }
 }
 
 extension BreakFacts {
-  fileprivate var facts: [Fact] {
+  fileprivate var fields: [EvidenceField] {
     [
-      Fact(name: "shape", value: shape.rawValue, words: shape.words),
-      Fact(name: "later", value: later.rawValue, words: later.words),
-      Fact(name: "watermark", value: "\(mark)", words: mark.words),
-      Fact(name: "segment", value: "\(place)", words: place.words),
-      Fact(name: "shutdown", value: "\(stop)", words: stop.words),
+      EvidenceField(name: "shape", value: shape.rawValue, explanation: shape.explanation),
+      EvidenceField(name: "later", value: later.rawValue, explanation: later.explanation),
+      EvidenceField(name: "watermark", value: "\(watermark)", explanation: watermark.explanation),
+      EvidenceField(name: "segment", value: "\(segment)", explanation: segment.explanation),
+      EvidenceField(name: "shutdown", value: "\(shutdown)", explanation: shutdown.explanation),
     ]
   }
 }
 
 extension BreakShape {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .zeros: "the file contains only zeros from this offset to its end"
-    case .bodyCutByZeros:
+    case .bodyTorn:
       "the frame is valid, but its body has more zeroed sectors than were written, which is "
         + "typical of a torn write"
-    case .bodyDamaged: "the frame is valid, but its body is corrupt with no sign of a torn write"
+    case .bodyCorrupt: "the frame is valid, but its body is corrupt with no sign of a torn write"
     case .frameMissing: "expected a frame, but found zeros followed by more data"
-    case .frameDamaged: "expected a frame, but found invalid data"
+    case .frameCorrupt: "expected a frame, but found invalid data"
     case .outOfOrder: "the frame is valid but out of sequence"
-    case .fileEnds: "the file is shorter than its original size, which a crash cannot cause"
+    case .fileTruncated: "the file is shorter than its original size, which a crash cannot cause"
     case .unreadable: "reading the frame or its body failed with an I/O error"
     }
   }
 }
 
 extension LaterFrames {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .none: "no valid frame follows"
-    case .notVouching: "valid frames follow, but none proves that this frame was synced"
-    case .vouching: "a later valid frame proves that this frame was synced"
+    case .inconclusive: "valid frames follow, but none proves that this frame was synced"
+    case .proveDurable: "a later valid frame proves that this frame was synced"
     }
   }
 }
 
 extension BreakFacts.WatermarkPosition {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .above: "neither the manifest nor a recorded sync proves that the frame was durable"
     case .atOrBelow: "the manifest or a recorded sync proves that the frame was durable"
@@ -121,8 +125,8 @@ extension BreakFacts.WatermarkPosition {
   }
 }
 
-extension BreakFacts.Place {
-  fileprivate var words: String {
+extension BreakFacts.SegmentState {
+  fileprivate var explanation: String {
     switch self {
     case .active: "the frame is in the active segment"
     case .ended: "the frame is before the recorded end of a completed segment"
@@ -130,8 +134,8 @@ extension BreakFacts.Place {
   }
 }
 
-extension BreakFacts.Stop {
-  fileprivate var words: String {
+extension BreakFacts.Shutdown {
+  fileprivate var explanation: String {
     switch self {
     case .clean: "the log was closed cleanly"
     case .unclean: "the process or host stopped without closing the log"
@@ -141,30 +145,30 @@ extension BreakFacts.Stop {
 }
 
 extension HeaderFacts {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .valid: "the header is valid"
-    case .damaged: "the header is corrupt; the manifest has a copy of its fields"
-    case .undelivered: "reading the header failed; the manifest has a copy of its fields"
+    case .corrupt: "the header is corrupt; the manifest has a copy of its fields"
+    case .unreadable: "reading the header failed; the manifest has a copy of its fields"
     case .otherSegment: "the header is valid, but the manifest expects a different segment"
     case .otherGroup: "the header is valid, but belongs to another cluster"
-    case .newer: "the header was written by a newer version"
+    case .newerFormat: "the header was written by a newer version"
     }
   }
 }
 
 extension FooterFacts {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .valid: "the footer matches the manifest"
-    case .damaged: "the footer or the file size is wrong; all batches are present"
-    case .undelivered: "reading the footer failed; all batches are present"
+    case .corrupt: "the footer or the file size is wrong; all batches are present"
+    case .unreadable: "reading the footer failed; all batches are present"
     }
   }
 }
 
 extension UnopenableFile {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .denied: "the current user does not have permission to read the file"
     case .symbolicLink: "the path is a symbolic link, which is not followed"
@@ -175,39 +179,42 @@ extension UnopenableFile {
 }
 
 extension ManifestFacts {
-  fileprivate var facts: [Fact] {
+  fileprivate var fields: [EvidenceField] {
     [
-      Fact(name: "first", value: "\(first)", words: "the first copy " + first.words),
-      Fact(name: "second", value: "\(second)", words: "the second copy " + second.words),
-      Fact(name: "order", value: "\(order)", words: order.words),
-      Fact(
-        name: "referencesMissingEdit", value: "\(isCarriedBeyond)",
-        words: isCarriedBeyond
+      EvidenceField(
+        name: "first", value: "\(first)", explanation: "the first copy " + first.explanation),
+      EvidenceField(
+        name: "second", value: "\(second)", explanation: "the second copy " + second.explanation),
+      EvidenceField(name: "order", value: "\(order)", explanation: order.explanation),
+      EvidenceField(
+        name: "referencesMissingEdit", value: "\(referencesMissingEdit)",
+        explanation: referencesMissingEdit
           ? "a frame refers to a manifest edit that is missing from both copies"
           : "no frame refers to a missing manifest edit"),
-      Fact(
-        name: "isInitialized", value: "\(isBorn)",
-        words: isBorn ? "the directory contains a log" : "the directory has no trace of a log"),
+      EvidenceField(
+        name: "isInitialized", value: "\(isInitialized)",
+        explanation: isInitialized
+          ? "the directory contains a log" : "the directory has no trace of a log"),
     ]
   }
 }
 
 extension ManifestFacts.Copy {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .missing: "is missing"
     case .unusable: "is invalid"
     case .newerFormat: "was written by a newer version"
-    case .undelivered: "cannot be read because of an I/O error"
+    case .unreadable: "cannot be read because of an I/O error"
     case .clean: "is valid"
-    case .damagedTail: "has invalid data after its last valid edit"
-    case .undeliveredTail: "has unreadable sectors after its last valid edit"
+    case .corruptTail: "has invalid data after its last valid edit"
+    case .unreadableTail: "has unreadable sectors after its last valid edit"
     }
   }
 }
 
 extension ManifestFacts.Order {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .same: "neither copy is ahead of the other"
     case .firstIsLonger: "the first copy has edits that are missing from the second"
@@ -218,29 +225,31 @@ extension ManifestFacts.Order {
 }
 
 extension VoteFacts {
-  fileprivate var facts: [Fact] {
+  fileprivate var fields: [EvidenceField] {
     [
-      Fact(name: "first", value: "\(first)", words: "the first copy " + first.words),
-      Fact(name: "second", value: "\(second)", words: "the second copy " + second.words),
-      Fact(name: "order", value: "\(order)", words: order.words),
+      EvidenceField(
+        name: "first", value: "\(first)", explanation: "the first copy " + first.explanation),
+      EvidenceField(
+        name: "second", value: "\(second)", explanation: "the second copy " + second.explanation),
+      EvidenceField(name: "order", value: "\(order)", explanation: order.explanation),
     ]
   }
 }
 
 extension VoteFacts.Copy {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .missing: "is missing"
     case .unusable: "is invalid"
     case .newerFormat: "was written by a newer version"
-    case .undelivered: "cannot be read because of an I/O error"
+    case .unreadable: "cannot be read because of an I/O error"
     case .usable: "is valid"
     }
   }
 }
 
 extension VoteFacts.Order {
-  fileprivate var words: String {
+  fileprivate var explanation: String {
     switch self {
     case .same: "no valid copies disagree"
     case .different: "one copy is older than the other"
@@ -249,20 +258,21 @@ extension VoteFacts.Order {
   }
 }
 
-extension UnknownFile {
-  fileprivate var words: String {
+extension UnlistedFileKind {
+  fileprivate var explanation: String {
     switch self {
-    case .unreadable: "the file is named like a segment, but its header is invalid"
-    case .newer: "the file was written by a newer version"
+    case .invalidHeader: "the file is named like a segment, but its header is invalid"
+    case .newerFormat: "the file was written by a newer version"
     case .otherGroup: "the file belongs to another cluster"
     case .empty: "the segment belongs to this log, but contains no frames"
-    case .continues: "the segment contains frames and starts where the log ends"
-    case .copy: "the segment is an unfinished copy, and all of its entries are also in the log"
-    case .stray:
+    case .continuesLog: "the segment contains frames and starts where the log ends"
+    case .redundantCopy:
+      "the segment is an unfinished copy, and all of its entries are also in the log"
+    case .orphan:
       "the segment has frames that do not continue the log, or is a copy with entries that "
         + "exist nowhere else"
-    case .unfinished: "the file is preallocated, temporary, or already dropped from the log"
-    case .undelivered:
+    case .leftover: "the file is preallocated, temporary, or already dropped from the log"
+    case .unreadable:
       "an I/O error prevents identifying the segment, which may contain entries that exist "
         + "nowhere else"
     }

@@ -20,8 +20,8 @@ struct Inspection {
   /// The path given on the command line.
   let path: String
   let directory: any StorageDirectory
-  private let look: StableScan
-  var diagnosis: Diagnosis { look.diagnosis }
+  private let scan: StableScan
+  var diagnosis: Diagnosis { scan.diagnosis }
   /// The findings that `StableScan` confirmed, with on-disk file names. If the manifest is lost,
   /// this includes findings from checking the segments without it.
   let findings: [Finding]
@@ -31,15 +31,15 @@ struct Inspection {
   let isDetached: Bool
   /// Whether this inspection uses a manifest synthesized from segment headers in place of a lost
   /// manifest.
-  let isStandIn: Bool
+  let isReconstructed: Bool
   /// The findings that recovery would produce, given that it does not read every byte. `nil` if
   /// `findings` already determines whether the log opens.
-  private let metByOpening: [Finding]?
+  private let recoveryFindings: [Finding]?
   /// Maps file names in a synthetic manifest to on-disk names.
-  private let realNames: [String: String]
+  private let onDiskNames: [String: String]
   /// The inspection reconstructed from segment headers if the manifest is lost. Holds at most one
   /// element; it is an array because a struct cannot contain an optional of its own type.
-  private let rebuilt: [Inspection]
+  private let reconstruction: [Inspection]
 
   /// Scans the log directory or segment file at `path`.
   ///
@@ -65,46 +65,48 @@ struct Inspection {
   }
 
   private init(detached path: String, depth: ScanDepth, label: String) throws {
-    let (parent, name) = try Self.place(of: path)
+    let (parent, name) = try Self.location(of: path)
     let segment = try DetachedSegment(name, in: parent)
     let directory = try DetachedSegment.directory(of: [segment], over: parent, path: parent.path)
     try self.init(
-      path, directory, isDetached: true, realNames: [segment.logName: name], depth: depth,
+      path, directory, isDetached: true, onDiskNames: [segment.canonicalName: name], depth: depth,
       label: label)
   }
 
   init(
-    _ path: String, _ directory: any StorageDirectory, isDetached: Bool, isStandIn: Bool = false,
-    realNames: [String: String] = [:], depth: ScanDepth, label: String
+    _ path: String, _ directory: any StorageDirectory, isDetached: Bool,
+    isReconstructed: Bool = false,
+    onDiskNames: [String: String] = [:], depth: ScanDepth, label: String
   ) throws {
     self.path = path
     self.directory = directory
     self.isDetached = isDetached
-    self.isStandIn = isStandIn
-    self.realNames = realNames
+    self.isReconstructed = isReconstructed
+    self.onDiskNames = onDiskNames
     let progress = ProgressLine(label)
     let scan = try StableScan(
       directory, depth: depth, progress: { done, total in progress.show(done, of: total) },
       pause: { Pause.milliseconds(20) })
-    self.look = scan
+    self.scan = scan
     isLive = scan.isLive
     let scanFindings = scan.findings.map { finding in
       var finding = finding
-      finding.file = realNames[finding.file] ?? finding.file
-      if isDetached { finding.detail += Self.withoutManifest }
+      finding.file = onDiskNames[finding.file] ?? finding.file
+      if isDetached { finding.detail += Self.noManifestSuffix }
       return finding
     }
-    let hasManifest = scan.diagnosis.evidence.manifest != nil && !scan.diagnosis.hidesManifest
-    let hasBlockingFinding = scan.findings.contains(where: \.verdict.refusesOpening)
-    metByOpening =
-      hasManifest && hasBlockingFinding && !isDetached && !isStandIn
+    let hasManifest =
+      scan.diagnosis.evidence.manifest != nil && !scan.diagnosis.isManifestUnreadable
+    let hasBlockingFinding = scan.findings.contains(where: \.verdict.preventsOpen)
+    recoveryFindings =
+      hasManifest && hasBlockingFinding && !isDetached && !isReconstructed
       ? try StableScan(directory).findings : nil
-    rebuilt = try Self.rebuild(scan, path, directory, depth: depth, label: label)
-    findings = scanFindings + rebuilt.flatMap(\.findingsOfSegments)
+    reconstruction = try Self.reconstruct(scan, path, directory, depth: depth, label: label)
+    findings = scanFindings + reconstruction.flatMap(\.segmentFindings)
   }
 
   /// Splits a file path into its parent directory and file name.
-  private static func place(
+  private static func location(
     of path: String
   ) throws -> (directory: any StorageDirectory, name: String) {
     if let location = CommandEnvironment.file(path) { return location }
@@ -112,8 +114,9 @@ struct Inspection {
     return (try POSIXDirectory(path: file.directory), file.name)
   }
 
-  fileprivate static func noLog(_ path: String, _ reason: String) -> Failure {
-    Failure(.noLog, "no log at \(path): \(reason); specify a log directory or a segment file")
+  fileprivate static func noLog(_ path: String, _ reason: String) -> CommandFailure {
+    CommandFailure(
+      .noLog, "no log at \(path): \(reason); specify a log directory or a segment file")
   }
 }
 
@@ -147,57 +150,58 @@ extension Inspection {
   ///
   /// Returns an empty array if the manifest is usable, a file has an unsupported format, or no
   /// segment has a valid header.
-  private static func rebuild(
+  private static func reconstruct(
     _ scan: StableScan, _ path: String, _ directory: any StorageDirectory,
     depth: ScanDepth, label: String
   ) throws -> [Inspection] {
     let (diagnosis, evidence) = (scan.diagnosis, scan.diagnosis.evidence)
-    guard evidence.manifest == nil || diagnosis.hidesManifest, !diagnosis.isUninitialized,
+    guard evidence.manifest == nil || diagnosis.isManifestUnreadable, !diagnosis.isUninitialized,
       !diagnosis.findings.contains(where: { $0.verdict == .unsupported })
     else { return [] }
     let known = evidence.segments.filter {
       $0.header == .valid && $0.fileBytes != nil && !$0.isUnopenable
     }
-    let unknown = evidence.unknown.filter { $0.scan != nil }
+    let unknown = evidence.unlistedFiles.filter { $0.scan != nil }
     var segments: [DetachedSegment] = []
     for name in known.map(\.record.fileName) + unknown.map(\.file.name) {
       do {
         segments.append(try DetachedSegment(name, in: directory))
-      } catch let failure as Failure {
+      } catch let failure as CommandFailure {
         // The file has out-of-range values or was deleted after the scan.
-        Output.complain("skipping segment: \(failure.message)")
+        Output.printDiagnostic("skipping segment: \(failure.message)")
       }
     }
     guard !segments.isEmpty else { return [] }
     let overlay = try DetachedSegment.directory(of: segments, over: directory, path: path)
-    let names = segments.map { ($0.logName, $0.fileName) }
+    let names = segments.map { ($0.canonicalName, $0.fileName) }
     return [
       try Inspection(
-        path, overlay, isDetached: false, isStandIn: true,
-        realNames: Dictionary(names, uniquingKeysWith: { $1 }), depth: depth, label: label)
+        path, overlay, isDetached: false, isReconstructed: true,
+        onDiskNames: Dictionary(names, uniquingKeysWith: { $1 }), depth: depth, label: label)
     ]
   }
 
   /// The suffix added to the detail of findings that were made without the real manifest.
-  private static let withoutManifest = "; segment checked without a manifest"
+  private static let noManifestSuffix = "; segment checked without a manifest"
 
   /// The findings about segment contents. All other findings are artifacts of the synthetic
   /// manifest.
-  private var findingsOfSegments: [Finding] {
+  private var segmentFindings: [Finding] {
     let lastIndices = Dictionary(
       segments.map { (fileName($0.record), $0.record.end?.index) }, uniquingKeysWith: { $1 })
     return findings.compactMap { finding in
       switch finding.evidence {
       case .segmentBreak:
         // Ignore damage to entries that a later segment replaced.
-        if let last = lastIndices[finding.file] ?? nil, let first = finding.firstIndex, first > last {
+        if let last = lastIndices[finding.file] ?? nil, let first = finding.firstIndex, first > last
+        {
           return nil
         }
       case .header, .footer, .unknownKind: break
       default: return nil
       }
       var finding = finding
-      finding.detail += Self.withoutManifest
+      finding.detail += Self.noManifestSuffix
       return finding
     }
   }
@@ -206,12 +210,12 @@ extension Inspection {
 
   /// Whether recovery refuses to open the log. Damage that only a full scan detects does not
   /// prevent the log from opening.
-  var isRefused: Bool { (metByOpening ?? findings).contains(where: \.verdict.refusesOpening) }
+  var refusesToOpen: Bool { (recoveryFindings ?? findings).contains(where: \.verdict.preventsOpen) }
 
   /// Returns whether `finding` prevents the log from opening.
-  func refusesOpening(_ finding: Finding) -> Bool {
-    guard finding.verdict.refusesOpening, let detected = metByOpening else {
-      return finding.verdict.refusesOpening
+  func preventsOpen(_ finding: Finding) -> Bool {
+    guard finding.verdict.preventsOpen, let detected = recoveryFindings else {
+      return finding.verdict.preventsOpen
     }
     return detected.contains {
       $0.verdict == finding.verdict && $0.file == finding.file && $0.offset == finding.offset
@@ -223,32 +227,33 @@ extension Inspection {
 
   /// The segments in log order, excluding the placeholder segment of a synthetic manifest.
   var segments: [SegmentEvidence] {
-    evidence.segments.filter { $0.record.uid != DetachedSegment.inventedUID }
+    evidence.segments.filter { $0.record.uid != DetachedSegment.placeholderUID }
   }
 
   var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
   /// Returns the on-disk file name of a segment.
   func fileName(_ record: SegmentRecord) -> String {
-    realNames[record.fileName] ?? record.fileName
+    onDiskNames[record.fileName] ?? record.fileName
   }
 
   /// The number of segments that were checked by header and footer only.
-  var unreadSegments: Int {
+  var unscannedSegmentCount: Int {
     segments.count { $0.fileBytes != nil && $0.scan == nil }
   }
 
   /// The inspection to display: the reconstruction from segment headers if there is one, otherwise
   /// `self`.
-  var shown: Inspection { rebuilt.first ?? self }
+  var effective: Inspection { reconstruction.first ?? self }
 
   /// Returns a view for reading entries. Throws if the manifest is lost or unreadable.
   func view() throws -> LogView {
-    guard let view = LogView(look, in: directory) else {
+    guard let view = LogView(scan, in: directory) else {
       if let readError = findings.first(where: { $0.verdict == .inputOutput }) {
-        throw Failure(.inputOutput, "\(path): \(readError)")
+        throw CommandFailure(.ioError, "\(path): \(readError)")
       }
-      throw Failure(.lost, "\(path): the manifest is lost; run `walinspect explain` for details")
+      throw CommandFailure(
+        .lost, "\(path): the manifest is lost; run `walinspect explain` for details")
     }
     return view
   }
@@ -256,23 +261,23 @@ extension Inspection {
   /// Returns `effective`, with a warning on standard error if it is a reconstruction.
   ///
   /// - Throws: `Failure` if the manifest is unusable and the log cannot be reconstructed.
-  func readable() throws -> Inspection {
-    guard manifest == nil || diagnosis.hidesManifest else { return self }
+  func requireReadable() throws -> Inspection {
+    guard manifest == nil || diagnosis.isManifestUnreadable else { return self }
     let unsupported = findings.filter { $0.verdict == .unsupported }
-    if let finding = unsupported.first { throw Failure(.refused, "\(path): \(finding)") }
-    guard !rebuilt.isEmpty else {
-      throw Failure(.lost, "\(path): no segment has a readable header")
+    if let finding = unsupported.first { throw CommandFailure(.refused, "\(path): \(finding)") }
+    guard !reconstruction.isEmpty else {
+      throw CommandFailure(.lost, "\(path): no segment has a readable header")
     }
-    sayRebuilt()
-    return shown
+    warnIfReconstructed()
+    return effective
   }
 
   /// Prints a warning to standard error if the log was reconstructed from segment headers.
-  func sayRebuilt() {
-    guard let log = rebuilt.first else { return }
+  func warnIfReconstructed() {
+    guard let log = reconstruction.first else { return }
     let count = TextFormat.count(log.segments.count, "segment", "segments")
     let source = log.segments.count == 1 ? "its header" : "their headers"
-    let state = diagnosis.hidesManifest ? "unreadable" : "lost"
-    Output.complain("\(path): the manifest is \(state); reading \(count) using \(source)")
+    let state = diagnosis.isManifestUnreadable ? "unreadable" : "lost"
+    Output.printDiagnostic("\(path): the manifest is \(state); reading \(count) using \(source)")
   }
 }

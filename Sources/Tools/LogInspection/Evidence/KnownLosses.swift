@@ -14,8 +14,8 @@ struct KnownLosses {
 
   init(_ inspection: Inspection) {
     // A single segment has no other files to compare with, and a log that opens needs no repair.
-    guard !inspection.isDetached, !inspection.diagnosis.refusals.isEmpty else { return }
-    let hasManifest = inspection.manifest != nil && !inspection.diagnosis.hidesManifest
+    guard !inspection.isDetached, !inspection.diagnosis.blockingFindings.isEmpty else { return }
+    let hasManifest = inspection.manifest != nil && !inspection.diagnosis.isManifestUnreadable
     var generator = SystemRandomNumberGenerator()
     do {
       let plan = try RepairPlan.make(
@@ -27,25 +27,25 @@ struct KnownLosses {
       // Salvage must work even if no repair can be planned.
       if !hasManifest { notes = ["the log's first and last index are unknown without a manifest"] }
     }
-    if !hasManifest { losses += Self.blankSegments(inspection.evidence) }
+    if !hasManifest { losses += Self.unreadableSegmentLosses(inspection.evidence) }
     losses = losses.sorted { $0.first < $1.first }
-      .reduce([]) { known, loss in known + Loss.left(of: [loss], without: known) }
+      .reduce([]) { known, loss in known + Loss.remainder(of: [loss], subtracting: known) }
   }
 
   /// Infers the index ranges of unreadable segments from their file names.
-  private static func blankSegments(_ evidence: DirectoryEvidence) -> [Loss] {
+  private static func unreadableSegmentLosses(_ evidence: DirectoryEvidence) -> [Loss] {
     let known =
       evidence.segments.compactMap { SegmentName($0.record.fileName) }
-      + evidence.unknown.filter { $0.scan != nil }.compactMap { SegmentName($0.file.name) }
-    return evidence.unknown.compactMap { file in
+      + evidence.unlistedFiles.filter { $0.scan != nil }.compactMap { SegmentName($0.file.name) }
+    return evidence.unlistedFiles.compactMap { file in
       guard file.scan == nil, let name = SegmentName(file.file.name) else { return nil }
       switch file.content {
-      case .unreadable, .undelivered, .unfinished: break
+      case .invalidHeader, .unreadable, .leftover: break
       default: return nil
       }
       let next = known.filter { $0.sequence > name.sequence }.map(\.firstIndex).min()
       // An unfinished file never held entries, unless a later segment proves that it was in use.
-      if next == nil, file.content == .unfinished { return nil }
+      if next == nil, file.content == .leftover { return nil }
       let first = max(name.firstIndex, 1)
       guard let next else { return Loss(first: first) }
       return first < next ? Loss(first...next - 1) : nil
@@ -55,7 +55,7 @@ struct KnownLosses {
 
 extension Loss {
   /// Returns the parts of this range that are not in `other`.
-  func without(_ other: Loss) -> [Loss] {
+  func subtracting(_ other: Loss) -> [Loss] {
     guard other.first <= last ?? .max, first <= other.last ?? .max else { return [self] }
     var rest: [Loss] = []
     if first < other.first { rest.append(Loss(first...other.first - 1)) }
@@ -65,9 +65,9 @@ extension Loss {
   }
 
   /// Returns the parts of `losses` that are not in any of `others`.
-  static func left(of losses: [Loss], without others: [Loss]) -> [Loss] {
+  static func remainder(of losses: [Loss], subtracting others: [Loss]) -> [Loss] {
     losses.flatMap { loss in
-      others.reduce([loss]) { rest, other in rest.flatMap { $0.without(other) } }
+      others.reduce([loss]) { rest, other in rest.flatMap { $0.subtracting(other) } }
     }
   }
 }

@@ -12,21 +12,21 @@ final class OverlayDirectory: StorageDirectory {
   /// The contents of the in-memory files, by name.
   private let contents: [String: Bytes]
   /// Maps a file name in the overlay to the file's name in `base`.
-  private let names: [String: String]
+  private let baseNames: [String: String]
 
   init(
-    path: String, base: any StorageDirectory, contents: [String: Bytes], names: [String: String]
+    path: String, base: any StorageDirectory, contents: [String: Bytes], baseNames: [String: String]
   ) {
     self.path = path
     self.base = base
     self.contents = contents
-    self.names = names
+    self.baseNames = baseNames
   }
 
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
-    guard access == .read else { throw readOnly(.open, name) }
+    guard access == .read else { throw readOnlyError(.open, name) }
     if let bytes = contents[name] { return MemoryFile(path: "\(path)/\(name)", bytes: bytes) }
-    guard let baseName = names[name] else {
+    guard let baseName = baseNames[name] else {
       throw StorageError(.open, path: "\(path)/\(name)", errno: .noSuchFileOrDirectory)
     }
     return try base.open(baseName, .read)
@@ -34,20 +34,24 @@ final class OverlayDirectory: StorageDirectory {
 
   func list() throws(StorageError) -> [FileInfo] {
     var files = contents.map { FileInfo(name: $0.key, size: $0.value.count) }
-    for (name, baseName) in names {
+    for (name, baseName) in baseNames {
       files.append(FileInfo(name: name, size: try base.open(baseName, .read).size()))
     }
     return files.sorted { $0.name < $1.name }
   }
 
-  func rename(_ from: String, to: String) throws(StorageError) { throw readOnly(.rename, from) }
-  func remove(_ name: String) throws(StorageError) { throw readOnly(.remove, name) }
-  func makeDirectory(_ name: String) throws(StorageError) { throw readOnly(.makeDirectory, name) }
+  func rename(_ from: String, to: String) throws(StorageError) {
+    throw readOnlyError(.rename, from)
+  }
+  func remove(_ name: String) throws(StorageError) { throw readOnlyError(.remove, name) }
+  func makeDirectory(_ name: String) throws(StorageError) {
+    throw readOnlyError(.makeDirectory, name)
+  }
   func sync(_ subdirectory: String?) throws(StorageError) {}
-  func lock() throws(StorageError) -> any DirectoryLock { throw readOnly(.lock, "") }
+  func lock() throws(StorageError) -> any DirectoryLock { throw readOnlyError(.lock, "") }
   func isLocked() throws(StorageError) -> Bool { try base.isLocked() }
 
-  private func readOnly(_ operation: StorageError.Operation, _ name: String) -> StorageError {
+  private func readOnlyError(_ operation: StorageError.Operation, _ name: String) -> StorageError {
     StorageError(operation, path: "\(path)/\(name)", errno: .readOnlyFileSystem)
   }
 }
@@ -69,11 +73,11 @@ private final class MemoryFile: StorageFile {
 
   func size() -> Int { bytes.count }
   func sync() {}
-  func write(_ bytes: Bytes, at offset: Int) throws(StorageError) { throw readOnly(.write) }
-  func truncate(to size: Int) throws(StorageError) { throw readOnly(.truncate) }
-  func extendWithZeros(to size: Int) throws(StorageError) { throw readOnly(.allocate) }
+  func write(_ bytes: Bytes, at offset: Int) throws(StorageError) { throw readOnlyError(.write) }
+  func truncate(to size: Int) throws(StorageError) { throw readOnlyError(.truncate) }
+  func extendWithZeros(to size: Int) throws(StorageError) { throw readOnlyError(.allocate) }
 
-  private func readOnly(_ operation: StorageError.Operation) -> StorageError {
+  private func readOnlyError(_ operation: StorageError.Operation) -> StorageError {
     StorageError(operation, path: path, errno: .readOnlyFileSystem)
   }
 }

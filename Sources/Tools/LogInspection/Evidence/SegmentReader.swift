@@ -9,7 +9,7 @@ struct SegmentReader {
   private let file: any StorageFile
   private let header: SegmentHeader
   private let seed: FrameSeed
-  private var start = 0
+  private var windowOffset = 0
   private var window = Bytes()
 
   private static let windowBytes = 1 << 20
@@ -28,16 +28,16 @@ struct SegmentReader {
   mutating func bytes(_ range: Range<Int>) throws(StorageError) -> Bytes {
     let end = min(range.upperBound, fileBytes)
     guard range.lowerBound < end else { return Bytes() }
-    if range.lowerBound < start || end > start + window.count {
+    if range.lowerBound < windowOffset || end > windowOffset + window.count {
       let count = max(range.count, Self.windowBytes)
       window = try file.readTolerantly(
         min(count, fileBytes - range.lowerBound), at: range.lowerBound
       ).bytes
-      start = range.lowerBound
+      windowOffset = range.lowerBound
     }
-    let upper = min(end, start + window.count)
+    let upper = min(end, windowOffset + window.count)
     guard range.lowerBound < upper else { return Bytes() }
-    return window[range.lowerBound - start..<upper - start]
+    return window[range.lowerBound - windowOffset..<upper - windowOffset]
   }
 
   /// Returns the frame at `offset`, or `nil` if no valid frame of this segment starts there.
@@ -61,7 +61,7 @@ struct SegmentReader {
       try batch.verifyChecksums()
       return .batch(batch, rows)
     } catch {
-      return .damaged(header, rows, error)
+      return .corrupt(header, rows, error)
     }
   }
 
@@ -101,26 +101,26 @@ struct SegmentReader {
     case batch(Batch, [BatchRow])
     /// A corrupt batch. The header and entry table have their own checksums and are included if
     /// they are valid.
-    case damaged(BatchHeader?, [BatchRow], FormatError)
+    case corrupt(BatchHeader?, [BatchRow], FormatError)
   }
 }
 
 /// Iterates over the regions of a segment file in offset order.
 ///
 /// Every byte after the segment header belongs to exactly one region.
-struct FrameWalk {
-  enum Piece {
+struct RegionIterator {
+  enum Region {
     case frame(Frame, SegmentReader.Body, at: Int)
     case footer(Range<Int>)
     /// Nonzero data that is not a valid frame.
-    case damage(Range<Int>)
+    case corrupt(Range<Int>)
     case zeros(Range<Int>)
   }
 
   private var reader: SegmentReader
   private var offset = Layout.segmentHeader
   private let footerOffset: Int?
-  private var pending: Piece?
+  private var pending: Region?
 
   init(_ file: any StorageFile, header: SegmentHeader) throws(StorageError) {
     reader = try SegmentReader(file, header: header)
@@ -130,7 +130,7 @@ struct FrameWalk {
     footerOffset = footer.flatMap { $0 >= Layout.segmentHeader && $0 < size ? $0 : nil }
   }
 
-  mutating func next() throws(StorageError) -> Piece? {
+  mutating func next() throws(StorageError) -> Region? {
     if let region = pending.take() { return region }
     guard offset < reader.fileBytes else { return nil }
     if offset == footerOffset {
@@ -142,12 +142,12 @@ struct FrameWalk {
       offset += frame.extent
       return .frame(frame, try reader.body(of: frame, at: start), at: start)
     }
-    return try gap()
+    return try scanGap()
   }
 
   /// Advances to the next valid frame, the footer or the end of the file, and returns the skipped
   /// region. Zeros that follow corrupt data are queued as a separate region.
-  private mutating func gap() throws(StorageError) -> Piece {
+  private mutating func scanGap() throws(StorageError) -> Region {
     let start = offset
     var dataEnd = start
     while true {
@@ -161,6 +161,6 @@ struct FrameWalk {
     }
     if dataEnd == start { return .zeros(start..<offset) }
     if dataEnd < offset { pending = .zeros(dataEnd..<offset) }
-    return .damage(start..<dataEnd)
+    return .corrupt(start..<dataEnd)
   }
 }

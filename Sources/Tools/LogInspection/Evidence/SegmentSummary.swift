@@ -15,7 +15,7 @@ struct SegmentSummary {
     /// The log ends before the data in the file does, typically after a crash. The remaining bytes
     /// are kept for diagnosis.
     case cut
-    case damaged
+    case corrupt
     case missing
   }
 
@@ -25,15 +25,15 @@ struct SegmentSummary {
   /// The index of the last log entry in the segment. Less than `firstIndex` if there is none.
   let lastIndex: LogIndex
   /// The number of batches, or `nil` if counting them would require scanning the file.
-  let batches: Int?
+  let batchCount: Int?
   /// The file size in bytes, or `nil` if the file is missing.
   let fileBytes: Int?
   let termRuns: [TermRun]
   /// Whether the frames were scanned. If not, the summary is based on the footer and the manifest.
-  let isRead: Bool
+  let isScanned: Bool
   /// The space usage, including every damaged range. The extents add up to the file size, or to the
   /// expected size if the file is missing.
-  let strip: ExtentMap
+  let extentMap: ExtentMap
 
   init(_ segment: SegmentEvidence, in inspection: Inspection) throws {
     let record = segment.record
@@ -42,30 +42,32 @@ struct SegmentSummary {
     let findings = inspection.findings.filter { $0.file == name }
     firstIndex = record.firstIndex
     fileBytes = segment.fileBytes
-    isRead = segment.scan != nil
-    let blocksRecovery = findings.contains(where: \.verdict.refusesOpening)
-    let locations = segment.locations(isRefused: blocksRecovery)
-    batches = locations?.count
+    isScanned = segment.scan != nil
+    let blocksRecovery = findings.contains(where: \.verdict.preventsOpen)
+    let locations = segment.batchLocations(includingAfterDamage: blocksRecovery)
+    batchCount = locations?.count
     // Corrupt entries that recovery does not truncate still count toward the index range.
-    let corruptions = blocksRecovery ? findings.filter { $0.verdict.severity >= .damaged } : []
-    let lastIndices = [locations?.last?.lastIndex ?? record.previousIndex] + corruptions.compactMap(\.lastIndex)
+    let corruptions = blocksRecovery ? findings.filter { $0.verdict.severity >= .corrupt } : []
+    let lastIndices =
+      [locations?.last?.lastIndex ?? record.previousIndex] + corruptions.compactMap(\.lastIndex)
     // A synthetic manifest extends each segment to the start of the next. Report only the entries
     // that the file actually contains.
-    let lastStored = inspection.isStandIn ? segment.footer?.lastIndex ?? lastIndices.max() : nil
+    let lastStored =
+      inspection.isReconstructed ? segment.footer?.lastIndex ?? lastIndices.max() : nil
     let end = record.end?.index ?? lastIndices.max()!
     lastIndex = min(end, lastStored ?? end)
     termRuns =
       record.end?.termRuns ?? segment.scan?.termRuns ?? segment.footer?.termRuns ?? []
     state = Self.state(segment, findings)
-    strip = try SegmentStrip(segment, locations, findings, in: inspection).strip
+    extentMap = try ExtentMapBuilder(segment, locations, findings, in: inspection).extentMap
   }
 
   private static func state(_ segment: SegmentEvidence, _ findings: [Finding]) -> State {
     if segment.fileBytes == nil { return .missing }
-    if segment.isUnopenable || findings.contains(where: { $0.verdict.severity >= .damaged }) {
-      return .damaged
+    if segment.isUnopenable || findings.contains(where: { $0.verdict.severity >= .corrupt }) {
+      return .corrupt
     }
-    if segment.record.isCut { return .cut }
+    if segment.record.hasDiscardedTail { return .cut }
     if segment.record.seal != nil { return .sealed }
     return segment.record.end != nil ? .ended : .active
   }
@@ -76,8 +78,10 @@ extension SegmentEvidence {
   ///
   /// - Parameter includingAfterDamage: Whether to include batches that follow a corrupt range. They
   ///   are part of the log unless recovery truncates at the corruption.
-  func locations(isRefused: Bool) -> [BatchLocation]? {
-    if let counted { return isRefused ? counted.readableBatches : counted.batches }
+  func batchLocations(includingAfterDamage: Bool) -> [BatchLocation]? {
+    if let retainedScan {
+      return includingAfterDamage ? retainedScan.readableBatches : retainedScan.batches
+    }
     return footer?.batches
   }
 }
@@ -95,16 +99,16 @@ extension Inspection {
 }
 
 /// Classifies the bytes of one segment file into an `ExtentMap`.
-private struct SegmentStrip {
-  private(set) var strip = ExtentMap()
+private struct ExtentMapBuilder {
+  private(set) var extentMap = ExtentMap()
 
   /// The start of an extent, which continues until the next boundary.
   private struct Boundary {
     var offset: Int
-    var use: ExtentKind
+    var kind: ExtentKind
   }
 
-  private var marks: [Boundary] = []
+  private var boundaries: [Boundary] = []
   /// The cached result of `dataEnd(_:in:)`.
   private var dataEnd: Int?
 
@@ -114,47 +118,49 @@ private struct SegmentStrip {
   ) throws {
     let record = segment.record
     guard let fileBytes = segment.fileBytes else {
-      strip.append(.missing, record.seal?.size ?? record.capacity)
+      extentMap.append(.missing, record.seal?.size ?? record.capacity)
       return
     }
     let isWrongFile = segment.header == .otherSegment || segment.header == .otherGroup
     if isWrongFile || segment.isUnopenable {
-      strip.append(.damaged, fileBytes)
+      extentMap.append(.corrupt, fileBytes)
       return
     }
     let first = inspection.manifest?.firstIndex ?? 1
-    markEntries(segment, batches, first: first)
-    try markEnd(segment, fileBytes, in: inspection)
-    try markBreaks(segment, findings, fileBytes, in: inspection)
-    markHealed(segment, first: first, fileBytes)
-    draw(fileBytes)
+    addEntries(segment, batches, first: first)
+    try addTail(segment, fileBytes, in: inspection)
+    try addBreaks(segment, findings, fileBytes, in: inspection)
+    addCorruptMetadata(segment, first: first, fileBytes)
+    buildExtents(fileBytes)
   }
 
-  private mutating func markEntries(
+  private mutating func addEntries(
     _ segment: SegmentEvidence, _ batches: [BatchLocation]?, first: LogIndex
   ) {
     func kind(_ last: LogIndex) -> ExtentKind { last < first ? .compacted : .live }
     if let batches, let firstBatch = batches.first {
-      marks.append(Boundary(offset: 0, use: kind(firstBatch.firstIndex)))
+      boundaries.append(Boundary(offset: 0, kind: kind(firstBatch.firstIndex)))
       for (i, batch) in batches.enumerated() {
-        marks.append(Boundary(offset: batch.offset, use: kind(batch.firstIndex)))
+        boundaries.append(Boundary(offset: batch.offset, kind: kind(batch.firstIndex)))
         guard batch.firstIndex < first, batch.lastIndex >= first else { continue }
         let end = i + 1 < batches.count ? batches[i + 1].offset : segment.framesEnd
-        marks.append(Boundary(offset: Self.place(of: first, in: batch, endingAt: end), use: .live))
+        boundaries.append(
+          Boundary(offset: Self.estimatedOffset(of: first, in: batch, endingAt: end), kind: .live))
       }
     } else if let end = segment.record.end {
       // Classify an empty segment by the index that its first entry would have.
       let isEmpty = end.index == segment.record.previousIndex
       let last = isEmpty ? segment.record.firstIndex : end.index
-      marks.append(Boundary(offset: 0, use: isEmpty && segment.record.isCut ? .cut : kind(last)))
+      boundaries.append(
+        Boundary(offset: 0, kind: isEmpty && segment.record.hasDiscardedTail ? .cut : kind(last)))
     } else {
-      marks.append(Boundary(offset: 0, use: .live))
+      boundaries.append(Boundary(offset: 0, kind: .live))
     }
   }
 
   /// Estimates the file offset of entry `index`, assuming that all entries in the batch have the
   /// same size.
-  private static func place(
+  private static func estimatedOffset(
     of index: LogIndex, in batch: BatchLocation, endingAt end: Int?
   ) -> Int {
     guard let end, end > batch.offset else { return batch.offset }
@@ -163,22 +169,23 @@ private struct SegmentStrip {
   }
 
   /// Classifies the space after the last frame of an unsealed segment.
-  private mutating func markEnd(
+  private mutating func addTail(
     _ segment: SegmentEvidence, _ fileBytes: Int, in inspection: Inspection
   ) throws {
     let record = segment.record
     guard record.seal == nil else { return }
     let end = segment.framesEnd ?? fileBytes
-    if record.isCut {
-      marks.append(Boundary(offset: end, use: .cut))
-      marks.append(Boundary(offset: max(try dataEnd(segment, in: inspection), end), use: .free))
+    if record.hasDiscardedTail {
+      boundaries.append(Boundary(offset: end, kind: .cut))
+      boundaries.append(
+        Boundary(offset: max(try dataEnd(segment, in: inspection), end), kind: .free))
     } else {
-      marks.append(Boundary(offset: end, use: .free))
+      boundaries.append(Boundary(offset: end, kind: .free))
     }
   }
 
   /// Classifies each break in the frame sequence by the severity of its finding.
-  private mutating func markBreaks(
+  private mutating func addBreaks(
     _ segment: SegmentEvidence, _ findings: [Finding], _ fileBytes: Int, in inspection: Inspection
   ) throws {
     for frameBreak in segment.scan?.breaks ?? [] {
@@ -186,44 +193,46 @@ private struct SegmentStrip {
       if let end = segment.record.end, frameBreak.offset >= end.offset { continue }
       let severity =
         findings.first { $0.offset == frameBreak.offset }?.verdict.severity ?? .clean
-      marks.removeAll { $0.offset == frameBreak.offset }
+      boundaries.removeAll { $0.offset == frameBreak.offset }
       guard frameBreak.shape != .zeros || severity > .clean else {
-        marks.append(Boundary(offset: frameBreak.offset, use: .free))
+        boundaries.append(Boundary(offset: frameBreak.offset, kind: .free))
         continue
       }
       let kind: ExtentKind =
-        severity >= .damaged ? .damaged : severity == .recoverable ? .cut : .live
-      marks.append(Boundary(offset: frameBreak.offset, use: kind))
+        severity >= .corrupt ? .corrupt : severity == .recoverable ? .cut : .live
+      boundaries.append(Boundary(offset: frameBreak.offset, kind: kind))
       if let next = frameBreak.resumesAt {
-        marks.append(Boundary(offset: next, use: kind == .damaged ? .live : kind))
+        boundaries.append(Boundary(offset: next, kind: kind == .corrupt ? .live : kind))
       } else {
         let end = max(try dataEnd(segment, in: inspection), frameBreak.offset + Layout.page)
-        marks.append(Boundary(offset: end, use: .free))
+        boundaries.append(Boundary(offset: end, kind: .free))
       }
     }
   }
 
   /// Adds the extents of a corrupt header or footer. Both can be rebuilt without losing entries.
-  private mutating func markHealed(_ segment: SegmentEvidence, first: LogIndex, _ fileBytes: Int) {
-    if segment.header == .damaged {
-      let kindAfterHeader = marks.first?.use ?? .live
-      marks.insert(Boundary(offset: 0, use: .damaged), at: 0)
-      marks.removeAll { $0.offset == 0 && $0.use != .damaged }
-      marks.append(Boundary(offset: Layout.segmentHeader, use: kindAfterHeader))
+  private mutating func addCorruptMetadata(
+    _ segment: SegmentEvidence, first: LogIndex, _ fileBytes: Int
+  ) {
+    if segment.header == .corrupt {
+      let kindAfterHeader = boundaries.first?.kind ?? .live
+      boundaries.insert(Boundary(offset: 0, kind: .corrupt), at: 0)
+      boundaries.removeAll { $0.offset == 0 && $0.kind != .corrupt }
+      boundaries.append(Boundary(offset: Layout.segmentHeader, kind: kindAfterHeader))
     }
     if let end = segment.record.end, segment.record.seal != nil, segment.footer == nil {
-      marks.append(Boundary(offset: end.offset, use: .damaged))
+      boundaries.append(Boundary(offset: end.offset, kind: .corrupt))
     }
   }
 
-  private mutating func draw(_ fileBytes: Int) {
+  private mutating func buildExtents(_ fileBytes: Int) {
     // If several boundaries share an offset, the last one added takes precedence.
-    let ordered = marks.enumerated()
+    let ordered = boundaries.enumerated()
       .sorted { ($0.element.offset, $0.offset) < ($1.element.offset, $1.offset) }
       .map(\.element)
     for (i, boundary) in ordered.enumerated() {
       let end = i + 1 < ordered.count ? min(ordered[i + 1].offset, fileBytes) : fileBytes
-      strip.append(boundary.use, end - min(boundary.offset, fileBytes))
+      extentMap.append(boundary.kind, end - min(boundary.offset, fileBytes))
     }
   }
 
@@ -239,7 +248,7 @@ private struct SegmentStrip {
       let start = max(0, end - chunkBytes)
       let bytes = try file.readTolerantly(end - start, at: start).bytes
       if !bytes.span.isZero {
-        end = start + bytes.lastNonZeroPage
+        end = start + bytes.nonZeroPagesEnd
         break
       }
       end = start
@@ -251,7 +260,7 @@ private struct SegmentStrip {
 
 extension Bytes {
   /// The offset just past the last nonzero page.
-  fileprivate var lastNonZeroPage: Int {
+  fileprivate var nonZeroPagesEnd: Int {
     var end = count
     while end > 0 {
       let start = max(0, (end - 1) / Layout.page * Layout.page)

@@ -17,14 +17,14 @@ struct SnapshotCheck {
   /// The fault, or `nil` if the parts of the file that were read are valid.
   fileprivate(set) var fault: Fault?
   /// The valid snapshot that the node would load instead of this one.
-  fileprivate(set) var spare: SnapshotName?
+  fileprivate(set) var fallback: SnapshotName?
 
   /// Describes how the fault affects the next start of the node.
   private var action: String {
     if fault?.severity == .refused {
       return "the node will not start; use the version that wrote the file, or move the file away"
     }
-    return spare.map { "the node will fall back to \($0) at startup" }
+    return fallback.map { "the node will fall back to \($0) at startup" }
       ?? "there is no fallback snapshot, so the node will not start; replace this member"
   }
 
@@ -38,7 +38,7 @@ struct SnapshotCheck {
     var json = JSONWriter(format: format)
     json.field("type", "snapshot")
     json.field("file", name.description)
-    json.field("severity", ExitStatus(fault.severity).word)
+    json.field("severity", ExitStatus(fault.severity).label)
     json.field("detail", fault.reason)
     json.field("action", action)
     return json
@@ -81,7 +81,7 @@ extension Inspection {
         checks.append(SnapshotCheck(name: file.name, bytes: file.bytes, fault: fault))
       }
     }
-    return spared(checks)
+    return assigningFallbacks(checks)
   }
 
   /// Assigns a fallback to unusable snapshots and downgrades corruption to recoverable if a
@@ -89,15 +89,15 @@ extension Inspection {
   ///
   /// The fallback is the newest valid snapshot from which the log continues without a gap. A node
   /// never skips a snapshot from a newer version or another cluster.
-  private func spared(_ checks: [SnapshotCheck]) -> [SnapshotCheck] {
+  private func assigningFallbacks(_ checks: [SnapshotCheck]) -> [SnapshotCheck] {
     let first = manifest?.firstIndex ?? 1
     let fallback = checks.first { $0.fault == nil && $0.name.index + 1 >= first }?.name
     guard let fallback else { return checks }
     return checks.map { check in
       var check = check
       guard let fault = check.fault, fault.severity != .refused else { return check }
-      check.spare = fallback
-      let severity = fault.severity == .damaged ? .recoverable : fault.severity
+      check.fallback = fallback
+      let severity = fault.severity == .corrupt ? .recoverable : fault.severity
       check.fault = SnapshotCheck.Fault(reason: fault.reason, severity: severity)
       return check
     }
@@ -109,7 +109,7 @@ extension SnapshotCheck.Fault {
     switch error {
     case let error as FormatError:
       let isCorruption = error.code != .unsupported && error.code != .foreign
-      self.init(reason: error.message, severity: isCorruption ? .damaged : .refused)
+      self.init(reason: error.message, severity: isCorruption ? .corrupt : .refused)
     default: self.init(reason: "\(error)", severity: .inputOutput)
     }
   }

@@ -8,7 +8,7 @@ import RaftLogToolSupport
 import RaftTransport
 
 /// The options of commands that connect to a running cluster.
-struct GroupOptions: ParsableArguments {
+struct ConnectionOptions: ParsableArguments {
   @Option(
     help: .init("The nodes' --client addresses, separated by commas.", valueName: "host:port,..."))
   var at: String
@@ -40,44 +40,46 @@ struct GroupOptions: ParsableArguments {
 struct AdminClient: Sendable {
   private let addresses: [(host: String, port: Int)]
   private let password: String?
-  private let trust: ClientTLS?
+  private let tls: ClientTLS?
 
-  init(_ options: GroupOptions) throws {
+  init(_ options: ConnectionOptions) throws {
     addresses = options.addresses
     let environment = EnvironmentVariablesProvider().prefixKeys(with: "raftlog")
     password =
       options.requirepass
       ?? ConfigReader(provider: environment).string(forKey: "requirepass", isSecret: true)
-    trust = try options.tlsCa.map { path in
+    tls = try options.tlsCa.map { path in
       do throws(ServerTLS.Failure) {
         return try ClientTLS(authority: path)
       } catch {
-        throw Failure(.usage, "--tls-ca: \(error)")
+        throw CommandFailure(.usage, "--tls-ca: \(error)")
       }
     }
   }
 
   /// Sends `RAFT STATUS` to all nodes concurrently. The results are in the order of `--at`.
-  func ask() async -> [NodeAnswer] {
+  func fetchStatuses() async -> [NodeStatusReport] {
     await withTaskGroup { group in
       for i in addresses.indices {
         group.addTask {
           let name = name(of: i)
           do throws(ClientError) {
             let reply = try await send(["RAFT", "STATUS"], to: i)
-            return (i, NodeAnswer(address: name, answer: .success(try Self.fields(reply))))
+            return (
+              i, NodeStatusReport(address: name, result: .success(try Self.parseStatus(reply)))
+            )
           } catch {
-            return (i, NodeAnswer(address: name, answer: .failure(error)))
+            return (i, NodeStatusReport(address: name, result: .failure(error)))
           }
         }
       }
-      var reports: [(Int, NodeAnswer)] = []
+      var reports: [(Int, NodeStatusReport)] = []
       for await report in group { reports.append(report) }
       return reports.sorted { $0.0 < $1.0 }.map(\.1)
     }
   }
 
-  var count: Int { addresses.count }
+  var nodeCount: Int { addresses.count }
 
   func name(of node: Int) -> String { "\(addresses[node].host):\(addresses[node].port)" }
 
@@ -89,11 +91,11 @@ struct AdminClient: Sendable {
   ///   - timeout: How long to wait for the reply, or `nil` to wait indefinitely.
   /// - Returns: The reply, which may be an error reply.
   func send(
-    _ arguments: [String], to node: Int, patience: TimeAmount? = .seconds(2)
+    _ arguments: [String], to node: Int, timeout: TimeAmount? = .seconds(2)
   ) async throws(ClientError) -> Reply {
     let (host, port) = addresses[node]
     let client = try await RESPClient.connect(
-      host: host, port: port, patience: patience, trust: trust)
+      host: host, port: port, timeout: timeout, tls: tls)
     var commands = [arguments]
     if let password { commands.insert(["AUTH", password], at: 0) }
     do throws(ClientError) {
@@ -107,7 +109,7 @@ struct AdminClient: Sendable {
     }
   }
 
-  private static func fields(_ reply: Reply) throws(ClientError) -> [String: String] {
+  private static func parseStatus(_ reply: Reply) throws(ClientError) -> [String: String] {
     switch reply {
     case .bulk(let text):
       var fields: [String: String] = [:]
@@ -123,9 +125,9 @@ struct AdminClient: Sendable {
 }
 
 /// A node's `RAFT STATUS` fields, or the error that prevented fetching them.
-struct NodeAnswer: Sendable {
+struct NodeStatusReport: Sendable {
   var address: String
-  var answer: Result<[String: String], ClientError>
+  var result: Result<[String: String], ClientError>
 
-  subscript(name: String) -> String? { (try? answer.get())?[name] }
+  subscript(name: String) -> String? { (try? result.get())?[name] }
 }

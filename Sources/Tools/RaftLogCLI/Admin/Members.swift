@@ -22,11 +22,11 @@ struct Members: ParsableCommand {
   struct List: ParsableCommand {
     static let configuration = CommandConfiguration(abstract: "Lists the members.")
 
-    @OptionGroup var group: GroupOptions
+    @OptionGroup var connection: ConnectionOptions
 
     func run() throws {
-      try exiting {
-        let members = try MembershipSession(group).members()
+      try runCommand {
+        let members = try MembershipSession(connection).members()
         let rows = [["NODE", "ADDRESS", "SUFFRAGE", "LAG"]] + members.map(\.row)
         let widths = rows[0].indices.map { column in rows.map { $0[column].count }.max() ?? 0 }
         var output = Output.standard
@@ -44,20 +44,20 @@ struct Members: ParsableCommand {
     static let configuration = CommandConfiguration(
       abstract: "Adds a node and waits until it is a voter.")
 
-    @Argument(help: "The new node's ID and peer address, as ID=HOST:PORT.", transform: peer)
+    @Argument(help: "The new node's ID and peer address, as ID=HOST:PORT.", transform: parsePeer)
     var node: PeerAddress
 
     @Flag(help: "Add the node as a learner, which replicates the log but does not vote.")
     var learner = false
 
-    @OptionGroup var group: GroupOptions
+    @OptionGroup var connection: ConnectionOptions
 
     func run() throws {
-      try exiting {
-        let session = try MembershipSession(group)
+      try runCommand {
+        let session = try MembershipSession(connection)
         let command = ["RAFT", "ADD", "\(node.id)", node.address] + (learner ? ["LEARNER"] : [])
-        try session.change(command)
-        if !learner { try session.waitUntilVotes(node.id) }
+        try session.submit(command)
+        if !learner { try session.waitUntilVoter(node.id) }
         return .clean
       }
     }
@@ -70,16 +70,16 @@ struct Members: ParsableCommand {
     @Argument(help: "The ID of the member to remove.")
     var old: NodeID
 
-    @Argument(help: "The new node, as ID=HOST:PORT. It needs a new ID.", transform: peer)
+    @Argument(help: "The new node, as ID=HOST:PORT. It needs a new ID.", transform: parsePeer)
     var node: PeerAddress
 
-    @OptionGroup var group: GroupOptions
+    @OptionGroup var connection: ConnectionOptions
 
     func run() throws {
-      try exiting {
-        let session = try MembershipSession(group)
-        try session.change(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])
-        try session.waitUntilVotes(node.id)
+      try runCommand {
+        let session = try MembershipSession(connection)
+        try session.submit(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])
+        try session.waitUntilVoter(node.id)
         return .clean
       }
     }
@@ -92,13 +92,13 @@ struct Members: ParsableCommand {
     @Argument(help: "The learner's ID.")
     var id: NodeID
 
-    @OptionGroup var group: GroupOptions
+    @OptionGroup var connection: ConnectionOptions
 
     func run() throws {
-      try exiting {
-        let session = try MembershipSession(group)
-        try session.change(["RAFT", "PROMOTE", "\(id)"])
-        try session.waitUntilVotes(id)
+      try runCommand {
+        let session = try MembershipSession(connection)
+        try session.submit(["RAFT", "PROMOTE", "\(id)"])
+        try session.waitUntilVoter(id)
         return .clean
       }
     }
@@ -111,18 +111,18 @@ struct Members: ParsableCommand {
     @Argument(help: "The member's ID.")
     var id: NodeID
 
-    @OptionGroup var group: GroupOptions
+    @OptionGroup var connection: ConnectionOptions
 
     func run() throws {
-      try exiting {
-        try MembershipSession(group).change(["RAFT", "REMOVE", "\(id)"])
+      try runCommand {
+        try MembershipSession(connection).submit(["RAFT", "REMOVE", "\(id)"])
         return .clean
       }
     }
   }
 }
 
-private func peer(_ text: String) throws -> PeerAddress {
+private func parsePeer(_ text: String) throws -> PeerAddress {
   guard let peer = PeerAddress(text) else {
     throw ValidationError("expected ID=HOST:PORT, such as 4=10.0.0.4:7001.")
   }

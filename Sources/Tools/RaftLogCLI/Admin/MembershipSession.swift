@@ -8,13 +8,13 @@ import RaftLogToolSupport
 ///
 /// A change is retried only after `CLUSTERDOWN`, which guarantees that it had no effect.
 struct MembershipSession {
-  private let access: AdminClient
+  private let client: AdminClient
   /// How long to wait for a leader.
-  private static let patience = Duration.seconds(15)
+  private static let leaderTimeout = Duration.seconds(15)
   /// How long to wait for a new member whose match index does not advance.
-  private static let silence = Duration.seconds(60)
+  private static let stallTimeout = Duration.seconds(60)
 
-  init(_ options: GroupOptions) throws { access = try AdminClient(options) }
+  init(_ options: ConnectionOptions) throws { client = try AdminClient(options) }
 
   /// A member as reported in the leader's `RAFT STATUS`.
   struct Member {
@@ -31,7 +31,7 @@ struct MembershipSession {
   }
 
   func members() throws -> [Member] {
-    let leader = try leader()
+    let leader = try findLeader()
     var members: [Member] = []
     for (name, value) in leader.fields where name.hasPrefix("member") {
       guard let id = NodeID(name.dropFirst("member".count)) else { continue }
@@ -43,13 +43,13 @@ struct MembershipSession {
   }
 
   /// Sends a membership command to the leader and waits for the reply.
-  func change(_ command: [String]) throws {
-    let deadline = ContinuousClock.now + Self.patience
+  func submit(_ command: [String]) throws {
+    let deadline = ContinuousClock.now + Self.leaderTimeout
     while true {
-      let leader = try leader()
+      let leader = try findLeader()
       let result = Result { () throws(ClientError) in
         try blocking { () async throws(ClientError) in
-          try await access.send(command, to: leader.node, patience: .seconds(60))
+          try await client.send(command, to: leader.node, timeout: .seconds(60))
         }
       }
       switch result {
@@ -57,25 +57,25 @@ struct MembershipSession {
       where reason.hasPrefix("CLUSTERDOWN") && ContinuousClock.now < deadline:
         Pause.milliseconds(100)
       case .success(.error(let reason)):
-        throw Failure(reason.hasPrefix("ERR") ? .badInput : .inputOutput, reason)
+        throw CommandFailure(reason.hasPrefix("ERR") ? .badInput : .ioError, reason)
       case .success: return
       case .failure(let error) where error.wasSent:
-        throw Failure(
-          .inputOutput,
+        throw CommandFailure(
+          .ioError,
           "\(error); the change may have been applied, so check `raftlog members` before retrying")
-      case .failure(let error): throw Failure(.inputOutput, "\(error)")
+      case .failure(let error): throw CommandFailure(.ioError, "\(error)")
       }
     }
   }
 
   /// Waits until the node is a voter in the committed configuration. Returns early for a learner,
   /// which is not promoted automatically.
-  func waitUntilVotes(_ id: NodeID) throws {
+  func waitUntilVoter(_ id: NodeID) throws {
     let progress = ProgressLine("node \(id) is catching up")
     var (match, lastProgress) = ("", ContinuousClock.now)
     while true {
       guard let member = try members().first(where: { $0.id == id }) else {
-        throw Failure(.inputOutput, "node \(id) was removed before it became a voter")
+        throw CommandFailure(.ioError, "node \(id) was removed before it became a voter")
       }
       if member.fields["suffrage"] == "voter" { break }
       if member.fields["suffrage"] == "learner" {
@@ -84,24 +84,24 @@ struct MembershipSession {
       if member.fields["match"] != match || member.fields["state"] == "snapshot" {
         (match, lastProgress) = (member.fields["match"] ?? "", .now)
       }
-      guard lastProgress.duration(to: .now) < Self.silence else {
-        throw Failure(
-          .inputOutput,
+      guard lastProgress.duration(to: .now) < Self.stallTimeout else {
+        throw CommandFailure(
+          .ioError,
           "node \(id) has made no progress for 60 seconds; check that it is running. "
             + "It will become a voter once it has caught up.")
       }
       progress.show("\(member.fields["lag"] ?? "all") entries remaining")
       Pause.milliseconds(100)
     }
-    try waitUntilDecided()
+    try waitUntilCommitted()
   }
 
   /// Waits until the leader's current log is committed. Until then, the quorum may still depend on
   /// the outgoing member.
-  private func waitUntilDecided() throws {
+  private func waitUntilCommitted() throws {
     var last = LogIndex.max
     while true {
-      let fields = try leader().fields
+      let fields = try findLeader().fields
       func index(_ name: String) -> LogIndex { fields[name].flatMap { LogIndex($0) } ?? 0 }
       // A new leader may have a shorter log. Do not wait for entries that were discarded.
       last = min(last, index("last"))
@@ -110,19 +110,19 @@ struct MembershipSession {
     }
   }
 
-  private func leader() throws -> (node: Int, fields: [String: String]) {
-    let deadline = ContinuousClock.now + Self.patience
+  private func findLeader() throws -> (node: Int, fields: [String: String]) {
+    let deadline = ContinuousClock.now + Self.leaderTimeout
     while true {
-      let reports = blocking { await access.ask() }
+      let reports = blocking { await client.fetchStatuses() }
       if let i = reports.firstIndex(where: { $0["role"] == "leader" }),
-        let fields = try? reports[i].answer.get()
+        let fields = try? reports[i].result.get()
       {
         return (i, fields)
       }
       guard ContinuousClock.now < deadline else {
         let reportedLeader = reports.compactMap { $0["leader"] }.first { $0 != "none" }
-        throw Failure(
-          .inputOutput,
+        throw CommandFailure(
+          .ioError,
           reportedLeader.map { "the leader, node \($0), is unreachable or not listed in --at" }
             ?? "no leader found; check that a majority of the voters is running")
       }

@@ -61,28 +61,32 @@ struct RecoverQuorum: ParsableCommand {
   }
 
   func run() throws {
-    try exiting {
+    try runCommand {
       let directory = try POSIXDirectory(path: data.path)
       guard try !directory.isLocked() else {
-        throw Failure(.locked, "\(data.path) is locked; stop the node first")
+        throw CommandFailure(.locked, "\(data.path) is locked; stop the node first")
       }
       let lock = into == nil ? nil : try Self.lock(directory)
       defer { lock?.release() }
       let recovery = try QuorumRecovery(from: directory)
-      guard let survivor = recovery.members.members.first(where: { $0.incarnation == recovery.incarnation }) else {
-        throw Failure(
+      guard
+        let survivor = recovery.members.members.first(where: {
+          $0.incarnation == recovery.incarnation
+        })
+      else {
+        throw CommandFailure(
           .refused,
           "\(data.path) belongs to a node that is no longer a cluster member; "
             + "use the directory of a current member")
       }
-      describe(recovery, survivor)
+      printSummary(recovery, survivor)
       guard let into else {
         print("Dry run: nothing was changed. Add --into DIRECTORY to create the new cluster.")
         return .clean
       }
       let peerAddress = address ?? survivor.address
       let target = FilePath(into).lexicallyNormalized()
-      let group = try found(recovery, survivor, at: peerAddress, in: target)
+      let group = try createCluster(recovery, survivor, at: peerAddress, in: target)
       print(
         """
         Created cluster \(group) in \(target).
@@ -105,8 +109,10 @@ struct RecoverQuorum: ParsableCommand {
     }
   }
 
-  private func describe(_ recovery: QuorumRecovery, _ survivor: Member) {
-    let others = recovery.members.members.filter { $0.id != survivor.id }.map { "\($0.id) at \($0.address)" }
+  private func printSummary(_ recovery: QuorumRecovery, _ survivor: Member) {
+    let others = recovery.members.members.filter { $0.id != survivor.id }.map {
+      "\($0.id) at \($0.address)"
+    }
     let members = ["\(survivor.id) on \(data.path)"] + others
     print(
       """
@@ -121,53 +127,57 @@ struct RecoverQuorum: ParsableCommand {
 
   /// Throws if `path` is missing but its staging directory exists. A node started on `path` would
   /// bootstrap an empty cluster instead of using the recovered data.
-  static func expectNoDraft(of path: String) throws {
-    let staging = "\(FilePath(path).lexicallyNormalized())\(Self.draftSuffix)"
-    guard (try? POSIXDirectory(path: path)) == nil, (try? POSIXDirectory(path: staging)) != nil else {
+  static func checkForInterruptedRecovery(at path: String) throws {
+    let staging = "\(FilePath(path).lexicallyNormalized())\(Self.stagingSuffix)"
+    guard (try? POSIXDirectory(path: path)) == nil, (try? POSIXDirectory(path: staging)) != nil
+    else {
       return
     }
-    throw Failure(
+    throw CommandFailure(
       .usage,
-      "recover-quorum did not finish creating \(path); delete \(staging) and run recover-quorum again")
+      "recover-quorum did not finish creating \(path); delete \(staging) and run recover-quorum again"
+    )
   }
 
-  private static let draftSuffix = ".unfinished"
+  private static let stagingSuffix = ".unfinished"
 
   /// Writes the new log in a staging directory, renames the directory to `target` and returns the
   /// new group ID.
-  private func found(
+  private func createCluster(
     _ recovery: QuorumRecovery, _ survivor: Member, at peerAddress: String, in target: FilePath
   ) throws -> UID {
     let parent = target.removingLastComponent().string
     let parentDirectory = try POSIXDirectory(path: parent.isEmpty ? "." : parent, create: true)
     let name = target.lastComponent!.string
     guard try !parentDirectory.list().contains(where: { $0.name == name }) else {
-      throw Failure(.usage, "\(target) already exists; choose a new directory for --into")
+      throw CommandFailure(.usage, "\(target) already exists; choose a new directory for --into")
     }
-    let stagingName = name + Self.draftSuffix
+    let stagingName = name + Self.stagingSuffix
     let staging = try POSIXDirectory(path: "\(parentDirectory.path)/\(stagingName)", create: true)
     guard try staging.list().isEmpty else {
-      throw Failure(
+      throw CommandFailure(
         .usage, "\(staging.path) was left by an interrupted run; delete it and retry")
     }
     let lock = try staging.lock()
     defer { lock.release() }
-    let group = try write(recovery, survivor, at: peerAddress, in: staging)
+    let group = try writeLog(recovery, survivor, at: peerAddress, in: staging)
     try parentDirectory.rename(stagingName, to: name)
     try parentDirectory.sync(nil)
     return group
   }
 
-  private func write(
-    _ recovery: QuorumRecovery, _ survivor: Member, at peerAddress: String, in staging: POSIXDirectory
+  private func writeLog(
+    _ recovery: QuorumRecovery, _ survivor: Member, at peerAddress: String,
+    in staging: POSIXDirectory
   ) throws -> UID {
     let progress = ProgressLine("writing the new log")
     let (first, last) = (recovery.snapshot.index, recovery.last.index)
     var logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
     // The target is expected to be empty, which recovery reports at level `info`.
     logger.logLevel = .notice
-    return try recovery.found(
-      survivor.id, at: peerAddress, in: staging, options: NodeOptions(), seed: .random(in: 0 ... .max),
+    return try recovery.createCluster(
+      survivor.id, at: peerAddress, in: staging, options: NodeOptions(),
+      seed: .random(in: 0 ... .max),
       reporter: StorageReporter(logger)
     ) { progress.show(Int($0 - first), of: Int(last - first)) }
   }

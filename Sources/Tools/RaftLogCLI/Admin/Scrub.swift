@@ -17,23 +17,23 @@ struct Scrub: ParsableCommand {
         5  a node is unreachable; the remaining nodes were not scrubbed
       """)
 
-  @OptionGroup var group: GroupOptions
+  @OptionGroup var connection: ConnectionOptions
 
   func run() throws {
-    try exiting {
-      let client = try AdminClient(group)
+    try runCommand {
+      let client = try AdminClient(connection)
       var output = Output.standard
       var allIntact = true
-      for node in 0..<client.count {
+      for node in 0..<client.nodeCount {
         let name = client.name(of: node)
         let reply = try blocking { () async throws(ClientError) in
-          try await client.send(["RAFT", "SCRUB"], to: node, patience: nil)
+          try await client.send(["RAFT", "SCRUB"], to: node, timeout: nil)
         }
         guard case .array(let counts) = reply, counts.count == 2,
           case .integer(let segments) = counts[0], case .integer(let repaired) = counts[1]
         else {
           allIntact = false
-          try output.line("\(name)  \(reply.reason)")
+          try output.line("\(name)  \(reply.errorMessage)")
           try output.flush()
           continue
         }
@@ -45,13 +45,13 @@ struct Scrub: ParsableCommand {
           "\(name)  \(TextFormat.count(Int(segments), "segment", "segments")): \(summary)")
         try output.flush()
       }
-      return allIntact ? .clean : .damaged
+      return allIntact ? .clean : .corrupt
     }
   }
 }
 
 extension Reply {
-  fileprivate var reason: String {
+  fileprivate var errorMessage: String {
     if case .error(let reason) = self { return reason }
     return "unexpected reply; the server is not a raftlog node"
   }

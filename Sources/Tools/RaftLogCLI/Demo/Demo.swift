@@ -39,20 +39,20 @@ struct Demo: ParsableCommand {
   }
 
   func run() throws {
-    try exiting {
+    try runCommand {
       let lines = try DemoInput(path: input, count: entries)
       // Block the signals before any other thread starts, so that all threads inherit the mask.
-      let signals = SignalSet.ending
+      let signals = SignalSet.termination
       signals.block()
       let path = try DirectoryTree.makeTemporary("raftlog-demo")
       defer { if !keep { DirectoryTree.remove(path) } }
       let cluster = try LocalCluster(count: nodes, in: path)
-      defer { cluster.end() }
+      defer { cluster.killAll() }
       _ = BlockingThread.start {
         let signal = signals.wait()
-        cluster.end()
+        cluster.killAll()
         if !keep { DirectoryTree.remove(path) }
-        Program.end(by: signal)
+        Program.terminate(signal: signal)
       }
       var output = Output.standard
       if !json {
@@ -63,7 +63,7 @@ struct Demo: ParsableCommand {
       report.logDifference = try difference(in: cluster)
       try output.line(json ? report.json : report.table)
       try output.flush()
-      return report.isSuccess ? .clean : .damaged
+      return report.isSuccess ? .clean : .corrupt
     }
   }
 

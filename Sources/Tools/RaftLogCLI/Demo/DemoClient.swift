@@ -28,7 +28,7 @@ struct DemoClient {
   mutating func write(_ commands: [Command]) async throws -> Int {
     if sessions.count < commands.count {
       // Repeating this command only leaves an unused session.
-      let open = Command(words: "RAFT", "SESSION")
+      let open = Command(arguments: "RAFT", "SESSION")
       let missing = commands.count - sessions.count
       for reply in try await send(Array(repeating: open, count: missing)).replies {
         guard case .integer(let id) = reply else { throw ClientError("unexpected reply: \(reply)") }
@@ -37,7 +37,7 @@ struct DemoClient {
     }
     requestNumber += 1
     let requests = zip(sessions, commands).map { session, command in
-      Command(words: "RAFT", "SESSION", "\(session)", "\(requestNumber)") + command
+      Command(arguments: "RAFT", "SESSION", "\(session)", "\(requestNumber)") + command
     }
     return try await send(requests).isRetried ? commands.count : 0
   }
@@ -80,7 +80,7 @@ struct DemoClient {
 }
 
 extension DemoClient.Command {
-  init(words: String...) { self = words.map { [UInt8]($0.utf8) } }
+  init(arguments: String...) { self = arguments.map { [UInt8]($0.utf8) } }
 }
 
 extension Reply {

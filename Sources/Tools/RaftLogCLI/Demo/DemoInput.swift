@@ -49,7 +49,7 @@ struct DemoInput: Sendable {
       try TextFile.forEachChunk(of: path) { chunk in
         let (complete, error) = splitter.lines(in: Bytes(chunk))
         if let error {
-          throw Failure(
+          throw CommandFailure(
             .badInput,
             "--input: line \(error.line) of \(path) is longer than \(error.limit) bytes; "
               + "use a file with shorter lines")
@@ -59,18 +59,19 @@ struct DemoInput: Sendable {
         try checkSize(lines: lines.count, bytes: bytes)
       }
     } catch let error as Errno {
-      throw Failure(.badInput, "--input: cannot read \(path): \(error)")
+      throw CommandFailure(.badInput, "--input: cannot read \(path): \(error)")
     }
-    if let last = splitter.last() { lines.append(last) }
+    if let last = splitter.finish() { lines.append(last) }
     guard !lines.isEmpty else {
-      throw Failure(.badInput, "--input: \(path) is empty; use a file with at least one line")
+      throw CommandFailure(
+        .badInput, "--input: \(path) is empty; use a file with at least one line")
     }
     return lines
   }
 
   private static func checkSize(lines: Int, bytes: Int) throws {
     guard lines <= linesMax, bytes <= bytesMax else {
-      throw Failure(
+      throw CommandFailure(
         .badInput,
         "the input exceeds the demo's limit of \(TextFormat.count(linesMax)) lines or "
           + "\(TextFormat.bytes(bytesMax)); use a smaller file or fewer --entries")

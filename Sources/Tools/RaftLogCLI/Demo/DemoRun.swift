@@ -48,7 +48,7 @@ final class DemoRun: Sendable {
     {
       let batch = first..<min(first + batchSize, input.count)
       let commands = batch.map {
-        DemoClient.Command(words: "XADD", Self.stream, "*", "\($0)") + [input[$0]]
+        DemoClient.Command(arguments: "XADD", Self.stream, "*", "\($0)") + [input[$0]]
       }
       let retried =
         if batch.contains(input.count / 2) {
@@ -91,7 +91,7 @@ final class DemoRun: Sendable {
     var (cursor, found) = ("-", 0)
     while true {
       let read = DemoClient.Command(
-        words: "XRANGE", Self.stream, cursor, "+", "COUNT", "\(pageSize)")
+        arguments: "XRANGE", Self.stream, cursor, "+", "COUNT", "\(pageSize)")
       let reply = try await client.send([read]).replies[0]
       guard case .array(let entries) = reply else { throw ClientError("node \(node): \(reply)") }
       if entries.isEmpty { break }

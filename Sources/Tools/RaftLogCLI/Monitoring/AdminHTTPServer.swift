@@ -6,16 +6,16 @@ import RaftLog
 package import RaftTransport
 
 /// A complete HTTP response.
-package struct Page: Sendable {
+package struct AdminResponse: Sendable {
   package var status: Int
-  package var type: String
+  package var contentType: String
   package var body: String
 
   package init(
-    _ body: String, type: String = "text/plain; charset=utf-8", status: Int = 200
+    _ body: String, contentType: String = "text/plain; charset=utf-8", status: Int = 200
   ) {
     self.status = status
-    self.type = type
+    self.contentType = contentType
     self.body = body
   }
 }
@@ -25,27 +25,27 @@ package struct Page: Sendable {
 /// A connection is closed after 60 seconds without traffic, including when the client has stopped
 /// reading responses.
 package final class AdminHTTPServer: Sendable {
-  package typealias Answer = @Sendable (_ path: String) async -> Page?
+  package typealias Responder = @Sendable (_ path: String) async -> AdminResponse?
 
   private let host: TCPHost
-  private let answer: Answer
-  private let guests = ConnectionLimiter()
+  private let responder: Responder
+  private let connectionLimiter = ConnectionLimiter()
 
   /// Creates a server that is not yet listening.
   ///
   /// - Parameters:
   ///   - host: Provides the event loop. Connections close when the host shuts down.
   ///   - responder: Returns the response for a path, or `nil` for 404 Not Found.
-  package init(on host: TCPHost, _ responder: @escaping Answer) {
+  package init(on host: TCPHost, _ responder: @escaping Responder) {
     self.host = host
-    self.answer = responder
+    self.responder = responder
   }
 
   /// Starts listening and returns the bound port.
   ///
   /// - Throws: `NodeError` if the address cannot be bound.
   package func bind(_ address: String, port: Int) async throws -> Int {
-    let (responder, limiter) = (answer, guests)
+    let (responder, limiter) = (responder, connectionLimiter)
     do {
       let channel = try await ServerBootstrap(group: host.loop, childGroup: host.loop)
         .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
@@ -56,14 +56,14 @@ package final class AdminHTTPServer: Sendable {
         }
         .childChannelInitializer { channel in
           channel.eventLoop.makeCompletedFuture {
-            try limiter.take(channel)
+            try limiter.admit(channel)
             let pipeline = channel.pipeline.syncOperations
             // Backpressure pauses reads from a client that does not read its responses. The idle
             // timeout then closes the connection.
             try pipeline.addHandler(BackPressureHandler())
             try pipeline.addHandler(IdleStateHandler(allTimeout: .seconds(60)))
             try pipeline.configureHTTPServerPipeline()
-            try pipeline.addHandler(PageHandler(responder))
+            try pipeline.addHandler(AdminRequestHandler(responder))
           }
         }
         .bind(host: address, port: port).get()
@@ -81,27 +81,27 @@ package final class AdminHTTPServer: Sendable {
 /// Limits HTTP connections so that they cannot exhaust the file descriptors that the log needs.
 /// Accessed only on the event loop.
 private final class ConnectionLimiter: @unchecked Sendable {
-  private struct TooMany: Error {}
+  private struct LimitExceeded: Error {}
 
-  private static let max = 64
+  private static let connectionsMax = 64
   private var count = 0
 
-  func take(_ channel: any Channel) throws {
-    guard count < Self.max else { throw TooMany() }
+  func admit(_ channel: any Channel) throws {
+    guard count < Self.connectionsMax else { throw LimitExceeded() }
     count += 1
     channel.closeFuture.whenComplete { [self] _ in count -= 1 }
   }
 }
 
 /// Responds to the requests on one connection. Accessed only on the event loop.
-private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
+private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Sendable {
   typealias InboundIn = HTTPServerRequestPart
   typealias OutboundOut = HTTPServerResponsePart
 
-  private let answer: AdminHTTPServer.Answer
+  private let responder: AdminHTTPServer.Responder
   private var head: HTTPRequestHead?
 
-  init(_ responder: @escaping AdminHTTPServer.Answer) { self.answer = responder }
+  init(_ responder: @escaping AdminHTTPServer.Responder) { self.responder = responder }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     switch unwrapInboundIn(data) {
@@ -119,23 +119,27 @@ private final class PageHandler: ChannelInboundHandler, @unchecked Sendable {
 
   private func respond(to head: HTTPRequestHead, _ context: ChannelHandlerContext) {
     guard head.method == .GET || head.method == .HEAD else {
-      return write(Page("method not allowed; use GET or HEAD\n", status: 405), to: head, context)
+      return write(
+        AdminResponse("method not allowed; use GET or HEAD\n", status: 405), to: head, context)
     }
     let path = String(head.uri.prefix { $0 != "?" })
-    let (responder, context) = (answer, context.loopBound)
+    let (responder, context) = (responder, context.loopBound)
     context.eventLoop.makeFutureWithTask { await responder(path) }.whenSuccess { [self] response in
-      write(response ?? Page("not found: \(path)\n", status: 404), to: head, context.value)
+      write(response ?? AdminResponse("not found: \(path)\n", status: 404), to: head, context.value)
     }
   }
 
-  private func write(_ response: Page, to head: HTTPRequestHead, _ context: ChannelHandlerContext) {
+  private func write(
+    _ response: AdminResponse, to head: HTTPRequestHead, _ context: ChannelHandlerContext
+  ) {
     let body = ByteBuffer(string: response.body)
     let headers: HTTPHeaders = [
-      "content-type": response.type, "content-length": "\(body.readableBytes)",
+      "content-type": response.contentType, "content-length": "\(body.readableBytes)",
       "cache-control": "no-store", "x-content-type-options": "nosniff",
     ]
     let responseHead = HTTPResponseHead(
-      version: head.version, status: HTTPResponseStatus(statusCode: response.status), headers: headers)
+      version: head.version, status: HTTPResponseStatus(statusCode: response.status),
+      headers: headers)
     context.write(wrapOutboundOut(.head(responseHead)), promise: nil)
     if head.method != .HEAD {
       context.write(wrapOutboundOut(.body(.byteBuffer(body))), promise: nil)

@@ -13,7 +13,8 @@ struct AtomicDouble: ~Copyable, Sendable {
     var old = bits.load(ordering: .relaxed)
     while true {
       let new = (Double(bitPattern: old) + amount).bitPattern
-      let (exchanged, current) = bits.compareExchange(expected: old, desired: new, ordering: .relaxed)
+      let (exchanged, current) = bits.compareExchange(
+        expected: old, desired: new, ordering: .relaxed)
       if exchanged { return }
       old = current
     }
@@ -22,33 +23,33 @@ struct AtomicDouble: ~Copyable, Sendable {
 
 /// The thread-safe value of a Prometheus counter.
 final class CounterValue: CounterHandler, FloatingPointCounterHandler {
-  private let number = AtomicDouble()
+  private let storage = AtomicDouble()
 
-  var value: Double { number.value }
-  func increment(by amount: Int64) { number.add(Double(amount)) }
-  func increment(by amount: Double) { number.add(amount) }
-  func reset() { number.set(0) }
+  var value: Double { storage.value }
+  func increment(by amount: Int64) { storage.add(Double(amount)) }
+  func increment(by amount: Double) { storage.add(amount) }
+  func reset() { storage.set(0) }
 }
 
 /// The thread-safe value of a Prometheus gauge.
 final class GaugeValue: MeterHandler, RecorderHandler {
-  private let number = AtomicDouble()
+  private let storage = AtomicDouble()
 
-  var value: Double { number.value }
-  func set(_ value: Int64) { number.set(Double(value)) }
-  func set(_ value: Double) { number.set(value) }
-  func increment(by amount: Double) { number.add(amount) }
-  func decrement(by amount: Double) { number.add(-amount) }
-  func record(_ value: Int64) { number.set(Double(value)) }
-  func record(_ value: Double) { number.set(value) }
+  var value: Double { storage.value }
+  func set(_ value: Int64) { storage.set(Double(value)) }
+  func set(_ value: Double) { storage.set(value) }
+  func increment(by amount: Double) { storage.add(amount) }
+  func decrement(by amount: Double) { storage.add(-amount) }
+  func record(_ value: Int64) { storage.set(Double(value)) }
+  func record(_ value: Double) { storage.set(value) }
 }
 
 /// The thread-safe buckets and sum of a Prometheus histogram.
 final class HistogramValue: TimerHandler, RecorderHandler {
   /// Bucket bounds for timers, in seconds. They double from 20 µs to about 10 s.
-  static let seconds = (0..<20).map { 0.00002 * Double(1 << $0) }
+  static let latencyBounds = (0..<20).map { 0.00002 * Double(1 << $0) }
   /// Bucket bounds for recorders. They double from 1 to 2^29.
-  static let sizes = (0..<30).map { Double(1 << $0) }
+  static let sizeBounds = (0..<30).map { Double(1 << $0) }
 
   /// The inclusive upper bound of each bucket. One extra bucket counts larger values.
   let bounds: [Double]

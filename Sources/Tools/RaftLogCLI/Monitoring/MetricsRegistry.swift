@@ -24,12 +24,12 @@ package final class MetricsRegistry: MetricsFactory {
 
   package init() {}
 
-  private func value(
+  private func findOrCreate(
     _ label: String, _ suffix: String, _ dimensions: [(String, String)], _ make: () -> Value
   ) -> Value {
-    let name = Self.name(label) + suffix
+    let name = Self.sanitizedName(label) + suffix
     let labels = dimensions.sorted { $0 < $1 }.map {
-      "\(Self.name($0.0))=\"\(Self.escaped($0.1))\""
+      "\(Self.sanitizedName($0.0))=\"\(Self.escaped($0.1))\""
     }
     .joined(separator: ",")
     return values.withLock { values in
@@ -41,7 +41,7 @@ package final class MetricsRegistry: MetricsFactory {
   }
 
   /// Replaces every character other than an ASCII letter or digit with an underscore.
-  private static func name(_ label: String) -> String {
+  private static func sanitizedName(_ label: String) -> String {
     String(label.map { $0.isASCII && ($0.isLetter || $0.isNumber) ? $0 : "_" })
   }
 
@@ -49,7 +49,7 @@ package final class MetricsRegistry: MetricsFactory {
     value.replacing("\\", with: "\\\\").replacing("\"", with: "\\\"").replacing("\n", with: "\\n")
   }
 
-  private func forget(_ handler: AnyObject) {
+  private func unregister(_ handler: AnyObject) {
     values.withLock { values in
       for (name, series) in values {
         let remaining = series.filter { _, value in
@@ -68,14 +68,16 @@ package final class MetricsRegistry: MetricsFactory {
 
   private func counter(_ label: String, _ dimensions: [(String, String)]) -> CounterValue {
     guard
-      case .counter(let value) = value(label, "_total", dimensions, { .counter(CounterValue()) })
+      case .counter(let value) = findOrCreate(
+        label, "_total", dimensions, { .counter(CounterValue()) })
     else { preconditionFailure("the suffix _total is reserved for counters") }
     return value
   }
 
   private func gauge(_ label: String, _ dimensions: [(String, String)]) -> GaugeValue {
     // If another metric type already uses this name, return a gauge that is not exported.
-    guard case .gauge(let value) = value(label, "", dimensions, { .gauge(GaugeValue()) }) else {
+    guard case .gauge(let value) = findOrCreate(label, "", dimensions, { .gauge(GaugeValue()) })
+    else {
       return GaugeValue()
     }
     return value
@@ -85,7 +87,7 @@ package final class MetricsRegistry: MetricsFactory {
     _ label: String, _ suffix: String, _ dimensions: [(String, String)], _ bounds: [Double]
   ) -> HistogramValue {
     guard
-      case .histogram(let value) = value(
+      case .histogram(let value) = findOrCreate(
         label, suffix, dimensions, { .histogram(HistogramValue(bounds)) })
     else { return HistogramValue(bounds) }
     return value
@@ -107,25 +109,25 @@ package final class MetricsRegistry: MetricsFactory {
     label: String, dimensions: [(String, String)], aggregate: Bool
   ) -> any RecorderHandler {
     aggregate
-      ? histogram(label, "", dimensions, HistogramValue.sizes) : gauge(label, dimensions)
+      ? histogram(label, "", dimensions, HistogramValue.sizeBounds) : gauge(label, dimensions)
   }
 
   package func makeTimer(
     label: String, dimensions: [(String, String)]
-  ) -> any TimerHandler { histogram(label, "_seconds", dimensions, HistogramValue.seconds) }
+  ) -> any TimerHandler { histogram(label, "_seconds", dimensions, HistogramValue.latencyBounds) }
 
-  package func destroyCounter(_ handler: any CounterHandler) { forget(handler) }
+  package func destroyCounter(_ handler: any CounterHandler) { unregister(handler) }
   package func destroyFloatingPointCounter(_ handler: any FloatingPointCounterHandler) {
-    forget(handler)
+    unregister(handler)
   }
-  package func destroyMeter(_ handler: any MeterHandler) { forget(handler) }
-  package func destroyRecorder(_ handler: any RecorderHandler) { forget(handler) }
-  package func destroyTimer(_ handler: any TimerHandler) { forget(handler) }
+  package func destroyMeter(_ handler: any MeterHandler) { unregister(handler) }
+  package func destroyRecorder(_ handler: any RecorderHandler) { unregister(handler) }
+  package func destroyTimer(_ handler: any TimerHandler) { unregister(handler) }
 
   // MARK: Export
 
   /// All metrics in the Prometheus text exposition format, version 0.0.4.
-  package var text: String {
+  package var prometheusText: String {
     let values = values.withLock { $0 }
     var text = ""
     for (name, series) in values.sorted(by: { $0.key < $1.key }) {
@@ -163,9 +165,11 @@ package final class MetricsRegistry: MetricsFactory {
 
   /// Returns a timer's bucket bounds in seconds and its non-cumulative counts. The final, extra
   /// count is for values above the highest bound.
-  package func timer(_ label: String) -> (bounds: [Double], counts: [UInt64])? {
+  package func timerBuckets(_ label: String) -> (bounds: [Double], counts: [UInt64])? {
     values.withLock { values in
-      guard case .histogram(let value)? = values[Self.name(label) + "_seconds"]?.first?.value else {
+      guard
+        case .histogram(let value)? = values[Self.sanitizedName(label) + "_seconds"]?.first?.value
+      else {
         return nil
       }
       return (value.bounds, value.counts)

@@ -23,10 +23,12 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
     self.metrics = metrics
   }
 
-  package func page(at path: String) async -> Page? {
+  package func response(for path: String) async -> AdminResponse? {
     switch path {
-    case "/": return Page(StatusPage.text, type: "text/html; charset=utf-8")
-    case "/metrics": return Page(metrics.text, type: "text/plain; version=0.0.4; charset=utf-8")
+    case "/": return AdminResponse(StatusPage.html, contentType: "text/html; charset=utf-8")
+    case "/metrics":
+      return AdminResponse(
+        metrics.prometheusText, contentType: "text/plain; version=0.0.4; charset=utf-8")
     case "/healthz": return await health()
     case "/readyz": return await readiness()
     case "/status": return await status()
@@ -35,32 +37,33 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
   }
 
   /// A node that is still bootstrapping counts as healthy.
-  private func health() async -> Page {
+  private func health() async -> AdminResponse {
     do {
       let halt = try await node.status()?.halt
-      return halt == nil || halt == .closed ? Page("ok\n") : .halted
+      return halt == nil || halt == .closed ? AdminResponse("ok\n") : .halted
     } catch {
       return .halted
     }
   }
 
-  private func readiness() async -> Page {
+  private func readiness() async -> AdminResponse {
     guard let status = try? await node.status() else {
-      return Page("the node is not a cluster member yet\n", status: 503)
+      return AdminResponse("the node is not a cluster member yet\n", status: 503)
     }
     if status.role == .halted { return .halted }
-    if status.leader == nil { return Page("no leader\n", status: 503) }
+    if status.leader == nil { return AdminResponse("no leader\n", status: 503) }
     guard let commit = status.leaderCommit else {
-      return Page("waiting for the leader's commit index\n", status: 503)
+      return AdminResponse("waiting for the leader's commit index\n", status: 503)
     }
     let lag = commit - min(status.applied, commit)
     return lag > Self.lagMax
-      ? Page("catching up: \(lag) entries to apply\n", status: 503) : Page("ready\n")
+      ? AdminResponse("catching up: \(lag) entries to apply\n", status: 503)
+      : AdminResponse("ready\n")
   }
 
-  private func status() async -> Page {
+  private func status() async -> AdminResponse {
     guard let status = try? await node.status(), let storage = try? await node.storage() else {
-      return Page("the node is not a cluster member yet\n", status: 503)
+      return AdminResponse("the node is not a cluster member yet\n", status: 503)
     }
     var json = JSONWriter(format: "raftlog.status/1")
     json.field("id", status.id)
@@ -73,7 +76,7 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
     json.field("applied", status.applied)
     json.field("last", status.last.index)
     json.field("snapshot", status.snapshot?.index)
-    json.field("hasLossRecord", status.mark != nil)
+    json.field("hasLossRecord", status.lossRecord != nil)
     json.objects("members", status.configuration.configuration.members) { json, member in
       let peer = status.peers.first { $0.id == member.id }
       json.field("id", member.id)
@@ -81,24 +84,25 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
       json.field("suffrage", "\(member.suffrage)")
       json.field("state", peer?.state.rawValue)
       json.field("match", peer?.match)
-      json.field("fileBytesReceived", peer?.delivery?.arrived)
-      json.field("fileBytes", peer?.delivery?.bytes)
+      json.field("fileBytesReceived", peer?.transfer?.received)
+      json.field("fileBytes", peer?.transfer?.bytes)
     }
     json.field("bytes", storage.bytes)
     json.field("syncs", storage.syncs)
     json.objects("segments", storage.segments) { json, segment in
-      json.field("first", segment.first)
-      json.field("last", segment.last)
+      json.field("first", segment.firstIndex)
+      json.field("last", segment.lastIndex)
       json.field("bytes", segment.bytes)
       json.field("isSealed", segment.isSealed)
     }
-    let writes = metrics.timer("raftlog.write")
+    let writes = metrics.timerBuckets("raftlog.write")
     json.field("writeSeconds", writes?.bounds ?? [], places: 5)
     json.field("writes", writes?.counts ?? [])
-    return Page(String(decoding: json.finish(), as: UTF8.self), type: "application/json")
+    return AdminResponse(
+      String(decoding: json.finish(), as: UTF8.self), contentType: "application/json")
   }
 }
 
-extension Page {
-  fileprivate static let halted = Page("the node has halted\n", status: 503)
+extension AdminResponse {
+  fileprivate static let halted = AdminResponse("the node has halted\n", status: 503)
 }

@@ -1,6 +1,6 @@
 /// The HTML status page. It polls `/status` every second and loads no external resources.
 enum StatusPage {
-  static let text = #"""
+  static let html = #"""
     <!doctype html>
     <html lang="en">
     <head>

@@ -33,16 +33,16 @@ struct Serve: ParsableCommand {
   var stdin = false
 
   func run() throws {
-    try exiting {
+    try runCommand {
       let input = try StandardInput()
       // Install the handler before any other thread starts, so that all threads inherit the signal
       // mask.
-      _ = Interruption(of: input)
+      _ = InterruptHandler(stopping: input)
       var settings = try ServeSettings(options)
-      try RecoverQuorum.expectNoDraft(of: settings.path)
+      try RecoverQuorum.checkForInterruptedRecovery(at: settings.path)
       let clientsMax = DescriptorLimit.raise()
       settings.server?.limitClients(to: clientsMax)
-      let session = try ServeSession(settings, input, takesLines: stdin)
+      let session = try ServeSession(settings, input, proposesInput: stdin)
       try session.run()
       return .clean
     }
@@ -157,7 +157,7 @@ struct ServeOptions: ParsableArguments {
   var config: String?
 
   /// The settings that were specified on the command line.
-  var given: [(name: String, value: String)] {
+  var specifiedValues: [(name: String, value: String)] {
     [
       ("id", id), ("data", data), ("peers", peers), ("join", join), ("client", client),
       ("leader-timeout", leaderTimeout), ("metrics", metrics),

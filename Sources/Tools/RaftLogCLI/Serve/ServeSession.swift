@@ -20,14 +20,14 @@ struct ServeSession {
   private let node: Node
   /// The Redis server, or `nil` without `--client`.
   private let server: RESPServer?
-  private let pages: (server: AdminHTTPServer, host: String, port: Int)?
+  private let adminEndpoint: (server: AdminHTTPServer, host: String, port: Int)?
   private let input: StandardInput
-  private let takesLines: Bool
+  private let proposesInput: Bool
   private let logger: Logger
 
   private static let chunkBytes = 256 << 10
 
-  init(_ settings: ServeSettings, _ input: StandardInput, takesLines: Bool) throws {
+  init(_ settings: ServeSettings, _ input: StandardInput, proposesInput: Bool) throws {
     let logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
     let metrics = MetricsRegistry()
     var host: TCPHost?
@@ -46,17 +46,19 @@ struct ServeSession {
       host.map { RESPServer(node, on: $0, server, logger: logger) }
     }
     let monitor = NodeMonitor(self.node, metrics)
-    pages = settings.page.flatMap { address in
-      host.map { (AdminHTTPServer(on: $0) { await monitor.page(at: $0) }, address.host, address.port) }
+    adminEndpoint = settings.adminAddress.flatMap { address in
+      host.map {
+        (AdminHTTPServer(on: $0) { await monitor.response(for: $0) }, address.host, address.port)
+      }
     }
     self.logger = logger
     self.input = input
-    self.takesLines = takesLines
+    self.proposesInput = proposesInput
   }
 
   /// Runs until a termination signal arrives or the node stops.
   func run() throws {
-    let (node, server, input, admin, logger) = (node, server, input, pages, logger)
+    let (node, server, input, admin, logger) = (node, server, input, adminEndpoint, logger)
     let serving = Task.detached {
       // Unblock `proposeLines` when the node stops for any reason.
       defer { input.stop() }
@@ -73,7 +75,7 @@ struct ServeSession {
       input.waitUntilStopped()
       if let server { server.stop() } else { node.stop() }
     }
-    let inputResult = takesLines ? Result { try proposeLines() } : .success(())
+    let inputResult = proposesInput ? Result { try proposeLines() } : .success(())
     // An error stops the node. Reaching the end of the input does not.
     if case .failure = inputResult { input.stop() }
     try blocking { try await serving.value }
@@ -102,17 +104,17 @@ struct ServeSession {
 
   private func proposeLines() throws {
     var splitter = LineSplitter(limit: EngineOptions().entryBytesMax)
-    while let chunk = try input.next(Self.chunkBytes) {
+    while let chunk = try input.readChunk(Self.chunkBytes) {
       if chunk.isEmpty {
-        if let last = splitter.last() { try propose([last]) }
+        if let last = splitter.finish() { try propose([last]) }
         return
       }
       let (lines, error) = splitter.lines(in: chunk)
       try propose(lines)
       if let error {
-        throw Failure(
+        throw CommandFailure(
           .badInput,
-          "line \(error.line) is longer than \(TextFormat.plain(error.limit, "byte", "bytes")); "
+          "line \(error.line) is longer than \(TextFormat.ungroupedCount(error.limit, "byte", "bytes")); "
             + "the preceding lines were proposed")
       }
     }
@@ -124,13 +126,13 @@ struct ServeSession {
     while !input.isStopped {
       switch append(lines) {
       case .success(let position):
-        return try print(lines.count) { position.index + 1 - LogIndex(lines.count - $0) }
+        return try printIndices(lines.count) { position.index + 1 - LogIndex(lines.count - $0) }
       case .failure(let error) where error.code == .unknownOutcome:
-        return try print(lines.count) { _ in nil }
+        return try printIndices(lines.count) { _ in nil }
       // `node.run()` reports why the node stopped.
       case .failure(let error) where error.code == .stopped: return input.stop()
       case .failure(let error) where error.code == .tooLarge:
-        throw Failure(.badInput, "cannot propose the input lines: \(error)")
+        throw CommandFailure(.badInput, "cannot propose the input lines: \(error)")
       // There is no leader, or the leader is overloaded. Nothing was appended, so a retry is safe.
       case .failure: Pause.milliseconds(10)
       }
@@ -144,7 +146,7 @@ struct ServeSession {
     }
   }
 
-  private func print(_ count: Int, _ index: (Int) -> LogIndex?) throws {
+  private func printIndices(_ count: Int, _ index: (Int) -> LogIndex?) throws {
     var output = Output.standard
     for i in 0..<count {
       if let index = index(i) { try output.line(index) } else { try output.line("unknown") }

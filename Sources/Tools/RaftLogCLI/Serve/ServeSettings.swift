@@ -24,29 +24,31 @@ struct ServeSettings {
   var certificates: Certificates?
   var node = NodeOptions()
   /// The address of the admin HTTP server, or `nil` to disable it.
-  var page: (host: String, port: Int)?
+  var adminAddress: (host: String, port: Int)?
 
   init(_ options: ServeOptions) throws {
-    let sources = try Sources(options)
+    let sources = try SettingsReader(options)
     let id = try sources.required("id")
     guard let number = NodeID(id), number > 0 else {
-      throw Failure(.usage, "id: invalid node ID '\(id)'; use a positive integer")
+      throw CommandFailure(.usage, "id: invalid node ID '\(id)'; use a positive integer")
     }
     self.id = number
     path = try sources.required("data")
-    peers = try Self.peers(try sources.required("peers"), own: number)
+    peers = try Self.parsePeers(try sources.required("peers"), localID: number)
     // Reject an empty value, which usually comes from an unset shell variable. Ignoring it would
     // make the node bootstrap a separate cluster.
-    let joinAddresses = sources["join"]?.split(separator: ",", omittingEmptySubsequences: false) ?? []
+    let joinAddresses =
+      sources["join"]?.split(separator: ",", omittingEmptySubsequences: false) ?? []
     join = try joinAddresses.map { part in
       guard let (host, port) = PeerAddress.hostAndPort(part) else {
-        throw Failure(.usage, "join: invalid address '\(part)'; use HOST:PORT, such as 10.0.0.1:7001")
+        throw CommandFailure(
+          .usage, "join: invalid address '\(part)'; use HOST:PORT, such as 10.0.0.1:7001")
       }
       return PeerAddress(id: 0, host: host, port: port)
     }
-    page = try sources.address("metrics")
+    adminAddress = try sources.address("metrics")
     node.engine.bytesMax = try sources.size("log-max")
-    node.snapshots = try Self.snapshots(sources)
+    node.snapshots = try Self.snapshotPolicy(sources)
     if sources["scrub-every"] == "off" {
       node.scrubCycle = nil
     } else if let cycle = try sources.duration("scrub-every") {
@@ -57,7 +59,7 @@ struct ServeSettings {
     if files.count == 3 {
       certificates = Certificates(certificate: files[0], key: files[1], authority: files[2])
     } else if !files.isEmpty {
-      throw Failure(.usage, "tls-cert, tls-key and tls-ca must be set together")
+      throw CommandFailure(.usage, "tls-cert, tls-key and tls-ca must be set together")
     }
     let leaderTimeout = try sources.duration("leader-timeout")
     server = try sources.address("client").map { host, port in
@@ -68,13 +70,13 @@ struct ServeSettings {
       return server
     }
     if server == nil, sources["requirepass"] != nil {
-      throw Failure(
+      throw CommandFailure(
         .usage, "requirepass applies only to Redis clients; set --client or remove requirepass")
     }
   }
 
   /// Returns the configured snapshot policy, or `nil` to use the state machine's default.
-  private static func snapshots(_ sources: Sources) throws -> SnapshotPolicy? {
+  private static func snapshotPolicy(_ sources: SettingsReader) throws -> SnapshotPolicy? {
     let isOff = sources["snapshot-every"] == "off"
     let bytes = isOff ? nil : try sources.size("snapshot-every")
     let (entries, kept) = (try sources.count("snapshot-entries"), try sources.count("keep-entries"))
@@ -86,30 +88,31 @@ struct ServeSettings {
     return policy
   }
 
-  private static func peers(_ text: String, own id: NodeID) throws -> [PeerAddress] {
+  private static func parsePeers(_ text: String, localID id: NodeID) throws -> [PeerAddress] {
     let peers = try text.split(separator: ",", omittingEmptySubsequences: false).map { part in
       guard let peer = PeerAddress(String(part)) else {
-        throw Failure(.usage, "peers: invalid peer '\(part)'; use ID=HOST:PORT, such as 1=127.0.0.1:7001")
+        throw CommandFailure(
+          .usage, "peers: invalid peer '\(part)'; use ID=HOST:PORT, such as 1=127.0.0.1:7001")
       }
       return peer
     }
     if let duplicate = peers.first(where: { peer in peers.count { $0.id == peer.id } > 1 }) {
-      throw Failure(.usage, "peers: node \(duplicate.id) is listed more than once")
+      throw CommandFailure(.usage, "peers: node \(duplicate.id) is listed more than once")
     }
     guard peers.contains(where: { $0.id == id }) else {
-      throw Failure(.usage, "peers: node \(id) is missing; the list must include this node")
+      throw CommandFailure(.usage, "peers: node \(id) is missing; the list must include this node")
     }
     return peers
   }
 }
 
 /// Looks up settings on the command line, then in the environment, then in the configuration file.
-private struct Sources {
+private struct SettingsReader {
   private let reader: ConfigReader
 
   init(_ options: ServeOptions) throws {
     var values: [AbsoluteConfigKey: ConfigValue] = [:]
-    for (name, value) in options.given {
+    for (name, value) in options.specifiedValues {
       values[AbsoluteConfigKey([name])] = ConfigValue(
         .string(value), isSecret: name == "requirepass")
     }
@@ -118,27 +121,27 @@ private struct Sources {
       InMemoryProvider(name: "command line", values: values), environment,
     ]
     if let path = options.config ?? ConfigReader(provider: environment).string(forKey: "config") {
-      providers.append(try Self.file(path))
+      providers.append(try Self.loadFile(path))
     }
     reader = ConfigReader(providers: providers)
   }
 
-  private static func file(_ path: String) throws -> any ConfigProvider {
+  private static func loadFile(_ path: String) throws -> any ConfigProvider {
     let text: String
     do {
       text = try TextFile.read(path)
     } catch {
-      throw Failure(.usage, "config: cannot read \(path): \(error)")
+      throw CommandFailure(.usage, "config: cannot read \(path): \(error)")
     }
     var values: [String: String] = [:]
-    let names = ServeOptions.names.map(Self.variable)
+    let names = ServeOptions.names.map(Self.variableName)
     let lines = text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
     for (i, line) in lines.enumerated() {
       let line = line.trimmed
       if line.isEmpty || line.hasPrefix("#") { continue }
       let parts = line.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
       guard parts.count == 2, names.contains(String(parts[0])) else {
-        throw Failure(
+        throw CommandFailure(
           .usage,
           "\(path), line \(i + 1): invalid setting '\(parts[0])'; use NAME=value, where NAME is "
             + "one of \(names.joined(separator: ", "))")
@@ -149,7 +152,7 @@ private struct Sources {
   }
 
   /// Converts an option name such as `tls-ca` to a variable name such as `RAFTLOG_TLS_CA`.
-  private static func variable(_ name: String) -> String {
+  private static func variableName(_ name: String) -> String {
     "RAFTLOG_" + name.replacing("-", with: "_").uppercased()
   }
 
@@ -160,7 +163,8 @@ private struct Sources {
   func address(_ name: String) throws -> (host: String, port: Int)? {
     guard let text = self[name] else { return nil }
     guard let address = PeerAddress.hostAndPort(text) else {
-      throw Failure(.usage, "\(name): invalid address '\(text)'; use HOST:PORT, such as 127.0.0.1:6379")
+      throw CommandFailure(
+        .usage, "\(name): invalid address '\(text)'; use HOST:PORT, such as 127.0.0.1:6379")
     }
     return address
   }
@@ -168,7 +172,8 @@ private struct Sources {
   func size(_ name: String) throws -> Int? {
     guard let text = self[name] else { return nil }
     guard let size = ByteSize(text) else {
-      throw Failure(.usage, "\(name): invalid size '\(text)'; use a value such as 64MiB or 250MB")
+      throw CommandFailure(
+        .usage, "\(name): invalid size '\(text)'; use a value such as 64MiB or 250MB")
     }
     return size.bytes
   }
@@ -176,7 +181,7 @@ private struct Sources {
   func count(_ name: String) throws -> UInt64? {
     guard let text = self[name] else { return nil }
     guard let count = UInt64(text), count > 0 else {
-      throw Failure(.usage, "\(name): invalid entry count '\(text)'; use a positive integer")
+      throw CommandFailure(.usage, "\(name): invalid entry count '\(text)'; use a positive integer")
     }
     return count
   }
@@ -184,7 +189,7 @@ private struct Sources {
   func duration(_ name: String) throws -> Duration? {
     guard let text = self[name] else { return nil }
     guard let span = TimeSpan(text) else {
-      throw Failure(
+      throw CommandFailure(
         .usage,
         "\(name): invalid duration '\(text)'; use a positive integer followed by ms, s, m, h or d")
     }
@@ -194,17 +199,19 @@ private struct Sources {
   /// Parses a percentage and returns it in parts per thousand, rounded up.
   func thousandths(_ name: String) throws -> Int? {
     guard let text = self[name] else { return nil }
-    guard text.hasSuffix("%"), let percent = Double(text.dropLast()), (0...100).contains(percent) else {
-      throw Failure(.usage, "\(name): invalid percentage '\(text)'; use a value from 0% to 100%")
+    guard text.hasSuffix("%"), let percent = Double(text.dropLast()), (0...100).contains(percent)
+    else {
+      throw CommandFailure(
+        .usage, "\(name): invalid percentage '\(text)'; use a value from 0% to 100%")
     }
     return Int((percent * 10).rounded(.up))
   }
 
   func required(_ name: String) throws -> String {
     guard let value = self[name], !value.isEmpty else {
-      throw Failure(
+      throw CommandFailure(
         .usage,
-        "\(name) is required; pass --\(name), or set \(Self.variable(name)) in the environment "
+        "\(name) is required; pass --\(name), or set \(Self.variableName(name)) in the environment "
           + "or the --config file")
     }
     return value

@@ -18,12 +18,16 @@ package enum TextFormat {
   }
 
   /// Formats a count with a noun, such as "1 batch" or "3,000 batches".
-  package static func count(_ value: some BinaryInteger, _ singular: String, _ plural: String) -> String {
+  package static func count(_ value: some BinaryInteger, _ singular: String, _ plural: String)
+    -> String
+  {
     "\(count(value)) \(value == 1 ? singular : plural)"
   }
 
   /// Formats a count with a noun but without thousands separators, for output that scripts parse.
-  package static func plain(_ value: some BinaryInteger, _ singular: String, _ plural: String) -> String {
+  package static func ungroupedCount(
+    _ value: some BinaryInteger, _ singular: String, _ plural: String
+  ) -> String {
     "\(value) \(value == 1 ? singular : plural)"
   }
 
@@ -71,7 +75,7 @@ package enum TextFormat {
   package static func wrapped(_ text: String, width: Int) -> [String] {
     var lines: [String] = []
     func add(_ fragment: String) {
-      if let last = lines.last, last.columns + 1 + fragment.columns <= width {
+      if let last = lines.last, last.displayWidth + 1 + fragment.displayWidth <= width {
         lines[lines.count - 1] += " " + fragment
       } else {
         lines.append(fragment)
@@ -80,7 +84,7 @@ package enum TextFormat {
     let parts = text.split(separator: ", ", omittingEmptySubsequences: false)
     for (i, part) in parts.enumerated() {
       let fragment = part + (i + 1 < parts.count ? "," : "")
-      if fragment.columns <= width {
+      if fragment.displayWidth <= width {
         add(String(fragment))
       } else {
         for word in fragment.split(separator: " ", omittingEmptySubsequences: false) {
@@ -154,15 +158,15 @@ package enum TextFormat {
 extension StringProtocol {
   /// The width in terminal columns. Combining marks count as zero columns. Wide characters (Unicode
   /// Standard Annex #11) and emoji count as two.
-  package var columns: Int {
+  package var displayWidth: Int {
     // Fast path for ASCII.
     if utf8.allSatisfy({ $0 < 0x80 }) { return utf8.count }
-    return unicodeScalars.reduce(0) { $0 + $1.columns }
+    return unicodeScalars.reduce(0) { $0 + $1.displayWidth }
   }
 }
 
 extension Unicode.Scalar {
-  fileprivate var columns: Int {
+  fileprivate var displayWidth: Int {
     switch properties.generalCategory {
     case .nonspacingMark, .enclosingMark, .format: return 0
     default: break
@@ -180,12 +184,12 @@ extension Unicode.Scalar {
 extension String {
   /// Appends spaces to fill `width` columns.
   package func padded(_ width: Int) -> String {
-    self + String(repeating: " ", count: max(0, width - columns))
+    self + String(repeating: " ", count: max(0, width - displayWidth))
   }
 
   /// Prepends spaces to fill `width` columns.
-  package func leading(_ width: Int) -> String {
-    String(repeating: " ", count: max(0, width - columns)) + self
+  package func leftPadded(_ width: Int) -> String {
+    String(repeating: " ", count: max(0, width - displayWidth)) + self
   }
 
   package var withoutTrailingSpaces: String {

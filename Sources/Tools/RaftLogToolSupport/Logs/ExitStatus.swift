@@ -6,12 +6,12 @@ package struct ExitStatus: RawRepresentable, Hashable, Comparable, Sendable {
 
   package static let clean = ExitStatus(rawValue: 0)
   /// Opening the log will fix all findings without affecting acknowledged entries.
-  package static let mended = ExitStatus(rawValue: 1)
-  package static let damaged = ExitStatus(rawValue: 2)
+  package static let recoverable = ExitStatus(rawValue: 1)
+  package static let corrupt = ExitStatus(rawValue: 2)
   package static let lost = ExitStatus(rawValue: 3)
   /// The format is unsupported, or the data belongs to another cluster.
   package static let refused = ExitStatus(rawValue: 4)
-  package static let inputOutput = ExitStatus(rawValue: 5)
+  package static let ioError = ExitStatus(rawValue: 5)
   /// Another process has the log open.
   package static let locked = ExitStatus(rawValue: 6)
   package static let diskFull = ExitStatus(rawValue: 7)

@@ -17,9 +17,9 @@ package enum Arguments {
   /// arguments.
   ///
   /// - Parameter program: The program name for the error message.
-  package static func requireText(for program: String) {
+  package static func requireUTF8(for program: String) {
     do {
-      try validateUTF8(raw)
+      try validateUTF8(rawArguments)
     } catch {
       StandardError.line("\(program): \(error.message)")
       exit(error.status.rawValue)
@@ -27,10 +27,10 @@ package enum Arguments {
   }
 
   /// Throws if an argument is not valid UTF-8. The first element, the program name, is ignored.
-  package static func validateUTF8(_ arguments: [[UInt8]]) throws(Failure) {
+  package static func validateUTF8(_ arguments: [[UInt8]]) throws(CommandFailure) {
     for (i, argument) in arguments.enumerated().dropFirst()
     where String(validating: argument, as: UTF8.self) == nil {
-      throw Failure(
+      throw CommandFailure(
         .usage,
         "argument \(i), \(TextFormat.escaped(Bytes(argument))), is not valid UTF-8; "
           + "rename the file or use a symbolic link to it")
@@ -38,7 +38,7 @@ package enum Arguments {
   }
 
   /// The undecoded bytes of each argument.
-  private static var raw: [[UInt8]] {
+  private static var rawArguments: [[UInt8]] {
     var arguments: [[UInt8]] = []
     for i in 0..<Int(CommandLine.argc) {
       guard let argument = unsafe CommandLine.unsafeArgv[i] else { break }

@@ -15,7 +15,7 @@ package import SystemPackage
 ///
 /// The owner must call `wait()` exactly once to reap the process.
 package final class ChildProcess: Sendable {
-  package enum End: Hashable, Sendable, CustomStringConvertible {
+  package enum Termination: Hashable, Sendable, CustomStringConvertible {
     case exited(Int32)
     case killed(Int32)
 
@@ -30,14 +30,14 @@ package final class ChildProcess: Sendable {
   /// The children that have not been reaped.
   private struct Registry {
     var ids: Set<Int32> = []
-    var isOver = false
+    var isShutDown = false
   }
 
-  private static let family = Mutex(Registry())
+  private static let registry = Mutex(Registry())
 
   package let id: Int32
   /// Whether `wait()` has reaped the process, after which the system may reuse its ID.
-  private let hasEnded = Mutex(false)
+  private let isReaped = Mutex(false)
 
   /// Starts a process.
   ///
@@ -48,7 +48,8 @@ package final class ChildProcess: Sendable {
   ///   - output: The child's standard output, or `nil` to inherit it.
   ///   - errors: The child's standard error, or `nil` to inherit it.
   package init(
-    _ arguments: [String], of program: String? = nil, without prefix: String? = nil,
+    _ arguments: [String], executable program: String? = nil,
+    excludingEnvironmentPrefix prefix: String? = nil,
     output: FileDescriptor? = nil,
     errors: FileDescriptor? = nil
   ) throws(Errno) {
@@ -75,11 +76,11 @@ package final class ChildProcess: Sendable {
       unsafe ([program ?? CommandLine.arguments[0]] + arguments).map { unsafe strdup($0) } + [nil]
     defer { unsafe argv.forEach { unsafe free($0) } }
     var envp = unsafe Self.environment(without: prefix)
-    id = try Self.family.withLock { registry throws(Errno) in
-      guard !registry.isOver else { throw .canceled }
+    id = try Self.registry.withLock { registry throws(Errno) in
+      guard !registry.isShutDown else { throw .canceled }
       var child: pid_t = 0
       let result = unsafe posix_spawn(
-        &child, program ?? Self.ownPath, &actions, &attributes, &argv, &envp)
+        &child, program ?? Self.executablePath, &actions, &attributes, &argv, &envp)
       guard result == 0 else { throw Errno(rawValue: result) }
       registry.ids.insert(child)
       return child
@@ -88,9 +89,9 @@ package final class ChildProcess: Sendable {
 
   /// Sends SIGKILL to all children and prevents new children from starting. Call this before
   /// exiting.
-  package static func endAll() {
-    family.withLock { registry in
-      registry.isOver = true
+  package static func killAll() {
+    registry.withLock { registry in
+      registry.isShutDown = true
       for id in registry.ids { _ = kill(id, SIGKILL) }
     }
   }
@@ -107,7 +108,7 @@ package final class ChildProcess: Sendable {
     return unsafe kept + [nil]
   }
 
-  private static var ownPath: String {
+  private static var executablePath: String {
     #if os(Linux)
       "/proc/self/exe"
     #else
@@ -125,10 +126,10 @@ package final class ChildProcess: Sendable {
 
   /// Returns the path of the executable `name` in the directory of the current executable.
   package static func sibling(_ name: String) -> String {
-    var path = FilePath(ownPath)
+    var path = FilePath(executablePath)
     #if os(Linux)
       var buffer = [CChar](repeating: 0, count: Int(PATH_MAX))
-      if unsafe readlink(ownPath, &buffer, buffer.count - 1) > 0 {
+      if unsafe readlink(executablePath, &buffer, buffer.count - 1) > 0 {
         path = FilePath(platformString: buffer)
       }
     #endif
@@ -138,14 +139,14 @@ package final class ChildProcess: Sendable {
 
   /// Sends a signal unless the process has been reaped.
   package func send(_ signal: Int32) {
-    hasEnded.withLock { isReaped in
+    isReaped.withLock { isReaped in
       if !isReaped { _ = kill(id, signal) }
     }
   }
 
   /// Whether the process has not yet terminated.
   package var isRunning: Bool {
-    hasEnded.withLock { isReaped in
+    isReaped.withLock { isReaped in
       guard !isReaped else { return false }
       var information = unsafe siginfo_t()
       // `WNOWAIT` leaves the process for `wait()` to reap.
@@ -155,14 +156,14 @@ package final class ChildProcess: Sendable {
   }
 
   /// Blocks until the process terminates, then reaps it.
-  package func wait() throws(Errno) -> End {
+  package func wait() throws(Errno) -> Termination {
     // Wait without reaping first, so that `send` and `killAll` cannot signal a reused process ID.
     var information = unsafe siginfo_t()
     while unsafe waitid(P_PID, id_t(id), &information, WEXITED | WNOWAIT) < 0 {
       guard SystemError.last == .interrupted else { throw SystemError.last }
     }
-    _ = Self.family.withLock { $0.ids.remove(id) }
-    return try hasEnded.withLock { isReaped throws(Errno) in
+    _ = Self.registry.withLock { $0.ids.remove(id) }
+    return try isReaped.withLock { isReaped throws(Errno) in
       isReaped = true
       var status: Int32 = 0
       guard unsafe waitpid(id, &status, 0) == id else { throw SystemError.last }

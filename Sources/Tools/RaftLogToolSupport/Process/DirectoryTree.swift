@@ -15,15 +15,15 @@ package enum DirectoryTree {
   }
 
   /// Creates a private directory in `$TMPDIR` and returns its path.
-  package static func makeTemporary(_ prefix: String) throws(Failure) -> String {
+  package static func makeTemporary(_ prefix: String) throws(CommandFailure) -> String {
     let parent = Environment.value("TMPDIR") ?? "/tmp"
     let path = "\(parent)/\(prefix).\(UUID().uuidString.prefix(8))"
     do {
       try FileManager.default.createDirectory(
         atPath: path, withIntermediateDirectories: false, attributes: [.posixPermissions: 0o700])
     } catch {
-      throw Failure(
-        .inputOutput, "cannot create a directory in \(parent); set TMPDIR to a writable directory")
+      throw CommandFailure(
+        .ioError, "cannot create a directory in \(parent); set TMPDIR to a writable directory")
     }
     return path
   }

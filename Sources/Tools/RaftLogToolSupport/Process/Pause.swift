@@ -11,7 +11,7 @@ package enum Pause {
   /// Blocks the calling thread for `count` milliseconds.
   package static func milliseconds(_ count: Int32) {
     // No other process can change in-memory directories, so waiting is pointless.
-    if CommandEnvironment.current?.isAlone == true { return }
+    if CommandEnvironment.current?.isInMemory == true { return }
     _ = poll(nil, 0, count)
   }
 }

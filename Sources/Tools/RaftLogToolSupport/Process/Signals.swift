@@ -13,7 +13,7 @@ package struct SignalSet: @unchecked Sendable {
 
   /// SIGINT, SIGTERM and SIGHUP. A signal that the parent set to be ignored, as `nohup` and
   /// background shell jobs do, is excluded and stays ignored.
-  package static let ending = SignalSet([SIGINT, SIGTERM, SIGHUP].filter { !isIgnored($0) })
+  package static let termination = SignalSet([SIGINT, SIGTERM, SIGHUP].filter { !isIgnored($0) })
   package static let none = SignalSet([])
 
   private init(_ signals: [Int32]) {
@@ -63,7 +63,7 @@ package struct SignalSet: @unchecked Sendable {
 package enum Program {
   /// Terminates the process through the signal's default action, so that the parent sees the signal
   /// in the wait status.
-  package static func end(by number: Int32) -> Never {
+  package static func terminate(signal number: Int32) -> Never {
     _ = signal(number, SIG_DFL)
     var set = sigset_t()
     unsafe sigemptyset(&set)
@@ -74,7 +74,7 @@ package enum Program {
   }
 
   /// Terminates the process with SIGPIPE, the usual response to a closed output pipe.
-  package static func endAbandoned() -> Never { end(by: SIGPIPE) }
+  package static func terminateOnBrokenPipe() -> Never { terminate(signal: SIGPIPE) }
 
   /// The version shared by all executables in this package.
   package static let version = "0.1.0"

@@ -24,7 +24,7 @@ package func runThreads(_ count: Int, _ body: @escaping @Sendable (Int) -> Void)
 package func blocking<T: Sendable, E: Error>(
   _ body: @escaping @Sendable () async throws(E) -> T
 ) throws(E) -> T {
-  let box = Outcome<T, E>()
+  let box = ResultBox<T, E>()
   Task.detached {
     let result: Result<T, E>
     do throws(E) {
@@ -33,13 +33,13 @@ package func blocking<T: Sendable, E: Error>(
       result = .failure(error)
     }
     box.value.withLock { $0 = result }
-    box.isThere.signal()
+    box.completion.signal()
   }
-  box.isThere.wait()
+  box.completion.wait()
   return try box.value.withLock { $0 }!.get()
 }
 
-private final class Outcome<T: Sendable, E: Error>: Sendable {
+private final class ResultBox<T: Sendable, E: Error>: Sendable {
   let value = Mutex<Result<T, E>?>(nil)
-  let isThere = DispatchSemaphore(value: 0)
+  let completion = DispatchSemaphore(value: 0)
 }

@@ -11,12 +11,12 @@ package final class CommandEnvironment: Sendable {
   /// The environment of the current command, or `nil` if the command runs as its own process.
   @TaskLocal package static var current: CommandEnvironment?
 
-  private struct Printed {
+  private struct CapturedStreams {
     var output: [UInt8] = []
     var errors: [UInt8] = []
   }
 
-  private let printed = Mutex(Printed())
+  private let captured = Mutex(CapturedStreams())
   private let directories: [String: any StorageDirectory]?
 
   /// Creates an environment with no captured output.
@@ -26,18 +26,18 @@ package final class CommandEnvironment: Sendable {
   package init(directories: [String: any StorageDirectory]?) { self.directories = directories }
 
   /// The bytes written to standard output so far.
-  package var output: [UInt8] { printed.withLock { $0.output } }
+  package var output: [UInt8] { captured.withLock { $0.output } }
   /// The bytes written to standard error so far.
-  package var errors: [UInt8] { printed.withLock { $0.errors } }
+  package var errors: [UInt8] { captured.withLock { $0.errors } }
 
   /// Whether the directories are in memory, where no other process can modify them.
-  var isAlone: Bool { directories != nil }
+  var isInMemory: Bool { directories != nil }
 
   /// Captures a write to standard output or standard error. Returns `false` for other descriptors.
-  func take(_ bytes: RawSpan, for descriptor: Int32) -> Bool {
+  func capture(_ bytes: RawSpan, for descriptor: Int32) -> Bool {
     guard descriptor == 1 || descriptor == 2 else { return false }
     let copy = unsafe bytes.withUnsafeBytes { unsafe Array($0) }
-    printed.withLock { streams in
+    captured.withLock { streams in
       if descriptor == 1 { streams.output += copy } else { streams.errors += copy }
     }
     return true

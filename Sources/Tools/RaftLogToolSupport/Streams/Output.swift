@@ -75,7 +75,7 @@ package struct OutputError: Error, Hashable, Sendable {
   package let errno: Errno
 
   /// Whether the reader closed the pipe, as `head` does. Most commands then exit without a message.
-  package var isAbandoned: Bool { errno == .brokenPipe }
+  package var isBrokenPipe: Bool { errno == .brokenPipe }
 }
 
 extension OutputError: CustomStringConvertible {

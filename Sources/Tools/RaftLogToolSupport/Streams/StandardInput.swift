@@ -14,25 +14,25 @@ import SystemPackage
 /// After `stop()`, reads return `nil` even if more input is available.
 package final class StandardInput: Sendable {
   /// A self-pipe that becomes readable when `stop()` is called.
-  private let bell: (readEnd: FileDescriptor, writeEnd: FileDescriptor)
+  private let stopPipe: (readEnd: FileDescriptor, writeEnd: FileDescriptor)
 
   package init() throws(InputError) {
     do {
       let pipe = try FileDescriptor.pipe()
-      bell = (pipe.readEnd, pipe.writeEnd)
+      stopPipe = (pipe.readEnd, pipe.writeEnd)
     } catch {
       throw InputError(reason: "\(error)")
     }
   }
 
   deinit {
-    try? bell.readEnd.close()
-    try? bell.writeEnd.close()
+    try? stopPipe.readEnd.close()
+    try? stopPipe.writeEnd.close()
   }
 
   /// Interrupts the current read and all future reads. This method is thread-safe and idempotent.
   package func stop() {
-    _ = try? bell.writeEnd.writeAll([0])
+    _ = try? stopPipe.writeEnd.writeAll([0])
   }
 
   package var isStopped: Bool { isStopped(within: 0) }
@@ -41,15 +41,15 @@ package final class StandardInput: Sendable {
   package func waitUntilStopped() { while !isStopped(within: -1) {} }
 
   private func isStopped(within milliseconds: Int32) -> Bool {
-    var request = pollfd(fd: bell.readEnd.rawValue, events: Int16(POLLIN), revents: 0)
+    var request = pollfd(fd: stopPipe.readEnd.rawValue, events: Int16(POLLIN), revents: 0)
     return unsafe poll(&request, 1, milliseconds) > 0
   }
 
   /// Blocks until input is available and reads up to `count` bytes.
   ///
   /// - Returns: The bytes read, an empty buffer at the end of the input, or `nil` after `stop()`.
-  package func next(_ count: Int) throws(InputError) -> Bytes? {
-    while try waitForMore() {
+  package func readChunk(_ count: Int) throws(InputError) -> Bytes? {
+    while try waitUntilReadable() {
       var writer = ByteWriter(capacity: count)
       var failure: Int32 = 0
       unsafe writer.appendUninitialized(limit: count) { buffer in
@@ -64,10 +64,10 @@ package final class StandardInput: Sendable {
   }
 
   /// Blocks until standard input is readable. Returns `false` after `stop()`.
-  private func waitForMore() throws(InputError) -> Bool {
+  private func waitUntilReadable() throws(InputError) -> Bool {
     var requests = [
       pollfd(fd: STDIN_FILENO, events: Int16(POLLIN), revents: 0),
-      pollfd(fd: bell.readEnd.rawValue, events: Int16(POLLIN), revents: 0),
+      pollfd(fd: stopPipe.readEnd.rawValue, events: Int16(POLLIN), revents: 0),
     ]
     while unsafe poll(&requests, nfds_t(requests.count), -1) < 0 {
       if errno != EINTR { throw InputError(errno) }

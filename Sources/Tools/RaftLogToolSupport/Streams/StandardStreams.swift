@@ -31,13 +31,14 @@ extension StandardStreams {
   /// Writes all of `bytes`, retrying partial writes. If a `CommandEnvironment` is active, it
   /// captures writes to standard output and standard error.
   static func write(_ bytes: RawSpan, to descriptor: Int32) throws(StreamError) {
-    if let environment = CommandEnvironment.current, environment.take(bytes, for: descriptor) {
+    if let environment = CommandEnvironment.current, environment.capture(bytes, for: descriptor) {
       return
     }
     try unsafe bytes.withUnsafeBytes { (source) throws(StreamError) in
       var offset = 0
       while offset < source.count {
-        let written = unsafe Self.put(descriptor, source.baseAddress! + offset, source.count - offset)
+        let written = unsafe Self.systemWrite(
+          descriptor, source.baseAddress! + offset, source.count - offset)
         if written > 0 {
           offset += written
         } else if written == 0 {
@@ -52,7 +53,9 @@ extension StandardStreams {
     }
   }
 
-  private static func put(_ descriptor: Int32, _ bytes: UnsafeRawPointer, _ count: Int) -> Int {
+  private static func systemWrite(_ descriptor: Int32, _ bytes: UnsafeRawPointer, _ count: Int)
+    -> Int
+  {
     #if canImport(Darwin)
       unsafe Darwin.write(descriptor, bytes, count)
     #elseif canImport(Musl)

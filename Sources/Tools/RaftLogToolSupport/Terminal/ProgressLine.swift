@@ -8,7 +8,7 @@ package final class ProgressLine {
   private let start = ContinuousClock.now
   private var lastShown: ContinuousClock.Instant?
 
-  private static let patience = Duration.seconds(1)
+  private static let initialDelay = Duration.seconds(1)
   private static let interval = Duration.milliseconds(100)
 
   package init(_ label: String, terminal: Terminal = .error) {
@@ -21,7 +21,7 @@ package final class ProgressLine {
   /// Shows a progress bar.
   package func show(_ done: Int, of total: Int) {
     guard total > 0, isDue() else { return }
-    StandardError.progress(Self.text(label, done: done, of: total, on: terminal))
+    StandardError.progress(Self.renderBar(label, done: done, of: total, on: terminal))
   }
 
   /// Shows a message, for work without a known total.
@@ -33,7 +33,7 @@ package final class ProgressLine {
   private func isDue() -> Bool {
     guard terminal.isTerminal else { return false }
     let now = ContinuousClock.now
-    guard now - start >= Self.patience, now - (lastShown ?? start) >= Self.interval else {
+    guard now - start >= Self.initialDelay, now - (lastShown ?? start) >= Self.interval else {
       return false
     }
     lastShown = now
@@ -48,9 +48,10 @@ package final class ProgressLine {
   }
 
   /// Renders the progress bar one column narrower than the terminal, so that it does not wrap.
-  static func text(_ label: String, done: Int, of total: Int, on terminal: Terminal) -> String {
+  static func renderBar(_ label: String, done: Int, of total: Int, on terminal: Terminal) -> String
+  {
     let fraction = min(Double(done) / Double(total), 1)
-    let percent = "\(Int(fraction * 100))%".leading(4)
+    let percent = "\(Int(fraction * 100))%".leftPadded(4)
     let width = max(terminal.width - label.count - percent.count - 3, 1)
     return "\(label) \(terminal.bar(Int(fraction * Double(width)), of: width)) \(percent)"
   }

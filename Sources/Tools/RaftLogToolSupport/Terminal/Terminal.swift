@@ -14,29 +14,33 @@ package struct Terminal: Sendable {
   package var isTerminal: Bool
   /// The width in columns.
   package var width: Int
-  package var hasColour: Bool
+  package var hasColor: Bool
   /// Whether non-ASCII characters can be displayed.
   package var hasUnicode: Bool
 
   /// The width to use if neither the terminal nor `COLUMNS` provides one.
-  private static let widthUnknown = 80
+  private static let defaultWidth = 80
   private static let widthMin = 40
   private static let widthMax = 1000
 
-  package static var output: Terminal { CommandEnvironment.current == nil ? ofOutput : .none }
-  package static var error: Terminal { CommandEnvironment.current == nil ? ofError : .none }
+  package static var output: Terminal {
+    CommandEnvironment.current == nil ? standardOutput : .captured
+  }
+  package static var error: Terminal {
+    CommandEnvironment.current == nil ? standardError : .captured
+  }
 
-  private static let ofOutput = Terminal(descriptor: STDOUT_FILENO)
-  private static let ofError = Terminal(descriptor: STDERR_FILENO)
+  private static let standardOutput = Terminal(descriptor: STDOUT_FILENO)
+  private static let standardError = Terminal(descriptor: STDERR_FILENO)
 
   /// The capabilities of output captured in memory, which ignore environment variables.
-  private static let none = Terminal(
-    isTerminal: false, width: widthUnknown, hasColour: false, hasUnicode: true)
+  private static let captured = Terminal(
+    isTerminal: false, width: defaultWidth, hasColor: false, hasUnicode: true)
 
-  package init(isTerminal: Bool, width: Int, hasColour: Bool, hasUnicode: Bool) {
+  package init(isTerminal: Bool, width: Int, hasColor: Bool, hasUnicode: Bool) {
     self.isTerminal = isTerminal
     self.width = width
-    self.hasColour = hasColour
+    self.hasColor = hasColor
     self.hasUnicode = hasUnicode
   }
 
@@ -44,12 +48,12 @@ package struct Terminal: Sendable {
     let isTerminal = isatty(descriptor) == 1
     let columns = isTerminal ? Self.columns(descriptor) : nil
     let width =
-      columns ?? Environment.value("COLUMNS").flatMap { Int($0) } ?? Self.widthUnknown
+      columns ?? Environment.value("COLUMNS").flatMap { Int($0) } ?? Self.defaultWidth
     self.init(
       isTerminal: isTerminal, width: min(max(width, Self.widthMin), Self.widthMax),
-      hasColour: isTerminal && Environment.value("NO_COLOR") == nil
+      hasColor: isTerminal && Environment.value("NO_COLOR") == nil
         && Environment.value("TERM") != "dumb",
-      hasUnicode: Environment.isUnicode)
+      hasUnicode: Environment.isUTF8Locale)
   }
 
   /// Returns the width that the terminal reports, if any.
@@ -72,7 +76,7 @@ enum Environment {
   }
 
   /// Whether the locale uses UTF-8. Defaults to `true` if no locale is set.
-  static var isUnicode: Bool {
+  static var isUTF8Locale: Bool {
     let locale = value("LC_ALL") ?? value("LC_CTYPE") ?? value("LANG") ?? "C.UTF-8"
     let name = locale.lowercased()
     return name.contains("utf-8") || name.contains("utf8")
@@ -80,11 +84,11 @@ enum Environment {
 }
 
 /// The semantic style of a span of text, which determines its color.
-package enum Tone: Sendable {
+package enum TextStyle: Sendable {
   case plain, heading, good, warning, bad, faint
 
   /// The parameter of the SGR control sequence (ECMA-48), or nil for plain text.
-  fileprivate var parameter: String? {
+  fileprivate var sgrParameter: String? {
     switch self {
     case .plain: nil
     case .heading: "1"
@@ -98,14 +102,14 @@ package enum Tone: Sendable {
 
 extension Terminal {
   /// Applies `style` to `text` if the terminal supports color.
-  package func paint(_ text: String, _ style: Tone) -> String {
-    guard hasColour, !text.isEmpty, let parameter = style.parameter else { return text }
+  package func styled(_ text: String, _ style: TextStyle) -> String {
+    guard hasColor, !text.isEmpty, let parameter = style.sgrParameter else { return text }
     return "\u{1B}[\(parameter)m\(text)\u{1B}[0m"
   }
 
   /// Renders a bar of `width` cells, with the first `filled` cells highlighted.
   func bar(_ filled: Int, of width: Int) -> String {
-    paint(String(repeating: hasUnicode ? "█" : "#", count: filled), .good)
-      + paint(String(repeating: hasUnicode ? "·" : ".", count: width - filled), .faint)
+    styled(String(repeating: hasUnicode ? "█" : "#", count: filled), .good)
+      + styled(String(repeating: hasUnicode ? "·" : ".", count: width - filled), .faint)
   }
 }

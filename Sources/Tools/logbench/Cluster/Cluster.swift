@@ -43,16 +43,17 @@ struct Cluster: ParsableCommand {
   @Option(
     name: .customLong("compare"),
     help: "A program to compare with, as NAME=COMMAND. Repeatable. A failed run is retried twice.")
-  var peers: [ExternalBenchmark] = []
+  var externalBenchmarks: [ExternalBenchmark] = []
 
   @Flag(help: "Also measure the baseline with its CPU time per operation raised to raftlog's.")
-  var burdened = false
+  var loadedBaseline = false
 
-  @OptionGroup var work: WorkOptions
+  @OptionGroup var common: CommonOptions
 
   func validate() throws {
     guard (1...1000).contains(pipeline), pipeline == 1 || kind == .daemons else {
-      throw ValidationError("--pipeline must be between 1 and 1000 for daemons, and 1 for embedded.")
+      throw ValidationError(
+        "--pipeline must be between 1 and 1000 for daemons, and 1 for embedded.")
     }
     guard (1...1 << 20).contains(bytes) else {
       throw ValidationError("--bytes must be between 1 and \(1 << 20).")
@@ -70,19 +71,19 @@ struct Cluster: ParsableCommand {
   }
 
   func run() throws {
-    try work.run { workspace in
-      var report = Report(json: work.json, format: "logbench.cluster/1", legend: Self.legend)
-      let before = workspace.machineTime
-      let bench = ClusterBench(
-        workspace: workspace, ceiling: ReplicationBaseline(overSockets: kind == .daemons),
-        load: Load(bytes: bytes, pipeline: pipeline), seconds: seconds, rounds: rounds,
-        peers: peers,
-        isBurdened: burdened)
+    try common.run { workspace in
+      var report = Report(json: common.json, format: "logbench.cluster/1", legend: Self.legend)
+      let before = workspace.hostCounters
+      let bench = ClusterBenchmark(
+        workspace: workspace, baseline: ReplicationBaseline(overSockets: kind == .daemons),
+        load: ClientLoad(bytes: bytes, pipeline: pipeline), seconds: seconds, rounds: rounds,
+        externalBenchmarks: externalBenchmarks,
+        includesLoadedBaseline: loadedBaseline)
       switch kind {
-      case .embedded: try bench.run(clients.values, &report) { try EmbeddedGroup(in: $0) }
-      case .daemons: try bench.run(clients.values, &report) { try DaemonGroup(in: $0) }
+      case .embedded: try bench.run(clients.values, &report) { try EmbeddedCluster(in: $0) }
+      case .daemons: try bench.run(clients.values, &report) { try DaemonCluster(in: $0) }
       }
-      try report.finish(workspace.machineTime.use(since: before))
+      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
     }
   }
 
@@ -111,11 +112,11 @@ struct ClientCounts: ExpressibleByArgument {
 }
 
 /// The requests that each client sends.
-struct Load {
+struct ClientLoad {
   /// The size of each payload or value.
   let bytes: Int
   /// The number of commands that a client sends before it waits for their replies.
   var pipeline = 1
   /// Whether clients send `GET` instead of `SET`.
-  var reads = false
+  var isReadOnly = false
 }

@@ -11,22 +11,22 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
 
   private let pipeline: Int
   private let request: ByteBuffer
-  private let promise: EventLoopPromise<ClusterSlice>
-  private var slice = ClusterSlice()
-  private var end: UInt64 = 0
-  private var sent: UInt64 = 0
+  private let promise: EventLoopPromise<ClusterSample>
+  private var sample = ClusterSample()
+  private var deadline: UInt64 = 0
+  private var sendTime: UInt64 = 0
   private var replies = ReplyCounter()
 
-  private init(_ number: Int, _ load: Load, _ loop: any EventLoop) {
+  private init(_ number: Int, _ load: ClientLoad, _ loop: any EventLoop) {
     pipeline = load.pipeline
     promise = loop.makePromise()
     let key = "client:\(number)"
     var request = ByteBuffer()
     for _ in 0..<load.pipeline {
-      if load.reads {
+      if load.isReadOnly {
         request.writeString("*2\r\n$3\r\nGET\r\n$\(key.utf8.count)\r\n\(key)\r\n")
       } else {
-        let value = Payloads.noise(count: 1, bytes: load.bytes)[0]
+        let value = Payloads.random(count: 1, bytes: load.bytes)[0]
         request.writeString(
           "*3\r\n$3\r\nSET\r\n$\(key.utf8.count)\r\n\(key)\r\n$\(value.count)\r\n")
         request.writeBytes(value.array)
@@ -37,9 +37,9 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   }
 
   /// Runs clients against the local server on `port` for the given duration.
-  static func serve(
-    _ clients: Int, _ load: Load, port: Int, for nanoseconds: UInt64
-  ) async throws -> ClusterSlice {
+  static func runClients(
+    _ clients: Int, _ load: ClientLoad, port: Int, for nanoseconds: UInt64
+  ) async throws -> ClusterSample {
     // All clients share one thread, which leaves the other CPU cores to the servers.
     let loop = MultiThreadedEventLoopGroup.singleton.next()
     var connections: [(channel: any Channel, client: LoadClient)] = []
@@ -56,7 +56,7 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
     }
     let start = Clock.nanoseconds
     for (channel, client) in connections { client.begin(on: channel, until: start + nanoseconds) }
-    var total = ClusterSlice()
+    var total = ClusterSample()
     for (_, client) in connections { total.merge(try await client.promise.futureResult.get()) }
     total.nanoseconds = Clock.nanoseconds - start
     for (channel, _) in connections { try await channel.close() }
@@ -76,72 +76,74 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
 
   private func begin(on channel: any Channel, until deadline: UInt64) {
     channel.eventLoop.execute {
-      self.end = deadline
+      self.deadline = deadline
       self.send(on: channel)
     }
   }
 
   private func send(on channel: any Channel) {
-    sent = Clock.nanoseconds
+    sendTime = Clock.nanoseconds
     replies = ReplyCounter()
     channel.writeAndFlush(request, promise: nil)
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     let bytes = unwrapInboundIn(data)
-    guard replies.take(bytes.readableBytesView), replies.count <= pipeline else {
-      return promise.fail(ChildError(reason: "unexpected reply '\(String(buffer: bytes))'"))
+    guard replies.scan(bytes.readableBytesView), replies.count <= pipeline else {
+      return promise.fail(BenchmarkError(reason: "unexpected reply '\(String(buffer: bytes))'"))
     }
     guard replies.count == pipeline else { return }
     let now = Clock.nanoseconds
     // Errors are tolerated because the leader can change on a busy host.
-    if replies.refused < pipeline { slice.add(now - sent, answers: pipeline - replies.refused) }
-    if now < end { send(on: context.channel) } else { promise.succeed(slice) }
+    if replies.errorCount < pipeline {
+      sample.add(now - sendTime, operations: pipeline - replies.errorCount)
+    }
+    if now < deadline { send(on: context.channel) } else { promise.succeed(sample) }
   }
 
   func channelInactive(context: ChannelHandlerContext) {
-    promise.fail(ChildError(reason: "the server closed a client connection"))
+    promise.fail(BenchmarkError(reason: "the server closed a client connection"))
   }
 }
 
 /// Counts the RESP replies in a byte stream without decoding their contents.
 private struct ReplyCounter {
-  private enum Place {
-    case between
+  private enum State {
+    case betweenReplies
     /// In a reply's first line. For a bulk string, `length` accumulates the digits read so far.
     case line(length: Int?)
     /// In the body of a bulk string. `remaining` includes the trailing CRLF.
-    case string(left: Int)
+    case bulkString(remaining: Int)
   }
 
   private(set) var count = 0
   /// The number of error replies, which are also included in `count`.
-  private(set) var refused = 0
-  private var place = Place.between
+  private(set) var errorCount = 0
+  private var state = State.betweenReplies
 
   /// Scans `bytes`. Returns `false` for anything but simple strings, errors and bulk strings.
-  mutating func take(_ bytes: ByteBufferView) -> Bool {
+  mutating func scan(_ bytes: ByteBufferView) -> Bool {
     var offset = bytes.startIndex
     while offset < bytes.endIndex {
       let byte = bytes[offset]
-      switch place {
-      case .between:
+      switch state {
+      case .betweenReplies:
         guard "+-$".utf8.contains(byte) else { return false }
-        if byte == UInt8(ascii: "-") { refused += 1 }
-        place = .line(length: byte == UInt8(ascii: "$") ? 0 : nil)
+        if byte == UInt8(ascii: "-") { errorCount += 1 }
+        state = .line(length: byte == UInt8(ascii: "$") ? 0 : nil)
       case .line(let length):
         if byte == UInt8(ascii: "\n") {
-          place = length.map { .string(left: $0 + 2) } ?? .between
+          state = length.map { .bulkString(remaining: $0 + 2) } ?? .betweenReplies
           if length == nil { count += 1 }
         } else if let length, byte != UInt8(ascii: "\r") {
           // This also rejects the length -1, which means that the key does not exist.
           guard (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(byte) else { return false }
-          place = .line(length: length * 10 + Int(byte - UInt8(ascii: "0")))
+          state = .line(length: length * 10 + Int(byte - UInt8(ascii: "0")))
         }
-      case .string(let remaining):
+      case .bulkString(let remaining):
         let skipped = min(remaining, bytes.endIndex - offset)
         offset += skipped - 1
-        place = skipped == remaining ? .between : .string(left: remaining - skipped)
+        state = skipped == remaining ? .betweenReplies : .bulkString(remaining: remaining - skipped)
         if skipped == remaining { count += 1 }
       }
       offset += 1

@@ -11,35 +11,35 @@ import SystemPackage
 #endif
 
 /// A single Redis server without persistence, used as the reference for read throughput.
-struct RedisServer: MeasuredGroup {
+struct RedisServer: SystemUnderTest {
   private let process: ChildProcess
   private let port: Int
 
   /// Launches the server. A missing executable is detected later, by `runClientsWhenReady`.
   init(_ program: String) throws {
-    let port = try blocking { try await LocalCluster.freePorts(1) }[0]
+    let port = try blocking { try await LocalCluster.reservePorts(1) }[0]
     self.port = port
     let devNull = try FileDescriptor.open(FilePath("/dev/null"), .writeOnly)
     defer { try? devNull.close() }
     // env(1) searches PATH for the program.
     process = try ChildProcess(
       [program, "--bind", "127.0.0.1", "--port", "\(port)", "--save", "", "--daemonize", "no"],
-      of: "/usr/bin/env", output: devNull, errors: devNull)
+      executable: "/usr/bin/env", output: devNull, errors: devNull)
   }
 
   /// Like `runClients`, but retries for up to five seconds while the server starts.
   ///
   /// If no attempt succeeds, stops the server and throws the last error.
-  func serveAtLast(
-    _ clients: Int, _ load: Load, for nanoseconds: UInt64
-  ) throws -> ClusterSlice {
+  func runClientsWhenReady(
+    _ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64
+  ) throws -> ClusterSample {
     let deadline = Clock.nanoseconds + 5_000_000_000
     while true {
       do {
-        return try serve(clients, load, for: nanoseconds)
+        return try runClients(clients, load, for: nanoseconds)
       } catch {
         guard process.isRunning, Clock.nanoseconds < deadline else {
-          try self.end()
+          try self.shutdown()
           throw error
         }
         Pause.milliseconds(20)
@@ -49,12 +49,14 @@ struct RedisServer: MeasuredGroup {
 
   var processes: [Int32] { [process.id] }
 
-  func end() throws {
+  func shutdown() throws {
     process.send(SIGKILL)
     _ = try process.wait()
   }
 
-  func serve(_ clients: Int, _ load: Load, for nanoseconds: UInt64) throws -> ClusterSlice {
-    try blocking { try await LoadClient.serve(clients, load, port: port, for: nanoseconds) }
+  func runClients(_ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64) throws
+    -> ClusterSample
+  {
+    try blocking { try await LoadClient.runClients(clients, load, port: port, for: nanoseconds) }
   }
 }

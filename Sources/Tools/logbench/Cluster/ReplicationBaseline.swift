@@ -13,24 +13,25 @@ struct ReplicationBaseline {
   ///
   /// The nodes spin for a total of `extraCPUNanoseconds` per operation.
   func run(
-    _ clients: Int, _ load: Load, burden: Double = 0, for nanoseconds: UInt64, in directory: String
-  ) throws(ProbeError) -> ClusterSlice? {
+    _ clients: Int, _ load: ClientLoad, extraCPUNanoseconds: Double = 0, for nanoseconds: UInt64,
+    in directory: String
+  ) throws(ProbeError) -> ClusterSample? {
     var result = cprobe_result()
     var latencies = [UInt32](repeating: 0, count: Self.latenciesMax)
     let status = unsafe latencies.withUnsafeMutableBufferPointer {
       unsafe cprobe_replicate(
         directory, overSockets ? 1 : 0, UInt32(clients), UInt32(load.pipeline), load.bytes,
-        UInt64(burden), nanoseconds, $0.baseAddress, $0.count, &result)
+        UInt64(extraCPUNanoseconds), nanoseconds, $0.baseAddress, $0.count, &result)
     }
     do {
       try ProbeError.check(directory, status)
     } catch  where error.isUnsupported {
       return nil
     }
-    var sample = ClusterSlice(
-      answers: Int(result.operations), nanoseconds: result.nanoseconds,
-      processorNanoseconds: result.cpu_nanoseconds)
-    for latency in latencies.prefix(sample.answers) { sample.latencies.add(UInt64(latency)) }
+    var sample = ClusterSample(
+      operations: Int(result.operations), nanoseconds: result.nanoseconds,
+      cpuNanoseconds: result.cpu_nanoseconds)
+    for latency in latencies.prefix(sample.operations) { sample.latencies.add(UInt64(latency)) }
     return sample
   }
 }

@@ -12,7 +12,7 @@ struct CallCounts {
   private(set) var instructions = 0
   private(set) var systemCalls = 0
   /// The counters that the profiled process printed itself, by name.
-  private var told: [String: Int] = [:]
+  private var reported: [String: Int] = [:]
   private var calls: [String: Int] = [:]
 
   init(_ lines: some Sequence<Substring>) {
@@ -40,7 +40,7 @@ struct CallCounts {
   }
 
   func calls(of functions: [String]) -> Int { functions.reduce(0) { $0 + (calls[$1] ?? 0) } }
-  func told(_ name: String) -> Int { told[name] ?? 0 }
+  func reported(_ name: String) -> Int { reported[name] ?? 0 }
 }
 
 extension CallCounts {
@@ -48,11 +48,11 @@ extension CallCounts {
   ///
   /// `program` is a copy of `logbench` without debug information, some of which valgrind cannot
   /// parse.
-  static func of(
-    _ workload: CostWork, entries: Int, _ program: String, in workspace: Workspace
+  static func profile(
+    _ workload: CostWorkload, entries: Int, _ program: String, in workspace: Workspace
   ) throws -> CallCounts {
-    let (file, data) = (workspace.file("counts"), try workspace.directory("data"))
-    let output = try Child.output(
+    let (file, data) = (workspace.freshPath("counts"), try workspace.makeDirectory("data"))
+    let output = try ProcessRunner.output(
       of: [
         // Deterministic hashing gives dictionaries the same order in every run.
         "SWIFT_DETERMINISTIC_HASHING=1", "SWIFT_BACKTRACE=enable=no", "valgrind", "-q",
@@ -62,11 +62,13 @@ extension CallCounts {
       ], program: "/usr/bin/env")
     var counts = CallCounts(try TextFile.read(file).split(separator: "\n"))
     guard counts.instructions > 0 else {
-      throw ChildError(reason: "the callgrind output contains no instruction count")
+      throw BenchmarkError(reason: "the callgrind output contains no instruction count")
     }
     for line in output.split(separator: "\n") {
       let fields = line.split(separator: " ")
-      if fields.count == 2, let number = Int(fields[1]) { counts.told[String(fields[0])] = number }
+      if fields.count == 2, let number = Int(fields[1]) {
+        counts.reported[String(fields[0])] = number
+      }
     }
     return counts
   }

@@ -18,29 +18,29 @@ struct Cost: ParsableCommand {
   var asBudget = false
 
   @Option(help: "Run only this workload.")
-  var only: CostWork?
+  var only: CostWorkload?
 
-  @OptionGroup var work: WorkOptions
+  @OptionGroup var common: CommonOptions
 
   func run() throws {
-    try work.run(isTimed: false) { workspace in
+    try common.run(waitsForIdle: false) { workspace in
       let budget = try budget.map { try CostBudget(TextFile.read($0)) }
-      let program = workspace.file("program")
-      _ = try Child.output(
+      let program = workspace.freshPath("program")
+      _ = try ProcessRunner.output(
         of: ["strip", "--strip-debug", "-o", program, ChildProcess.sibling("logbench")],
         program: "/usr/bin/env")
-      var report = Report(json: work.json, format: "logbench.cost/1", legend: "")
-      if !asBudget { try report.begin(EntryCost.columns) }
+      var report = Report(json: common.json, format: "logbench.cost/1", legend: "")
+      if !asBudget { try report.beginTable(EntryCost.columns) }
       var violations: [String] = []
-      for workload in CostWork.allCases where only == nil || only == workload {
+      for workload in CostWorkload.allCases where only == nil || only == workload {
         report.progress("counting: \(workload.name)")
-        let cost = try EntryCost.of(workload, program, in: workspace)
+        let cost = try EntryCost.measure(workload, program, in: workspace)
         if asBudget {
           try StandardOutput.line(String(CostBudget.lines(for: cost).dropLast()))
         } else {
           try report.row(cost)
         }
-        violations += budget?.excesses(of: cost) ?? []
+        violations += budget?.violations(of: cost) ?? []
       }
       report.progress("")
       guard violations.isEmpty else {

@@ -14,8 +14,8 @@ struct CostBudget {
       let fields = line.split(separator: " ")
       if fields.isEmpty || fields[0].hasPrefix("#") { continue }
       guard fields.count == 3, let limit = Double(fields[2]),
-        CostWork(rawValue: String(fields[0])) != nil,
-        EntryCost.Unit(rawValue: String(fields[1])) != nil
+        CostWorkload(rawValue: String(fields[0])) != nil,
+        EntryCost.Metric(rawValue: String(fields[1])) != nil
       else {
         throw BudgetError(
           description: "budget line \(i + 1): expected 'WORKLOAD METRIC LIMIT', found '\(line)'")
@@ -25,24 +25,24 @@ struct CostBudget {
   }
 
   /// Returns a message for each metric that exceeds its limit or is missing from the budget.
-  func excesses(of cost: EntryCost) -> [String] {
-    EntryCost.Unit.allCases.compactMap { metric in
+  func violations(of cost: EntryCost) -> [String] {
+    EntryCost.Metric.allCases.compactMap { metric in
       guard let amount = cost[metric] else { return nil }
-      guard let limit = limits["\(cost.work) \(metric.rawValue)"] else {
-        return "\(cost.work.name): the budget has no limit for \(metric.rawValue)"
+      guard let limit = limits["\(cost.workload) \(metric.rawValue)"] else {
+        return "\(cost.workload.name): the budget has no limit for \(metric.rawValue)"
       }
       // The absolute margin keeps one extra occurrence of a rare event from failing the check.
-      guard amount > limit * (1 + cost.work.tolerance(of: metric)) + 0.001 else { return nil }
-      return "\(cost.work.name): \(TextFormat.decimal(amount, 4)) \(metric.rawValue) per entry "
+      guard amount > limit * (1 + cost.workload.tolerance(of: metric)) + 0.001 else { return nil }
+      return "\(cost.workload.name): \(TextFormat.decimal(amount, 4)) \(metric.rawValue) per entry "
         + "(budget \(TextFormat.decimal(limit, 4)))"
     }
   }
 
   /// Returns budget lines whose limits equal `cost`.
   static func lines(for cost: EntryCost) -> String {
-    EntryCost.Unit.allCases.compactMap { metric in
+    EntryCost.Metric.allCases.compactMap { metric in
       cost[metric].map {
-        "\(cost.work) \(metric.rawValue) \(TextFormat.decimal($0, metric == .instructions ? 0 : 4))\n"
+        "\(cost.workload) \(metric.rawValue) \(TextFormat.decimal($0, metric == .instructions ? 0 : 4))\n"
       }
     }.joined()
   }

@@ -4,8 +4,8 @@ import RaftLogToolSupport
 /// The average number of instructions, allocations and other events per entry in a workload.
 struct EntryCost {
   /// A kind of event to count. The raw value is its name in budget files and reports.
-  enum Unit: String, CaseIterable {
-    case instructions, allocations, retains, calls, writes, syncs, messages
+  enum Metric: String, CaseIterable {
+    case instructions, allocations, retains, syscalls, writes, syncs, messages
     case handOffs = "hand-offs"
     case timers
 
@@ -15,53 +15,56 @@ struct EntryCost {
       case .allocations:
         counts.calls(of: ["malloc", "calloc", "realloc", "posix_memalign", "aligned_alloc"])
       case .retains: counts.calls(of: ["swift_retain", "swift_retain_n"])
-      case .calls: counts.systemCalls
+      case .syscalls: counts.systemCalls
       case .writes: counts.calls(of: ["pwrite", "pwrite64", "pwritev", "pwritev64"])
       case .syncs: counts.calls(of: ["fdatasync", "fsync"])
-      case .messages: counts.told("\(SimulatedWorld.CostKind.message)")
-      case .handOffs: counts.told("\(SimulatedWorld.CostKind.handOff)")
-      case .timers: counts.told("\(SimulatedWorld.CostKind.timer)")
+      case .messages: counts.reported("\(SimulatedWorld.CostKind.message)")
+      case .handOffs: counts.reported("\(SimulatedWorld.CostKind.handOff)")
+      case .timers: counts.reported("\(SimulatedWorld.CostKind.timer)")
       }
     }
   }
 
-  let work: CostWork
-  private(set) var amounts: [Unit: Double] = [:]
+  let workload: CostWorkload
+  private(set) var amounts: [Metric: Double] = [:]
 
-  init(_ workload: CostWork, _ amounts: [Unit: Double]) { (self.work, self.amounts) = (workload, amounts) }
+  init(_ workload: CostWorkload, _ amounts: [Metric: Double]) {
+    (self.workload, self.amounts) = (workload, amounts)
+  }
 
   /// Profiles a short and a long run and subtracts their counts, which cancels the startup cost.
-  static func of(
-    _ workload: CostWork, _ program: String, in workspace: Workspace
+  static func measure(
+    _ workload: CostWorkload, _ program: String, in workspace: Workspace
   ) throws -> EntryCost {
     let (shortCount, longCount) = (workload.entries / 4, workload.entries)
-    let shortRun = try CallCounts.of(workload, entries: shortCount, program, in: workspace)
-    let longRun = try CallCounts.of(workload, entries: longCount, program, in: workspace)
-    var amounts: [Unit: Double] = [:]
-    for metric in workload.units {
-      amounts[metric] = Double(metric.total(longRun) - metric.total(shortRun)) / Double(longCount - shortCount)
+    let shortRun = try CallCounts.profile(workload, entries: shortCount, program, in: workspace)
+    let longRun = try CallCounts.profile(workload, entries: longCount, program, in: workspace)
+    var amounts: [Metric: Double] = [:]
+    for metric in workload.metrics {
+      amounts[metric] =
+        Double(metric.total(longRun) - metric.total(shortRun)) / Double(longCount - shortCount)
     }
     return EntryCost(workload, amounts)
   }
 
   /// The count per entry, or `nil` if the workload does not measure `metric`.
-  subscript(metric: Unit) -> Double? { amounts[metric] }
+  subscript(metric: Metric) -> Double? { amounts[metric] }
 }
 
 extension EntryCost: Reportable {
   static let columns =
     [Column("cost per entry", 32, .left)]
-    + Unit.allCases.map { Column($0.rawValue, max(8, $0.rawValue.count + 2)) }
+    + Metric.allCases.map { Column($0.rawValue, max(8, $0.rawValue.count + 2)) }
 
   var cells: [String] {
-    [work.name]
-      + Unit.allCases.map { metric in
+    [workload.name]
+      + Metric.allCases.map { metric in
         self[metric].map { TextFormat.decimal($0, metric == .instructions ? 0 : 2) } ?? ""
       }
   }
 
   func write(to line: inout JSONWriter) {
-    line.field("workload", work.rawValue)
-    for metric in Unit.allCases { line.field(metric.rawValue, self[metric], places: 3) }
+    line.field("workload", workload.rawValue)
+    for metric in Metric.allCases { line.field(metric.rawValue, self[metric], places: 3) }
   }
 }

@@ -16,10 +16,10 @@ enum CurveKind: String, CaseIterable {
 struct Curve {
   struct Point {
     let x: Int
-    let own: ClusterRow
-    let ceiling: ClusterRow?
+    let raftlog: ClusterRow
+    let baseline: ClusterRow?
 
-    var rate: Double { Samples.median(own.rates) }
+    var rate: Double { Statistics.median(raftlog.rates) }
   }
 
   let kind: CurveKind
@@ -41,12 +41,12 @@ struct CurveRow: Reportable {
   ]
 
   var cells: [String] {
-    let baseline = point.ceiling
+    let baseline = point.baseline
     return [
       kind.rawValue, "\(point.x)", TextFormat.decimal(point.rate, 0),
-      Text.range(point.own.rates, 0),
-      point.own.p99.map { TextFormat.decimal($0, 0) } ?? "",
-      baseline.map { TextFormat.decimal(Samples.median($0.rates), 0) } ?? "",
+      ReportFormat.range(point.raftlog.rates, 0),
+      point.raftlog.p99.map { TextFormat.decimal($0, 0) } ?? "",
+      baseline.map { TextFormat.decimal(Statistics.median($0.rates), 0) } ?? "",
       baseline?.p99.map { TextFormat.decimal($0, 0) } ?? "",
     ]
   }
@@ -55,10 +55,10 @@ struct CurveRow: Reportable {
     line.field("curve", kind.rawValue)
     line.field("x", point.x)
     line.field("ops_per_second", point.rate, places: 1)
-    line.field("rates", point.own.rates, places: 1)
-    line.field("p99_us", point.own.p99, places: 1)
+    line.field("rates", point.raftlog.rates, places: 1)
+    line.field("p99_us", point.raftlog.p99, places: 1)
     line.field(
-      "baseline_ops_per_second", point.ceiling.map { Samples.median($0.rates) }, places: 1)
-    line.field("baseline_p99_us", point.ceiling?.p99, places: 1)
+      "baseline_ops_per_second", point.baseline.map { Statistics.median($0.rates) }, places: 1)
+    line.field("baseline_p99_us", point.baseline?.p99, places: 1)
   }
 }

@@ -20,7 +20,7 @@ struct Curves: ParsableCommand {
   @Option(help: "Run only this part.")
   var only: CurvesPart?
 
-  @OptionGroup var work: WorkOptions
+  @OptionGroup var common: CommonOptions
 
   func validate() throws {
     guard seconds > 0, seconds <= 600, (1...1000).contains(rounds) else {
@@ -30,27 +30,27 @@ struct Curves: ParsableCommand {
   }
 
   func run() throws {
-    try work.run { workspace in
-      var report = Report(json: work.json, format: "logbench.curves/1", legend: Self.legend)
-      let before = workspace.machineTime
-      for kind in CurveKind.allCases where isWanted(kind.part) {
+    try common.run { workspace in
+      var report = Report(json: common.json, format: "logbench.curves/1", legend: Self.legend)
+      let before = workspace.hostCounters
+      for kind in CurveKind.allCases where isSelected(kind.part) {
         let curve = try measure(kind, in: workspace, report)
-        try report.begin(CurveRow.columns)
+        try report.beginTable(CurveRow.columns)
         for point in curve.points {
           try report.row(CurveRow(kind: kind, point: point))
         }
       }
-      if isWanted(.conditions) {
-        let bench = ConditionsBench(workspace: workspace, rounds: rounds, seconds: seconds)
+      if isSelected(.conditions) {
+        let bench = ConditionsBenchmark(workspace: workspace, rounds: rounds, seconds: seconds)
         let rows = try bench.measure(report)
-        try report.begin(ConditionRow.columns)
+        try report.beginTable(ConditionRow.columns)
         for row in rows { try report.row(row) }
       }
-      try report.finish(workspace.machineTime.use(since: before))
+      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
     }
   }
 
-  private func isWanted(_ part: CurvesPart) -> Bool { only == nil || only == part }
+  private func isSelected(_ part: CurvesPart) -> Bool { only == nil || only == part }
 
   private static let legend = """
     baseline: ops/s of a minimal C program that replicates to three nodes with group commit;
@@ -65,17 +65,17 @@ struct Curves: ParsableCommand {
   ) throws -> Curve {
     var curve = Curve(kind)
     func add(_ x: Int, _ clients: [Int], bytes: Int = 256, members: Int = 3) throws {
-      let bench = ClusterBench(
-        workspace: workspace, ceiling: ReplicationBaseline(overSockets: false),
-        load: Load(bytes: bytes),
-        seconds: seconds, rounds: rounds, peers: [])
+      let bench = ClusterBenchmark(
+        workspace: workspace, baseline: ReplicationBaseline(overSockets: false),
+        load: ClientLoad(bytes: bytes),
+        seconds: seconds, rounds: rounds, externalBenchmarks: [])
       try bench.measure(clients, report) {
-        try EmbeddedGroup(in: $0, members: members)
+        try EmbeddedCluster(in: $0, members: members)
       } _: { result, _ in
         curve.add(
           Curve.Point(
-            x: kind == .clients ? result.own.clients : x, own: result.own,
-            ceiling: members == 3 ? result.ceiling : nil))
+            x: kind == .clients ? result.raftlog.clients : x, raftlog: result.raftlog,
+            baseline: members == 3 ? result.baseline : nil))
       }
     }
     switch kind {
@@ -84,7 +84,7 @@ struct Curves: ParsableCommand {
       for size in [64, 1 << 10, 8 << 10, 64 << 10, 1 << 20] { try add(size, [64], bytes: size) }
     case .members: for count in [1, 2, 3, 5, 7] { try add(count, [64], members: count) }
     case .log:
-      for point in try LogSizes(workspace: workspace, rounds: rounds, seconds: seconds)
+      for point in try LogSizeBenchmark(workspace: workspace, rounds: rounds, seconds: seconds)
         .measure(report)
       { curve.add(point) }
     }

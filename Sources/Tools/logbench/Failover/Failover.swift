@@ -13,7 +13,7 @@ struct Failover: ParsableCommand {
   @Option(help: "The number of times to kill the leader.")
   var rounds = 21
 
-  @OptionGroup var work: WorkOptions
+  @OptionGroup var common: CommonOptions
 
   func validate() throws {
     guard (1...10_000).contains(rounds) else {
@@ -22,13 +22,13 @@ struct Failover: ParsableCommand {
   }
 
   func run() throws {
-    try work.run { workspace in
-      var report = Report(json: work.json, format: "logbench.failover/1", legend: Self.legend)
-      let before = workspace.machineTime
-      try report.begin(FailoverResult.columns)
-      let times = try FailoverBench(workspace: workspace, rounds: rounds).measure(report)
+    try common.run { workspace in
+      var report = Report(json: common.json, format: "logbench.failover/1", legend: Self.legend)
+      let before = workspace.hostCounters
+      try report.beginTable(FailoverResult.columns)
+      let times = try FailoverBenchmark(workspace: workspace, rounds: rounds).measure(report)
       try report.row(FailoverResult(milliseconds: times))
-      try report.finish(workspace.machineTime.use(since: before))
+      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
     }
   }
 
@@ -49,13 +49,13 @@ extension FailoverResult: Reportable {
 
   var cells: [String] {
     [
-      "failover time", TextFormat.decimal(Samples.median(milliseconds), 0),
-      Text.range(milliseconds, 0), "\(milliseconds.count)",
+      "failover time", TextFormat.decimal(Statistics.median(milliseconds), 0),
+      ReportFormat.range(milliseconds, 0), "\(milliseconds.count)",
     ]
   }
 
   func write(to line: inout JSONWriter) {
-    line.field("median_ms", Samples.median(milliseconds), places: 1)
+    line.field("median_ms", Statistics.median(milliseconds), places: 1)
     line.field("times_ms", milliseconds, places: 1)
   }
 }

@@ -6,9 +6,9 @@ struct LatencyHistogram: Sendable {
   private(set) var total: UInt64 = 0
 
   /// Buckets below 128 ns are 1 ns wide. Above that, each power of two has 64 buckets.
-  private static let classes = 128 + 57 * 64
+  private static let bucketCount = 128 + 57 * 64
 
-  init() { counts = [UInt64](repeating: 0, count: Self.classes) }
+  init() { counts = [UInt64](repeating: 0, count: Self.bucketCount) }
 
   mutating func add(_ nanoseconds: UInt64) {
     counts[Self.index(of: nanoseconds)] += 1
@@ -26,7 +26,7 @@ struct LatencyHistogram: Sendable {
     var seen: UInt64 = 0
     for (i, count) in counts.enumerated() where count > 0 {
       seen += count
-      if seen >= rank { return Self.lowest(in: i) }
+      if seen >= rank { return Self.lowerBound(ofBucket: i) }
     }
     return 0
   }
@@ -36,13 +36,13 @@ struct LatencyHistogram: Sendable {
     return shift * 64 + Int(value >> UInt64(shift))
   }
 
-  private static func lowest(in index: Int) -> UInt64 {
+  private static func lowerBound(ofBucket index: Int) -> UInt64 {
     let shift = max(0, index / 64 - 1)
     return UInt64(index - shift * 64) << UInt64(shift)
   }
 }
 
-enum Samples {
+enum Statistics {
   /// Returns the median, or 0 if `values` is empty.
   static func median(_ values: [Double]) -> Double {
     guard !values.isEmpty else { return 0 }

@@ -45,11 +45,11 @@ struct Report {
   }
 
   /// Prints a table's heading row. Does nothing in JSON mode.
-  mutating func begin(_ columns: [Column]) throws {
+  mutating func beginTable(_ columns: [Column]) throws {
     guard !json else { return }
     if !isFirst { try StandardOutput.line("") }
     isFirst = false
-    try show(columns.map { $0.padded($0.title) })
+    try printRow(columns.map { $0.padded($0.title) })
   }
 
   func row<Row: Reportable>(_ row: Row) throws {
@@ -59,18 +59,18 @@ struct Report {
       row.write(to: &line)
       try StandardOutput.line(line)
     } else {
-      try show(zip(Row.columns, row.cells).map { $0.padded($1) })
+      try printRow(zip(Row.columns, row.cells).map { $0.padded($1) })
     }
   }
 
-  private func show(_ cells: [String]) throws {
+  private func printRow(_ cells: [String]) throws {
     var line = cells.joined()
     while line.last == " " { line.removeLast() }
     try StandardOutput.line(line)
   }
 
   /// Prints the legend and the background load during the run. JSON output omits the legend.
-  func finish(_ load: MachineUse) throws {
+  func finish(_ load: BackgroundLoad) throws {
     StandardError.progress("")
     if json {
       var line = JSONWriter(format: format)
@@ -80,19 +80,19 @@ struct Report {
       return
     }
     try StandardOutput.line("\n" + legend)
-    try StandardOutput.line(Self.words(load))
+    try StandardOutput.line(Self.describe(load))
   }
 
   func progress(_ text: String) { StandardError.progress(text) }
 
-  private static func words(_ load: MachineUse) -> String {
-    guard let cores = load.othersCores, let stolen = load.stolenCores else {
+  private static func describe(_ load: BackgroundLoad) -> String {
+    guard let cores = load.cpuCores, let stolen = load.stolenCores else {
       return "Background load is not available on this platform."
     }
     let cpu =
       "Background CPU load: \(TextFormat.decimal(cores, 2)) cores (other processes and the "
       + "kernel), \(TextFormat.decimal(stolen, 2)) cores of steal time."
-    guard let written = load.othersWrittenBytesPerSecond else { return cpu }
+    guard let written = load.writtenBytesPerSecond else { return cpu }
     return cpu + "\nBackground writes to this disk: \(TextFormat.decimal(written / 1e6, 1)) MB/s."
   }
 }
@@ -114,22 +114,22 @@ enum StandardOutput {
 
 extension JSONWriter {
   /// Writes the fields that describe the background load.
-  mutating func field(_ load: MachineUse) {
-    field("background_cores", load.othersCores, places: 3)
+  mutating func field(_ load: BackgroundLoad) {
+    field("background_cores", load.cpuCores, places: 3)
     field("stolen_cores", load.stolenCores, places: 3)
-    field("background_written_bytes_per_second", load.othersWrittenBytesPerSecond, places: 0)
+    field("background_written_bytes_per_second", load.writtenBytesPerSecond, places: 0)
   }
 }
 
 /// Runs `body`. If it throws, prints the error to standard error and throws `ExitCode.failure`.
-func exiting(_ body: () throws -> Void) throws {
+func reportingErrors(_ body: () throws -> Void) throws {
   do {
     try body()
   } catch {
-    Interruption.stopIfUnderWay()
+    Interruption.blockIfInProgress()
     StandardError.progress("")
     // The reader closed the output pipe, so exit without a message.
-    if let error = error as? OutputError, error.isAbandoned { Program.endAbandoned() }
+    if let error = error as? OutputError, error.isBrokenPipe { Program.terminateOnBrokenPipe() }
     StandardError.line("logbench: \(error)")
     throw ExitCode.failure
   }

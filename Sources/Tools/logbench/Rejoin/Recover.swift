@@ -9,7 +9,7 @@ struct Recover: ParsableCommand {
       is compared with a raw read of the follower's log from the page cache.
       """)
 
-  @OptionGroup var options: ReturnOptions
+  @OptionGroup var options: RejoinOptions
 
   func run() throws { try options.run(.recovery) }
 }
@@ -23,20 +23,20 @@ struct CatchUp: ParsableCommand {
       is compared with writing the same number of bytes to a raw file, with one sync per MiB.
       """)
 
-  @OptionGroup var options: ReturnOptions
+  @OptionGroup var options: RejoinOptions
 
   func run() throws { try options.run(.catchUp) }
 }
 
 /// The options shared by `logbench recover` and `logbench catchup`.
-struct ReturnOptions: ParsableArguments {
+struct RejoinOptions: ParsableArguments {
   @Option(help: "The total size of the values to write, in bytes.")
   var bytes = 256 << 20
 
   @Option(help: "The number of times to kill and restart a follower.")
   var rounds = 5
 
-  @OptionGroup var work: WorkOptions
+  @OptionGroup var common: CommonOptions
 
   func validate() throws {
     guard bytes >= 1 << 20, (1...1000).contains(rounds) else {
@@ -45,15 +45,15 @@ struct ReturnOptions: ParsableArguments {
   }
 
   func run(_ kind: RejoinBenchmark.Kind) throws {
-    try work.run { workspace in
+    try common.run { workspace in
       var report = Report(
-        json: work.json, format: "logbench.rejoin/1",
+        json: common.json, format: "logbench.rejoin/1",
         legend: "ratio: raw I/O time divided by the follower's time; higher is better")
-      let before = workspace.machineTime
-      try report.begin(ReturnResult.columns)
+      let before = workspace.hostCounters
+      try report.beginTable(RejoinResult.columns)
       let bench = RejoinBenchmark(workspace: workspace, kind: kind, rounds: rounds, bytes: bytes)
       try report.row(bench.measure(report))
-      try report.finish(workspace.machineTime.use(since: before))
+      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
     }
   }
 }

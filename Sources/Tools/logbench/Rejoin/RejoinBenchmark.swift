@@ -21,23 +21,24 @@ struct RejoinBenchmark {
 
   private static let valueBytes = 64 << 10
 
-  func measure(_ report: Report) throws -> ReturnResult {
+  func measure(_ report: Report) throws -> RejoinResult {
     report.progress("starting three nodes")
     // Disable automatic snapshots, which would shrink the data to read or transfer by an
     // unpredictable amount.
-    let cluster = try DaemonGroup(in: workspace.file("group"), options: ["--snapshot-every", "off"])
+    let cluster = try DaemonCluster(
+      in: workspace.freshPath("group"), options: ["--snapshot-every", "off"])
     defer {
-      try? cluster.end()
+      try? cluster.shutdown()
       workspace.discard("group")
     }
-    var result = ReturnResult(kind: kind)
+    var result = RejoinResult(kind: kind)
     if kind == .recovery { _ = try write(to: cluster, report) }
     for round in 1...rounds {
-      let (node, runProbe) = try kill(in: cluster, report)
-      Quiet.wait(for: cluster.processes)
+      let (node, runProbe) = try killFollower(in: cluster, report)
+      Quiescence.waitForWrites(of: cluster.processes)
       report.progress("round \(round) of \(rounds): restarting the follower")
-      result.seconds.append(try timeOfReturn(of: node, in: cluster.group))
-      Quiet.wait(for: cluster.processes)
+      result.seconds.append(try measureRejoin(of: node, in: cluster.nodes))
+      Quiescence.waitForWrites(of: cluster.processes)
       try result.add(runProbe())
     }
     return result
@@ -46,20 +47,20 @@ struct RejoinBenchmark {
   /// Kills a follower and, for `catchUp`, writes the entries that it will have to fetch.
   ///
   /// - Returns: The follower's ID, and a closure that times the equivalent raw reads or writes.
-  private func kill(
-    in cluster: DaemonGroup, _ report: Report
+  private func killFollower(
+    in cluster: DaemonCluster, _ report: Report
   ) throws -> (node: Int, probe: () throws -> (bytes: Int, nanoseconds: UInt64)) {
     switch kind {
     case .recovery:
-      let node = try blocking { try await cluster.group.leader() } % cluster.group.count + 1
-      try cluster.group.kill(node)
-      let probe = try ReadProbe(log: cluster.group.directory(of: node))
+      let node = try blocking { try await cluster.nodes.leader() } % cluster.nodes.count + 1
+      try cluster.nodes.kill(node)
+      let probe = try ReadProbe(log: cluster.nodes.directory(of: node))
       try probe.readWarm()
       return (node, { (probe.bytes, try probe.readWarm()) })
     case .catchUp:
       let node = try cluster.killFollower()
       let bytes = try write(to: cluster, report)
-      let copy = workspace.file("copy")
+      let copy = workspace.freshPath("copy")
       return (
         node,
         {
@@ -70,25 +71,25 @@ struct RejoinBenchmark {
     }
   }
 
-  private func write(to cluster: DaemonGroup, _ report: Report) throws -> Int {
+  private func write(to cluster: DaemonCluster, _ report: Report) throws -> Int {
     try cluster.write(bytes, inValuesOf: Self.valueBytes) {
-      report.progress("writing, \(Text.share($0, of: bytes))")
+      report.progress("writing, \(ReportFormat.percentage($0, of: bytes))")
     }
   }
 
   /// Restarts a node and returns the time it takes to reach the leader's last index, in seconds.
-  private func timeOfReturn(of node: Int, in cluster: LocalCluster) throws -> Double {
+  private func measureRejoin(of node: Int, in cluster: LocalCluster) throws -> Double {
     try blocking {
-      let lastIndex = try await cluster.place(.last, of: cluster.leader())
+      let lastIndex = try await cluster.logIndex(.last, of: cluster.leader())
       let start = Clock.nanoseconds
       try cluster.start(node)
-      try await cluster.waits(for: node, toHave: lastIndex, kind == .recovery ? .applied : .durable)
+      try await cluster.wait(for: node, toReach: lastIndex, kind == .recovery ? .applied : .durable)
       return Double(Clock.nanoseconds - start) / 1e9
     }
   }
 }
 
-struct ReturnResult {
+struct RejoinResult {
   let kind: RejoinBenchmark.Kind
   var seconds: [Double] = []
   private var probeSeconds: [Double] = []
@@ -103,10 +104,12 @@ struct ReturnResult {
 
   /// The probe's time divided by the node's time, for each round.
   var ratios: [Double] { zip(probeSeconds, seconds).map { $0 / max($1, 1e-9) } }
-  private var speed: Double { Samples.median(zip(bytes, seconds).map { $0 / $1 / 1e6 }) }
+  private var megabytesPerSecond: Double {
+    Statistics.median(zip(bytes, seconds).map { $0 / $1 / 1e6 })
+  }
 }
 
-extension ReturnResult: Reportable {
+extension RejoinResult: Reportable {
   static let columns = [
     Column("scenario", 34, .left), Column("MB", 8), Column("ms", 8), Column("MB/s", 8),
     Column("ratio", 8), Column("min-max", 14),
@@ -118,18 +121,19 @@ extension ReturnResult: Reportable {
 
   var cells: [String] {
     [
-      name, TextFormat.decimal(Samples.median(bytes) / 1e6, 0),
-      TextFormat.decimal(Samples.median(seconds) * 1e3, 0), TextFormat.decimal(speed, 0),
-      TextFormat.decimal(Samples.median(ratios), 2), Text.range(ratios, 2),
+      name, TextFormat.decimal(Statistics.median(bytes) / 1e6, 0),
+      TextFormat.decimal(Statistics.median(seconds) * 1e3, 0),
+      TextFormat.decimal(megabytesPerSecond, 0),
+      TextFormat.decimal(Statistics.median(ratios), 2), ReportFormat.range(ratios, 2),
     ]
   }
 
   func write(to line: inout JSONWriter) {
     line.field("part", kind == .recovery ? "recover" : "catchup")
-    line.field("bytes", Samples.median(bytes), places: 0)
+    line.field("bytes", Statistics.median(bytes), places: 0)
     line.field("seconds", seconds, places: 4)
-    line.field("megabytes_per_second", speed, places: 1)
-    line.field("ratio", Samples.median(ratios), places: 4)
+    line.field("megabytes_per_second", megabytesPerSecond, places: 1)
+    line.field("ratio", Statistics.median(ratios), places: 4)
     line.field("ratios", ratios, places: 4)
   }
 }

@@ -6,9 +6,9 @@ import RaftLogToolSupport
 ///
 /// The program measures itself and prints its results to standard output.
 struct ExternalBenchmark: ExpressibleByArgument {
-  struct Outcome {
+  struct Measurement {
     /// Operations or records per second.
-    var answersPerSecond: Double
+    var opsPerSecond: Double
     // Latency percentiles in microseconds, if the program reported them.
     var p50: Double?
     var p99: Double?
@@ -16,13 +16,15 @@ struct ExternalBenchmark: ExpressibleByArgument {
   }
 
   let name: String
-  private let words: [String]
+  private let command: [String]
 
   init?(argument: String) {
-    guard let separator = argument.firstIndex(of: "="), separator != argument.startIndex else { return nil }
+    guard let separator = argument.firstIndex(of: "="), separator != argument.startIndex else {
+      return nil
+    }
     name = String(argument[..<separator])
-    words = argument[argument.index(after: separator)...].split(separator: " ").map(String.init)
-    guard !words.isEmpty else { return nil }
+    command = argument[argument.index(after: separator)...].split(separator: " ").map(String.init)
+    guard !command.isEmpty else { return nil }
   }
 
   /// Runs the benchmark, making up to three attempts because a leader change can fail a run.
@@ -33,33 +35,33 @@ struct ExternalBenchmark: ExpressibleByArgument {
   ///   - directory: The value of `{dir}`. The directory is recreated before each attempt.
   func run(
     _ substitutions: [String: String], seconds: Double, in directory: String
-  ) throws -> Outcome {
+  ) throws -> Measurement {
     for _ in 0..<2 {
       if let result = try? runOnce(substitutions, seconds: seconds, in: directory) { return result }
-      Interruption.stopIfUnderWay()
+      Interruption.blockIfInProgress()
     }
     return try runOnce(substitutions, seconds: seconds, in: directory)
   }
 
   private func runOnce(
     _ substitutions: [String: String], seconds: Double, in directory: String
-  ) throws -> Outcome {
+  ) throws -> Measurement {
     DirectoryTree.remove(directory)
     _ = try POSIXDirectory(path: directory, create: true)
-    var arguments = words.map { substitutions[$0] ?? $0 }
+    var arguments = command.map { substitutions[$0] ?? $0 }
     for (i, argument) in arguments.enumerated() {
       if argument == "{seconds}" { arguments[i] = "\(seconds)" }
       // Match a prefix to allow paths such as `{dir}/db`.
       if argument.hasPrefix("{dir}") { arguments[i] = directory + argument.dropFirst(5) }
     }
     // env(1) searches PATH for the program.
-    let output = try Child.output(of: arguments, program: "/usr/bin/env")
+    let output = try ProcessRunner.output(of: arguments, program: "/usr/bin/env")
     guard let rate = Self.value("ops/s", in: output) ?? Self.value("recs/s", in: output) else {
-      throw ChildError(
+      throw BenchmarkError(
         reason: "\(name) did not print ops/s=NUMBER or recs/s=NUMBER; its output was: \(output)")
     }
-    return Outcome(
-      answersPerSecond: rate, p50: Self.value("p50", in: output),
+    return Measurement(
+      opsPerSecond: rate, p50: Self.value("p50", in: output),
       p99: Self.value("p99", in: output),
       p999: Self.value("p999", in: output))
   }

@@ -17,13 +17,13 @@ import SystemPackage
 final class Workspace: Sendable {
   private let path: String
   /// The ancestor directories that `init` had to create, innermost first.
-  private let parents: [String]
+  private let createdParents: [String]
   private let disk: Disk
 
   /// Creates a workspace inside `parent`, or inside the current directory if `parent` is `nil`.
   init(_ parent: String?) throws {
     let base = parent ?? "."
-    parents = Self.missing(base)
+    createdParents = Self.missingDirectories(base)
     _ = try POSIXDirectory(path: base, create: true)
     path = "\(base)/logbench.\(getpid())"
     guard unsafe mkdir(path, 0o755) == 0 else {
@@ -33,7 +33,7 @@ final class Workspace: Sendable {
   }
 
   /// Returns the directories in `path` that do not exist yet, innermost first.
-  private static func missing(_ path: String) -> [String] {
+  private static func missingDirectories(_ path: String) -> [String] {
     var missing: [String] = []
     var path = FilePath(path)
     var status = stat()
@@ -45,17 +45,17 @@ final class Workspace: Sendable {
   }
 
   /// The current counters for the host's CPUs and the workspace's disk.
-  var machineTime: MachineTime { .now(disk) }
+  var hostCounters: HostCounters { .now(disk) }
 
   /// Returns the path of `name` in the workspace, after deleting anything already at that path.
-  func file(_ name: String) -> String {
+  func freshPath(_ name: String) -> String {
     discard(name)
     return "\(path)/\(name)"
   }
 
   /// Creates an empty directory in the workspace and returns its path.
-  func directory(_ name: String) throws -> String {
-    let path = file(name)
+  func makeDirectory(_ name: String) throws -> String {
+    let path = freshPath(name)
     _ = try POSIXDirectory(path: path, create: true)
     return path
   }
@@ -65,24 +65,24 @@ final class Workspace: Sendable {
 
   func remove() {
     DirectoryTree.remove(path)
-    for parent in parents { _ = unsafe rmdir(parent) }
+    for parent in createdParents { _ = unsafe rmdir(parent) }
   }
 
   /// Starts a thread that handles termination signals by removing the workspace and exiting.
   ///
   /// Call this before starting any other thread, so that all threads inherit the signal mask.
   func removeWhenInterrupted() {
-    let signals = SignalSet.ending
+    let signals = SignalSet.termination
     signals.block()
     // If the thread cannot start, unblock the signals so that they still terminate the process.
-    let isStarted = BlockingThread.start { self.endWhenInterrupted(signals) }
+    let isStarted = BlockingThread.start { self.cleanUpOnSignal(signals) }
     if !isStarted { signals.unblock() }
   }
 
-  private func endWhenInterrupted(_ signals: SignalSet) {
+  private func cleanUpOnSignal(_ signals: SignalSet) {
     let signal = signals.wait()
     Interruption.begin()
-    ChildProcess.endAll()
+    ChildProcess.killAll()
     remove()
     StandardError.progress("")
     _exit(128 + signal)
@@ -93,14 +93,14 @@ final class Workspace: Sendable {
 enum Interruption {
   private static let hasBegun = Atomic(false)
 
-  static var isUnderWay: Bool { hasBegun.load(ordering: .acquiring) }
+  static var isInProgress: Bool { hasBegun.load(ordering: .acquiring) }
 
   fileprivate static func begin() { hasBegun.store(true, ordering: .releasing) }
 
   /// Blocks forever if a shutdown is in progress.
   ///
   /// This keeps the caller from reporting errors caused by the removal of the workspace.
-  static func stopIfUnderWay() {
-    while isUnderWay { pause() }
+  static func blockIfInProgress() {
+    while isInProgress { pause() }
   }
 }

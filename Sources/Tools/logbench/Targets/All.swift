@@ -20,18 +20,19 @@ struct All: ParsableCommand {
   @Option(help: "The Redis executable to compare reads with, as a path or a name in PATH.")
   var redis = "redis-server"
 
-  @OptionGroup var work: WorkOptions
+  @OptionGroup var common: CommonOptions
 
   func run() throws {
     // `TargetRun` waits for an idle host before each part.
-    try work.run(isTimed: false) { workspace in
-      var report = Report(json: work.json, format: "logbench.all/1", legend: Self.legend)
-      let before = workspace.machineTime
-      try report.begin(TargetResult.columns)
+    try common.run(waitsForIdle: false) { workspace in
+      var report = Report(json: common.json, format: "logbench.all/1", legend: Self.legend)
+      let before = workspace.hostCounters
+      try report.beginTable(TargetResult.columns)
       let run = TargetRun(
-        workspace: workspace, report: report, isQuick: quick, redis: redis, patience: work.patience)
+        workspace: workspace, report: report, isQuick: quick, redis: redis,
+        idleWaitSeconds: common.idleWait)
       for part in TargetPart.allCases where only == nil || only == part { try run.measure(part) }
-      try report.finish(workspace.machineTime.use(since: before))
+      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
     }
   }
 

@@ -4,36 +4,36 @@ import RaftLogToolSupport
 ///
 /// `Docs/Performance.md` explains how the bounds were chosen.
 struct Target {
-  enum Aim {
+  enum Bound {
     case atLeast(Double)
     case atMost(Double)
   }
 
   let name: String
-  let aim: Aim
+  let bound: Bound
   /// The suffix printed after each value. Empty for a ratio.
   var unit = ""
 
-  private var places: Int { unit.isEmpty ? 2 : 0 }
+  private var decimalPlaces: Int { unit.isEmpty ? 2 : 0 }
 
-  func words(_ value: Double) -> String { TextFormat.decimal(value, places) + unit }
-  func range(_ values: [Double]) -> String { Text.range(values, places) }
+  func format(_ value: Double) -> String { TextFormat.decimal(value, decimalPlaces) + unit }
+  func range(_ values: [Double]) -> String { ReportFormat.range(values, decimalPlaces) }
 
-  var wanted: String {
-    switch aim {
-    case .atLeast(let value): words(value)
-    case .atMost(let value): "<= \(words(value))"
+  var goalDescription: String {
+    switch bound {
+    case .atLeast(let value): format(value)
+    case .atMost(let value): "<= \(format(value))"
     }
   }
 
   var limit: Double {
-    switch aim {
+    switch bound {
     case .atLeast(let value), .atMost(let value): value
     }
   }
 
   func isMet(by value: Double) -> Bool {
-    switch aim {
+    switch bound {
     case .atLeast(let minimum): value >= minimum
     case .atMost(let maximum): value <= maximum
     }
@@ -45,11 +45,11 @@ struct TargetResult {
   /// The measurement from each round.
   var values: [Double] = []
   /// The reason the target could not be measured, if any.
-  var obstacle: String?
+  var skipReason: String?
 
-  var median: Double { Samples.median(values) }
+  var median: Double { Statistics.median(values) }
   var verdict: String {
-    if let reason = obstacle { return "not measured: \(reason)" }
+    if let reason = skipReason { return "not measured: \(reason)" }
     return target.isMet(by: median) ? "met" : "missed"
   }
 }
@@ -62,23 +62,25 @@ extension TargetResult: Reportable {
   ]
 
   var cells: [String] {
-    guard obstacle == nil else { return [target.name, target.wanted, "", "", "", verdict] }
+    guard skipReason == nil else {
+      return [target.name, target.goalDescription, "", "", "", verdict]
+    }
     return [
-      target.name, target.wanted, target.words(median), target.range(values), "", verdict,
+      target.name, target.goalDescription, target.format(median), target.range(values), "", verdict,
     ]
   }
 
   func write(to line: inout JSONWriter) {
     line.field("target", target.name)
     line.field("goal", target.limit, places: 3)
-    if case .atMost = target.aim {
+    if case .atMost = target.bound {
       line.field("comparison", "at most")
     } else {
       line.field("comparison", "at least")
     }
     line.field(
       "unit", target.unit.isEmpty ? "ratio" : target.unit.split(separator: " ")[0].description)
-    line.field("median", obstacle == nil ? median : nil, places: 4)
+    line.field("median", skipReason == nil ? median : nil, places: 4)
     line.field("values", values, places: 4)
     line.field("verdict", verdict)
   }

@@ -11,32 +11,32 @@ struct AppendProbe {
     case buffered, direct
   }
 
-  struct Slice {
+  struct Sample {
     var syncsPerSecond: Double
   }
 
   /// The samples collected so far.
-  struct Measured {
-    fileprivate(set) var slices: [Mode: [Slice]] = [:]
+  struct Results {
+    fileprivate(set) var samples: [Mode: [Sample]] = [:]
     fileprivate var latenciesByMode: [Mode: LatencyHistogram] = [:]
 
     /// Returns the median syncs per second, or `nil` if the file system does not support `mode`.
     func median(_ mode: Mode) -> Double? {
-      slices[mode].map { Samples.median($0.map(\.syncsPerSecond)) }
+      samples[mode].map { Statistics.median($0.map(\.syncsPerSecond)) }
     }
 
     /// The mode with the higher median rate.
-    var mode: Mode { median(.direct) ?? 0 > median(.buffered) ?? 0 ? .direct : .buffered }
-    var better: [Slice] { slices[mode] ?? [] }
-    var syncsPerSecond: Double { median(mode) ?? 0 }
-    var latencies: LatencyHistogram { latenciesByMode[mode] ?? LatencyHistogram() }
+    var bestMode: Mode { median(.direct) ?? 0 > median(.buffered) ?? 0 ? .direct : .buffered }
+    var bestSamples: [Sample] { samples[bestMode] ?? [] }
+    var syncsPerSecond: Double { median(bestMode) ?? 0 }
+    var latencies: LatencyHistogram { latenciesByMode[bestMode] ?? LatencyHistogram() }
   }
 
   private let path: String
   private let writeBytes: Int
   private var offset: UInt64 = 0
-  private var isDirectPossible = true
-  private(set) var measured = Measured()
+  private var supportsDirectIO = true
+  private(set) var results = Results()
 
   /// An assumed lower bound on sync latency, used to size the latency buffer.
   private static let latencyNanosecondsMin: UInt64 = 10_000
@@ -61,7 +61,8 @@ struct AppendProbe {
     var (offset, result) = (UInt64(0), cprobe_result())
     for mode in [Mode.direct, .buffered] {
       let status = unsafe cprobe_append(
-        path, chunkBytes, mode == .direct ? 1 : 0, UInt64(bytes / chunkBytes), .max, &offset, nil, 0, &result)
+        path, chunkBytes, mode == .direct ? 1 : 0, UInt64(bytes / chunkBytes), .max, &offset, nil,
+        0, &result)
       do {
         try ProbeError.check(path, status)
         break
@@ -76,7 +77,7 @@ struct AppendProbe {
   }
 
   private mutating func run(_ mode: Mode, for nanoseconds: UInt64) throws(ProbeError) {
-    if mode == .direct, !isDirectPossible { return }
+    if mode == .direct, !supportsDirectIO { return }
     var result = cprobe_result()
     let latenciesMax = Int(nanoseconds / Self.latencyNanosecondsMin) + 1
     var latencies = [UInt32](repeating: 0, count: latenciesMax)
@@ -88,13 +89,13 @@ struct AppendProbe {
     do {
       try ProbeError.check(path, status)
     } catch  where mode == .direct && error.isUnsupported {
-      isDirectPossible = false
+      supportsDirectIO = false
       return
     }
-    measured.slices[mode, default: []].append(
-      Slice(syncsPerSecond: Double(result.operations) * 1e9 / Double(max(result.nanoseconds, 1))))
+    results.samples[mode, default: []].append(
+      Sample(syncsPerSecond: Double(result.operations) * 1e9 / Double(max(result.nanoseconds, 1))))
     for latency in latencies.prefix(Int(result.operations)) {
-      measured.latenciesByMode[mode, default: LatencyHistogram()].add(UInt64(latency))
+      results.latenciesByMode[mode, default: LatencyHistogram()].add(UInt64(latency))
     }
   }
 }
@@ -102,11 +103,11 @@ struct AppendProbe {
 /// A raw write probe that includes some of a log's overheads, to show what each of them costs.
 enum LoadedBaseline: CaseIterable {
   /// Writes to preallocated but unwritten extents, as a growing log does.
-  case space
+  case unwrittenExtents
   /// Like `unwrittenExtents`, with the CPU time per write raised to the log's.
-  case work
+  case cpu
   /// Like `unwrittenExtents`, with one thread per appender that blocks until its record is synced.
-  case appenders
+  case threads
 
   /// Takes one sample and returns its throughput in records per second.
   ///
@@ -117,27 +118,32 @@ enum LoadedBaseline: CaseIterable {
   ///   - logCPUPerWrite: The log's CPU time per write, in nanoseconds.
   ///   - nanoseconds: The duration of the sample.
   func run(
-    _ scenario: AppendCell, _ mode: AppendProbe.Mode, _ path: String, work: Double,
+    _ scenario: AppendScenario, _ mode: AppendProbe.Mode, _ path: String, logCPUPerWrite: Double,
     for nanoseconds: UInt64
   ) throws(ProbeError) -> Double {
-    let unloaded = try perform(scenario, mode, path, burden: 0, for: nanoseconds / (self == .work ? 2 : 1))
-    guard self == .work else { return unloaded.recordsPerSecond }
+    let unloaded = try measure(
+      scenario, mode, path, extraCPUNanoseconds: 0, for: nanoseconds / (self == .cpu ? 2 : 1))
+    guard self == .cpu else { return unloaded.recordsPerSecond }
     // The probe already spends CPU time in system calls, so add only the difference.
-    let extra = max(0, work - unloaded.cpuPerWrite)
-    return try perform(scenario, mode, path, burden: UInt64(extra), for: nanoseconds / 2)
-      .recordsPerSecond
+    let extra = max(0, logCPUPerWrite - unloaded.cpuPerWrite)
+    return try measure(
+      scenario, mode, path, extraCPUNanoseconds: UInt64(extra), for: nanoseconds / 2
+    )
+    .recordsPerSecond
   }
 
-  private func perform(
-    _ scenario: AppendCell, _ mode: AppendProbe.Mode, _ path: String, burden: UInt64,
+  private func measure(
+    _ scenario: AppendScenario, _ mode: AppendProbe.Mode, _ path: String,
+    extraCPUNanoseconds: UInt64,
     for nanoseconds: UInt64
   ) throws(ProbeError) -> (recordsPerSecond: Double, cpuPerWrite: Double) {
-    let count = self == .appenders ? scenario.appenderCount : 1
+    let count = self == .threads ? scenario.appenderCount : 1
     let recordsPerAppender = scenario.recordsPerCommit / count
     var result = cprobe_result()
     let status = unsafe cprobe_shared_append(
-      path, 256 << 20, scenario.recordBytes * recordsPerAppender, UInt32(count), mode == .direct ? 1 : 0,
-      burden, nanoseconds, &result)
+      path, 256 << 20, scenario.recordBytes * recordsPerAppender, UInt32(count),
+      mode == .direct ? 1 : 0,
+      extraCPUNanoseconds, nanoseconds, &result)
     try ProbeError.check(path, status)
     let operations = Double(max(result.operations, 1))
     return (

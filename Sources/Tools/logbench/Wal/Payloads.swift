@@ -7,7 +7,7 @@ enum Payloads {
   /// Returns `count` pseudorandom payloads of `bytes` bytes each.
   ///
   /// The payloads are incompressible, even as a batch, so the log has to write every byte.
-  static func noise(count: Int, bytes: Int) -> [Bytes] {
+  static func random(count: Int, bytes: Int) -> [Bytes] {
     var random = SplitMix64(seed: 1)
     return (0..<count).map { _ in
       var writer = ByteWriter(capacity: bytes)
@@ -19,7 +19,7 @@ enum Payloads {
 
 /// Fills a log with batches of 64 records of 1 KiB each.
 struct LogFiller {
-  private let payloads = Payloads.noise(count: 64, bytes: 1 << 10)
+  private let payloads = Payloads.random(count: 64, bytes: 1 << 10)
 
   /// The total payload size of one batch.
   static let batchBytes = 64 << 10

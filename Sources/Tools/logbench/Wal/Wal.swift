@@ -18,17 +18,17 @@ struct Wal: ParsableCommand {
   var rounds = 5
 
   @Option(help: "Run only this part.")
-  var only: Part?
+  var only: WalPart?
 
   @Option(help: "Run only the append scenarios whose name contains this text, such as 'threads'.")
-  var cell: String?
+  var scenario: String?
 
   @Flag(
     help: """
       Compare appends with raw writes that include a log's overheads: unwritten extents, CPU time \
       and appender threads.
       """)
-  var burdened = false
+  var loadedBaseline = false
 
   @Option(
     name: .customLong("compare"),
@@ -37,7 +37,7 @@ struct Wal: ParsableCommand {
       {threads}, {seconds} and {dir} in COMMAND are replaced with their values. The program must \
       print recs/s=NUMBER. It may also print p50=, p99= and p999= with a latency in us or ms.
       """)
-  var peers: [ExternalBenchmark] = []
+  var externalBenchmarks: [ExternalBenchmark] = []
 
   @Option(help: "The size of the log to replay, in bytes.")
   var replayBytes = 1 << 30
@@ -52,13 +52,13 @@ struct Wal: ParsableCommand {
   @Option(help: "The batch compression: auto, none or lz4. The payloads are incompressible.")
   var codec: CodecChoice = .auto
 
-  @OptionGroup var work: WorkOptions
+  @OptionGroup var common: CommonOptions
 
   func validate() throws {
-    guard !burdened || only == nil || only == .append else {
+    guard !loadedBaseline || only == nil || only == .append else {
       throw ValidationError("--loaded-baseline cannot be used with --only replay or --only open.")
     }
-    guard peers.isEmpty || (!burdened && (only == nil || only == .append)) else {
+    guard externalBenchmarks.isEmpty || (!loadedBaseline && (only == nil || only == .append)) else {
       throw ValidationError(
         "--compare cannot be used with --loaded-baseline, --only replay or --only open.")
     }
@@ -68,8 +68,8 @@ struct Wal: ParsableCommand {
     guard rounds >= 1, rounds <= 1000 else {
       throw ValidationError("--rounds must be between 1 and 1000.")
     }
-    guard !cells.isEmpty else {
-      let names = AppendCell.all.map(\.name).joined(separator: "; ")
+    guard !scenarios.isEmpty else {
+      let names = AppendScenario.all.map(\.name).joined(separator: "; ")
       throw ValidationError("--scenario must match one of: \(names).")
     }
     guard replayBytes >= 1 << 20 else {
@@ -81,34 +81,38 @@ struct Wal: ParsableCommand {
   }
 
   func run() throws {
-    try work.run(measure)
+    try common.run(measure)
   }
 
   private func measure(in workspace: Workspace) throws {
     var report = Report(
-      json: work.json, format: "logbench.wal/1", legend: burdened ? Self.burdens : Self.legend)
-    let before = workspace.machineTime
+      json: common.json, format: "logbench.wal/1",
+      legend: loadedBaseline ? Self.loadedBaselineLegend : Self.legend)
+    let before = workspace.hostCounters
     if only == nil || only == .append {
-      try AppendBench(
-        workspace: workspace, options: options, seconds: seconds, rounds: rounds, cells: cells,
-        peers: peers, isBurdened: burdened
+      try AppendBenchmark(
+        workspace: workspace, options: options, seconds: seconds, rounds: rounds,
+        scenarios: scenarios,
+        externalBenchmarks: externalBenchmarks, includesLoadedBaseline: loadedBaseline
       ).run(&report)
     }
-    if burdened { return try report.finish(workspace.machineTime.use(since: before)) }
+    if loadedBaseline {
+      return try report.finish(workspace.hostCounters.backgroundLoad(since: before))
+    }
     if only == nil || only == .replay {
-      try ReplayBench(
+      try ReplayBenchmark(
         workspace: workspace, options: options, rounds: rounds, bytes: replayBytes
       ).run(&report)
     }
     if only == nil || only == .open {
       let bytes = openBytes ?? (only == .open ? 10 << 30 : 1 << 30)
-      try OpenBench(workspace: workspace, options: options, rounds: rounds, bytes: bytes)
+      try OpenBenchmark(workspace: workspace, options: options, rounds: rounds, bytes: bytes)
         .run(&report)
     }
-    try report.finish(workspace.machineTime.use(since: before))
+    try report.finish(workspace.hostCounters.backgroundLoad(since: before))
   }
 
-  private static let burdens = """
+  private static let loadedBaselineLegend = """
     All values are throughput relative to raw synced overwrites from one thread, buffered or
     O_DIRECT, whichever is faster.
     log: raftlog
@@ -124,9 +128,9 @@ struct Wal: ParsableCommand {
     vs. 1/10: the open time divided by that of a log of one tenth the size
     """
 
-  private var cells: [AppendCell] {
-    guard let pattern = cell else { return AppendCell.all }
-    return AppendCell.all.filter { " \($0.name) ".contains(pattern) }
+  private var scenarios: [AppendScenario] {
+    guard let pattern = scenario else { return AppendScenario.all }
+    return AppendScenario.all.filter { " \($0.name) ".contains(pattern) }
   }
 
   private var options: LogOptions {
@@ -137,6 +141,6 @@ struct Wal: ParsableCommand {
 }
 
 /// A part of `logbench wal` that `--only` can select.
-enum Part: String, ExpressibleByArgument, CaseIterable {
+enum WalPart: String, ExpressibleByArgument, CaseIterable {
   case append, replay, open
 }

@@ -11,28 +11,28 @@ import Synchronization
 final class ClientWorkload: Sendable {
   typealias Address = (host: String, port: Int)
 
-  private let name: String
+  private let keyPrefix: String
   private let addresses: [Address]
-  private let isOver = Atomic(false)
+  private let isStopped = Atomic(false)
   private let start = ContinuousClock.now
 
   /// The number of keys shared by all clients. It is small so that operations conflict often.
-  private static let keys = 5
+  private static let keyCount = 5
   /// After this timeout the node is assumed to be down, and the request's outcome is unknown.
-  private static let patience = TimeAmount.seconds(5)
+  private static let requestTimeout = TimeAmount.seconds(5)
 
-  init(name: String, addresses: [Address]) {
-    self.name = name
+  init(keyPrefix: String, addresses: [Address]) {
+    self.keyPrefix = keyPrefix
     self.addresses = addresses
   }
 
-  func stop() { isOver.store(true, ordering: .relaxed) }
+  func stop() { isStopped.store(true, ordering: .relaxed) }
 
-  func run(clients: Int) async -> ClientRecord {
+  func run(clients: Int) async -> ClientHistory {
     await withTaskGroup { group in
       for number in 0..<clients { group.addTask { await self.run(client: number) } }
-      var merged = ClientRecord()
-      for await history in group { merged.add(history) }
+      var merged = ClientHistory()
+      for await history in group { merged.merge(history) }
       return merged
     }
   }
@@ -44,20 +44,20 @@ final class ClientWorkload: Sendable {
 
   private func connect(_ address: Address) async -> RESPClient? {
     try? await RESPClient.connect(
-      host: address.host, port: address.port, patience: Self.patience)
+      host: address.host, port: address.port, timeout: Self.requestTimeout)
   }
 
   // MARK: Client loop
 
-  private func run(client number: Int) async -> ClientRecord {
-    var history = ClientRecord()
+  private func run(client number: Int) async -> ClientHistory {
+    var history = ClientHistory()
     var random = SystemRandomNumberGenerator()
     var addressIndex = number
     var client: RESPClient?
     // An empty history passes trivially, so client 0 keeps running until it has recorded both an
     // append and a key operation.
-    while !isOver.load(ordering: .relaxed)
-      || (number == 0 && (history.appended.isEmpty || history.operations.isEmpty))
+    while !isStopped.load(ordering: .relaxed)
+      || (number == 0 && (history.acknowledgedEntries.isEmpty || history.operations.isEmpty))
     {
       if client == nil {
         addressIndex += 1
@@ -69,7 +69,7 @@ final class ClientWorkload: Sendable {
       let succeeded =
         Int.random(in: 0..<8, using: &random) == 0
         ? await append(as: number, on: connection, &history)
-        : await operate(on: connection, &history, &random)
+        : await runKeyOperation(on: connection, &history, &random)
       if !succeeded || Int.random(in: 0..<100, using: &random) == 0 {
         await connection.close()
         client = nil
@@ -82,10 +82,11 @@ final class ClientWorkload: Sendable {
   /// Runs a random operation on a random key and records it.
   ///
   /// - Returns: `false` if the client should switch to another node.
-  private func operate(
-    on client: RESPClient, _ history: inout ClientRecord, _ random: inout some RandomNumberGenerator
+  private func runKeyOperation(
+    on client: RESPClient, _ history: inout ClientHistory,
+    _ random: inout some RandomNumberGenerator
   ) async -> Bool {
-    let key = "\(name):\(Int.random(in: 0..<Self.keys, using: &random))"
+    let key = "\(keyPrefix):\(Int.random(in: 0..<Self.keyCount, using: &random))"
     // Values are effectively unique, so each read identifies the write that it observed.
     let value = UInt64.random(in: 0..<1 << 60, using: &random)
     let input: RegisterModel.Input
@@ -97,10 +98,11 @@ final class ClientWorkload: Sendable {
     default: (input, command) = (.increment, ["INCR", key])
     }
     let startTime = now
-    switch await ask(client, command) {
+    switch await send(client, command) {
     case .reply(let reply):
       guard let output = RegisterModel.Output(reply) else {
-        history.faults.append("unexpected reply to \(command.joined(separator: " ")): \(reply)")
+        history.unexpectedReplies.append(
+          "unexpected reply to \(command.joined(separator: " ")): \(reply)")
         return false
       }
       history.operations.append(.init(key: key, input, from: startTime, to: now, output))
@@ -108,56 +110,56 @@ final class ClientWorkload: Sendable {
     case .unknown:
       if input != .read { history.operations.append(.init(key: key, input, from: startTime)) }
       return false
-    case .notDone: return false
+    case .notExecuted: return false
     }
   }
 
   private func append(
-    as number: Int, on client: RESPClient, _ history: inout ClientRecord
+    as number: Int, on client: RESPClient, _ history: inout ClientHistory
   ) async -> Bool {
-    history.appends += 1
-    let entry = "\(number).\(history.appends)"
-    switch await ask(client, ["XADD", "\(name):all", "*", "entry", entry]) {
+    history.appendAttempts += 1
+    let entry = "\(number).\(history.appendAttempts)"
+    switch await send(client, ["XADD", "\(keyPrefix):all", "*", "entry", entry]) {
     case .reply(.bulk):
-      history.appended.append(entry)
+      history.acknowledgedEntries.append(entry)
       return true
     case .reply(let reply):
-      history.faults.append("unexpected reply to XADD: \(reply)")
+      history.unexpectedReplies.append("unexpected reply to XADD: \(reply)")
       return false
-    case .unknown, .notDone: return false
+    case .unknown, .notExecuted: return false
     }
   }
 
-  private enum Answer {
+  private enum RequestResult {
     case reply(Reply)
     case unknown
-    case notDone
+    case notExecuted
   }
 
-  private func ask(_ client: RESPClient, _ command: [String]) async -> Answer {
+  private func send(_ client: RESPClient, _ command: [String]) async -> RequestResult {
     do throws(ClientError) {
       let reply = try await client.send(command)
       guard case .error(let text) = reply else { return .reply(reply) }
       if text.hasPrefix("UNKNOWNOUTCOME") { return .unknown }
       return text.hasPrefix("CLUSTERDOWN") || text.hasPrefix("OVERLOADED")
-        ? .notDone : .reply(reply)
+        ? .notExecuted : .reply(reply)
     } catch {
-      return error.wasSent ? .unknown : .notDone
+      return error.wasSent ? .unknown : .notExecuted
     }
   }
 
   // MARK: Final state
 
   /// Reads the stream and all keys from each node, retrying until every node has replied.
-  func look(
-    at addresses: [Address]
-  ) async -> (streams: [[String]], keys: [ClientRecord.Operation]) {
+  func readFinalState(
+    from addresses: [Address]
+  ) async -> (streams: [[String]], keys: [ClientHistory.Operation]) {
     var streams: [[String]] = []
-    var operations: [ClientRecord.Operation] = []
+    var operations: [ClientHistory.Operation] = []
     for address in addresses {
       while true {
         if let client = await connect(address) {
-          let state = await look(through: client)
+          let state = await readState(using: client)
           await client.close()
           if let state {
             streams.append(state.stream)
@@ -172,21 +174,22 @@ final class ClientWorkload: Sendable {
   }
 
   /// Reads the stream and all keys from one node. Returns `nil` if any read fails.
-  private func look(
-    through client: RESPClient
-  ) async -> (stream: [String], keys: [ClientRecord.Operation])? {
+  private func readState(
+    using client: RESPClient
+  ) async -> (stream: [String], keys: [ClientHistory.Operation])? {
     guard
-      case .reply(.array(let entries)) = await ask(client, ["XRANGE", "\(name):all", "-", "+"])
+      case .reply(.array(let entries)) = await send(
+        client, ["XRANGE", "\(keyPrefix):all", "-", "+"])
     else { return nil }
-    var operations: [ClientRecord.Operation] = []
-    for number in 0..<Self.keys {
-      let (key, startTime) = ("\(name):\(number)", now)
-      guard case .reply(let reply) = await ask(client, ["GET", key]),
+    var operations: [ClientHistory.Operation] = []
+    for number in 0..<Self.keyCount {
+      let (key, startTime) = ("\(keyPrefix):\(number)", now)
+      guard case .reply(let reply) = await send(client, ["GET", key]),
         let output = RegisterModel.Output(reply)
       else { return nil }
       operations.append(.init(key: key, .read, from: startTime, to: now, output))
     }
-    return (entries.map(\.entry), operations)
+    return (entries.map(\.streamEntryValue), operations)
   }
 }
 
@@ -205,7 +208,7 @@ extension RegisterModel.Output {
 
 extension Reply {
   /// The value of a single-field stream entry, or the reply's description if it is malformed.
-  fileprivate var entry: String {
+  fileprivate var streamEntryValue: String {
     guard case .array(let parts) = self, parts.count == 2, case .array(let fields) = parts[1],
       fields.count == 2, case .bulk(let value) = fields[1]
     else { return "\(self)" }

@@ -18,7 +18,7 @@ struct Workload: ParsableCommand {
   var at: String
 
   @Option(help: "The addresses to read the final state from. (default: the value of --at)")
-  var finally: String?
+  var verifyAt: String?
 
   @Option(help: "The key prefix. No other client may use keys with this prefix.")
   var name = "clients"
@@ -31,7 +31,7 @@ struct Workload: ParsableCommand {
   }
 
   func validate() throws {
-    guard !Self.addresses(at).isEmpty, !Self.addresses(finally ?? at).isEmpty else {
+    guard !Self.addresses(at).isEmpty, !Self.addresses(verifyAt ?? at).isEmpty else {
       throw ValidationError("--at and --verify-at must be comma-separated lists of HOST:PORT.")
     }
     guard clients > 0 else { throw ValidationError("--clients must be at least 1.") }
@@ -39,9 +39,9 @@ struct Workload: ParsableCommand {
 
   func run() throws {
     // Block the signals before any other thread starts, so that all threads inherit the mask.
-    let signals = SignalSet.ending
+    let signals = SignalSet.termination
     signals.block()
-    let workload = ClientWorkload(name: name, addresses: Self.addresses(at))
+    let workload = ClientWorkload(keyPrefix: name, addresses: Self.addresses(at))
     let count = clients
     // The parent process waits for this line before it sends a signal.
     var output = Output.standard
@@ -54,16 +54,16 @@ struct Workload: ParsableCommand {
     workload.stop()
     var history = blocking { await task.value }
     let pause = history.longestPause
-    let finalAddresses = Self.addresses(finally ?? at)
-    let (streams, finalReads) = blocking { await workload.look(at: finalAddresses) }
+    let finalAddresses = Self.addresses(verifyAt ?? at)
+    let (streams, finalReads) = blocking { await workload.readFinalState(from: finalAddresses) }
     history.operations += finalReads
-    if let violation = history.fault(in: streams) {
+    if let violation = history.firstViolation(in: streams) {
       print(violation)
       throw ExitCode(1)
     }
     print(
-      "\(history.operations.count) operations are linearizable (\(history.unknown) with an "
-        + "unknown outcome); \(history.appended.count) entries verified on "
+      "\(history.operations.count) operations are linearizable (\(history.unknownOutcomeCount) with an "
+        + "unknown outcome); \(history.acknowledgedEntries.count) entries verified on "
         + "\(finalAddresses.count) nodes; unavailable for up to \(pause / 1_000_000) ms"
     )
   }

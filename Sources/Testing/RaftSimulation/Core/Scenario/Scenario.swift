@@ -54,8 +54,8 @@ package struct ScenarioError: Error, CustomStringConvertible {
 ///     expect 1>2 COUNT
 ///     expect NAME done 5@1 | rejected | unknown | read-index 5 | pending
 package final class Scenario {
-  private var group = CoreCluster(voters: 1)
-  private var hasGroup = false
+  private var cluster = CoreCluster(voters: 1)
+  private var hasCluster = false
   private var requests: [String: (node: NodeID, id: RequestID)] = [:]
   private var line = 0
   private var statement = ""
@@ -76,7 +76,7 @@ package final class Scenario {
       transcript += "> \(statement)\n"
       let keyword = tokens.removeFirst()
       try perform(keyword, tokens)
-      if let violation = group.finding { throw error(violation) }
+      if let violation = cluster.violation { throw error(violation) }
     }
   }
 
@@ -87,21 +87,21 @@ package final class Scenario {
   // MARK: Statements
 
   private func perform(_ keyword: String, _ tokens: [String]) throws(ScenarioError) {
-    if keyword == "cluster" { return try begin(tokens) }
-    guard hasGroup else { throw error("the first statement must be “cluster”") }
+    if keyword == "cluster" { return try createCluster(tokens) }
+    guard hasCluster else { throw error("the first statement must be “cluster”") }
     switch keyword {
-    case "log": try rewrite(tokens)
-    case "timeout": group.expire(try node(tokens.first))
+    case "log": try replaceLog(tokens)
+    case "timeout": cluster.fireTimer(try parseNode(tokens.first))
     case "deliver": try deliver(tokens)
     case "drop":
-      let links = try links(tokens)
-      group.drop { links.isEmpty || links.contains(Link($0)) }
-    case "advance": try pass(tokens)
-    case "crash": group.crash(try node(tokens.first))
-    case "start": group.start(try node(tokens.first))
-    case "snapshot": group.takeSnapshot(try node(tokens.first))
-    case "manual-io": group.isPrompt = false
-    case "auto-io": group.isPrompt = true
+      let links = try parseLinks(tokens)
+      cluster.drop { links.isEmpty || links.contains(Link($0)) }
+    case "advance": try advanceTime(tokens)
+    case "crash": cluster.crash(try parseNode(tokens.first))
+    case "start": cluster.start(try parseNode(tokens.first))
+    case "snapshot": cluster.takeSnapshot(try parseNode(tokens.first))
+    case "manual-io": cluster.autoCompletes = false
+    case "auto-io": cluster.autoCompletes = true
     case "write": try write(tokens)
     case "propose", "read", "transfer", "change", "leave": try request(keyword, tokens)
     case "expect": try expect(tokens)
@@ -109,25 +109,25 @@ package final class Scenario {
     }
   }
 
-  private func begin(_ tokens: [String]) throws(ScenarioError) {
+  private func createCluster(_ tokens: [String]) throws(ScenarioError) {
     var options = RaftOptions()
     var (voters, learners, spares) = (1, 0, 0)
     var kept: UInt64 = 10_000
     for token in tokens {
-      let (name, value) = try setting(token)
+      let (name, value) = try parseSetting(token)
       switch name {
-      case "voters": voters = try number(value)
-      case "learners": learners = try number(value)
-      case "spares": spares = try number(value)
+      case "voters": voters = try parseNumber(value)
+      case "learners": learners = try parseNumber(value)
+      case "spares": spares = try parseNumber(value)
       case "prevote": options.preVote = value != "off"
       case "checkquorum": options.checkQuorum = value != "off"
-      case "inflight": options.inflightMessagesMax = try number(value)
-      case "message": options.messageBytesMax = try number(value)
+      case "inflight": options.inflightMessagesMax = try parseNumber(value)
+      case "message": options.messageBytesMax = try parseNumber(value)
       case "tail":
-        options.tailBytesMax = try number(value)
+        options.tailBytesMax = try parseNumber(value)
         options.tailBytesKept = options.tailBytesMax / 8
-      case "kept": kept = UInt64(try number(value))
-      case "chunk": options.chunkBytes = try number(value)
+      case "kept": kept = UInt64(try parseNumber(value))
+      case "chunk": options.chunkBytes = try parseNumber(value)
       default: throw error("unknown cluster option “\(name)”")
       }
     }
@@ -135,79 +135,90 @@ package final class Scenario {
       throw error("a cluster must have 1 to 9 voters, at most 9 learners and at most 9 spares")
     }
     do { try options.validate() } catch let invalid { throw error(invalid.message) }
-    group = CoreCluster(voters: voters, spares: spares, learners: learners, options: options)
-    group.entriesKept = kept
-    hasGroup = true
-    for node in group.nodes { node.observer = { [unowned self] in note(node.id, $0, $1) } }
+    cluster = CoreCluster(voters: voters, spares: spares, learners: learners, options: options)
+    cluster.entriesKept = kept
+    hasCluster = true
+    for node in cluster.nodes {
+      node.observer = { [unowned self] in appendToTranscript(node.id, $0, $1) }
+    }
   }
 
-  private func rewrite(_ tokens: [String]) throws(ScenarioError) {
-    guard let first = tokens.first, first.hasSuffix(":") else { throw error("usage: log NODE: TERM...") }
-    let id = try node(String(first.dropLast()))
+  private func replaceLog(_ tokens: [String]) throws(ScenarioError) {
+    guard let first = tokens.first, first.hasSuffix(":") else {
+      throw error("usage: log NODE: TERM...")
+    }
+    let id = try parseNode(String(first.dropLast()))
     var terms: [Term] = []
-    for token in tokens.dropFirst() { terms.append(Term(try number(token))) }
-    group.crash(id)
-    group.node(id).rewrite(terms: terms, hardState: HardState(term: terms.last ?? 0))
-    group.start(id)
+    for token in tokens.dropFirst() { terms.append(Term(try parseNumber(token))) }
+    cluster.crash(id)
+    cluster.node(id).replaceState(terms: terms, hardState: HardState(term: terms.last ?? 0))
+    cluster.start(id)
   }
 
   private func deliver(_ tokens: [String]) throws(ScenarioError) {
     if tokens.first == "one" {
-      let links = try links(Array(tokens.dropFirst()))
-      guard group.deliverOne(where: { links.isEmpty || links.contains(Link($0)) }) else {
+      let links = try parseLinks(Array(tokens.dropFirst()))
+      guard cluster.deliverOne(where: { links.isEmpty || links.contains(Link($0)) }) else {
         throw error("no matching message is in flight")
       }
     } else {
-      let links = try links(tokens)
-      group.deliver { links.isEmpty || links.contains(Link($0)) }
+      let links = try parseLinks(tokens)
+      cluster.deliver { links.isEmpty || links.contains(Link($0)) }
     }
   }
 
-  private func pass(_ tokens: [String]) throws(ScenarioError) {
-    let time = try duration(tokens.first)
+  private func advanceTime(_ tokens: [String]) throws(ScenarioError) {
+    let time = try parseDuration(tokens.first)
     var isolated: NodeID = 0
     if tokens.count == 3, tokens[1] == "without" {
-      isolated = try node(tokens[2])
+      isolated = try parseNode(tokens[2])
     } else if tokens.count != 1 {
       throw error("usage: advance DURATION [without NODE]")
     }
-    group.pass(time) { $0.from != isolated && $0.to != isolated }
-    if isolated != 0 { group.drop { $0.from == isolated || $0.to == isolated } }
+    cluster.advanceTime(time) { $0.from != isolated && $0.to != isolated }
+    if isolated != 0 { cluster.drop { $0.from == isolated || $0.to == isolated } }
   }
 
   private func write(_ tokens: [String]) throws(ScenarioError) {
-    let id = try node(tokens.first)
-    group.completeWrites(id, tokens.count > 1 ? try number(tokens[1]) : .max)
+    let id = try parseNode(tokens.first)
+    cluster.completeWrites(id, tokens.count > 1 ? try parseNumber(tokens[1]) : .max)
   }
 
   private func request(_ keyword: String, _ tokens: [String]) throws(ScenarioError) {
-    guard tokens.count >= 3, tokens[tokens.count - 2] == "as" else { throw error("usage: \(keyword) NODE ... as NAME") }
-    let id = try node(tokens[0])
+    guard tokens.count >= 3, tokens[tokens.count - 2] == "as" else {
+      throw error("usage: \(keyword) NODE ... as NAME")
+    }
+    let id = try parseNode(tokens[0])
     let rest = Array(tokens[1..<tokens.count - 2])
     let request: RequestID
     switch keyword {
-    case "propose": request = group.propose(id, count: rest.isEmpty ? 1 : try number(rest[0]))
-    case "read": request = group.read(id)
+    case "propose":
+      request = cluster.propose(id, count: rest.isEmpty ? 1 : try parseNumber(rest[0]))
+    case "read": request = cluster.read(id)
     case "transfer":
-      guard rest.count == 2, rest[0] == "to" else { throw error("usage: transfer NODE to NODE as NAME") }
-      request = group.transfer(id, to: try node(rest[1]))
-    case "leave": request = group.change(id, .leaveJoint)
-    default: request = group.change(id, try change(rest))
+      guard rest.count == 2, rest[0] == "to" else {
+        throw error("usage: transfer NODE to NODE as NAME")
+      }
+      request = cluster.transferLeadership(id, to: try parseNode(rest[1]))
+    case "leave": request = cluster.changeMembers(id, .leaveJoint)
+    default: request = cluster.changeMembers(id, try parseChange(rest))
     }
     requests[tokens[tokens.count - 1]] = (id, request)
   }
 
-  private func change(_ tokens: [String]) throws(ScenarioError) -> MembershipChange {
+  private func parseChange(_ tokens: [String]) throws(ScenarioError) -> MembershipChange {
     var changes: [MemberChange] = []
     var tokens = tokens
     var transition: Configuration.JointTransition?
     if let i = tokens.firstIndex(of: "joint") {
-      guard i + 2 == tokens.count else { throw error("expected “joint explicit” or “joint automatic”") }
+      guard i + 2 == tokens.count else {
+        throw error("expected “joint explicit” or “joint automatic”")
+      }
       transition = tokens[i + 1] == "explicit" ? .explicit : .automatic
       tokens.removeLast(2)
     }
     for token in tokens {
-      let id = try node(String(token.dropFirst()))
+      let id = try parseNode(String(token.dropFirst()))
       switch token.first {
       case "+": changes.append(.voter(CoreCluster.member(id)))
       case ".": changes.append(.learner(CoreCluster.member(id)))
@@ -222,17 +233,19 @@ package final class Scenario {
   // MARK: Expectations
 
   private func expect(_ tokens: [String]) throws(ScenarioError) {
-    guard let first = tokens.first else { throw error("“expect” requires a node, link or request name") }
+    guard let first = tokens.first else {
+      throw error("“expect” requires a node, link or request name")
+    }
     let rest = Array(tokens.dropFirst())
     if let request = requests[first] {
       try expect(request, rest.joined(separator: " "))
     } else if first.contains(">") {
-      let links = try links([first])
-      let count = group.inFlight.count { links.contains(Link($0.envelope)) }
+      let links = try parseLinks([first])
+      let count = cluster.inFlight.count { links.contains(Link($0.envelope)) }
       try check("\(count)", rest.first ?? "", "messages")
     } else {
-      let id = try node(first)
-      for token in rest { try expect(group[id], group.node(id).terms, token) }
+      let id = try parseNode(first)
+      for token in rest { try expect(cluster[id], cluster.node(id).terms, token) }
     }
   }
 
@@ -240,12 +253,12 @@ package final class Scenario {
     _ request: (node: NodeID, id: RequestID), _ expected: String
   ) throws(ScenarioError) {
     let actual: String
-    if let outcome = group.outcome(request.node, request.id) {
-      actual = outcome.words
-    } else if case .ready(let index)? = group.readOutcome(request.node, request.id) {
+    if let outcome = cluster.outcome(request.node, request.id) {
+      actual = outcome.transcriptText
+    } else if case .ready(let index)? = cluster.readOutcome(request.node, request.id) {
       actual = "read-index \(index)"
-    } else if case .failed(let reason)? = group.readOutcome(request.node, request.id) {
-      actual = "rejected: \(reason.words)"
+    } else if case .failed(let reason)? = cluster.readOutcome(request.node, request.id) {
+      actual = "rejected: \(reason.transcriptText)"
     } else {
       actual = "pending"
     }
@@ -257,7 +270,7 @@ package final class Scenario {
     _ status: Status, _ terms: [Term], _ token: String
   ) throws(ScenarioError) {
     guard token.contains("=") else { return try check(status.role.rawValue, token, "role") }
-    let (name, value) = try setting(token)
+    let (name, value) = try parseSetting(token)
     let actual: String
     switch name {
     case "term": actual = "\(status.hardState.term)"
@@ -270,7 +283,8 @@ package final class Scenario {
     case "leader": actual = status.leader.map { "\($0)" } ?? "none"
     case "log": actual = terms.map { "\($0)" }.joined(separator: ",")
     case "members":
-      actual = status.configuration.configuration.words.split(separator: " ").joined(separator: ",")
+      actual = status.configuration.configuration.transcriptText.split(separator: " ").joined(
+        separator: ",")
     default: throw error("unknown status field “\(name)”")
     }
     try check(actual, value, name)
@@ -294,35 +308,36 @@ package final class Scenario {
     init(_ envelope: Envelope) { self.init(from: envelope.from, to: envelope.to) }
   }
 
-  private func links(_ tokens: [String]) throws(ScenarioError) -> [Link] {
+  private func parseLinks(_ tokens: [String]) throws(ScenarioError) -> [Link] {
     var links: [Link] = []
     for token in tokens {
       let ends = token.split(separator: ">").map(String.init)
       guard ends.count == 2 else { throw error("invalid link “\(token)”; expected FROM>TO") }
-      links.append(Link(from: try node(ends[0]), to: try node(ends[1])))
+      links.append(Link(from: try parseNode(ends[0]), to: try parseNode(ends[1])))
     }
     return links
   }
 
-  private func node(_ token: String?) throws(ScenarioError) -> NodeID {
-    guard let token, let id = NodeID(token), id >= 1, id <= NodeID(group.nodes.count) else {
+  private func parseNode(_ token: String?) throws(ScenarioError) -> NodeID {
+    guard let token, let id = NodeID(token), id >= 1, id <= NodeID(cluster.nodes.count) else {
       throw error("unknown node “\(token ?? "")”")
     }
     return id
   }
 
-  private func number(_ token: String) throws(ScenarioError) -> Int {
+  private func parseNumber(_ token: String) throws(ScenarioError) -> Int {
     guard let number = Int(token), number >= 0 else { throw error("invalid number “\(token)”") }
     return number
   }
 
-  private func setting(_ token: String) throws(ScenarioError) -> (name: String, value: String) {
+  private func parseSetting(_ token: String) throws(ScenarioError) -> (name: String, value: String)
+  {
     let parts = token.split(separator: "=", maxSplits: 1).map(String.init)
     guard parts.count == 2 else { throw error("invalid setting “\(token)”; expected NAME=VALUE") }
     return (parts[0], parts[1])
   }
 
-  private func duration(_ token: String?) throws(ScenarioError) -> Duration {
+  private func parseDuration(_ token: String?) throws(ScenarioError) -> Duration {
     let token = token ?? ""
     if token.hasSuffix("ms"), let count = Int(token.dropLast(2)) { return .milliseconds(count) }
     if token.hasSuffix("s"), let count = Int(token.dropLast()) { return .seconds(count) }
@@ -331,7 +346,7 @@ package final class Scenario {
 
   // MARK: Transcript
 
-  private func note(_ id: NodeID, _ event: Event, _ effects: [Effect]) {
+  private func appendToTranscript(_ id: NodeID, _ event: Event, _ effects: [Effect]) {
     // Omit routine events that have no effects.
     if effects.isEmpty {
       switch event {
@@ -339,7 +354,7 @@ package final class Scenario {
       default: break
       }
     }
-    transcript += "\(id): \(event.words)\n"
-    for effect in effects { transcript += "    \(effect.words)\n" }
+    transcript += "\(id): \(event.transcriptText)\n"
+    for effect in effects { transcript += "    \(effect.transcriptText)\n" }
   }
 }

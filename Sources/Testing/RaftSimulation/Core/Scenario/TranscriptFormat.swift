@@ -4,9 +4,9 @@ import Raft
 // One-line descriptions of events and effects for scenario transcripts. Tests compare transcripts
 // with checked-in files, so the text must be deterministic and the same on every platform.
 extension Event {
-  var words: String {
+  var transcriptText: String {
     switch self {
-    case .received(let envelope): "from \(envelope.from): \(envelope.words)"
+    case .received(let envelope): "from \(envelope.from): \(envelope.transcriptText)"
     case .deadline: "timer fired"
     case .propose(let proposal): "propose count \(proposal.count), \(proposal.bytes) bytes"
     case .durable(let write): "durable \(write)"
@@ -15,61 +15,62 @@ extension Event {
     case .hasSpace(let hasSpace): hasSpace ? "disk space available" : "disk full"
     case .applied(let index): "applied \(index)"
     case .fetched(_, let last, _): "fetched through \(last)"
-    case .offered(_, let segment): "segment available through \(segment.last)"
+    case .segmentAvailable(_, let segment): "segment available through \(segment.last)"
     case .read: "read"
-    case .changeMembers(_, let change): "change \(change.words)"
-    case .transfer(_, let target): "transfer leadership to \(target)"
-    case .tookSnapshot(let info, _): "snapshot taken at \(info.position)"
+    case .changeMembers(_, let change): "change \(change.transcriptText)"
+    case .transferLeadership(_, let target): "transfer leadership to \(target)"
+    case .snapshotTaken(let info, _): "snapshot taken at \(info.position)"
     case .compact(let index): "compact through \(index)"
-    case .lacks(let index): "entry \(index) lost"
-    case .installed: "snapshot installed"
-    case .arrived(_, let entries): "segment verified \(entries.words)"
-    case .shipmentFailed: "file transfer failed"
+    case .entryLost(let index): "entry \(index) lost"
+    case .snapshotInstalled: "snapshot installed"
+    case .segmentVerified(_, let entries): "segment verified \(entries.transcriptText)"
+    case .fileTransferFailed: "file transfer failed"
     case .snapshotCorrupt: "snapshot corrupt"
-    case .fileGone: "file unavailable"
+    case .fileUnavailable: "file unavailable"
     case .notForwarded(let id): "request \(id.rawValue) not forwarded"
-    case .hears(let peer): "partial message from \(peer)"
+    case .receivedPartialMessage(let peer): "partial message from \(peer)"
     case .unreachable(let peer): "\(peer) unreachable"
     }
   }
 }
 
 extension Effect {
-  var words: String {
+  var transcriptText: String {
     switch self {
     case .append(let write, let append):
       "\(write) \(append.truncates ? "truncate and append" : "append") "
-        + "\(append.entries.words)\(append.origin.words)"
+        + "\(append.entries.transcriptText)\(append.origin.transcriptText)"
     case .save(let write, let state):
       "\(write) save term \(state.term)\(state.vote.map { " vote \($0)" } ?? "")"
     case .send(let envelope, let write):
-      "to \(envelope.to): \(envelope.words)\(write.map { " (after \($0))" } ?? "")"
+      "to \(envelope.to): \(envelope.transcriptText)\(write.map { " (after \($0))" } ?? "")"
     case .fetch(_, let peer, let after, _, _): "fetch for \(peer) after index \(after)"
     case .apply(let index): "apply through \(index)"
-    case .resolve(let id, let outcome): "request \(id.rawValue) \(outcome.words)"
+    case .resolve(let id, let outcome): "request \(id.rawValue) \(outcome.transcriptText)"
     case .readReady(let id, let index): "request \(id.rawValue) read-index \(index)"
-    case .readFailed(let id, let reason): "request \(id.rawValue) rejected: \(reason.words)"
-    case .store(let chunk): "store bytes \(chunk.offset)..<\(chunk.offset + chunk.bytes)"
-    case .install(let info): "install snapshot \(info.position)"
-    case .inspect(let info): "verify segment through \(info.last)"
+    case .readFailed(let id, let reason):
+      "request \(id.rawValue) rejected: \(reason.transcriptText)"
+    case .storeChunk(let chunk): "store bytes \(chunk.offset)..<\(chunk.offset + chunk.bytes)"
+    case .installSnapshot(let info): "install snapshot \(info.position)"
+    case .verifySegment(let info): "verify segment through \(info.last)"
     case .compact(let index): "compact through \(index)"
-    case .role(let role, let term, let leader):
+    case .roleChanged(let role, let term, let leader):
       "became \(role.rawValue) in term \(term)\(leader.map { ", leader \($0)" } ?? "")"
-    case .resigned(let reason): "stepped down: \(reason)"
-    case .mark(let record): record == nil ? "clear loss record" : "save loss record"
-    case .misbehaved(let peer, let message): "protocol violation by \(peer): \(message)"
+    case .steppedDown(let reason): "stepped down: \(reason)"
+    case .saveLossRecord(let record): record == nil ? "clear loss record" : "save loss record"
+    case .protocolViolation(let peer, let message): "protocol violation by \(peer): \(message)"
     case .halt(let reason): "halt: \(reason)"
     }
   }
 }
 
 extension Append.Origin {
-  fileprivate var words: String {
+  fileprivate var transcriptText: String {
     switch self {
     case .proposal(let id): " request \(id.rawValue)"
     case .forwarded(let node, let id): " request \(id.rawValue) from \(node)"
     case .noop: " noop"
-    case .configuration(let configuration): " members \(configuration.words)"
+    case .configuration(let configuration): " members \(configuration.transcriptText)"
     case .received: ""
     case .segment: " as a segment"
     }
@@ -77,7 +78,7 @@ extension Append.Origin {
 }
 
 extension LogSlice {
-  fileprivate var words: String {
+  fileprivate var transcriptText: String {
     let parts = runs.enumerated().map { i, run in
       let last = i + 1 < runs.count ? runs[i + 1].firstIndex - 1 : self.last
       return run.firstIndex == last
@@ -91,7 +92,7 @@ extension Configuration {
   /// The member IDs, such as `1 2 3+`. A voter has no suffix. The suffixes are `+` (incoming
   /// voter), `-` (outgoing voter), `~` (voter being demoted), `.` (learner) and `!` (learner
   /// awaiting promotion).
-  var words: String {
+  var transcriptText: String {
     let parts = members.map { member in
       switch member.suffrage {
       case .voter: "\(member.id)"
@@ -107,7 +108,7 @@ extension Configuration {
 }
 
 extension MembershipChange {
-  fileprivate var words: String {
+  fileprivate var transcriptText: String {
     func list(_ changes: [MemberChange]) -> String {
       changes.map { change in
         switch change {
@@ -128,30 +129,30 @@ extension MembershipChange {
 }
 
 extension RequestOutcome {
-  var words: String {
+  var transcriptText: String {
     switch self {
     case .done(let position): "done \(position)"
-    case .rejected(let reason): "rejected: \(reason.words)"
+    case .rejected(let reason): "rejected: \(reason.transcriptText)"
     case .unknown: "unknown"
     }
   }
 }
 
 extension RejectionReason {
-  var words: String {
+  var transcriptText: String {
     switch self {
     case .notLeader(let hint): "not leader\(hint.map { ", try \($0)" } ?? "")"
     case .overloaded(let pending, let limit, _): "overloaded, \(pending) pending (limit \(limit))"
     case .fenced(let current): "fenced in term \(current)"
     case .transferring(let target): "transferring to \(target)"
-    case .notYetEstablished: "leader not ready"
+    case .leaderNotReady: "leader not ready"
     case .changePending(let index): "change pending at \(index)"
     case .invalidChange(let error): "invalid: \(error)"
     case .noSuchVoter(let id): "\(id) is not an eligible voter"
     case .timedOut: "timed out"
     case .halted: "halted"
     case .tooLarge(let bytes, let limit): "too large, \(bytes) bytes (limit \(limit))"
-    case .tooMany(let entries, let limit): "too many entries, \(entries) (limit \(limit))"
+    case .tooManyEntries(let entries, let limit): "too many entries, \(entries) (limit \(limit))"
     case .malformed: "malformed"
     case .noSpace: "no space"
     }
@@ -159,11 +160,11 @@ extension RejectionReason {
 }
 
 extension Envelope {
-  var words: String { "[term \(term)] \(message.words)" }
+  var transcriptText: String { "[term \(term)] \(message.transcriptText)" }
 }
 
 extension Message {
-  fileprivate var words: String {
+  fileprivate var transcriptText: String {
     switch self {
     case .preVote(let request): "pre-vote request for term \(request.term), last \(request.last)"
     case .preVoteReply(let reply):
@@ -174,28 +175,28 @@ extension Message {
     case .voteReply(let reply):
       "vote \(reply.isGranted ? "granted" : "rejected") for term \(reply.term)"
     case .append(let request):
-      (request.entries.map { "entries \($0.words)" } ?? "heartbeat")
+      (request.entries.map { "entries \($0.transcriptText)" } ?? "heartbeat")
         + " prev \(request.previous) commit \(request.commit)"
         + (request.round > 0 ? " round \(request.round)" : "")
-        + (request.session.boot == nil ? " boot unknown" : "")
+        + (request.epoch.boot == nil ? " boot unknown" : "")
     case .appendReply(let reply):
-      reply.result.words + (reply.round > 0 ? " round \(reply.round)" : "")
+      reply.result.transcriptText + (reply.round > 0 ? " round \(reply.round)" : "")
     case .chunk(let chunk):
-      "\(chunk.shipment.words) bytes \(chunk.offset)..<\(chunk.offset + chunk.bytes)"
+      "\(chunk.file.transcriptText) bytes \(chunk.offset)..<\(chunk.offset + chunk.bytes)"
     case .chunkReply(let reply): reply.received.map { "received \($0) bytes" } ?? "file declined"
     case .timeoutNow: "timeout now"
     case .read: "read-index request"
     case .readReply(let reply): "read-index \(reply.index.map { "\($0)" } ?? "rejected")"
     case .propose(let request): "forward request \(request.proposal.id.rawValue)"
-    case .proposeReply(let reply): "request \(reply.id.rawValue) \(reply.outcome.words)"
-    case .lookUp(let request): "repair request \(request.first)-\(request.last)"
-    case .lookUpReply(let reply): "repair reply \(reply.first)"
+    case .proposeReply(let reply): "request \(reply.id.rawValue) \(reply.outcome.transcriptText)"
+    case .repair(let request): "repair request \(request.first)-\(request.last)"
+    case .repairReply(let reply): "repair reply \(reply.first)"
     }
   }
 }
 
 extension TransferFile {
-  fileprivate var words: String {
+  fileprivate var transcriptText: String {
     switch self {
     case .snapshot(let info): "snapshot \(info.position)"
     case .segment(let info): "segment after \(info.previous) through \(info.last)"
@@ -204,14 +205,14 @@ extension TransferFile {
 }
 
 extension AppendReply.Result {
-  fileprivate var words: String {
+  fileprivate var transcriptText: String {
     switch self {
     case .matched(let index): "matched \(index)"
     case .rejected(let previous, let hint): "rejected \(previous), hint \(hint)"
     case .bootMismatch: "boot mismatch"
-    case .earlierTerm: "stale term"
+    case .staleTerm: "stale term"
     case .busy: "busy"
-    case .lacks(let index): "entry \(index) lost"
+    case .entryLost(let index): "entry \(index) lost"
     }
   }
 }

@@ -1,0 +1,129 @@
+import LogFormat
+
+// The follower side of snapshot transfers (Raft section 7) and sealed segment transfers.
+//
+// Invariants:
+// - A file is not accepted for entries that are already committed locally, unless one was lost.
+// - The log is reset to a snapshot only after the snapshot is durable, verified and restored.
+// - A segment is appended atomically, and only if the log contains the entry that precedes it.
+// - The entries in a file are acknowledged only after the file is installed.
+extension RaftCore {
+  /// Handles a file chunk from the current leader.
+  mutating func receive(_ chunk: FileChunk, from leader: NodeID) {
+    var reply = AppendReply(
+      .bootMismatch, epoch: ReplicationEpoch(addedAt: chunk.epoch.addedAt, boot: server.boot))
+    guard chunk.epoch.boot == server.boot else {
+      server.send(.appendReply(reply), to: leader)
+      return
+    }
+    withFollower { follower, _ in
+      follower.updateLeaderState(chunk)
+      return nil
+    }
+    if let result = reasonToSkip(chunk.file) {
+      reply.result = result
+      server.send(.appendReply(reply), to: leader)
+      return
+    }
+    // An oversized segment might never fit within this log's disk quota.
+    guard chunk.file.isSnapshot || chunk.file.bytes <= server.options.segmentBytesMax else {
+      return withFollower { follower, server in
+        follower.declineFile(chunk.file.uid, &server)
+        return nil
+      }
+    }
+    storeChunk(chunk)
+    if let transfer = server.incomingTransfer {
+      let reply = FileChunkReply(
+        uid: transfer.file.uid, received: transfer.received, epoch: chunk.epoch)
+      server.send(.chunkReply(reply), to: leader)
+    }
+  }
+
+  /// Returns the result to send instead of accepting `file`, or `nil` to accept the file.
+  private func reasonToSkip(_ file: TransferFile) -> AppendReply.Result? {
+    let log = server.log
+    if server.isInstallingSnapshot { return .busy }
+    if let index = server.indexNeedingSnapshot(from: role.leader), !file.isSnapshot {
+      return .entryLost(index)
+    }
+    let decidingIndex: LogIndex
+    switch file {
+    case .snapshot(let info):
+      decidingIndex = info.position.index
+      // The snapshot replaces a lost entry, and the entries after it will be kept. Wait until the
+      // log is durable through the snapshot's index.
+      if let index = server.indexNeedingSnapshot(from: role.leader), index <= decidingIndex,
+        log.contains(info.position)
+      {
+        return decidingIndex > log.durable ? .busy : nil
+      }
+    // Skip a segment if even its first entry is committed. A pending write may be storing the
+    // remaining entries under the same file name.
+    case .segment(let info): decidingIndex = info.previous.index + 1
+    }
+    if decidingIndex <= log.commit { return .matched(min(log.commit, log.durable)) }
+    guard case .segment(let segment) = file, !log.contains(segment.previous) else { return nil }
+    return .rejected(
+      previous: segment.previous.index, hint: log.rejectionHint(for: segment.previous))
+  }
+
+  private mutating func storeChunk(_ chunk: FileChunk) {
+    if server.incomingTransfer?.file != chunk.file {
+      server.incomingTransfer = IncomingTransfer(chunk.file)
+    }
+    guard server.incomingTransfer?.accept(chunk) ?? false else { return }
+    server.effects.append(.storeChunk(chunk))
+    guard server.incomingTransfer?.isComplete ?? false else { return }
+    server.incomingTransfer?.markSubmitted()
+    switch chunk.file {
+    case .snapshot(let info): server.effects.append(.installSnapshot(info))
+    case .segment(let info): server.effects.append(.verifySegment(info))
+    }
+  }
+
+  /// Handles the loss of a committed, unapplied entry that the peers have compacted.
+  ///
+  /// Only a snapshot from the leader can replace the entry. A leader cannot receive snapshots, so
+  /// it steps down if another voter can take over.
+  mutating func handleLostEntry(_ index: LogIndex) {
+    guard index > server.log.applied, index <= server.log.commit else { return }
+    server.recordLostEntry(index, leader: role.leader)
+    withLeader { leader, server in
+      leader.successor(server).map { .entryLost(successor: $0) }
+    }
+  }
+
+  mutating func snapshotInstalled(_ uid: UID) {
+    guard !isHalted, let transfer = server.incomingTransfer, transfer.isSubmitted,
+      case .snapshot(let snapshot) = transfer.file, snapshot.uid == uid
+    else { return }
+    server.incomingTransfer = nil
+    server.restore(snapshot)
+    withFollower { follower, server in
+      follower.snapshotInstalled(&server)
+      return nil
+    }
+  }
+
+  /// Adds a received segment to the log after it has passed verification.
+  mutating func segmentVerified(_ uid: UID, _ entries: LogSlice) {
+    guard let transfer = server.incomingTransfer, transfer.isSubmitted,
+      case .segment(let segment) = transfer.file, segment.uid == uid
+    else { return }
+    server.incomingTransfer = nil
+    withFollower { follower, server in
+      follower.adopt(segment, entries, &server)
+      return nil
+    }
+  }
+
+  mutating func fileTransferFailed(_ uid: UID) {
+    guard let transfer = server.incomingTransfer, transfer.file.uid == uid else { return }
+    server.incomingTransfer = nil
+    withFollower { follower, server in
+      follower.declineFile(uid, &server)
+      return nil
+    }
+  }
+}

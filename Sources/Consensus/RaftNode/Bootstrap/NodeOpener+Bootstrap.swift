@@ -1,0 +1,127 @@
+package import LogFormat
+package import LogIO
+import LogRecovery
+package import LogStorage
+package import Raft
+
+/// Whether a data directory already belongs to a cluster.
+package enum BootstrapState: Hashable, Sendable {
+  /// The directory belongs to the cluster with this group ID.
+  case member(of: UID)
+  /// The node has yet to bootstrap or join a cluster.
+  case bootstrapping(BootstrapFile)
+}
+
+// Turns an empty directory into the data directory of a cluster member.
+//
+// Invariant: the bootstrap file exists before the log is created, and an initial member keeps it
+// until its first snapshot is durable. The bootstrap can therefore resume after a crash at any
+// step.
+extension NodeOpener {
+  /// Returns the bootstrap state of a directory. An empty directory is durably assigned an
+  /// incarnation.
+  ///
+  /// - Throws: `LogError` with the code `foreign` for a standalone log, or the error that
+  ///   `LogOpener.open` would throw if the directory cannot be opened.
+  package static func bootstrapState(
+    of directory: any StorageDirectory, using random: inout some RandomNumberGenerator
+  ) throws(LogError) -> BootstrapState {
+    do {
+      let evidence = try DirectoryEvidence.collect(directory)
+      if let file = try BootstrapFile.read(in: directory) {
+        guard evidence.hasSnapshot, let state = evidence.manifest?.state else {
+          // Rewrite the file before peers rely on it. The previous process may have crashed before
+          // the file was durable.
+          try file.write(in: directory)
+          return .bootstrapping(file)
+        }
+        // The snapshot's directory entry may not be durable yet, so sync it first.
+        try directory.sync(nil)
+        try BootstrapFile.remove(in: directory)
+        return .member(of: state.group)
+      }
+      if let group = evidence.manifest?.state.group {
+        guard evidence.isClusterMember else { throw standaloneLogError(directory) }
+        return .member(of: group)
+      }
+      let diagnosis = Diagnosis(evidence)
+      guard diagnosis.isUninitialized else {
+        throw RecoveryError(blockedBy: diagnosis.blockingFindings, path: directory.path)
+      }
+      if let unrecognized = evidence.unrecognizedFiles.first {
+        throw LogError(
+          .notALogDirectory,
+          "\(directory.path) contains no log but is not empty (found \(unrecognized.name)); "
+            + "choose another directory or move the files out")
+      }
+      let file = BootstrapFile(incarnation: UID(using: &random))
+      try file.write(in: directory)
+      return .bootstrapping(file)
+    } catch let error as LogError {
+      throw error
+    } catch let error as RecoveryError {
+      throw LogError(error)
+    } catch let error as StorageError {
+      throw LogError(error)
+    } catch let error as FormatError {
+      let path = "\(directory.path)/\(DirectoryEvidence.FileNames.bootstrap)"
+      throw error.code == .unsupported
+        ? LogError(
+          .unsupported,
+          "\(path) was written by a newer version (\(error.message)); upgrade to open it")
+        : LogError(
+          .corrupt,
+          "\(path) is corrupt: \(error.message). This node may have agreed to bootstrap a cluster. "
+            + "If no node completed the bootstrap, delete the data directories of all nodes")
+    } catch {
+      preconditionFailure("unexpected error type: \(error)")
+    }
+  }
+
+  private static func standaloneLogError(_ directory: any StorageDirectory) -> LogError {
+    LogError(
+      .foreign,
+      "\(directory.path) contains a standalone log, which a cluster member cannot use; choose "
+        + "another directory")
+  }
+
+  /// Creates the log of an initial member, and the snapshot that records the initial configuration.
+  package static func bootstrap(
+    _ configuration: Configuration, _ file: BootstrapFile, in directory: any StorageDirectory,
+    options: NodeOptions, seed: UInt64, reporter: StorageReporter
+  ) throws(LogError) {
+    let group = UID(initialConfiguration: configuration)
+    try createLog(file, of: group, in: directory, options, seed, reporter: reporter)
+    var random = SplitMix64(seed: ~seed)
+    try writeInitialSnapshot(configuration, group: group, uid: UID(using: &random), in: directory)
+    try removeBootstrapFile(directory)
+  }
+
+  /// Creates the log of a node that will join an existing cluster.
+  ///
+  /// The node has an empty configuration and does not vote until it receives one from the leader.
+  package static func join(
+    _ group: UID, _ file: BootstrapFile, in directory: any StorageDirectory, options: NodeOptions,
+    seed: UInt64, reporter: StorageReporter
+  ) throws(LogError) {
+    try createLog(file, of: group, in: directory, options, seed, reporter: reporter)
+    try removeBootstrapFile(directory)
+  }
+
+  private static func createLog(
+    _ file: BootstrapFile, of group: UID, in directory: any StorageDirectory,
+    _ options: NodeOptions, _ seed: UInt64, reporter: StorageReporter
+  ) throws(LogError) {
+    _ = try LogOpener.open(
+      directory, options: options.engine, group: group, incarnation: file.incarnation,
+      isMember: true, seed: seed, reporter: reporter)
+  }
+
+  private static func removeBootstrapFile(_ directory: any StorageDirectory) throws(LogError) {
+    do throws(StorageError) {
+      try BootstrapFile.remove(in: directory)
+    } catch {
+      throw LogError(error)
+    }
+  }
+}

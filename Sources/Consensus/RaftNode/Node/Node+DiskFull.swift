@@ -1,0 +1,96 @@
+import LogFormat
+import LogStorage
+import Raft
+
+/// The retry state of a node whose disk is full.
+///
+/// The node retries its failed writes until they succeed. In the meantime it does not acknowledge
+/// new entries, vote, campaign or accept proposals. It continues to handle messages and to apply
+/// entries that are already durable.
+///
+/// Invariants:
+/// - Entries that the engine could not write stay in the entry cache, and messages that depend on
+///   them are not sent.
+/// - A retry never truncates a matching entry that may be on disk in order to write it again.
+enum DiskFullState {
+  /// No entries are submitted to the engine until the given time.
+  case waiting(until: Duration)
+  /// The failed writes have been resubmitted. The disk has space again if this request succeeds.
+  case retrying(Ticket)
+
+  /// The delay between a failed write and its retry.
+  static let retryInterval = Duration.milliseconds(200)
+
+  var retryDeadline: Duration? { if case .waiting(let time) = self { time } else { nil } }
+  var isWaiting: Bool { retryDeadline != nil }
+}
+
+extension Node {
+  /// Schedules a retry of requests that failed for lack of space. The log remains usable.
+  mutating func handleDiskFull(_ failure: FailedRequests) {
+    writes.markFailed(failure.tickets)
+    if diskFull == nil {
+      report(.diskFull(failure.error))
+      step(.hasSpace(false))
+    }
+    diskFull = .waiting(until: now + DiskFullState.retryInterval)
+    schedule.isAtQuota = failure.error.code == .quotaExceeded
+    takeSnapshotIfDue()
+    if let info = receiver.cancelInstallation(ifAffectedBy: failure) {
+      step(.fileTransferFailed(info.uid))
+    }
+  }
+
+  /// Resubmits all unwritten entries if the retry interval has passed.
+  mutating func retryWritesIfDue() {
+    guard let retry = diskFull?.retryDeadline, retry <= now else { return }
+    takeSnapshotIfDue()
+    // A snapshot installation resets the log. Later entries can be written only when it is done.
+    guard !receiver.isInstalling else {
+      diskFull = .waiting(until: now + DiskFullState.retryInterval)
+      return
+    }
+    let matchIndex = engineMatchIndex
+    var lastTicket: Ticket?
+    if engine.lastIndex > matchIndex {
+      lastTicket = submit { (engine) throws(LogError) in try engine.truncate(after: matchIndex) }
+    }
+    lastTicket = retryAdoption(after: matchIndex) ?? lastTicket
+    for stored in entryCache.batches(from: engine.lastIndex + 1, through: .max, bytesMax: .max)
+      ?? []
+    {
+      guard let batch = haltingOnCorruption({ () throws(FormatError) in try stored.trimmedBatch() })
+      else { return }
+      lastTicket = submit { (engine) throws(LogError) in
+        try engine.append(batch, from: stored.indices.lowerBound)
+      }
+    }
+    // There was nothing to resubmit, so a sync of the earlier writes is sufficient.
+    if lastTicket == nil { lastTicket = submit { (engine) throws(LogError) in try engine.sync() } }
+    guard let lastTicket else { return }
+    writes.markResubmitted(lastTicket)
+    diskFull = .retrying(lastTicket)
+  }
+
+  /// The last index at which the engine's log matches the core's log.
+  ///
+  /// Comparing terms is sufficient, by the Log Matching property (Raft paper 5.3).
+  private var engineMatchIndex: LogIndex {
+    let (expected, written) = (core.terms, engine.terms)
+    var index = core.durableIndex
+    while index < min(expected.lastIndex, written.lastIndex),
+      expected.term(at: index + 1) == written.term(at: index + 1)
+    {
+      index += 1
+    }
+    return index
+  }
+
+  /// Resumes normal operation if all resubmitted writes are durable.
+  mutating func resumeIfRetrySucceeded() {
+    guard case .retrying(let ticket)? = diskFull, ticket <= engine.durableTicket else { return }
+    diskFull = nil
+    schedule.isAtQuota = false
+    step(.hasSpace(true))
+  }
+}

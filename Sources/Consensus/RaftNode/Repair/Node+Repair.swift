@@ -1,0 +1,337 @@
+import LogBuffers
+package import LogFormat
+import LogRecovery
+import LogStorage
+import Raft
+
+// Repairs a corrupt segment by fetching the unreadable entries from peers and rebuilding the file.
+//
+// Invariants:
+// - An entry from a peer is accepted only if its index and term match the local log (Log Matching,
+//   Raft paper 5.3).
+// - Corrupt entries are not served to any reader until the segment has been replaced.
+// - If the peers have compacted the corrupt entries, this node compacts them too, but only when it
+//   has an intact snapshot that covers them.
+extension Node {
+  /// Queues a scrub of the segment that contains an unreadable entry.
+  ///
+  /// A failed read does not prove corruption. The segment may have been compacted or replaced
+  /// during the read.
+  mutating func entryUnreadable(_ index: LogIndex, isRequired: Bool) {
+    guard let segment = engine.segment(containing: index) else { return }
+    segmentScrubber.enqueue(segment, requiredIndex: isRequired ? index : nil)
+    if isRequired, isSoleMember, isKnownCorrupt(index) { haltForLostEntry(index) }
+  }
+
+  /// Whether a scrub has found the entry to be corrupt and it has not been repaired yet.
+  package func isKnownCorrupt(_ index: LogIndex) -> Bool {
+    segmentScrubber.suspects.contains { $0.isMissing(index) }
+  }
+
+  private mutating func haltForLostEntry(_ index: LogIndex) {
+    let file = engine.segment(containing: index)?.fileName ?? ""
+    step(
+      .stop(
+        .corrupt(
+          "entry \(index) cannot be read from \(file), and there is no peer to repair it from"
+        )))
+  }
+
+  /// Scrubs every segment, one at a time, and the newest snapshot.
+  mutating func scrub() {
+    segmentScrubber.resetBackoff()
+    for segment in engine.manifest.segments { segmentScrubber.enqueue(segment) }
+    scrubSnapshot()
+  }
+
+  /// Whether a scrub or repair is in progress, excluding retries of repairs that have failed.
+  package var isScrubbingOrRepairing: Bool {
+    snapshotScrubber.isBusy || segmentScrubber.suspects.contains { !$0.wasAttempted }
+  }
+
+  /// Whether this node has no peers.
+  package var isSoleMember: Bool { repairPeers.isEmpty }
+
+  /// The nodes with which this node exchanges repair requests.
+  ///
+  /// The leader is included even if it is no longer in the configuration. It stays leader until its
+  /// removal commits, and may have to repair an entry in order to commit it.
+  private var repairPeers: [NodeID] {
+    let members = core.status.configuration.configuration.members.map(\.id).filter { $0 != id }
+    guard let leader = core.leaderHint, leader != id, !members.contains(leader) else {
+      return members
+    }
+    return members + [leader]
+  }
+
+  /// Starts the scrubs that are due and advances the current repair.
+  mutating func advanceRepairs() {
+    guard core.roleKind != .halted else { return }
+    advanceSnapshotScrub()
+    segmentScrubber.enqueueNextIfDue(from: engine.manifest.segments, at: now)
+    guard !segmentScrubber.suspects.isEmpty else { return }
+    removeObsoleteSuspects()
+    guard let suspect = segmentScrubber.current else { return startNextScrub() }
+    switch suspect.stage {
+    case .backingOff, .waiting, .scrubbing, .rebuilding, .verifyingReplacement: break
+    case .fetching(let fetch): if fetch.deadline <= now { continueFetch(fetch) }
+    case .replacing:
+      if let verification = engine.replacementScrub {
+        segmentScrubber.advance(to: .verifyingReplacement)
+        effects.append(.scrubSegment(suspect.segment, verification))
+      } else if !engine.isReplacing {
+        // The replacement could not be written, or the log has changed since it was built.
+        postponeRepair()
+      }
+    }
+  }
+
+  /// Removes the suspect segments that have been replaced or compacted.
+  private mutating func removeObsoleteSuspects() {
+    let manifest = engine.manifest
+    let needed = Set(manifest.segments.filter(manifest.needs).map(\.uid))
+    while let i = segmentScrubber.suspects.firstIndex(where: { !needed.contains($0.segment) }) {
+      removeSuspect(i)
+    }
+  }
+
+  private mutating func removeSuspect(_ i: Int) {
+    let suspect = segmentScrubber.remove(i)
+    switch suspect.stage {
+    case .replacing, .verifyingReplacement: engine.discardReplacement()
+    default: break
+    }
+    if suspect.missing != nil { report(.repaired(file: suspect.file)) }
+  }
+
+  /// Starts to scrub the first suspect segment that is ready.
+  ///
+  /// A segment is not ready during its backoff, or while it is waiting for a sync or its footer.
+  private mutating func startNextScrub() {
+    for (i, suspect) in segmentScrubber.suspects.enumerated() {
+      if case .backingOff(let until) = suspect.stage, until > now { continue }
+      guard let job = engine.makeScrub(of: suspect.segment) else {
+        segmentScrubber.markNotReady(i, at: now)
+        continue
+      }
+      segmentScrubber.beginScrub(at: i)
+      effects.append(.scrubSegment(suspect.segment, job))
+      return
+    }
+  }
+
+  /// Schedules a retry for the current segment and moves on to the next one.
+  private mutating func postponeRepair() {
+    segmentScrubber.postponeCurrent(at: now)
+    startNextScrub()
+  }
+
+  mutating func segmentScrubbed(_ uid: UID, _ result: Result<SegmentHealth, LogError>) {
+    guard let suspect = segmentScrubber.current, suspect.segment == uid else { return }
+    switch (suspect.stage, result) {
+    case (.scrubbing, .success(.corrupt(let fault, let missing))):
+      reportCorruption(fault.description, missing)
+      if uid == engine.active.record.uid {
+        // The active segment cannot be rebuilt. Roll over to a new one, then scrub this one again.
+        engine.markActiveSegmentCorrupt()
+        segmentScrubber.advance(to: .waiting(until: nil))
+      } else {
+        startRepair(missing)
+      }
+    case (.scrubbing, .success), (.rebuilding, .success(.intact)): removeSuspect(0)
+    case (.rebuilding, .success(.rebuilt(let segment))):
+      guard engine.writeReplacement(segment, for: uid) else { return postponeRepair() }
+      segmentScrubber.advance(to: .replacing)
+    case (.verifyingReplacement, .success(.intact)):
+      engine.approveReplacement()
+      segmentScrubber.advance(to: .replacing)
+    case (.verifyingReplacement, _):
+      engine.discardReplacement()
+      postponeRepair()
+    case (.rebuilding, .success(.corrupt)): postponeRepair()
+    case (_, .failure(let error)):
+      if !error.isTransient { reportCorruption("\(error)", []) }
+      postponeRepair()
+    default: break
+    }
+  }
+
+  private mutating func reportCorruption(_ fault: String, _ missing: [ClosedRange<LogIndex>]) {
+    guard let suspect = segmentScrubber.recordCorruption(missing: missing) else { return }
+    report(.corrupt(file: suspect.file, fault, missing: missing))
+  }
+
+  // MARK: Fetching entries from peers
+
+  /// Starts to fetch the missing entries. A node without peers keeps running unless its state
+  /// machine needs one of them.
+  private mutating func startRepair(_ missing: [ClosedRange<LogIndex>]) {
+    guard isSoleMember, !missing.isEmpty else {
+      return continueFetch(RepairFetch(missing: missing))
+    }
+    if let suspect = segmentScrubber.current, let requiredIndex = suspect.requiredIndex,
+      suspect.isMissing(requiredIndex)
+    {
+      return haltForLostEntry(requiredIndex)
+    }
+    postponeRepair()
+  }
+
+  /// Tries the next peer after a repair request could not be sent.
+  mutating func repairRequestNotSent() {
+    if case .fetching(let fetch)? = segmentScrubber.current?.stage { continueFetch(fetch) }
+  }
+
+  /// Takes missing entries from the cache, or requests them from the next peer. Rebuilds the
+  /// segment once all entries are available.
+  private mutating func continueFetch(_ fetch: RepairFetch) {
+    var fetch = fetch
+    while let range = fetch.missing.first, let cached = entryCache.batches(covering: range) {
+      for batch in cached { fetch.add(batch.clamped(to: range)) }
+    }
+    guard let range = fetch.missing.first else { return rebuildSegment(with: fetch.batches) }
+    // The start of the range has been compacted. The next scrub determines what is still missing.
+    guard range.lowerBound >= engine.firstIndex else { return postponeRepair() }
+    guard let suspect = segmentScrubber.current, let peer = fetch.nextPeer(among: repairPeers)
+    else {
+      return handleUnavailableEntries(range, fetch)
+    }
+    fetch.recordRequest(peer, deadline: now + suspect.timeout)
+    segmentScrubber.advance(to: .fetching(fetch))
+    send(.repair(RepairRequest(first: range.lowerBound, last: range.upperBound)), to: peer)
+  }
+
+  private mutating func rebuildSegment(with batches: [StoredBatch]) {
+    guard let suspect = segmentScrubber.current,
+      let job = engine.makeRebuildingScrub(suspect.segment, with: batches)
+    else { return postponeRepair() }
+    segmentScrubber.advance(to: .rebuilding)
+    effects.append(.scrubSegment(suspect.segment, job))
+  }
+
+  /// Handles a range of corrupt entries that no peer has supplied.
+  private mutating func handleUnavailableEntries(
+    _ range: ClosedRange<LogIndex>, _ fetch: RepairFetch
+  ) {
+    if let compacted = fetch.compactedIndexByPeer.values.min() {
+      let last = min(compacted, range.upperBound)
+      if applied >= last {
+        compactCorruptEntries(through: last)
+      } else {
+        requestLeaderSnapshot(for: range, fetch)
+      }
+    } else if core.roleKind == .leader, range.lowerBound > commitIndex,
+      isMajority(fetch.peersWithoutEntries)
+    {
+      // This leader cannot replicate the entries, so it can never commit again. Halt so that the
+      // other members can elect a new leader.
+      return step(
+        .stop(
+          .corrupt(
+            "uncommitted entries from index \(range.lowerBound) are corrupt on this leader, and a "
+              + "majority of the cluster does not have them")))
+    }
+    postponeRepair()
+  }
+
+  private func isMajority(_ members: Set<NodeID>) -> Bool {
+    let quorum = core.status.configuration.configuration.quorum
+    return quorum.voteResult { members.contains($0) ? true : nil } == .won
+  }
+
+  /// Compacts corrupt entries that this node has applied and its peers have already compacted.
+  ///
+  /// This may make the fallback snapshot unusable, so it requires a verified snapshot that covers
+  /// the entries. If there is none, this method starts to take or verify one, and a retry compacts.
+  private mutating func compactCorruptEntries(through last: LogIndex) {
+    guard let newest = snapshots.newest, newest.position.index >= last else {
+      if !snapshots.isTaking { effects.append(.captureSnapshot) }
+      return
+    }
+    if segmentScrubber.verifiedSnapshot == newest.uid {
+      step(.compact(through: last))
+    } else {
+      scrubSnapshot()
+    }
+  }
+
+  /// Requests the leader's snapshot to replace corrupt entries that this node has not applied and
+  /// its peers have already compacted.
+  ///
+  /// If this node is the leader, it must first hand over to another voter.
+  private mutating func requestLeaderSnapshot(
+    for range: ClosedRange<LogIndex>, _ fetch: RepairFetch
+  ) {
+    let index = max(range.lowerBound, applied + 1)
+    guard index <= commitIndex else { return }
+    let wasLeader = core.roleKind == .leader
+    guard wasLeader || core.leaderHint.flatMap({ fetch.compactedIndexByPeer[$0] }) ?? 0 >= index
+    else { return }
+    step(.entryLost(index))
+    // Halt if no voter can take over, unless a peer that has not replied may still have the entry.
+    guard wasLeader, core.roleKind == .leader, fetch.compactedIndexByPeer.count == repairPeers.count
+    else { return }
+    step(
+      .stop(
+        .corrupt(
+          "entry \(index) is corrupt and has not been applied, and no other voter is available to "
+            + "become leader and send a snapshot"
+        )))
+  }
+
+  mutating func receive(_ reply: RepairReply, _ batches: [Batch], from peer: NodeID) {
+    guard case .fetching(var fetch)? = segmentScrubber.current?.stage,
+      fetch.queriedPeers.contains(peer),
+      let range = fetch.missing.first, range.lowerBound == reply.first
+    else { return }
+    var next = range.lowerBound
+    for batch in batches where next <= range.upperBound {
+      guard let matching = engine.terms.entries(of: batch, from: next, through: range.upperBound)
+      else { break }
+      fetch.add(matching, from: peer)
+      next = matching.indices.upperBound + 1
+    }
+    let isLatestPeer = fetch.queriedPeers.last == peer
+    if next == range.lowerBound { fetch.recordEmptyReply(peer, compacted: reply.compacted) }
+    segmentScrubber.advance(to: .fetching(fetch))
+    // After a late, empty reply from an earlier peer, keep waiting for the latest peer.
+    if next > range.lowerBound || isLatestPeer { continueFetch(fetch) }
+  }
+
+  // MARK: Serving repair requests
+
+  /// Sends a peer the entries that it needs for a repair, or an empty reply if they are absent.
+  mutating func handleRepairRequest(_ request: RepairRequest, from peer: NodeID) {
+    guard repairPeers.contains(peer) else { return }
+    let last = min(request.last, engine.writtenIndex)
+    guard request.first >= engine.firstIndex, last >= request.first,
+      let source = entries(from: request.first, through: last, bytesMax: Self.repairReplyBytesMax)
+    else { return sendRepairReply(request.first, with: [], to: peer) }
+    switch source {
+    case .memory(let batches): sendRepairReply(request.first, with: batches, to: peer)
+    case .disk:
+      guard let fetch = fetches.beginRepair(for: peer, from: request.first) else { return }
+      effects.append(.fetch(fetch, source, bytesMax: Self.repairReplyBytesMax))
+    }
+  }
+
+  mutating func sendRepairReply(_ first: LogIndex, with batches: [StoredBatch], to peer: NodeID) {
+    let outgoing = haltingOnCorruption { () throws(FormatError) in
+      var result: [Batch] = []
+      for batch in batches { result.append(try batch.trimmedBatch()) }
+      return result
+    }
+    guard let outgoing else { return }
+    let reply = RepairReply(first: first, compacted: engine.firstIndex - 1)
+    send(.repairReply(reply), outgoing, to: peer)
+  }
+
+  /// Sends a repair message, bypassing the core. Like every message, it must carry a durable term.
+  private mutating func send(_ message: Message, _ batches: [Batch] = [], to peer: NodeID) {
+    let envelope = Envelope(from: id, to: peer, term: durableState.term, message)
+    effects.append(.send(Packet(envelope, batches: batches)))
+  }
+
+  /// The size limit for the entries in one repair reply, in bytes.
+  private static var repairReplyBytesMax: Int { 1 << 20 }
+}

@@ -1,0 +1,27 @@
+import LogFormat
+import LogRecovery
+import Synchronization
+
+/// Caches the batch index of the most recently read segment.
+///
+/// Without it, each sequential read would reload the footer, or scan every frame if a crash left
+/// the segment without a footer. The key is the entire manifest record, so any change to the record
+/// invalidates the cache.
+package final class BatchIndexCache: Sendable {
+  private let cached = Mutex<(record: SegmentRecord, batches: [BatchLocation])?>(nil)
+
+  package init() {}
+
+  /// Returns the batch index of `record`, calling `load` on a cache miss.
+  func batches(
+    of record: SegmentRecord, _ load: () throws -> [BatchLocation]
+  ) rethrows -> [BatchLocation] {
+    if let entry = cached.withLock({ $0 }), entry.record == record { return entry.batches }
+    let batches = try load()
+    cached.withLock { $0 = (record, batches) }
+    return batches
+  }
+
+  /// Empties the cache and frees its memory.
+  package func clear() { cached.withLock { $0 = nil } }
+}

@@ -1,0 +1,136 @@
+package import LogFormat
+import LogIO
+package import LogRecovery
+
+/// A rebuilt segment that will replace a corrupt segment.
+struct SegmentReplacement {
+  enum Stage {
+    /// The write of the new file is pending or in flight.
+    case writing
+    /// The file is synced and must be read back for verification.
+    case written
+    /// The file is verified and ready to be added to the manifest.
+    case approved
+  }
+
+  let corruptUID: UID
+  let segment: RebuiltSegment
+  var stage = Stage.writing
+}
+
+// Scrubs segments and replaces corrupt ones.
+//
+// A replacement is read back and verified before one manifest edit swaps it in. That edit runs on
+// the writer lane, so it cannot race with a truncation of the old segment.
+extension LogEngine {
+  /// Returns the segment that contains `index`, or `nil` if the entry is compacted or not written
+  /// yet.
+  package func segment(containing index: LogIndex) -> SegmentRecord? {
+    guard index >= manifest.firstIndex, index <= writtenIndex else { return nil }
+    let segments = manifest.segments
+    return segments[segments.partitioningIndex { ($0.end?.index ?? .max) >= index }]
+  }
+
+  // MARK: Scrubbing
+
+  /// Returns a scrub that verifies a segment.
+  ///
+  /// Returns `nil` if the segment has unsynced writes, is waiting to be sealed, is active and
+  /// already known to be corrupt, or is no longer part of the log.
+  package func makeScrub(of uid: UID) -> SegmentScrub? {
+    guard let (record, end, first) = scrubBounds(of: uid) else { return nil }
+    return SegmentScrub(record, group: group, end: end, first: first)
+  }
+
+  /// Returns a scrub that also rebuilds a corrupt segment, filling its gaps from `peerBatches`.
+  ///
+  /// Returns `nil` for the active segment and in the same cases as `makeScrub(of:)`.
+  package mutating func makeRebuildingScrub(_ uid: UID, with peerBatches: [StoredBatch])
+    -> SegmentScrub?
+  {
+    guard let (record, end, first) = scrubBounds(of: uid), uid != appender.record.uid else {
+      return nil
+    }
+    let previousTerm = first == record.firstIndex ? record.previousTerm : manifest.previousTerm
+    let header = allocator.makeHeader(
+      purpose: .repaired, firstIndex: first, previousTerm: previousTerm, in: manifestWriter.state)
+    return SegmentScrub(
+      record, group: group, end: end, first: first, replacementHeader: header,
+      peerBatches: peerBatches)
+  }
+
+  private func scrubBounds(
+    of uid: UID
+  ) -> (record: SegmentRecord, end: SegmentEnd, first: LogIndex)? {
+    guard let record = manifest.segments.first(where: { $0.uid == uid }) else { return nil }
+    // Compacted entries do not need to be recoverable.
+    let first = max(record.firstIndex, manifest.firstIndex)
+    if uid == appender.record.uid {
+      return appender.isSynced && !appender.isCorrupt ? (record, appender.end, first) : nil
+    }
+    guard let end = record.end, manifest.needs(record),
+      record.seal != nil || record.hasDiscardedTail || sealer.isFileMissing(uid)
+    else { return nil }
+    return (record, end, first)
+  }
+
+  // MARK: Replacing
+
+  /// Makes the log roll to a new segment as soon as one is ready, so that this segment can be
+  /// repaired.
+  package mutating func markActiveSegmentCorrupt() { appender.markCorrupt() }
+
+  /// Schedules writing the replacement for a corrupt segment. Only one replacement may be pending.
+  ///
+  /// - Returns: `false` if keeping both files would exceed the quota.
+  package mutating func writeReplacement(_ segment: RebuiltSegment, for corruptUID: UID) -> Bool {
+    precondition(pendingReplacement == nil, "a segment replacement is already pending")
+    guard segment.record.capacity <= remainingQuota else { return false }
+    pendingReplacement = SegmentReplacement(corruptUID: corruptUID, segment: segment)
+    return true
+  }
+
+  /// Whether a replacement has been started and is neither committed nor discarded.
+  package var isReplacing: Bool { pendingReplacement != nil }
+
+  /// A scrub that verifies the replacement file, or `nil` if no file is awaiting verification.
+  package var replacementScrub: SegmentScrub? {
+    guard let replacement = pendingReplacement, case .written = replacement.stage else {
+      return nil
+    }
+    let record = replacement.segment.record
+    return SegmentScrub(
+      record, group: group, fileName: replacement.segment.temporaryName, end: record.end!,
+      first: record.firstIndex)
+  }
+
+  /// Marks the replacement as verified, which schedules the manifest edit that commits it.
+  package mutating func approveReplacement() { pendingReplacement?.stage = .approved }
+
+  /// Discards the pending replacement if it has this UID. A newer replacement is unaffected.
+  mutating func discardReplacement(_ uid: UID) {
+    if pendingReplacement?.segment.record.uid == uid { discardReplacement() }
+  }
+
+  /// Abandons the pending replacement, if any, and schedules the deletion of its file.
+  package mutating func discardReplacement() {
+    guard let replacement = pendingReplacement.take() else { return }
+    cleaner.delete(temporaryFile: replacement.segment.temporaryName)
+  }
+
+  /// Returns the approved replacement if it is still valid.
+  ///
+  /// If the corrupt segment has been truncated or dropped since it was rebuilt, this discards the
+  /// replacement and returns `nil`.
+  mutating func validateApprovedReplacement() -> SegmentReplacement? {
+    guard let replacement = pendingReplacement, case .approved = replacement.stage else {
+      return nil
+    }
+    let old = manifest.segments.first { $0.uid == replacement.corruptUID }
+    guard let end = old?.end, end.index == replacement.segment.record.end?.index else {
+      discardReplacement()
+      return nil
+    }
+    return replacement
+  }
+}

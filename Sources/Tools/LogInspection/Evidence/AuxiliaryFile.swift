@@ -1,0 +1,118 @@
+import LogFormat
+import LogIO
+import LogRecovery
+import RaftLogToolSupport
+import SystemPackage
+
+/// A file in the log directory that is not one of the log's segments.
+struct AuxiliaryFile {
+  enum Kind: String, CaseIterable {
+    case manifest, vote, lock, reserve, preallocated
+    /// A file left by an interrupted operation. Recovery deletes it.
+    case leftover
+    /// A state machine snapshot.
+    case snapshot
+    /// A file that is named like a segment but is not in the manifest.
+    case unknown
+    case quarantine
+    /// A file whose name the log does not use.
+    case unrecognized
+  }
+
+  var kind: Kind
+  /// The path relative to the log directory.
+  var name: String
+  var bytes: Int
+  /// A short description for the listing.
+  var note: String
+}
+
+extension Inspection {
+  /// Returns all files other than the segments of `effective`, in a deterministic order.
+  func auxiliaryFiles() throws -> [AuxiliaryFile] {
+    guard !isDetached else { return [] }
+    let unknownNames = Set(evidence.unlistedFiles.map(\.file.name))
+    let known = evidence.files.filter { !unknownNames.contains($0.name) }.compactMap {
+      knownFile($0)
+    }
+    let segments = Set(effective.segments.map { effective.fileName($0.record) })
+    let unknown = evidence.unlistedFiles.filter { !segments.contains($0.file.name) }.map { file in
+      AuxiliaryFile(
+        kind: Self.kind(file), name: file.file.name, bytes: file.file.size,
+        note: DirectoryEvidence.FileNames.isPreallocated(file.file.name) ? "unused" : file.detail)
+    }
+    let snapshots = snapshots(isDeep: false).map {
+      AuxiliaryFile(
+        kind: .snapshot, name: $0.name.description, bytes: $0.bytes,
+        note: $0.fault.map { "unusable: \($0.reason)" }
+          ?? RangeFormat.entries(1, $0.name.index))
+    }
+    let others = evidence.unrecognizedFiles.filter { !$0.isRegular || SnapshotName($0.name) == nil }
+    let unrecognized = others.map {
+      AuxiliaryFile(kind: .unrecognized, name: $0.name, bytes: $0.size, note: "ignored")
+    }
+    return known + snapshots + unknown + (try quarantined()) + unrecognized
+  }
+
+  private static func kind(_ file: UnlistedFileEvidence) -> AuxiliaryFile.Kind {
+    if DirectoryEvidence.FileNames.isPreallocated(file.file.name) { return .preallocated }
+    let verdict = Verdict.decide(.unlisted(file.content, isLive: false))
+    return verdict == .leftover ? .leftover : .unknown
+  }
+
+  private func knownFile(_ file: FileInfo) -> AuxiliaryFile? {
+    let names = DirectoryEvidence.FileNames.self
+    if let i = ManifestHeader.names.firstIndex(of: file.name) {
+      return AuxiliaryFile(
+        kind: .manifest, name: file.name, bytes: file.size, note: note(evidence.manifests[i]))
+    }
+    if let i = VoteFile.names.firstIndex(of: file.name) {
+      return AuxiliaryFile(
+        kind: .vote, name: file.name, bytes: file.size, note: note(evidence.votes[i]))
+    }
+    switch file.name {
+    case names.lock:
+      let note = isLive ? "held by a writer" : "not held"
+      return AuxiliaryFile(kind: .lock, name: file.name, bytes: file.size, note: note)
+    case names.reserve:
+      return AuxiliaryFile(
+        kind: .reserve, name: file.name, bytes: file.size, note: "for a full disk")
+    default: return nil
+    }
+  }
+
+  private func note(_ copy: ManifestCopy) -> String {
+    switch copy {
+    case .missing: "deleted during the scan"
+    case .unusable(let error), .unsupported(let error): error.message
+    case .unreadable(let failure): "\(failure)"
+    case .usable(let scan):
+      "edit \(scan.lastEditNumber)" + (scan.isClean ? "" : ", invalid tail")
+    }
+  }
+
+  private func note(_ copy: VoteCopy) -> String {
+    switch copy {
+    case .missing: "deleted during the scan"
+    case .unusable(let error), .unsupported(let error): error.message
+    case .unreadable(let failure): "\(failure)"
+    case .usable(let file): "generation \(file.generation), term \(file.state.term)"
+    }
+  }
+
+  /// Lists the files in `quarantine/`.
+  private func quarantined() throws -> [AuxiliaryFile] {
+    let name = DirectoryEvidence.FileNames.quarantine
+    let files: [FileInfo]
+    do throws(StorageError) {
+      files = try CommandEnvironment.directory("\(path)/\(name)").list()
+    } catch {
+      if error.isNotFound || error.errno == .notDirectory { return [] }
+      throw error
+    }
+    return files.map {
+      AuxiliaryFile(
+        kind: .quarantine, name: "\(name)/\($0.name)", bytes: $0.size, note: "not checked")
+    }
+  }
+}

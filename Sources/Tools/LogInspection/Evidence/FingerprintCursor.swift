@@ -1,0 +1,160 @@
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+
+/// The fields that `diff` compares to decide whether two entries are equal.
+struct EntryFingerprint: Hashable {
+  var term: Term
+  var kind: EntryKind
+  /// The payload length in bytes.
+  var length: Int
+  /// CRC32C of the payload.
+  var checksum: UInt32
+}
+
+/// A forward-only cursor over the fingerprints of a log's entries.
+///
+/// An entry whose payload fails its checksum is reported as unreadable, even if its metadata is
+/// intact. The cursor holds only one batch and one segment's batch locations at a time.
+struct FingerprintCursor {
+  enum ReadResult {
+    case entry(EntryFingerprint)
+    /// All entries from the requested index through the given index are unreadable.
+    case unreadable(through: LogIndex)
+  }
+
+  let firstIndex: LogIndex
+  let lastIndex: LogIndex
+  private let inspection: Inspection
+  private let segments: [SegmentEvidence]
+  private let lastIndices: [LogIndex]
+  private var position = 0
+  private var current: OpenSegment?
+
+  init(_ inspection: Inspection) throws {
+    self.inspection = inspection
+    segments = inspection.segments
+    lastIndices = try zip(segments, inspection.summaries()).map { segment, summary in
+      max(summary.lastIndex, segment.openEndedDamageStart(inspection) ?? 0)
+    }
+    firstIndex = inspection.manifest?.firstIndex ?? 1
+    lastIndex = max(lastIndices.last ?? 0, firstIndex - 1)
+  }
+
+  /// Reads the fingerprint at `index`, which must not be less than in the previous call.
+  mutating func read(_ index: LogIndex) throws -> ReadResult {
+    while position < segments.count, lastIndices[position] < index {
+      position += 1
+      current = nil
+    }
+    guard position < segments.count else { return .unreadable(through: .max) }
+    let record = segments[position].record
+    if index < record.firstIndex { return .unreadable(through: record.firstIndex - 1) }
+    if current == nil { current = try OpenSegment(segments[position], in: inspection) }
+    guard current != nil else { return .unreadable(through: lastIndices[position]) }
+    return try current!.read(index, last: lastIndices[position])
+  }
+}
+
+/// The cursor's read state within one segment.
+private struct OpenSegment {
+  private var reader: SegmentReader
+  private let group: UID
+  private let batches: [BatchLocation]
+  private var position = 0
+  /// The fingerprints of the batch at `position`, once loaded. An element is `nil` if the entry
+  /// failed verification.
+  private var entries: [EntryFingerprint?]?
+  private var entriesFirstIndex: LogIndex = 0
+
+  /// Returns `nil` if the file is missing, cannot be opened, or is not the expected segment.
+  init?(_ segment: SegmentEvidence, in inspection: Inspection) throws {
+    guard let manifest = inspection.manifest, !segment.isUnopenable,
+      segment.header == .valid || segment.header == .corrupt
+    else { return nil }
+    group = manifest.group
+    let header = segment.record.header(group: group)
+    do throws(StorageError) {
+      let file = try inspection.directory.open(segment.record.fileName, .read)
+      batches = try segment.batches(in: file, header: header)
+      reader = try SegmentReader(file, header: header)
+    } catch {
+      guard error.isNotFound else { throw error }
+      return nil
+    }
+  }
+
+  mutating func read(_ index: LogIndex, last: LogIndex) throws -> FingerprintCursor.ReadResult {
+    while position < batches.count, batches[position].lastIndex < index {
+      position += 1
+      entries = nil
+    }
+    guard position < batches.count else { return .unreadable(through: last) }
+    let batch = batches[position]
+    if index < batch.firstIndex { return .unreadable(through: min(last, batch.firstIndex - 1)) }
+    if entries == nil { try load(batch) }
+    guard let entries, index >= entriesFirstIndex, index - entriesFirstIndex < entries.count else {
+      return .unreadable(through: min(last, batch.lastIndex))
+    }
+    let slot = Int(index - entriesFirstIndex)
+    if let entry = entries[slot] { return .entry(entry) }
+    let unreadableCount = entries[slot...].prefix { $0 == nil }.count
+    return .unreadable(through: min(last, batch.lastIndex, index + LogIndex(unreadableCount) - 1))
+  }
+
+  private mutating func load(_ location: BatchLocation) throws {
+    entries = []
+    guard let frame = try reader.frame(at: location.offset), frame.ordinal == location.ordinal,
+      frame.kind == .batch
+    else { return }
+    let start = location.offset + Layout.frame
+    let bytes = try reader.bytes(start..<start + frame.bodyBytes)
+    guard let batch = try? Batch(bytes), batch.header.checksum == frame.bodyChecksum,
+      batch.header.group == group, let rows = try? batch.rows()
+    else { return }
+    entriesFirstIndex = batch.header.firstIndex
+    entries = zip(rows, batch.verifyPayloads(rows)).map { row, isVerified in
+      isVerified
+        ? EntryFingerprint(
+          term: row.term, kind: row.kind, length: row.length, checksum: row.checksum) : nil
+    }
+  }
+}
+
+extension Batch {
+  /// Returns, for each row, whether the payload matches its checksum.
+  ///
+  /// Uncompressed payloads are verified individually. A compressed batch passes or fails as a unit.
+  fileprivate func verifyPayloads(_ rows: BatchRows) -> [Bool] {
+    guard header.codec == .none else {
+      let isIntact = (try? entries()) != nil
+      return rows.map { _ in isIntact }
+    }
+    var offset = 0
+    return rows.map { row in
+      defer { offset += row.length }
+      return CRC32C.checksum(storedPayload[offset..<offset + row.length].span) == row.checksum
+    }
+  }
+}
+
+extension SegmentEvidence {
+  /// Returns the locations of the log's batches in this segment, reading them from `file` if the
+  /// scan did not load them.
+  func batches(
+    in file: any StorageFile, header: SegmentHeader
+  ) throws(StorageError) -> [BatchLocation] {
+    if let known = batchLocations(includingAfterDamage: true) { return known }
+    return try SegmentIndex.load(record, header: header, from: file).batches
+  }
+
+  /// Returns the first index of a corrupt range that has no known end and that recovery does not
+  /// truncate.
+  fileprivate func openEndedDamageStart(_ inspection: Inspection) -> LogIndex? {
+    let name = inspection.fileName(record)
+    return inspection.findings
+      .filter { $0.file == name && $0.verdict.preventsOpen && $0.lastIndex == nil }
+      .compactMap(\.firstIndex).max()
+  }
+}

@@ -1,0 +1,64 @@
+import LogFormat
+import LogRecovery
+import RaftLogToolSupport
+
+/// An informational message about a file. Unlike a finding, a note never affects the exit status.
+struct InspectionNote {
+  let file: String
+  let offset: Int
+  let detail: String
+
+  func json(format: String) -> JSONWriter {
+    var json = JSONWriter(format: format)
+    json.field("type", "note")
+    json.field("file", file)
+    json.field("offset", offset)
+    json.field("detail", detail)
+    return json
+  }
+
+  var line: String { TextFormat.escaped("note: \(file) at byte \(offset): \(detail)") }
+}
+
+extension Inspection {
+  /// All notes about the log. The list is complete only after a full scan.
+  var notes: [InspectionNote] {
+    let padding = segments.flatMap { segment in
+      (segment.scan?.corruptPaddingOffsets ?? []).map { offset in
+        InspectionNote(
+          file: fileName(segment.record), offset: offset,
+          detail: "the frame's padding is corrupt; no data is affected")
+      }
+    }
+    return padding + originNotes + lossNotes
+  }
+
+  /// Notes for segments that were repaired from peers or transferred from another node.
+  private var originNotes: [InspectionNote] {
+    segments.compactMap { segment in
+      let detail: String
+      switch segment.record.purpose {
+      case .repaired:
+        let entries = RangeFormat.entries(segment.record.firstIndex, segment.record.end?.index)
+        detail =
+          "\(entries), repaired from peers; the corrupt original stays in quarantine/ until you "
+          + "delete it"
+      case .transferred: detail = "transferred unmodified from another node"
+      case .roll, .copyForward, .rebuilt: return nil
+      }
+      return InspectionNote(file: fileName(segment.record), offset: 0, detail: detail)
+    }
+  }
+
+  /// Notes for entries that a repair would lose if the manifest is lost. Findings cannot report
+  /// these ranges without a manifest.
+  private var lossNotes: [InspectionNote] {
+    guard let lost = findings.first(where: { $0.verdict == .manifestLost }) else { return [] }
+    return KnownLosses(self).losses.map { loss in
+      let end = loss.isOpenEnded ? " (last index unknown)" : ""
+      return InspectionNote(
+        file: lost.file, offset: lost.offset ?? 0,
+        detail: "missing or separated from the log by a gap: \(loss)\(end)")
+    }
+  }
+}

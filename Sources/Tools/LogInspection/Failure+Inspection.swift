@@ -1,0 +1,68 @@
+import LogIO
+import LogRecovery
+import RaftLogToolSupport
+
+extension ExitStatus {
+  /// `diff` found a difference between the two logs.
+  static let differs = ExitStatus(rawValue: 1)
+
+  init(_ severity: Verdict.Severity) {
+    switch severity {
+    case .clean: self = .clean
+    case .recoverable: self = .recoverable
+    case .corrupt: self = .corrupt
+    case .lost: self = .lost
+    case .refused: self = .refused
+    case .inputOutput: self = .ioError
+    }
+  }
+
+  /// Maps a recovery error to its exit status.
+  init(_ code: RecoveryError.Code) {
+    switch code {
+    case .lost: self = .lost
+    case .unsupported, .foreign: self = .refused
+    case .noLog, .notALogDirectory, .compacted: self = .noLog
+    case .storage: self = .ioError
+    default: self = .corrupt
+    }
+  }
+
+  /// The name printed for a verdict or severity, in both text and JSON output.
+  var label: String {
+    switch self {
+    case .clean: "clean"
+    case .recoverable: "recoverable"
+    case .corrupt: "corrupt"
+    case .lost: "lost"
+    case .refused: "refused"
+    case .ioError: "I/O error"
+    case .locked: "locked"
+    case .usage: "usage"
+    default: "no log"
+    }
+  }
+}
+
+extension CommandFailure {
+  /// Converts an error thrown by a command to an exit status and a message.
+  init(_ error: any Error) {
+    switch error {
+    case let failure as CommandFailure: self = failure
+    case let error as StorageError: self.init(error)
+    case let error as RecoveryError:
+      // Findings are more informative than the underlying system call error, so prefer them.
+      if let storage = error.storageError, error.findings.isEmpty {
+        self.init(storage)
+      } else {
+        self.init(ExitStatus(error.code), error.message)
+      }
+    default: self.init(.ioError, "\(error)")
+    }
+  }
+}
+
+extension Output {
+  /// Prints a line to standard error, prefixed with the program name.
+  static func printDiagnostic(_ message: String) { StandardError.line("walinspect: \(message)") }
+}

@@ -1,0 +1,147 @@
+import RaftLogToolSupport
+
+/// The classification of a byte range in a segment file.
+enum ExtentKind: Int, CaseIterable, Sendable {
+  /// Log entries and their metadata.
+  case live
+  /// Entries below the log's first index.
+  case compacted
+  /// Data that a crash left after the end of the log. Recovery excludes it from the log but keeps
+  /// the bytes for diagnosis.
+  case cut
+  /// Preallocated, unused space.
+  case free
+  /// Corrupt or unreadable data.
+  case corrupt
+  /// The expected size of a missing file.
+  case missing
+
+  /// Whether this kind is drawn even if it covers only a small part of a cell.
+  fileprivate var isDamage: Bool { self == .corrupt || self == .missing }
+
+  var name: String {
+    switch self {
+    case .live: "live"
+    case .compacted: "compacted"
+    case .cut: "cut"
+    case .free: "free"
+    case .corrupt: "corrupt"
+    case .missing: "missing"
+    }
+  }
+
+  /// Returns the character drawn for this kind. Each kind has a distinct character, so bars are
+  /// readable without color.
+  func glyph(hasUnicode: Bool) -> Character {
+    switch self {
+    case .live: hasUnicode ? "█" : "#"
+    case .compacted: hasUnicode ? "░" : "-"
+    case .cut: hasUnicode ? "▒" : "~"
+    case .free: hasUnicode ? "·" : "."
+    case .corrupt: "X"
+    case .missing: "?"
+    }
+  }
+
+  var tone: TextStyle {
+    switch self {
+    case .live: .good
+    case .compacted, .free: .faint
+    case .cut: .warning
+    case .corrupt, .missing: .bad
+    }
+  }
+}
+
+/// A contiguous byte range of a single kind.
+struct Extent: Hashable, Sendable {
+  var kind: ExtentKind
+  var bytes: Int
+}
+
+/// A sequence of consecutive extents that can be drawn as a usage bar. Adjacent extents of the same
+/// kind are merged.
+struct ExtentMap: Hashable, Sendable {
+  private(set) var extents: [Extent] = []
+  private(set) var bytes = 0
+
+  init() {}
+
+  mutating func append(_ kind: ExtentKind, _ bytes: Int) {
+    guard bytes > 0 else { return }
+    self.bytes += bytes
+    if extents.last?.kind == kind {
+      extents[extents.count - 1].bytes += bytes
+    } else {
+      extents.append(Extent(kind: kind, bytes: bytes))
+    }
+  }
+
+  mutating func append(_ other: ExtentMap) {
+    for extent in other.extents { append(extent.kind, extent.bytes) }
+  }
+
+  func bytes(of kind: ExtentKind) -> Int {
+    extents.reduce(0) { $0 + ($1.kind == kind ? $1.bytes : 0) }
+  }
+
+  /// Scales the map to exactly `width` cells, or to no cells if the map is empty.
+  ///
+  /// Each cell shows the kind that covers most of it. Corrupt and missing bytes take precedence, so
+  /// scaling never hides damage.
+  func cells(_ width: Int) -> [ExtentKind] {
+    guard width > 0, bytes > 0 else { return [] }
+    var cells: [ExtentKind] = []
+    cells.reserveCapacity(width)
+    // Lengths are multiplied by `width` so that cell boundaries are integers and need no rounding.
+    var next = 0
+    var extentRemaining = extents[0].bytes * width
+    for _ in 0..<width {
+      var cellRemaining = bytes
+      var coverage = [Int](repeating: 0, count: ExtentKind.allCases.count)
+      while cellRemaining > 0, next < extents.count {
+        let overlap = min(cellRemaining, extentRemaining)
+        coverage[extents[next].kind.rawValue] += overlap
+        cellRemaining -= overlap
+        extentRemaining -= overlap
+        if extentRemaining == 0 {
+          next += 1
+          if next < extents.count { extentRemaining = extents[next].bytes * width }
+        }
+      }
+      cells.append(Self.dominant(coverage))
+    }
+    return cells
+  }
+
+  private static func dominant(_ coverage: [Int]) -> ExtentKind {
+    if let damage = ExtentKind.allCases.first(where: { $0.isDamage && coverage[$0.rawValue] > 0 }) {
+      return damage
+    }
+    return ExtentKind.allCases.max { coverage[$0.rawValue] < coverage[$1.rawValue] } ?? .free
+  }
+}
+
+extension Terminal {
+  /// Renders the cells as text, with one color escape sequence per run of equal cells.
+  func bar(_ cells: [ExtentKind]) -> String {
+    var text = ""
+    var start = 0
+    while start < cells.count {
+      let kind = cells[start]
+      let end = cells[start...].firstIndex { $0 != kind } ?? cells.count
+      let glyph = kind.glyph(hasUnicode: hasUnicode)
+      text += styled(String(repeating: glyph, count: end - start), kind.tone)
+      start = end
+    }
+    return text
+  }
+
+  /// Returns a one-line legend for the given kinds.
+  func legend(_ kinds: some Sequence<ExtentKind>) -> String {
+    let shown = Set(kinds)
+    return ExtentKind.allCases.filter(shown.contains)
+      .map { bar([$0]) + " " + $0.name }
+      .joined(separator: "   ")
+  }
+}

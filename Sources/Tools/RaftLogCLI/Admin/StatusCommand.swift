@@ -1,0 +1,54 @@
+import ArgumentParser
+import Configuration
+import NIOCore
+import RESPCodec
+import RaftClusterTools
+import RaftLog
+import RaftLogToolSupport
+import RaftTransport
+
+/// The `raftlog status` command.
+struct StatusCommand: ParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "status",
+    abstract: "Shows the status of each node in a cluster.",
+    discussion: """
+      Columns:
+        FIRST, LAST  the first and last index in the node's log
+        COMMIT       the highest index that the node knows to be committed
+        APPLIED      the highest index applied to the state machine
+        INTACT       "no" if the node may have lost acknowledged entries; it
+                     cannot become leader until it has caught up
+        LAG          the highest LAST of all listed nodes minus this node's LAST
+
+      FIRST, LAST and APPLIED are omitted as needed to fit the terminal. Without a terminal, the \
+      width is $COLUMNS or 80. Scripts should use the RAFT STATUS command.
+
+      The exit status is 0 if one of the nodes reports that it is the leader, and 5 otherwise.
+      """)
+
+  @OptionGroup var connection: ConnectionOptions
+
+  @Flag(help: "Refresh every second until interrupted.")
+  var watch = false
+
+  func run() throws {
+    try runCommand {
+      let client = try AdminClient(connection)
+      let terminal = Terminal.output
+      while true {
+        let nodes = blocking { await client.fetchStatuses() }
+        let table = StatusTable(nodes)
+        var output = Output.standard
+        // Clear the screen in the same write as the table, to avoid flicker.
+        let clearScreen = watch && terminal.isTerminal ? "\u{1B}[H\u{1B}[J" : ""
+        for (i, line) in table.lines(terminal).enumerated() {
+          try output.line(i == 0 ? clearScreen + line : line)
+        }
+        try output.flush()
+        guard watch else { return table.hasLeader ? .clean : .ioError }
+        Pause.milliseconds(1000)
+      }
+    }
+  }
+}

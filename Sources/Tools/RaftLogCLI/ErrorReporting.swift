@@ -1,0 +1,93 @@
+import ArgumentParser
+import LogIO
+import LogRecovery
+import LogStorage
+import RaftLog
+import RaftLogToolSupport
+
+/// Runs a command's body. Prints any error to standard error, and throws `ExitCode` if the exit
+/// status is nonzero.
+func runCommand(_ body: () throws -> ExitStatus) throws {
+  let status: ExitStatus
+  do {
+    status = try body()
+  } catch {
+    status = report(error)
+  }
+  if status != .clean { throw ExitCode(status) }
+}
+
+/// Prints `error` and returns its exit status.
+private func report(_ error: any Error) -> ExitStatus {
+  switch error {
+  case let error as CommandFailure:
+    StandardError.line("raftlog: \(error.message)")
+    return error.status
+  case let error as OutputError:
+    if error.isBrokenPipe { Program.terminateOnBrokenPipe() }
+    StandardError.line("raftlog: \(error)")
+    return .ioError
+  case let error as LogError: return report(error)
+  case let error as RecoveryError: return report(LogError(error))
+  case let error as StorageError: return report(LogError(error))
+  case let error as NodeError:
+    StandardError.line("raftlog: \(error)")
+    return exitStatus(for: error.code)
+  default:
+    StandardError.line("raftlog: \(error)")
+    return .ioError
+  }
+}
+
+private func report(_ error: LogError) -> ExitStatus {
+  StandardError.line("raftlog: \(error.message)\(advice(for: error))")
+  // The message already contains the most severe finding.
+  for finding in error.findings where !error.message.contains("\(finding)") {
+    StandardError.line("  \(finding)")
+  }
+  if let storage = error.storageError, error.code == .storage {
+    if storage.isNotFound || storage.isNotDirectory { return .noLog }
+  }
+  return exitStatus(for: error.code)
+}
+
+/// Returns a remedy to append to the error's message, or an empty string.
+private func advice(for error: LogError) -> String {
+  if error.code == .noLog { return "; set --data to the directory of an existing log" }
+  if let storage = error.storageError, error.message == "\(storage)" {
+    return "; \(storage.advice)"
+  }
+  return ""
+}
+
+private func exitStatus(for code: NodeError.Code) -> ExitStatus {
+  switch code {
+  case .invalidOptions: .usage
+  case .forming: .refused
+  case .unsound: .corrupt
+  default: .ioError
+  }
+}
+
+private func exitStatus(for code: LogError.Code) -> ExitStatus {
+  switch code {
+  case .corrupt: .corrupt
+  case .lost: .lost
+  case .unsupported, .foreign: .refused
+  case .locked: .locked
+  case .diskFull, .quotaExceeded: .diskFull
+  case .entryTooLarge: .badInput
+  case .compacted, .outOfRange, .noLog: .noLog
+  case .invalidOptions, .notALogDirectory: .usage
+  default: .ioError
+  }
+}
+
+extension SegmentedLog {
+  /// Prints the findings of crash recovery. Creating a new log is not reported.
+  func reportRecovery() {
+    for finding in findings where finding.verdict != .uninitialized {
+      StandardError.line("recovered: \(finding)")
+    }
+  }
+}

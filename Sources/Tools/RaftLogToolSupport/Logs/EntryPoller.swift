@@ -1,0 +1,72 @@
+package import LogFormat
+package import LogIO
+import LogRecovery
+
+/// Polls a log that another process is writing, and delivers its entries in order.
+///
+/// Entries are never skipped silently. Truncation, and compaction of unread entries, produce a
+/// warning.
+package struct EntryPoller {
+  private var tailer: LogTailer
+  private let from: LogIndex
+  private let onWarning: (String) -> Void
+
+  /// The polling interval. File change notifications cannot be relied on for writes into
+  /// preallocated space.
+  private static let intervalMilliseconds: Int32 = 20
+
+  /// Creates a poller for the log in `directory`.
+  ///
+  /// - Parameters:
+  ///   - directory: The log directory.
+  ///   - from: The first index to deliver. It may be past the end of the log.
+  ///   - last: The current last index of the log.
+  ///   - onWarning: Receives a message for each truncation or skipped range.
+  package init(
+    _ directory: any StorageDirectory, from: LogIndex, last: LogIndex,
+    onWarning: @escaping (String) -> Void
+  ) {
+    self.from = from
+    self.onWarning = onWarning
+    // A tailer that started past the end of the log would report a false truncation.
+    tailer = LogTailer(
+      directory, from: min(from, last + 1),
+      pause: { Pause.milliseconds(Self.intervalMilliseconds) })
+  }
+
+  /// Delivers entries until `onEntries` returns `false`. Calls `afterPoll` after each poll, so that
+  /// the caller can flush its output.
+  package mutating func run(
+    afterPoll: () throws -> Void, onEntries: ([Entry]) throws -> Bool
+  ) throws {
+    while try poll(afterPoll, onEntries) {}
+  }
+
+  /// Delivers the available entries. Returns `false` if the caller asked to stop.
+  private mutating func poll(
+    _ afterPoll: () throws -> Void, _ onEntries: ([Entry]) throws -> Bool
+  ) throws -> Bool {
+    let (from, onWarning) = (from, onWarning)
+    var next = tailer.nextIndex
+    var shouldContinue = true
+    let changed = try tailer.poll(
+      onTruncation: { last in
+        onWarning("the log was truncated after entry \(last)")
+        next = last + 1
+      },
+      into: { entries in
+        let first = entries[0].index
+        if first > next, first > from {
+          let skipped = RangeFormat.entries(max(next, from), first - 1)
+          onWarning("a concurrent compaction deleted unread \(skipped)")
+        }
+        next = entries.last!.index + 1
+        let requested = first < from ? entries.filter { $0.index >= from } : entries
+        shouldContinue = try requested.isEmpty || onEntries(requested)
+        return shouldContinue
+      })
+    try afterPoll()
+    if !changed, shouldContinue { Pause.milliseconds(Self.intervalMilliseconds) }
+    return shouldContinue
+  }
+}

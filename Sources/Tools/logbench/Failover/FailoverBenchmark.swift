@@ -1,0 +1,59 @@
+import LogIO
+import RESPCodec
+import RaftClusterTools
+import RaftLogToolSupport
+
+/// Measures leader failover as clients observe it.
+///
+/// The time runs from just before the leader is killed until another node acknowledges a write sent
+/// after the kill. The old leader is then restarted, so every round begins with three nodes.
+struct FailoverBenchmark {
+  let workspace: Workspace
+  let rounds: Int
+
+  /// Returns the failover time of each round, in milliseconds.
+  func measure(_ report: Report) throws -> [Double] {
+    let path = try workspace.makeDirectory("group")
+    let cluster = try LocalCluster(count: 3, in: path, executable: ChildProcess.sibling("raftlog"))
+    defer {
+      cluster.killAll()
+      workspace.discard("group")
+    }
+    return try (1...rounds).map { round in
+      report.progress("failover: round \(round) of \(rounds)")
+      return try blocking { try await Self.killLeader(of: cluster) }
+    }
+  }
+
+  private static func killLeader(of cluster: LocalCluster) async throws -> Double {
+    let leader = try await cluster.leader()
+    let followers = (1...cluster.count).filter { $0 != leader }
+    var clients: [RESPClient] = []
+    for node in followers { clients.append(try await cluster.waitForClient(of: node)) }
+    for client in clients { try await write(client) }
+    let start = Clock.nanoseconds
+    try cluster.kill(leader)
+    let milliseconds = try await withThrowingTaskGroup(of: Void.self) { tasks in
+      for client in clients { tasks.addTask { try await write(client) } }
+      try await tasks.next()
+      tasks.cancelAll()
+      return Double(Clock.nanoseconds - start) / 1e6
+    }
+    for client in clients { await client.close() }
+    try cluster.start(leader)
+    let restartedClient = try await cluster.waitForClient(of: leader)
+    try await write(restartedClient)
+    await restartedClient.close()
+    return milliseconds
+  }
+
+  /// Retries a write until it succeeds. A node with no known leader rejects it immediately.
+  @concurrent
+  private static func write(_ client: RESPClient) async throws {
+    while true {
+      try Task.checkCancellation()
+      if case .simple = try await client.send(["SET", "failover", "1"]) { return }
+      try await Task.sleep(for: .milliseconds(1))
+    }
+  }
+}

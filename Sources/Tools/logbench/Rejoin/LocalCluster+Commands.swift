@@ -1,0 +1,44 @@
+import RESPCodec
+import RaftClusterTools
+
+// Administrative commands that the benchmarks send to individual nodes.
+extension LocalCluster {
+  /// A log index reported by `RAFT STATUS`. The raw value is the field name.
+  enum IndexKind: String {
+    case applied, durable, last
+  }
+
+  /// Returns one of a node's log indexes, or 0 if the node has not joined the cluster yet.
+  func logIndex(_ kind: IndexKind, of node: Int) async throws -> UInt64 {
+    let client = try await waitForClient(of: node)
+    let reply = try await client.send(["RAFT", "STATUS"])
+    await client.close()
+    // RESP2 encodes the status text as a bulk string.
+    guard case .bulk(let text) = reply else { return 0 }
+    let lines = String(decoding: text, as: UTF8.self).split(whereSeparator: \.isNewline)
+    let line = lines.first { $0.hasPrefix("\(kind.rawValue):") }
+    return line.flatMap { UInt64($0.drop { $0 != ":" }.dropFirst()) } ?? 0
+  }
+
+  /// Polls a node until its index of the given kind reaches `index`.
+  ///
+  /// - Throws: `BenchmarkError` after five minutes.
+  func wait(for node: Int, toReach index: UInt64, _ kind: IndexKind) async throws {
+    let deadline = ContinuousClock.now + .seconds(300)
+    while try await self.logIndex(kind, of: node) < index {
+      guard ContinuousClock.now < deadline else {
+        throw BenchmarkError(reason: "node \(node) did not reach index \(index) within 300 s")
+      }
+      try await Task.sleep(for: .milliseconds(5))
+    }
+  }
+
+  func takeSnapshot(on node: Int) async throws {
+    let client = try await waitForClient(of: node)
+    let reply = try await client.send(["RAFT", "SNAPSHOT"])
+    await client.close()
+    guard case .integer = reply else {
+      throw BenchmarkError(reason: "RAFT SNAPSHOT failed: \(reply)")
+    }
+  }
+}
