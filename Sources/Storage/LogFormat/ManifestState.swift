@@ -137,6 +137,12 @@ package struct SegmentRecord: Hashable, Sendable {
   package var name: SegmentName { SegmentName(sequence: sequence, firstIndex: firstIndex) }
   package var fileName: String { name.description }
   package var previousIndex: LogIndex { firstIndex - 1 }
+
+  /// Whether the segment is no longer active and contributes no entries to the log.
+  package var endsWithoutEntries: Bool {
+    // Inlining this into `filter` crashes the optimizer of Swift 6.3.1 (CopyPropagation).
+    @inline(never) get { end?.index == previousIndex }
+  }
 }
 
 extension SegmentRecord {

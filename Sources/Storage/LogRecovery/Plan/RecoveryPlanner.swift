@@ -149,7 +149,7 @@ struct RecoveryPlanner {
   /// Drops segments that were entirely replaced by a copy. The most recent such segment is kept for
   /// later inspection.
   private mutating func dropSuperseded() {
-    let empty = state.segments.dropLast().filter { $0.end?.index == $0.previousIndex }
+    let empty = state.segments.dropLast().filter(\.endsWithoutEntries)
     for record in empty.dropLast() { apply(.dropped(record.uid)) }
   }
 

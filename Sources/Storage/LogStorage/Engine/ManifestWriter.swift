@@ -135,7 +135,7 @@ struct ManifestWriter: ~Copyable {
   @discardableResult
   mutating func dropSupersededSegments() -> Bool {
     let empty = state.segments.dropLast().filter {
-      $0.hasDiscardedTail && $0.end?.index == $0.previousIndex
+      $0.hasDiscardedTail && $0.endsWithoutEntries
     }
     pending.superseded = empty.map(\.uid)
     return !empty.isEmpty
