@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs integration tests. The arguments are those of pytest; see Docs/Testing.md.
+# Runs integration tests. The arguments are those of pytest; see Docs/Internals/Testing.md.
 #
 #   Tests/Integration/run.sh Tests/Integration/cli -k truncate
 #

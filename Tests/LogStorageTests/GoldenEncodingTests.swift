@@ -1,7 +1,7 @@
 // GoldenEncodingTests: fixed values have the bytes that version 1 gave them, in both directions.
 //
 // What must always hold: the bytes here were not taken from this encoder. A second implementation,
-// in another language and after Docs/Format.md, made them; they hold the document to its word, too.
+// in another language and after Docs/Internals/Format.md, made them; they hold the document to its word, too.
 
 import LogBuffers
 import LogFormat

@@ -1,4 +1,4 @@
-/// The sizes and limits of the on-disk format. Sizes are in bytes. See `Docs/Format.md`.
+/// The sizes and limits of the on-disk format. Sizes are in bytes. See `Docs/Internals/Format.md`.
 package enum Layout {
   /// The alignment of frames. Alignment ensures that an append never rewrites a block containing
   /// acknowledged data, and lets recovery locate frames after a corrupt region.

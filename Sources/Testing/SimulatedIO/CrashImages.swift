@@ -28,7 +28,7 @@ package enum DirectoryModel: Sendable {
 
 /// Generates the disk images that a power loss can produce from a `DiskState`.
 ///
-/// The images follow the crash model in `Docs/Durability.md`:
+/// The images follow the crash model in `Docs/Internals/Durability.md`:
 ///
 /// - Any subset of the unsynced sectors may persist. A sector never mixes old and new bytes.
 /// - A sector that was being written may read as zeros or, optionally, as garbage.

@@ -1,6 +1,6 @@
 """How the programs report corrupt, missing and incompatible files.
 
-Single letters such as F are rows of the table in Docs/Recovery.md.
+Single letters such as F are rows of the table in Docs/Internals/Recovery.md.
 """
 
 import re

@@ -1,6 +1,6 @@
 """Sends random commands, many of them invalid, to Redis and to a node, and compares the replies.
 
-Docs/Redis.md lists the intended differences. The generator omits approximate trimming (`~`).
+Docs/Guides/Redis.md lists the intended differences. The generator omits approximate trimming (`~`).
 """
 
 import contextlib

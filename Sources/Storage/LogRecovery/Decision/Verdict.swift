@@ -1,7 +1,7 @@
 /// A row of the recovery decision table, which classifies a finding and determines how recovery
 /// handles it.
 ///
-/// The raw value is the row's letter in `Docs/Recovery.md` and in the output of `walinspect`.
+/// The raw value is the row's letter in `Docs/Internals/Recovery.md` and in the output of `walinspect`.
 /// Recovery always reports a verdict that can mean the loss of acknowledged data.
 public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// Verdict A: Nothing is wrong. For example, only zeros follow the last valid batch.

@@ -3,7 +3,7 @@ import LogFormat
 import LogIO
 import LogRecovery
 
-// Builds the jobs of the writer lane. Docs/Durability.md lists every sync with the test that covers
+// Builds the jobs of the writer lane. Docs/Internals/Durability.md lists every sync with the test that covers
 // it.
 extension LogEngine {
   mutating func nextWriterJob(now: Duration) -> DiskJob? {
