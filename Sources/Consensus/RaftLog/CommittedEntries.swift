@@ -3,7 +3,9 @@ public import RaftRuntime
 
 /// An endless sequence of a log's committed entries.
 ///
-/// Each entry is delivered once, in log order. Entries are read on demand, one page at a time.
+/// Create the sequence with `ReplicatedLog.committed(from:)`. Each entry is delivered once, in log
+/// order. Raft's internal entries are omitted, so the indices may have gaps. Entries are read on
+/// demand, in pages of about 1 MiB.
 public struct CommittedEntries: AsyncSequence, Sendable {
   private let first: LogIndex
   private let runtime: NodeRuntime
@@ -29,7 +31,8 @@ public struct CommittedEntries: AsyncSequence, Sendable {
 
     /// Waits for the next committed entry. Never returns `nil`; only an error ends the sequence.
     ///
-    /// - Throws: `compacted` if a snapshot has replaced the next entry.
+    /// - Throws: `compacted` if a snapshot has replaced the next entry, `storage` if the entry is
+    ///   corrupt and the node has no peers, `stopped` if the node stops, or `cancelled`.
     public mutating func next() async throws(ReplicatedLogError) -> CommittedEntry? {
       while entries.isEmpty {
         let page = try await runtime.committedPage(from: nextPageIndex)

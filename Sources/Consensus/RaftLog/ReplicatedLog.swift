@@ -23,6 +23,10 @@ import Synchronization
 /// Membership changes and leadership transfers are not forwarded: on a follower they fail with
 /// `notLeader`, and `ReplicatedLogError.leader` identifies the leader.
 ///
+/// Requests throw `ReplicatedLogError`, whose code shows whether the request may have taken effect.
+/// In addition to the errors that each method lists, a request fails with `stopped` if the node has
+/// stopped, and with `cancelled` if its task is cancelled.
+///
 /// Every request completes exactly once, and an acknowledged entry is never rolled back. The data
 /// directory stays locked for as long as the node may write to it.
 public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
@@ -135,11 +139,17 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
 
   /// Appends entries atomically and waits until they are durable on a majority of the voters.
   ///
+  /// The entries receive consecutive indices. The state machine may not have applied them when this
+  /// method returns; use `perform` to wait for that.
+  ///
   /// - Parameters:
-  ///   - payloads: The payloads of the entries, in order.
+  ///   - payloads: The payloads of one or more entries, in order. Each is limited to
+  ///     `EngineOptions.entryBytesMax`, and the encoded batch to 64 MiB.
   ///   - fence: If set, the entries are rejected unless this is the current term.
   /// - Returns: The position of the last entry.
   /// - Throws: `unknownOutcome` if the node cannot determine whether the entries were committed.
+  ///   `notLeader`, `overloaded`, `fenced`, `tooLarge`, `invalidRequest` or `storage` if they were
+  ///   rejected.
   @discardableResult
   public func append(
     _ payloads: [Bytes], fence: Term? = nil
@@ -155,6 +165,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// - Parameters:
   ///   - payloads: The payloads of the entries, in order.
   ///   - fence: If set, the entries are rejected unless this is the current term.
+  /// - Returns: A handle whose `committed()` method reports the outcome, including a rejection.
   public func enqueue(_ payloads: [Bytes], fence: Term? = nil) -> PendingAppend {
     PendingAppend(promise: runtime.enqueue(payloads, fence: fence))
   }
@@ -165,8 +176,9 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   ///   - command: The payload of the entry.
   ///   - fence: If set, the command is rejected unless this is the current term.
   /// - Returns: The state machine's output.
-  /// - Throws: `unknownOutcome` if the node cannot determine whether the command was committed, or
-  ///   `unknownOutput` if it was committed but its output is not available on this node.
+  /// - Throws: The errors of `append`, or `unknownOutput` if the command was committed but its
+  ///   output is not available on this node. Use a `ClientSession` to retry safely after
+  ///   `unknownOutcome`.
   public func perform(
     _ command: Bytes, fence: Term? = nil
   ) async throws(ReplicatedLogError) -> Machine.Output {
@@ -194,6 +206,12 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Performs a linearizable read (ReadIndex, Raft dissertation 6.4).
   ///
   /// The state passed to `body` reflects every write that any node acknowledged before this call.
+  ///
+  /// - Parameter body: Extracts a value from the state machine. It runs on the state machine's
+  ///   thread, and no entries are applied until it returns.
+  /// - Returns: The result of `body`.
+  /// - Throws: `notLeader` if no leader confirmed the read in time, or `overloaded` if too many
+  ///   reads are pending.
   public func read<Value: Sendable>(
     _ body: @escaping @Sendable (Machine) -> Value
   ) async throws(ReplicatedLogError) -> Value {
@@ -210,9 +228,17 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Waits until this node has applied every write that any node acknowledged before this call.
   ///
   /// Later calls of `readLocally` observe those writes.
+  ///
+  /// - Throws: The errors of `read`.
   public func readBarrier() async throws(ReplicatedLogError) { try await read { _ in } }
 
   /// Reads this node's state without contacting the leader. The state may be stale.
+  ///
+  /// During startup, the state machine may not have restored its snapshot or replayed the log yet.
+  ///
+  /// - Parameter body: Extracts a value from the state machine. It runs on the state machine's
+  ///   thread, and no entries are applied until it returns.
+  /// - Returns: The result of `body`.
   public func readLocally<Value: Sendable>(
     _ body: @escaping @Sendable (Machine) -> Value
   ) async throws(ReplicatedLogError) -> Value {
@@ -227,19 +253,26 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   }
 
   /// Returns the committed entries starting at `index`, including those committed in the future.
+  ///
+  ///     for try await entry in log.committed(from: lastProcessed + 1) {
+  ///       process(entry.payload)
+  ///     }
+  ///
+  /// - Parameter index: The lowest index to deliver. If that entry has been compacted, iteration
+  ///   fails with `compacted`.
   public func committed(from index: LogIndex = 1) -> CommittedEntries {
     CommittedEntries(from: index, runtime: runtime)
   }
 
   // MARK: Status
 
-  /// Returns the node's Raft status, or `nil` if the node does not belong to a cluster yet.
+  /// Returns the node's Raft status, or `nil` while it is bootstrapping, joining or recovering.
   public func status() async throws(ReplicatedLogError) -> Status? { try await runtime.status() }
 
   /// Calls `body` with the Raft status, or with nil if the node is starting or has stopped.
   package func look(_ body: @escaping @Sendable (Status?) -> Void) { runtime.withStatus(body) }
 
-  /// Returns the log's disk usage, or `nil` if the node does not belong to a cluster yet.
+  /// Returns the log's disk usage, or `nil` while the node is bootstrapping, joining or recovering.
   public func storage() async throws(ReplicatedLogError) -> StorageStatus? {
     try await runtime.storage()
   }
@@ -254,7 +287,10 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// - Parameters:
   ///   - node: The ID and address of the node.
   ///   - old: A member to remove at the moment when the new node becomes a voter.
-  /// - Returns: The position of the committed configuration entry.
+  /// - Returns: The position of the committed configuration entry. The node may still be catching
+  ///   up.
+  /// - Throws: The errors of `change`. Also `invalidRequest` if the node does not identify itself
+  ///   at its address within five seconds.
   @discardableResult
   public func add(
     _ node: PeerAddress, replacing old: NodeID? = nil
@@ -263,12 +299,22 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   }
 
   /// Adds a node that receives the log but does not vote until promoted. Call this on the leader.
+  ///
+  /// - Parameter node: The ID and address of the node, which must be running with
+  ///   `ReplicatedLogOptions.join` set to members of this cluster.
+  /// - Returns: The position of the committed configuration entry.
+  /// - Throws: The errors of `add`.
   @discardableResult
   public func addLearner(_ node: PeerAddress) async throws(ReplicatedLogError) -> LogPosition {
     try await runtime.changeCluster(.add(node, as: .learner, replacing: nil))
   }
 
   /// Makes a learner a voter once it has caught up. Call this on the leader.
+  ///
+  /// - Parameter learner: The ID of the learner.
+  /// - Returns: The position of the committed configuration entry that requests the promotion. The
+  ///   learner may not be a voter yet.
+  /// - Throws: The errors of `change`.
   @discardableResult
   public func promote(_ learner: NodeID) async throws(ReplicatedLogError) -> LogPosition {
     try await runtime.changeCluster(.promote(learner))
@@ -277,12 +323,23 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Removes a member. Call this on the leader, which may remove itself.
   ///
   /// Stop the removed node afterwards.
+  ///
+  /// - Parameter member: The ID of the voter or learner to remove.
+  /// - Returns: The position of the committed configuration entry.
+  /// - Throws: The errors of `change`.
   @discardableResult
   public func remove(_ member: NodeID) async throws(ReplicatedLogError) -> LogPosition {
     try await runtime.changeCluster(.remove(member))
   }
 
   /// Changes several members at once. Call this on the leader.
+  ///
+  /// Unlike `add`, this method does not contact new members to verify their identity.
+  ///
+  /// - Parameter change: The change to propose.
+  /// - Returns: The position of the committed configuration entry.
+  /// - Throws: `notLeader` on a follower. `invalidRequest` if the change is invalid or another
+  ///   change is pending. `unknownOutcome` if the node cannot determine whether it was committed.
   @discardableResult
   public func change(_ change: MembershipChange) async throws(ReplicatedLogError) -> LogPosition {
     try await runtime.changeCluster(.reconfigure(change))
@@ -290,9 +347,11 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
 
   /// Transfers leadership to another voter and waits until this node has stepped down.
   ///
-  /// Call this on the leader.
+  /// Call this on the leader. See the Raft dissertation, section 3.10.
   ///
-  /// - Throws: `unknownOutcome` if the target did not take over in time. It may still do so.
+  /// - Parameter target: The ID of the voter that should become the leader.
+  /// - Throws: `notLeader` on a follower. `invalidRequest` if the target is not another voter.
+  ///   `unknownOutcome` if the target did not take over in time; it may still do so.
   public func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
     _ = try await runtime.changeCluster(.transferLeadership(to: target))
   }
@@ -302,6 +361,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Takes a snapshot of this node's state machine, which allows the log to be compacted.
   ///
   /// - Returns: The index of the last entry in the snapshot.
+  /// - Throws: `storage` if the state could not be captured or the snapshot could not be stored.
   @discardableResult
   public func takeSnapshot() async throws(ReplicatedLogError) -> LogIndex {
     try await runtime.takeSnapshot()
@@ -311,6 +371,9 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   ///
   /// Returns when all checks and repair attempts have finished. The node also scrubs periodically;
   /// see `NodeOptions.scrubCycle`.
+  ///
+  /// - Returns: A report of the scrub. Corruption that could not be repaired does not cause an
+  ///   error, so check `ScrubReport.corruptFiles`.
   @discardableResult
   public func scrub() async throws(ReplicatedLogError) -> ScrubReport { try await runtime.scrub() }
 }

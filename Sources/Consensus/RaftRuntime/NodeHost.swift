@@ -1,94 +1,100 @@
-// NodeHost: where a node lives: a loop on which everything about it happens, a clock, threads that may block, and
-// the way to its peers. One host runs on sockets and real threads, another in a simulated world.
-//
-// What must always hold: the loop does one thing at a time, in the order in which it was asked, and so does each
-// lane; what was taken is done, also where the host is ending.
-
 package import LogFormat
 package import Raft
 package import RaftNode
 
-/// A thread that may block.
+/// A serial queue for blocking work. Each lane has its own thread in production.
 package enum HostLane: Hashable, Sendable, CaseIterable {
+  /// Writes and syncs the log.
   case writer
+  /// Runs the log's background file operations.
   case background
+  /// Stores and deletes snapshot files.
   case snapshots
-  /// Writes the state machine's state, for as long as that takes.
+  /// Runs long, throttled operations: writing captured state and scrubbing.
   case capture
   /// Reads entries and snapshots.
   case reader
+  /// Runs the state machine.
   case machine
 }
 
+/// The environment of a node: an event loop, clocks, lanes for blocking work and the network.
+///
+/// `TCPHost` uses real threads and sockets. `SimulatedHost` runs in a deterministic simulation.
+///
+/// Invariants:
+/// - The event loop and each lane run their work serially, in submission order.
+/// - If `execute` returns true, the work runs even if the host is shutting down.
 package protocol NodeHost: AnyObject, Sendable {
-  /// A monotonic time.
+  /// The current time of a monotonic clock.
   var now: Duration { get }
-  /// Milliseconds since 1970, for entries that want to know. Nothing in the protocol depends on it.
+  /// Milliseconds since the Unix epoch, for timestamps in entries. Raft does not depend on it.
   var timeOfDay: UInt64 { get }
   var isOnLoop: Bool { get }
-  /// A random number: chance belongs to the place, too.
+  /// Returns a random number. The host supplies randomness so that simulations are reproducible.
   func nextRandom() -> UInt64
-  /// Has work done on the loop.
+  /// Submits work to the event loop.
   ///
-  /// - Returns: false if the host has ended, and it will not be done.
+  /// - Returns: False if the host has shut down, in which case the work never runs.
   @discardableResult
   func execute(_ work: @escaping @Sendable () -> Void) -> Bool
-  /// Has work done on the loop once the time has come.
+  /// Schedules work to run on the event loop when `now` reaches `time`.
   func execute(at time: Duration, _ work: @escaping @Sendable () -> Void)
-  /// Has work done on a lane.
+  /// Submits work to a lane.
   ///
-  /// - Returns: false if the host has ended, and it will not be done.
+  /// - Returns: False if the host has shut down, in which case the work never runs.
   @discardableResult
   func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool
-  /// Lets time pass, on a lane: somebody else is to have the disk.
+  /// Blocks the calling lane, to throttle its disk I/O.
   func sleep(_ time: Duration)
-  /// The node is over: what was taken is done when this returns, and no more is taken.
+  /// Stops accepting work and waits for the submitted work to finish.
   func shutdown() async
 
-  // MARK: Peers, on the loop
+  // MARK: Networking (event loop only)
 
-  /// Begins to listen.
-  func listen(as own: PeerAddress, _ delegate: any PeerDelegate)
-  /// A peer is reached at one of these places from now on, which all have its id; the likeliest comes first. A connection
-  /// that there is to one of them stays.
-  func connect(_ places: [PeerAddress])
-  /// Nothing more is said to a peer.
-  func disconnect(_ peer: NodeID)
-  /// Sends a packet with the next `flush`.
+  /// Starts accepting connections from peers.
+  func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate)
+  /// Maintains a connection to a peer at one of its candidate addresses, which are tried in order.
   ///
-  /// - Returns: false if it is lost.
+  /// All addresses must have the peer's ID. An existing connection to any of them is kept.
+  func connect(_ addresses: [PeerAddress])
+  /// Closes the outbound connection to a peer and stops reconnecting.
+  func disconnect(_ peer: NodeID)
+  /// Queues a packet until the next `flush`.
+  ///
+  /// - Returns: False if the packet was dropped.
   func send(_ packet: Packet) -> Bool
   func flush()
-  /// Tells all peers how this node stands now.
+  /// Repeats the handshake on all outbound connections, with the node's current identity.
   func announce()
-  /// Ends all connections.
+  /// Closes all outbound connections and stops listening.
   func closeAll()
 }
 
-/// What the way to the peers asks and tells a node; on its loop.
+/// The callbacks from the transport to a node. They run on the node's event loop.
 package protocol PeerDelegate: AnyObject, Sendable {
-  /// What this node says first on each connection that it makes.
+  /// The handshake that this node sends on each outbound connection.
   var hello: Hello { get }
-  /// What it says to whoever greets it.
+  /// Returns this node's reply to the handshake on an inbound connection.
   func answer(to hello: Hello) -> Hello
   /// Validates the handshake on an inbound connection.
   func validateHandshake(by hello: Hello) throws(HandshakeError)
   /// Validates the reply to this node's handshake on an outbound connection.
   ///
-  /// The ID of `place` is 0 if any node may reply at that address.
-  func validateHandshake(_ hello: Hello, at place: PeerAddress) throws(HandshakeError)
-  /// True for the directory of a member, as far as this node knows the group.
+  /// The ID of `address` is 0 if any node may reply at that address.
+  func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError)
+  /// Returns true if this node's configuration has a member with the peer's ID and incarnation.
   func isMember(_ peer: PeerIdentity) -> Bool
-  /// The group whose packets are taken; nil while there is none.
+  /// The group ID that packets must have, or nil while the node accepts no packets.
   var acceptedGroup: UID? { get }
   /// Processes a packet from the peer with the given incarnation.
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation)
-  /// Something long that a peer says is arriving; told now and then until it is there.
+  /// Called periodically while a large frame is arriving, to show that its sender is alive.
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID)
-  /// The connection to a peer broke.
+  /// Called when the outbound connection to a peer is lost.
   func lost(_ peer: NodeID)
-  /// Nobody speaks for this directory any more.
+  /// Called when the last inbound connection from the peer's incarnation has closed.
   func inboundClosed(_ peer: PeerIdentity)
-  /// Nobody can reach this node.
+  /// Called if the listening socket cannot be bound.
   func cannotListen(_ reason: String)
 }

@@ -1,44 +1,59 @@
-// ReplicatedLogError: why a replicated log did not do what it was asked, and whether it may have all the same.
-
 public import LogFormat
 package import Raft
 
+/// The reason that a request to a replicated log failed.
+///
+/// Check `code` before retrying a write. After `unknownOutcome`, `unknownOutput`, `sessionExpired`
+/// or `cancelled`, the write may have taken effect, so a retry could apply it twice.
+///
+///     do {
+///       try await log.append([payload])
+///     } catch where error.code == .notLeader || error.code == .overloaded {
+///       // The entry was not appended. It is safe to retry.
+///     }
 public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvertible {
-  /// The kinds of failure; more may come, so a switch over them needs a default.
+  /// A category of failure. Future versions may add codes, so a `switch` needs a `default` case.
   public struct Code: Hashable, Sendable, CustomStringConvertible {
+    /// The name of the code.
     public let description: String
 
-    /// No leader accepted the request within `ReplicatedLogOptions.leaderTimeout`, or the request must be
-    /// made on the leader and this node is a follower. It had no effect and can be retried.
+    /// No leader accepted the request within `ReplicatedLogOptions.leaderTimeout`, or the request
+    /// must be made on the leader and this node is a follower. It had no effect and can be retried.
     public static let notLeader = Code(description: "notLeader")
-    /// Too much waits already: nothing was done. Ask again when some of it has its answer.
+    /// Too many requests are pending. The request had no effect; retry after some have completed.
     public static let overloaded = Code(description: "overloaded")
-    /// The term is another one than was asked for: nothing was done.
+    /// The request's fence is not the current term. The request had no effect.
     public static let fenced = Code(description: "fenced")
-    /// The entry may be in the log, now or later, or never: whoever appends it again may have it twice.
+    /// The request may have taken effect, or may still do so. Retrying an append can duplicate its
+    /// entries.
     public static let unknownOutcome = Code(description: "unknownOutcome")
-    /// The entry is committed, and what the state machine made of it is not known here.
+    /// The entry is committed, but the state machine's output is not available on this node.
+    ///
+    /// For example, the node stopped before applying the entry, or received it as part of a
+    /// snapshot.
     public static let unknownOutput = Code(description: "unknownOutput")
-    /// An entry, or all of them together, have more bytes than the log takes.
+    /// An entry, or the entire append, exceeds a size limit. The request had no effect.
     public static let tooLarge = Code(description: "tooLarge")
-    /// The change of members, or the member that was named, is not possible.
+    /// The append is empty, or the membership change or leadership transfer is not possible in the
+    /// current configuration. The request had no effect.
     public static let invalidRequest = Code(description: "invalidRequest")
-    /// The entries that were asked for were compacted away: a snapshot has their place.
+    /// The requested entries have been replaced by a snapshot.
     public static let compacted = Code(description: "compacted")
-    /// The node was stopped, or has halted; `run` says why.
+    /// The node was stopped or has halted. If it halted, `ReplicatedLog.run()` throws the cause.
     public static let stopped = Code(description: "stopped")
-    /// A disk is full or failed.
+    /// A disk is full or has failed, stored entries are corrupt, or a snapshot could not be taken.
     public static let storage = Code(description: "storage")
-    /// The session is gone, and with it what is known of its requests: the last one may have been done.
+    /// The client session was evicted. Its last command may or may not have been applied.
     public static let sessionExpired = Code(description: "sessionExpired")
-    /// The task that waited was cancelled; what it asked for may be done all the same.
+    /// The calling task was cancelled. The request may still take effect.
     public static let cancelled = Code(description: "cancelled")
   }
 
+  /// The category of the failure.
   public let code: Code
-  /// What happened, and what to do.
+  /// A human-readable explanation, with a remedy if there is one. The wording may change.
   public let message: String
-  /// The node that may lead, of `notLeader`.
+  /// The node that is believed to be the leader, if the code is `notLeader` and a leader is known.
   public let leader: NodeID?
   /// True if `leader` is the target of a leadership transfer that may still fail.
   private(set) var isDuringTransfer = false
@@ -49,72 +64,78 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     self.leader = leader
   }
 
+  /// The same text as `message`.
   public var description: String { message }
 }
 
 extension ReplicatedLogError {
   package static let unknownOutcome = ReplicatedLogError(
     .unknownOutcome,
-    "nobody can say whether this is in the log: the leader was lost before it answered. Read before "
-      + "trying again")
+    "outcome unknown: the leader was lost before it replied; check whether the request took "
+      + "effect before retrying")
   static let stopped = ReplicatedLogError(.stopped, "the node was stopped")
   package static let cancelled = ReplicatedLogError(
-    .cancelled, "the task was cancelled; what it asked for may be done all the same")
+    .cancelled, "the task was cancelled; the request may still take effect")
 
   package static func sessionExpired(_ id: UInt64) -> ReplicatedLogError {
     ReplicatedLogError(
       .sessionExpired,
-      "session \(id) was not used for too long: nobody can say whether this was done. Begin another one"
+      "session \(id) expired and its last command may have been applied; open a new session"
     )
   }
 
   static let behind = ReplicatedLogError(
-    .notLeader, "this node does not hear what is committed: it is cut off, or no member any more")
+    .notLeader,
+    "this node is not receiving committed entries; it may be partitioned or no longer a member")
 
   static func notTaken(by target: NodeID) -> ReplicatedLogError {
     ReplicatedLogError(
       .unknownOutcome,
-      "node \(target) did not take over in time, and this one leads on; it may be down, or do so yet"
+      "leadership transfer to node \(target) timed out and this node is still the leader; "
+        + "the target may be down, or may still take over"
     )
   }
 
   static func outputUnknown(at index: LogIndex) -> ReplicatedLogError {
     ReplicatedLogError(
       .unknownOutput,
-      "it is committed as entry \(index), and what the state machine made of it is not known here")
+      "entry \(index) is committed, but the state machine's output is not available on this node")
   }
 
-  package init(_ refusal: RejectionReason) {
-    switch refusal {
+  package init(_ rejection: RejectionReason) {
+    switch rejection {
     case .notLeader(let hint):
       self.init(
         .notLeader,
-        hint.map { "node \($0) leads: ask it" }
+        hint.map { "node \($0) is the leader; send the request to it" }
           ?? "no leader is known; check that this node is a member and can reach a majority",
         leader: hint)
     case .transferring(let target):
-      self.init(.notLeader, "leadership is being handed to node \(target)", leader: target)
+      self.init(.notLeader, "leadership is being transferred to node \(target)", leader: target)
       isDuringTransfer = true
-    case .leaderNotReady: self.init(.notLeader, "the leader has only just been elected")
-    case .timedOut: self.init(.notLeader, "the leader did not answer in time")
+    case .leaderNotReady:
+      self.init(.notLeader, "the leader has not committed an entry in its term yet; retry later")
+    case .timedOut: self.init(.notLeader, "the leader did not reply in time")
     case .overloaded(let waiting, let limit, let unit):
       self.init(
         .overloaded, "overloaded: \(waiting) \(unit.rawValue) pending (limit \(limit)); retry later"
       )
-    case .fenced(let current): self.init(.fenced, "the term is \(current)")
+    case .fenced(let current):
+      self.init(.fenced, "the fence does not match the current term \(current)")
     case .tooLarge(let bytes, let limit):
-      self.init(.tooLarge, "\(bytes) bytes, and the log takes \(limit)")
+      self.init(.tooLarge, "entry or append too large: \(bytes) bytes (limit \(limit))")
     case .tooManyEntries(let entries, let limit):
-      self.init(.tooLarge, "\(entries) entries together, and the log takes \(limit)")
-    case .noSpace: self.init(.storage, "the leader's disk is full: make room there")
+      self.init(.tooLarge, "append too large: \(entries) entries (limit \(limit)); split it")
+    case .noSpace: self.init(.storage, "the leader's disk is full; free space on the leader")
     case .halted(.storage(let fault)): self.init(.storage, "\(HaltReason.storage(fault))")
     case .halted(let reason): self.init(.stopped, "\(reason)")
     case .changePending(let index):
-      self.init(.invalidRequest, "another change of members, entry \(index), is not committed yet")
+      self.init(
+        .invalidRequest, "the membership change at index \(index) is still pending; retry later")
     case .invalidChange(let error): self.init(.invalidRequest, "\(error)")
     case .noSuchVoter(let id):
-      self.init(.invalidRequest, "node \(id) is no voter of the group, or leads already")
-    case .malformed: self.init(.invalidRequest, "no entries were given")
+      self.init(.invalidRequest, "node \(id) is not a voter, or is already the leader")
+    case .malformed: self.init(.invalidRequest, "an append must contain at least one entry")
     }
   }
 }

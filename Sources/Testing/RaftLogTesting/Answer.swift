@@ -1,11 +1,10 @@
-// Answer: what somebody gives once, on whichever thread.
-
 import Synchronization
 
+/// A thread-safe container for a result that is set once and polled.
 final class Answer<Value: Sendable, Failure: Error>: Sendable {
   private let state = Mutex<Result<Value, Failure>?>(nil)
 
-  /// The first one counts.
+  /// Stores the result. Only the first call has an effect.
   func give(_ result: Result<Value, Failure>) {
     state.withLock { state in
       if state == nil { state = result }

@@ -1,3 +1,3 @@
-// Re-exports the types that appear in the public API, so that `import RaftLogTesting` is sufficient.
+// Re-exports `RaftLog`, so that `import RaftLogTesting` is sufficient.
 
 @_exported public import RaftLog

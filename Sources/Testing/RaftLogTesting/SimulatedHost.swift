@@ -1,33 +1,32 @@
-// SimulatedHost: a place for a node without threads and sockets: its loop and its lanes are events of a world, and so
-// is what peers say.
-//
-// What must always hold: what was killed does nothing more; a message takes time, and messages of one node to another
-// come in order, as on a connection.
-
 package import LogFormat
 import Raft
 import RaftLog
 package import RaftNode
 import Synchronization
 
+/// A `NodeHost` without threads or sockets. Its tasks and messages are `SimulatedWorld` events.
+///
+/// Invariants:
+/// - A killed host runs no more work.
+/// - All messages have the same latency, so those between two nodes arrive in order, as with TCP.
 package final class SimulatedHost: NodeHost {
   private struct State {
     var isUp = true
-    /// When a lane is done with what it was given.
+    /// The time at which each lane finishes its queued work, in nanoseconds.
     var lanes: [HostLane: UInt64] = [:]
     var links: [NodeID: Link] = [:]
     var delegate: (any PeerDelegate)?
-    /// The name of its directory, as it was told last.
+    /// The incarnation that the node sent in its latest handshake.
     var incarnation = UID(high: 0, low: 0)
-    /// It wants no peers any more.
+    /// True once `closeAll` has been called.
     var hasParted = false
   }
 
-  /// The way to a peer.
+  /// An outbound connection.
   private struct Link {
-    /// Who is where the peer may be; the first one is next.
+    /// The nodes at the peer's candidate addresses, in the order in which to try them.
     var targets: [NodeID]
-    /// Nil while there is no connection.
+    /// The remote host, or nil while disconnected.
     var host: SimulatedHost?
 
     mutating func tryNext() {
@@ -41,8 +40,9 @@ package final class SimulatedHost: NodeHost {
   private let state = Mutex(State())
 
   private static let microsecond: UInt64 = 1000
-  /// How often a peer is looked for that cannot be reached.
+  /// The delay between connection attempts, in nanoseconds.
   private static let patience: UInt64 = 20_000_000
+  /// The one-way network delay, in nanoseconds.
   private static let messageTime: UInt64 = 100_000
 
   package init(_ id: NodeID, in world: SimulatedWorld) {
@@ -53,7 +53,7 @@ package final class SimulatedHost: NodeHost {
 
   var isUp: Bool { state.withLock { $0.isUp } }
 
-  /// The process is gone, with all that it was about to do.
+  /// Simulates a process crash. Pending work never runs.
   func kill() {
     state.withLock { state in
       state.isUp = false
@@ -65,7 +65,7 @@ package final class SimulatedHost: NodeHost {
   // MARK: NodeHost
 
   package var now: Duration { .nanoseconds(Int64(world.now)) }
-  /// The world began long after 1970.
+  /// The simulated wall clock starts at an arbitrary date in November 2023.
   package var timeOfDay: UInt64 { 1_700_000_000_000 + world.now / 1_000_000 }
   package var isOnLoop: Bool { world.isWorking(self) }
   package func nextRandom() -> UInt64 { world.draw() }
@@ -78,7 +78,7 @@ package final class SimulatedHost: NodeHost {
 
   package func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {
     let (seconds, attoseconds) = time.components
-    // Not a moment too early: time stands still until there is nothing left to do.
+    // Round up. A timer that fired early would be rescheduled forever without the clock advancing.
     let nanoseconds = (attoseconds + 999_999_999) / 1_000_000_000
     world.add(
       self, at: UInt64(seconds) * 1_000_000_000 + UInt64(nanoseconds), as: .timer, work)
@@ -86,11 +86,11 @@ package final class SimulatedHost: NodeHost {
 
   package func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
     guard isUp else { return false }
-    let most = lane == .writer ? 1000 : 50 as UInt64
-    let takes = (10 + world.draw() % most) * Self.microsecond
+    let jitterMax = lane == .writer ? 1000 : 50 as UInt64
+    let duration = (10 + world.draw() % jitterMax) * Self.microsecond
     let now = world.now
     let end = state.withLock { state in
-      let end = max(state.lanes[lane] ?? 0, now) + takes
+      let end = max(state.lanes[lane] ?? 0, now) + duration
       state.lanes[lane] = end
       return end
     }
@@ -98,20 +98,20 @@ package final class SimulatedHost: NodeHost {
     return true
   }
 
-  /// Work takes its time before it is done, here; nobody is kept from the disk by it.
+  /// Does nothing, because simulated lanes do not compete for the disk.
   package func sleep(_ time: Duration) {}
 
   package func shutdown() async { kill() }
 
   // MARK: Peers
 
-  package func listen(as own: PeerAddress, _ delegate: any PeerDelegate) {
+  package func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate) {
     state.withLock { $0.delegate = delegate }
   }
 
-  /// Peers are where they are, here: an address says no more than who that is.
-  package func connect(_ places: [PeerAddress]) {
-    let (peer, targets) = (places[0].id, places.map(SimulatedWorld.id(at:)))
+  /// A simulated address contains the ID of the node that listens on it.
+  package func connect(_ addresses: [PeerAddress]) {
+    let (peer, targets) = (addresses[0].id, addresses.map(SimulatedWorld.id(at:)))
     let isKnown = state.withLock { state in
       Set(state.links[peer]?.targets ?? []) == Set(targets)
     }
@@ -122,7 +122,7 @@ package final class SimulatedHost: NodeHost {
 
   package func disconnect(_ peer: NodeID) { state.withLock { $0.links[peer] = nil } }
 
-  /// Makes a connection, now or later; unless it is not wanted any more, or there is one.
+  /// Connects to a peer, retrying until the link is connected or removed.
   private func look(for peer: NodeID) {
     guard let link = state.withLock({ $0.links[peer] }), link.host == nil else { return }
     guard let other = world.reach(link.targets[0], from: id), greet(other, as: peer) else {
@@ -136,22 +136,23 @@ package final class SimulatedHost: NodeHost {
     world.add(self, at: world.now + Self.patience) { [self] in look(for: peer) }
   }
 
-  /// - Parameter peer: whom this node thinks to greet, 0 for whoever is there.
-  /// - Returns: false if one of the two wants nothing of the other.
+  /// Starts a handshake with `other`, which should be node `peer`. An ID of 0 matches any node.
+  ///
+  /// - Returns: False if either node is not listening.
   private func greet(_ other: SimulatedHost, as peer: NodeID) -> Bool {
-    guard let own = state.withLock({ $0.delegate }),
-      let delegate = other.state.withLock({ $0.delegate })
+    guard let localDelegate = state.withLock({ $0.delegate }),
+      let remoteDelegate = other.state.withLock({ $0.delegate })
     else { return false }
-    let hello = own.hello
+    let hello = localDelegate.hello
     state.withLock { $0.incarnation = hello.identity.incarnation }
-    // The greeting and its answer are events of their nodes.
+    // Each node handles its half of the handshake on its own event loop.
     world.add(other, at: world.now + Self.messageTime) { [self] in
-      let isAccepted = (try? delegate.validateHandshake(by: hello)) != nil
-      let answer = isAccepted ? delegate.answer(to: hello) : nil
+      let isAccepted = (try? remoteDelegate.validateHandshake(by: hello)) != nil
+      let reply = isAccepted ? remoteDelegate.answer(to: hello) : nil
       world.add(self, at: world.now + Self.messageTime) { [self] in
-        var place = SimulatedWorld.address(of: other.id)
-        place.id = peer
-        if let answer, (try? own.validateHandshake(answer, at: place)) != nil { return }
+        var address = SimulatedWorld.address(of: other.id)
+        address.id = peer
+        if let reply, (try? localDelegate.validateHandshake(reply, at: address)) != nil { return }
         if state.withLock({ $0.links[peer]?.host === other }) { lookElsewhere(for: peer) }
       }
     }
@@ -167,7 +168,7 @@ package final class SimulatedHost: NodeHost {
     }
     let incarnation = state.withLock { $0.incarnation }
     world.add(other, at: world.now + Self.messageTime, as: .message) { [self] in
-      // The link may have been cut while it was on its way.
+      // The network may have been partitioned while the packet was in flight.
       guard world.reach(other.id, from: id) === other else { return }
       let delegate = other.state.withLock { $0.delegate }
       if delegate?.acceptedGroup != nil { try? delegate?.received(packet, from: incarnation) }

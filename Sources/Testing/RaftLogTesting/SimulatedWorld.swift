@@ -1,37 +1,36 @@
-// SimulatedWorld: time, chance and links of a group of nodes in one process.
-//
-// What must always hold: things happen one at a time, in the order of their times; the seed says all of them.
-
 package import LogFormat
 import RaftLog
 import SimulatedIO
 import Synchronization
 
+/// The clock, random number generator and network that the nodes of a simulated cluster share.
+///
+/// Events run one at a time in timestamp order, so a run is reproducible from its seed.
 package final class SimulatedWorld: Sendable {
   private struct Event: Sendable {
     var host: SimulatedHost
     var work: @Sendable () -> Void
   }
 
-  /// What costs a real host a system call or two.
+  /// An operation that is counted because it costs a real host one or two system calls.
   package enum CostKind: Int, Sendable, CaseIterable {
     /// A message to a peer.
     case message
-    /// Work for another thread: a loop, or a lane.
+    /// Work that is submitted to an event loop or a lane.
     case handOff
-    /// Work for later.
+    /// Work that is scheduled for a later time.
     case timer
   }
 
   private struct State {
     var events = EventQueue<Event>()
-    /// How many there were of each.
+    /// The number of operations so far, indexed by `CostKind.rawValue`.
     var errands = [Int](repeating: 0, count: CostKind.allCases.count)
     var now: UInt64 = 0
     var random: SplitMix64
-    /// Whose loop it is that works now.
+    /// The host whose event is running.
     var loop: ObjectIdentifier?
-    /// Those that hear nobody, and are heard by nobody.
+    /// The nodes that are partitioned from all other nodes.
     var isolated: Set<NodeID> = []
     var hosts: [NodeID: SimulatedHost] = [:]
   }
@@ -40,10 +39,10 @@ package final class SimulatedWorld: Sendable {
 
   package init(seed: UInt64) { state = Mutex(State(random: SplitMix64(seed: seed))) }
 
-  /// In nanoseconds.
+  /// The simulated time in nanoseconds.
   package var now: UInt64 { state.withLock { $0.now } }
-  /// How many there were.
-  package func count(of errand: CostKind) -> Int { state.withLock { $0.errands[errand.rawValue] } }
+  /// Returns the number of operations of this kind that have been scheduled.
+  package func count(of kind: CostKind) -> Int { state.withLock { $0.errands[kind.rawValue] } }
   func draw() -> UInt64 { state.withLock { $0.random.next() } }
   func isWorking(_ host: SimulatedHost) -> Bool {
     state.withLock { $0.loop == ObjectIdentifier(host) }
@@ -57,7 +56,7 @@ package final class SimulatedWorld: Sendable {
 
   static func id(at address: PeerAddress) -> NodeID {
     guard let id = NodeID(address.host.trimmingPrefix("node")) else {
-      preconditionFailure("nobody is at \(address)")
+      preconditionFailure("\(address) is not the address of a simulated node")
     }
     return id
   }
@@ -67,7 +66,7 @@ package final class SimulatedWorld: Sendable {
   func isolate(_ id: NodeID) { state.withLock { _ = $0.isolated.insert(id) } }
   func heal() { state.withLock { $0.isolated = [] } }
 
-  /// The host of a node that another one can reach now.
+  /// Returns the host of node `id`, or nil if it is down or partitioned from `other`.
   func reach(_ id: NodeID, from other: NodeID) -> SimulatedHost? {
     state.withLock { state in
       guard state.isolated.isDisjoint(with: [id, other]), let host = state.hosts[id], host.isUp
@@ -78,44 +77,45 @@ package final class SimulatedWorld: Sendable {
 
   // MARK: Events
 
-  /// Has something done on a host's loop.
+  /// Schedules work on a host's event loop.
   func add(
-    _ host: SimulatedHost, at time: UInt64, as errand: CostKind? = nil,
+    _ host: SimulatedHost, at time: UInt64, as kind: CostKind? = nil,
     _ work: @escaping @Sendable () -> Void
   ) {
     state.withLock { state in
-      if let errand { state.errands[errand.rawValue] += 1 }
+      if let kind { state.errands[kind.rawValue] += 1 }
       state.events.add(Event(host: host, work: work), at: max(time, state.now))
     }
   }
 
-  /// Does at once whatever is still to happen on a host that is over: somebody may wait for it.
+  /// Immediately runs all remaining events of a stopped host, so that its pending requests
+  /// complete.
   func finish(_ host: SimulatedHost) {
     while true {
-      let own = state.withLock { state in
-        var (own, others): ([Event], [(UInt64, Event)]) = ([], [])
+      let hostEvents = state.withLock { state in
+        var (hostEvents, otherEvents): ([Event], [(UInt64, Event)]) = ([], [])
         while let (time, event) = state.events.removeFirst() {
-          if event.host === host { own.append(event) } else { others.append((time, event)) }
+          if event.host === host { hostEvents.append(event) } else { otherEvents.append((time, event)) }
         }
-        for (time, event) in others { state.events.add(event, at: time) }
+        for (time, event) in otherEvents { state.events.add(event, at: time) }
         state.loop = ObjectIdentifier(host)
-        return own
+        return hostEvents
       }
-      for event in own { event.work() }
+      for event in hostEvents { event.work() }
       state.withLock { $0.loop = nil }
-      if own.isEmpty { return }
+      if hostEvents.isEmpty { return }
     }
   }
 
-  /// Does the next thing that happens until then.
+  /// Runs the next event that is due at or before `deadline`.
   ///
-  /// - Returns: false if there is none; it is that time then.
-  package func step(until end: UInt64) -> Bool {
+  /// - Returns: False if there is no such event, in which case the clock advances to `deadline`.
+  package func step(until deadline: UInt64) -> Bool {
     let event = state.withLock { state -> Event? in
-      guard let next = state.events.nextTime, next <= end,
+      guard let next = state.events.nextTime, next <= deadline,
         let (time, event) = state.events.removeFirst()
       else {
-        state.now = max(state.now, end)
+        state.now = max(state.now, deadline)
         return nil
       }
       state.now = time

@@ -1,8 +1,3 @@
-// TestCluster: a group of nodes in a test, with the code of production: only time, network and disks are simulated.
-//
-// What must always hold: nothing happens while the test does not let time pass; the same seed and the same calls lead
-// to the same history.
-
 public import LogBuffers
 public import LogFormat
 import LogStorage
@@ -12,14 +7,20 @@ public import RaftLog
 public import RaftNode
 import SimulatedIO
 
-/// Tests a state machine, and what a program makes of errors, in milliseconds and without a sleep:
+/// A simulated cluster for testing a state machine and an application's error handling.
 ///
-///     let group = try TestCluster(seed: 7) { _ in Counter() }
-///     #expect(try group.perform(Bytes("up")) == 1)
-///     group.kill(try group.leader())
-///     #expect(try group.perform(Bytes("up")) == 2)
+/// The nodes run the production code with a simulated clock, network and disks, so a test of a
+/// failover takes milliseconds and never sleeps.
 ///
-/// It belongs to one test at a time.
+///     let cluster = try TestCluster(seed: 7) { _ in Counter() }
+///     #expect(try cluster.perform(Bytes("up")) == 1)
+///     cluster.kill(try cluster.leader())
+///     #expect(try cluster.perform(Bytes("up")) == 2)
+///
+/// The nodes make progress only during `advance`, `perform`, `read`, `leader` and `run`. Unless the
+/// test uses `run`, the same seed and the same calls reproduce the same execution.
+///
+/// This class is not thread-safe. Create a separate cluster for each test.
 public final class TestCluster<Machine: StateMachine> {
   private struct Member {
     var disk: SimulatedDisk
@@ -34,17 +35,21 @@ public final class TestCluster<Machine: StateMachine> {
   private let makeMachine: (NodeID) throws -> sending Machine
   private var members: [NodeID: Member] = [:]
 
-  /// How long anything may take before it counts as failed.
+  /// The simulated time after which an operation fails.
   private static var patience: Duration { .seconds(60) }
-  /// In nanoseconds: what passes at a time where nothing happens.
+  /// The most that `run` advances the clock before it yields, in nanoseconds.
   private static var moment: UInt64 { 1_000_000 }
 
+  /// Creates a cluster and starts its nodes with empty disks.
+  ///
   /// - Parameters:
-  ///   - nodes: how many there are; they are numbered from 1.
-  ///   - seed: the same one gives the same history.
-  ///   - options: the defaults keep files small, for disks that lie in memory.
+  ///   - nodes: The number of initial members, at least 1. Their IDs start at 1.
+  ///   - seed: The seed for all randomness, such as election timeouts and disk latencies.
+  ///   - options: The options of every node. The default uses small files, because the disks are
+  ///     held in memory.
   ///   - leaderTimeout: The `ReplicatedLogOptions.leaderTimeout` of every node, in simulated time.
-  ///   - machine: makes the state machine of a node, also when that starts again.
+  ///   - machine: Creates a node's state machine each time the node starts.
+  /// - Throws: `NodeError` or `LogError` if the options are invalid, or an error from `machine`.
   public init(
     nodes: Int = 3, seed: UInt64 = 1, options: NodeOptions = .small,
     leaderTimeout: Duration = ReplicatedLogOptions.defaultLeaderTimeout,
@@ -59,88 +64,106 @@ public final class TestCluster<Machine: StateMachine> {
   }
 
   private func start(_ id: NodeID, on disk: SimulatedDisk) throws {
-    let isFounder = founders.contains { $0.id == id }
-    var settings = ReplicatedLogOptions(
-      id: id, path: "node\(id)", peers: isFounder ? founders : [SimulatedWorld.address(of: id)],
+    let isInitialMember = founders.contains { $0.id == id }
+    var options = ReplicatedLogOptions(
+      id: id, path: "node\(id)", peers: isInitialMember ? founders : [SimulatedWorld.address(of: id)],
       logger: Logger(label: "raftlog") { _ in SwiftLogNoOpLogHandler() })
-    if !isFounder { settings.join = nodes.filter { $0 != id }.map(SimulatedWorld.address) }
-    settings.node = options
-    settings.leaderTimeout = leaderTimeout
+    if !isInitialMember { options.join = nodes.filter { $0 != id }.map(SimulatedWorld.address) }
+    options.node = self.options
+    options.leaderTimeout = leaderTimeout
     let host = SimulatedHost(id, in: world)
-    let log = try ReplicatedLog(settings, machine: try makeMachine(id), in: disk) { host }
+    let log = try ReplicatedLog(options, machine: try makeMachine(id), in: disk) { host }
     members[id] = Member(disk: disk, host: host, log: log)
     log.begin()
   }
 
-  /// A node. What is asked of it is answered while time passes.
+  /// The log of a node. Await its methods inside `run`, because they need simulated time to pass.
+  ///
+  /// Restarting a node replaces its log with a new instance.
+  ///
+  /// - Precondition: `nodes` contains `id`.
   public subscript(id: NodeID) -> ReplicatedLog<Machine> { member(id).log }
 
-  /// Where a node lives, for whoever is to live there, too.
+  /// Returns a node's host, so that a server can share its event loop.
   package func host(of node: NodeID) -> any NodeHost { member(node).host }
 
   private func member(_ id: NodeID) -> Member {
-    guard let member = members[id] else { preconditionFailure("there is no node \(id)") }
+    guard let member = members[id] else { preconditionFailure("node \(id) does not exist") }
     return member
   }
 
-  /// All that were started, members or not.
+  /// The sorted IDs of all nodes that were ever started, including stopped nodes and non-members.
   public var nodes: [NodeID] { members.keys.sorted() }
 
-  /// Where a node is reached, as those need to know that add it.
+  /// Returns the simulated address of a node, for use with `ReplicatedLog.add`.
   public func address(of node: NodeID) -> PeerAddress { SimulatedWorld.address(of: node) }
 
   // MARK: Time
 
-  /// Time since the beginning of the test.
+  /// The simulated time since the cluster was created.
   public var now: Duration { .nanoseconds(Int64(world.now)) }
 
-  /// Lets time pass.
-  public func advance(by time: Duration) {
-    let end = world.now + UInt64(time / .nanoseconds(1))
-    while world.step(until: end) {}
+  /// Advances the simulated clock, and runs all events that become due.
+  public func advance(by duration: Duration) {
+    let deadline = world.now + UInt64(duration / .nanoseconds(1))
+    while world.step(until: deadline) {}
   }
 
-  /// Lets time pass until there is an answer.
+  /// Sends a request and runs the simulation until the request completes or times out.
   private func wait<Value: Sendable>(
-    _ ask: (@escaping @Sendable (Result<Value, ReplicatedLogError>) -> Void) -> Void
+    _ request: (@escaping @Sendable (Result<Value, ReplicatedLogError>) -> Void) -> Void
   ) throws(ReplicatedLogError) -> Value {
-    let answer = Answer<Value, ReplicatedLogError>()
-    ask { answer.give($0) }
-    let end = world.now + UInt64(Self.patience / .nanoseconds(1))
-    while answer.result == nil, world.step(until: end) {}
+    let box = Answer<Value, ReplicatedLogError>()
+    request { box.give($0) }
+    let deadline = world.now + UInt64(Self.patience / .nanoseconds(1))
+    while box.result == nil, world.step(until: deadline) {}
     // A request without a reply is still pending, and may take effect later.
-    guard let result = answer.result else {
+    guard let result = box.result else {
       throw ReplicatedLogError(.unknownOutcome, late.message)
     }
     return try result.get()
   }
 
-  /// Says who is no more, and why: that is mostly the reason.
+  /// The error for a timeout. It lists the failed nodes, because they are the usual cause.
   private var late: ReplicatedLogError {
-    let ends = members.sorted { $0.key < $1.key }.compactMap { id, member -> String? in
+    let failures = members.sorted { $0.key < $1.key }.compactMap { id, member -> String? in
       guard case .failure(let error)? = member.log.outcome else { return nil }
-      return "node \(id) has ended: \(error)"
+      return "node \(id) failed: \(error)"
     }
     return ReplicatedLogError(
       .notLeader,
-      "a minute has passed without an answer: "
-        + (ends.isEmpty ? "see who is up, and who hears whom" : ends.joined(separator: "; ")))
+      "timed out after 60 seconds of simulated time: "
+        + (failures.isEmpty
+          ? "check that a majority of the nodes is running and connected"
+          : failures.joined(separator: "; ")))
   }
 
   // MARK: Clients
 
-  /// Appends a command and has it applied. What nobody took is tried again, for a minute.
+  /// Appends a command and runs the simulation until the node has applied it.
+  ///
+  /// A command that is rejected with `notLeader` is retried for 60 seconds of simulated time.
   ///
   /// - Parameters:
-  ///   - command: the entry's payload.
-  ///   - node: whom to ask; nil for whoever leads, once somebody does.
+  ///   - command: The payload of the entry.
+  ///   - node: The node that receives the command, or `nil` to wait for a leader and use it.
+  /// - Returns: The state machine's output.
+  /// - Throws: The errors of `ReplicatedLog.perform`, or `unknownOutcome` if the node does not
+  ///   reply in time.
   public func perform(
     _ command: Bytes, on node: NodeID? = nil
   ) throws(ReplicatedLogError) -> Machine.Output {
     try patiently(node) { log, reply in log.perform(command, reply) }
   }
 
-  /// Reads the state with everything in it that was done before (ReadIndex).
+  /// Performs a linearizable read, with the same retries as `perform`.
+  ///
+  /// - Parameters:
+  ///   - node: The node to read from, or `nil` to wait for a leader and use it.
+  ///   - body: Extracts a value from the state machine.
+  /// - Returns: The result of `body`.
+  /// - Throws: The errors of `ReplicatedLog.read`, or `unknownOutcome` if the node does not reply
+  ///   in time.
   public func read<Value: Sendable>(
     on node: NodeID? = nil, _ body: @escaping @Sendable (Machine) -> Value
   ) throws(ReplicatedLogError) -> Value {
@@ -149,15 +172,15 @@ public final class TestCluster<Machine: StateMachine> {
 
   private func patiently<Value: Sendable>(
     _ node: NodeID?,
-    _ ask: (ReplicatedLog<Machine>, @escaping @Sendable (Result<Value, ReplicatedLogError>) -> Void)
+    _ request: (ReplicatedLog<Machine>, @escaping @Sendable (Result<Value, ReplicatedLogError>) -> Void)
       -> Void
   ) throws(ReplicatedLogError) -> Value {
-    let end = now + Self.patience
+    let deadline = now + Self.patience
     while true {
       let log = try log(of: node)
       do {
-        return try wait { ask(log, $0) }
-      } catch  where error.code == .notLeader && now < end {
+        return try wait { request(log, $0) }
+      } catch  where error.code == .notLeader && now < deadline {
         advance(by: .milliseconds(10))
       }
     }
@@ -168,10 +191,13 @@ public final class TestCluster<Machine: StateMachine> {
     return member(try leader()).log
   }
 
-  /// Whoever leads a majority, once somebody does.
+  /// Runs the simulation until a leader has committed its entire log and can reach a majority.
+  ///
+  /// - Returns: The ID of the leader.
+  /// - Throws: `notLeader` if there is no such leader after 60 seconds of simulated time.
   public func leader() throws(ReplicatedLogError) -> NodeID {
-    let end = now + Self.patience
-    while now < end {
+    let deadline = now + Self.patience
+    while now < deadline {
       for id in nodes where isUp(id) {
         let log = member(id).log
         let isLeader: Bool? = try? wait { reply in
@@ -184,74 +210,90 @@ public final class TestCluster<Machine: StateMachine> {
     throw late
   }
 
-  /// Only one that is still followed can read.
+  /// Detects a deposed leader, which cannot confirm a linearizable read with a majority.
   private func isFollowed(_ log: ReplicatedLog<Machine>) -> Bool {
-    let answer: Bool? = try? wait { reply in log.read { reply($0.map { _ in true }) } }
-    return answer != nil
+    let result: Bool? = try? wait { reply in log.read { reply($0.map { _ in true }) } }
+    return result != nil
   }
 
-  /// Runs code that waits for nodes, and lets time pass meanwhile. Tasks have an order of their own: such a test is
-  /// quick, and not the same each time.
+  /// Runs asynchronous code while advancing the simulation, without a timeout.
+  ///
+  ///     let log = cluster[try cluster.leader()]
+  ///     let index = try await cluster.run { try await log.takeSnapshot() }
+  ///
+  /// The seed does not control task scheduling, so a test that uses this method is not
+  /// deterministic.
+  ///
+  /// - Parameter body: The code to run in a new task.
+  /// - Returns: The result of `body`.
+  /// - Throws: The error that `body` throws.
   public func run<Value: Sendable>(
     _ body: @escaping @Sendable () async throws -> Value
   ) async throws -> Value {
-    let answer = Answer<Value, any Error>()
+    let box = Answer<Value, any Error>()
     Task {
-      do { answer.give(.success(try await body())) } catch { answer.give(.failure(error)) }
+      do { box.give(.success(try await body())) } catch { box.give(.failure(error)) }
     }
     while true {
-      if let result = answer.result { return try result.get() }
+      if let result = box.result { return try result.get() }
       _ = world.step(until: world.now + Self.moment)
       await Task.yield()
     }
   }
 
-  /// Starts a node with an empty disk that is to join the group: it takes part once a member has added it.
+  /// Starts a new node with an empty disk. Call `ReplicatedLog.add` on the leader to make it a
+  /// member.
+  ///
+  /// - Precondition: `nodes` does not contain `node`.
   public func join(_ node: NodeID) throws {
-    precondition(members[node] == nil, "there is a node \(node) already")
+    precondition(members[node] == nil, "node \(node) already exists")
     try start(node, on: SimulatedDisk())
   }
 
-  // MARK: Mishaps
+  // MARK: Fault injection
 
-  /// Ends a node as a crash of its process does. Whoever waits for it hears that nobody knows.
+  /// Simulates a crash of a node's process. Completed writes survive, even if they were not synced.
+  ///
+  /// All pending requests on the node fail. Appends that were in flight fail with `unknownOutcome`.
   public func kill(_ node: NodeID) {
     let member = member(node)
     guard member.host.isUp else { return }
-    // What was on its way to the disk does not get there.
+    // Copy the disk first, so that writes still in flight do not reach the copy.
     members[node]!.disk = member.disk.afterProcessCrash()
     member.log.abandon()
     world.finish(member.host)
     member.host.kill()
   }
 
-  /// Ends a node as a loss of power does: what was not synced is gone.
+  /// Simulates a power failure, which kills the node and discards its unsynced data.
   public func cutPower(of node: NodeID) {
     kill(node)
     members[node]!.disk = member(node).disk.afterPowerLoss()
   }
 
-  /// Starts a node that was ended.
+  /// Restarts a stopped node from its disk, with a new state machine.
+  ///
+  /// - Precondition: The node is not running.
   public func restart(_ node: NodeID) throws {
-    precondition(!isUp(node), "node \(node) runs")
+    precondition(!isUp(node), "node \(node) is still running")
     kill(node)
     try start(node, on: member(node).disk.afterProcessCrash())
   }
 
-  /// False once it was ended, or has ended by itself.
+  /// Returns `false` if the node was killed, was stopped or has failed.
   public func isUp(_ node: NodeID) -> Bool {
     member(node).host.isUp && member(node).log.outcome == nil
   }
 
-  /// Nobody hears this node any more, and it hears nobody.
+  /// Partitions a node from all other nodes, in both directions, until `heal()` is called.
   public func isolate(_ node: NodeID) { world.isolate(node) }
 
-  /// Everybody hears everybody.
+  /// Removes all network partitions.
   public func heal() { world.heal() }
 }
 
 extension NodeOptions {
-  /// What production has, with files of a few kilobytes.
+  /// The default options, but with 64 KiB segments and a 16 KiB reserve to suit in-memory disks.
   public static var small: NodeOptions {
     var options = NodeOptions()
     options.engine.segmentBytes = 64 << 10

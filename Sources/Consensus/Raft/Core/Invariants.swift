@@ -54,14 +54,14 @@ extension RaftCore {
         "compacted <= snapshot <= applied <= commit <= last, but these are \(order)")
     }
     if log.applied > log.durable {
-      throw InvariantViolation("applied \(log.applied), of which \(log.durable) durable")
+      throw InvariantViolation("applied index \(log.applied) exceeds durable index \(log.durable)")
     }
     if log.durable > log.last.index {
       throw InvariantViolation("durable \(log.durable) is after the last entry \(log.last)")
     }
     if log.tail.lastIndex != log.last.index {
       throw InvariantViolation(
-        "sizes are known up to \(log.tail.lastIndex), and the log ends at \(log.last)")
+        "entry sizes are tracked up to \(log.tail.lastIndex), but the log ends at \(log.last)")
     }
   }
 
@@ -111,7 +111,7 @@ extension RaftCore {
 
   private func checkLeadership(_ leader: borrowing Leader) throws(InvariantViolation) {
     if leader.term != server.term {
-      throw InvariantViolation("a leader of term \(leader.term) in \(server.term)")
+      throw InvariantViolation("the leader of term \(leader.term) is in term \(server.term)")
     }
     if leader.uncommittedBytes < 0 {
       throw InvariantViolation("the uncommitted byte count is negative")
@@ -122,7 +122,7 @@ extension RaftCore {
 
   private func checkConfiguration(_ leader: borrowing Leader) throws(InvariantViolation) {
     let entries = server.log.configurations.entries
-    // Before that it does not know how much of its log was committed long ago.
+    // A leader's commit index may be stale until it has committed an entry in its own term.
     if leader.hasCommittedInTerm(server), entries.count > 1,
       entries[entries.count - 2].index > server.log.commit
     {

@@ -1,5 +1,6 @@
 /// The reason why ``RaftOptions/validate()`` rejected a set of options.
 public struct RaftOptionsError: Error, Hashable, Sendable, CustomStringConvertible {
+  /// A category of invalid option.
   public enum Code: Hashable, Sendable {
     /// A value is below its fixed minimum.
     case outOfRange
@@ -7,6 +8,7 @@ public struct RaftOptionsError: Error, Hashable, Sendable, CustomStringConvertib
     case conflict
   }
 
+  /// The category of the error.
   public let code: Code
   /// The name of the invalid property of ``RaftOptions``.
   public let option: String
@@ -19,5 +21,6 @@ public struct RaftOptionsError: Error, Hashable, Sendable, CustomStringConvertib
     self.message = message
   }
 
+  /// The same text as `message`.
   public var description: String { message }
 }

@@ -74,35 +74,36 @@ extension RecoveredState {
     let compacted = terms.firstIndex - 1
     if compacted > snapshot?.position.index ?? 0 {
       throw InvariantViolation(
-        "the log begins at \(terms.firstIndex), and no snapshot holds what came before")
+        "the log starts at index \(terms.firstIndex), but no snapshot covers the earlier entries")
     }
     if applied < compacted {
       throw InvariantViolation(
-        "the state machine has entry \(applied), and the log begins at \(terms.firstIndex)")
+        "the applied index is \(applied), but the log starts at index \(terms.firstIndex)")
     }
     if let snapshot, snapshot.position.index > applied {
       throw InvariantViolation(
-        "there is a snapshot of \(snapshot.position.index), and the state machine has \(applied)")
+        "snapshot index \(snapshot.position.index) exceeds applied index \(applied)")
     }
     if let position = snapshot?.position, let term = terms.term(at: position.index),
       term != position.term
     {
       throw InvariantViolation(
-        "there is a snapshot of \(position), and the log has term \(term) there")
+        "the snapshot ends at \(position), but the log has term \(term) at that index")
     }
     if let snapshot, snapshot.bytes < 1 { throw InvariantViolation("the snapshot file is empty") }
     if base.index > compacted {
       throw InvariantViolation(
-        "the configuration before the log's first entry stands at \(base.index)")
+        "the base configuration at index \(base.index) does not precede the log's first entry")
     }
     let indices = [base.index] + configurations.map(\.index)
     let isOrdered = zip(indices, indices.dropFirst()).allSatisfy { $0 < $1 }
     guard isOrdered, indices.last! <= terms.lastIndex else {
-      throw InvariantViolation("configurations at \(indices) in a log up to \(terms.lastIndex)")
+      throw InvariantViolation(
+        "configuration indices \(indices) are out of order or exceed last index \(terms.lastIndex)")
     }
     if hardState.term < terms.lastTerm {
       throw InvariantViolation(
-        "term \(hardState.term) is stored, and the log has entries of term \(terms.lastTerm)")
+        "the stored term is \(hardState.term), but the log has entries of term \(terms.lastTerm)")
     }
   }
 }

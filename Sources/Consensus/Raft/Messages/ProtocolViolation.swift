@@ -1,5 +1,6 @@
 /// Describes a message that no correct peer would send.
 public struct ProtocolViolation: Error, Hashable, Sendable, CustomStringConvertible {
+  /// A rule of the protocol that a message can violate.
   public enum Code: Hashable, Sendable {
     /// The sender's ID is 0 or equal to the recipient's.
     case invalidSender
@@ -15,6 +16,7 @@ public struct ProtocolViolation: Error, Hashable, Sendable, CustomStringConverti
     case conflictingBoots
   }
 
+  /// The rule that was violated.
   public let code: Code
   /// A human-readable explanation.
   public let message: String
@@ -24,5 +26,6 @@ public struct ProtocolViolation: Error, Hashable, Sendable, CustomStringConverti
     self.message = message
   }
 
+  /// The same text as `message`.
   public var description: String { message }
 }

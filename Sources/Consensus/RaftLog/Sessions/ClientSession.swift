@@ -23,28 +23,31 @@ where Base.Output: StorableOutput {
   ///
   /// - Parameters:
   ///   - command: The command for the wrapped state machine.
-  ///   - patience: How long to keep retrying. The last attempt may wait for a leader for up to
+  ///   - timeout: How long to keep retrying. The last attempt may wait for a leader for up to
   ///     `ReplicatedLogOptions.leaderTimeout` beyond that.
-  /// - Throws: `sessionExpired` if the session was evicted. `unknownOutcome` if the time ran out
+  /// - Returns: The wrapped state machine's output.
+  /// - Throws: `sessionExpired` if the session was evicted. `unknownOutcome` if the timeout expired
   ///   and the command may have been applied; call `repeat` to obtain its output.
   public mutating func perform(
     _ command: Bytes, patience: Duration = .seconds(30)
   ) async throws(ReplicatedLogError) -> Base.Output {
     number += 1
     self.command = command
-    return try await `repeat`(patience: patience)
+    return try await `repeat`(timeout: patience)
   }
 
   /// Sends the last command again. It is applied only if it has not been applied before.
   ///
-  /// - Parameter patience: How long to keep retrying, as for `perform`.
+  /// - Parameter timeout: How long to keep retrying, as for `perform`.
   /// - Returns: The output from the one time that the command was applied.
+  /// - Throws: The errors of `perform`.
+  /// - Precondition: `perform` has been called on this session.
   public func `repeat`(
-    patience: Duration = .seconds(30)
+    timeout: Duration = .seconds(30)
   ) async throws(ReplicatedLogError) -> Base.Output {
     precondition(number > 0, "the session has no command to repeat")
     let entry = SessionEntry.request(session: id, number: number, command)
-    guard case .done(let output) = try await log.performWithRetries(entry, patience) else {
+    guard case .done(let output) = try await log.performWithRetries(entry, timeout) else {
       throw .sessionExpired(id)
     }
     return output
@@ -52,9 +55,14 @@ where Base.Output: StorableOutput {
 }
 
 extension ReplicatedLog {
-  /// Opens a client session, retrying for up to `patience`.
+  /// Opens a client session.
   ///
   /// If there are too many sessions, the least recently used ones expire.
+  ///
+  /// - Parameter timeout: How long to keep retrying while the cluster is unavailable or overloaded.
+  /// - Returns: A session that sends its commands through this node.
+  /// - Throws: `unknownOutcome`, `notLeader` or `overloaded` if the timeout expires. It is safe to
+  ///   call this method again.
   public func openSession<Base>(
     patience: Duration = .seconds(30)
   ) async throws(ReplicatedLogError) -> ClientSession<Base> where Machine == SessionMachine<Base> {
@@ -66,10 +74,10 @@ extension ReplicatedLog {
   }
 
   fileprivate func performWithRetries<Base>(
-    _ entry: SessionEntry, _ patience: Duration
+    _ entry: SessionEntry, _ timeout: Duration
   ) async throws(ReplicatedLogError) -> SessionMachine<Base>.Output
   where Machine == SessionMachine<Base> {
-    let (end, encoded) = (ContinuousClock.now + patience, entry.encoded)
+    let (deadline, encoded) = (ContinuousClock.now + timeout, entry.encoded)
     // Once an attempt may have been committed, a later rejection does not prove failure.
     var mayBeCommitted = false
     while true {
@@ -79,7 +87,7 @@ extension ReplicatedLog {
         let isUnknown = error.code == .unknownOutcome || error.code == .unknownOutput
         mayBeCommitted = mayBeCommitted || isUnknown
         let isRetryable = isUnknown || error.code == .notLeader || error.code == .overloaded
-        guard isRetryable, ContinuousClock.now < end else {
+        guard isRetryable, ContinuousClock.now < deadline else {
           throw mayBeCommitted ? .unknownOutcome : error
         }
       }

@@ -49,6 +49,7 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
     self.base = base
   }
 
+  /// Opens a session, or passes a command to the wrapped state machine unless it is a duplicate.
   public mutating func apply(_ entry: CommittedEntry) throws -> Output {
     switch SessionEntry(entry.payload) {
     case nil: return .done(try base.apply(entry))
@@ -69,26 +70,31 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
     }
   }
 
+  /// Forwards the call to the wrapped state machine.
   public mutating func didApplyBatch(at index: LogIndex) throws {
     try base.didApplyBatch(at: index)
   }
+  /// Whether the wrapped state machine allows automatic snapshots.
   public var allowsAutomaticSnapshots: Bool { base.allowsAutomaticSnapshots }
+  /// The wrapped state machine's snapshot policy.
   public static var snapshots: SnapshotPolicy { Base.snapshots }
 
+  /// Captures the session table, followed by the wrapped state machine's state.
   public func capture() throws -> StateCapture {
     let (sessions, base) = (sessions, try base.capture())
     return { state in
-      try sessions.encode(replies: \.stored) { part throws in try state.write(record: part) }
+      try sessions.encode(replies: \.stored) { chunk throws in try state.write(record: chunk) }
       try state.write(record: Bytes())
       try base(&state)
     }
   }
 
+  /// Restores the session table and the wrapped state machine.
   public mutating func restore(_ state: inout StateReader) throws {
     var restored = SessionTable<Base.Output>()
     // An empty record terminates the session table.
-    while let part = try state.record(), !part.isEmpty {
-      try restored.load(part.span) { bytes throws(FormatError) in
+    while let chunk = try state.record(), !chunk.isEmpty {
+      try restored.load(chunk.span) { bytes throws(FormatError) in
         do {
           return try Base.Output(stored: Bytes(copying: bytes))
         } catch {
@@ -141,13 +147,17 @@ enum SessionEntry {
 }
 
 extension Bytes: StorableOutput {
+  /// The bytes, unchanged.
   public var stored: Bytes { self }
+  /// Uses the stored bytes unchanged.
   public init(stored: Bytes) { self = stored }
 }
 
 extension Int: StorableOutput {
+  /// The value as decimal text.
   public var stored: Bytes { Bytes("\(self)") }
 
+  /// Parses decimal text, and throws `StateError` if it is not an integer.
   public init(stored: Bytes) throws {
     guard let value = Int(stored.text) else {
       throw StateError(description: "the stored output is not an integer")
@@ -157,6 +167,8 @@ extension Int: StorableOutput {
 }
 
 extension String: StorableOutput {
+  /// The string as UTF-8.
   public var stored: Bytes { Bytes(self) }
+  /// Decodes the stored bytes as UTF-8.
   public init(stored: Bytes) { self = stored.text }
 }

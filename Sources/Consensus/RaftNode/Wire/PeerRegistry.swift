@@ -1,64 +1,62 @@
-// PeerRegistry: whom a node listens to: what it knows of its peers' directories, and of their lives.
-//
-// What must always hold: whoever is refused gets to know why, and what to do. A directory that was copied
-// or restored from a backup has another past than the one that was met: it may have acknowledged what it
-// does not have any more, and is not listened to.
-
 package import LogFormat
 
+/// Validates handshakes against the boots that this node has seen from each peer.
+///
+/// A data directory that was copied or restored from a backup has a different boot history. Such a
+/// peer is rejected, because it may have lost entries that it acknowledged.
 package struct PeerRegistry: Sendable {
   private struct KnownPeer {
     var id: NodeID
     var incarnation: UID
     var boot: Boot
-    /// The latest term in which it spoke.
+    /// The highest term received from the peer.
     var term: Term = 0
   }
 
-  /// One a directory, the one that was met last at the end.
+  /// One record per incarnation, ordered from the oldest handshake to the newest.
   private var met: [KnownPeer] = []
-  /// Whoever can connect can make up directories: the oldest are forgotten.
+  /// Bounds memory, because any peer that can connect can invent incarnations.
   private static let metMax = 1024
 
   package init() {}
 
   /// Validates a peer's handshake against this node's identity, and records the peer's boot.
   package mutating func meet(_ hello: Hello, own: PeerIdentity) throws(HandshakeError) {
-    let other = hello.identity
+    let peer = hello.identity
     guard hello.versions.overlaps(Hello.supportedVersions) else {
       throw .unsupportedVersions(hello.versions)
     }
-    guard other.id != own.id else { throw .duplicateID(other.id) }
-    if own.isBootstrapped, other.isBootstrapped, own.group != other.group {
-      throw .groupMismatch(peer: other.group!, local: own.group!)
+    guard peer.id != own.id else { throw .duplicateID(peer.id) }
+    if own.isBootstrapped, peer.isBootstrapped, own.group != peer.group {
+      throw .groupMismatch(peer: peer.group!, local: own.group!)
     }
-    try meet(hello.boots, of: other)
+    try meet(hello.boots, of: peer)
   }
 
-  private mutating func meet(_ boots: [Boot], of other: PeerIdentity) throws(HandshakeError) {
+  private mutating func meet(_ boots: [Boot], of peer: PeerIdentity) throws(HandshakeError) {
     guard let boot = boots.last else { return }
-    guard let i = met.firstIndex(where: { $0.incarnation == other.incarnation }) else {
-      met.append(KnownPeer(id: other.id, incarnation: other.incarnation, boot: boot))
+    guard let i = met.firstIndex(where: { $0.incarnation == peer.incarnation }) else {
+      met.append(KnownPeer(id: peer.id, incarnation: peer.incarnation, boot: boot))
       if met.count > Self.metMax { met.removeFirst() }
       return
     }
-    let known = met[i].boot
-    // One that is older than the list goes back may be behind it.
-    guard boots.contains(known) || known.counter < boots[0].counter else {
-      throw .divergedBootHistory(lastSeen: known)
+    let lastSeen = met[i].boot
+    // A handshake lists only recent boots, so a boot that predates them cannot be checked.
+    guard boots.contains(lastSeen) || lastSeen.counter < boots[0].counter else {
+      throw .divergedBootHistory(lastSeen: lastSeen)
     }
-    var acquaintance = met.remove(at: i)
-    acquaintance.boot = boot
-    met.append(acquaintance)
+    var record = met.remove(at: i)
+    record.boot = boot
+    met.append(record)
   }
 
-  /// A directory speaks in this term: it is on its disk.
+  /// Records a term that a peer has sent, and must therefore have persisted.
   package mutating func hear(_ term: Term, from incarnation: UID) {
     guard let i = met.lastIndex(where: { $0.incarnation == incarnation }) else { return }
     met[i].term = max(met[i].term, term)
   }
 
-  /// The latest term in which a directory has spoken; 0 if it never did.
+  /// Returns the highest term received from an incarnation, or 0 if none is recorded.
   package func heard(from incarnation: UID) -> Term {
     met.last { $0.incarnation == incarnation }?.term ?? 0
   }

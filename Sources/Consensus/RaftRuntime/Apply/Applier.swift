@@ -1,46 +1,49 @@
-// Applier: a state machine on its thread, and who waits for it.
-//
-// What must always hold: everything in here happens on the machine's lane; entries are applied once each, in order;
-// whoever waits gets one answer; a machine that failed is not looked at again: nobody knows what it has.
-
 import LogBuffers
 package import LogFormat
 package import LogStorage
 import Raft
 package import RaftNode
 
-/// What a node does with its state machine, whatever that is; on its lane.
+/// An `Applier` whose state machine type is erased. Call it only on the state machine's lane.
 package protocol AnyApplier: AnyObject, Sendable {
-  /// Begins with what the machine has by itself, or with the snapshot if that is further.
+  /// Restores the snapshot at startup, if it is newer than the state machine's own state.
   ///
-  /// - Returns: the last entry that it has.
+  /// - Returns: The index of the last applied entry.
   func open(_ snapshot: SnapshotFile?) throws -> LogIndex
-  /// - Returns: the last entry that it has now.
+  /// Applies the entries that have not been applied yet, and returns the new applied index.
   func apply(_ batches: [StoredBatch]) throws -> LogIndex
   func restore(_ snapshot: SnapshotFile) throws
-  /// Entries of this node's users are committed: what do they give? They are told once that is known.
+  /// Registers proposers whose entries are committed, to receive the state machine's output.
   ///
   /// - Parameter proposers: Each must be a `ProposalWaiter<Machine.Output>`. This is not checked.
   @unsafe func expect(_ proposers: [AnyProposalWaiter], since time: Duration)
-  /// Lets somebody look as soon as the machine has everything up to `index`.
+  /// Completes the readers once the entry at `index` has been applied.
   ///
   /// - Parameter readers: Each must be a `ReadWaiter<Machine>`. This is not checked.
   @unsafe func read(_ readers: [AnyReadWaiter], at index: LogIndex, since time: Duration)
-  /// - Parameter hasSentTimeoutNow: somebody wants one, whatever it leaves out.
-  /// - Returns: nil where none is to be taken.
+  /// Captures the state and its applied index for a snapshot.
+  ///
+  /// - Parameter isRequested: True for an explicit request, which the state machine cannot decline.
+  /// - Returns: Nil if the state machine declines an automatic snapshot.
   func capture(isAsked: Bool) throws -> (LogIndex, StateCapture)?
-  /// Who has waited since then for an entry behind `index` waits no longer: it does not come.
+  /// Fails the requests that have waited since `time` or longer for an entry after `index`.
   func giveUp(behind index: LogIndex, since time: Duration)
-  /// The node is over: nobody waits any longer.
+  /// Fails all pending and future requests.
   func end()
 }
 
+/// Owns a state machine, applies committed entries and completes the requests that wait for them.
+///
+/// Invariants:
+/// - All mutable state is confined to the state machine's lane.
+/// - Each entry is applied once, in log order, and each waiter completes exactly once.
+/// - A state machine that throws during a mutation is discarded, because its state is unknown.
 package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Sendable {
-  /// Nil once it has failed.
+  /// Nil once the state machine has failed.
   private var machine: Machine?
   private var applied: LogIndex = 0
   private var proposers: [LogIndex: AnyProposalWaiter] = [:]
-  /// Behind this one nobody waits for what an entry gives.
+  /// The highest index of any registered proposer. Later entries skip the lookup in `proposers`.
   private var lastExpected: LogIndex = 0
   private var readers: [AnyReadWaiter] = []
   private var isOver = false
@@ -55,18 +58,18 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
 
   package func apply(_ batches: [StoredBatch]) throws -> LogIndex {
     try change { machine in
-      let before = applied
+      let previouslyApplied = applied
       for stored in batches {
         var reader = try stored.batch.reader(in: stored.indices)
         while let entry = try reader.next() {
           let index = entry.index
           guard index > applied else { continue }
-          precondition(index == applied + 1, "an entry is missing")
+          precondition(index == applied + 1, "entries must be applied without gaps")
           try apply(entry, to: &machine)
           applied = index
         }
       }
-      if applied > before { try machine.didApplyBatch(at: applied) }
+      if applied > previouslyApplied { try machine.didApplyBatch(at: applied) }
     }
     answerReaders()
     return applied
@@ -78,10 +81,12 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     _ = try machine.apply(entry.committed(isAwaited: false))
   }
 
-  /// Applies an entry if somebody here waits for what it gives, and tells. Apart from the others: on most nodes nobody does,
-  /// and to look up the type of what it gives takes longer than many a command.
+  /// Applies an entry that a local proposer waits for, and passes the output to the proposer.
   ///
-  /// - Returns: false where nobody waits, and nothing was done.
+  /// This is not inlined, because looking up the output's type metadata takes longer than many
+  /// commands, and most nodes have no proposer for the entry.
+  ///
+  /// - Returns: False, without applying the entry, if it has no proposer.
   @inline(never)
   private func applyAwaited(_ entry: Entry, to machine: inout Machine) throws -> Bool {
     guard let proposer = proposers.removeValue(forKey: entry.index) else { return false }
@@ -89,7 +94,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     do {
       output = try machine.apply(entry.committed(isAwaited: true))
     } catch {
-      // It is told when the node has ended, like the others.
+      // Keep the proposer registered, so that `shutdown` fails it.
       proposers[entry.index] = proposer
       throw error
     }
@@ -99,7 +104,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
 
   package func restore(_ snapshot: SnapshotFile) throws {
     let index = snapshot.info.position.index
-    // An entry for which it came could be read after all.
+    // The snapshot may have been sent to replace an unreadable entry that has since been applied.
     guard index > applied else { return }
     try change { machine in
       var state = StateReader(snapshot.stateReader)
@@ -107,7 +112,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
       try machine.didApplyBatch(at: index)
     }
     applied = index
-    // What these entries gave another node knows.
+    // This node skipped the entries in the snapshot, so it never computed their outputs.
     giveUpProposers { $0.index <= applied }
     answerReaders()
   }
@@ -118,19 +123,19 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     return (applied, try machine.capture())
   }
 
-  /// Lets the machine go on; one that throws is gone.
+  /// Mutates the state machine, and discards it if `body` throws.
   private func change(_ body: (inout Machine) throws -> Void) throws {
-    guard var changing = machine.take() else { throw MachineFailed() }
-    try body(&changing)
-    machine = changing
+    guard var current = machine.take() else { throw MachineFailed() }
+    try body(&current)
+    machine = current
   }
 
-  // MARK: Who waits
+  // MARK: Waiters
 
-  @unsafe package func expect(_ awaited: [AnyProposalWaiter], since time: Duration) {
-    for proposer in awaited {
+  @unsafe package func expect(_ waiters: [AnyProposalWaiter], since time: Duration) {
+    for proposer in waiters {
       let index = proposer.index
-      // A node that heard late of its own entry has applied it by now, or ended.
+      // The commit notification may arrive after the entry was applied or the node stopped.
       guard index > applied, !isOver else {
         proposer.fail(.outputUnknown(at: index))
         continue
@@ -142,15 +147,15 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   }
 
   @unsafe package func read(
-    _ awaited: [AnyReadWaiter], at index: LogIndex, since time: Duration
+    _ waiters: [AnyReadWaiter], at index: LogIndex, since time: Duration
   ) {
     guard !isOver, let machine else {
-      for reader in awaited { reader.fail(.stopped) }
+      for reader in waiters { reader.fail(.stopped) }
       return
     }
-    guard index > applied else { return answer(awaited, machine) }
-    for reader in awaited { (reader.index, reader.since) = (index, time) }
-    readers += awaited
+    guard index > applied else { return answer(waiters, machine) }
+    for reader in waiters { (reader.index, reader.since) = (index, time) }
+    readers += waiters
   }
 
   private func answer(_ ready: [AnyReadWaiter], _ machine: Machine) {
@@ -167,17 +172,17 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   }
 
   private func refuseReaders(
-    _ error: ReplicatedLogError, where isLost: (AnyReadWaiter) -> Bool
+    _ error: ReplicatedLogError, where shouldFail: (AnyReadWaiter) -> Bool
   ) {
-    let lost = readers.filter(isLost)
-    readers.removeAll(where: isLost)
-    for reader in lost { reader.fail(error) }
+    let failed = readers.filter(shouldFail)
+    readers.removeAll(where: shouldFail)
+    for reader in failed { reader.fail(error) }
   }
 
   package func giveUp(behind index: LogIndex, since time: Duration) {
-    let isLost = { (waiter: EntryWaiter) in waiter.index > index && waiter.since <= time }
-    giveUpProposers(where: isLost)
-    refuseReaders(.behind, where: isLost)
+    let shouldFail = { (waiter: EntryWaiter) in waiter.index > index && waiter.since <= time }
+    giveUpProposers(where: shouldFail)
+    refuseReaders(.behind, where: shouldFail)
   }
 
   package func end() {
@@ -186,8 +191,8 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     refuseReaders(.stopped) { _ in true }
   }
 
-  private func giveUpProposers(where isLost: (AnyProposalWaiter) -> Bool) {
-    for (index, proposer) in proposers where isLost(proposer) {
+  private func giveUpProposers(where shouldFail: (AnyProposalWaiter) -> Bool) {
+    for (index, proposer) in proposers where shouldFail(proposer) {
       proposers[index] = nil
       proposer.fail(.outputUnknown(at: index))
     }
@@ -201,5 +206,5 @@ extension Entry {
 }
 
 private struct MachineFailed: Error, CustomStringConvertible {
-  var description: String { "the state machine has failed before" }
+  var description: String { "the state machine is unavailable after an earlier failure" }
 }

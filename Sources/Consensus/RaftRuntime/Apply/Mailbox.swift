@@ -1,13 +1,13 @@
-// Mailbox: what one thread has for another. What gathers until that one looks is taken together: it is called once.
-//
-// What must always hold: order is kept, and nothing stays behind without a call for it.
-
 import Synchronization
 
+/// A FIFO queue that passes items to another thread with one wake-up per batch.
+///
+/// Invariant: whenever the mailbox is not empty, a producer has been instructed to wake the
+/// consumer.
 final class Mailbox<Item: Sendable>: Sendable {
   private let items = Mutex<[Item]>([])
 
-  /// - Returns: true if the other thread has to be called.
+  /// Appends an item, and returns true if the caller must wake the consumer.
   func add(_ item: Item) -> Bool {
     items.withLock { items in
       items.append(item)
@@ -15,7 +15,7 @@ final class Mailbox<Item: Sendable>: Sendable {
     }
   }
 
-  /// Everything; whoever adds something from now on calls again.
+  /// Removes and returns all items. The next call of `add` requests another wake-up.
   func takeAll() -> [Item] {
     items.withLock { items in
       defer { items = [] }

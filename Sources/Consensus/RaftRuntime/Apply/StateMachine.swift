@@ -1,23 +1,24 @@
-// StateMachine: what a replicated log drives: the same entries in the same order, on every node.
-//
-// What must always hold: what it does depends on its state and on the entry, and on nothing else: no clock, no
-// chance, no order of a dictionary.
-
 public import LogBuffers
 public import LogFormat
 public import RaftNode
 
-/// An entry that a majority has on its disks: nothing takes it back.
+/// A log entry that Raft has committed. It is durable on a majority and is never rolled back.
 public struct CommittedEntry: Hashable, Sendable {
+  /// The entry's index in the log.
+  ///
+  /// Applications see gaps between indices, because Raft's internal entries are not delivered.
   public var index: LogIndex
-  /// The term in which it was appended.
+  /// The term of the leader that appended the entry.
   public var term: Term
+  /// The bytes that the application appended.
   public var payload: Bytes
-  /// True if somebody waits on this node for what the state machine makes of it: an output that is long in the making
-  /// can be left out otherwise. The state must not depend on it.
+  /// Whether the state machine's output for this entry is needed on this node.
+  ///
+  /// If this is `false`, the output is discarded, so the state machine may return a cheap
+  /// placeholder. The value differs between nodes and must not affect the replicated state.
   public var isAwaited = false
 
-  /// For tests of a state machine by itself.
+  /// Creates an entry, for example to unit-test a state machine without a cluster.
   public init(index: LogIndex, term: Term, payload: Bytes, isAwaited: Bool = false) {
     self.index = index
     self.term = term
@@ -26,7 +27,7 @@ public struct CommittedEntry: Hashable, Sendable {
   }
 }
 
-/// A state that entries build.
+/// Application state that is replicated by applying the same entries, in order, on every node.
 ///
 ///     struct Counter: StateMachine {
 ///       var value = 0
@@ -43,42 +44,87 @@ public struct CommittedEntry: Hashable, Sendable {
 ///       }
 ///     }
 ///
-/// It runs on a thread of its own, and may block. What it throws ends the node: the log is whole, and the node
-/// goes on from there once the machine is mended.
+/// A state machine must be deterministic. The effect of an entry may depend only on the entry and
+/// the current state, and not on a clock, random numbers or the iteration order of a dictionary.
+/// Put timestamps and random values in the payload instead.
+///
+/// The node calls the state machine serially on a dedicated thread, so it needs no locks and may
+/// block. An error from `apply`, `didApplyBatch` or `restore` halts the node. The log stays intact,
+/// and the node can be restarted once the cause is fixed.
 public protocol StateMachine<Output>: SendableMetatype {
-  /// What an entry gives back to whoever appended it.
+  /// The result of applying an entry, which `ReplicatedLog.perform` returns to its caller.
   associatedtype Output: Sendable
 
-  /// The last entry whose effect it has when the node starts: 0, unless it keeps its state by itself.
+  /// The index of the last entry that the state already reflects when the node starts.
+  ///
+  /// The default is 0, so the node rebuilds the state from its snapshot and log. A state machine
+  /// that persists its own state returns the index that it last saved in `didApplyBatch`.
   var appliedIndex: LogIndex { get }
 
+  /// Applies a committed entry to the state.
+  ///
+  /// Report an invalid command in the output instead of throwing. Every node applies the same
+  /// entry, so throwing would halt the entire cluster.
+  ///
+  /// - Parameter entry: The next entry in log order.
+  /// - Returns: The output for the caller that proposed the entry.
+  /// - Throws: Any error, to halt this node.
   mutating func apply(_ entry: CommittedEntry) throws -> Output
 
-  /// A group of entries is applied, the last of them this one, or a state was taken that has them. Whoever keeps the
-  /// state on a disk makes it durable here, and the index with it: in one step, or a crash has entries applied twice.
+  /// Called after a batch of entries has been applied or a snapshot has been restored.
+  ///
+  /// A state machine that persists its own state makes it durable here. It must save the state and
+  /// `index` atomically, or entries could be applied twice after a crash. The default
+  /// implementation does nothing.
+  ///
+  /// - Parameter index: The index of the last entry that the state reflects.
+  /// - Throws: Any error, to halt this node.
   mutating func didApplyBatch(at index: LogIndex) throws
 
-  /// The state as it is now, to be written while the machine goes on: this is to be quick.
+  /// Captures the current state for a snapshot.
+  ///
+  /// No entries are applied during this call, so make only a cheap copy, such as a copy-on-write
+  /// value, and serialize it in the returned closure.
+  ///
+  /// - Returns: A closure that writes the captured state. The node may discard it without calling
+  ///   it.
+  /// - Throws: Any error, to abandon this snapshot. The node keeps running.
   func capture() throws -> StateCapture
 
-  /// False while there are entries that the state has nothing of, and that somebody may want to read in the log: then
-  /// snapshots are taken, and entries let go, only when somebody asks for it.
+  /// Whether the node may take an automatic snapshot now. The default is `true`.
+  ///
+  /// A snapshot allows the log to be compacted. Return `false` while the log contains entries that
+  /// the application still needs and that the state does not reflect.
+  /// `ReplicatedLog.takeSnapshot()` ignores this property.
   var allowsAutomaticSnapshots: Bool { get }
 
-  /// When nodes take snapshots of it by themselves, unless their settings say otherwise.
+  /// The policy for automatic snapshots, unless `NodeOptions.snapshots` overrides it.
   static var snapshots: SnapshotPolicy { get }
 
-  /// Takes a state in place of its own: what another node's `capture` wrote, or this one's in an earlier life.
-  /// `didApplyBatch` follows, with the last entry that is in it. Each block was found to be whole before it is given out.
+  /// Replaces the entire state with the contents of a snapshot.
+  ///
+  /// The node calls this method at startup and when it receives a snapshot from the leader. It then
+  /// calls `didApplyBatch` with the index of the last entry in the snapshot.
+  ///
+  /// - Parameter state: The bytes that `capture` produced on this or another node. Each block is
+  ///   verified before the reader returns its contents.
+  /// - Throws: Any error, to halt this node.
   mutating func restore(_ state: inout StateReader) throws
 }
 
 extension StateMachine {
+  /// Zero, for a state machine that does not persist its own state.
   public var appliedIndex: LogIndex { 0 }
+  /// Always `true`.
   public var allowsAutomaticSnapshots: Bool { true }
+  /// Does nothing.
   public mutating func didApplyBatch(at index: LogIndex) throws {}
+  /// The default snapshot policy.
   public static var snapshots: SnapshotPolicy { SnapshotPolicy() }
 }
 
-/// Writes a state that was captured; on another thread, while the machine goes on.
+/// A closure that serializes a captured state into a snapshot.
+///
+/// It runs on a background thread while the state machine continues to apply entries. Throwing an
+/// error abandons the snapshot.
 public typealias StateCapture = @Sendable (inout StateWriter) throws -> Void

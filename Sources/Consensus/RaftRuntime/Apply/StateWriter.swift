@@ -1,22 +1,29 @@
-// StateWriter, StateReader: the state of a machine on its way into a snapshot, and out of one.
-//
-// What must always hold: no more than a block of it, or one record, is in memory on the way, however large it is; who
-// reads gets what was written, or an error.
-
 public import LogBuffers
 import LogFormat
 import LogRecovery
 import RaftNode
 
-/// Takes the bytes of a state, in pieces of any size.
+/// Streams a state machine's state into a snapshot.
+///
+/// The writer buffers only one block, so a large state does not have to be serialized in memory.
+///
+///     func capture() -> StateCapture {
+///       { [items] state in
+///         for item in items { try state.write(record: item) }
+///       }
+///     }
 public struct StateWriter: ~Copyable {
   private var block = ByteWriter(capacity: SnapshotEncoder.blockBytes)
   private let take: (Bytes) throws -> Void
 
-  /// - Parameter take: is given one block after the other.
-  init(_ take: @escaping (Bytes) throws -> Void) { self.take = take }
+  /// Creates a writer that passes each completed block to `sink`.
+  init(_ sink: @escaping (Bytes) throws -> Void) { self.take = sink }
 
-  /// - Throws: what keeps the snapshot from being written, such as a full disk: whoever captures ends with it.
+  /// Appends bytes to the snapshot, without recording their length.
+  ///
+  /// - Parameter bytes: The bytes to write, of any length.
+  /// - Throws: If the snapshot cannot be written, for example because the disk is full or the node
+  ///   is stopping. Let the error propagate out of the `StateCapture`.
   public mutating func write(_ bytes: Bytes) throws {
     var rest = bytes
     while !rest.isEmpty {
@@ -27,13 +34,14 @@ public struct StateWriter: ~Copyable {
     }
   }
 
-  /// Writes bytes that `StateReader.record` gives back as they are: with their count, 32 bits, in front.
+  /// Appends a record with a 32-bit length prefix. Read it back with `StateReader.readRecord()`.
   ///
-  /// - Precondition: there are fewer than 4 GiB.
+  /// - Parameter record: The contents of the record, which must be smaller than 4 GiB.
+  /// - Throws: If the snapshot cannot be written.
   public mutating func write(record: Bytes) throws {
-    var count = ByteWriter(capacity: 4)
-    count.u32(UInt32(record.count))
-    try write(count.finish())
+    var lengthPrefix = ByteWriter(capacity: 4)
+    lengthPrefix.u32(UInt32(record.count))
+    try write(lengthPrefix.finish())
     try write(record)
   }
 
@@ -44,13 +52,16 @@ public struct StateWriter: ~Copyable {
     try take(full.finish())
   }
 
-  /// What a capture writes, all of it: for tests of a state machine, and for states that are small.
+  /// Runs a capture and returns its output in memory, for tests or for small states.
+  ///
+  ///     var reader = StateReader(try StateWriter.bytes(of: original.capture()))
+  ///     try copy.restore(&reader)
   public static func bytes(of capture: StateCapture) throws -> Bytes {
-    let all = Collected()
-    var writer = StateWriter { all.writer.bytes($0.span) }
+    let output = Collected()
+    var writer = StateWriter { output.writer.bytes($0.span) }
     try capture(&writer)
     try writer.flush()
-    return Bytes(copying: all.writer.span)
+    return Bytes(copying: output.writer.span)
   }
 
   private final class Collected {
@@ -58,15 +69,23 @@ public struct StateWriter: ~Copyable {
   }
 }
 
-/// Gives the bytes of a state back, in the order in which they were written.
+/// Streams a state machine's state out of a snapshot, in the order in which it was written.
+///
+/// The reader loads and verifies one block at a time. It throws an error rather than return corrupt
+/// data.
+///
+///     mutating func restore(_ state: inout StateReader) throws {
+///       items = []
+///       while let item = try state.readRecord() { items.append(item) }
+///     }
 public struct StateReader {
   private var next: () throws -> Bytes?
-  /// What was read of the snapshot, and not asked for yet.
+  /// The unread part of the current block.
   private var block = Bytes()
-  /// Bytes that are left.
+  /// The number of bytes that have not been read yet.
   public private(set) var remaining: Int
 
-  /// A state that is in memory: what `StateWriter.bytes(of:)` gave.
+  /// Creates a reader for a state in memory, such as the result of `StateWriter.bytes(of:)`.
   public init(_ state: Bytes) {
     block = state
     remaining = state.count
@@ -79,22 +98,24 @@ public struct StateReader {
     next = { try state.next() }
   }
 
-  /// The next `count` bytes.
+  /// Reads exactly `count` bytes.
   ///
-  /// - Throws: `StateError` if there are fewer; what keeps the snapshot from being read.
+  /// - Throws: `StateError` if `count` is negative or exceeds `remaining`. Another error if the
+  ///   snapshot is unreadable or corrupt.
   public mutating func read(_ count: Int) throws -> Bytes {
     guard count >= 0, count <= remaining else {
       throw StateError(
-        description: "\(count) bytes of a state are wanted, and \(remaining) are left")
+        description: "cannot read \(count) bytes of snapshot state: \(remaining) bytes remain")
     }
     remaining -= count
     if count <= block.count { return taken(count) }
-    // Nothing is allocated for more than what has come.
+    // Grow the buffer as data arrives, so that a corrupt length cannot cause a huge allocation.
     var writer = ByteWriter(capacity: block.count)
     while writer.count < count {
       if block.isEmpty {
         guard let next = try next() else {
-          throw StateError(description: "the state ends \(count - writer.count) bytes early")
+          throw StateError(
+            description: "the snapshot state is truncated: \(count - writer.count) bytes missing")
         }
         block = next
       }
@@ -108,20 +129,27 @@ public struct StateReader {
     return block[0..<count]
   }
 
-  /// The next record; nil behind the last one.
+  /// Reads a record that `StateWriter.write(record:)` wrote.
+  ///
+  /// - Returns: The contents of the record, or `nil` at the end of the state.
+  /// - Throws: `StateError` if the record is incomplete. Another error if the snapshot is
+  ///   unreadable or corrupt.
   public mutating func record() throws -> Bytes? {
     guard remaining > 0 else { return nil }
-    let count = try read(4)
-    var reader = ByteReader(count.span)
+    let lengthPrefix = try read(4)
+    var reader = ByteReader(lengthPrefix.span)
     return try read(Int(try reader.u32()))
   }
 
-  /// All that is left.
+  /// Reads all remaining bytes into memory.
+  ///
+  /// - Throws: If the snapshot is unreadable or corrupt.
   public mutating func readAll() throws -> Bytes { try read(remaining) }
 }
 
-/// A state has not the bytes that its machine expects.
+/// The state in a snapshot does not have the length or format that the state machine expects.
 public struct StateError: Error, Hashable, Sendable, CustomStringConvertible {
+  /// A human-readable explanation.
   public let description: String
 
   package init(description: String) { self.description = description }

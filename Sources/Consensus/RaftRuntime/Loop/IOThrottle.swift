@@ -1,28 +1,26 @@
-// IOThrottle: what can take its time leaves the disk to the log.
-//
-// What must always hold: while the log is written, and has room, whoever keeps this pace is at the disk for a fifth of the
-// time at most; otherwise nobody waits for anything.
-
 import Synchronization
 
-/// How much those do at the disk who write snapshots, and read what nobody has asked for.
+/// Limits background I/O, such as snapshot writes and scrubbing, in favor of log writes.
+///
+/// While the log is being written, each operation is followed by a pause that keeps the duty cycle
+/// at about 20%. There are no pauses while the log is idle or the throttle is bypassed.
 package final class IOThrottle: Sendable {
   private let now: @Sendable () -> Duration
   private let rest: @Sendable (Duration) -> Void
-  /// When the log was written last, in nanoseconds.
+  /// The time of the latest log write, in nanoseconds.
   private let lastWrite = Atomic(Int64.min)
   private let isHurried = Atomic(false)
 
-  /// For each moment at the disk so many are left to the log.
+  /// The length of a pause as a multiple of the duration of the preceding operation.
   private static let share = 4
-  /// Nobody rests longer at a time: the disk may have stood still.
+  /// Limits the pause after an operation that was slow because the disk stalled.
   private static let restMax = Duration.milliseconds(250)
-  /// Who has written so lately is about to write again.
+  /// How long the log counts as active after a write.
   private static let memory = Duration.milliseconds(100)
 
   /// - Parameters:
-  ///   - now: a monotonic time.
-  ///   - rest: lets time pass, on the thread of whoever works.
+  ///   - now: Reads a monotonic clock.
+  ///   - sleep: Blocks the calling thread.
   package init(
     now: @escaping @Sendable () -> Duration, rest: @escaping @Sendable (Duration) -> Void
   ) {
@@ -30,21 +28,20 @@ package final class IOThrottle: Sendable {
     self.rest = rest
   }
 
-  /// The log is written.
   package func wrote() { lastWrite.store(now().wholeNanoseconds, ordering: .relaxed) }
 
-  /// The log waits for what is being done, or nothing more is wanted of the disk.
-  package func hurry(_ isHurried: Bool) { self.isHurried.store(isHurried, ordering: .relaxed) }
+  /// Turns throttling off or on. Bypass it when the log or a shutdown waits for background I/O.
+  package func hurry(_ bypassed: Bool) { isHurried.store(bypassed, ordering: .relaxed) }
 
-  /// Does something, and rests for a while if somebody else needs the disk; on a thread that may block.
+  /// Runs an I/O operation, and then pauses the calling thread if the log is active.
   package func keep<T, E: Error>(_ work: () throws(E) -> T) throws(E) -> T {
-    let begin = now()
+    let start = now()
     let result = try work()
     let end = now()
     if !isHurried.load(ordering: .relaxed),
-      lastWrite.load(ordering: .relaxed) > (begin - Self.memory).wholeNanoseconds
+      lastWrite.load(ordering: .relaxed) > (start - Self.memory).wholeNanoseconds
     {
-      rest(min((end - begin) * Self.share, Self.restMax))
+      rest(min((end - start) * Self.share, Self.restMax))
     }
     return result
   }

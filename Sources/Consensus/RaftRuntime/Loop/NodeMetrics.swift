@@ -1,12 +1,9 @@
-// NodeMetrics: a node in numbers, for whatever system its program counts with (swift-metrics).
-//
-// What must always hold: nothing here is asked for by the node; what is not counted changes nothing.
-
 package import CoreMetrics
 package import LogFormat
 import Raft
 import RaftNode
 
+/// A node's swift-metrics instruments. The node never reads them, so they cannot affect it.
 struct NodeMetrics {
   private let term: Gauge
   private let isLeader: Gauge
@@ -15,12 +12,11 @@ struct NodeMetrics {
   private let diskBytes: Gauge
   private let segments: Gauge
   private let terms: Counter
-  /// Segments and snapshots that were found damaged, and those that were made anew.
+  /// The number of segments and snapshots that were found to be corrupt.
   let damages: Counter
   let heals: Counter
-  /// Bytes that were read to find what has rotted.
   let scrubs: Counter
-  /// How far a follower is behind, and how much has arrived of the file that it is sent; a leader knows.
+  /// A follower's lag in entries and the progress of its file transfer. Only the leader has these.
   private struct Peer {
     var lag: Gauge
     var arrived: Gauge
@@ -30,9 +26,9 @@ struct NodeMetrics {
   private var peers: [NodeID: Peer] = [:]
   private let factory: any MetricsFactory
   private let node: (String, String)
-  /// Time that the writer's jobs take, their sync included.
+  /// The duration of each writer job, including its sync.
   let writes: Timer
-  /// Time that the state machine takes for a piece of the log.
+  /// The time taken to read and apply each batch of entries.
   let applies: Timer
 
   init(_ id: NodeID, _ factory: any MetricsFactory) {
@@ -46,17 +42,17 @@ struct NodeMetrics {
     isLeader = gauge("is_leader")
     hasLeader = gauge("has_leader")
     indices = [
-      (gauge("index", [("of", "first")]), { $0.compacted + 1 }),
-      (gauge("index", [("of", "durable")]), { $0.durable }),
-      (gauge("index", [("of", "commit")]), { $0.commit }),
-      (gauge("index", [("of", "applied")]), { $0.applied }),
-      (gauge("index", [("of", "last")]), { $0.last.index }),
+      (gauge("index", [("kind", "first")]), { $0.compacted + 1 }),
+      (gauge("index", [("kind", "durable")]), { $0.durable }),
+      (gauge("index", [("kind", "commit")]), { $0.commit }),
+      (gauge("index", [("kind", "applied")]), { $0.applied }),
+      (gauge("index", [("kind", "last")]), { $0.last.index }),
     ]
     diskBytes = gauge("disk_bytes")
     segments = gauge("segments")
     terms = Counter(label: "raftlog.leader_changes", dimensions: [node], factory: factory)
-    damages = Counter(label: "raftlog.damaged_files", dimensions: [node], factory: factory)
-    heals = Counter(label: "raftlog.healed_files", dimensions: [node], factory: factory)
+    damages = Counter(label: "raftlog.corrupt_files", dimensions: [node], factory: factory)
+    heals = Counter(label: "raftlog.repaired_files", dimensions: [node], factory: factory)
     scrubs = Counter(label: "raftlog.scrubbed_bytes", dimensions: [node], factory: factory)
     writes = Timer(label: "raftlog.write", dimensions: [node], factory: factory)
     applies = Timer(label: "raftlog.apply", dimensions: [node], factory: factory)
@@ -85,17 +81,17 @@ struct NodeMetrics {
   }
 
   private func gauges(for peer: NodeID) -> Peer {
-    func gauge(_ label: String, _ more: [(String, String)] = []) -> Gauge {
+    func gauge(_ label: String, _ dimensions: [(String, String)] = []) -> Gauge {
       Gauge(
-        label: "raftlog.\(label)", dimensions: [node, ("peer", "\(peer)")] + more, factory: factory)
+        label: "raftlog.\(label)", dimensions: [node, ("peer", "\(peer)")] + dimensions, factory: factory)
     }
     return Peer(
-      lag: gauge("peer_lag"), arrived: gauge("peer_file_bytes", [("of", "arrived")]),
-      whole: gauge("peer_file_bytes", [("of", "all")]))
+      lag: gauge("peer_lag"), arrived: gauge("peer_file_bytes", [("kind", "received")]),
+      whole: gauge("peer_file_bytes", [("kind", "total")]))
   }
 }
 
-/// What became of the entries that users of a node wanted in the log; from any thread.
+/// Counts the entries that were proposed through this node, by outcome. Thread-safe.
 package struct ProposalCounts: Sendable {
   private let proposals: Counter
   private let refusals: Counter
@@ -106,7 +102,7 @@ package struct ProposalCounts: Sendable {
       Counter(label: "raftlog.\(label)", dimensions: [("node", "\(id)")], factory: factory)
     }
     proposals = counter("proposals")
-    refusals = counter("refusals")
+    refusals = counter("proposals_rejected")
     unknownOutcomes = counter("unknown_outcomes")
   }
 

@@ -59,7 +59,7 @@ final class NodeReporter: @unchecked Sendable {
   func joining(through addresses: [PeerAddress]) {
     logger.notice(
       "contacting the cluster to join",
-      metadata: ["at": "\(addresses.map(\.address).joined(separator: " "))"])
+      metadata: ["addresses": "\(addresses.map(\.address).joined(separator: " "))"])
   }
 
   func snapshotQuarantined(_ snapshot: CorruptSnapshot) {

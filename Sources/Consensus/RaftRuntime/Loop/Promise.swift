@@ -1,17 +1,17 @@
-// Promise: an answer that tasks wait for, and somebody gives on another thread.
-//
-// What must always hold: the first answer stays, and whoever waits, or comes to do so, goes on with it.
-
 package import LogFormat
 import Synchronization
 
+/// A result that any thread can provide and any number of tasks can await.
+///
+/// Only the first completion has an effect. All current and future waiters receive that result.
 package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   package typealias Answer = Result<Value, Failure>
 
   @safe private struct Waiter {
+    /// Identifies the waiter for cancellation. It is 0 if the wait cannot be cancelled.
     var number: UInt64
-    /// Is given nil where it waits no longer. Whoever takes the waiter out of the list, and nobody else, lets it go on: that
-    /// is once. A checked continuation would be an object more for each entry.
+    /// Receives nil on cancellation. Only the thread that removes the waiter from the list resumes
+    /// it, so it is resumed exactly once. A checked continuation would add an allocation per entry.
     var task: UnsafeContinuation<Answer?, Never>
   }
 
@@ -28,80 +28,81 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   func succeed(_ value: Value) { complete(.success(value)) }
   func fail(_ error: Failure) { complete(.failure(error)) }
 
-  package func complete(_ answer: Answer) {
-    let waiting = state.withLock { state -> [Waiter] in
+  package func complete(_ outcome: Answer) {
+    let waiters = state.withLock { state -> [Waiter] in
       guard state.answer == nil else { return [] }
-      state.answer = answer
+      state.answer = outcome
       defer { state.waiting = [] }
       return state.waiting
     }
-    for waiter in waiting { unsafe waiter.task.resume(returning: answer) }
+    for waiter in waiters { unsafe waiter.task.resume(returning: outcome) }
   }
 
-  /// Waits for the answer.
+  /// Waits for the result, ignoring cancellation.
   package func result() async -> Answer {
-    guard let answer = await wait(as: 0) else { preconditionFailure("nobody ends this wait") }
-    return answer
+    guard let outcome = await wait(as: 0) else {
+      preconditionFailure("a non-cancellable wait was cancelled")
+    }
+    return outcome
   }
 
-  /// Waits for the answer; nil if the task is cancelled before: others wait on.
+  /// Waits for the result, or returns nil if the task is cancelled. Other waiters are not affected.
   func takeUnlessCancelled() async -> Answer? {
-    let number = state.withLock { state in
+    let id = state.withLock { state in
       state.lastNumber += 1
       return state.lastNumber
     }
     return await withTaskCancellationHandler {
-      await wait(as: number)
+      await wait(as: id)
     } onCancel: {
-      leave(number)
+      leave(id)
     }
   }
 
-  private func wait(as number: UInt64) async -> Answer? {
-    await unsafe withUnsafeContinuation { task in
-      let answer = state.withLock { state in
-        if state.answer == nil { unsafe state.waiting.append(Waiter(number: number, task: task)) }
+  private func wait(as id: UInt64) async -> Answer? {
+    await unsafe withUnsafeContinuation { continuation in
+      let outcome = state.withLock { state in
+        if state.answer == nil { unsafe state.waiting.append(Waiter(number: id, task: continuation)) }
         return state.answer
       }
-      if let answer { return unsafe task.resume(returning: answer) }
-      // It may have been cancelled before it was in the list.
-      if number > 0, Task.isCancelled { leave(number) }
+      if let outcome { return unsafe continuation.resume(returning: outcome) }
+      // The cancellation handler may have run before the waiter was added to the list.
+      if id > 0, Task.isCancelled { leave(id) }
     }
   }
 
-  private func leave(_ number: UInt64) {
+  private func leave(_ id: UInt64) {
     let waiter = state.withLock { state in
-      state.waiting.firstIndex { $0.number == number }.map { state.waiting.remove(at: $0) }
+      state.waiting.firstIndex { $0.number == id }.map { state.waiting.remove(at: $0) }
     }
     unsafe waiter?.task.resume(returning: nil)
   }
 
-  /// Nil as long as there is none.
+  /// The result, or nil while the promise is pending.
   package var answer: Answer? { state.withLock(\.answer) }
 
-  /// False once there is an answer: nobody needs another.
   var isOpen: Bool { answer == nil }
 }
 
-/// What a task asks of a node.
+/// The pending result of a request to a node.
 typealias Reply<Value: Sendable> = Promise<Value, ReplicatedLogError>
 
 extension Promise where Failure == ReplicatedLogError {
-  /// Has `ask` ask for something, and waits for what becomes of it.
-  package static func to(_ ask: (Promise) -> Void) async throws(ReplicatedLogError) -> Value {
+  /// Passes a new promise to `request` and waits for its result.
+  package static func to(_ request: (Promise) -> Void) async throws(ReplicatedLogError) -> Value {
     let reply = Reply<Value>()
-    ask(reply)
+    request(reply)
     return try await reply.value()
   }
 
-  /// Waits for what becomes of it. A task that is cancelled goes on at once.
+  /// Waits for the result. Cancelling the task fails the promise with `cancelled`.
   func value() async throws(ReplicatedLogError) -> Value {
-    let answer = await withTaskCancellationHandler {
+    let outcome = await withTaskCancellationHandler {
       await result()
     } onCancel: {
       fail(.cancelled)
     }
-    return try answer.get()
+    return try outcome.get()
   }
 }
 
@@ -109,7 +110,7 @@ extension Promise where Failure == ReplicatedLogError {
 extension Promise<LogPosition, ReplicatedLogError> {
   /// Waits for the result. Cancelling the task does not affect other waiters.
   package func sharedValue() async throws(ReplicatedLogError) -> LogPosition {
-    guard let answer = await takeUnlessCancelled() else { throw .cancelled }
-    return try answer.get()
+    guard let outcome = await takeUnlessCancelled() else { throw .cancelled }
+    return try outcome.get()
   }
 }

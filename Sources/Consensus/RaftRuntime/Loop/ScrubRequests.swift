@@ -1,21 +1,20 @@
-// ScrubRequests: what is damaged on a node's disk, and who waits until all of it was looked at.
-//
-// What must always hold: whoever asks is told of everything that is damaged then, whenever it was found.
-
-/// What a look at all of a log has shown.
+/// The result of verifying a node's log with `ReplicatedLog.scrub()`.
 public struct ScrubReport: Hashable, Sendable {
-  /// How many segments the log has.
+  /// The number of segments in the log.
   public let segments: Int
-  /// How many files were mended meanwhile: segments, and the newest snapshot.
+  /// The number of segment and snapshot files that were repaired during the scrub.
   public let healed: Int
-  /// What is wrong with those that are still damaged: file, place and reason.
+  /// A human-readable description of each file that is still corrupt, in the form `file: fault`.
+  ///
+  /// It includes corruption that was detected before this scrub, and is empty if the log is intact.
   public let damages: [String]
 }
 
+/// Tracks a node's corrupt files and the requests that wait for a scrub to finish.
 struct ScrubRequests {
-  /// Files that are damaged, and what is wrong with them.
+  /// Maps the name of each corrupt file to a description of its fault.
   private var damages: [String: String] = [:]
-  private var waiting: [(healed: Int, reply: Reply<ScrubReport>)] = []
+  private var waiting: [(repairCount: Int, reply: Reply<ScrubReport>)] = []
 
   var areAwaited: Bool { !waiting.isEmpty }
 
@@ -25,15 +24,15 @@ struct ScrubRequests {
 
   mutating func healed(_ file: String) {
     damages[file] = nil
-    for i in waiting.indices { waiting[i].healed += 1 }
+    for i in waiting.indices { waiting[i].repairCount += 1 }
   }
 
-  /// All was looked at, and mended if anybody could help.
+  /// Completes all requests. Call this when all checks and repair attempts have finished.
   mutating func finish(segments: Int) {
     guard !waiting.isEmpty else { return }
-    let damages = damages.sorted { $0.key < $1.key }.map { "\($0.key): \($0.value)" }
-    for (healed, reply) in waiting {
-      reply.succeed(ScrubReport(segments: segments, healed: healed, damages: damages))
+    let descriptions = damages.sorted { $0.key < $1.key }.map { "\($0.key): \($0.value)" }
+    for (repairCount, reply) in waiting {
+      reply.succeed(ScrubReport(segments: segments, healed: repairCount, damages: descriptions))
     }
     waiting = []
   }

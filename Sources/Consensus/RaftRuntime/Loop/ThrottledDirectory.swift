@@ -1,17 +1,16 @@
-// ThrottledDirectory: a directory for those who read and write much of it while the log goes on.
-//
-// What must always hold: each call does what it does without a pace.
-
 import LogBuffers
 package import LogIO
 
+/// Wraps a directory so that file reads, writes and syncs go through an `IOThrottle`.
+///
+/// Only the timing of the operations changes.
 package final class ThrottledDirectory: StorageDirectory {
   private let base: any StorageDirectory
   private let pace: IOThrottle
 
-  package init(_ base: any StorageDirectory, _ pace: IOThrottle) {
+  package init(_ base: any StorageDirectory, _ throttle: IOThrottle) {
     self.base = base
-    self.pace = pace
+    self.pace = throttle
   }
 
   package var path: String { base.path }
@@ -35,9 +34,9 @@ private final class ThrottledFile: StorageFile {
   private let base: any StorageFile
   private let pace: IOThrottle
 
-  init(_ base: any StorageFile, _ pace: IOThrottle) {
+  init(_ base: any StorageFile, _ throttle: IOThrottle) {
     self.base = base
-    self.pace = pace
+    self.pace = throttle
   }
 
   func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {

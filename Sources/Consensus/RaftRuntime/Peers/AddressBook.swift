@@ -1,43 +1,46 @@
-// AddressBook: to whom a node has connections, and where they may be reached.
-//
-// What must always hold: members are in it, and those of the configuration before for as long as that may still be the one
-// that decides; and so is whoever speaks to this node, for it waits for an answer. No source of addresses is believed alone:
-// a log may be behind, and so may the settings that a node was started with. Under a member's id the member's directory is
-// meant, and no other that had the id before, or would like to have it.
-
 package import LogFormat
 package import Raft
 package import RaftNode
 
+/// Determines which peers a node connects to, and their candidate addresses.
+///
+/// The node connects to all members, to the previous members until the new configuration is
+/// committed, and to every peer with an inbound connection, because replies need an outbound
+/// connection.
+///
+/// Addresses come from the log, from handshakes and from the startup options. All are tried,
+/// because any of them may be stale. A member's ID refers to the incarnation in the configuration,
+/// not to another node that used or claims that ID; `expectedIncarnation` has the one exception.
 package struct AddressBook {
-  /// Somebody who has greeted.
+  /// A peer that has completed a handshake on an inbound connection.
   private struct Caller {
     var place: PeerAddress
     var incarnation: UID
     var isThere = true
   }
 
-  /// What a connection to a peer goes by.
+  /// The destination of an outbound connection.
   fileprivate struct Contact: Equatable {
-    /// The directory that is meant; nil where only an address is known.
+    /// The expected incarnation, or nil if only an address is known.
     var incarnation: UID?
     var places: [PeerAddress]
   }
 
   private let id: NodeID
-  /// What the node was started with.
+  /// The addresses from the startup options.
   private let hints: [PeerAddress]
   private var members: [NodeID: Member] = [:]
   private var callers: [Caller] = []
-  /// Whoever can connect can make them up; more than groups have members.
+  /// Bounds memory, because any peer that can connect can invent identities. Clusters are smaller.
   private static let callersMax = 64
   private var leader: NodeID?
-  /// Where the configuration stands that the members are from.
+  /// The index of the configuration entry from which `members` was taken.
   private var index: LogIndex?
-  /// True once that is committed.
   private var isSettled = false
+  /// The targets as of the last call of `takeChanges`.
   private var reached: [NodeID: Contact] = [:]
-  /// Who has greeted since then: a peer that was away is looked for at once, and not when its turn comes.
+  /// The incarnations that sent a handshake since the last call of `takeChanges`. They are known to
+  /// be up, so they are dialed without waiting for the reconnect backoff.
   private var calling: Set<UID> = []
 
   package init(of id: NodeID, hints: [PeerAddress]) {
@@ -45,9 +48,9 @@ package struct AddressBook {
     self.hints = hints
   }
 
-  // MARK: What is known
+  // MARK: Updates
 
-  /// True if there is nothing to learn from the configuration at `index`.
+  /// Returns true if the configuration at `index` and its commit status are already recorded.
   package func knows(_ index: LogIndex, commit: LogIndex) -> Bool {
     self.index == index && (isSettled || commit < index)
   }
@@ -55,32 +58,32 @@ package struct AddressBook {
   package mutating func learn(_ entry: ConfigurationEntry, commit: LogIndex) {
     var next = Dictionary(uniqueKeysWithValues: entry.configuration.members.map { ($0.id, $0) })
     isSettled = entry.index <= commit
-    // Whoever is on the way out may be needed to decide just that.
+    // Departing members may be needed to commit their own removal.
     if !isSettled { next.merge(members) { new, _ in new } }
     members = next
     index = entry.index
     forgetCallers()
   }
 
-  /// Somebody of the group has greeted, and says where it is reached.
-  package mutating func call(from other: PeerIdentity, at address: String) {
-    guard let place = PeerAddress("\(other.id)=\(address)") else { return }
-    let caller = Caller(place: place, incarnation: other.incarnation)
-    // Who comes again keeps its turn: two that claim one id, and say so in turn, would have a connection made each time.
-    if let i = callers.firstIndex(where: { $0.incarnation == other.incarnation }) {
-      callers[i] = caller
+  /// Records the address that a node of this cluster advertised in an inbound handshake.
+  package mutating func call(from peer: PeerIdentity, at address: String) {
+    guard let advertised = PeerAddress("\(peer.id)=\(address)") else { return }
+    let inbound = Caller(place: advertised, incarnation: peer.incarnation)
+    // Keep the peer's position in the list. Otherwise two nodes that claim the same ID could force
+    // a reconnect with each alternating handshake.
+    if let i = callers.firstIndex(where: { $0.incarnation == peer.incarnation }) {
+      callers[i] = inbound
     } else if callers.count < Self.callersMax {
-      callers.append(caller)
+      callers.append(inbound)
     } else {
       return
     }
-    calling.insert(other.incarnation)
+    calling.insert(peer.incarnation)
   }
 
-  /// Somebody leads, or nobody does.
   package mutating func follow(_ leader: NodeID?) { self.leader = leader }
 
-  /// A directory does not speak to this node any more.
+  /// Records that the last inbound connection from an incarnation has closed.
   package mutating func hangUp(_ incarnation: UID) {
     for i in callers.indices where callers[i].incarnation == incarnation {
       callers[i].isThere = false
@@ -88,23 +91,25 @@ package struct AddressBook {
     forgetCallers()
   }
 
-  /// Where a member was last is worth knowing; others are answered as long as they speak.
+  /// Removes disconnected non-members. A member's last advertised address remains useful.
   private mutating func forgetCallers() {
     callers.removeAll { !$0.isThere && members[$0.place.id]?.incarnation != $0.incarnation }
   }
 
-  // MARK: What follows
+  // MARK: Outbound connections
 
-  /// What is to be done about connections, so that they are as the book has it: whom to leave first, and then the places
-  /// of those that are to be reached, or may be now, the likeliest first.
-  package mutating func changes() -> (left: [NodeID], reached: [[PeerAddress]]) {
+  /// Returns the connection changes since the last call.
+  ///
+  /// The caller must first close the connections in `disconnect`. Each element of `connect` lists
+  /// one peer's candidate addresses, in order of preference.
+  package mutating func changes() -> (disconnect: [NodeID], connect: [[PeerAddress]]) {
     var wanted: [NodeID: Contact] = [:]
     let known = Set(members.keys).union(callers.map(\.place.id))
       .union(members.isEmpty ? hints.map(\.id) : [])
     for peer in known where peer != id {
       let incarnation = incarnation(of: peer)
-      let places = places(of: peer, incarnation)
-      if !places.isEmpty { wanted[peer] = Contact(incarnation: incarnation, places: places) }
+      let addresses = places(of: peer, incarnation)
+      if !addresses.isEmpty { wanted[peer] = Contact(incarnation: incarnation, places: addresses) }
     }
     defer { (reached, calling) = (wanted, []) }
     return (
@@ -114,31 +119,34 @@ package struct AddressBook {
     )
   }
 
-  private func isCalling(_ contact: Contact) -> Bool {
-    contact.incarnation.map(calling.contains) ?? false
+  private func isCalling(_ target: Contact) -> Bool {
+    target.incarnation.map(calling.contains) ?? false
   }
 
-  /// The directory that is meant by an id: the member's. Where another one leads under it, this log has not got so far.
+  /// Returns the member's incarnation, or for a non-member that of its newest inbound peer.
+  ///
+  /// If the leader is connected only with a different incarnation, the local configuration is stale
+  /// and the connected incarnation takes precedence.
   private func incarnation(of peer: NodeID) -> UID? {
-    let speaking = callers.filter { $0.place.id == peer && $0.isThere }.map(\.incarnation)
-    guard let member = members[peer]?.incarnation else { return speaking.last }
-    return peer == leader && !speaking.contains(member) ? speaking.last ?? member : member
+    let connected = callers.filter { $0.place.id == peer && $0.isThere }.map(\.incarnation)
+    guard let member = members[peer]?.incarnation else { return connected.last }
+    return peer == leader && !connected.contains(member) ? connected.last ?? member : member
   }
 
   private func places(of peer: NodeID, _ incarnation: UID?) -> [PeerAddress] {
-    var places: [PeerAddress] = []
-    let caller = callers.last { $0.place.id == peer && $0.incarnation == incarnation }?.place
-    for place in [logged(peer), caller] + hints.filter({ $0.id == peer }) {
-      if let place, !places.contains(place) { places.append(place) }
+    var addresses: [PeerAddress] = []
+    let advertised = callers.last { $0.place.id == peer && $0.incarnation == incarnation }?.place
+    for address in [logged(peer), advertised] + hints.filter({ $0.id == peer }) {
+      if let address, !addresses.contains(address) { addresses.append(address) }
     }
-    return places
+    return addresses
   }
 
   private func logged(_ peer: NodeID) -> PeerAddress? {
     members[peer].flatMap { PeerAddress("\(peer)=\($0.address)") }
   }
 
-  // MARK: Who answers
+  // MARK: Validation
 
   /// Checks that a peer has the incarnation that is expected for its ID.
   package func validateIncarnation(of peer: PeerIdentity) throws(HandshakeError) {
@@ -147,14 +155,14 @@ package struct AddressBook {
     }
   }
 
-  /// True for a place that the log or the settings name, and not only somebody who says to be there.
-  package func names(_ place: PeerAddress) -> Bool {
-    logged(place.id) == place || hints.contains(place)
+  /// Returns true if the address comes from the log or the options, rather than only a handshake.
+  package func names(_ address: PeerAddress) -> Bool {
+    logged(address.id) == address || hints.contains(address)
   }
 }
 
 extension AddressBook.Contact {
-  /// True if nothing is to be said to it any more; so also where another directory has this id now.
+  /// Returns true if the peer is no longer needed, or its ID now belongs to another incarnation.
   fileprivate func isOver(for next: AddressBook.Contact?) -> Bool {
     guard let next else { return true }
     return incarnation != nil && next.incarnation != nil && incarnation != next.incarnation

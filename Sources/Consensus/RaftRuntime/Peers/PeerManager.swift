@@ -82,8 +82,8 @@ final class PeerManager: @unchecked Sendable {
   private func updateConnections() {
     guard isListening else { return }
     let changes = addresses.changes()
-    for peer in changes.left { host.disconnect(peer) }
-    for candidates in changes.reached { host.connect(candidates) }
+    for peer in changes.disconnect { host.disconnect(peer) }
+    for candidates in changes.connect { host.connect(candidates) }
   }
 }
 

@@ -1,55 +1,60 @@
-// BatchingPolicy: when entries that gather leave for the log. A group costs all nodes the same, whatever is in it: the
-// more have come together the less each of them costs, and the longer the first one has waited.
-//
-// What must always hold: a lone client is not kept waiting, but for once behind a crowd; while there is room under way
-// nobody waits longer than an eighth of the time that the last group took, or two milliseconds.
-
 import LogStorage
 
+/// Decides when to propose the next batch of queued requests.
+///
+/// Each batch has a fixed cost on every node. Waiting for more requests amortizes that cost, but
+/// adds latency for the requests that are already queued.
+///
+/// Invariants:
+/// - A single sequential client is not delayed, except once after a period of concurrent load.
+/// - Below the in-flight limit, a wait lasts at most 2 ms or one eighth of the previous batch's
+///   latency, whichever is longer.
 package struct BatchingPolicy {
-  /// Groups that may be under way at a time: one each eighth of the time that they take.
+  /// The limit on batches in flight. They are spaced evenly over the latency of one batch.
   private static let groupsMax = 8
+  /// The lower bound of `interval` and the upper bound of `clientWait`.
   private static let pauseMin = Duration.milliseconds(2)
 
   private var underWay = 0
-  /// When the last one left, and when the last one ended.
   private var (departure, arrival) = (Duration.zero, Duration.zero)
-  /// How long a group waits behind one that is under way, and how long for those who are about to ask again: shares of the
-  /// time that the last one took.
+  /// The spacing between pipelined batches, and how long to wait for the expected requests. Both
+  /// are derived from the latency of the previous batch.
   private var (interval, patience) = (Self.pauseMin, Duration.zero)
-  /// How many had their answers at once, and are about to ask again: without them two halves of the clients would take
-  /// turns, and wait for each other.
+  /// The expected size of the next batch: the queued requests, plus one from each client that has
+  /// just received a reply. Without waiting for those clients, the load would split into two
+  /// alternating batches that delay each other.
   private var returning = 0
-  /// Disables waiting for some batches after too few clients returned.
+  /// Disables waiting for some batches after too few of the expected requests arrived.
   private var backoff = ExponentialBackoff()
 
   package init() {}
 
-  /// What a group that could still grow waits for.
+  /// The condition to wait for before proposing a batch that is not full.
   package enum Wait: Equatable {
+    /// Propose the batch now.
     case nothing
-    /// That so many have come, or this time.
+    /// Wait until `count` requests are queued, or until the deadline.
     case company(of: Int, until: Duration)
-    /// That a group under way has ended, or this time.
+    /// Wait until the batches in flight have completed, or until the deadline.
     case turn(until: Duration)
-    /// That one has ended, whatever has gathered.
+    /// The in-flight limit is reached. Even a full batch must wait until another completes.
     case room
   }
 
   package func wait(at now: Duration) -> Wait {
     if underWay >= Self.groupsMax { return .room }
     if underWay > 0 {
-      let time = departure + interval
-      return now < time ? .turn(until: time) : .nothing
+      let deadline = departure + interval
+      return now < deadline ? .turn(until: deadline) : .nothing
     }
-    let time = arrival + patience
-    return returning > 1 && now < time ? .company(of: returning, until: time) : .nothing
+    let deadline = arrival + patience
+    return returning > 1 && now < deadline ? .company(of: returning, until: deadline) : .nothing
   }
 
-  /// A group of so many requests leaves.
+  /// Records that a batch of `count` requests was proposed.
   package mutating func left(_ count: Int, at now: Duration) {
     if underWay == 0, returning > 1 {
-      // Most of them are enough.
+      // The wait was worthwhile if at least three quarters of the expected requests arrived.
       if count * 4 >= returning * 3 {
         backoff.recordSuccess()
       } else {
@@ -61,7 +66,7 @@ package struct BatchingPolicy {
     departure = now
   }
 
-  /// A group of so many has ended, which had left at some time; `waiting` others have come meanwhile.
+  /// Records that a batch of `count` requests completed while `queued` other requests were waiting.
   package mutating func arrived(_ count: Int, since: Duration, waiting: Int, at now: Duration) {
     underWay -= 1
     arrival = now

@@ -1,16 +1,15 @@
-// Requests: what was asked of a node, and has no answer yet.
-//
-// What must always hold: each gets one, at the latest when the node is over.
-
 import LogFormat
 import Raft
 
+/// Assigns request IDs and holds the callbacks of the requests that the node is processing.
+///
+/// Callbacks are returned instead of called, because they can reenter the owner of this value.
 struct PendingRequests {
   typealias OutcomeReply = @Sendable (RequestOutcome) -> Void
   typealias IndexReply = @Sendable (Result<LogIndex, ReplicatedLogError>) -> Void
 
   private var last: UInt64 = 0
-  private var groups: [RequestID: (group: ProposalQueue.ProposalBatch, since: Duration)] = [:]
+  private var groups: [RequestID: (batch: ProposalQueue.ProposalBatch, proposedAt: Duration)] = [:]
   private var changes: [RequestID: OutcomeReply] = [:]
   private var reads: [RequestID: IndexReply] = [:]
 
@@ -21,13 +20,13 @@ struct PendingRequests {
     return RequestID(rawValue: last)
   }
 
-  mutating func begin(_ group: ProposalQueue.ProposalBatch, at now: Duration) -> RequestID {
+  mutating func begin(_ batch: ProposalQueue.ProposalBatch, at now: Duration) -> RequestID {
     let id = newID()
-    groups[id] = (group, now)
+    groups[id] = (batch, now)
     return id
   }
 
-  /// Of a change of members, or a transfer.
+  /// Registers a membership change or a leadership transfer.
   mutating func begin(change reply: @escaping OutcomeReply) -> RequestID {
     let id = newID()
     changes[id] = reply
@@ -40,22 +39,22 @@ struct PendingRequests {
     return id
   }
 
-  mutating func take(group id: RequestID) -> (group: ProposalQueue.ProposalBatch, since: Duration)?
-  {
+  mutating func take(
+    group id: RequestID
+  ) -> (batch: ProposalQueue.ProposalBatch, proposedAt: Duration)? {
     groups.removeValue(forKey: id)
   }
 
-  /// - Returns: what to tell, once nothing of this is being changed any more.
   mutating func take(_ id: RequestID) -> OutcomeReply? {
     return changes.removeValue(forKey: id)
   }
 
   mutating func take(read id: RequestID) -> IndexReply? { reads.removeValue(forKey: id) }
 
-  /// Takes everybody who waits: what they asked for may be done, or not.
+  /// Removes all requests and returns closures that fail them. Writes have an unknown outcome.
   mutating func takeAll() -> [() -> Void] {
     defer { self = PendingRequests() }
-    return groups.values.map { item in { item.group.resolve(.unknown) } }
+    return groups.values.map { item in { item.batch.resolve(.unknown) } }
       + changes.values.map { reply in { reply(.unknown) } }
       + reads.values.map { reply in { reply(.failure(.stopped)) } }
   }

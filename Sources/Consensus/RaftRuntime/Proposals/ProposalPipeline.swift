@@ -95,8 +95,8 @@ final class ProposalPipeline: @unchecked Sendable {
 
   /// Reports the outcome of a proposal, a membership change or a leadership transfer.
   func resolve(_ id: RequestID, _ outcome: RequestOutcome, context: some NodeContext) {
-    if let (batch, since) = requests.take(group: id) {
-      batching.arrived(batch.count, since: since, waiting: queue.count, at: host.now)
+    if let (batch, proposedAt) = requests.take(group: id) {
+      batching.arrived(batch.count, since: proposedAt, waiting: queue.count, at: host.now)
       resolve(batch, outcome, context: context)
     } else if let reply = requests.take(id) {
       if case .rejected = outcome { delayRejection { reply(outcome) } } else { reply(outcome) }

@@ -1,21 +1,23 @@
-// ProposalQueue: proposals of a node's users on their way to its loop. What comes together goes into the log together, as
-// one batch with one sync: group commit.
-//
-// What must always hold: order is kept; whoever puts something in is answered once, and what never left the intake
-// was certainly not done.
-
 import DequeModule
 package import LogBuffers
 package import LogFormat
 package import Raft
 import Synchronization
 
+/// A bounded, thread-safe queue that passes proposals to the event loop in batches.
+///
+/// Concurrent proposals share one log write and one sync (group commit).
+///
+/// Invariants:
+/// - Proposals keep their order, and each completes exactly once.
+/// - A queued proposal is not in the log, so it is safe to report it as rejected.
 package final class ProposalQueue: Sendable {
-  /// Entries that somebody wants in the log, all of them or none. It is in one place at a time, and so answered once.
+  /// A request to append entries atomically. It is noncopyable so that it cannot be queued twice.
   package struct Item: ~Copyable, Sendable {
     package let payloads: [Bytes]
     package let fence: Term?
-    /// Told on the loop, or at once where it is refused at the door.
+    /// Called on the event loop, or on the submitting thread if the proposal is rejected
+    /// immediately.
     package let reply: @Sendable (RequestOutcome) -> Void
     fileprivate let bytes: Int
 
@@ -29,13 +31,15 @@ package final class ProposalQueue: Sendable {
     }
   }
 
-  /// Who waits for an item of a group.
+  /// The callback and entry count of one proposal in a batch.
   private struct Completion: Sendable {
     let entries: Int
     let reply: @Sendable (RequestOutcome) -> Void
   }
 
-  /// Items that are proposed as one. Each goes into its group when it comes: nobody looks at it again until it is answered.
+  /// Proposals that are submitted to Raft as a unit.
+  ///
+  /// Each proposal is merged into its batch on arrival, so dequeuing needs no work per proposal.
   package struct ProposalBatch: Sendable {
     package let fence: Term?
     package private(set) var payloads: [Bytes] = []
@@ -47,15 +51,16 @@ package final class ProposalQueue: Sendable {
     /// When this batch stops waiting for a leader; nil if it has not had to wait.
     fileprivate var deadline: Duration?
 
-    fileprivate init(_ first: consuming Item, sequence: UInt64, _ counts: ProposalCounts) {
-      (fence, self.sequence, self.counts) = (first.fence, sequence, counts)
+    fileprivate init(_ first: consuming Item, sequence: UInt64, _ metrics: ProposalCounts) {
+      (fence, self.sequence, self.counts) = (first.fence, sequence, metrics)
       add(first)
     }
 
-    /// Items in it.
+    /// The number of proposals.
     package var count: Int { askers.count }
 
-    /// Takes an item if it has room for it.
+    /// Moves `item` into the batch if it fits and has the same fence. Otherwise leaves it
+    /// unchanged.
     fileprivate mutating func take(_ item: inout Item?) {
       guard let new = item.take() else { return }
       if new.fence == fence, bytes + new.bytes <= ProposalQueue.groupBytesMax,
@@ -74,109 +79,109 @@ package final class ProposalQueue: Sendable {
       askers.append(Completion(entries: entries, reply: item.reply))
     }
 
-    /// Tells everybody what became of theirs.
+    /// Reports the outcome to every proposer, each with the position of its own last entry.
     package func resolve(_ outcome: RequestOutcome) {
       counts.count(outcome, of: payloads.count)
       guard case .done(let last) = outcome else {
-        for asker in askers { asker.reply(outcome) }
+        for completion in askers { completion.reply(outcome) }
         return
       }
       var index = last.index - LogIndex(payloads.count)
-      for asker in askers {
-        index += LogIndex(asker.entries)
-        asker.reply(.done(LogPosition(term: last.term, index: index)))
+      for completion in askers {
+        index += LogIndex(completion.entries)
+        completion.reply(.done(LogPosition(term: last.term, index: index)))
       }
     }
   }
 
-  /// What is to be proposed next.
   package enum Next {
     case group(ProposalBatch)
-    /// What waits may become more.
+    /// The only batch is smaller than requested and can still grow.
     case gathering
     case nothing
   }
 
   private struct Queue {
-    /// Those that take no more, and the one behind them that does.
+    /// The batches that accept no more proposals. They precede `openBatch`.
     var full: Deque<ProposalBatch> = []
     var last: ProposalBatch?
     var lastSequence: UInt64 = 0
-    /// Items in them, and what these have.
+    /// The number of proposals in all batches.
     var count = 0
     var entries = 0
     var bytes = 0
-    /// True while the loop is about to look.
+    /// True if a wake-up of the event loop has been requested since the last `rearm`.
     var isCalled = false
-    /// The loop is called when so many wait: earlier it has nothing to do for them.
+    /// The number of queued proposals at which to wake the event loop.
     var callsAt = 1
-    /// Why nothing is taken any more.
+    /// The reason for rejecting all proposals, once the queue has shut down.
     var end: HaltReason?
 
-    /// True while what comes next is a part of the next group.
+    /// True if the next batch to be dequeued can accept more proposals.
     var mayGrow: Bool {
       full.isEmpty && count > 0 && bytes < ProposalQueue.groupBytesMax
         && entries < Layout.batchEntriesMax
     }
 
-    mutating func add(_ new: consuming Item, _ counts: ProposalCounts) {
+    mutating func add(_ new: consuming Item, _ metrics: ProposalCounts) {
       count += 1
       entries += new.payloads.count
       bytes += new.bytes
       var item = Optional(new)
       last?.take(&item)
       guard let item else { return }
-      if let grown = last.take() { full.append(grown) }
+      if let closed = last.take() { full.append(closed) }
       lastSequence += 1
-      last = ProposalBatch(item, sequence: lastSequence, counts)
+      last = ProposalBatch(item, sequence: lastSequence, metrics)
     }
 
     mutating func next() -> ProposalBatch? {
-      guard let group = full.popFirst() ?? last.take() else { return nil }
-      count -= group.count
-      entries -= group.payloads.count
-      bytes -= group.bytes
-      return group
+      guard let batch = full.popFirst() ?? last.take() else { return nil }
+      count -= batch.count
+      entries -= batch.payloads.count
+      bytes -= batch.bytes
+      return batch
     }
   }
 
-  /// Bytes that may wait here.
+  /// The queue size in bytes above which proposals are rejected as `overloaded`.
   private static let bytesMax = 64 << 20
-  /// Bytes that are proposed as one: more makes a sync no cheaper.
+  /// The size limit for merging proposals. Larger batches do not amortize a sync any further.
   private static let groupBytesMax = 1 << 20
 
   private let queue = Mutex(Queue())
   private let counts: ProposalCounts
 
-  package init(_ counts: ProposalCounts) { self.counts = counts }
+  package init(_ metrics: ProposalCounts) { self.counts = metrics }
 
-  /// - Returns: true if the loop has to be told to look.
+  /// Queues or rejects a proposal, and returns true if the caller must wake the event loop.
   package func add(_ item: consuming Item) -> Bool {
     let bytes = item.bytes
-    // Whoever takes it out has it: the queue, or nobody.
+    // A closure cannot consume a captured value, but it can move the value out of an optional.
     var item = Optional(item)
-    let (refusal, isNews) = queue.withLock { queue -> (RejectionReason?, Bool) in
-      if let end = queue.end { return (.halted(end), false) }
+    let (rejection, needsWakeup) = queue.withLock { queue -> (RejectionReason?, Bool) in
+      if let reason = queue.end { return (.halted(reason), false) }
       if queue.bytes > 0, queue.bytes + bytes > Self.bytesMax {
         return (.overloaded(waiting: queue.bytes, limit: Self.bytesMax, unit: .bytes), false)
       }
       queue.add(item.take()!, counts)
-      let isNews = !queue.isCalled && (queue.count >= queue.callsAt || !queue.mayGrow)
-      if isNews { queue.isCalled = true }
-      return (nil, isNews)
+      let needsWakeup = !queue.isCalled && (queue.count >= queue.callsAt || !queue.mayGrow)
+      if needsWakeup { queue.isCalled = true }
+      return (nil, needsWakeup)
     }
-    if let refusal, let item { refuse(item, refusal) }
-    return isNews
+    if let rejection, let item { refuse(item, rejection) }
+    return needsWakeup
   }
 
-  private func refuse(_ item: consuming Item, _ refusal: RejectionReason) {
-    counts.count(.rejected(refusal), of: item.payloads.count)
-    item.reply(.rejected(refusal))
+  private func refuse(_ item: consuming Item, _ rejection: RejectionReason) {
+    counts.count(.rejected(rejection), of: item.payloads.count)
+    item.reply(.rejected(rejection))
   }
 
-  /// The loop looks: whoever adds something from now on has to tell it again.
+  /// Enables the next wake-up, which `add` requests once `count` proposals are queued or a batch is
+  /// full.
   ///
-  /// - Parameter count: only once so many wait, or the next group is full; the loop looks again by itself if they do not come.
+  /// The event loop must set a timer in case fewer proposals arrive.
   package func isHeard(callAt count: Int = 1) {
     queue.withLock { queue in
       queue.isCalled = false
@@ -184,12 +189,10 @@ package final class ProposalQueue: Sendable {
     }
   }
 
-  /// Requests that wait.
+  /// The number of queued proposals.
   package var count: Int { queue.withLock { $0.count } }
 
-  /// Takes what is to be proposed next.
-  ///
-  /// - Parameter least: a group that can still grow stays until it has so many.
+  /// Removes the oldest batch, unless it has fewer than `countMin` proposals and can still grow.
   package func next(least: Int = 1) -> Next {
     queue.withLock { queue in
       if queue.count < least, queue.mayGrow { return .gathering }
@@ -200,13 +203,13 @@ package final class ProposalQueue: Sendable {
   /// Returns a rejected batch to its original position in the queue.
   ///
   /// The queue may then exceed its limit by the size of the batches that were in flight.
-  package func requeue(_ group: ProposalBatch) {
+  package func requeue(_ batch: ProposalBatch) {
     queue.withLock { queue in
-      let position = queue.full.firstIndex { $0.sequence > group.sequence }
-      queue.full.insert(group, at: position ?? queue.full.endIndex)
-      queue.count += group.count
-      queue.entries += group.payloads.count
-      queue.bytes += group.bytes
+      let position = queue.full.firstIndex { $0.sequence > batch.sequence }
+      queue.full.insert(batch, at: position ?? queue.full.endIndex)
+      queue.count += batch.count
+      queue.entries += batch.payloads.count
+      queue.bytes += batch.bytes
     }
   }
 
@@ -233,12 +236,12 @@ package final class ProposalQueue: Sendable {
     }
   }
 
-  /// Refuses what waits, and what comes.
+  /// Rejects all queued and future proposals.
   package func end(_ reason: HaltReason = .closed) {
     var waiting = queue.withLock { queue in
       defer { queue = Queue(end: reason) }
       return queue
     }
-    while let group = waiting.next() { group.resolve(.rejected(.halted(reason))) }
+    while let batch = waiting.next() { batch.resolve(.rejected(.halted(reason))) }
   }
 }

@@ -1,17 +1,22 @@
-// Certificates: by what a node proves who it is, and by what it knows its peers.
-
 import RaftRuntime
 
-/// Files in PEM format. A node speaks to peers whose certificate is of the same authority and names the host of their
-/// `PeerAddress`, and it listens to whoever has a certificate of that authority: have one for the nodes of a group, and
-/// for nothing else. Clients need none.
+/// The paths of the PEM files that a node uses for mutual TLS with its peers.
+///
+/// When a node connects to a peer, the peer's certificate must be signed by `authority` and match
+/// the host of its `PeerAddress`. A node accepts inbound connections with any certificate that the
+/// authority has signed, so use a dedicated authority for each cluster. Clients of the Redis
+/// protocol server do not need a certificate.
+///
+/// TLS requires the `TLS` package trait. Without it, creating a node with certificates fails.
 public struct Certificates: Hashable, Sendable {
-  /// This node's certificate, with those between it and the authority's behind it.
+  /// The path of this node's certificate chain: its own certificate, then any intermediates.
   public var certificate: String
+  /// The path of this node's private key.
   public var key: String
-  /// Whoever signed the certificates of all nodes.
+  /// The path of the certificate of the authority (CA) that signed the certificates of all nodes.
   public var authority: String
 
+  /// Stores the three paths. The files are read when the node is created.
   public init(certificate: String, key: String, authority: String) {
     self.certificate = certificate
     self.key = key

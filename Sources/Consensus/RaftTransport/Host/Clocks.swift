@@ -1,8 +1,3 @@
-// BootClock and WallClock: time since the machine was started, and the time of day.
-//
-// What must always hold: the first goes on while the machine sleeps, and never back. A leader that slept, and did not know,
-// would go on answering reads on promises that are long over.
-
 #if canImport(Darwin)
   import Darwin
 #elseif canImport(Musl)
@@ -11,8 +6,11 @@
   import Glibc
 #endif
 
+/// A monotonic clock that keeps running while the host is suspended.
+///
+/// If the clock stopped, a leader could resume and serve reads under a lease that has expired.
 enum BootClock {
-  /// clock_gettime(2).
+  /// The time since the host booted.
   static var now: Duration {
     var time = timespec()
     #if canImport(Darwin)
@@ -25,8 +23,9 @@ enum BootClock {
   }
 }
 
+/// The system's real-time clock, which can jump in either direction.
 enum WallClock {
-  /// Milliseconds since 1970; clock_gettime(2).
+  /// Milliseconds since the Unix epoch.
   static var milliseconds: UInt64 {
     var time = timespec()
     unsafe clock_gettime(CLOCK_REALTIME, &time)

@@ -1,8 +1,3 @@
-// TCPHost: a place for a node with sockets, real threads and the system's clock.
-//
-// What must always hold: sockets are read on the loop on which the node lives, so that a message is decoded, stepped
-// and answered without passing to another thread.
-
 package import LogFormat
 import LogIO
 package import Logging
@@ -14,35 +9,39 @@ package import RaftRuntime
 import Synchronization
 import SystemPackage
 
+/// The production `NodeHost`, which uses TCP sockets, threads and the system clocks.
+///
+/// The sockets share the node's event loop, so a message is decoded and processed, and its reply is
+/// sent, without switching threads.
 package final class TCPHost: NodeHost, @unchecked Sendable {
   private let group: MultiThreadedEventLoopGroup
-  /// Where the node lives, and whoever wants to be near it.
+  /// The node's event loop. A server can share it to avoid thread switches.
   package let loop: any EventLoop
   private let workers: [HostLane: Worker]
   private let logger: Logger
-  /// Nil where everybody may listen.
+  /// Nil if connections are not encrypted.
   package let encryption: ServerTLS?
-  /// True once the loop takes nothing more.
+  /// True once the event loop accepts no more work.
   private let isOver = Mutex(false)
-  /// What the loop is to do: what comes together is one task of it. Apart from the lock above, which is held while the loop is
-  /// woken: it would run into that at once.
+  /// Work that the event loop runs as one NIO task. It has its own lock, because `isShutDown` is
+  /// held while waking the loop, which would immediately contend for that lock.
   private let calls = Mutex<[Call]>([])
 
-  // On the loop.
+  // These properties are confined to the event loop.
   private var links: [PeerLink] = []
   private weak var delegate: (any PeerDelegate)?
   private var listener: (any Channel)?
   private var hasParted = false
 
-  /// In a structure: an array would wrap the closure itself whenever it comes or goes.
+  /// Avoids the reabstraction thunks that Swift allocates for closures stored directly in an array.
   private struct Call { let work: @Sendable () -> Void }
 
-  /// Starts the threads: one for the loop, and one a lane.
+  /// Starts one thread for the event loop and one for each lane.
   ///
   /// - Parameters:
-  ///   - logger: is told of peers that come, go, and are refused.
-  ///   - certificates: peers and clients are spoken to with TLS; nil for in the clear.
-  /// - Throws: `NodeError` where the system has none for the lanes, or the certificates cannot be used.
+  ///   - logger: Receives connection events and rejections.
+  ///   - certificates: The certificates for TLS with peers and clients, or nil for plaintext.
+  /// - Throws: `NodeError` if the certificates are invalid or a lane's thread cannot be started.
   package init(logger: Logger, certificates: Certificates? = nil) throws {
     encryption = try certificates.map { try $0.encryption() }
     var workers: [HostLane: Worker] = [:]
@@ -50,11 +49,11 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
       for lane in HostLane.allCases { workers[lane] = try Worker() }
     } catch {
       for worker in workers.values { worker.end() }
-      throw NodeError(code: .threads, message: "no thread could be started: \(error)")
+      throw NodeError(code: .threads, message: "cannot start a thread: \(error)")
     }
     self.workers = workers
     self.logger = logger
-    // Last: it has a thread that goes on where nobody ends it.
+    // Create the group last, because throwing after this point would leak its thread.
     group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
     loop = group.next()
   }
@@ -66,11 +65,11 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   @discardableResult
   package func execute(_ work: @escaping @Sendable () -> Void) -> Bool {
-    isOver.withLock { isOver in
-      guard !isOver else { return false }
-      let isFirst = calls.withLock { calls in
-        calls.append(Call(work: work))
-        return calls.count == 1
+    isOver.withLock { isShutDown in
+      guard !isShutDown else { return false }
+      let isFirst = calls.withLock { items in
+        items.append(Call(work: work))
+        return items.count == 1
       }
       if isFirst { loop.execute { [self] in answerCalls() } }
       return true
@@ -78,11 +77,11 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   }
 
   private func answerCalls() {
-    let waiting = calls.withLock { calls in
-      defer { calls = [] }
-      return calls
+    let batch = calls.withLock { items in
+      defer { items = [] }
+      return items
     }
-    for call in waiting { call.work() }
+    for item in batch { item.work() }
   }
 
   package func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {
@@ -100,7 +99,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   package func shutdown() async {
     isOver.withLock { $0 = true }
-    // What the loop had taken may give lanes something to do.
+    // Drain the event loop first, because its remaining tasks may submit work to the lanes.
     try? await loop.submit {}.get()
     for lane in HostLane.allCases { await workers[lane]!.finish() }
     try? await group.shutdownGracefully()
@@ -108,10 +107,10 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   // MARK: Peers
 
-  package func listen(as own: PeerAddress, _ delegate: any PeerDelegate) {
+  package func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
     PeerListener(logger: logger, delegate: delegate, encryption: encryption).listen(
-      on: own, loop: loop
+      on: localAddress, loop: loop
     )
     .whenComplete { [self] result in
       switch result {
@@ -124,12 +123,12 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     }
   }
 
-  package func connect(_ places: [PeerAddress]) {
-    guard !hasParted, let delegate, let peer = places.first?.id else { return }
-    if let link = links.first(where: { $0.peer == peer }) { return link.move(to: places) }
-    let link = PeerLink(places, loop: loop, logger: logger, delegate: delegate) {
-      [loop, encryption] place, prepare in
-      place.dial(on: loop, encryption, prepare)
+  package func connect(_ addresses: [PeerAddress]) {
+    guard !hasParted, let delegate, let peer = addresses.first?.id else { return }
+    if let link = links.first(where: { $0.peer == peer }) { return link.move(to: addresses) }
+    let link = PeerLink(addresses, loop: loop, logger: logger, delegate: delegate) {
+      [loop, encryption] address, initializer in
+      address.dial(on: loop, encryption, initializer)
     }
     links.append(link)
     if listener != nil { link.connect() }

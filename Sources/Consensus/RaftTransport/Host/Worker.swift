@@ -1,14 +1,9 @@
-// Worker: a thread that does one thing after the other, so that nothing that blocks does so on an event
-// loop.
-//
-// What must always hold: work is done in the order in which it came; when `finish` returns all of it is
-// done, and no more is taken.
-
 import LogIO
 import LogStorage
 import Synchronization
 import SystemPackage
 
+/// A thread that runs blocking work serially, in submission order, to keep it off the event loop.
 final class Worker: Sendable {
   private struct Queue {
     var work: [@Sendable () -> Void] = []
@@ -18,31 +13,31 @@ final class Worker: Sendable {
   private let queue = Mutex(Queue())
   private let parker = Parker()
 
-  /// pthread_create(3).
+  /// Starts the thread, or throws the error from `pthread_create`.
   init() throws(Errno) {
-    // The thread keeps the worker for as long as it runs.
+    // The thread retains the worker until it exits.
     _ = try BlockingThread { [self] in run() }
   }
 
-  /// - Returns: false if the thread was ended.
+  /// Queues work. Returns false, and discards the work, if the worker has been stopped.
   func enqueue(_ work: @escaping @Sendable () -> Void) -> Bool {
-    let isTaken = queue.withLock { queue in
+    let isAccepted = queue.withLock { queue in
       if !queue.isStopped { queue.work.append(work) }
       return !queue.isStopped
     }
-    if isTaken { parker.wake() }
-    return isTaken
+    if isAccepted { parker.wake() }
+    return isAccepted
   }
 
-  /// Ends the thread once everything is done, and waits for that.
+  /// Stops accepting work and waits for the queued work to finish.
   func finish() async {
     await withCheckedContinuation { continuation in end { continuation.resume() } }
   }
 
-  /// Ends the thread once everything is done, this last.
-  func end(with last: @escaping @Sendable () -> Void = {}) {
+  /// Stops accepting work. The thread finishes the queued work, calls `completion` and exits.
+  func end(with completion: @escaping @Sendable () -> Void = {}) {
     queue.withLock { queue in
-      queue.work.append(last)
+      queue.work.append(completion)
       queue.isStopped = true
     }
     parker.wake()

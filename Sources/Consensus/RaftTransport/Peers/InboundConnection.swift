@@ -1,24 +1,22 @@
-// Guest: a connection that somebody has made to this node, and who speaks on it.
-
 import LogFormat
 import NIOCore
 import RaftNode
 
-/// Touched on its event loop only.
+/// An accepted peer connection and the identity of its sender. Confined to the event loop.
 final class InboundConnection {
   let channel: any Channel
-  /// Nil until it has greeted.
+  /// The peer's latest valid handshake, or nil before the first.
   var hello: Hello?
-  /// When its node was told of it as something long was arriving.
+  /// When a partial frame was last reported to the node.
   private var told = NIODeadline.uptimeNanoseconds(0)
-  /// As often as leaders make themselves heard.
+  /// Close to the heartbeat interval, because the reports stand in for heartbeats.
   private static let pause = TimeAmount.milliseconds(20)
 
   init(_ channel: any Channel) { self.channel = channel }
 
   var incarnation: UID? { hello?.identity.incarnation }
 
-  /// Whoever is to be told of, as something of theirs is arriving; nil if that was said just now.
+  /// Returns the peer for which to report a partial frame, at most once per `reportInterval`.
   func peerToHear() -> PeerIdentity? {
     let now = NIODeadline.now()
     guard let hello, now - told >= Self.pause else { return nil }

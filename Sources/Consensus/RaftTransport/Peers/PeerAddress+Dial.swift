@@ -1,14 +1,12 @@
-// Connections to a peer, over TCP.
-
 import NIOCore
 import NIOPosix
 import RaftRuntime
 
 extension PeerAddress {
-  /// Makes a connection to it, over TCP.
+  /// Opens a TCP connection to this address. `initializer` runs after any TLS handler is added.
   func dial(
-    on loop: any EventLoop, _ encryption: ServerTLS?,
-    _ prepare: @escaping @Sendable (any Channel) -> EventLoopFuture<Void>
+    on loop: any EventLoop, _ tls: ServerTLS?,
+    _ initializer: @escaping @Sendable (any Channel) -> EventLoopFuture<Void>
   ) -> EventLoopFuture<any Channel> {
     ClientBootstrap(group: loop)
       .connectTimeout(.seconds(1))
@@ -18,8 +16,8 @@ extension PeerAddress {
       .channelOption(TCPKeepalive.idle, value: TCPKeepalive.seconds)
       .channelOption(TCPKeepalive.interval, value: TCPKeepalive.seconds)
       .channelInitializer { channel in
-        channel.eventLoop.makeCompletedFuture { try encryption?.make(channel, to: host) }
-          .flatMap { prepare(channel) }
+        channel.eventLoop.makeCompletedFuture { try tls?.make(channel, to: host) }
+          .flatMap { initializer(channel) }
       }
       .connect(host: host, port: port)
   }

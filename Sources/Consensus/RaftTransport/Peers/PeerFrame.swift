@@ -1,28 +1,28 @@
-// PeerFrame: what goes over a connection between two nodes, one behind the other.
-//
-//   offset size
-//        0    4  n: bytes of the content
-//        4    1  kind: 1 hello, 2 refusal, 3 packet
-//        5    3  zero
-//        8    n  the content: `Hello`, a reason in UTF-8, `Packet`
-//
-// What must always hold: no memory is taken on the word of somebody who has not been greeted, and none for
-// more than a packet can be.
-
 package import LogBuffers
 import LogFormat
 package import NIOCore
 
+/// The unit of transmission on a connection between two nodes.
+///
+///     offset size
+///          0    4  n: payload length in bytes, little-endian
+///          4    1  kind: 1 hello, 2 rejection, 3 packet
+///          5    3  zero
+///          8    n  payload: a `Hello`, a reason in UTF-8, or a `Packet`
+///
+/// The length is checked before the payload is buffered. Only small frames are allowed before the
+/// handshake, so an unidentified peer cannot cause a large allocation.
 package enum PeerFrame {
   case hello(Bytes)
-  /// Why the connection ends.
+  /// The reason that the sender is closing the connection.
   case refusal(String)
   case packet(Bytes)
 
   package static let headerBytes = 8
-  /// Until somebody is greeted.
+  /// The payload size limit until the handshake has completed.
   package static let strangerBytesMax = 1024
-  /// Fields, and a batch with the largest entry; several batches are fewer bytes than that.
+  /// The payload size limit after the handshake. It fits a packet's fields and a batch with the
+  /// largest possible entry. Packets with several batches are smaller.
   static let bytesMax = (4 << 20) + Layout.entryBytesMax
 
   fileprivate enum Kind: UInt8 {
@@ -51,15 +51,15 @@ extension ByteBuffer {
   }
 }
 
-/// Cuts what arrives into frames.
+/// Splits a byte stream into frames.
 package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
   package typealias InboundOut = PeerFrame
 
   private static let keptBytes = 1 << 20
 
-  /// True once somebody was greeted: then frames may be large.
+  /// Returns true once the peer may send large frames.
   let isGreeted: () -> Bool
-  /// Told each time when more of a long frame has arrived, and not all of it.
+  /// Called each time data arrives for a large frame that is still incomplete.
   let isArriving: () -> Void
 
   package init(isGreeted: @escaping () -> Bool, isArriving: @escaping () -> Void = {}) {
@@ -73,26 +73,28 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
       let raw = buffer.getInteger(at: buffer.readerIndex + 4, as: UInt8.self)
     else { return nil }
     let limit = isGreeted() ? PeerFrame.bytesMax : PeerFrame.strangerBytesMax
-    guard count <= limit else { throw FrameError(reason: "a frame of \(count) bytes") }
+    guard count <= limit else {
+      throw FrameError(reason: "frame too large: \(count) bytes (limit \(limit))")
+    }
     guard let kind = PeerFrame.Kind(rawValue: raw) else {
-      throw FrameError(reason: "a frame of kind \(raw)")
+      throw FrameError(reason: "unknown frame kind \(raw)")
     }
     guard buffer.readableBytes >= PeerFrame.headerBytes + Int(count) else {
       if count > PeerFrame.strangerBytesMax { isArriving() }
       return nil
     }
     buffer.moveReaderIndex(forwardBy: PeerFrame.headerBytes)
-    let content = unsafe buffer.readSlice(length: Int(count))!.withUnsafeReadableBytes {
+    let payload = unsafe buffer.readSlice(length: Int(count))!.withUnsafeReadableBytes {
       unsafe Bytes(copying: $0.bytes)
     }
-    // What a long frame took is not kept for whatever follows it.
+    // Release the capacity that a large frame needed by copying the rest to a new buffer.
     if count > Self.keptBytes, buffer.readableBytes < Self.keptBytes {
       buffer = ByteBuffer(buffer: buffer)
     }
     return switch kind {
-    case .hello: .hello(content)
-    case .refusal: .refusal(content.text)
-    case .packet: .packet(content)
+    case .hello: .hello(payload)
+    case .refusal: .refusal(payload.text)
+    case .packet: .packet(payload)
     }
   }
 
@@ -101,7 +103,7 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
   }
 }
 
-/// What arrived is nothing that a node sends.
+/// A peer sent an invalid frame or exceeded the connection limit.
 package struct FrameError: Error, CustomStringConvertible {
   let reason: String
   package var description: String { reason }

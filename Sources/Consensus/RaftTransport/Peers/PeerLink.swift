@@ -1,10 +1,3 @@
-// PeerLink: the connection on which a node speaks to one of its peers. What the peer says comes on a
-// connection of its own.
-//
-// What must always hold: a link that breaks is made again, later each time, up to a second, and of several places where the
-// peer may be each gets its turn; what could not be sent is lost, as on any network; a peer that does not read costs no
-// more than `bytesMax`.
-
 import LogBuffers
 package import LogFormat
 package import Logging
@@ -13,67 +6,72 @@ import NIOPosix
 package import RaftNode
 package import RaftRuntime
 
-/// Makes a connection to somewhere, with what the closure puts on it.
+/// Opens a connection to `address` and sets up its pipeline with `initializer`.
 package typealias Dial = (
-  _ place: PeerAddress, _ prepare: @escaping @Sendable (any Channel) -> EventLoopFuture<Void>
+  _ address: PeerAddress, _ initializer: @escaping @Sendable (any Channel) -> EventLoopFuture<Void>
 ) -> EventLoopFuture<any Channel>
 
-/// Touched on its event loop only.
+/// The outbound connection to one peer. The peer sends its own packets on a separate connection.
+///
+/// The link reconnects with exponential backoff of up to one second, and tries the peer's candidate
+/// addresses in turn. It drops packets while it is disconnected or its send buffer is full.
+///
+/// All state is confined to the event loop.
 package final class PeerLink: @unchecked Sendable {
   private enum State {
-    /// Nothing is there, or it is being made.
+    /// There is no connection, although an attempt may be in progress.
     case apart
-    /// Connected, and not answered yet.
+    /// The link is connected and waiting for the reply to its handshake.
     case greeting(any Channel)
     case open(any Channel)
     case closed
   }
 
-  /// 0 for whoever is there.
+  /// The ID of the peer, or 0 for a probe, which accepts any node.
   package let peer: NodeID
   private let loop: any EventLoop
   private let dial: Dial
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
   private var state = State.apart
-  /// Where the peer may be; the first one is where it was, or is looked for next.
+  /// The candidate addresses. The first is the one in use, or the next to try.
   private var places: [PeerAddress]
-  /// Places that did not answer since there was a connection.
+  /// The number of failed attempts since the last successful handshake.
   private var failures = 0
-  /// Whoever says to be elsewhere, again and again, costs no more than one connection that is being made.
+  /// Allows only one attempt at a time, even if the peer keeps advertising new addresses.
   private var isDialing = false
-  /// Of several attempts only the last one is followed by another.
+  /// The number of the latest attempt. Retry timers from earlier attempts are ignored.
   private var attempt = 0
   private var delay = PeerLink.delayMin
-  /// Bytes that the system has not taken yet.
+  /// The number of packet bytes that have not been written to the socket yet.
   private var pendingBytes = 0
-  /// The last trouble with each place that was logged: the same is not said again each second.
+  /// The last failure logged for each address, so that retries do not repeat the message.
   private var troubles: [PeerAddress: String] = [:]
 
   private static let delayMin = TimeAmount.milliseconds(20)
   private static let delayMax = TimeAmount.seconds(1)
-  /// Time for the answer to a greeting.
   private static let patience = TimeAmount.seconds(5)
+  /// Bounds the memory used for a peer that does not read. A single larger packet is allowed.
   private static let bytesMax = 64 << 20
 
-  /// - Parameter places: at least one, and all with the peer's id.
+  /// Creates a disconnected link. `addresses` must not be empty, and all must have the peer's ID.
   package init(
-    _ places: [PeerAddress], loop: any EventLoop, logger: Logger, delegate: any PeerDelegate,
+    _ addresses: [PeerAddress], loop: any EventLoop, logger: Logger, delegate: any PeerDelegate,
     dial: @escaping Dial
   ) {
-    self.places = places
-    peer = places[0].id
+    self.places = addresses
+    peer = addresses[0].id
     self.loop = loop
     self.dial = dial
     self.logger = logger
     self.delegate = delegate
   }
 
-  // MARK: Speaking
+  // MARK: Sending
 
-  /// Sends a packet with the next `flush`.
+  /// Queues a packet until the next `flush`.
   ///
-  /// - Returns: false if it is lost: there is no connection, or the peer does not read.
+  /// - Returns: False if the packet was dropped because the link is not open or its buffer is full.
   package func send(_ packet: Packet) -> Bool {
     guard case .open(let channel) = state else { return false }
     let bytes = packet.encoded
@@ -85,11 +83,11 @@ package final class PeerLink: @unchecked Sendable {
     return true
   }
 
-  /// Says how this node stands now.
+  /// Repeats the handshake with the node's current identity.
   package func announce() {
     guard let delegate else { return }
     switch state {
-    // What was said first may be out of date before it is answered.
+    // The identity can change while the first handshake is still waiting for its reply.
     case .greeting(let channel), .open(let channel):
       write(.hello(delegate.hello.encoded), to: channel, nil)
       channel.flush()
@@ -109,36 +107,36 @@ package final class PeerLink: @unchecked Sendable {
 
   // MARK: Connecting
 
-  /// The peer may be in other places than before. A connection to one of these stays.
-  package func move(to places: [PeerAddress]) {
+  /// Replaces the candidate addresses. An existing connection to any of them is kept.
+  package func move(to addresses: [PeerAddress]) {
     let current = self.places[0]
-    self.places = places
-    troubles = troubles.filter { places.contains($0.key) }
+    self.places = addresses
+    troubles = troubles.filter { addresses.contains($0.key) }
     switch state {
     case .greeting(let channel), .open(let channel):
       if !turn(to: current) { leave(channel) }
     case .apart:
       delay = Self.delayMin
-      // Unless it never began.
+      // The host makes the first attempt, once it is listening.
       if attempt > 0 { connect() }
     case .closed: break
     }
   }
 
-  /// Has one of the places count as the one where the peer is looked for; false if it is none any more.
-  private func turn(to place: PeerAddress) -> Bool {
-    guard let i = places.firstIndex(of: place) else { return false }
+  /// Rotates `address` to the start of the list. Returns false if it is no longer a candidate.
+  private func turn(to address: PeerAddress) -> Bool {
+    guard let i = places.firstIndex(of: address) else { return false }
     places = Array(places[i...] + places[..<i])
     return true
   }
 
-  /// The peer is looked for elsewhere, at once.
+  /// Closes a connection to an obsolete address and reconnects immediately.
   private func leave(_ channel: any Channel) {
     state = .apart
     channel.close(promise: nil)
     pendingBytes = 0
     delay = Self.delayMin
-    // Whoever moves the link may be in the middle of something.
+    // Defer the callback to avoid reentering the delegate while it is updating the addresses.
     loop.execute { [weak delegate, peer] in delegate?.lost(peer) }
     connect()
   }
@@ -147,24 +145,24 @@ package final class PeerLink: @unchecked Sendable {
     guard case .apart = state, !isDialing else { return }
     isDialing = true
     attempt += 1
-    let place = places[0]
-    dial(place) { [self] channel in
+    let address = places[0]
+    dial(address) { [self] channel in
       channel.eventLoop.makeCompletedFuture {
         let decoder = FrameDecoder(isGreeted: { false })
         try channel.pipeline.syncOperations.addHandlers(
           ByteToMessageHandler(decoder), PeerLinkHandler(self))
       }
-    }.whenComplete { [self] in dialed($0, at: place) }
+    }.whenComplete { [self] in dialed($0, at: address) }
   }
 
-  private func dialed(_ result: Result<any Channel, any Error>, at place: PeerAddress) {
+  private func dialed(_ result: Result<any Channel, any Error>, at address: PeerAddress) {
     isDialing = false
-    // It may have moved in the meantime.
-    let isMeant = turn(to: place)
+    // The candidate addresses may have changed during the attempt.
+    let isCandidate = turn(to: address)
     switch result {
-    case .success(let channel) where isMeant: greet(channel)
-    case .failure(let error) where isMeant:
-      tell("no connection", SocketError.reason(of: error), .info)
+    case .success(let channel) where isCandidate: greet(channel)
+    case .failure(let error) where isCandidate:
+      tell("peer unreachable", SocketError.reason(of: error), .info)
       retry(elsewhere: true)
     case .success(let channel):
       channel.close(promise: nil)
@@ -182,48 +180,48 @@ package final class PeerLink: @unchecked Sendable {
     write(.hello(delegate.hello.encoded), to: channel, nil)
     channel.flush()
     loop.scheduleTask(in: Self.patience) { [weak self] in
-      guard let self, case .greeting(let waiting) = state, waiting === channel else { return }
-      end(because: "it does not answer")
+      guard let self, case .greeting(let current) = state, current === channel else { return }
+      end(because: "the handshake timed out")
     }
   }
 
-  /// - Parameter elsewhere: true where the peer was not found.
+  /// Schedules the next attempt, at the next candidate address if `useNextAddress` is true.
   private func retry(elsewhere: Bool) {
     guard case .apart = state else { return }
     if elsewhere {
       places.append(places.removeFirst())
       failures += 1
     }
-    // All places get their turn before it takes longer.
-    let isRound = failures % places.count == 0
-    let pause = isRound ? delay : Self.delayMin
-    if isRound { delay = min(delay * 2, Self.delayMax) }
+    // Increase the backoff only after all addresses have been tried.
+    let triedAllAddresses = failures % places.count == 0
+    let pause = triedAllAddresses ? delay : Self.delayMin
+    if triedAllAddresses { delay = min(delay * 2, Self.delayMax) }
     let attempt = attempt
     loop.scheduleTask(in: pause) { [weak self] in
       if let self, attempt == self.attempt { connect() }
     }
   }
 
-  private func tell(_ what: Logger.Message, _ reason: String, _ level: Logger.Level) {
-    let place = places[0]
-    guard troubles[place] != reason else { return }
-    troubles[place] = reason
+  private func tell(_ message: Logger.Message, _ reason: String, _ level: Logger.Level) {
+    let address = places[0]
+    guard troubles[address] != reason else { return }
+    troubles[address] = reason
     logger.log(
-      level: level, what,
-      metadata: ["peer": "\(peer)", "at": "\(place.address)", "reason": "\(reason)"])
+      level: level, message,
+      metadata: ["peer": "\(peer)", "address": "\(address.address)", "reason": "\(reason)"])
   }
 
-  /// Ends it for good.
+  /// Closes the link permanently.
   package func close() {
-    let last = state
+    let previous = state
     state = .closed
-    switch last {
+    switch previous {
     case .greeting(let channel), .open(let channel): channel.close(promise: nil)
     case .apart, .closed: break
     }
   }
 
-  // MARK: What the peer answers
+  // MARK: Channel events
 
   fileprivate func received(_ frame: PeerFrame) {
     switch frame {
@@ -233,15 +231,15 @@ package final class PeerLink: @unchecked Sendable {
       } catch {
         end(because: error.message)
       }
-    case .refusal(let reason): end(because: "refused by the peer: \(reason)")
-    case .packet: end(because: "a packet on a connection that is for answers")
+    case .refusal(let reason): end(because: "rejected by the peer: \(reason)")
+    case .packet: end(because: "unexpected packet on an outbound connection")
     }
   }
 
   private func answered(_ hello: Hello) {
     guard peer == 0 || hello.identity.id == peer else {
       return end(
-        because: "node \(hello.identity.id) listens there: check the addresses of the peers")
+        because: "expected node \(peer), found node \(hello.identity.id); check the peer addresses")
     }
     do {
       try delegate?.validateHandshake(hello, at: places[0])
@@ -253,21 +251,22 @@ package final class PeerLink: @unchecked Sendable {
     delay = Self.delayMin
     failures = 0
     troubles = [:]
-    logger.debug("connected", metadata: ["peer": "\(peer)"])
+    logger.debug("peer connected", metadata: ["peer": "\(peer)"])
   }
 
   private func end(because reason: String) {
-    tell("connection ended", reason, .warning)
+    tell("peer connection closed", reason, .warning)
     switch state {
     case .greeting(let channel), .open(let channel): channel.close(promise: nil)
     case .apart, .closed: break
     }
   }
 
-  /// Of several addresses of a name more than one may answer: the others' connections end, and mean nothing.
+  /// Filters out the extra channels that Happy Eyeballs opens and closes when a host name resolves
+  /// to several addresses.
   private func isOurs(_ channel: any Channel) -> Bool {
     switch state {
-    case .greeting(let own), .open(let own): own === channel
+    case .greeting(let current), .open(let current): current === channel
     case .apart, .closed: false
     }
   }
@@ -278,7 +277,7 @@ package final class PeerLink: @unchecked Sendable {
     state = .apart
     pendingBytes = 0
     delegate?.lost(peer)
-    if troubles[places[0]] == nil { tell("no connection", "it was lost", .info) }
+    if troubles[places[0]] == nil { tell("peer unreachable", "connection lost", .info) }
     retry(elsewhere: !wasOpen)
   }
 
@@ -287,6 +286,7 @@ package final class PeerLink: @unchecked Sendable {
   }
 }
 
+/// Forwards channel events to a `PeerLink`.
 private final class PeerLinkHandler: ChannelInboundHandler {
   typealias InboundIn = PeerFrame
 

@@ -1,9 +1,3 @@
-// PeerListener: takes the connections on which peers speak to this node.
-//
-// What must always hold: nothing is heard before a greeting, which has to come soon; what a peer says is
-// said in its own name; who says what no node says is cut off, with the reason; whoever is no member keeps no member
-// out, and takes no more memory than `LargeFrameLimiter` allows.
-
 import LogBuffers
 import LogFormat
 package import Logging
@@ -13,27 +7,33 @@ import Raft
 import RaftNode
 package import RaftRuntime
 
-/// Touched on its event loop only.
+/// Accepts the connections on which peers send packets to this node.
+///
+/// Invariants:
+/// - A peer must complete the handshake within five seconds, and before it sends a packet.
+/// - The sender ID of every packet matches the handshake.
+/// - A peer that violates the protocol is sent the reason and disconnected.
+/// - Non-members cannot displace members, and `LargeFrameLimiter` bounds their memory use.
+/// - All state is confined to the event loop.
 package final class PeerListener: @unchecked Sendable {
-  /// Connections that may wait to be taken.
   private static let backlog: Int32 = 64
 
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
   private let encryption: ServerTLS?
   private let guestsMax: Int
-  /// Those that are connected, in the order in which they came.
+  /// The open connections, oldest first.
   private var guests: [InboundConnection] = []
   private lazy var line = LargeFrameLimiter { [weak self] in self?.isMember($0) ?? false }
-  /// Refusals that were logged, and when.
+  /// The time at which each recent rejection was logged.
   private var told: [String: NIODeadline] = [:]
   private static let toldMax = 100
-  /// Connections on which one directory may speak: an old one may break long after there is a new one, and each may have a
-  /// frame under way.
+  /// Allows a peer to reconnect before its old connection is known to be dead. The limit is low
+  /// because each connection can buffer a large frame.
   private static let connectionsMax = 2
 
-  /// - Parameter guestsMax: connections that are held; by default more than a group has members, and no
-  ///   more than half of the descriptors that a process mostly may have: the log needs some.
+  /// The default for `connectionsMax` exceeds the size of any cluster, but leaves half of the usual
+  /// 1,024 file descriptors for the log.
   package init(
     logger: Logger, delegate: any PeerDelegate, encryption: ServerTLS? = nil, guestsMax: Int = 512
   ) {
@@ -67,75 +67,77 @@ package final class PeerListener: @unchecked Sendable {
       .bind(host: address.host, port: address.port)
   }
 
-  /// Listens on a connection that somebody has made.
+  /// Registers an accepted connection and sets up its pipeline.
   ///
-  /// - Throws: `FrameError` if there are too many.
+  /// - Throws: `FrameError` if the connection limit is reached and all connections belong to
+  ///   members.
   package func receive(_ channel: any Channel) throws {
     guard let delegate, makesRoom() else { throw FrameError(reason: "too many connections") }
-    let guest = InboundConnection(channel)
-    guests.append(guest)
-    channel.closeFuture.assumeIsolated().whenComplete { [self] _ in left(guest) }
+    let connection = InboundConnection(channel)
+    guests.append(connection)
+    channel.closeFuture.assumeIsolated().whenComplete { [self] _ in left(connection) }
     try encryption?.take(channel, from: .peers)
-    let decoder = FrameDecoder(isGreeted: { guest.hello != nil }) { [weak self] in
-      self?.isArriving(from: guest)
+    let decoder = FrameDecoder(isGreeted: { connection.hello != nil }) { [weak self] in
+      self?.isArriving(from: connection)
     }
     try channel.pipeline.syncOperations.addHandlers(
-      ByteToMessageHandler(decoder), PeerHandler(guest, self, delegate, logger))
+      ByteToMessageHandler(decoder), PeerHandler(connection, self, delegate, logger))
   }
 
-  /// - Returns: false if there are too many connections, all of them of members.
+  /// Evicts the oldest non-member if the connection limit is reached. Returns false if the limit is
+  /// reached and there is no non-member.
   private func makesRoom() -> Bool {
     if guests.count < guestsMax { return true }
-    guard let stranger = guests.first(where: { !isMember($0) }) else { return false }
-    guests.removeAll { $0 === stranger }
-    stranger.channel.close(promise: nil)
+    guard let nonMember = guests.first(where: { !isMember($0) }) else { return false }
+    guests.removeAll { $0 === nonMember }
+    nonMember.channel.close(promise: nil)
     return true
   }
 
-  private func isMember(_ guest: InboundConnection) -> Bool {
-    guard let hello = guest.hello else { return false }
+  private func isMember(_ connection: InboundConnection) -> Bool {
+    guard let hello = connection.hello else { return false }
     return delegate?.isMember(hello.identity) ?? false
   }
 
-  /// More has come of something long. Members may say that at any time, and others one after the other: a node that lags
-  /// behind may not know yet who leads it.
-  private func isArriving(from guest: InboundConnection) {
-    line.wait(guest)
-    if let peer = guest.peerToHear() {
+  /// Handles progress on a large frame. Non-members are limited rather than rejected, because a
+  /// lagging node's configuration may not include the current leader.
+  private func isArriving(from connection: InboundConnection) {
+    line.wait(connection)
+    if let peer = connection.peerToHear() {
       delegate?.receivedPartialFrame(peer.id, from: peer.incarnation)
     }
   }
 
-  /// Something has arrived whole.
-  fileprivate func hasArrived(from guest: InboundConnection) { line.leave(guest) }
+  fileprivate func hasArrived(from connection: InboundConnection) { line.leave(connection) }
 
-  /// Whoever is refused tries again and again: that is said once a minute.
-  fileprivate func isNews(_ refusal: String) -> Bool {
+  /// Limits each distinct rejection to one log message per minute, because peers keep retrying.
+  fileprivate func isNews(_ rejection: String) -> Bool {
     let now = NIODeadline.now()
     told = told.filter { now - $0.value < .minutes(1) }
-    // Strangers can make up as many reasons as they like.
-    guard told[refusal] == nil, told.count < Self.toldMax else { return false }
-    told[refusal] = now
+    // Bound the table, because a peer can provoke any number of distinct reasons.
+    guard told[rejection] == nil, told.count < Self.toldMax else { return false }
+    told[rejection] = now
     return true
   }
 
-  /// A directory speaks on one more connection: of too many the oldest ends.
-  fileprivate func speaks(_ guest: InboundConnection) {
-    let same = guests.filter { $0.incarnation == guest.incarnation }
-    for old in same.dropLast(Self.connectionsMax) { old.channel.close(promise: nil) }
+  /// Closes the oldest connections from the same incarnation if it has too many.
+  fileprivate func speaks(_ connection: InboundConnection) {
+    let duplicates = guests.filter { $0.incarnation == connection.incarnation }
+    for old in duplicates.dropLast(Self.connectionsMax) { old.channel.close(promise: nil) }
   }
 
-  /// A connection has ended.
+  /// Unregisters a closed connection.
   ///
-  /// - Returns: true if its directory speaks on no other one.
+  /// - Returns: True if no other connection from the same incarnation remains.
   @discardableResult
-  fileprivate func left(_ guest: InboundConnection) -> Bool {
-    guests.removeAll { $0 === guest }
-    line.leave(guest)
-    return !guests.contains { $0.incarnation == guest.incarnation }
+  fileprivate func left(_ connection: InboundConnection) -> Bool {
+    guests.removeAll { $0 === connection }
+    line.leave(connection)
+    return !guests.contains { $0.incarnation == connection.incarnation }
   }
 }
 
+/// Handles the handshake and the packets of one inbound connection.
 private final class PeerHandler: ChannelInboundHandler {
   typealias InboundIn = PeerFrame
   typealias OutboundOut = ByteBuffer
@@ -145,16 +147,16 @@ private final class PeerHandler: ChannelInboundHandler {
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
   private var patience: Scheduled<Void>?
-  /// Frames that came with the last one may still be handed over.
+  /// Set to ignore frames that the decoder still delivers after a rejection or a close.
   private var isOver = false
 
   private static let patienceTime = TimeAmount.seconds(5)
 
   init(
-    _ guest: InboundConnection, _ listener: PeerListener, _ delegate: any PeerDelegate,
+    _ connection: InboundConnection, _ listener: PeerListener, _ delegate: any PeerDelegate,
     _ logger: Logger
   ) {
-    self.guest = guest
+    self.guest = connection
     self.listener = listener
     self.delegate = delegate
     self.logger = logger
@@ -180,7 +182,7 @@ private final class PeerHandler: ChannelInboundHandler {
       case .hello(let bytes): greet(try Hello(decoding: bytes.span), context)
       case .packet(let bytes): try hear(bytes)
       case .refusal(let reason):
-        throw FormatError(.inconsistent, "a refusal (\(reason)), and nobody asked")
+        throw FormatError(.inconsistent, "unexpected rejection on an inbound connection: \(reason)")
       }
     } catch {
       refuse(error.message, context)
@@ -188,7 +190,7 @@ private final class PeerHandler: ChannelInboundHandler {
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
-    // A connection that breaks is nobody's fault.
+    // Report only framing and TLS errors. An ordinary network error is not the peer's fault.
     if let reason = (error as? FrameError)?.reason ?? ServerTLS.refusal(error) {
       refuse(reason, context)
     } else {
@@ -201,7 +203,7 @@ private final class PeerHandler: ChannelInboundHandler {
     if let known = guest.hello?.identity,
       known.id != hello.identity.id || known.incarnation != hello.identity.incarnation
     {
-      return refuse("two nodes on one connection", context)
+      return refuse("the peer changed its identity after the handshake", context)
     }
     do {
       try delegate.validateHandshake(by: hello)
@@ -217,14 +219,14 @@ private final class PeerHandler: ChannelInboundHandler {
 
   private func hear(_ bytes: Bytes) throws(FormatError) {
     guard let peer = guest.hello?.identity else {
-      throw FormatError(.inconsistent, "a packet before the greeting")
+      throw FormatError(.inconsistent, "received a packet before the handshake")
     }
-    // One that came too early is lost, as on any network.
+    // Drop packets until the node has opened its log. Raft tolerates message loss.
     guard let delegate, let group = delegate.acceptedGroup else { return }
     let packet = try Packet(decoding: bytes, group: group)
     guard packet.envelope.from == peer.id else {
       throw FormatError(
-        .inconsistent, "node \(peer.id) speaks in the name of node \(packet.envelope.from)")
+        .inconsistent, "node \(peer.id) sent a packet with sender ID \(packet.envelope.from)")
     }
     do {
       try delegate.received(packet, from: peer.incarnation)
@@ -234,12 +236,12 @@ private final class PeerHandler: ChannelInboundHandler {
   }
 
   private func refuse(_ reason: String, _ context: ChannelHandlerContext) {
-    let who = guest.hello.map { "\($0.identity.id)" } ?? "unknown"
+    let peer = guest.hello.map { "\($0.identity.id)" } ?? "unknown"
     let address = context.remoteAddress?.ipAddress ?? "unknown"
-    if listener.isNews("\(who) \(address) \(reason)") {
+    if listener.isNews("\(peer) \(address) \(reason)") {
       logger.warning(
-        "refused a peer",
-        metadata: ["peer": "\(who)", "address": "\(address)", "reason": "\(reason)"])
+        "peer rejected",
+        metadata: ["peer": "\(peer)", "address": "\(address)", "reason": "\(reason)"])
     }
     write(.refusal(reason), context)
     isOver = true
@@ -247,7 +249,7 @@ private final class PeerHandler: ChannelInboundHandler {
   }
 
   private func write(_ frame: PeerFrame, _ context: ChannelHandlerContext) {
-    // Who asks and does not read gets no more answers.
+    // Disconnect a peer that does not read its replies, so that they cannot accumulate.
     guard context.channel.isWritable else { return context.close(promise: nil) }
     var buffer = context.channel.allocator.buffer(capacity: 0)
     buffer.writeFrame(frame)

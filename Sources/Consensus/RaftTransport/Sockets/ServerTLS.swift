@@ -1,28 +1,27 @@
-// ServerTLS: TLS for what goes over sockets, where the package was built with the trait `TLS`.
-//
-// What must always hold: without the trait nothing is sent in the clear that was to be encrypted: there is an error
-// instead; a peer without a certificate of the authority is nobody.
-
 package import NIOCore
 
 #if TLS
   import NIOSSL
 #endif
 
+/// A node's TLS contexts for inbound and outbound connections.
+///
+/// Peers must present a certificate that the cluster's authority has signed. Without the `TLS`
+/// package trait the initializer throws, so a node never falls back to plaintext.
 package struct ServerTLS: Sendable {
-  /// Why certificates cannot be used.
+  /// The reason that TLS could not be configured.
   package struct Failure: Error, CustomStringConvertible {
     package let description: String
 
     fileprivate static let notBuilt = Failure(
-      description: "this program was built without TLS: build it with the trait TLS")
+      description: "this program was built without TLS; rebuild it with the TLS package trait")
   }
 
-  /// Whom a connection is taken from.
+  /// The client certificate policy for an inbound connection.
   package enum ClientAuthentication: Sendable {
-    /// Those with a certificate of the authority.
+    /// Requires a certificate that the authority has signed. Used for peers.
     case peers
-    /// Whoever wants to speak; they prove themselves otherwise, or need not.
+    /// Requests no certificate. Used for clients, which may authenticate by other means.
     case anybody
   }
 
@@ -31,34 +30,31 @@ package struct ServerTLS: Sendable {
     private let anybody: NIOSSLContext
     private let own: ClientTLS
 
-    /// Reads files in PEM format; not on an event loop.
-    ///
-    /// - Parameters:
-    ///   - certificate: this node's, with those between it and the authority's behind it.
-    ///   - authority: whoever signed the certificates of all nodes.
+    /// Loads the PEM files that `Certificates` describes. This blocks, so do not call it on an
+    /// event loop.
     package init(certificate: String, key: String, authority: String) throws(Failure) {
       let chain = try Self.read(certificate) { try NIOSSLCertificate.fromPEMFile($0) }
-      let secret = try Self.read(key) { try NIOSSLPrivateKey(file: $0, format: .pem) }
+      let privateKey = try Self.read(key) { try NIOSSLPrivateKey(file: $0, format: .pem) }
       let roots = try Self.read(authority) { try NIOSSLCertificate.fromPEMFile($0) }
       do {
         let sources = chain.map { NIOSSLCertificateSource.certificate($0) }
-        var peers = TLSConfiguration.makeServerConfigurationWithMTLS(
-          certificateChain: sources, privateKey: .privateKey(secret),
+        var inboundPeer = TLSConfiguration.makeServerConfigurationWithMTLS(
+          certificateChain: sources, privateKey: .privateKey(privateKey),
           trustRoots: .certificates(roots))
-        peers.minimumTLSVersion = .tlsv13
-        var anybody = TLSConfiguration.makeServerConfiguration(
-          certificateChain: sources, privateKey: .privateKey(secret))
-        anybody.minimumTLSVersion = .tlsv12
-        var own = TLSConfiguration.makeClientConfiguration()
-        own.minimumTLSVersion = .tlsv13
-        own.trustRoots = .certificates(roots)
-        own.certificateChain = sources
-        own.privateKey = .privateKey(secret)
-        self.peers = try NIOSSLContext(configuration: peers)
-        self.anybody = try NIOSSLContext(configuration: anybody)
-        self.own = ClientTLS(context: try NIOSSLContext(configuration: own))
+        inboundPeer.minimumTLSVersion = .tlsv13
+        var inboundClient = TLSConfiguration.makeServerConfiguration(
+          certificateChain: sources, privateKey: .privateKey(privateKey))
+        inboundClient.minimumTLSVersion = .tlsv12
+        var outbound = TLSConfiguration.makeClientConfiguration()
+        outbound.minimumTLSVersion = .tlsv13
+        outbound.trustRoots = .certificates(roots)
+        outbound.certificateChain = sources
+        outbound.privateKey = .privateKey(privateKey)
+        self.peers = try NIOSSLContext(configuration: inboundPeer)
+        self.anybody = try NIOSSLContext(configuration: inboundClient)
+        self.own = ClientTLS(context: try NIOSSLContext(configuration: outbound))
       } catch {
-        throw Failure(description: "\(certificate) and \(key) do not go together: \(error)")
+        throw Failure(description: "cannot use certificate \(certificate) with key \(key): \(error)")
       }
     }
 
@@ -72,17 +68,17 @@ package struct ServerTLS: Sendable {
       }
     }
 
-    /// Before anything else is put on a connection that somebody has made.
-    package func take(_ channel: any Channel, from guests: ClientAuthentication) throws {
+    /// Adds TLS to an inbound connection. Call this before adding any other handler.
+    package func take(_ channel: any Channel, from authentication: ClientAuthentication) throws {
       let context =
-        switch guests {
+        switch authentication {
         case .peers: peers
         case .anybody: anybody
         }
       try channel.pipeline.syncOperations.addHandler(NIOSSLServerHandler(context: context))
     }
 
-    /// Before anything else is put on a connection that is made to `host`, which its certificate has to name.
+    /// Adds TLS to an outbound connection; see `ClientTLS.addClientHandler`.
     package func make(_ channel: any Channel, to host: String) throws {
       try own.make(channel, to: host)
     }
@@ -91,11 +87,13 @@ package struct ServerTLS: Sendable {
       throw .notBuilt
     }
 
-    package func take(_ channel: any Channel, from guests: Guests) throws {}
-    package func make(_ channel: any Channel, to host: String) throws {}
+    package func addServerHandler(_ channel: any Channel, authentication: ClientAuthentication)
+      throws
+    {}
+    package func addClientHandler(_ channel: any Channel, host: String) throws {}
   #endif
 
-  /// What TLS has against a connection, in words; nil for one that only broke.
+  /// Describes a TLS failure. Returns nil for other errors, including an unclean shutdown.
   package static func refusal(_ error: any Error) -> String? {
     #if TLS
       switch error {
@@ -108,33 +106,34 @@ package struct ServerTLS: Sendable {
     #endif
   }
 
-  /// The library names a reason in capitals somewhere in a long text.
+  /// Extracts the reason code from a verbose BoringSSL error, and explains the common codes.
   private static func words(_ text: String) -> String {
-    for (name, words) in [
+    for (code, explanation) in [
       (
         "CERTIFICATE_VERIFY_FAILED",
-        "its certificate is not one of our authority's, or names another host"
+        "the remote certificate is not signed by the trusted CA, or does not match the host"
       ),
-      ("PEER_DID_NOT_RETURN_A_CERTIFICATE", "it has no certificate"),
-      ("WRONG_VERSION_NUMBER", "it does not speak TLS"),
-      ("HTTP_REQUEST", "it speaks HTTP, and no TLS"),
-      ("TLSV1_ALERT_UNKNOWN_CA", "it does not know the authority of our certificate"),
-    ] where text.contains(name) {
-      return words
+      ("PEER_DID_NOT_RETURN_A_CERTIFICATE", "the remote host presented no certificate"),
+      ("WRONG_VERSION_NUMBER", "the remote host is not using TLS"),
+      ("HTTP_REQUEST", "the remote host sent plain HTTP instead of TLS"),
+      ("TLSV1_ALERT_UNKNOWN_CA", "the remote host does not trust the CA of the local certificate"),
+    ] where text.contains(code) {
+      return explanation
     }
     let reason = text.split(separator: "OPENSSL_internal:").dropFirst().first ?? text[...]
     return "TLS: \(reason.prefix { $0 != " " })"
   }
 }
 
-/// By what a connection is made: the other side has to have a certificate of an authority, in which its name stands.
+/// A TLS context for outbound connections, which verifies the server's certificate and host name.
 package struct ClientTLS: Sendable {
   #if TLS
     private let context: NIOSSLContext
 
     fileprivate init(context: NIOSSLContext) { self.context = context }
 
-    /// For somebody who needs no certificate.
+    /// Creates a context without a client certificate that trusts the CA in the PEM file
+    /// `authority`.
     package init(authority: String) throws(ServerTLS.Failure) {
       let roots = try ServerTLS.read(authority) { try NIOSSLCertificate.fromPEMFile($0) }
       var configuration = TLSConfiguration.makeClientConfiguration()
@@ -146,16 +145,16 @@ package struct ClientTLS: Sendable {
       }
     }
 
-    /// Before anything else is put on a connection that is made to `host`.
+    /// Adds TLS to a connection to `host`. Call this before adding any other handler.
     package func make(_ channel: any Channel, to host: String) throws {
-      // An address is held against the certificate by the handler itself.
-      let isAddress = (try? SocketAddress(ipAddress: host, port: 0)) != nil
+      // SNI does not allow IP addresses. The handler checks the remote IP against the certificate.
+      let isIPAddress = (try? SocketAddress(ipAddress: host, port: 0)) != nil
       try channel.pipeline.syncOperations.addHandler(
-        NIOSSLClientHandler(context: context, serverHostname: isAddress ? nil : host))
+        NIOSSLClientHandler(context: context, serverHostname: isIPAddress ? nil : host))
     }
   #else
     package init(authority: String) throws(ServerTLS.Failure) { throw .notBuilt }
 
-    package func make(_ channel: any Channel, to host: String) throws {}
+    package func addClientHandler(_ channel: any Channel, host: String) throws {}
   #endif
 }

@@ -1,17 +1,16 @@
-// SocketError: what went wrong on the network, as people say it.
-
 import NIOCore
 import NIOPosix
 import SystemPackage
 
+/// Formats network errors for log and error messages.
 package enum SocketError {
-  /// The system's reason, where there is one: what stands around it says nothing more.
+  /// Returns the underlying TLS, DNS or `errno` failure, without NIO's wrapping.
   package static func reason(of error: any Error) -> String {
-    if let refusal = ServerTLS.refusal(error) { return refusal }
+    if let tlsFailure = ServerTLS.refusal(error) { return tlsFailure }
     return switch error {
     case let error as NIOConnectionError:
       error.connectionErrors.first.map { reason(of: $0.error) }
-        ?? "\(error.host) has no address"
+        ?? "cannot resolve \(error.host)"
     case let error as IOError: "\(Errno(rawValue: error.errnoCode))"
     default: "\(error)"
     }

@@ -1,14 +1,14 @@
-// Silence: how long a connection may say nothing, or carry bytes that nobody acknowledges, before the system
-// asks and ends it. Otherwise a peer that lost its power, or was cut off, is tried again after minutes, and
-// the connection on which it spoke stays for hours.
-
 package import NIOCore
 
+/// Socket options that detect a dead connection within seconds.
+///
+/// With the system defaults, a peer that lost power or was partitioned would be redialed only after
+/// minutes, and its inbound connection would stay open for hours.
 package enum TCPKeepalive {
   #if canImport(Darwin)
     /// TCP_RXT_CONNDROPTIME, in seconds.
-    package static let option = tcp(0x80)
-    package static let limit: SocketOptionValue = 5
+    package static let userTimeout = tcp(0x80)
+    package static let userTimeoutValue: SocketOptionValue = 5
     /// TCP_KEEPALIVE and TCP_KEEPINTVL.
     package static let idle = tcp(0x10)
     package static let interval = tcp(0x101)
@@ -21,7 +21,7 @@ package enum TCPKeepalive {
     package static let interval = tcp(5)
   #endif
 
-  /// When the system asks whether the other side is there, and asks again.
+  /// The idle time before the first keepalive probe, and the interval between probes, in seconds.
   package static let seconds: SocketOptionValue = 5
 
   private static func tcp(_ option: CInt) -> ChannelOptions.Types.SocketOption {
