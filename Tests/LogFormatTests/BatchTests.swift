@@ -1,5 +1,3 @@
-// BatchTests: a batch comes back as it went, or says that it does not.
-
 import LogBuffers
 import LogFormat
 import TestSupport
@@ -9,7 +7,7 @@ struct BatchTests {
   // MARK: Round trips
 
   @Test(arguments: Compression.allCases, BatchShape.allCases)
-  func aBatchComesBackAsItWent(_ compression: Compression, _ shape: BatchShape) throws {
+  func batchRoundTrips(_ compression: Compression, _ shape: BatchShape) throws {
     let sample = SampleBatch(shape.entries, compression: compression)
     let batch = try sample.batch
     try batch.verify()
@@ -27,18 +25,18 @@ struct BatchTests {
     #expect(rows.map(\.checksum) == sample.entries.map(\.payload.checksum))
   }
 
-  @Test func compressionIsWhatWasAskedFor() throws {
+  @Test func codecDependsOnCompressionModeAndPayload() throws {
     func codec(_ payload: Bytes, _ compression: Compression) throws -> Codec {
       try SampleBatch(SampleBatch.entries([payload]), compression: compression).batch.header.codec
     }
     #expect(try codec(Sample.text(10_000), .none) == .none)
     #expect(try codec(Sample.text(10_000), .automatic) == .lz4)
     #expect(try codec(Sample.text(10_000), .lz4) == .lz4)
-    // Below 4 KiB only where it is asked for.
+    // Automatic mode does not compress batches smaller than 4 KiB.
     #expect(try codec(Sample.text(4095), .automatic) == .none)
     #expect(try codec(Sample.text(4096), .automatic) == .lz4)
     #expect(try codec(Sample.text(4095), .lz4) == .lz4)
-    // What does not get smaller is stored as it is.
+    // Incompressible payloads are stored uncompressed in every mode.
     #expect(try codec(Sample.noise(10_000), .automatic) == .none)
     #expect(try codec(Sample.noise(10_000), .lz4) == .none)
     #expect(try codec(Bytes(), .lz4) == .none)
@@ -46,7 +44,7 @@ struct BatchTests {
   }
 
   @Test func automaticCompressionSavesAtLeastAnEighth() throws {
-    // Ever more noise in front of the text: somewhere the gain falls below an eighth.
+    // Increase the share of random bytes until compression saves less than one eighth.
     var codecs: Set<Codec> = []
     for noise in stride(from: 0, through: 10_000, by: 500) {
       let payload = Bytes(Sample.noise(noise).array + Sample.text(10_000 - noise).array)
@@ -64,7 +62,7 @@ struct BatchTests {
   }
 
   @Test(arguments: [Compression.none, .lz4])
-  func aRangeOfEntriesIsClamped(_ compression: Compression) throws {
+  func entryRangeIsClampedToBatch(_ compression: Compression) throws {
     let sample = SampleBatch(BatchShape.text.entries, compression: compression)
     let batch = try sample.batch
     #expect(try batch.entries(in: 43...44) == Array(sample.entries[2...3]))
@@ -74,7 +72,7 @@ struct BatchTests {
     #expect(try batch.entries(in: 49...60) == [])
   }
 
-  @Test func payloadsOfARawBatchAreNotCopied() throws {
+  @Test func uncompressedPayloadsAreNotCopied() throws {
     let sample = SampleBatch(BatchShape.noise.entries, compression: .none)
     func address(_ bytes: Bytes) -> UInt {
       unsafe bytes.span.withUnsafeBytes { UInt(bitPattern: $0.baseAddress) }
@@ -86,27 +84,27 @@ struct BatchTests {
     }
   }
 
-  @Test func theSizeIsKnownBefore() {
+  @Test func framedBytesPredictsEncodedSize() {
     for count in [0, 1, 3955, 3956, 3957, 8000, 100_000] {
       let sample = SampleBatch(SampleBatch.entries([Sample.noise(count)]), compression: .none)
       #expect(BatchBuilder.framedBytes(payload: count) == sample.framed.count)
     }
     var builder = BatchBuilder(group: Sample.group, firstIndex: 1)
     for i in 0..<50 { builder.append(Sample.noise(i * 20).span, kind: .data, term: 1) }
-    let promised = builder.framedBytes
+    let predicted = builder.framedBytes
     let frame = Frame(
       kind: .batch, ordinal: 1, durableOrdinal: 0, manifestEdit: 0, previousChecksum: 0)
     let framed = builder.finish(.none).framed(frame, seed: FrameSeed(salt: 1))
-    #expect(framed.bytes.count == promised)
+    #expect(framed.bytes.count == predicted)
   }
 
-  // MARK: The builder's limits
+  // MARK: Builder limits
 
-  @Test func aBatchTakesOnlyWhatTheFormatHolds() {
+  @Test func builderEnforcesSizeAndTermLimits() {
     var builder = BatchBuilder(group: Sample.group, firstIndex: 1)
-    let anything = builder.fits(payload: Layout.entryBytesMax, term: .max, limit: 10)
-    // The first entry always fits: somewhere it has to go.
-    #expect(anything)
+    let firstEntryFits = builder.fits(payload: Layout.entryBytesMax, term: .max, limit: 10)
+    // An empty batch ignores the limit. Otherwise a large entry could never be written.
+    #expect(firstEntryFits)
     builder.append(Bytes("12345").span, kind: .data, term: 10)
     let atLimit = builder.fits(payload: 5, term: 10, limit: 10)
     let overLimit = builder.fits(payload: 6, term: 10, limit: 10)
@@ -118,7 +116,7 @@ struct BatchTests {
     #expect(next == 2)
   }
 
-  @Test func fallingTermsTrap() async {
+  @Test func builderTrapsOnDecreasingTerm() async {
     await #expect(processExitsWith: .failure) {
       var builder = BatchBuilder(group: UID(high: 1, low: 1), firstIndex: 1)
       builder.append(Bytes("a").span, kind: .data, term: 2)
@@ -126,7 +124,7 @@ struct BatchTests {
     }
   }
 
-  @Test func termRunsNameEachChange() {
+  @Test func termRunsRecordEveryTermChange() {
     var builder = BatchBuilder(group: Sample.group, firstIndex: 41)
     for term in [4, 4, 5, 9, 9] as [Term] { builder.append(Bytes().span, kind: .noop, term: term) }
     let framed = builder.finish(.none)
@@ -141,7 +139,7 @@ struct BatchTests {
   }
 
   @Test(arguments: [Compression.none, .lz4])
-  func anAdoptedBodyIsTheSameBody(_ compression: Compression) throws {
+  func adoptingBatchPreservesItsBody(_ compression: Compression) throws {
     let sample = SampleBatch(BatchShape.mixed.entries, compression: compression)
     let adopted = try FramedBatch(adopting: try sample.batch)
     let runs = adopted.termRuns
@@ -158,27 +156,27 @@ struct BatchTests {
   // MARK: Flipped bits
 
   @Test(arguments: [Compression.none, .lz4])
-  func everyFlippedBitOfABodyIsNoticed(_ compression: Compression) throws {
+  func verifyDetectsBitFlips(_ compression: Compression) throws {
     let sample = SampleBatch(BatchShape.mixed.entries, compression: compression)
     #expect(try sample.batch.header.codec == (compression == .none ? .none : .lz4))
-    let unnoticed = sample.body.unnoticedFlips { bytes in
+    let undetected = sample.body.unnoticedFlips { bytes in
       refusal { try Batch(bytes).verify() } != nil
     }
-    #expect(unnoticed == [])
+    #expect(undetected == [])
   }
 
-  /// Readers ask for entries without verifying the whole; that must not let anything through.
+  /// Readers call `entries()` without `verify()`, so `entries()` must detect corruption itself.
   @Test(arguments: [Compression.none, .lz4])
-  func noFlippedBitReachesAReader(_ compression: Compression) {
+  func bitFlipsNeverYieldCorruptEntries(_ compression: Compression) {
     let sample = SampleBatch(BatchShape.mixed.entries, compression: compression)
-    let unnoticed = sample.body.unnoticedFlips { bytes in
+    let undetected = sample.body.unnoticedFlips { bytes in
       guard let entries = try? Batch(bytes).entries() else { return true }
       return entries == sample.entries
     }
-    #expect(unnoticed == [])
+    #expect(undetected == [])
   }
 
-  @Test func eachChecksumGuardsItsPart() throws {
+  @Test func headerPayloadsAndTableHaveSeparateChecksums() throws {
     let sample = SampleBatch(BatchShape.noise.entries, compression: .none)
     let header = try sample.batch.header
     let table = Layout.bodyHeader + header.storedBytes
@@ -186,47 +184,47 @@ struct BatchTests {
       #expect(refusal { try Batch(sample.body.flipped(at: offset)) } == .badChecksum)
     }
     for offset in [Layout.bodyHeader, table - 1] {
-      let rotten = try Batch(sample.body.flipped(at: offset))
-      #expect(refusal { try rotten.verifyChecksums() } == .badChecksum)
-      // Index, term and checksum of each entry survive: that is what repair asks the peers with.
-      #expect(try rotten.rows() == sample.batch.rows())
+      let corrupt = try Batch(sample.body.flipped(at: offset))
+      #expect(refusal { try corrupt.verifyChecksums() } == .badChecksum)
+      // The entry table is still readable. Repair needs it to request the entries from peers.
+      #expect(try corrupt.rows() == sample.batch.rows())
     }
     for offset in [table, sample.body.count - 1] {
-      let rotten = try Batch(sample.body.flipped(at: offset))
-      #expect(rotten.header == header)
-      #expect(refusal { try rotten.rows() } == .badChecksum)
-      #expect(refusal { try rotten.verifyChecksums() } == .badChecksum)
+      let corrupt = try Batch(sample.body.flipped(at: offset))
+      #expect(corrupt.header == header)
+      #expect(refusal { try corrupt.rows() } == .badChecksum)
+      #expect(refusal { try corrupt.verifyChecksums() } == .badChecksum)
     }
   }
 
-  @Test func rotInOnePayloadLeavesTheOthersReadable() throws {
+  @Test func corruptPayloadLeavesOtherEntriesReadable() throws {
     let sample = SampleBatch(BatchShape.noise.entries, compression: .none)
-    // Within the third payload.
-    let rotten = try Batch(sample.body.flipped(at: Layout.bodyHeader + 700 + 701 + 10))
+    // Corrupt the third payload.
+    let corrupt = try Batch(sample.body.flipped(at: Layout.bodyHeader + 700 + 701 + 10))
     for entry in sample.entries {
-      let read = { try rotten.entries(in: entry.index...entry.index) }
+      let read = { try corrupt.entries(in: entry.index...entry.index) }
       if entry.index == 43 {
         #expect(refusal(read) == .badChecksum)
       } else {
         #expect(try read() == [entry])
       }
     }
-    var reader = try rotten.reader(in: 42...LogIndex.max)
+    var reader = try corrupt.reader(in: 42...LogIndex.max)
     #expect(try reader.next()?.index == 42)
     #expect(throws: FormatError.self) { try reader.next() }
-    #expect(try reader.next() == nil, "nothing comes behind what is damaged")
+    #expect(try reader.next() == nil, "the reader should stop at the corrupt entry")
   }
 
-  // MARK: Hostile bytes
+  // MARK: Malformed input
 
-  /// A header whose field was falsified, and its checksum put right.
+  /// Overwrites a header field and recomputes the header checksum.
   private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
     _ body: Bytes, at offset: Int, with value: T
   ) -> Bytes {
     body.replacing(at: offset, with: value).updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader)
   }
 
-  @Test func everyLengthIsBoundedBeforeItIsBelieved() throws {
+  @Test func invalidCountsAndLengthsAreRejected() throws {
     let body = SampleBatch(BatchShape.text.entries, compression: .lz4).body
     for offset in [40, 44, 48] {
       #expect(refusal { try Batch(falsified(body, at: offset, with: UInt32.max)) } == .outOfRange)
@@ -236,21 +234,21 @@ struct BatchTests {
     #expect(refusal { try Batch(falsified(body, at: 40, with: tooMany)) } == .outOfRange)
     let tooLarge = UInt32(Layout.entryBytesMax + 1)
     #expect(refusal { try Batch(falsified(body, at: 44, with: tooLarge)) } == .outOfRange)
-    // Within the bounds, but more than there is.
-    let most = UInt32(Layout.batchEntriesMax)
-    #expect(refusal { try Batch(falsified(body, at: 40, with: most)) } == .truncated)
+    // This count is within the format limit, but exceeds the size of the body.
+    let countMax = UInt32(Layout.batchEntriesMax)
+    #expect(refusal { try Batch(falsified(body, at: 40, with: countMax)) } == .truncated)
   }
 
-  @Test func aRawPayloadIsAsLongAsItIsStored() throws {
+  @Test func inconsistentRawAndStoredSizesAreRejected() throws {
     let raw = SampleBatch(BatchShape.text.entries, compression: .none).body
     let count = try Batch(raw).header.rawBytes
     #expect(refusal { try Batch(falsified(raw, at: 44, with: UInt32(count + 1))) } == .outOfRange)
-    let packed = SampleBatch(BatchShape.text.entries, compression: .lz4).body
-    let larger = falsified(packed, at: 48, with: UInt32(count + 1))
+    let compressed = SampleBatch(BatchShape.text.entries, compression: .lz4).body
+    let larger = falsified(compressed, at: 48, with: UInt32(count + 1))
     #expect(refusal { try Batch(larger) } == .outOfRange)
   }
 
-  @Test func indicesStayBelowTheLimit() {
+  @Test func outOfRangeFirstIndexIsRejected() {
     let body = SampleBatch(BatchShape.one.entries, compression: .none).body
     #expect(refusal { try Batch(falsified(body, at: 24, with: UInt64(0))) } == .outOfRange)
     #expect(refusal { try Batch(falsified(body, at: 24, with: UInt64.max)) } == .outOfRange)
@@ -259,7 +257,7 @@ struct BatchTests {
     #expect(refusal { try Batch(falsified(body, at: 24, with: Layout.indexMax - 1)) } == nil)
   }
 
-  @Test func whatANewerProgramWroteIsUnsupported() {
+  @Test func unknownCodecOrReservedBitsAreUnsupported() {
     let body = SampleBatch(BatchShape.one.entries, compression: .none).body
     #expect(refusal { try Batch(falsified(body, at: 4, with: UInt8(2))) } == .unsupported)
     #expect(refusal { try Batch(falsified(body, at: 5, with: UInt8(1))) } == .unsupported)
@@ -267,14 +265,14 @@ struct BatchTests {
     #expect(refusal { try Batch(falsified(body, at: 60, with: UInt32(1))) } == .unsupported)
   }
 
-  @Test func everyShorterBodyIsTruncated() {
+  @Test func truncatedBodyIsRejected() {
     let body = SampleBatch(BatchShape.someEmpty.entries, compression: .none).body
     for count in 0..<body.count {
       #expect(refusal { try Batch(body[0..<count]) } == .truncated, "\(count) bytes")
     }
   }
 
-  /// With one row of the table changed, and all checksums put right.
+  /// Overwrites a field in one row of the entry table and recomputes the checksums.
   private func falsifiedRow(
     _ shape: BatchShape, _ row: Int, at offset: Int, with value: UInt32,
     compression: Compression = .none
@@ -288,62 +286,63 @@ struct BatchTests {
     return try Batch(changed.updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader))
   }
 
-  @Test func aTableThatContradictsItselfIsRefused() throws {
+  @Test func inconsistentEntryTableIsRejected() throws {
     let kind: UInt32 = 1
-    // The first row's term is the header's; terms never fall; lengths add up.
+    // The first term must match the header, terms must not decrease, and the lengths must sum to
+    // `rawBytes`.
     let laterFirst = try falsifiedRow(.termChanges, 0, at: 0, with: 1 << 8 | kind)
     #expect(refusal { try laterFirst.rows() } == .inconsistent)
-    let falling = try falsifiedRow(.termChanges, 3, at: 0, with: 0 << 8 | kind)
-    #expect(refusal { try falling.rows() } == .inconsistent)
+    let decreasing = try falsifiedRow(.termChanges, 3, at: 0, with: 0 << 8 | kind)
+    #expect(refusal { try decreasing.rows() } == .inconsistent)
     for length in [0, 2, UInt32.max] {
       let wrong = try falsifiedRow(.termChanges, 1, at: 4, with: length)
       #expect(refusal { try wrong.rows() } == .inconsistent)
       #expect(refusal { try wrong.entries() } == .inconsistent)
     }
-    let wrongSum = try falsifiedRow(.termChanges, 1, at: 8, with: 0)
-    #expect(refusal { try wrongSum.entries() } == .badChecksum)
-    #expect(refusal { try wrongSum.entries(in: 41...41) } == nil)
+    let wrongChecksum = try falsifiedRow(.termChanges, 1, at: 8, with: 0)
+    #expect(refusal { try wrongChecksum.entries() } == .badChecksum)
+    #expect(refusal { try wrongChecksum.entries(in: 41...41) } == nil)
   }
 
-  @Test func termsThatWrapAroundAreRefused() throws {
+  @Test func overflowingTermIsRejected() throws {
     let sample = SampleBatch(BatchShape.termChanges.entries, compression: .none)
     #expect(refusal { try Batch(falsified(sample.body, at: 32, with: Term.max)) } == .outOfRange)
   }
 
-  @Test func aLieAboutTheRawLengthIsNotDecompressed() throws {
+  @Test func wrongUncompressedLengthIsRejected() throws {
     let entries = SampleBatch.entries([Sample.text(5000)])
     let sample = SampleBatch(entries, compression: .lz4)
     let header = try sample.batch.header
     #expect(header.codec == .lz4)
     let table = Layout.bodyHeader + header.storedBytes
     for length in [4999, 5001, UInt32(Layout.entryBytesMax)] {
-      let lying = sample.body
+      let malformed = sample.body
         .replacing(at: table + 4, with: length)
         .updatingChecksum(at: 56, covering: table..<sample.body.count)
         .replacing(at: 44, with: length)
         .updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader)
-      let batch = try Batch(lying)
+      let batch = try Batch(malformed)
       #expect(try batch.rows().map(\.length) == [Int(length)])
       #expect(refusal { try batch.entries() } == .inconsistent, "\(length) bytes")
     }
   }
 
-  @Test func rottenCompressedBytesNeverReachTheDecompressor() throws {
+  @Test func corruptCompressedDataNeverYieldsWrongEntries() throws {
     let sample = SampleBatch(SampleBatch.entries([Sample.text(5000)]), compression: .lz4)
-    let rotten = try Batch(sample.body.flipped(at: Layout.bodyHeader))
-    #expect(refusal { try rotten.entries() } == .badChecksum)
-    // With the checksum put right too, the decompressor itself has to hold its bounds.
+    let corrupt = try Batch(sample.body.flipped(at: Layout.bodyHeader))
+    #expect(refusal { try corrupt.entries() } == .badChecksum)
+    // With valid checksums, the corrupt bytes reach the decompressor, which must stay in bounds.
     var generator = SeededGenerator(seed: 11)
     let stored = try sample.batch.header.storedBytes
     let payload = Layout.bodyHeader..<Layout.bodyHeader + stored
     for _ in 0..<300 {
       let offset = payload.lowerBound + generator.below(stored)
-      let hostile = sample.body
+      let mutated = sample.body
         .replacing(at: offset, with: UInt8(truncatingIfNeeded: generator.next()))
         .updatingChecksum(at: 52, covering: payload)
         .updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader)
-      guard let entries = try? Batch(hostile).entries() else { continue }
-      // Whatever it decompresses to is the payload, or its own checksum refuses it.
+      guard let entries = try? Batch(mutated).entries() else { continue }
+      // The per-entry checksum rejects any output that differs from the original payload.
       #expect(entries == sample.entries)
     }
   }

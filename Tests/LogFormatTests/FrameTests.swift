@@ -1,5 +1,3 @@
-// FrameTests: a frame belongs to one life of one file, and is believed nowhere else.
-
 import LogBuffers
 import LogFormat
 import TestSupport
@@ -21,7 +19,7 @@ struct FrameTests {
     try Frame(decoding: bytes.span, seed: seed)
   }
 
-  /// Frames of every kind, as pages.
+  /// Frames without a body, each with its encoded page.
   private static let samples: [(frame: Frame, bytes: Bytes)] = [
     frame(.marker), frame(.marker, ordinal: 1, durableOrdinal: 0),
     frame(.truncation, truncateAfter: 0), frame(.truncation, truncateAfter: Layout.indexMax),
@@ -34,11 +32,11 @@ struct FrameTests {
 
   // MARK: Round trips
 
-  @Test func aBareFrameComesBackAsItWent() throws {
+  @Test func frameWithoutBodyRoundTrips() throws {
     for sample in Self.samples {
       #expect(sample.bytes.count == Layout.page)
       #expect(try decode(sample.bytes) == sample.frame)
-      // Its checksum is what the next frame is chained to.
+      // The next frame stores this checksum as its `previousChecksum`.
       #expect(sample.bytes.u32(at: 4) == sample.frame.checksum)
       #expect(sample.frame.extent == Layout.page)
       #expect(
@@ -48,19 +46,19 @@ struct FrameTests {
   }
 
   @Test(arguments: BatchShape.allCases)
-  func aFrameWithABodyComesBackAsItWent(_ shape: BatchShape) throws {
+  func frameWithBodyRoundTrips(_ shape: BatchShape) throws {
     let sample = SampleBatch(shape.entries, compression: .none)
     let frame = try decode(sample.framed)
     #expect(frame == sample.frame)
     #expect(frame.extent == sample.framed.count)
     #expect(frame.bodyChecksum == sample.body.u32(at: 0))
     #expect(frame.skip == 0 && frame.truncateAfter == nil)
-    // Only the first 64 bytes are the frame's.
+    // Decoding a frame needs only its first 64 bytes.
     #expect(try decode(sample.framed[0..<Layout.frame]) == frame)
   }
 
   @Test(arguments: [(0, nil), (3, nil), (0, 0), (2, 77), (Int(UInt32.max), Layout.indexMax)])
-  func skipAndTruncationComeBack(_ skip: Int, _ truncateAfter: LogIndex?) throws {
+  func skipAndTruncationFieldsRoundTrip(_ skip: Int, _ truncateAfter: LogIndex?) throws {
     var builder = BatchBuilder(group: Sample.group, firstIndex: 1)
     builder.append(Bytes("x").span, kind: .data, term: 1)
     let written = builder.finish(.none).framed(
@@ -70,7 +68,7 @@ struct FrameTests {
     #expect(frame.truncateAfter == truncateAfter)
   }
 
-  @Test func kindsSayWhetherTheyMayBePassedOver() {
+  @Test func highBitMakesFrameKindIgnorable() {
     for kind in [FrameKind.batch, .marker, .truncation] {
       #expect(kind.isKnown && !kind.isIgnorable)
     }
@@ -80,29 +78,29 @@ struct FrameTests {
 
   // MARK: Flipped bits
 
-  @Test func everyFlippedBitOfAFrameIsNoticed() {
+  @Test func bitFlipsInFrameAreDetected() {
     for sample in Self.samples {
-      let unnoticed = sample.bytes.unnoticedFlips(in: 0..<Layout.frame) { bytes in
+      let undetected = sample.bytes.unnoticedFlips(in: 0..<Layout.frame) { bytes in
         refusal { try decode(bytes) } != nil
       }
-      #expect(unnoticed == [])
+      #expect(undetected == [])
     }
   }
 
   @Test(arguments: [BatchShape.one, .text])
-  func everyFlippedBitOfAFramedBatchIsNoticedOrHarmless(_ shape: BatchShape) throws {
+  func bitFlipsInFramedBatchAreDetectedOrHarmless(_ shape: BatchShape) throws {
     let sample = SampleBatch(shape.entries, compression: .automatic)
     let end = Layout.frame + sample.frame.bodyBytes
-    let unnoticed = sample.framed.unnoticedFlips { bytes in
+    let undetected = sample.framed.unnoticedFlips { bytes in
       guard let frame = try? decode(bytes), let batch = try? Batch(bytes[Layout.frame..<end]),
         (try? batch.verify()) != nil, let entries = try? batch.entries()
       else { return true }
       return frame == sample.frame && entries == sample.entries
     }
-    #expect(unnoticed == [])
+    #expect(undetected == [])
   }
 
-  @Test func paddingIsNobodysData() throws {
+  @Test func bitFlipsInPaddingAreIgnored() throws {
     let sample = SampleBatch(BatchShape.one.entries, compression: .none)
     let end = Layout.frame + sample.frame.bodyBytes
     for offset in stride(from: end, to: sample.framed.count, by: 7) {
@@ -112,9 +110,9 @@ struct FrameTests {
     }
   }
 
-  // MARK: The salt
+  // MARK: Salt
 
-  @Test func aFrameOfAnotherSaltIsRefused() {
+  @Test func frameWithWrongSaltIsRejected() {
     let sample = SampleBatch(BatchShape.one.entries, compression: .none)
     #expect(refusal { try decode(sample.framed) } == nil)
     for bit in 0..<64 {
@@ -124,8 +122,7 @@ struct FrameTests {
     #expect(refusal { try decode(sample.framed, seed: FrameSeed(salt: 0)) } == .badChecksum)
   }
 
-  /// A salt of zero is a salt like any other, and not "none".
-  @Test func aSaltOfZeroIsNotNone() throws {
+  @Test func zeroSaltDiffersFromUnsaltedChecksum() throws {
     let zero = Self.frame(.marker).encoded(seed: FrameSeed(salt: 0))
     #expect(try decode(zero.bytes, seed: FrameSeed(salt: 0)) == zero.frame)
     #expect(refusal { try decode(zero.bytes) } == .badChecksum)
@@ -133,41 +130,41 @@ struct FrameTests {
     #expect(refusal { try decode(unsalted, seed: FrameSeed(salt: 0)) } == .badChecksum)
   }
 
-  @Test func aSegmentSaltsItsFrames() {
+  @Test func frameSeedDerivesFromSegmentSalt() {
     #expect(Sample.header().seed == FrameSeed(salt: Sample.salt))
   }
 
   // MARK: Blank sectors
 
-  /// Payload bytes that put `sectors` where the file's sectors 1, 2, ... are.
+  /// Returns a payload that aligns `sectors` with sectors 1, 2, ... of the framed batch.
   private func payload(sectors: [[UInt8]]) -> Bytes {
-    let front = Layout.sector - Layout.frame - Layout.bodyHeader
-    return Bytes([UInt8](repeating: 0xFF, count: front) + sectors.flatMap { $0 })
+    let prefixBytes = Layout.sector - Layout.frame - Layout.bodyHeader
+    return Bytes([UInt8](repeating: 0xFF, count: prefixBytes) + sectors.flatMap { $0 })
   }
 
   private func blankSectors(_ payload: Bytes) -> Int {
     SampleBatch(SampleBatch.entries([payload]), compression: .none).frame.blankSectors
   }
 
-  @Test func aSectorWithASingleBitSetCountsAsBlank() {
+  @Test func sectorWithAtMostOneSetBitCountsAsBlank() {
     let zero = [UInt8](repeating: 0, count: Layout.sector)
     let full = [UInt8](repeating: 0xFF, count: Layout.sector)
     #expect(blankSectors(payload(sectors: [full, full])) == 0)
     #expect(blankSectors(payload(sectors: [full, zero, full, zero, zero])) == 3)
-    for place in [0, 7, 8, 300, 511] {
+    for offset in [0, 7, 8, 300, 511] {
       var single = zero
-      single[place] = 0x20
-      #expect(blankSectors(payload(sectors: [full, single])) == 1, "a bit in byte \(place)")
+      single[offset] = 0x20
+      #expect(blankSectors(payload(sectors: [full, single])) == 1, "one bit in byte \(offset)")
       var double = single
-      double[place] = 0x21
-      #expect(blankSectors(payload(sectors: [double, full])) == 0, "two bits in byte \(place)")
+      double[offset] = 0x21
+      #expect(blankSectors(payload(sectors: [double, full])) == 0, "two bits in byte \(offset)")
       double = single
-      double[511 - place] |= 0x02
-      #expect(blankSectors(payload(sectors: [double, full])) == 0, "two bits apart")
+      double[511 - offset] |= 0x02
+      #expect(blankSectors(payload(sectors: [double, full])) == 0, "two bits in different bytes")
     }
   }
 
-  @Test func theCountIsOfTheBytesAsTheyAreWritten() {
+  @Test func blankSectorCountMatchesEncodedBytes() {
     for shape in BatchShape.allCases {
       for compression in Compression.allCases {
         let sample = SampleBatch(shape.entries, compression: compression)
@@ -181,13 +178,13 @@ struct FrameTests {
     }
     let zeros = SampleBatch(
       SampleBatch.entries([Bytes([UInt8](repeating: 0, count: 10_000))]), compression: .none)
-    // Bytes 128 to 10128 are zero: sectors 1 to 18.
+    // Bytes 128..<10128 are zero, which fully covers sectors 1 through 18.
     #expect(zeros.frame.blankSectors == 18)
   }
 
-  // MARK: Hostile bytes
+  // MARK: Malformed input
 
-  /// A field falsified, and the checksum put right with the salt.
+  /// Overwrites a frame field and recomputes the salted checksum.
   private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
     _ bytes: Bytes, at offset: Int, with value: T
   ) -> Bytes {
@@ -198,7 +195,7 @@ struct FrameTests {
       .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: seed)
   }
 
-  @Test func whatIsNoFrameSaysSo() {
+  @Test func truncatedFrameAndBadMagicAreRejected() {
     #expect(refusal { try decode(Bytes()) } == .truncated)
     let sample = SampleBatch(BatchShape.one.entries, compression: .none).framed
     for count in [1, 4, 63] { #expect(refusal { try decode(sample[0..<count]) } == .truncated) }
@@ -206,7 +203,7 @@ struct FrameTests {
     #expect(refusal { try decode(falsified(sample, at: 0, with: UInt32(1))) } == .badMagic)
   }
 
-  @Test func aBodyLongerThanAnyIsRefused() {
+  @Test func oversizedBodyIsRejected() {
     let sample = SampleBatch(BatchShape.one.entries, compression: .none).framed
     for bytes in [UInt32.max, UInt32(Layout.bodyBytesMax) + 1] {
       #expect(refusal { try decode(falsified(sample, at: 12, with: bytes)) } == .inconsistent)
@@ -214,15 +211,15 @@ struct FrameTests {
     #expect(refusal { try decode(falsified(sample, at: 12, with: UInt32(77))) } == nil)
   }
 
-  @Test func fieldsThatContradictEachOtherAreRefused() {
-    let wrong = [
+  @Test func inconsistentFrameFieldsAreRejected() {
+    let invalid = [
       Self.frame(.marker, ordinal: 0, durableOrdinal: 0),
       Self.frame(.marker, ordinal: 4, durableOrdinal: 4),
       Self.frame(.marker, ordinal: 4, durableOrdinal: .max),
       Self.frame(.batch),
       Self.frame(.truncation),
     ]
-    for frame in wrong {
+    for frame in invalid {
       let bytes = frame.encoded(seed: Self.seed).bytes
       #expect(refusal { try decode(bytes) } == .inconsistent, "\(frame)")
     }

@@ -1,11 +1,9 @@
-// Helpers: what the tests of this target share. Structures to encode, and bits to flip.
-
 import LogBuffers
 import LogFormat
 import TestSupport
 import Testing
 
-/// The code of the error that `body` ends with; nil when it decodes.
+/// Returns the code of the `FormatError` that `body` throws, or `nil` if `body` succeeds.
 func refusal<T>(_ body: () throws -> T) -> FormatError.Code? {
   do {
     _ = try body()
@@ -13,28 +11,28 @@ func refusal<T>(_ body: () throws -> T) -> FormatError.Code? {
   } catch let error as FormatError {
     return error.code
   } catch {
-    Issue.record("an error of another type: \(error)")
+    Issue.record("expected a FormatError, got \(error)")
     return nil
   }
 }
 
-// MARK: Bytes that somebody changed
+// MARK: Corruption
 
 extension Bytes {
   func u32(at offset: Int) -> UInt32 {
     array[offset..<offset + 4].reversed().reduce(0) { $0 << 8 | UInt32($1) }
   }
 
-  /// The offsets at which a flipped bit is passed over although it matters.
+  /// Flips one bit in each byte of `range` in turn, and returns the offsets that fail the check.
   ///
-  /// - Parameter isNoticedOrHarmless: decodes and verifies; true when that fails, or when the value
-  ///   is the one that was encoded.
+  /// `isDetectedOrHarmless` receives the corrupted bytes. It should return `true` if decoding fails
+  /// or yields the original value.
   func unnoticedFlips(
-    in range: Range<Int>? = nil, _ isNoticedOrHarmless: (Bytes) -> Bool
+    in range: Range<Int>? = nil, _ isDetectedOrHarmless: (Bytes) -> Bool
   ) -> [Int] {
     let range = range ?? 0..<count
-    precondition(!range.isEmpty, "nothing would be tried")
-    return range.filter { !isNoticedOrHarmless(flipped(at: $0)) }
+    precondition(!range.isEmpty, "the range must not be empty")
+    return range.filter { !isDetectedOrHarmless(flipped(at: $0)) }
   }
 }
 
@@ -48,8 +46,8 @@ enum Sample {
 
   /// Text that compresses well.
   static func text(_ count: Int) -> Bytes {
-    let words = Array("the log is what was acknowledged, and nothing else; ".utf8)
-    return Bytes((0..<count).map { words[$0 % words.count] })
+    let pattern = Array("the log is what was acknowledged, and nothing else; ".utf8)
+    return Bytes((0..<count).map { pattern[$0 % pattern.count] })
   }
 
   /// Bytes that do not compress.
@@ -74,7 +72,7 @@ enum Sample {
   }
 }
 
-/// A batch as its entries, as a body and as it lies in a file.
+/// A list of entries and its encoding as a framed batch.
 struct SampleBatch: Sendable {
   let entries: [Entry]
   let frame: Frame
@@ -100,7 +98,7 @@ struct SampleBatch: Sendable {
     framed = written.bytes
   }
 
-  /// Entries from index 41 on, with these payloads and terms.
+  /// Returns one entry for each payload, starting at index 41.
   static func entries(_ payloads: [Bytes], terms: [Term]? = nil) -> [Entry] {
     payloads.enumerated().map { i, payload in
       Entry(
@@ -110,7 +108,7 @@ struct SampleBatch: Sendable {
   }
 }
 
-/// The shapes that batches come in.
+/// Representative batch contents for parameterized tests.
 enum BatchShape: String, Sendable, CaseIterable {
   case one, oneEmpty, allEmpty, someEmpty, termChanges, text, noise, mixed
 

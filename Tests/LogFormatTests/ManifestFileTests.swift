@@ -1,15 +1,13 @@
-// ManifestFileTests: edits come back as they went, chained and checked; what is not one is refused.
-
 import LogBuffers
 import LogFormat
 import TestSupport
 import Testing
 
 struct ManifestFileTests {
-  /// A record with each combination of what it may hold.
+  /// Segment records with every combination of end, seal and discarded tail.
   private static let records: [SegmentRecord] = (0..<8).map { i in
     let purposes: [SegmentPurpose] = [.roll, .copyForward, .rebuilt, .repaired]
-    // Every other one was made by another member.
+    // Odd-numbered records describe segments received from another node.
     var record = SegmentRecord(
       header: Sample.header(purpose: purposes[i / 2]), localSequence: i % 2 == 0 ? nil : 99,
       capacity: 1 << 20, durableThrough: UInt32(i))
@@ -45,12 +43,12 @@ struct ManifestFileTests {
   // MARK: Edits
 
   @Test(arguments: changes)
-  func aChangeComesBackAsItWent(_ change: ManifestChange) throws {
+  func changeRoundTrips(_ change: ManifestChange) throws {
     #expect(try decode(encoded([change])).changes == [change])
   }
 
   @Test(arguments: [0, 1, 4, changes.count])
-  func anEditComesBackAsItWent(_ count: Int) throws {
+  func editRoundTrips(_ count: Int) throws {
     let edit = ManifestEdit(number: 30, changes: Array(Self.changes.prefix(count)))
     let written = edit.encoded(previousChecksum: 0xCAFE_F00D)
     let decoded = try ManifestEdit.decode(written.bytes.span)
@@ -59,24 +57,24 @@ struct ManifestFileTests {
     #expect(decoded.checksum == written.checksum)
     #expect(decoded.extent == written.bytes.count)
     #expect(decoded.extent % Layout.sector == 0)
-    // What follows an edit does not matter to it.
+    // The decoder ignores bytes after the edit.
     let followed = Bytes(written.bytes.array + [UInt8](repeating: 0xEE, count: 100))
     #expect(try decode(followed) == edit)
   }
 
   @Test(arguments: [1, changes.count])
-  func everyFlippedBitOfAnEditIsNoticedOrHarmless(_ count: Int) throws {
+  func bitFlipsInEditAreDetectedOrHarmless(_ count: Int) throws {
     let bytes = encoded(Array(Self.changes.prefix(count)))
     let edit = try decode(bytes)
     let end = 24 + Int(bytes.u32(at: 8))
     #expect(
       bytes.unnoticedFlips(in: 0..<end) { bytes in refusal { try decode(bytes) } != nil } == [])
-    // Padding, up to the sector, is nobody's data.
+    // The checksum does not cover the padding up to the sector boundary.
     #expect(bytes.unnoticedFlips(in: end..<bytes.count) { (try? decode($0)) == edit } == [])
     #expect(bytes[end..<bytes.count].array.allSatisfy { $0 == Layout.padding })
   }
 
-  @Test func anEditIsChainedToTheOneBefore() throws {
+  @Test func editChecksumChainsToPreviousEdit() throws {
     let edit = ManifestEdit(number: 1, changes: [Self.changes[1]])
     let one = edit.encoded(previousChecksum: 1)
     let other = edit.encoded(previousChecksum: 2)
@@ -85,9 +83,10 @@ struct ManifestFileTests {
     #expect(try ManifestEdit.decode(other.bytes.span).previousChecksum == 2)
   }
 
-  // MARK: Hostile edits
+  // MARK: Malformed edits
 
-  /// An edit of one change, falsified at an offset of that change, with its checksum put right.
+  /// Encodes `change` as an edit, overwrites the field at `offset` within the change, and
+  /// recomputes the checksum.
   private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
     _ change: ManifestChange, at offset: Int, with value: T
   ) -> Bytes {
@@ -96,24 +95,24 @@ struct ManifestFileTests {
     return bytes.replacing(at: 24 + offset, with: value).updatingChecksum(at: 4, covering: 8..<end)
   }
 
-  @Test func anEditLongerThanAnyIsRefused() {
+  @Test func oversizedEditIsRejected() {
     let bytes = encoded(Self.changes)
     for count in [UInt32.max, UInt32(Layout.editBytesMax) + 1] {
       #expect(refusal { try decode(bytes.replacing(at: 8, with: count)) } == .outOfRange)
     }
-    let most = UInt32(Layout.editBytesMax)
-    #expect(refusal { try decode(bytes.replacing(at: 8, with: most)) } == .truncated)
+    let sizeMax = UInt32(Layout.editBytesMax)
+    #expect(refusal { try decode(bytes.replacing(at: 8, with: sizeMax)) } == .truncated)
   }
 
-  /// A manifest is rewritten as one edit of the whole state: a large log's must fit by far.
-  @Test func theWholeStateOfALargeLogFitsIntoOneEdit() throws {
+  /// Rewriting the manifest stores the entire state in a single edit.
+  @Test func stateOfLargeLogFitsInOneEdit() throws {
     var state = ManifestState(group: UID(high: 1, low: 2), incarnation: UID(high: 3, low: 4))
     for i in 0..<200 as Range<UInt64> {
       let header = SegmentHeader(
         purpose: .roll, group: state.group, uid: UID(high: i, low: 1), salt: i, sequence: i + 1,
         firstIndex: i * 10 + 1, previousTerm: i)
       var record = SegmentRecord(header: header, capacity: 64 << 20)
-      // Two changes of the leader a segment.
+      // Assume two terms per segment.
       let runs = [
         TermRun(firstIndex: i * 10 + 1, term: i), TermRun(firstIndex: i * 10 + 5, term: i + 1),
       ]
@@ -129,32 +128,32 @@ struct ManifestFileTests {
     try state.validate()
     try ManifestEdit.requireEncodable(state.changes)
     let edit = ManifestEdit(number: 1, changes: state.changes).encoded(previousChecksum: 0)
-    // 16 TB in segments of 64 MiB.
+    // Extrapolate to a 16 TiB log with 64 MiB segments.
     let segments = (16 << 40) / (64 << 20)
     #expect(edit.bytes.count / 200 * segments < Layout.editBytesMax)
   }
 
-  @Test func everyShorterEditIsTruncated() {
+  @Test func truncatedEditIsRejected() {
     let bytes = encoded([Self.changes[0]])
     for count in 0..<24 + Int(bytes.u32(at: 8)) {
       #expect(refusal { try decode(bytes[0..<count]) } == .truncated, "\(count) bytes")
     }
   }
 
-  @Test func aChangeThatEndsEarlyIsRefused() {
+  @Test func truncatedChangeIsRejected() {
     for change in Self.changes {
       let bytes = encoded([change])
       let count = Int(bytes.u32(at: 8))
       for shorter in 1..<count {
-        let cut = bytes.replacing(at: 8, with: UInt32(shorter))
+        let truncated = bytes.replacing(at: 8, with: UInt32(shorter))
           .updatingChecksum(at: 4, covering: 8..<24 + shorter)
-        #expect(refusal { try decode(cut) } != nil, "\(shorter) bytes of \(change)")
+        #expect(refusal { try decode(truncated) } != nil, "\(shorter) bytes of \(change)")
       }
     }
   }
 
-  @Test func aCountOfTermRunsIsNotBelieved() {
-    // Kind, UID, ordinal, offset, index, term, checksum; then the count.
+  @Test func excessiveTermRunCountIsRejected() {
+    // The count follows the kind, UID, ordinal, offset, index, term and checksum.
     let offset = 1 + 16 + 4 + 8 + 8 + 8 + 4
     #expect(refusal { try decode(falsified(Self.changes[3], at: offset, with: UInt32.max)) } != nil)
     #expect(refusal { try decode(falsified(Self.changes[3], at: offset, with: UInt32(2))) } == nil)
@@ -162,14 +161,14 @@ struct ManifestFileTests {
       refusal { try decode(falsified(Self.changes[3], at: offset, with: UInt32(3))) } == .truncated)
   }
 
-  @Test func aKindThatNobodyKnowsIsUnsupported() {
+  @Test func unknownChangeKindIsUnsupported() {
     for kind in [0, 12, 127, 255] as [UInt8] {
       let bytes = falsified(Self.changes[1], at: 0, with: kind)
       #expect(refusal { try decode(bytes) } == .unsupported)
     }
   }
 
-  @Test func sizesAreBounded() {
+  @Test func outOfRangeSegmentSizeAndOffsetAreRejected() {
     let tooLarge = UInt64(Layout.segmentBytesMax) * 2 + 1
     for size in [tooLarge, UInt64.max] {
       #expect(
@@ -179,10 +178,10 @@ struct ManifestFileTests {
     }
   }
 
-  @Test func aRecordOutOfRangeIsRefused() {
+  @Test func invalidSegmentRecordFieldsAreRejected() {
     let added = ManifestChange.added(Self.records[0])
-    // Kind, UID, sequence, salt; first index, previous term, header checksum; purpose; capacity,
-    // durable ordinal; flags.
+    // Field order: kind, UID, sequence, salt, first index, previous term, header checksum, purpose,
+    // capacity, durable ordinal, flags.
     let (firstIndex, purpose, flags) = (33, 53, 66)
     #expect(refusal { try decode(falsified(added, at: firstIndex, with: UInt64(1))) } == nil)
     #expect(
@@ -195,12 +194,11 @@ struct ManifestFileTests {
     #expect(refusal { try decode(falsified(added, at: flags, with: UInt8(1))) } == .truncated)
   }
 
-  // MARK: The header
+  // MARK: Header
 
   private static let header = ManifestHeader(
     group: Sample.group, incarnation: Sample.incarnation, firstEditNumber: 30)
 
-  /// The header as it stands at the front of a file.
   private static let front: Bytes = {
     let state = ManifestState(group: Sample.group, incarnation: Sample.incarnation)
     return ManifestImage(state: state, number: 30, headroom: 0).bytes[0..<Layout.manifestHeader]
@@ -217,19 +215,19 @@ struct ManifestFileTests {
       .updatingChecksum(at: 8, covering: 12..<Layout.manifestHeader)
   }
 
-  @Test func aHeaderComesBackAsItWent() throws {
+  @Test func headerRoundTrips() throws {
     #expect(try decodeHeader(Self.front) == Self.header)
     #expect(Self.header.checksum == Self.front.u32(at: 8))
   }
 
-  @Test func everyFlippedBitOfAHeaderIsNoticed() {
-    let unnoticed = Self.front.unnoticedFlips { bytes in
+  @Test func bitFlipsInHeaderAreDetected() {
+    let undetected = Self.front.unnoticedFlips { bytes in
       refusal { try decodeHeader(bytes) } != nil
     }
-    #expect(unnoticed == [])
+    #expect(undetected == [])
   }
 
-  @Test func aHeaderSaysWhoMayReadIt() throws {
+  @Test func versionAndFeatureBitsDetermineAccess() throws {
     #expect(refusal { try decodeHeader(falsifiedHeader(at: 12, with: UInt16(2))) } == .unsupported)
     #expect(refusal { try decodeHeader(falsifiedHeader(at: 12, with: UInt16(0))) } == .unsupported)
     for bit in 0..<32 {
@@ -240,13 +238,13 @@ struct ManifestFileTests {
       let compatible = try decodeHeader(falsifiedHeader(at: 16, with: UInt32(1) << bit))
       #expect(compatible.features.access(major: compatible.major) == .readWrite)
     }
-    // An incompatible bit outweighs the others.
+    // An incompatible bit takes precedence over the other feature bits.
     let both = FeatureBits(compatible: 1, readOnlyCompatible: 1, incompatible: 1)
     #expect(both.access(major: FormatVersion.major) == .unsupported)
     #expect(FeatureBits.known.access(major: FormatVersion.major) == .readWrite)
   }
 
-  @Test func aShortHeaderIsTruncated() {
+  @Test func truncatedHeaderIsRejected() {
     for count in [0, 71, 511] {
       #expect(refusal { try decodeHeader(Self.front[0..<count]) } == .truncated)
     }

@@ -1,5 +1,3 @@
-// ManifestStateTests: changes add up to a state that makes sense, or are refused and change nothing.
-
 import LogBuffers
 import LogFormat
 import TestSupport
@@ -30,7 +28,7 @@ struct ManifestStateTests {
     return state
   }
 
-  /// Two segments, entries 1 to 10 in the first, the second active.
+  /// Returns a state in which segment `a` holds entries 1 through 10 and segment `b` is active.
   private func twoSegments() throws -> ManifestState {
     try state([
       .opened(Boot(counter: 1, random: 1)),
@@ -40,7 +38,7 @@ struct ManifestStateTests {
     ])
   }
 
-  /// Expects that `change` is refused, and that nothing is different afterwards.
+  /// Expects `change` to throw `inconsistent` and leave the state unchanged.
   private func expectRefusal(
     of change: ManifestChange, by state: ManifestState,
     sourceLocation: SourceLocation = #_sourceLocation
@@ -51,9 +49,9 @@ struct ManifestStateTests {
     #expect(after == state, sourceLocation: sourceLocation)
   }
 
-  // MARK: What changes do
+  // MARK: Valid changes
 
-  @Test func segmentsFollowEachOther() throws {
+  @Test func addedSegmentsAreContiguous() throws {
     let state = try twoSegments()
     #expect(state.segments.map(\.uid) == [Self.a, Self.b])
     #expect(state.segments[0].end?.index == 10)
@@ -62,9 +60,9 @@ struct ManifestStateTests {
     #expect(state.firstIndex == 1 && state.previousIndex == 0)
   }
 
-  @Test func whatAnEditVouchesForOnlyGrows() throws {
+  @Test func durableOrdinalNeverDecreases() throws {
     var state = try twoSegments()
-    // "Ends at frame 5" says that frame 5 was durable.
+    // Ending a segment at frame 5 implies that frame 5 is durable.
     #expect(state.segments[0].durableThrough == 5)
     try state.apply(.ended(Self.a, Self.end(3, index: 6), hasDiscardedTail: false))
     #expect(state.segments[0].durableThrough == 5)
@@ -74,14 +72,14 @@ struct ManifestStateTests {
     #expect(state.segments[1].durableThrough == 4)
   }
 
-  @Test func aCutStaysACut() throws {
+  @Test func discardedTailFlagIsNeverCleared() throws {
     var state = try twoSegments()
     try state.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true))
     try state.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: false))
     #expect(state.segments[0].hasDiscardedTail)
   }
 
-  @Test func openingEndsTheCleanClose() throws {
+  @Test func openClearsClosedFlag() throws {
     var state = try twoSegments()
     #expect(!state.isClosed)
     try state.apply(.closed(Self.b, ordinal: 1))
@@ -90,7 +88,7 @@ struct ManifestStateTests {
     #expect(!state.isClosed)
   }
 
-  @Test func theLastBootsAreKept() throws {
+  @Test func bootHistoryKeepsMostRecentBoots() throws {
     var state = try state([])
     for counter in 1...40 as ClosedRange<UInt64> {
       try state.apply(.opened(Boot(counter: counter, random: counter * 7)))
@@ -99,7 +97,7 @@ struct ManifestStateTests {
     #expect(state.boots.count == Boot.historyMax)
   }
 
-  @Test func aDroppedFileIsRememberedUntilItIsGone() throws {
+  @Test func droppedSegmentIsTrackedUntilDeleted() throws {
     var state = try twoSegments()
     try state.apply(.logStart(11, previousTerm: 1))
     try state.apply(.dropped(Self.a))
@@ -112,15 +110,15 @@ struct ManifestStateTests {
     #expect(state.dropped == [SegmentName(sequence: 9, firstIndex: 9)])
   }
 
-  /// A damaged file goes, and another one is the same part of the log.
-  @Test func oneSegmentTakesThePlaceOfAnother() throws {
+  /// Repair replaces a corrupt segment with another file that holds the same entries.
+  @Test func replacementSegmentMustBeSealedAndCoverSameEntries() throws {
     var state = try twoSegments()
     var record = Self.record(Self.c, firstIndex: 1, sequence: 3)
     record.end = Self.end(2, index: 10)
-    // What is not sealed may be longer than anybody knows.
+    // The replacement must be sealed, because its size is otherwise unknown.
     expectRefusal(of: .replaced(Self.a, by: record), by: state)
     record.seal = SegmentSeal(size: 9000, digest: 1)
-    // The one that is being written has no end that another could have.
+    // The active segment cannot be replaced, because it has no end to match.
     expectRefusal(of: .replaced(Self.b, by: record), by: state)
     var shorter = record
     shorter.end = Self.end(2, index: 9)
@@ -128,13 +126,13 @@ struct ManifestStateTests {
     try state.apply(.replaced(Self.a, by: record))
     #expect(state.segments.map(\.uid) == [Self.c, Self.b] && state.segments[0] == record)
     #expect(state.dropped == [SegmentName(sequence: 1, firstIndex: 1)])
-    // It is there already.
+    // The replacement must not already be in the manifest.
     expectRefusal(of: .replaced(Self.c, by: record), by: state)
   }
 
-  // MARK: What is refused
+  // MARK: Invalid changes
 
-  @Test func aManifestKeepsItsGroup() throws {
+  @Test func groupIDCannotChangeAfterFirstOpen() throws {
     let identity = ManifestChange.identity(
       group: Sample.otherGroup, incarnation: Sample.incarnation)
     #expect(try state([identity]).group == Sample.otherGroup)
@@ -142,15 +140,15 @@ struct ManifestStateTests {
     expectRefusal(of: identity, by: try state([.opened(Boot(counter: 1, random: 1))]))
   }
 
-  @Test func onlyTheLastSegmentIsClosed() throws {
+  @Test func onlyLastSegmentCanBeClosed() throws {
     expectRefusal(of: .closed(Self.a, ordinal: 1), by: try state([]))
     expectRefusal(of: .closed(Self.a, ordinal: 1), by: try twoSegments())
     expectRefusal(of: .closed(Self.c, ordinal: 1), by: try twoSegments())
   }
 
-  @Test func aSegmentFollowsWhereTheLastOneEnds() throws {
+  @Test func addedSegmentMustStartWherePreviousEnds() throws {
     let third = ManifestChange.added(Self.record(Self.c, firstIndex: 21, sequence: 3))
-    // The last one has no end yet.
+    // The last segment has not ended yet.
     expectRefusal(of: third, by: try twoSegments())
     for (index, fits) in [(19, false), (20, true), (21, false)] as [(LogIndex, Bool)] {
       var state = try twoSegments()
@@ -164,7 +162,7 @@ struct ManifestStateTests {
     }
   }
 
-  @Test func aSegmentEndsAtItsBeginningAtTheEarliest() throws {
+  @Test func segmentCannotEndBeforeItStarts() throws {
     expectRefusal(
       of: .ended(Self.b, Self.end(0, index: 9), hasDiscardedTail: false), by: try twoSegments())
     expectRefusal(
@@ -174,31 +172,32 @@ struct ManifestStateTests {
     #expect(state.segments[1].end?.index == 10)
   }
 
-  @Test func onlyWhatEndedIsSealedAndWhatWasCutNever() throws {
+  @Test func sealRequiresEndedSegmentWithoutDiscardedTail() throws {
     let seal = SegmentSeal(size: 8192, digest: 1)
     expectRefusal(of: .sealed(Self.b, seal), by: try twoSegments())
     expectRefusal(of: .sealed(Self.c, seal), by: try twoSegments())
     var state = try twoSegments()
     #expect(refusal { try state.apply(.sealed(Self.a, seal)) } == nil)
     #expect(state.segments[0].seal == seal)
-    var cut = try twoSegments()
-    try cut.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true))
-    expectRefusal(of: .sealed(Self.a, seal), by: cut)
-    // Nor is what was sealed cut: the manifest could not be written whole again.
+    var withDiscardedTail = try twoSegments()
+    try withDiscardedTail.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true))
+    expectRefusal(of: .sealed(Self.a, seal), by: withDiscardedTail)
+    // The reverse order is also invalid, because a rewritten manifest could not represent the
+    // result.
     expectRefusal(of: .ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true), by: state)
   }
 
-  /// A generator that was seeded as in the life before gives the same UID once more.
-  @Test func aFreshUIDIsNoSegments() throws {
+  /// A generator with the same seed as in an earlier boot repeats the same UIDs.
+  @Test func freshUIDSkipsExistingSegmentUIDs() throws {
     var first = SeededGenerator(seed: 4)
-    let taken = UID(using: &first)
+    let existing = UID(using: &first)
     let next = UID(using: &first)
-    var again = SeededGenerator(seed: 4)
-    let state = try state([.added(Self.record(taken, firstIndex: 1, sequence: 1))])
-    #expect(state.freshUID(using: &again) == next)
+    var reseeded = SeededGenerator(seed: 4)
+    let state = try state([.added(Self.record(existing, firstIndex: 1, sequence: 1))])
+    #expect(state.freshUID(using: &reseeded) == next)
   }
 
-  @Test func theFirstIndexNeverGoesBack() throws {
+  @Test func firstIndexNeverDecreases() throws {
     var state = try twoSegments()
     try state.apply(.logStart(8, previousTerm: 1))
     expectRefusal(of: .logStart(7, previousTerm: 1), by: state)
@@ -206,9 +205,8 @@ struct ManifestStateTests {
     #expect(refusal { try state.apply(.logStart(8, previousTerm: 1)) } == nil)
   }
 
-  /// A writer gives each segment a name and a UID of its own: with one of them twice, what is said of
-  /// one would be taken for the other.
-  @Test func nothingIsThereTwice() throws {
+  /// Changes identify segments by UID or name, so a duplicate would make them ambiguous.
+  @Test func duplicateSegmentUIDOrNameIsRejected() throws {
     let state = try twoSegments()
     let next = Self.end(1, index: 20)
     for (uid, first, sequence) in [(Self.a, 21, 3), (Self.b, 21, 3)] as [(UID, LogIndex, UInt64)] {
@@ -218,7 +216,7 @@ struct ManifestStateTests {
         try state.apply(.added(Self.record(uid, firstIndex: first, sequence: sequence)))
       }
     }
-    // A name that was dropped is somebody's until it is forgotten.
+    // The name of a dropped segment stays reserved until the file is deleted.
     let name = SegmentName(sequence: 3, firstIndex: 21)
     var dropped = state
     try dropped.apply(.droppedName(name))
@@ -230,20 +228,20 @@ struct ManifestStateTests {
     #expect(throws: FormatError.self) { try dropped.apply(.droppedName(name)) }
   }
 
-  @Test func onlyWhatEndedComesCutOrSealed() throws {
+  @Test func addedRecordWithInvalidSealOrDiscardedTailIsRejected() throws {
     var sealed = Self.record(Self.a, firstIndex: 1, sequence: 1)
     sealed.seal = SegmentSeal(size: 9000, digest: 1)
-    var cut = Self.record(Self.a, firstIndex: 1, sequence: 1)
-    cut.hasDiscardedTail = true
-    var both = cut
+    var withDiscardedTail = Self.record(Self.a, firstIndex: 1, sequence: 1)
+    withDiscardedTail.hasDiscardedTail = true
+    var both = withDiscardedTail
     both.end = Self.end(5, index: 10)
     both.seal = sealed.seal
-    for record in [sealed, cut, both] {
+    for record in [sealed, withDiscardedTail, both] {
       #expect(throws: FormatError.self) { try self.state([.added(record)]) }
     }
   }
 
-  @Test func onlyASegmentOfTheLogIsDropped() throws {
+  @Test func droppingUnknownSegmentIsRejected() throws {
     expectRefusal(of: .dropped(Self.c), by: try twoSegments())
     var state = try twoSegments()
     try state.apply(.dropped(Self.a))
@@ -252,7 +250,7 @@ struct ManifestStateTests {
 
   // MARK: Rewriting
 
-  /// States with everything that a state can hold.
+  /// Returns states that together cover every field of `ManifestState`.
   private func states() throws -> [ManifestState] {
     var closed = try twoSegments()
     try closed.apply(.closed(Self.b, ordinal: 6))
@@ -262,21 +260,21 @@ struct ManifestStateTests {
     for counter in 2...30 as ClosedRange<UInt64> {
       try compacted.apply(.opened(Boot(counter: counter, random: 0)))
     }
-    var cut = try twoSegments()
-    try cut.apply(.ended(Self.b, Self.end(2, index: 15), hasDiscardedTail: true))
-    try cut.apply(.added(Self.record(Self.c, firstIndex: 16, sequence: 3)))
-    try cut.apply(.sealed(Self.a, SegmentSeal(size: 12_288, digest: 5)))
-    return [try state([]), try twoSegments(), closed, compacted, cut]
+    var withDiscardedTail = try twoSegments()
+    try withDiscardedTail.apply(.ended(Self.b, Self.end(2, index: 15), hasDiscardedTail: true))
+    try withDiscardedTail.apply(.added(Self.record(Self.c, firstIndex: 16, sequence: 3)))
+    try withDiscardedTail.apply(.sealed(Self.a, SegmentSeal(size: 12_288, digest: 5)))
+    return [try state([]), try twoSegments(), closed, compacted, withDiscardedTail]
   }
 
-  @Test func aStateIsTheSumOfItsOwnChanges() throws {
+  @Test func replayingChangesReproducesState() throws {
     for expected in try states() { #expect(try state(expected.changes) == expected) }
   }
 
-  @Test func anImageSaysEverythingInOneEdit() throws {
+  @Test func imageEncodesEntireStateInOneEdit() throws {
     for expected in try states() {
-      for room in [0, 1, 4096, 32 << 10] {
-        let image = ManifestImage(state: expected, number: 77, headroom: room)
+      for headroom in [0, 1, 4096, 32 << 10] {
+        let image = ManifestImage(state: expected, number: 77, headroom: headroom)
         let header = try ManifestHeader(decoding: image.bytes.span)
         #expect(header.firstEditNumber == 77 && header.group == expected.group)
         #expect(header.incarnation == expected.incarnation)
@@ -288,7 +286,7 @@ struct ManifestStateTests {
         #expect(Layout.manifestHeader + first.extent == image.end)
         #expect(try state(first.edit.changes) == expected)
         #expect(image.bytes.count % Layout.page == 0)
-        #expect(image.bytes.count - image.end >= room)
+        #expect(image.bytes.count - image.end >= headroom)
         #expect(image.bytes[image.end..<image.bytes.count].isZero)
       }
     }

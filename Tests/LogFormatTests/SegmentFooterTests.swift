@@ -1,5 +1,3 @@
-// SegmentFooterTests: what a sealed segment says about itself, in two parts with a checksum each.
-
 import LogBuffers
 import LogFormat
 import TestSupport
@@ -34,54 +32,54 @@ struct SegmentFooterTests {
   }
 
   @Test(arguments: sizes)
-  func aFooterComesBackAsItWent(_ runs: Int, _ batches: Int) throws {
+  func footerRoundTrips(_ runs: Int, _ batches: Int) throws {
     let footer = Self.footer(runs: runs, batches: batches)
     let bytes = footer.encoded(header: Self.header)
     #expect(bytes.count % Layout.page == 0)
     #expect(bytes.count == SegmentFooter.size(termRuns: runs, batches: batches))
     #expect(try decode(bytes) == footer)
     #expect(try trailerOffset(bytes) == footer.offset)
-    // A reader that has only the end of the file finds the footer too.
+    // The last 16 bytes of the file are enough to locate the footer.
     #expect(try trailerOffset(bytes[bytes.count - 16..<bytes.count]) == footer.offset)
   }
 
-  @Test func openingNeedsNoBatchIndex() throws {
+  @Test func footerDecodesWithoutBatchIndex() throws {
     let footer = Self.footer(runs: 3, batches: 5)
     let bytes = footer.encoded(header: Self.header)
     var expected = footer
     expected.batches = []
     #expect(try decode(bytes, batchIndex: false) == expected)
-    // Nor does rot in it matter to an opening.
+    // The batch index has its own checksum, so corruption in it does not affect recovery.
     let fixedEnd = 168 + 16 * 3
-    let rotten = bytes.flipped(at: fixedEnd + 20)
-    #expect(try decode(rotten, batchIndex: false) == expected)
-    #expect(refusal { try decode(rotten) } == .badChecksum)
+    let corrupt = bytes.flipped(at: fixedEnd + 20)
+    #expect(try decode(corrupt, batchIndex: false) == expected)
+    #expect(refusal { try decode(corrupt) } == .badChecksum)
     #expect(try decode(bytes[0..<fixedEnd], batchIndex: false) == expected)
   }
 
   @Test(arguments: [true, false])
-  func everyFlippedBitIsNoticedOrHarmless(_ batchIndex: Bool) throws {
+  func bitFlipsInFooterAreDetectedOrHarmless(_ batchIndex: Bool) throws {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     let expected = try decode(bytes, batchIndex: batchIndex)
-    let unnoticed = bytes.unnoticedFlips { bytes in
+    let undetected = bytes.unnoticedFlips { bytes in
       guard let footer = try? decode(bytes, batchIndex: batchIndex) else { return true }
       return footer == expected
     }
-    #expect(unnoticed == [])
+    #expect(undetected == [])
   }
 
-  @Test func eachPartIsGuarded() {
+  @Test func bitFlipsOutsidePaddingAreDetected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
-    let guarded = 0..<168 + 16 * 3 + 16 * 5
-    #expect(bytes.unnoticedFlips(in: guarded) { b in refusal { try decode(b) } != nil } == [])
+    let checksummed = 0..<168 + 16 * 3 + 16 * 5
+    #expect(bytes.unnoticedFlips(in: checksummed) { b in refusal { try decode(b) } != nil } == [])
     let trailer = bytes.count - 16..<bytes.count
     #expect(
       bytes.unnoticedFlips(in: trailer) { b in refusal { try trailerOffset(b) } != nil } == [])
-    // Between the two there is nothing but zeros.
-    #expect(bytes[guarded.upperBound..<trailer.lowerBound].isZero)
+    // The only bytes without a checksum are zero padding.
+    #expect(bytes[checksummed.upperBound..<trailer.lowerBound].isZero)
   }
 
-  @Test func aFooterBelongsToItsSegment() {
+  @Test func footerOfAnotherSegmentIsRejected() {
     let bytes = Self.footer(runs: 1, batches: 1).encoded(header: Self.header)
     let others = [
       Sample.header(uid: UID(high: 3, low: 5)), Sample.header(firstIndex: 102),
@@ -92,25 +90,25 @@ struct SegmentFooterTests {
     }
   }
 
-  // MARK: Hostile bytes
+  // MARK: Malformed input
 
-  /// A field of the fixed part falsified, and its checksum put right.
+  /// Overwrites a field in the fixed part of the footer and recomputes that part's checksum.
   private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
     _ bytes: Bytes, at offset: Int, with value: T
   ) -> Bytes {
     bytes.replacing(at: offset, with: value).updatingChecksum(at: 8, covering: 12..<168 + 16 * 3)
   }
 
-  @Test func countsAreBoundedBeforeTheyAreBelieved() {
+  @Test func excessiveCountsAreRejected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     #expect(refusal { try decode(bytes.replacing(at: 12, with: UInt32.max)) } == .truncated)
     #expect(refusal { try decode(falsified(bytes, at: 16, with: UInt32.max)) } == .truncated)
-    // More than there are, and yet within the bytes: the checksums tell.
+    // These counts are too high but fit in the buffer, so only the checksums detect them.
     #expect(refusal { try decode(falsified(bytes, at: 16, with: UInt32(6))) } == .badChecksum)
     #expect(refusal { try decode(falsified(bytes, at: 12, with: UInt32(4))) } == .badChecksum)
   }
 
-  @Test func offsetsAreBounded() {
+  @Test func outOfRangeOffsetIsRejected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     for offset in [UInt64.max, UInt64(Layout.segmentBytesMax) + 1] {
       #expect(refusal { try decode(falsified(bytes, at: 24, with: offset)) } == .outOfRange)
@@ -121,7 +119,7 @@ struct SegmentFooterTests {
     }
   }
 
-  @Test func aBatchWithoutEntriesIsRefused() {
+  @Test func emptyBatchInIndexIsRejected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     let index = 168 + 16 * 3
     let changed = bytes.replacing(at: index + 16 + 12, with: UInt32(0))
@@ -131,7 +129,7 @@ struct SegmentFooterTests {
     )
   }
 
-  @Test func everyShorterFooterIsTruncated() {
+  @Test func truncatedOrZeroedFooterIsRejected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     for count in 0..<168 + 16 * 3 + 16 * 5 {
       #expect(refusal { try decode(bytes[0..<count]) } == .truncated, "\(count) bytes")

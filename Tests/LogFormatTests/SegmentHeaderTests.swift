@@ -1,5 +1,3 @@
-// SegmentHeaderTests: the first page of a segment, its versions, and the name of its file.
-
 import LogBuffers
 import LogFormat
 import TestSupport
@@ -10,7 +8,7 @@ struct SegmentHeaderTests {
     try SegmentHeader(decoding: bytes.span)
   }
 
-  /// A field falsified, and the checksum put right.
+  /// Overwrites a field of the sample header and recomputes the checksum.
   private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
     at offset: Int, with value: T
   ) -> Bytes {
@@ -19,7 +17,7 @@ struct SegmentHeaderTests {
   }
 
   @Test(arguments: SegmentPurpose.allCases)
-  func aHeaderComesBackAsItWent(_ purpose: SegmentPurpose) throws {
+  func headerRoundTrips(_ purpose: SegmentPurpose) throws {
     let header = Sample.header(purpose: purpose)
     let bytes = header.encoded()
     #expect(bytes.count == Layout.segmentHeader)
@@ -32,24 +30,24 @@ struct SegmentHeaderTests {
     #expect(decoded.fileName == "0000000012-00000000000000000101.wal")
   }
 
-  @Test func everyFlippedBitIsNoticed() {
-    let unnoticed = Sample.header().encoded().unnoticedFlips { bytes in
+  @Test func bitFlipsInHeaderAreDetected() {
+    let undetected = Sample.header().encoded().unnoticedFlips { bytes in
       refusal { try decode(bytes) } != nil
     }
-    #expect(unnoticed == [])
+    #expect(undetected == [])
   }
 
-  @Test func aShortHeaderIsTruncated() {
+  @Test func truncatedHeaderIsRejected() {
     let bytes = Sample.header().encoded()
     for count in [0, 8, 95, 4095] {
       #expect(refusal { try decode(bytes[0..<count]) } == .truncated)
     }
   }
 
-  @Test func fieldsOutOfRangeAreRefused() {
+  @Test func outOfRangeFieldsAreRejected() {
     #expect(refusal { try decode(falsified(at: 28, with: UInt8(5))) } == .inconsistent)
     #expect(refusal { try decode(falsified(at: 80, with: UInt64(0))) } == .inconsistent)
-    // Sums of an index and a count are taken unchecked: no index beyond the limit gets that far.
+    // Later code adds counts to indices without handling overflow, so it relies on this limit.
     #expect(refusal { try decode(falsified(at: 80, with: Layout.indexMax + 1)) } != nil)
     #expect(refusal { try decode(falsified(at: 80, with: UInt64.max)) } != nil)
     #expect(refusal { try decode(falsified(at: 96, with: UInt8(1))) } == .inconsistent)
@@ -59,38 +57,38 @@ struct SegmentHeaderTests {
   // MARK: Versions
 
   @Test(arguments: [0, 2, UInt16.max] as [UInt16])
-  func anotherMajorVersionIsUnsupported(_ major: UInt16) {
+  func unknownMajorVersionIsUnsupported(_ major: UInt16) {
     #expect(refusal { try decode(falsified(at: 12, with: major)) } == .unsupported)
   }
 
   @Test(arguments: 0..<32)
-  func anUnknownIncompatibleBitIsUnsupported(_ bit: Int) {
+  func unknownIncompatibleBitIsUnsupported(_ bit: Int) {
     #expect(refusal { try decode(falsified(at: 24, with: UInt32(1) << bit)) } == .unsupported)
   }
 
   @Test(arguments: 0..<32)
-  func anUnknownReadOnlyBitAllowsReading(_ bit: Int) throws {
+  func unknownReadOnlyBitAllowsOnlyReading(_ bit: Int) throws {
     let header = try decode(falsified(at: 20, with: UInt32(1) << bit))
     #expect(header.features.access(major: header.major) == .readOnly)
   }
 
   @Test(arguments: 0..<32)
-  func anUnknownCompatibleBitAllowsEverything(_ bit: Int) throws {
+  func unknownCompatibleBitAllowsReadingAndWriting(_ bit: Int) throws {
     let header = try decode(falsified(at: 16, with: UInt32(1) << bit))
     #expect(header.features.access(major: header.major) == .readWrite)
     #expect(header.features.compatible == UInt32(1) << bit)
   }
 
-  /// A later minor version may use what is zero in this one.
-  @Test func aLaterMinorVersionIsRead() throws {
+  /// A later minor version may use bytes that are reserved in this version.
+  @Test func laterMinorVersionIsAccepted() throws {
     let bytes = falsified(at: 14, with: UInt16(3)).replacing(at: 200, with: UInt8(1))
       .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
     let header = try decode(bytes)
     #expect(header.minor == 3 && header.features.access(major: header.major) == .readWrite)
   }
 
-  /// Damage to a version number must not look like a newer program's work.
-  @Test func aFlippedVersionIsDamage() {
+  /// Corruption must not be mistaken for a newer format version.
+  @Test func bitFlipInVersionIsReportedAsCorruption() {
     let bytes = Sample.header().encoded()
     for offset in 12..<28 {
       #expect(refusal { try decode(bytes.flipped(at: offset)) } == .badChecksum)
@@ -100,7 +98,7 @@ struct SegmentHeaderTests {
 
   // MARK: Names
 
-  @Test func namesComeBackAndSortInOrder() {
+  @Test func segmentNamesRoundTripAndSortNumerically() {
     let numbers: [UInt64] = [0, 1, 9, 10, 4_294_967_295, 9_999_999_999]
     var names: [String] = []
     for sequence in numbers {
@@ -112,10 +110,10 @@ struct SegmentHeaderTests {
     }
     #expect(names == names.sorted())
     #expect(Set(names).count == 18)
-    // More digits than are filled: still read back, only out of order.
+    // A sequence number wider than the zero padding still parses, although it sorts incorrectly.
     let largest = SegmentName(sequence: Layout.sequenceMax, firstIndex: Layout.indexMax)
     #expect(SegmentName(largest.description) == largest)
-    // A name alone must not use the numbers up.
+    // A stray file name must not be able to exhaust the sequence numbers.
     let larger = SegmentName(sequence: Layout.sequenceMax + 1, firstIndex: 1)
     #expect(SegmentName(larger.description) == nil)
   }
@@ -129,11 +127,11 @@ struct SegmentHeaderTests {
     "0000000001-99999999999999999999.wal", "000000000a-00000000000000000001.wal",
     "0000000001--0000000000000000001.wal", "spare-1", "MANIFEST-0",
   ])
-  func whatIsNoSegmentNameIsRefused(_ text: String) {
+  func malformedSegmentNameIsRejected(_ text: String) {
     #expect(SegmentName(text) == nil)
   }
 
-  @Test func theNameOfTheFirstSegmentIsANameThough() {
+  @Test func firstSegmentNameParses() {
     #expect(
       SegmentName("0000000001-00000000000000000001.wal")
         == SegmentName(sequence: 1, firstIndex: 1))

@@ -1,5 +1,3 @@
-// SnapshotHeaderTests: what stands in front of a snapshot comes back whole, or not at all.
-
 import LogBuffers
 import LogFormat
 import Testing
@@ -9,27 +7,27 @@ import Testing
     group: UID(high: 1, low: 2), uid: UID(high: 3, low: 4), name: SnapshotName(index: 70, term: 6),
     configurationIndex: 12, configuration: Bytes("who belongs to it"))
 
-  @Test func itComesBack() throws {
+  @Test func headerRoundTrips() throws {
     #expect(try SnapshotHeader(decoding: header.encoded.span) == header)
     #expect(header.bytes == header.encoded.count)
   }
 
-  @Test func everyFlippedBitIsRefused() {
-    let sound = header.encoded.array
-    for place in sound.indices {
+  @Test func bitFlipsInHeaderAreDetected() {
+    let valid = header.encoded.array
+    for offset in valid.indices {
       for bit in 0..<8 {
-        var bytes = sound
-        bytes[place] ^= 1 << UInt8(bit)
-        let damaged = Bytes(bytes)
-        #expect(throws: FormatError.self) { _ = try SnapshotHeader(decoding: damaged.span) }
+        var bytes = valid
+        bytes[offset] ^= 1 << UInt8(bit)
+        let corrupt = Bytes(bytes)
+        #expect(throws: FormatError.self) { _ = try SnapshotHeader(decoding: corrupt.span) }
       }
     }
   }
 
-  @Test func everyShorterLengthIsRefused() {
-    let sound = header.encoded
-    for count in 0..<sound.count {
-      let short = sound[0..<count]
+  @Test func truncatedHeaderIsRejected() {
+    let valid = header.encoded
+    for count in 0..<valid.count {
+      let short = valid[0..<count]
       #expect(throws: FormatError.self) { _ = try SnapshotHeader(decoding: short.span) }
     }
   }
@@ -38,11 +36,11 @@ import Testing
     "snapshot-70", "snapshot-070-6", "snapshot-70-6.tmp", "snapshot--6", "snapshot-+7-6",
     "Snapshot-70-6", "snapshot-70-6-1", "",
   ])
-  func onlyItsOwnNamesAreNames(_ text: String) {
+  func malformedSnapshotNameIsRejected(_ text: String) {
     #expect(SnapshotName(text) == nil)
   }
 
-  @Test func namesComeBackAndAreInOrder() {
+  @Test func snapshotNamesRoundTripAndSortByIndex() {
     let name = SnapshotName(index: 70, term: 6)
     #expect(SnapshotName(name.description) == name)
     #expect(name < SnapshotName(index: 100, term: 6))

@@ -1,12 +1,11 @@
-// TermRuns is an array whose first element takes no memory: whatever is done to it has to end like with an array.
-
 import LogFormat
 import Testing
 
 @Suite struct TermRunsTests {
   private func run(_ i: Int) -> TermRun { TermRun(firstIndex: LogIndex(i), term: Term(i)) }
 
-  @Test(arguments: 0...4) func itIsWhatAnArrayIs(_ count: Int) {
+  /// `TermRuns` stores its first element inline, so small counts take different code paths.
+  @Test(arguments: 0...4) func termRunsBehaveLikeArray(_ count: Int) {
     let array = (0..<count).map(run)
     var runs = TermRuns(array)
     #expect(runs.count == count && runs.isEmpty == array.isEmpty)

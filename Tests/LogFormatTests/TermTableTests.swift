@@ -1,10 +1,8 @@
-// TermTableTests: the table of runs answers as a plain list of terms would.
-
 import LogFormat
 import TestSupport
 import Testing
 
-/// The terms of a log, one an entry.
+/// A reference model for `TermTable` that stores one term per entry.
 private struct TermList {
   var firstIndex: LogIndex = 1
   var previousTerm: Term = 0
@@ -44,7 +42,7 @@ private struct TermList {
 
 struct TermTableTests {
   @Test(arguments: 0..<20 as Range<UInt64>)
-  func aTableAgreesWithAList(_ seed: UInt64) {
+  func tableMatchesReferenceModel(_ seed: UInt64) {
     var generator = SeededGenerator(seed: seed)
     var list = TermList()
     if seed % 2 == 1 {
@@ -80,7 +78,7 @@ struct TermTableTests {
     #expect(compactions > 5 && truncations > 5)
   }
 
-  /// What a segment says of itself, part of which the table may know already.
+  /// Appends the term runs of a random segment, which may overlap entries already in the table.
   private func appendRuns(
     to table: inout TermTable, and list: inout TermList, _ generator: inout SeededGenerator
   ) {
@@ -88,8 +86,8 @@ struct TermTableTests {
     for _ in 0..<generator.below(20) {
       longer.terms.append(longer.lastTerm + Term(generator.below(2)))
     }
-    let known = LogIndex(generator.below(list.terms.count + 1))
-    let runs = longer.runs(from: list.lastIndex + 1 - known)
+    let overlap = LogIndex(generator.below(list.terms.count + 1))
+    let runs = longer.runs(from: list.lastIndex + 1 - overlap)
     table.append(TermRuns(runs), through: longer.lastIndex)
     list = longer
   }
@@ -101,11 +99,11 @@ struct TermTableTests {
     #expect(table.previousTerm == list.previousTerm)
     #expect(table.runs == list.runs(from: list.firstIndex))
     let low = list.firstIndex > 2 ? list.firstIndex - 2 : 0
-    let wrong = (low...list.lastIndex + 2).filter { table.term(at: $0) != list.term(at: $0) }
-    #expect(wrong == [])
+    let mismatches = (low...list.lastIndex + 2).filter { table.term(at: $0) != list.term(at: $0) }
+    #expect(mismatches == [])
   }
 
-  @Test func theIndexBeforeTheFirstIsKnown() {
+  @Test func indexBeforeFirstReturnsPreviousTerm() {
     var table = TermTable(firstIndex: 10, previousTerm: 4)
     #expect(table.term(at: 9) == 4)
     #expect(table.term(at: 8) == nil && table.term(at: 10) == nil)
@@ -126,7 +124,7 @@ struct TermTableTests {
     #expect(table.runs == [TermRun(firstIndex: 6, term: 3)])
   }
 
-  @Test func whatTheLogDoesNotHoldIsNotCompacted() {
+  @Test func compactingBeforeFirstIndexHasNoEffect() {
     var table = TermTable(firstIndex: 5, previousTerm: 1)
     table.append(through: 9, term: 2)
     let before = table

@@ -1,5 +1,3 @@
-// VoteFileTests: term and vote come back together, from one checked sector, or not at all.
-
 import LogBuffers
 import LogFormat
 import TestSupport
@@ -18,6 +16,7 @@ struct VoteFileTests {
 
   private func decode(_ bytes: Bytes) throws -> VoteFile { try VoteFile(decoding: bytes.span) }
 
+  /// Overwrites a field of a sample vote file and recomputes the checksum.
   private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
     at offset: Int, with value: T
   ) -> Bytes {
@@ -26,7 +25,7 @@ struct VoteFileTests {
   }
 
   @Test(arguments: states)
-  func aVoteComesBackAsItWent(_ state: HardState) throws {
+  func hardStateRoundTrips(_ state: HardState) throws {
     let bytes = file(state).encoded()
     #expect(bytes.count == Layout.voteFile)
     #expect(try decode(bytes) == file(state))
@@ -36,35 +35,34 @@ struct VoteFileTests {
     LossRecord(term: 7, upperBound: nil), LossRecord(term: 0, upperBound: LogPosition()),
     LossRecord(term: 7, upperBound: LogPosition(term: 6, index: Layout.indexMax)),
   ])
-  func aMarkComesBackWithIt(_ mark: LossRecord) throws {
-    var marked = file(HardState(term: 7, vote: 3))
-    marked.lossRecord = mark
-    #expect(try decode(marked.encoded()) == marked)
+  func lossRecordRoundTrips(_ lossRecord: LossRecord) throws {
+    var vote = file(HardState(term: 7, vote: 3))
+    vote.lossRecord = lossRecord
+    #expect(try decode(vote.encoded()) == vote)
     #expect(refusal { try decode(falsified(at: 80, with: UInt8(3))) } == .inconsistent)
   }
 
-  @Test func whoseItIsComesBackWithIt() throws {
+  @Test func clusterMemberFlagRoundTrips() throws {
     var vote = file(HardState(term: 7, vote: 3))
     vote.isClusterMember = true
     #expect(try decode(vote.encoded()) == vote)
     #expect(refusal { try decode(falsified(at: 81, with: UInt8(2))) } == .inconsistent)
   }
 
-  /// Node 0 is a node, and no vote is none.
-  @Test func aVoteForNodeZeroIsAVote() throws {
+  @Test func voteForNodeZeroDiffersFromNoVote() throws {
     #expect(try decode(file(HardState(term: 7, vote: 0)).encoded()).state.vote == 0)
     #expect(try decode(file(HardState(term: 7)).encoded()).state.vote == nil)
   }
 
   @Test(arguments: states)
-  func everyFlippedBitIsNoticed(_ state: HardState) {
-    let unnoticed = file(state).encoded().unnoticedFlips { bytes in
+  func bitFlipsInVoteFileAreDetected(_ state: HardState) {
+    let undetected = file(state).encoded().unnoticedFlips { bytes in
       refusal { try decode(bytes) } != nil
     }
-    #expect(unnoticed == [])
+    #expect(undetected == [])
   }
 
-  @Test func theSizeIsPartOfTheFormat() {
+  @Test func wrongFileSizeIsRejected() {
     let bytes = file(HardState(term: 1)).encoded()
     for count in [0, 8, 80, 511] {
       #expect(refusal { try decode(bytes[0..<count]) } == .truncated)
@@ -72,19 +70,19 @@ struct VoteFileTests {
     #expect(refusal { try decode(Bytes(bytes.array + [0])) } == .truncated)
   }
 
-  @Test func anotherMajorVersionIsUnsupported() {
+  @Test func unknownMajorVersionIsUnsupported() {
     for major in [0, 2, UInt16.max] as [UInt16] {
       #expect(refusal { try decode(falsified(at: 12, with: major)) } == .unsupported)
     }
     #expect(refusal { try decode(falsified(at: 14, with: UInt16(9))) } == nil)
   }
 
-  @Test func aVoteIsGivenOrNot() {
+  @Test func invalidVoteFlagIsRejected() {
     #expect(refusal { try decode(falsified(at: 40, with: UInt8(2))) } == .inconsistent)
     #expect(refusal { try decode(falsified(at: 40, with: UInt8(0))) } == nil)
   }
 
-  @Test func zerosAreNoVoteFile() {
+  @Test func zeroedFileIsRejected() {
     #expect(refusal { try decode(Bytes([UInt8](repeating: 0, count: 512))) } == .badMagic)
   }
 }

@@ -138,7 +138,7 @@ import Testing
     let error = #expect(throws: StorageError.self) { try directory.lock() }
     #expect(error == StorageError(.lock, path: path, errno: errno))
     #expect(error?.isLocked == false)
-    #expect(error?.description.contains("move it away") == true)
+    #expect(error?.description.contains("not a regular file: move it") == true)
     #expect(!(try directory.list().contains { $0.name == "elsewhere" }))
   }
 }

@@ -1,17 +1,15 @@
-// CountingDirectory: a directory that counts how many bytes are read of each file.
-//
-// What must always hold: it changes nothing of what is read.
-
 import LogBuffers
 import LogIO
 import TestSupport
 
+/// A directory wrapper that counts the bytes read from each file.
+///
+/// The counters are not synchronized, so tests must read from a single thread.
 final class CountingDirectory: ForwardingDirectory, @unchecked Sendable {
   let directory: any StorageDirectory
-  /// Bytes that were read so far, by file.
+  /// The number of bytes read so far, by file name.
   private(set) var bytesRead: [String: Int] = [:]
 
-  /// Tests read on one thread.
   init(_ directory: any StorageDirectory) { self.directory = directory }
 
   fileprivate func count(_ bytes: Int, of name: String) { bytesRead[name, default: 0] += bytes }

@@ -1,23 +1,19 @@
-// DecisionTableTests: the table, row by row, and what must hold over every combination of evidence.
-//
-// The rows are quoted from the decision table of the log's design; the properties below them are
-// stated without a look at how the decision is made.
-
 import LogRecovery
 import Testing
 
-// MARK: Every combination of evidence
+// MARK: Evidence combinations
 
+/// Every possible input to the recovery decision table.
 enum EveryEvidence {
   static let breaks: [BreakFacts] = BreakShape.allCases.flatMap { shape in
     LaterFrames.allCases.flatMap { later in
-      BreakFacts.WatermarkPosition.allCases.flatMap { mark in
-        BreakFacts.SegmentState.allCases.flatMap { place in
-          BreakFacts.Shutdown.allCases.flatMap { stop in
-            [false, true].map { hidesLater in
+      BreakFacts.WatermarkPosition.allCases.flatMap { watermark in
+        BreakFacts.SegmentState.allCases.flatMap { segment in
+          BreakFacts.Shutdown.allCases.flatMap { shutdown in
+            [false, true].map { mayHaveUnreadableProof in
               BreakFacts(
-                shape: shape, later: later, watermark: mark, segment: place, shutdown: stop,
-                mayHaveUnreadableProof: hidesLater)
+                shape: shape, later: later, watermark: watermark, segment: segment, shutdown: shutdown,
+                mayHaveUnreadableProof: mayHaveUnreadableProof)
             }
           }
         }
@@ -28,11 +24,11 @@ enum EveryEvidence {
   static let manifests: [ManifestFacts] = ManifestFacts.Copy.allCases.flatMap { first in
     ManifestFacts.Copy.allCases.flatMap { second in
       ManifestFacts.Order.allCases.flatMap { order in
-        [false, true].flatMap { isCarriedBeyond in
-          [false, true].map { isBorn in
+        [false, true].flatMap { referencesMissingEdit in
+          [false, true].map { isInitialized in
             ManifestFacts(
-              first: first, second: second, order: order, referencesMissingEdit: isCarriedBeyond,
-              isInitialized: isBorn)
+              first: first, second: second, order: order, referencesMissingEdit: referencesMissingEdit,
+              isInitialized: isInitialized)
           }
         }
       }
@@ -55,7 +51,7 @@ enum EveryEvidence {
 }
 
 extension BreakFacts {
-  /// True when something says that the broken batch was durable once.
+  /// Whether any evidence proves that the broken frame was synced.
   fileprivate var isVouchedFor: Bool {
     watermark == .atOrBelow || segment == .ended || later == .proveDurable
   }
@@ -65,7 +61,7 @@ extension BreakFacts {
 
 extension ManifestFacts {
   fileprivate var copies: [Copy] { [first, second] }
-  /// True when something of a copy was not delivered.
+  /// Whether a read error affects either copy.
   fileprivate var isHidden: Bool {
     copies.contains(.unreadable) || copies.contains(.unreadableTail)
   }
@@ -77,10 +73,12 @@ extension VoteFacts {
   fileprivate var verdict: Verdict { Verdict.decide(.votes(self)) }
 }
 
-// MARK: The rows
+// MARK: Individual verdicts
 
+/// Tests each row of the decision table in `Docs/Internals/Recovery.md`.
 struct DecisionTableTests {
-  /// A break above the mark in the last segment, after an unclean stop.
+  /// Returns the verdict for a break. By default, the break is above the durable watermark of the
+  /// active segment, and the shutdown was unclean.
   private func tail(
     _ shape: BreakShape, _ later: LaterFrames = .none, mark: BreakFacts.WatermarkPosition = .above,
     place: BreakFacts.SegmentState = .active, stop: BreakFacts.Shutdown = .unclean,
@@ -108,50 +106,48 @@ struct DecisionTableTests {
     VoteFacts(first: first, second: second, order: order).verdict
   }
 
-  /// Verdict A: "zeros after the last valid batch, to the end": clean, open.
-  @Test func zerosBehindTheLastBatchAreClean() {
-    for stop in BreakFacts.Shutdown.allCases { #expect(tail(.zeros, stop: stop) == .clean) }
+  /// Verdict A.
+  @Test func zerosAfterLastBatchAreClean() {
+    for shutdown in BreakFacts.Shutdown.allCases { #expect(tail(.zeros, stop: shutdown) == .clean) }
     #expect(!Verdict.clean.preventsOpen)
-    // Not where a batch is known to have been.
+    // Zeros in place of a durable batch are corruption.
     #expect(tail(.zeros, mark: .atOrBelow) == .corruptBatch)
   }
 
-  /// Verdict B: "frame valid, body invalid, more zero sectors than its frame counts, nothing valid later":
-  /// torn, cut.
-  @Test func aBodyCutByZerosIsTorn() {
+  /// Verdict B: the last body is invalid and has more zero sectors than its frame recorded.
+  @Test func bodyWithUnexpectedZeroSectorsIsTorn() {
     #expect(tail(.bodyTorn) == .tornBody)
     #expect(tail(.bodyCorrupt) != .tornBody)
   }
 
-  /// Verdict C: "bytes after the last valid batch, frame unreadable, its first sector zero or cut short by
-  /// zeros; nothing valid later": torn, cut.
-  @Test func aMissingFrameIsTorn() {
+  /// Verdict C: the frame's sector is zero, and the nonzero bytes after it contain no valid frame.
+  @Test func missingLastFrameIsTorn() {
     #expect(tail(.frameMissing) == .tornFrame)
     #expect(tail(.frameCorrupt) != .tornFrame)
   }
 
-  /// Verdict D: "invalid X that a torn write explains, later valid batches, none vouching for X": torn, several
-  /// were in flight, cut at X.
-  @Test func laterBatchesThatDoNotVouchAreTornWithIt() {
+  /// Verdict D: several writes were in flight, and no later frame proves the torn write durable.
+  @Test func tornWriteFollowedByInconclusiveFramesIsTorn() {
     for shape in [BreakShape.bodyTorn, .frameMissing] {
       #expect(tail(shape, .inconclusive) == .tornMultiple)
     }
   }
 
-  /// Verdict E: "invalid X of any other look, nothing later vouching for it": ambiguous; cut, saved aside, and
-  /// the range that may have been acknowledged is reported.
-  @Test func anyOtherLookAtTheEndIsAmbiguous() {
+  /// Verdict E: a torn write cannot explain the damage, but nothing proves that the batch was
+  /// synced.
+  @Test func tailDamageThatIsNotTornIsAmbiguous() {
     for shape in [BreakShape.bodyCorrupt, .frameCorrupt, .fileTruncated] {
       #expect(tail(shape) == .ambiguousTail)
       #expect(tail(shape, .inconclusive) == .ambiguousTail)
     }
-    // A log on one machine comes back from a power cut by itself, and says what may be missing.
+    // A standalone log must recover from a power failure unattended, so it opens and reports the
+    // possible loss.
     #expect(!Verdict.ambiguousTail.preventsOpen)
     #expect(Verdict.ambiguousTail.severity == .corrupt)
   }
 
-  /// Verdict F: "invalid X at or below the durable mark": corrupt, never cut.
-  @Test func whatWasDurableIsCorruptAndNeverCut() {
+  /// Verdict F: recovery must never discard a batch that was durable.
+  @Test func invalidDurableBatchIsCorrupt() {
     for shape in BreakShape.allCases where shape != .outOfOrder {
       #expect(tail(shape, mark: .atOrBelow) == .corruptBatch)
       #expect(tail(shape, .proveDurable) == .corruptBatch)
@@ -160,37 +156,37 @@ struct DecisionTableTests {
     #expect(Verdict.corruptBatch.preventsOpen)
   }
 
-  /// Verdict G: "index goes back without truncateAfter, or a gap": corrupt, as above.
-  @Test func aValidFrameInTheWrongPlaceIsCorrupt() {
+  /// Verdict G: for example, the indexes have a gap or decrease without a truncation.
+  @Test func outOfOrderFrameIsCorrupt() {
     for later in LaterFrames.allCases { #expect(tail(.outOfOrder, later) == .corruptOrder) }
     #expect(tail(.outOfOrder, mark: .atOrBelow) == .corruptOrder)
     #expect(Verdict.corruptOrder.preventsOpen)
   }
 
-  /// Verdict H: "a bad trailing marker beyond 'closed'": healed.
-  @Test func whatLiesBehindACloseIsNobodysData() {
+  /// Verdict H: data past the position of a clean close was never acknowledged.
+  @Test func dataAfterCleanCloseIsRecoverable() {
     for shape in BreakShape.allCases where shape != .zeros {
       #expect(tail(shape, stop: .clean) == .dataAfterClose)
       #expect(tail(shape, mark: .atOrBelow, stop: .clean).preventsOpen)
     }
   }
 
-  /// Verdict I: "footer bad, body and chain good": healed, rebuilt.
-  @Test func aBadFooterIsRebuilt() {
+  /// Verdict I: the footer can be rebuilt from the intact batches.
+  @Test func badFooterIsRecoverable() {
     #expect(Verdict.decide(.footer(.corrupt)) == .badFooter)
     #expect(Verdict.decide(.footer(.unreadable)) == .badFooter)
     #expect(Verdict.decide(.footer(.valid)) == .clean)
   }
 
-  /// Verdict J: "header bad, batches with its salt found": healed, rebuilt.
-  @Test func aBadHeaderIsRestored() {
+  /// Verdict J: the header can be restored from the manifest.
+  @Test func badHeaderIsRecoverable() {
     #expect(Verdict.decide(.header(.corrupt)) == .badHeader)
     #expect(Verdict.decide(.header(.unreadable)) == .badHeader)
     #expect(Verdict.decide(.header(.valid)) == .clean)
   }
 
-  /// Verdict K: "one vote file bad or older": healed, rebuilt from the other.
-  @Test func oneVoteFileIsEnough() {
+  /// Verdict K: a damaged or outdated vote file can be restored from the other copy.
+  @Test func oneBadVoteCopyIsRecoverable() {
     for bad in [VoteFacts.Copy.missing, .unusable, .unreadable] {
       #expect(votes(.usable, bad) == .badVoteCopy && votes(bad, .usable) == .badVoteCopy)
     }
@@ -198,8 +194,8 @@ struct DecisionTableTests {
     #expect(votes(.usable, .usable) == .clean)
   }
 
-  /// Verdict L: "one manifest copy bad, shorter or torn": healed, rebuilt from the other.
-  @Test func oneManifestIsEnough() {
+  /// Verdict L: a damaged or outdated manifest can be restored from the other copy.
+  @Test func oneBadManifestCopyIsRecoverable() {
     for bad in [ManifestFacts.Copy.missing, .unusable, .unreadable, .unreadableTail] {
       #expect(
         manifest(.clean, bad) == .badManifestCopy && manifest(bad, .clean) == .badManifestCopy)
@@ -210,14 +206,13 @@ struct DecisionTableTests {
     #expect(manifest(.clean, .clean) == .clean)
   }
 
-  /// Verdict M: The order "seal": "a crash between rebuilds the footer".
-  @Test func aSegmentThatEndedIsSealed() {
+  /// Verdict M: the writer crashed between ending a segment and sealing it.
+  @Test func endedSegmentWithoutSealIsUnsealed() {
     #expect(Verdict.decide(.unsealed) == .unsealed)
   }
 
-  /// Verdict N: "both manifests invalid at edit n, and no frame, footer or vote file carries n or more":
-  /// torn, cut the edit.
-  @Test func anEditThatNothingCarriesIsTorn() {
+  /// Verdict N: no frame depends on the invalid manifest edit, so recovery can discard it.
+  @Test func unreferencedInvalidEditIsTorn() {
     #expect(manifest(.corruptTail, .corruptTail) == .tornEdit)
     #expect(manifest(.corruptTail, .missing) == .tornEdit)
     #expect(manifest(.unusable, .corruptTail) == .tornEdit)
@@ -225,26 +220,24 @@ struct DecisionTableTests {
     #expect(!Verdict.tornEdit.preventsOpen)
   }
 
-  /// Verdict O: "both manifests invalid at edit n, and something carries n or more": corrupt; one machine
-  /// refuses.
-  @Test func anEditThatSomethingCarriesIsCorrupt() {
+  /// Verdict O: a frame references an edit that neither copy has, or the copies conflict.
+  @Test func missingOrConflictingEditMakesManifestCorrupt() {
     #expect(manifest(.corruptTail, .corruptTail, isCarriedBeyond: true) == .corruptManifest)
     #expect(manifest(.clean, .clean, isCarriedBeyond: true) == .corruptManifest)
     #expect(manifest(.clean, .clean, .conflict) == .corruptManifest)
     #expect(Verdict.corruptManifest.preventsOpen)
   }
 
-  /// Verdict P: The order "first start": "no manifest but any of these: manifest lost".
-  @Test func aLogWithoutAManifestHasLostIt() {
+  /// Verdict P.
+  @Test func manifestIsLostWithoutUsableCopy() {
     #expect(manifest(.missing, .missing) == .manifestLost)
     #expect(manifest(.unusable, .missing) == .manifestLost)
     #expect(manifest(.unusable, .unusable, isBorn: false) == .manifestLost)
     #expect(Verdict.manifestLost.preventsOpen && Verdict.manifestLost.severity == .lost)
   }
 
-  /// Verdict Q: "both vote files bad": vote lost; a sole voter with its log intact starts again at last
-  /// term + 1.
-  @Test func withoutAVoteFileTheVoteIsLost() {
+  /// Verdict Q: a standalone log still opens, one term above the highest known term.
+  @Test func voteIsLostIfCopiesAreUnusableOrConflict() {
     for first in [VoteFacts.Copy.missing, .unusable] {
       for second in [VoteFacts.Copy.missing, .unusable] {
         #expect(votes(first, second) == .voteLost)
@@ -252,34 +245,35 @@ struct DecisionTableTests {
     }
     #expect(votes(.usable, .usable, .conflict) == .voteLost)
     #expect(!Verdict.voteLost.preventsOpen)
-    // A term and a vote that were acknowledged may be gone: that is not mended without a loss.
+    // An acknowledged term and vote may be lost, so the severity is above `recoverable`.
     #expect(Verdict.voteLost.severity == .corrupt)
   }
 
-  /// Verdict R: "manifest names a file that is not there": lost, report the exact index range.
-  @Test func aFileThatIsNotThereIsLost() {
+  /// Verdict R.
+  @Test func missingOrOverwrittenSegmentIsLost() {
     #expect(Verdict.decide(.missing(holdsEntries: true)) == .lostFile)
     #expect(Verdict.decide(.header(.otherSegment)) == .lostFile)
     #expect(Verdict.lostFile.preventsOpen && Verdict.lostFile.severity == .lost)
   }
 
-  /// Verdict S: "a file that the manifest does not know, with frames, that continues the log": ambiguous.
-  @Test func aSegmentThatContinuesTheLogIsNotPassedOver() {
+  /// Verdict S: the manifest may have lost the edit that added the segment.
+  @Test func unlistedSegmentThatContinuesLogPreventsOpen() {
     #expect(Verdict.decide(.unlisted(.continuesLog, isLive: false)) == .unlistedContinuation)
     #expect(Verdict.unlistedContinuation.severity == .corrupt)
     #expect(Verdict.unlistedContinuation.preventsOpen)
-    // "... unless its header's purpose is copy-forward, shipping or rebuild."
+    // A redundant copy has no entries of its own, so it does not prevent opening.
     #expect(Verdict.decide(.unlisted(.redundantCopy, isLive: false)) == .leftover)
   }
 
-  /// Verdict T: "any other file that the manifest does not know": orphan, quarantine, never replay.
-  @Test func anyOtherSegmentIsAnOrphan() {
+  /// Verdict T: recovery quarantines these files and never replays them.
+  @Test func otherUnlistedSegmentsAreOrphans() {
     #expect(Verdict.decide(.unlisted(.orphan, isLive: false)) == .orphan)
     #expect(Verdict.decide(.unlisted(.invalidHeader, isLive: false)) == .orphan)
   }
 
-  /// While a writer is at work, files come and go; only what it would never make is reported.
-  @Test func filesBesideALiveWriterAreItsOwn() {
+  /// A live writer creates and deletes files, so only files that it could not have created are
+  /// reported.
+  @Test func unlistedFilesOfLiveWriterAreClean() {
     for file in [UnlistedFileKind.empty, .continuesLog, .redundantCopy, .orphan, .leftover] {
       #expect(Verdict.decide(.unlisted(file, isLive: true)) == .clean)
     }
@@ -288,23 +282,23 @@ struct DecisionTableTests {
     #expect(Verdict.decide(.unlisted(.newerFormat, isLive: true)) == .unsupported)
   }
 
-  /// Verdict U: The order "cut and copy-forward": "an unreferenced copy-forward file whose source is whole is
-  /// deleted"; and what other orders leave half done.
-  @Test func unfinishedWorkIsRemoved() {
+  /// Verdict U: an interrupted operation, such as a copy-forward, left a file that the log does not
+  /// need.
+  @Test func filesFromInterruptedOperationsAreLeftovers() {
     for file in [UnlistedFileKind.empty, .redundantCopy, .leftover] {
       #expect(Verdict.decide(.unlisted(file, isLive: false)) == .leftover)
     }
     #expect(Verdict.decide(.missing(holdsEntries: false)) == .leftover)
   }
 
-  /// Verdict V: The order "first start": "no manifest, no batch and no vote generation above 0: start over".
-  @Test func aDirectoryWithoutALogMayBecomeOne() {
+  /// Verdict V.
+  @Test func directoryWithoutLogIsUninitialized() {
     #expect(manifest(.missing, .missing, isBorn: false) == .uninitialized)
     #expect(!Verdict.uninitialized.preventsOpen && Verdict.uninitialized.severity == .clean)
   }
 
-  /// Verdict W: "unknown incompatible bit or newer major": unsupported, refuse, touch nothing.
-  @Test func aNewerFormatIsUnsupported() {
+  /// Verdict W: a file has a newer major version or uses an unknown incompatible feature.
+  @Test func newerFormatIsUnsupported() {
     #expect(Verdict.decide(.header(.newerFormat)) == .unsupported)
     #expect(Verdict.decide(.unlisted(.newerFormat, isLive: false)) == .unsupported)
     #expect(Verdict.decide(.unknownKind) == .unsupported)
@@ -313,22 +307,22 @@ struct DecisionTableTests {
     #expect(Verdict.unsupported.preventsOpen && Verdict.unsupported.severity == .refused)
   }
 
-  /// Verdict X: "another group's UUID": foreign, refuse, touch nothing.
-  @Test func anotherGroupIsForeign() {
+  /// Verdict X.
+  @Test func segmentWithOtherGroupIDIsForeign() {
     #expect(Verdict.decide(.header(.otherGroup)) == .foreign)
     #expect(Verdict.decide(.unlisted(.otherGroup, isLive: false)) == .foreign)
     #expect(Verdict.foreign.preventsOpen && Verdict.foreign.severity == .refused)
   }
 
-  /// Verdict Y: What was not delivered is neither lost nor rot: no manifest is made anew for it, no vote
-  /// forgotten, no tail cut, no file moved aside.
-  @Test func whatIsNotDeliveredIsAnInputOutputError() {
+  /// Verdict Y: unreadable data may still be intact. A read error must not lead to a rebuilt
+  /// manifest, a reset vote, a discarded tail or a quarantined file.
+  @Test func unreadableDataIsAnIOError() {
     for other in [ManifestFacts.Copy.missing, .unusable, .corruptTail, .unreadable] {
       #expect(manifest(.unreadable, other) == .inputOutput)
       #expect(manifest(.unreadableTail, other) == .inputOutput)
     }
     #expect(manifest(.unreadableTail, .unreadableTail) == .inputOutput)
-    // What a frame relies on may be in the copy that does not come.
+    // The referenced edit may be in the unreadable copy.
     #expect(manifest(.clean, .unreadable, isCarriedBeyond: true) == .inputOutput)
     #expect(manifest(.clean, .unreadableTail, isCarriedBeyond: true) == .inputOutput)
     for other in [VoteFacts.Copy.missing, .unusable, .unreadable] {
@@ -347,23 +341,25 @@ struct DecisionTableTests {
     #expect(Verdict.inputOutput.preventsOpen && Verdict.inputOutput.severity == .inputOutput)
   }
 
-  /// Verdict Z: Padding, or space behind the end: told, and no reason to refuse.
-  @Test func unusedSpaceThatIsNotDeliveredIsToldAndNoMore() {
+  /// Verdict Z: the read error affects only padding or free space.
+  @Test func unreadableUnusedSpaceDoesNotPreventOpen() {
     #expect(Verdict.decide(.unusedSpace) == .unusedSpace)
     #expect(!Verdict.unusedSpace.preventsOpen)
   }
 }
 
-// MARK: What holds over all of it
+// MARK: Properties of the table
 
+/// Checks properties that must hold for every combination of evidence, independently of how the
+/// decision table is implemented.
 struct DecisionPropertyTests {
-  /// Verdicts after which what follows the break is gone, or passed over.
+  /// The verdicts for which recovery discards or ignores the data after the break.
   private static let cuts: Set<Verdict> = [
     .clean, .tornBody, .tornFrame, .tornMultiple, .ambiguousTail, .dataAfterClose,
   ]
 
-  /// The combinations are all there; the tests below would say little about fewer.
-  @Test func theEvidenceIsComplete() {
+  /// The other tests in this suite are exhaustive only if the enumeration is.
+  @Test func enumerationCoversAllCombinations() {
     #expect(EveryEvidence.breaks.count == 8 * 3 * 2 * 2 * 3 * 2)
     #expect(EveryEvidence.manifests.count == 7 * 7 * 4 * 2 * 2)
     #expect(EveryEvidence.votes.count == 5 * 5 * 3)
@@ -371,25 +367,24 @@ struct DecisionPropertyTests {
     #expect(Set(EveryEvidence.all).count == EveryEvidence.all.count)
   }
 
-  @Test func everyRowHasEvidenceThatLeadsToIt() {
+  @Test func everyVerdictIsReachable() {
     let reached = Set(EveryEvidence.all.map(Verdict.decide))
     #expect(Set(Verdict.allCases).subtracting(reached) == [])
     #expect(Verdict.allCases.map(\.rawValue).joined() == "ABCDEFGHIJKLMNOPQRSTUVWXYZ")
   }
 
-  @Test func everyRowSaysWhatItIsAndWhatIsDone() {
+  @Test func everyVerdictHasTitleAndAction() {
     for verdict in Verdict.allCases {
       #expect(!verdict.title.isEmpty && !verdict.action.isEmpty)
     }
   }
 
-  @Test func severityAndRefusalAgree() {
+  @Test func severityIsConsistentWithPreventsOpen() {
     for verdict in Verdict.allCases {
-      // What is refused is bad; what is gone, or not ours, is refused.
       if verdict.preventsOpen { #expect(verdict.severity >= .corrupt, "\(verdict)") }
       if verdict.severity >= .lost { #expect(verdict.preventsOpen, "\(verdict)") }
-      // Opening passes over damage in two rows only: one saves the bytes and reports the range, the
-      // other goes on in a term in which nothing can have been forgotten.
+      // Only two `corrupt` verdicts let the log open. For `ambiguousTail`, recovery quarantines the
+      // data and reports the range. For `voteLost`, it advances past the highest known term.
       if verdict.severity == .corrupt, verdict != .ambiguousTail, verdict != .voteLost {
         #expect(verdict.preventsOpen, "\(verdict)")
       }
@@ -399,45 +394,44 @@ struct DecisionPropertyTests {
 
   // MARK: Breaks
 
-  /// Property 3 of the design: damage to acknowledged data is never mistaken for a torn tail.
-  @Test func whatIsVouchedForIsNeverCut() {
-    let vouched = EveryEvidence.breaks.filter(\.isVouchedFor)
-    #expect(vouched.count == 576 - 8 * 2 * 3 * 2)
-    for facts in vouched {
+  /// Corruption of acknowledged data must never be mistaken for a torn tail.
+  @Test func durableFramesAreNeverDiscarded() {
+    let durable = EveryEvidence.breaks.filter(\.isVouchedFor)
+    #expect(durable.count == 576 - 8 * 2 * 3 * 2)
+    for facts in durable {
       #expect(!Self.cuts.contains(facts.verdict), "\(facts)")
       #expect(facts.verdict.preventsOpen, "\(facts)")
     }
   }
 
-  /// A reader beside a live writer, and an opening after a clean close, are never told of damage
-  /// that nobody vouches for; but no writer makes a device fail, and behind what it does not deliver
-  /// somebody might vouch.
-  @Test func liveAndCleanlyClosedTailsAreNeverDamaged() {
+  /// Read errors in a live log are the exception. A writer cannot cause them, and the unreadable
+  /// bytes may prove that the tail was durable.
+  @Test func unsyncedTailIsNotCorruptIfLogIsLiveOrCleanlyClosed() {
     let tails = EveryEvidence.breaks.filter {
       !$0.isVouchedFor && $0.shutdown != .unclean
         && !($0.shutdown == .live
           && ($0.shape == .unreadable || $0.mayHaveUnreadableProof && $0.shape != .zeros))
     }
-    // Without the shape that is hidden itself, and of the others but zeros those that hide more.
+    // Subtract the live cases with an unreadable frame, then the live cases of the six other
+    // nonzero shapes in which the proof may be unreadable.
     #expect(tails.count == 8 * 2 * 2 * 2 - 2 * 2 - 6 * 2)
     for facts in tails {
       #expect(facts.verdict.severity < .corrupt, "\(facts)")
       #expect(!facts.verdict.preventsOpen, "\(facts)")
     }
-    // What a live writer is writing is nothing to report at all.
+    // A write in progress is not reported at all.
     for facts in tails where facts.shutdown == .live {
       #expect(facts.verdict == .clean, "\(facts)")
     }
   }
 
-  @Test func zerosAboveTheMarkAreClean() {
+  @Test func zerosAboveDurableWatermarkAreClean() {
     let zeros = EveryEvidence.breaks.filter { $0.shape == .zeros && !$0.isVouchedFor }
     #expect(zeros.count == 2 * 3 * 2)
     for facts in zeros { #expect(facts.verdict == .clean, "\(facts)") }
   }
 
-  /// Only an unclean stop leaves torn or ambiguous tails, and only in the last segment.
-  @Test func tornAndAmbiguousAreOfAnUncleanStopAlone() {
+  @Test func tornAndAmbiguousVerdictsRequireUncleanShutdown() {
     let torn: Set<Verdict> = [.tornBody, .tornFrame, .tornMultiple, .ambiguousTail]
     for facts in EveryEvidence.breaks where torn.contains(facts.verdict) {
       #expect(facts.shutdown == .unclean && facts.segment == .active && facts.watermark == .above)
@@ -445,55 +439,56 @@ struct DecisionPropertyTests {
     }
   }
 
-  /// What was not delivered is cut behind a clean close alone: there it was nobody's.
-  @Test func whatIsNotDeliveredIsNeverCutButBehindAClose() {
-    let hidden = EveryEvidence.breaks.filter { $0.shape == .unreadable }
-    #expect(hidden.count == 3 * 2 * 2 * 3 * 2)
-    for facts in hidden where facts.isVouchedFor || facts.shutdown != .clean {
+  /// Data past the position of a clean close was never acknowledged.
+  @Test func unreadableFrameIsDiscardedOnlyAfterCleanClose() {
+    let unreadable = EveryEvidence.breaks.filter { $0.shape == .unreadable }
+    #expect(unreadable.count == 3 * 2 * 2 * 3 * 2)
+    for facts in unreadable where facts.isVouchedFor || facts.shutdown != .clean {
       #expect(facts.verdict.preventsOpen, "\(facts)")
     }
   }
 
-  /// A frame that was not delivered might vouch for what a cut would take: nothing is cut before it.
-  @Test func nothingIsCutBeforeWhatIsNotDelivered() {
-    let cut = EveryEvidence.breaks.filter {
+  /// An unreadable later frame may prove that the tail was durable.
+  @Test func tailIsNotDiscardedIfProofMayBeUnreadable() {
+    let discarded = EveryEvidence.breaks.filter {
       !$0.mayHaveUnreadableProof && $0.shutdown == .unclean && $0.shape != .zeros
         && Self.cuts.contains($0.verdict)
     }
-    #expect(Set(cut.map(\.verdict)) == [.tornBody, .tornFrame, .tornMultiple, .ambiguousTail])
-    for facts in cut {
-      var hidden = facts
-      hidden.mayHaveUnreadableProof = true
-      #expect(hidden.verdict == .inputOutput, "\(facts)")
+    #expect(Set(discarded.map(\.verdict)) == [.tornBody, .tornFrame, .tornMultiple, .ambiguousTail])
+    for facts in discarded {
+      var unreadable = facts
+      unreadable.mayHaveUnreadableProof = true
+      #expect(unreadable.verdict == .inputOutput, "\(facts)")
     }
-    // What is known anyway does not change.
+    // The read error does not change a verdict that is already certain.
     for facts in EveryEvidence.breaks where facts.mayHaveUnreadableProof {
-      var shown = facts
-      shown.mayHaveUnreadableProof = false
-      let isKept = shown.verdict.preventsOpen || facts.shutdown == .clean || facts.shape == .zeros
-      if isKept { #expect(facts.verdict == shown.verdict, "\(facts)") }
+      var readable = facts
+      readable.mayHaveUnreadableProof = false
+      let isUnaffected = readable.verdict.preventsOpen || facts.shutdown == .clean || facts.shape == .zeros
+      if isUnaffected { #expect(facts.verdict == readable.verdict, "\(facts)") }
     }
   }
 
-  /// More reason to believe that a batch was durable never makes its verdict milder. One that was not
-  /// delivered is an I/O error in any row.
-  @Test func vouchingNeverMakesItMilder() {
+  /// Breaks with read errors are excluded, because their findings have I/O error severity
+  /// regardless of the verdict.
+  @Test func proofOfDurabilityNeverLowersSeverity() {
     for facts in EveryEvidence.breaks
     where facts.shape != .unreadable && !facts.mayHaveUnreadableProof {
-      var marked = facts
-      marked.watermark = .atOrBelow
-      #expect(marked.verdict.severity >= facts.verdict.severity, "\(facts)")
-      var witnessed = facts
-      witnessed.later = .proveDurable
-      #expect(witnessed.verdict.severity >= facts.verdict.severity, "\(facts)")
+      var belowWatermark = facts
+      belowWatermark.watermark = .atOrBelow
+      #expect(belowWatermark.verdict.severity >= facts.verdict.severity, "\(facts)")
+      var provenByLaterFrame = facts
+      provenByLaterFrame.later = .proveDurable
+      #expect(provenByLaterFrame.verdict.severity >= facts.verdict.severity, "\(facts)")
       var ended = facts
       ended.segment = .ended
       #expect(ended.verdict.severity >= facts.verdict.severity, "\(facts)")
     }
   }
 
-  /// Without zeros a torn write explains nothing: what is left out is reported.
-  @Test func whatNoTornWriteExplainsIsReported() {
+  /// A torn write can only leave zero sectors. Any other damage must be reported as a possible
+  /// loss.
+  @Test func tailIsCorruptUnlessTornWriteExplainsIt() {
     for facts in EveryEvidence.breaks
     where facts.shutdown == .unclean && facts.later == .none && !facts.isVouchedFor
       && !facts.mayHaveUnreadableProof
@@ -503,9 +498,9 @@ struct DecisionPropertyTests {
     }
   }
 
-  // MARK: Copies
+  // MARK: Manifest and vote copies
 
-  @Test func aNewerFormatInAnyCopyIsAlwaysUnsupported() {
+  @Test func newerFormatInAnyCopyIsUnsupported() {
     let manifests = EveryEvidence.manifests.filter { $0.copies.contains(.newerFormat) }
     #expect(manifests.count == 13 * 16)
     for facts in manifests { #expect(facts.verdict == .unsupported, "\(facts)") }
@@ -519,29 +514,29 @@ struct DecisionPropertyTests {
     }
   }
 
-  @Test func onlyANewerFormatIsUnsupported() {
+  @Test func onlyNewerFormatsAreUnsupported() {
     let unsupported = EveryEvidence.all.count { Verdict.decide($0) == .unsupported }
     #expect(unsupported == 13 * 16 + 9 * 3 + 4)
   }
 
-  @Test func anEditThatIsCarriedBeyondIsCorruptWithAnyUsableCopy() {
-    let carried = EveryEvidence.manifests.filter { facts in
+  @Test func referenceToMissingEditMakesUsableManifestCorrupt() {
+    let withMissingEdit = EveryEvidence.manifests.filter { facts in
       facts.referencesMissingEdit && !facts.copies.contains(.newerFormat) && !facts.isHidden
         && (facts.copies.contains(.clean) || facts.copies.contains(.corruptTail))
     }
-    #expect(carried.count == (16 - 4) * 4 * 2)
-    for facts in carried { #expect(facts.verdict == .corruptManifest, "\(facts)") }
+    #expect(withMissingEdit.count == (16 - 4) * 4 * 2)
+    for facts in withMissingEdit { #expect(facts.verdict == .corruptManifest, "\(facts)") }
   }
 
-  /// Where something was not delivered, a manifest is made anew only for what is known to be wrong.
-  @Test func nothingIsRebuiltForWhatWasNotDelivered() {
-    let hidden = EveryEvidence.manifests.filter(\.isHidden)
-    #expect(hidden.count == (49 - 25) * 16)
-    for facts in hidden where facts.order != .conflict {
+  /// A read error alone must not lead an operator to rebuild the manifest.
+  @Test func unreadableCopyIsNotReportedAsLostOrCorrupt() {
+    let unreadable = EveryEvidence.manifests.filter(\.isHidden)
+    #expect(unreadable.count == (49 - 25) * 16)
+    for facts in unreadable where facts.order != .conflict {
       #expect(
         [.badManifestCopy, .inputOutput, .unsupported].contains(facts.verdict), "\(facts)")
     }
-    for facts in hidden where facts.verdict == .badManifestCopy {
+    for facts in unreadable where facts.verdict == .badManifestCopy {
       #expect(facts.copies.contains(.clean) && !facts.referencesMissingEdit, "\(facts)")
     }
     for facts in EveryEvidence.votes where facts.copies.contains(.unreadable) {
@@ -549,14 +544,14 @@ struct DecisionPropertyTests {
     }
   }
 
-  /// A log whose manifest cannot be read never starts anew over what is there.
-  @Test func aLogIsStartedOnlyWhereThereWasNone() {
+  /// Otherwise recovery would create a new log over the existing data.
+  @Test func existingLogIsNeverUninitialized() {
     for facts in EveryEvidence.manifests where facts.verdict == .uninitialized {
       #expect(facts.copies == [.missing, .missing] && !facts.isInitialized)
     }
   }
 
-  @Test func withoutAUsableCopyNothingIsHealed() {
+  @Test func recoverableVerdictsRequireUsableCopy() {
     for facts in EveryEvidence.manifests
     where !facts.copies.contains(.clean) && !facts.copies.contains(.corruptTail)
       && !facts.copies.contains(.unreadableTail)
@@ -570,8 +565,7 @@ struct DecisionPropertyTests {
     }
   }
 
-  /// Which copy is called the first makes no difference.
-  @Test func theCopiesAreEqual() {
+  @Test func swappingCopiesDoesNotChangeVerdict() {
     for facts in EveryEvidence.manifests {
       var mirrored = facts
       (mirrored.first, mirrored.second) = (facts.second, facts.first)
@@ -588,8 +582,7 @@ struct DecisionPropertyTests {
     }
   }
 
-  /// Nothing to do is said only where nothing is wrong.
-  @Test func cleanCopiesAreTheSameCopies() {
+  @Test func cleanVerdictRequiresIdenticalValidCopies() {
     for facts in EveryEvidence.manifests where facts.verdict == .clean {
       #expect(
         facts.copies == [.clean, .clean] && facts.order == .same && !facts.referencesMissingEdit)

@@ -1,5 +1,3 @@
-// FindingPlaceTests: a finding about a manifest or a vote names the copy, and the byte in it.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -8,8 +6,9 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests that a finding about a manifest or vote file identifies the copy and the byte offset.
 @Suite struct FindingPlaceTests {
-  /// A log with a second edit in its manifests.
+  /// Creates a log whose manifest has two edits.
   private func log() throws -> LogFixture {
     var log = try LogFixture()
     try log.segment.entry()
@@ -23,7 +22,7 @@ import Testing
   }
 
   @Test(arguments: ManifestHeader.names)
-  func aMissingManifestIsMissingFromItsBeginning(name: String) throws {
+  func missingManifestIsReportedAtOffsetZero(name: String) throws {
     let log = try log()
     try log.disk.remove(name)
     let finding = try finding(log)
@@ -31,7 +30,7 @@ import Testing
   }
 
   @Test(arguments: ManifestHeader.names)
-  func anUnusableManifestIsWrongWhereItsHeaderIs(name: String) throws {
+  func corruptManifestHeaderIsReportedAtItsChecksum(name: String) throws {
     let log = try log()
     try log.disk.flip(name, at: 100)
     let finding = try finding(log)
@@ -39,7 +38,7 @@ import Testing
   }
 
   @Test(arguments: ManifestHeader.names)
-  func aDamagedEditIsWrongWhereItBegins(name: String) throws {
+  func corruptEditIsReportedAtItsStart(name: String) throws {
     let log = try log()
     let start = log.position.end - Layout.sector
     try log.disk.flip(name, at: start + 30)
@@ -47,7 +46,7 @@ import Testing
     #expect(finding.file == name && finding.offset == start)
   }
 
-  @Test func aNewerManifestIsNamedBeforeADamagedOne() throws {
+  @Test func newerManifestIsReportedInPreferenceToCorruptCopy() throws {
     let log = try log()
     let (first, second) = (ManifestHeader.names[0], ManifestHeader.names[1])
     try log.disk.flip(first, at: 100)
@@ -58,7 +57,7 @@ import Testing
     #expect(finding.file == second && finding.offset == 12)
   }
 
-  @Test func copiesThatContradictEachOtherDoSoAtAnEdit() throws {
+  @Test func conflictingManifestsAreReportedAtDivergingEdit() throws {
     let log = try log()
     let start = log.position.end
     let boots = [Boot(counter: 2, random: 1), Boot(counter: 2, random: 2)]
@@ -72,17 +71,17 @@ import Testing
   }
 
   @Test(arguments: VoteFile.names)
-  func aVoteIsWrongWhereItsChecksumIs(name: String) throws {
+  func corruptVoteIsReportedAtItsChecksum(name: String) throws {
     let log = try log()
     try log.disk.flip(name, at: 100)
     let finding = try finding(log)
     #expect(finding.verdict == .badVoteCopy && finding.file == name && finding.offset == 8)
   }
 
-  @Test func rangesAreOneEntryOrMany() {
-    #expect(RangeFormat.entries(4, 3) == "no entry")
+  @Test func rangeFormatHandlesEmptySingleClosedAndOpenRanges() {
+    #expect(RangeFormat.entries(4, 3) == "no entries")
     #expect(RangeFormat.entries(4, 4) == "entry 4")
     #expect(RangeFormat.entries(4...9) == "entries 4-9")
-    #expect(RangeFormat.entries(4, nil) == "entries from 4 on")
+    #expect(RangeFormat.entries(4, nil) == "entries from 4 onward")
   }
 }

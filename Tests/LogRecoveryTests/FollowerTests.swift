@@ -1,5 +1,3 @@
-// LogTailer: every entry once and in order, and no truncation passed over in silence.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -8,7 +6,7 @@ import LogStorage
 import SimulatedIO
 import Testing
 
-/// What a follower has passed on in one call.
+/// The entries and truncations that a tailer delivered in one poll.
 private struct Taken: Equatable {
   var indices: [LogIndex] = []
   var payloads: [Bytes] = []
@@ -17,15 +15,15 @@ private struct Taken: Equatable {
 
 extension LogTailer {
   fileprivate mutating func take() throws -> Taken {
-    var taken = Taken()
+    var result = Taken()
     _ = try poll(
-      onTruncation: { taken.truncations.append($0) },
+      onTruncation: { result.truncations.append($0) },
       into: { entries in
-        taken.indices += entries.map(\.index)
-        taken.payloads += entries.map(\.payload)
+        result.indices += entries.map(\.index)
+        result.payloads += entries.map(\.payload)
         return true
       })
-    return taken
+    return result
   }
 }
 
@@ -39,20 +37,23 @@ private func small() -> LogOptions {
   return options
 }
 
+/// Tests that `LogTailer` delivers each entry once and in order, and reports every truncation.
 @Suite struct FollowerTests {
   private let old = (1...8).map { Bytes.filler(60, $0) }
-  /// Entries 6 to 10; the seventh and the eighth are what they were.
+  /// The payloads of the replacement entries 6-10. Entries 7 and 8 have the same payloads as
+  /// before.
   private let new = [6, 7, 8, 9, 10].map { Bytes.filler(60, $0 == 6 ? 66 : $0) }
 
-  /// A log of entries 1 to 8, in batches of `size`, and a follower that has passed them on.
-  private func followed(_ size: Int) throws -> (log: LogFixture, follower: LogTailer) {
+  /// Creates a log with entries 1-8 in batches of `size`, and a tailer that has delivered all of
+  /// them.
+  private func followed(_ size: Int) throws -> (log: LogFixture, tailer: LogTailer) {
     var log = try LogFixture()
     for start in stride(from: 0, to: old.count, by: size) {
       try log.segment.batch(Array(old[start..<start + size]))
     }
-    var follower = LogTailer(log.disk, from: 1)
-    #expect(try follower.take().payloads == old)
-    return (log, follower)
+    var tailer = LogTailer(log.disk, from: 1)
+    #expect(try tailer.take().payloads == old)
+    return (log, tailer)
   }
 
   private let replaced = Taken(
@@ -60,102 +61,101 @@ private func small() -> LogOptions {
     truncations: [5])
 
   @Test(arguments: [1, 2, 8])
-  func aTruncationThatWasOutgrownIsTold(batch size: Int) throws {
-    var (log, follower) = try followed(size)
+  func truncationIsReportedAfterLogGrowsPastOldEnd(batch size: Int) throws {
+    var (log, tailer) = try followed(size)
     try log.segment.batch(new, truncateAfter: 5)
-    #expect(try follower.take() == replaced)
-    #expect(try follower.take() == Taken())
+    #expect(try tailer.take() == replaced)
+    #expect(try tailer.take() == Taken())
     try log.segment.batch([.filler(9)])
-    #expect(try follower.take() == Taken(indices: [11], payloads: [.filler(9)]))
+    #expect(try tailer.take() == Taken(indices: [11], payloads: [.filler(9)]))
   }
 
-  /// The log ends before the first entry that was passed on: that is where it ends, and it is told once.
-  @Test func aTruncationBelowTheFirstThatWasPassedOnIsToldOnce() throws {
+  /// The tailer starts at entry 7 but must rewind to the new end of the log.
+  @Test func truncationBeforeStartIndexIsReportedOnce() throws {
     var log = try LogFixture()
     for payload in old { try log.segment.batch([payload]) }
-    var follower = LogTailer(log.disk, from: 7)
-    #expect(try follower.take().indices == [7, 8])
+    var tailer = LogTailer(log.disk, from: 7)
+    #expect(try tailer.take().indices == [7, 8])
     try log.segment.bare(.truncation, truncateAfter: 4)
-    #expect(try follower.take() == Taken(truncations: [4]))
-    #expect(try follower.take() == Taken())
+    #expect(try tailer.take() == Taken(truncations: [4]))
+    #expect(try tailer.take() == Taken())
     try log.segment.batch([.filler(9)])
-    #expect(try follower.take() == Taken(indices: [5], payloads: [.filler(9)]))
+    #expect(try tailer.take() == Taken(indices: [5], payloads: [.filler(9)]))
   }
 
   @Test(arguments: [true, false])
-  func aTruncationInASegmentThatEndedSinceIsTold(isSealed: Bool) throws {
-    var (log, follower) = try followed(2)
+  func truncationIsReportedAfterSegmentRolls(isSealed: Bool) throws {
+    var (log, tailer) = try followed(2)
     try log.segment.bare(.truncation, truncateAfter: 5)
     try log.segment.batch(Array(new[..<3]))
     try log.roll(isSealed: isSealed)
     try log.segment.batch(Array(new[3...]))
-    #expect(try follower.take() == replaced)
-    #expect(try follower.take() == Taken())
+    #expect(try tailer.take() == replaced)
+    #expect(try tailer.take() == Taken())
   }
 
-  @Test func aTruncationThatNothingFollowedIsToldOnce() throws {
-    var (log, follower) = try followed(1)
+  @Test func truncationWithoutNewEntriesIsReportedOnce() throws {
+    var (log, tailer) = try followed(1)
     try log.segment.bare(.truncation, truncateAfter: 5)
-    #expect(try follower.take() == Taken(truncations: [5]))
+    #expect(try tailer.take() == Taken(truncations: [5]))
     try log.segment.batch(new)
     var expected = replaced
     expected.truncations = []
-    #expect(try follower.take() == expected)
+    #expect(try tailer.take() == expected)
   }
 
-  /// A marker, a roll and a seal change the files and not the log.
-  @Test func whatChangesNoEntryIsNoTruncation() throws {
-    var (log, follower) = try followed(2)
+  @Test func markersRollsAndSealsAreNotReportedAsTruncations() throws {
+    var (log, tailer) = try followed(2)
     try log.segment.marker()
-    #expect(try follower.take() == Taken())
+    #expect(try tailer.take() == Taken())
     try log.roll(isSealed: false)
-    #expect(try follower.take() == Taken())
+    #expect(try tailer.take() == Taken())
     try log.segment.batch([.filler(9)])
-    #expect(try follower.take() == Taken(indices: [9], payloads: [.filler(9)]))
+    #expect(try tailer.take() == Taken(indices: [9], payloads: [.filler(9)]))
     try log.roll(isSealed: true)
-    #expect(try follower.take() == Taken())
+    #expect(try tailer.take() == Taken())
   }
 
-  /// An opening after a crash copies what nobody vouched for to a new segment.
-  @Test func aCopyOfWhatWasPassedOnIsNoTruncation() throws {
+  /// Recovery copies entries that may be unsynced to a new segment.
+  @Test func copyForwardIsNotReportedAsTruncation() throws {
     let fixture = try followed(2)
-    var follower = fixture.follower
+    var tailer = fixture.tailer
     let log = fixture.log
     let uid = log.segment.header.uid
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.active.record.uid != uid)
-    #expect(try follower.take() == Taken())
-    #expect(follower.nextIndex == 9)
-    // The copy is known as such from now on.
-    #expect(try follower.take() == Taken())
+    #expect(try tailer.take() == Taken())
+    #expect(tailer.nextIndex == 9)
+    // The tailer must still recognize the copy in later polls.
+    #expect(try tailer.take() == Taken())
   }
 
-  @Test func aTruncationBelowTheActiveSegmentIsTold() async throws {
+  @Test func truncationBeforeActiveSegmentIsReported() async throws {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: small(), seed: 1)
     for i in 1...40 { try await log.append(Bytes("entry \(i)")) }
     #expect(log.status.segmentCount > 2)
-    var follower = LogTailer(disk, from: 1)
-    #expect(try follower.take().indices == Array(1...40))
+    var tailer = LogTailer(disk, from: 1)
+    #expect(try tailer.take().indices == Array(1...40))
     try await log.truncate(after: 4)
     for i in 5...60 { try await log.append(Bytes("new \(i)")) }
-    let taken = try follower.take()
-    #expect(taken.truncations == [4])
-    #expect(taken.indices == Array(5...60))
-    #expect(taken.payloads.map(\.text) == (5...60).map { "new \($0)" })
+    let result = try tailer.take()
+    #expect(result.truncations == [4])
+    #expect(result.indices == Array(5...60))
+    #expect(result.payloads.map(\.text) == (5...60).map { "new \($0)" })
     try await log.close()
   }
 
-  @Test func aFileThatIsGoneIsAnError() throws {
+  @Test func pollThrowsIfRequiredSegmentIsMissing() throws {
     var log = try LogFixture()
     try log.segment.entry()
     let first = try log.roll(isSealed: true)
     try log.segment.entry()
     try log.disk.remove(first.name)
-    var follower = LogTailer(log.disk, from: 1)
-    let error = #expect(throws: RecoveryError.self) { try follower.take() }
+    var tailer = LogTailer(log.disk, from: 1)
+    let error = #expect(throws: RecoveryError.self) { try tailer.take() }
     #expect(error?.code == .lost)
-    // Whoever needs nothing of it goes on.
+    // A tailer that starts after the missing segment is unaffected.
     var later = LogTailer(log.disk, from: 2)
     #expect(try later.take().indices == [2])
   }

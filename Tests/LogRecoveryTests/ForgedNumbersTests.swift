@@ -1,6 +1,3 @@
-// ForgedNumbersTests: numbers with a sound checksum that no writer wrote. They are out of order, and
-// neither end in an overflow nor take memory on their word.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,10 +6,13 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests implausible field values that have valid checksums. Such values must not cause an overflow
+/// or a large allocation.
 @Suite struct ForgedNumbersTests {
-  /// A frame that is gone, with a body that may be believed, behind the highest ordinal there is.
+  /// A corrupt frame with a valid body follows the forged frame. Counting on from the forged
+  /// ordinal could overflow.
   @Test(arguments: [.max - 1, .max - 2, 1 << 31, 1000] as [UInt32])
-  func anOrdinalThatTheFileHasNoRoomForIsOutOfOrder(_ ordinal: UInt32) throws {
+  func ordinalBeyondFileCapacityIsOutOfOrder(_ ordinal: UInt32) throws {
     var segment = try SegmentFixture()
     let first = try segment.entry()
     let forged = try segment.batch([.filler(90, 1)], ordinal: ordinal)
@@ -23,28 +23,28 @@ import Testing
     #expect(scan.breaks.contains { $0.offset == first.offset })
     #expect(
       scan.batches.isEmpty && !scan.batchesAfterBreak.contains { $0.offset == forged.offset })
-    // In the chain, too.
+    // The forged frame is also rejected if it directly follows the valid prefix.
     try segment.restore(first)
     let chained = try segment.scan()
     #expect(chained.end.ordinal == 1)
     #expect(chained.breaks.first?.shape == .outOfOrder)
   }
 
-  /// A sound trailer far behind what it names.
+  /// The trailer is valid but points to a footer near the start of a large file.
   @Test(arguments: [0, 1, 1 << 20, .max] as [UInt32])
-  func aFooterThatDoesNotEndWhereTheFileDoesIsNotRead(_ count: UInt32) throws {
+  func footerWithInconsistentLengthIsRejectedAfterOnePage(_ count: UInt32) throws {
     let disk = SimulatedDisk()
     let segment = try SegmentFixture(on: disk)
     let size = 512 << 10
     let file = try disk.open(segment.name, .update)
     try file.extendWithZeros(to: size)
-    var front = ByteWriter(capacity: 24)
-    front.u64(0x0152_544F_4F46_4C52)
-    front.u32(0)
-    front.u32(count)
-    front.u32(count)
-    front.u32(0)
-    try file.write(front.finish(), at: Layout.segmentHeader)
+    var footerPrefix = ByteWriter(capacity: 24)
+    footerPrefix.u64(0x0152_544F_4F46_4C52)
+    footerPrefix.u32(0)
+    footerPrefix.u32(count)
+    footerPrefix.u32(count)
+    footerPrefix.u32(0)
+    try file.write(footerPrefix.finish(), at: Layout.segmentHeader)
     var offset = ByteWriter(capacity: 8)
     offset.u64(UInt64(Layout.segmentHeader))
     let checksum = offset.finish().checksum
@@ -64,8 +64,7 @@ import Testing
     #expect(counting.bytesRead[segment.name] == 2 * (16 + Layout.page))
   }
 
-  /// One of more than a page is read whole.
-  @Test func aFooterOfManyTermsIsRead() throws {
+  @Test func footerLargerThanOnePageRoundTrips() throws {
     var segment = try SegmentFixture(capacity: 1 << 20)
     for term in 1...200 { try segment.batch([.filler(1)], term: Term(term)) }
     let scan = try segment.scan()

@@ -1,6 +1,3 @@
-// Numbers near their end: a directory that claims them is refused, and left as it is, before anything
-// is written that could not be read back (`RecoveryPlan.requireValid`).
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,11 +6,15 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests that recovery refuses to open a log with nearly exhausted counters or inconsistent terms.
+///
+/// `RecoveryPlan.requireValid` must fail before recovery writes anything that could not be read
+/// back.
 @Suite struct HeadroomTests {
-  /// What opening leaves at least.
+  /// The minimum distance that recovery requires between a counter and its limit.
   private static let headroom: UInt64 = 1 << 32
 
-  /// A log of one entry that is vouched for, so that opening goes on in its segment.
+  /// Creates a log with one durable entry, so that recovery keeps the active segment.
   private func log() throws -> LogFixture {
     var log = try LogFixture()
     try log.segment.entry()
@@ -25,11 +26,11 @@ import Testing
     case sequence, edit, boot
   }
 
-  /// A log in which opening gets to `value`, whatever it counts.
-  private func log(_ number: Number, reaching value: UInt64) throws -> LogFixture {
+  /// Creates a log in which `counter` equals `value` after recovery.
+  private func log(_ counter: Number, reaching value: UInt64) throws -> LogFixture {
     var log = try log()
     var state = log.state
-    switch number {
+    switch counter {
     case .sequence:
       state.dropped = [SegmentName(sequence: value, firstIndex: 1)]
       try log.rewrite(state)
@@ -43,22 +44,22 @@ import Testing
   }
 
   @Test(arguments: Number.allCases)
-  private func aNumberWithoutRoomBehindItIsRefused(_ number: Number) throws {
-    let max = number == .sequence ? Layout.sequenceMax : Layout.indexMax
+  private func counterWithoutHeadroomPreventsOpen(_ counter: Number) throws {
+    let max = counter == .sequence ? Layout.sequenceMax : Layout.indexMax
     let last = max - Self.headroom
-    let opened = try LogFixture.open(try log(number, reaching: last).disk).opened
-    switch number {
+    let opened = try LogFixture.open(try log(counter, reaching: last).disk).opened
+    switch counter {
     case .sequence: #expect(opened.lastSequence == last)
     case .edit: #expect(opened.manifestPosition.number == last)
     case .boot: #expect(opened.boot.counter == last)
     }
     for value in [last + 1, max - 1, max] {
-      try log(number, reaching: value).expectRefusal(.corrupt)
+      try log(counter, reaching: value).expectRefusal(.corrupt)
     }
   }
 
-  /// The highest number of all, where opening has to make a segment with the next one.
-  @Test func aSegmentBehindTheLastNumberIsRefused() throws {
+  /// The entry is unsynced, so recovery needs a sequence number for a new segment.
+  @Test func exhaustedSegmentSequencePreventsOpen() throws {
     var log = try LogFixture()
     try log.segment.entry()
     var state = log.state
@@ -67,8 +68,8 @@ import Testing
     try log.expectRefusal(.corrupt)
   }
 
-  /// An edit of the highest number, where opening has to write two.
-  @Test func anEditBehindTheLastNumberIsRefused() throws {
+  /// The unsealed segment makes recovery write two more manifest edits.
+  @Test func exhaustedEditNumberPreventsOpen() throws {
     var log = try log()
     try log.roll(isSealed: false)
     try log.segment.entry()
@@ -77,15 +78,15 @@ import Testing
     try log.expectRefusal(.corrupt)
   }
 
-  /// The votes are lost, and the term that may not be used again is the highest there is: the next
-  /// one was written all the same, and could not be read back.
-  @Test func aTermBehindTheHighestIsRefused() throws {
-    for (term, isRefused) in [(Layout.indexMax - 1, false), (Layout.indexMax, true)] {
+  /// Recovery increments the term if the vote is lost. It used to write a term above the limit,
+  /// which could not be read back.
+  @Test func lostVoteAtMaximumTermPreventsOpen() throws {
+    for (term, isRejected) in [(Layout.indexMax - 1, false), (Layout.indexMax, true)] {
       var log = try LogFixture()
       try log.segment.batch([.filler(10)], term: term)
       try log.segment.marker()
       for name in VoteFile.names { try log.disk.flip(name, at: 30) }
-      if isRefused {
+      if isRejected {
         try log.expectRefusal(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.hardState == HardState(term: term + 1))
@@ -93,11 +94,11 @@ import Testing
     }
   }
 
-  /// The active segment's own end is in no manifest: indices that are used up were found when the
-  /// first append counted on.
-  @Test func anIndexBehindTheLastOneIsRefused() throws {
+  /// The manifest does not record the active segment's last index, so exhaustion used to go
+  /// undetected until the first append.
+  @Test func lastIndexWithoutHeadroomPreventsOpen() throws {
     let last = Layout.indexMax - Self.headroom
-    for (index, isRefused) in [(last, false), (last + 1, true), (Layout.indexMax - 1, true)] {
+    for (index, isRejected) in [(last, false), (last + 1, true), (Layout.indexMax - 1, true)] {
       var log = try LogFixture()
       var state = log.state
       let header = SegmentFixture.header(
@@ -110,7 +111,7 @@ import Testing
       state.firstIndex = index
       state.previousTerm = 1
       try log.rewrite(state)
-      if isRefused {
+      if isRejected {
         try log.expectRefusal(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.active.end.index == index)
@@ -118,16 +119,17 @@ import Testing
     }
   }
 
-  /// So is its term, where the log goes on in place.
-  @Test func aTermBehindTheHighestInTheActiveSegmentIsRefused() throws {
-    for (term, isRefused) in [(Layout.indexMax, false), (Layout.indexMax + 1, true)] {
+  /// The manifest does not record the active segment's last term, so recovery must check it
+  /// separately.
+  @Test func termAboveLimitInActiveSegmentPreventsOpen() throws {
+    for (term, isRejected) in [(Layout.indexMax, false), (Layout.indexMax + 1, true)] {
       var log = try LogFixture()
       try log.segment.batch([.filler(10)], term: term)
       try log.segment.marker()
-      if isRefused {
+      if isRejected {
         do {
           try LogFixture.open(log.disk)
-          Issue.record("a term was taken that no manifest can hold")
+          Issue.record("recovery accepted a term that is too large for the manifest")
         } catch is RecoveryError {
         }
       } else {
@@ -136,10 +138,10 @@ import Testing
     }
   }
 
-  /// A last segment without an entry says which term it follows. One above the term of the log's last
-  /// entry was taken, and entries of a term between the two were not read back.
-  @Test func aSegmentThatFollowsATermTheLogDoesNotHaveIsRefused() throws {
-    for (term, isRefused) in [(1 as Term, false), (2, true), (Layout.indexMax, true)] {
+  /// Recovery used to accept a previous term above the last entry's term. New entries with a term
+  /// between those two values could not be read back.
+  @Test func emptySegmentWithWrongPreviousTermPreventsOpen() throws {
+    for (term, isRejected) in [(1 as Term, false), (2, true), (Layout.indexMax, true)] {
       var log = try LogFixture()
       try log.segment.batch([.filler(10)], term: 1)
       try log.segment.marker()
@@ -152,7 +154,7 @@ import Testing
       var state = log.state
       state.segments[1] = SegmentRecord(header: header, capacity: log.segment.capacity)
       try log.rewrite(state)
-      if isRefused {
+      if isRejected {
         try log.expectRefusal(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.active.end.index == ended.lastIndex)
@@ -160,11 +162,10 @@ import Testing
     }
   }
 
-  /// Entries 1 to 4 are of the terms 1, 1, 2 and 2. Where the manifest has another term before the first
-  /// entry than the one that lies there, and all of them are compacted, the next entry would be of a
-  /// term below the segment's last.
+  /// Entries 1-4 have terms 1, 1, 2 and 2. If all of them are compacted, a wrong previous term in
+  /// the manifest could let the next entry decrease the term within the segment.
   @Test(arguments: [(3, 1), (3, 0), (3, 2), (5, 2), (5, 1), (5, 3)] as [(LogIndex, Term)])
-  func aTermBeforeTheFirstEntryThatIsNotTheEntrysIsRefused(_ first: LogIndex, _ term: Term) throws {
+  func manifestWithWrongPreviousTermPreventsOpen(_ first: LogIndex, _ term: Term) throws {
     var log = try LogFixture()
     for term in [1, 1, 2, 2] as [Term] { try log.segment.batch([.filler(10)], term: term) }
     try log.segment.marker()
@@ -179,23 +180,22 @@ import Testing
     }
   }
 
-  /// A repair asks for the room that its opening will need: a plan that ends in a directory which does
-  /// not open was made, and applied.
+  /// A repair used to succeed even though the repaired log could not be opened.
   @Test(arguments: [false, true])
-  func aRepairAsksForTheRoomOfItsOpening(_ isRefused: Bool) throws {
-    // Boots.
+  func repairRequiresHeadroomForNextOpen(_ isRejected: Bool) throws {
+    // Opening increments the boot counter.
     var log = try damagedLog()
     var state = log.state
-    state.boots = [Boot(counter: Layout.indexMax - Self.headroom - (isRefused ? 0 : 1), random: 1)]
+    state.boots = [Boot(counter: Layout.indexMax - Self.headroom - (isRejected ? 0 : 1), random: 1)]
     try log.rewrite(state)
-    try expectRepair(of: log, isRefused: isRefused)
-    // Terms: without its votes the log goes on in the next one.
-    log = try damagedLog(term: Layout.indexMax - (isRefused ? 0 : 1))
+    try expectRepair(of: log, isRefused: isRejected)
+    // Opening increments the term if the vote is lost.
+    log = try damagedLog(term: Layout.indexMax - (isRejected ? 0 : 1))
     for name in VoteFile.names { try log.disk.flip(name, at: 30) }
-    try expectRepair(of: log, isRefused: isRefused)
+    try expectRepair(of: log, isRefused: isRejected)
   }
 
-  /// A log of three entries whose second one is damaged below the mark.
+  /// Creates a log with three durable entries, of which the second is corrupt.
   private func damagedLog(term: Term = 1) throws -> LogFixture {
     var log = try LogFixture()
     let frames = try (0..<3).map { try log.segment.batch([.filler(90, $0)], term: term) }

@@ -1,9 +1,3 @@
-// Helpers: segments and whole logs, put on a simulated disk frame by frame, so that a test says
-// exactly which bytes are there; and the few ways to damage them.
-//
-// What must always hold: nothing here goes through the engine. What recovery is shown was written by
-// the format alone.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -13,7 +7,7 @@ import TestSupport
 import Testing
 
 extension Bytes {
-  /// Bytes none of which is zero, so that no sector of them is blank; different for each `seed`.
+  /// Returns a byte pattern that varies with `seed`. No byte is zero, so no sector looks unwritten.
   static func filler(_ count: Int, _ seed: Int = 0) -> Bytes {
     Bytes((0..<count).map { UInt8(truncatingIfNeeded: ($0 &* 37) ^ (seed &* 101)) | 1 })
   }
@@ -31,18 +25,17 @@ extension SimulatedDisk {
     return try file.read(try file.size(), at: 0)
   }
 
-  /// Turns one bit over.
   func flip(_ name: String, at offset: Int, bit: Int = 0) throws {
     let byte = try open(name, .read).read(1, at: offset).array[0]
     try write([byte ^ 1 << UInt8(bit)], to: name, at: offset)
   }
 
-  /// A file of these bytes, which was not there before.
+  /// Creates a file with the given contents.
   func make(_ name: String, _ bytes: Bytes) throws {
     try open(name, .create).write(bytes, at: 0)
   }
 
-  /// Everything in the directory, to tell whether something was touched.
+  /// Returns the contents of every file by name, so that a test can detect modifications.
   func contents() throws -> [String: Bytes] {
     var contents: [String: Bytes] = [:]
     for file in try list() { contents[file.name] = try bytes(of: file.name) }
@@ -50,22 +43,25 @@ extension SimulatedDisk {
   }
 }
 
-// MARK: A segment
+// MARK: Segment fixture
 
-/// A frame as it lies in its file.
+/// A frame and its location in a segment file.
 struct PlacedFrame {
   let frame: Frame
   let offset: Int
-  /// Frame, body and padding.
+  /// The encoded frame, body and padding.
   let bytes: Bytes
 
   var end: Int { offset + bytes.count }
   var range: Range<Int> { offset..<end }
-  /// Where the body ends and padding begins.
+  /// The file offset at which the padding begins.
   var bodyEnd: Int { offset + Layout.frame + frame.bodyBytes }
 }
 
-/// A segment file under construction.
+/// Builds a segment file frame by frame and injects damage into it.
+///
+/// The fixture bypasses the engine, so a test controls exactly which bytes recovery sees. In the
+/// append methods, `durable` is the highest ordinal that the new frame records as synced.
 struct SegmentFixture {
   static let group = UID(high: 0x6E0, low: 0x6E0)
 
@@ -73,7 +69,7 @@ struct SegmentFixture {
   let header: SegmentHeader
   let capacity: Int
   private(set) var frames: [PlacedFrame] = []
-  /// Where the next frame goes.
+  /// The file offset of the next frame.
   private(set) var end = Layout.segmentHeader
   private(set) var lastIndex: LogIndex
   private(set) var lastTerm: Term
@@ -82,7 +78,8 @@ struct SegmentFixture {
   var name: String { header.fileName }
   var ordinal: UInt32 { frames.last?.frame.ordinal ?? 0 }
 
-  /// - Parameter exists: true for a file that is there already, with its header and without a frame.
+  /// Creates an empty segment. If `exists` is true, uses an existing file that contains only the
+  /// header.
   init(
     on disk: SimulatedDisk = SimulatedDisk(), header: SegmentHeader = Self.header(),
     capacity: Int = 64 << 10, exists: Bool = false
@@ -108,7 +105,7 @@ struct SegmentFixture {
       sequence: sequence, firstIndex: firstIndex, previousTerm: previousTerm)
   }
 
-  /// Writes a batch; what is not given is what a healthy writer would say.
+  /// Appends a batch. Omitted arguments default to values that continue the segment correctly.
   @discardableResult
   mutating func batch(
     _ payloads: [Bytes], term: Term? = nil, firstIndex: LogIndex? = nil, durable: UInt32 = 0,
@@ -129,13 +126,13 @@ struct SegmentFixture {
     return try place(written.frame, written.bytes)
   }
 
-  /// Writes a batch of one entry of so many bytes.
+  /// Appends a batch with one entry whose payload size is `bytes`.
   @discardableResult
   mutating func entry(_ bytes: Int = 100, durable: UInt32 = 0) throws -> PlacedFrame {
     try batch([.filler(bytes, Int(lastIndex) + 1)], durable: durable)
   }
 
-  /// Writes a frame without a body.
+  /// Appends a frame that has no body.
   @discardableResult
   mutating func bare(
     _ kind: FrameKind, durable: UInt32 = 0, truncateAfter: LogIndex? = nil
@@ -148,50 +145,50 @@ struct SegmentFixture {
     return try place(written.frame, written.bytes)
   }
 
-  /// Vouches for every frame so far.
+  /// Appends a sync marker, which proves all earlier frames durable.
   @discardableResult
   mutating func marker() throws -> PlacedFrame { try bare(.marker, durable: ordinal) }
 
-  /// Writes a frame that somebody else made.
+  /// Appends a frame that is already encoded.
   @discardableResult
   mutating func place(_ frame: Frame, _ bytes: Bytes) throws -> PlacedFrame {
-    let placed = PlacedFrame(frame: frame, offset: end, bytes: bytes)
+    let written = PlacedFrame(frame: frame, offset: end, bytes: bytes)
     try disk.write(bytes, to: name, at: end)
-    frames.append(placed)
-    end = placed.end
+    frames.append(written)
+    end = written.end
     checksum = frame.checksum
-    return placed
+    return written
   }
 
-  // Damage.
+  // MARK: Fault injection
 
   func zero(_ range: Range<Int>) throws {
     try disk.write(.zeros(range.count), to: name, at: range.lowerBound)
   }
 
-  func zeroSector(_ sector: Int, of placed: PlacedFrame) throws {
-    let start = placed.offset + sector * Layout.sector
+  func zeroSector(_ sector: Int, of written: PlacedFrame) throws {
+    let start = written.offset + sector * Layout.sector
     try zero(start..<start + Layout.sector)
   }
 
-  /// Puts back what was written.
-  func restore(_ placed: PlacedFrame) throws {
-    try disk.write(placed.bytes, to: name, at: placed.offset)
+  /// Restores the original bytes of a frame.
+  func restore(_ written: PlacedFrame) throws {
+    try disk.write(written.bytes, to: name, at: written.offset)
   }
 
   func flip(at offset: Int, bit: Int = 0) throws { try disk.flip(name, at: offset, bit: bit) }
 
   func cut(to size: Int) throws { try disk.open(name, .update).truncate(to: size) }
 
-  // Evidence.
+  // MARK: Reading
 
-  /// A scan that knows how large the file was made.
+  /// Scans the segment with its known capacity, so that a truncated file is detected.
   func scan(limit: Int? = nil) throws -> SegmentScan {
     try SegmentScan.scan(
       try disk.open(name, .read), header: header, limit: limit, capacity: capacity)
   }
 
-  /// The entries in `locations`, read back from the file.
+  /// Reads the entries at `locations` from the file.
   func entries(at locations: [BatchLocation]) throws -> [Entry] {
     var reader = try BatchReader(
       try disk.open(name, .read), header: header, path: name, windowBytes: 1 << 16)
@@ -200,20 +197,21 @@ struct SegmentFixture {
 }
 
 extension SegmentBreak {
-  /// The row that this break gets in the last segment, above its mark.
+  /// Returns the verdict for this break. By default, the break is above the durable watermark of
+  /// the active segment.
   func row(
-    _ stop: BreakFacts.Shutdown = .unclean, mark: BreakFacts.WatermarkPosition = .above,
+    _ shutdown: BreakFacts.Shutdown = .unclean, mark: BreakFacts.WatermarkPosition = .above,
     place: BreakFacts.SegmentState = .active
   ) -> Verdict {
     Verdict.decide(
       .segmentBreak(
-        BreakFacts(shape: shape, later: later, watermark: mark, segment: place, shutdown: stop)))
+        BreakFacts(shape: shape, later: later, watermark: mark, segment: place, shutdown: shutdown)))
   }
 }
 
-// MARK: A log
+// MARK: Log fixture
 
-/// A whole log: manifest, votes, and a segment that frames are put into.
+/// Builds a log directory with manifests, vote files and segments, without using the engine.
 struct LogFixture {
   static let options = RecoveryOptions(
     group: SegmentFixture.group, segmentBytes: 64 << 10, fullCopyBytesMax: 32 << 10,
@@ -226,7 +224,7 @@ struct LogFixture {
   var segment: SegmentFixture
   private var generator = SeededGenerator(seed: 99)
 
-  /// Starts a log, as opening an empty directory does.
+  /// Creates a log by running recovery on an empty directory.
   init() throws {
     disk = SimulatedDisk()
     let opened = try Self.open(disk, seed: 1).opened
@@ -237,7 +235,7 @@ struct LogFixture {
       capacity: opened.active.record.capacity, exists: true)
   }
 
-  /// Recovers whatever is on `disk`, as production does.
+  /// Runs recovery on `disk` and returns the executed plan.
   @discardableResult
   static func open(_ disk: SimulatedDisk, seed: UInt64 = 7) throws -> RecoveryPlan {
     var generator = SeededGenerator(seed: seed)
@@ -258,13 +256,13 @@ struct LogFixture {
     try Self.diagnose(disk, depth: depth)
   }
 
-  /// Every entry that can be read without opening; damage is passed over and counted.
+  /// Returns all readable entries and the number of damage reports, without running recovery.
   func readable() throws -> (entries: [Entry], damage: Int) {
     guard let view = LogView(try diagnose(), in: disk) else { return ([], 0) }
     var entries: [Entry] = []
     var damage = 0
-    try view.replay(onDamage: { _ in damage += 1 }) { more in
-      entries += more
+    try view.replay(onDamage: { _ in damage += 1 }) { batch in
+      entries += batch
       return true
     }
     return (entries, damage)
@@ -272,7 +270,7 @@ struct LogFixture {
 
   var indices: [LogIndex] { get throws { try readable().entries.map(\.index) } }
 
-  /// Appends an edit to both copies, or to one.
+  /// Appends an edit to the given manifest copies.
   mutating func edit(
     _ changes: [ManifestChange], copies: [String] = ManifestHeader.names
   ) throws {
@@ -285,7 +283,8 @@ struct LogFixture {
     position.end += edit.bytes.count
   }
 
-  /// Replaces both copies by one edit of `state`, with the next number if none is given.
+  /// Replaces both manifest copies with a single edit that describes `state`. `number` defaults to
+  /// the next edit number.
   mutating func rewrite(_ state: ManifestState, number: UInt64? = nil) throws {
     self.state = state
     let number = number ?? position.number + 1
@@ -298,12 +297,12 @@ struct LogFixture {
       number: number, checksum: image.checksum, end: image.end, fileBytes: image.bytes.count)
   }
 
-  /// Says that every frame so far was durable at a clean close.
+  /// Records a clean close, which proves all frames durable.
   mutating func close() throws {
     try edit([.closed(segment.header.uid, ordinal: segment.ordinal)])
   }
 
-  /// A segment that goes on where the active one ends; the manifest does not know it.
+  /// Creates the successor of the active segment without adding it to the manifest.
   mutating func nextSegment() throws -> SegmentFixture {
     let header = SegmentHeader(
       purpose: .roll, group: state.group, uid: UID(using: &generator), salt: generator.next(),
@@ -312,9 +311,9 @@ struct LogFixture {
     return try SegmentFixture(on: disk, header: header)
   }
 
-  /// Ends the active segment and goes on in a new one.
+  /// Ends the active segment and starts a new segment.
   ///
-  /// - Returns: the one that ended.
+  /// - Returns: The segment that ended.
   @discardableResult
   mutating func roll(isSealed: Bool) throws -> SegmentFixture {
     let ended = segment
@@ -334,7 +333,7 @@ struct LogFixture {
     return ended
   }
 
-  /// Expects that opening refuses for `code`, and leaves every byte as it is.
+  /// Expects recovery to fail with `code` without modifying any file.
   func expectRefusal(
     _ code: RecoveryError.Code, sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
@@ -342,7 +341,7 @@ struct LogFixture {
     #expect(!before.isEmpty, sourceLocation: sourceLocation)
     do {
       try Self.open(disk)
-      Issue.record("the log was opened", sourceLocation: sourceLocation)
+      Issue.record("expected the log to refuse to open", sourceLocation: sourceLocation)
     } catch let error as RecoveryError {
       #expect(error.code == code, sourceLocation: sourceLocation)
     }

@@ -1,9 +1,3 @@
-// KnownBugTests: what other logs fell into, so that this one does not. Each test is named after what
-// broke; the comment names where, by the number that the trap has in the log's design.
-//
-// Traps of writing and of purging (a retried sync, a purge that needs space) are the engine's; of
-// them only what recovery has to do with is here.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -12,8 +6,12 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests that recovery avoids bugs found in other write-ahead logs.
+///
+/// Each section heading cites the source of the bug. For bugs in writing and compaction, such as a
+/// retried sync, this suite covers only the part that involves recovery.
 struct KnownBugTests {
-  /// A log of `count` batches of one entry each; each vouches for the one before it.
+  /// Creates a log of `count` single-entry batches. Each batch proves its predecessor durable.
   private func log(_ count: Int, bytes: Int = 100) throws -> LogFixture {
     var log = try LogFixture()
     for i in 0..<count { try log.segment.entry(bytes, durable: UInt32(i)) }
@@ -22,8 +20,8 @@ struct KnownBugTests {
 
   private func verdicts(_ diagnosis: Diagnosis) -> [Verdict] { diagnosis.findings.map(\.verdict) }
 
-  /// What the tests below damage is sound before.
-  @Test func theFixtureIsSound() throws {
+  /// Ensures that the findings in the other tests come from the injected damage.
+  @Test func undamagedFixtureIsValid() throws {
     var log = try log(4)
     #expect(try log.diagnose().findings.isEmpty)
     #expect(try log.indices == [1, 2, 3, 4])
@@ -39,23 +37,23 @@ struct KnownBugTests {
     #expect(try log.indices == [1, 2, 3, 4, 5, 6])
   }
 
-  // MARK: 1. etcd, ZeroToEnd
+  // MARK: End-of-file detection (etcd, ZeroToEnd)
 
-  /// A length of zero was taken for the end of the file, and the rest was wiped.
-  @Test func zeroLengthIsNotEndOfFile() throws {
+  /// Original bug: a zero length was treated as the end of the file, and the remaining data was
+  /// erased.
+  @Test func zeroedFrameIsNotEndOfFile() throws {
     let log = try log(5)
     let second = log.segment.frames[1]
     try log.segment.zero(second.range)
     let diagnosis = try log.diagnose()
-    let found = try #require(diagnosis.findings.first)
-    #expect(found.verdict == .corruptBatch && found.offset == second.offset)
-    #expect(found.firstIndex == 2 && found.lastIndex == 2)
+    let finding = try #require(diagnosis.findings.first)
+    #expect(finding.verdict == .corruptBatch && finding.offset == second.offset)
+    #expect(finding.firstIndex == 2 && finding.lastIndex == 2)
     #expect(try log.indices == [1, 3, 4, 5])
     try log.expectRefusal(.corrupt)
   }
 
-  /// Only the length, and everything behind it untouched.
-  @Test func aZeroedLengthFieldIsDamage() throws {
+  @Test func zeroedLengthFieldIsCorruption() throws {
     let log = try log(5)
     let second = log.segment.frames[1]
     try log.segment.zero(second.offset + 12..<second.offset + 16)
@@ -63,30 +61,30 @@ struct KnownBugTests {
     try log.expectRefusal(.corrupt)
   }
 
-  // MARK: 2. raft-engine, Redpanda, memgraph#4528
+  // MARK: Damage in earlier segments (raft-engine, Redpanda, memgraph#4528)
 
-  /// A file that is not the last was read up to its damage, and the log went on with the next one.
+  /// Original bug: replay stopped at the damage in an earlier file and continued with the next
+  /// file.
   @Test(arguments: [true, false])
-  func aPrefixOfAnEarlierSegmentIsNotTheLog(_ isSealed: Bool) throws {
+  func zeroedTailOfEarlierSegmentIsCorruption(_ isSealed: Bool) throws {
     var log = try log(3)
     let ended = try log.roll(isSealed: isSealed)
     try log.segment.entry()
     try log.segment.marker()
-    // To the byte what a torn write leaves at the end of the last segment.
+    // In the active segment, an interrupted write could leave exactly these bytes.
     try ended.zero(ended.frames[2].range)
     let diagnosis = try log.diagnose(.full)
-    let found = try #require(diagnosis.blockingFindings.first)
-    #expect(found.verdict == .corruptBatch && found.file == ended.name)
-    #expect(found.firstIndex == 3 && found.lastIndex == 3)
+    let finding = try #require(diagnosis.blockingFindings.first)
+    #expect(finding.verdict == .corruptBatch && finding.file == ended.name)
+    #expect(finding.firstIndex == 3 && finding.lastIndex == 3)
     let readable = try log.readable()
     #expect(readable.entries.map(\.index) == [1, 2, 4] && readable.damage == 1)
-    // A sealed segment is not read on opening; one that is not must be, to be sealed.
+    // Recovery reads the batches of an ended segment only if it has to seal that segment.
     if !isSealed { try log.expectRefusal(.corrupt) }
   }
 
-  /// An earlier segment is shorter than the manifest says.
   @Test(arguments: [true, false])
-  func anEarlierSegmentThatWasCutIsDamaged(_ isSealed: Bool) throws {
+  func truncatedEarlierSegmentFileIsCorruption(_ isSealed: Bool) throws {
     var log = try log(3)
     let ended = try log.roll(isSealed: isSealed)
     try log.segment.entry()
@@ -95,13 +93,13 @@ struct KnownBugTests {
     try log.expectRefusal(.corrupt)
   }
 
-  // MARK: 3. raft-engine, raft-wal
+  // MARK: Newer formats (raft-engine, raft-wal)
 
   private enum Structure: CaseIterable {
     case header, manifest, otherManifest, vote, otherVote, unknownSegment
   }
 
-  /// Replaces an integer of a structure, and puts its checksum right.
+  /// Overwrites an integer field of `structure` and recomputes its checksum.
   private func falsify<T: FixedWidthInteger & BitwiseCopyable>(
     _ structure: Structure, of log: inout LogFixture, at offset: Int, with value: T
   ) throws {
@@ -116,14 +114,14 @@ struct KnownBugTests {
     case .unknownSegment:
       (name, covered) = (try log.nextSegment().name, 12..<Layout.segmentHeader)
     }
-    let front = try log.disk.bytes(of: name)[0..<covered.upperBound]
+    let original = try log.disk.bytes(of: name)[0..<covered.upperBound]
     try log.disk.write(
-      front.replacing(at: offset, with: value).updatingChecksum(at: 8, covering: covered), to: name,
+      original.replacing(at: offset, with: value).updatingChecksum(at: 8, covering: covered), to: name,
       at: 0)
   }
 
-  /// A newer version was reported as corruption, or cut off.
-  @Test func aNewerVersionIsNotDamage() throws {
+  /// Original bug: data in a newer format was reported as corrupt or was discarded.
+  @Test func newerMajorVersionIsUnsupported() throws {
     for structure in Structure.allCases {
       var log = try log(2)
       try falsify(structure, of: &log, at: 12, with: UInt16(2))
@@ -132,7 +130,7 @@ struct KnownBugTests {
     }
   }
 
-  @Test func anUnknownIncompatibleBitIsNotDamage() throws {
+  @Test func unknownIncompatibleFeatureIsUnsupported() throws {
     for structure in Structure.allCases where structure != .vote && structure != .otherVote {
       var log = try log(2)
       try falsify(structure, of: &log, at: 24, with: UInt32(1) << 31)
@@ -141,7 +139,7 @@ struct KnownBugTests {
     }
   }
 
-  @Test func aFrameOrAnEditOfANewerKindIsNotDamage() throws {
+  @Test func unknownFrameOrEditKindIsUnsupported() throws {
     var log = try log(2)
     try log.segment.bare(FrameKind(rawValue: 9))
     #expect(verdicts(try log.diagnose()) == [.unsupported])
@@ -160,18 +158,17 @@ struct KnownBugTests {
     try other.expectRefusal(.unsupported)
   }
 
-  /// Without a manifest too, a newer program's vote is not written over.
-  @Test func aNewerVoteWithoutAManifestIsNotOverwritten() throws {
+  @Test func newerVoteFileWithoutManifestIsNotOverwritten() throws {
     var log = try LogFixture()
     try falsify(.vote, of: &log, at: 12, with: UInt16(2))
     for name in ManifestHeader.names { try log.disk.remove(name) }
     try log.expectRefusal(.unsupported)
   }
 
-  /// A later minor version, and a bit that may be ignored, change nothing: the segment's header is
-  /// the one that the manifest names, by its checksum.
+  /// The offsets select the minor version and the compatible feature bits. The manifest identifies
+  /// the header by its checksum, so the header still matches.
   @Test(arguments: [14, 16])
-  func aHeaderWithWhatMayBeIgnoredIsStillTheHeader(_ offset: Int) throws {
+  func compatibleHeaderChangesAreAccepted(_ offset: Int) throws {
     var log = try LogFixture()
     let newer = log.segment.header.encoded().replacing(at: offset, with: UInt16(1))
       .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
@@ -188,12 +185,11 @@ struct KnownBugTests {
     #expect(try log.indices == [1, 2])
   }
 
-  /// A bit that forbids writing forbids opening for writing, and allows reading.
-  @Test func aReadOnlyBitAllowsReadingAlone() throws {
+  @Test func readOnlyManifestFeatureAllowsReadingButNotWriting() throws {
     var log = try log(2)
     for structure in [Structure.manifest, .otherManifest] {
       try falsify(structure, of: &log, at: 20, with: UInt32(1))
-      // The first edit is chained to the header.
+      // The first edit is chained to the header's checksum, so it must be encoded again.
       let name = ManifestHeader.names[structure == .manifest ? 0 : 1]
       let bytes = try log.disk.bytes(of: name)
       let header = try ManifestHeader(decoding: bytes.span)
@@ -205,25 +201,25 @@ struct KnownBugTests {
     try log.expectRefusal(.unsupported)
   }
 
-  // MARK: 4. raft-wal, raft-engine
+  // MARK: Incomplete verification (raft-wal, raft-engine)
 
-  /// Only the last batch was verified.
+  /// Original bug: only the last batch was verified.
   @Test(arguments: 0..<5)
-  func everyBatchIsVerifiedNotOnlyTheLast(_ which: Int) throws {
+  func recoveryVerifiesEveryBatchOfActiveSegment(_ position: Int) throws {
     var log = try log(5)
     try log.segment.marker()
-    let damaged = log.segment.frames[which]
+    let damaged = log.segment.frames[position]
     try log.segment.flip(at: damaged.bodyEnd - 20)
-    let index = LogIndex(which) + 1
-    let found = try #require(try log.diagnose().findings.first)
-    #expect(found.verdict == .corruptBatch && found.offset == damaged.offset)
-    #expect(found.firstIndex == index && found.lastIndex == index)
+    let index = LogIndex(position) + 1
+    let finding = try #require(try log.diagnose().findings.first)
+    #expect(finding.verdict == .corruptBatch && finding.offset == damaged.offset)
+    #expect(finding.firstIndex == index && finding.lastIndex == index)
     #expect(try log.indices == [1, 2, 3, 4, 5].filter { $0 != index })
     try log.expectRefusal(.corrupt)
   }
 
-  /// Opening trusts a sealed segment's footer; a read never does.
-  @Test func whatOpeningDoesNotReadIsVerifiedWhenItIsRead() throws {
+  /// Recovery trusts the footer of a sealed segment and does not read its batches.
+  @Test func sealedBatchesAreVerifiedOnRead() throws {
     var log = try log(3)
     let ended = try log.roll(isSealed: true)
     try ended.flip(at: ended.frames[1].bodyEnd - 20)
@@ -235,20 +231,20 @@ struct KnownBugTests {
     #expect(verdicts(try log.diagnose(.full)) == [.corruptBatch])
   }
 
-  // MARK: 5. raft-wal#31
+  // MARK: Metadata that disagrees with the segments (raft-wal#31)
 
-  /// What the metadata said and what the segments said came apart, and neither was noticed.
-  @Test func aSegmentThatTheManifestForgotIsNotPassedOver() throws {
+  /// Original bug: the metadata and the segments diverged without detection.
+  @Test func unlistedContinuationPreventsOpen() throws {
     var log = try log(3)
     var next = try log.nextSegment()
     try next.entry()
-    let found = try #require(try log.diagnose().blockingFindings.first)
-    #expect(found.verdict == .unlistedContinuation && found.file == next.name)
-    #expect(found.firstIndex == 4 && found.lastIndex == 4)
+    let finding = try #require(try log.diagnose().blockingFindings.first)
+    #expect(finding.verdict == .unlistedContinuation && finding.file == next.name)
+    #expect(finding.firstIndex == 4 && finding.lastIndex == 4)
     try log.expectRefusal(.corrupt)
   }
 
-  @Test func aSegmentThatIsNotThereIsLostWithItsExactRange() throws {
+  @Test func missingSegmentIsReportedWithExactRange() throws {
     var log = try log(3)
     let first = try log.roll(isSealed: true)
     try log.segment.entry()
@@ -256,41 +252,41 @@ struct KnownBugTests {
     let second = try log.roll(isSealed: false)
     try log.segment.entry()
     try log.disk.remove(second.name)
-    let found = try #require(try log.diagnose().blockingFindings.first)
-    #expect(found.verdict == .lostFile && found.file == second.name)
-    #expect(found.firstIndex == 4 && found.lastIndex == 5)
-    #expect(found.rangeDescription == "entries 4-5")
+    let finding = try #require(try log.diagnose().blockingFindings.first)
+    #expect(finding.verdict == .lostFile && finding.file == second.name)
+    #expect(finding.firstIndex == 4 && finding.lastIndex == 5)
+    #expect(finding.rangeDescription == "entries 4-5")
     #expect(try log.indices == [1, 2, 3, 6])
     try log.expectRefusal(.lost)
 
-    // Another file under its name is not it.
+    // A different segment with the same file name must not be accepted as the missing segment.
     try log.disk.make(second.name, try log.disk.bytes(of: first.name))
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.lostFile])
     try log.expectRefusal(.lost)
   }
 
-  @Test func aSegmentThatFitsNowhereIsKeptAsideAndNeverReplayed() throws {
+  @Test func orphanSegmentIsQuarantinedAndNotReplayed() throws {
     let log = try log(3)
-    // It begins where the log has entries already.
-    var stray = try SegmentFixture(
+    // The unlisted segment overlaps existing entries.
+    var orphan = try SegmentFixture(
       on: log.disk, header: SegmentFixture.header(firstIndex: 2, salt: 3, sequence: 9))
-    try stray.entry()
+    try orphan.entry()
     #expect(verdicts(try log.diagnose()) == [.orphan])
-    let bytes = try log.disk.bytes(of: stray.name)
+    let bytes = try log.disk.bytes(of: orphan.name)
     try LogFixture.open(log.disk)
     #expect(try log.indices == [1, 2, 3])
-    #expect(try log.disk.bytes(of: "quarantine/\(stray.name)") == bytes)
-    #expect(try log.disk.list().allSatisfy { $0.name != stray.name })
+    #expect(try log.disk.bytes(of: "quarantine/\(orphan.name)") == bytes)
+    #expect(try log.disk.list().allSatisfy { $0.name != orphan.name })
   }
 
-  @Test func aLogWithoutItsManifestsDoesNotStartAnew() throws {
+  @Test func logWithoutManifestsIsNotReinitialized() throws {
     let log = try log(3)
     for name in ManifestHeader.names { try log.disk.remove(name) }
     #expect(try log.diagnose().blockingFindings.map(\.verdict).contains(.manifestLost))
     try log.expectRefusal(.lost)
   }
 
-  // MARK: 6. cowsql, hashicorp/raft#661
+  // MARK: Vote integrity (cowsql, hashicorp/raft#661)
 
   private func vote(_ generation: UInt64, _ state: HardState, _ log: LogFixture) -> Bytes {
     VoteFile(
@@ -299,8 +295,9 @@ struct KnownBugTests {
     ).encoded()
   }
 
-  /// A vote without a checksum was believed; term and vote were written apart, and mixed.
-  @Test func aVoteIsWholeOrItIsNot() throws {
+  /// Original bugs: a vote had no checksum, and separate writes could pair a term with the wrong
+  /// vote.
+  @Test func termAndVoteAreRecoveredAtomically() throws {
     let older = HardState(term: 6, vote: 1)
     let newer = HardState(term: 7, vote: 2)
     for newerCopy in 0...1 {
@@ -318,14 +315,14 @@ struct KnownBugTests {
           let plan = try LogFixture.open(disk)
           #expect(plan.findings.map(\.verdict) == [.badVoteCopy])
           #expect(plan.opened.hardState == (damaged == newerCopy ? older : newer))
-          // Both copies say the same again.
+          // Recovery has made the two copies identical again.
           #expect(try LogFixture.diagnose(disk).findings.isEmpty)
         }
       }
     }
   }
 
-  @Test func aTermThatMayBeForgottenIsNotUsedAgain() throws {
+  @Test func lostVoteAdvancesTerm() throws {
     var log = try LogFixture()
     try log.segment.batch([.filler(10)], term: 8)
     try log.segment.marker()
@@ -335,9 +332,9 @@ struct KnownBugTests {
     #expect(opened.hardState == HardState(term: 9, vote: nil))
   }
 
-  /// Found by fuzzing: a generation that cannot grow was counted up all the same, and what was written
-  /// could not be read back.
-  @Test func aGenerationThatCannotGrowBeginsAnew() throws {
+  /// Found by fuzzing: recovery incremented the generation past its limit and wrote a vote file
+  /// that could not be read back.
+  @Test func exhaustedVoteGenerationIsReset() throws {
     let log = try log(1)
     let newest = HardState(term: 7, vote: 2)
     try log.disk.write(vote(Layout.indexMax, newest, log), to: VoteFile.names[0], at: 0)
@@ -347,12 +344,12 @@ struct KnownBugTests {
     #expect(try log.diagnose().findings.isEmpty)
   }
 
-  // MARK: 7. pebble#580, HomeStore#869
+  // MARK: Stale data in reused space (pebble#580, HomeStore#869)
 
-  /// Space was used again, and what an earlier life had left there was replayed.
-  @Test func framesOfAnotherLifeAreNotReplayed() throws {
+  /// Original bug: stale records in reused space were replayed.
+  @Test func framesWithAnotherSaltAreNotReplayed() throws {
     let log = try log(2)
-    // The same log, frame for frame, in a file with another salt.
+    // Build a longer segment with the same frame layout but a different salt.
     var earlier = try SegmentFixture(
       header: SegmentFixture.header(salt: log.segment.header.salt ^ 1, group: log.state.group))
     for _ in 0..<4 { try earlier.entry() }
@@ -364,7 +361,8 @@ struct KnownBugTests {
     #expect(scan.end.ordinal == 2 && scan.batchesAfterBreak.isEmpty)
     #expect(scan.breaks.map(\.shape) == [.frameCorrupt])
     #expect(scan.breaks[0].resumesAt == nil)
-    // Files are never reused here, so it is evidence, saved aside before it is cut.
+    // raftlog never reuses files, so recovery treats the stale frames as damage and quarantines
+    // them.
     #expect(verdicts(try log.diagnose()) == [.ambiguousTail])
     #expect(try log.indices == [1, 2])
     let stale = try log.disk.bytes(of: log.segment.name)
@@ -374,29 +372,28 @@ struct KnownBugTests {
     #expect(try log.disk.bytes(of: saved) == stale[log.segment.end..<stale.count])
   }
 
-  // MARK: 8. redpanda#4113
+  // MARK: Zero checksums (redpanda#4113)
 
-  /// These four bytes have the checksum 0.
+  /// A payload whose CRC32C is 0.
   private static let checksumZero: Bytes = [0xAB, 0x9B, 0xE0, 0x9B]
 
-  /// A checksum of 0 meant "none", and was not looked at.
-  @Test func aChecksumOfZeroIsNoSentinel() throws {
+  /// Original bug: a checksum of 0 meant "no checksum" and disabled verification.
+  @Test func payloadWithZeroChecksumIsVerified() throws {
     #expect(Self.checksumZero.checksum == 0)
     var log = try LogFixture()
-    let placed = try log.segment.batch([Self.checksumZero, Bytes(), .filler(9)])
+    let frame = try log.segment.batch([Self.checksumZero, Bytes(), .filler(9)])
     try log.segment.marker()
     #expect(try log.indices == [1, 2, 3])
     #expect(try log.readable().entries[0].checksum == 0)
-    // Its payload is checked all the same: a flip in it is found.
-    try log.segment.flip(at: placed.offset + Layout.frame + Layout.bodyHeader)
+    // A bit flip in that payload must still be detected.
+    try log.segment.flip(at: frame.offset + Layout.frame + Layout.bodyHeader)
     #expect(verdicts(try log.diagnose()) == [.corruptBatch])
   }
 
-  /// Nor does any structure pass with its checksum zeroed.
-  @Test func aZeroedChecksumIsWrong() throws {
+  @Test func zeroedChecksumFieldFailsVerification() throws {
     let log = try log(3)
     let second = log.segment.frames[1]
-    // Of the frame; of the body; of payload and table in the body's header.
+    // The offsets of the frame, batch header, payload and entry table checksums.
     for offset in [4, 64, 64 + 52, 64 + 56] {
       try log.segment.zero(second.offset + offset..<second.offset + offset + 4)
       #expect(verdicts(try log.diagnose()) == [.corruptBatch], "byte \(offset)")
@@ -407,11 +404,12 @@ struct KnownBugTests {
     #expect(verdicts(try log.diagnose()) == [.badHeader])
   }
 
-  // MARK: 9. ATC'20
+  // MARK: Failed syncs (USENIX ATC '20)
 
-  /// A sync of pages that a failed one had left clean said yes, and the data was not there. What
-  /// nobody vouches for is written again, to a new file, before the log answers.
-  @Test func whatOnlyTheCacheMayHoldIsWrittenAgain() throws {
+  /// Original bug: a failed `fsync` marked the pages clean, so the next `fsync` succeeded without
+  /// writing them. Recovery must therefore copy every entry that is not proven durable to a new
+  /// file.
+  @Test func recoveryCopiesUnsyncedEntriesToNewSegment() throws {
     var log = try LogFixture()
     try log.segment.entry()
     try log.segment.entry(durable: 1)
@@ -427,13 +425,12 @@ struct KnownBugTests {
     let sync = try #require(plan.steps.lastIndex(of: .sync(name)))
     #expect(writes.count >= 3 && writes.allSatisfy { $0 < sync })
     #expect(try #require(plan.steps.firstIndex(where: isManifestRename)) > sync)
-    // Nothing of it was done to the old file, which may still be needed.
+    // The plan must not rely on syncing the old file.
     #expect(!plan.steps.contains(.sync(log.segment.name)))
     #expect(try log.indices == [1, 2, 3])
   }
 
-  /// What is vouched for stays where it is.
-  @Test func whatWasSyncedIsNotCopied() throws {
+  @Test func recoveryDoesNotCopySyncedEntries() throws {
     var log = try log(3)
     try log.close()
     let plan = try LogFixture.open(log.disk)
@@ -441,14 +438,14 @@ struct KnownBugTests {
     #expect(plan.opened.active.durableOrdinal == 3)
   }
 
-  // MARK: 10. etcd#6368
+  // MARK: Missing directory syncs (etcd#6368)
 
   private func isManifestRename(_ step: DiskStep) -> Bool {
     if case .rename(_, let to) = step { ManifestHeader.names.contains(to) } else { false }
   }
 
-  /// A directory was not synced, and a file that something relied on was gone with its name.
-  @Test func everyNameIsDurableBeforeItIsReliedOn() throws {
+  /// Original bug: a required file disappeared in a crash because its directory was not synced.
+  @Test func directoriesAreSyncedBeforeManifestRename() throws {
     var plans = [try LogFixture.open(SimulatedDisk())]
     var log = try LogFixture()
     for _ in 0..<3 { try log.segment.entry() }
@@ -468,7 +465,7 @@ struct KnownBugTests {
         case .rename(let from, let to) where isManifestRename(step):
           renames += 1
           pending.removeAll { $0 == from }
-          #expect(pending.isEmpty, "\(to) relies on \(pending)")
+          #expect(pending.isEmpty, "unsynced names at the rename to \(to): \(pending)")
           pending.append(to)
         default: break
         }
@@ -477,16 +474,16 @@ struct KnownBugTests {
     }
   }
 
-  // MARK: 11. etcd#14098
+  // MARK: Unchecked lengths (etcd#14098)
 
-  /// A length field was believed, and 13,563 TB were asked for.
-  @Test func aLengthIsNotBelieved() throws {
+  /// Original bug: an unchecked length field caused an attempt to allocate 13,563 TB.
+  @Test func oversizedBodyLengthIsRejected() throws {
     var salt = ByteWriter(capacity: 8)
     let log = try log(2)
     salt.u64(log.segment.header.salt)
     let seed = salt.finish().checksum
     let last = log.segment.frames[1]
-    // Any that is refused, and the largest that is not: with checksums that are right.
+    // Try two lengths above the limit and the limit itself, each with a valid checksum.
     for bytes in [UInt32.max, UInt32(Layout.bodyBytesMax) + 1, UInt32(Layout.bodyBytesMax)] {
       let hostile = last.bytes.replacing(at: 12, with: bytes)
         .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: seed)
@@ -498,7 +495,7 @@ struct KnownBugTests {
     }
   }
 
-  @Test func aManifestsLengthIsNotBelieved() throws {
+  @Test func oversizedManifestEditLengthIsRejected() throws {
     let log = try log(2)
     for count in [UInt32.max, UInt32(Layout.editBytesMax)] {
       var hostile = ByteWriter(capacity: Layout.sector)
@@ -509,18 +506,18 @@ struct KnownBugTests {
       hostile.u64(log.position.number + 1)
       let bytes = hostile.finish()
       try log.disk.write(bytes, to: ManifestHeader.names[0], at: log.position.end)
-      // The other copy is whole.
+      // The second copy is intact.
       #expect(verdicts(try log.diagnose()) == [.tornEdit])
       #expect(try log.indices == [1, 2])
     }
   }
 
-  // MARK: 13. cowsql
+  // MARK: Non-atomic truncation (cowsql)
 
-  /// A truncation took several steps, and a crash between them left something that never was. Here
-  /// it is one write with what takes the place of the suffix: whichever sectors of it arrive, the log
-  /// is the old one or the new one.
-  @Test func aTruncationHappensOrItDoesNot() throws {
+  /// Original bug: a crash during a multi-step truncation left a log state that had never existed.
+  /// raftlog writes the truncation and the new entries in one frame, so any subset of its sectors
+  /// must yield either the old log or the new log.
+  @Test func suffixReplacementIsAtomic() throws {
     var log = try LogFixture()
     for _ in 0..<4 { try log.segment.entry(durable: log.segment.ordinal) }
     let replacing = try log.segment.batch(
@@ -531,7 +528,7 @@ struct KnownBugTests {
     var seen: Set<[Int]> = []
     for _ in 0..<80 {
       try log.segment.restore(replacing)
-      // From none to half of them.
+      // Zero each sector with a probability between 0 and 7/16.
       let odds = generator.below(8)
       let sectors = replacing.bytes.count / Layout.sector
       for sector in 0..<sectors where generator.below(16) < odds {
@@ -543,20 +540,21 @@ struct KnownBugTests {
     #expect(seen == [[100, 100, 100, 100], [100, 100, 2000, 3000]])
   }
 
-  // MARK: 14. etcd#11918
+  // MARK: Validation of compacted logs (etcd#11918)
 
-  /// A validator had never been run against a compacted log, and refused every node at once.
-  @Test func aCompactedLogIsSound() throws {
+  /// Original bug: a validator that was never tested on a compacted log rejected every node at
+  /// once.
+  @Test func compactedLogIsValid() throws {
     var log = try log(3)
     let first = try log.roll(isSealed: true)
     try log.segment.entry()
     try log.segment.entry()
     let second = try log.roll(isSealed: true)
     try log.segment.entry()
-    // Within the second segment: the first is dropped, half of the second is.
+    // Compact the first segment and half of the second.
     try log.edit([.logStart(5, previousTerm: 0), .dropped(first.header.uid)])
     try log.close()
-    // The file that was dropped may still be there, or be gone.
+    // The log is valid both before and after the dropped file is deleted.
     #expect(verdicts(try log.diagnose(.full)) == [.leftover])
     #expect(try log.indices == [5, 6])
     try log.disk.remove(first.name)
@@ -567,7 +565,7 @@ struct KnownBugTests {
     #expect(try log.indices == [5, 6])
   }
 
-  @Test func aLogThatWasCompactedToItsEndIsSound() throws {
+  @Test func fullyCompactedLogIsValid() throws {
     var log = try log(3)
     let ended = try log.roll(isSealed: true)
     try log.edit([.logStart(4, previousTerm: 0), .dropped(ended.header.uid)])
@@ -579,9 +577,9 @@ struct KnownBugTests {
     #expect(opened.active.end.index == 3)
   }
 
-  /// Found by fuzzing: compacted beyond the last entry that the active segment still shows, all of it
-  /// vouched for. The next entry got its number from the manifest, in a segment that ended before.
-  @Test func aLogThatEndsBeforeItBeginsGoesOnWhereItBegins() throws {
+  /// Found by fuzzing: the log was compacted past the last entry of a fully synced active segment.
+  /// The next append took its index from the manifest and left a gap in that segment.
+  @Test func logCompactedPastLastEntryResumesAtFirstIndex() throws {
     var log = try log(3)
     try log.edit([.logStart(5, previousTerm: 0)])
     try log.close()
@@ -595,13 +593,14 @@ struct KnownBugTests {
     #expect(try log.indices == [5, 6])
   }
 
-  // MARK: 15. tigerbeetle#2345
+  // MARK: Multiple torn writes (tigerbeetle#2345)
 
-  /// One torn write was handled, and several had been in flight.
-  @Test func severalTornWritesAreCutAtTheFirst() throws {
+  /// Original bug: recovery handled only one torn write, although several writes could be in
+  /// flight.
+  @Test func recoveryDiscardsFromFirstOfSeveralTornWrites() throws {
     var log = try LogFixture()
     for _ in 0..<6 { try log.segment.entry(5000, durable: min(log.segment.ordinal, 1)) }
-    // The second and the fourth are torn in their bodies, the fifth in its frame.
+    // Tear the bodies of batches 2 and 4 and the frame of batch 5.
     try log.segment.zeroSector(3, of: log.segment.frames[1])
     try log.segment.zeroSector(9, of: log.segment.frames[3])
     try log.segment.zeroSector(0, of: log.segment.frames[4])
@@ -617,39 +616,38 @@ struct KnownBugTests {
     #expect(try log.diagnose().findings.isEmpty)
   }
 
-  // MARK: 16. Jepsen, NATS 2.12.1
+  // MARK: Single-bit errors (Jepsen, NATS 2.12.1)
 
-  /// One flipped bit on one node lost half of all acknowledged writes. Wherever it strikes here, the
-  /// log is whole or does not open; nothing is ever just gone.
-  @Test func oneFlippedBitLosesNothing() throws {
+  /// Original bug: one flipped bit on one node lost half of all acknowledged writes. After any
+  /// flip, the log must either be intact or refuse to open.
+  @Test func bitFlipNeverCausesSilentLoss() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.batch([.filler(300, i), .filler(40, i)], durable: UInt32(i)) }
     try log.close()
     let entries = try log.readable().entries
     #expect(entries.count == 6)
-    var rows: Set<Verdict> = []
-    for placed in log.segment.frames {
-      let data = placed.offset..<placed.bodyEnd
-      let padding = stride(from: placed.bodyEnd, to: placed.end, by: 97)
+    var seenVerdicts: Set<Verdict> = []
+    for frame in log.segment.frames {
+      let data = frame.offset..<frame.bodyEnd
+      let padding = stride(from: frame.bodyEnd, to: frame.end, by: 97)
       for offset in Array(data) + Array(padding) {
         try log.segment.flip(at: offset, bit: offset % 8)
         let diagnosis = try log.diagnose()
-        rows.formUnion(verdicts(diagnosis))
+        seenVerdicts.formUnion(verdicts(diagnosis))
         let readable = try log.readable()
-        let isWhole = readable.entries == entries && readable.damage == 0
-        #expect(isWhole || !diagnosis.blockingFindings.isEmpty, "byte \(offset)")
-        #expect(isWhole == !data.contains(offset), "byte \(offset)")
-        // What is left is what was there, less what is reported.
+        let isIntact = readable.entries == entries && readable.damage == 0
+        #expect(isIntact || !diagnosis.blockingFindings.isEmpty, "byte \(offset)")
+        #expect(isIntact == !data.contains(offset), "byte \(offset)")
+        // Every entry that is still readable must be unchanged.
         #expect(readable.entries.allSatisfy { entries.contains($0) }, "byte \(offset)")
         try log.segment.flip(at: offset, bit: offset % 8)
       }
     }
-    #expect(rows == [.corruptBatch])
+    #expect(seenVerdicts == [.corruptBatch])
     #expect(try log.readable().entries == entries)
   }
 
-  /// The last batch is no exception: a reader is told that it is there and cannot be read.
-  @Test func damageAtTheEndIsToldToReaders() throws {
+  @Test func corruptLastBatchIsReportedToReaders() throws {
     var log = try log(5)
     try log.segment.marker()
     try log.segment.flip(at: log.segment.frames[4].bodyEnd - 20)
@@ -657,23 +655,21 @@ struct KnownBugTests {
     #expect(readable.entries.map(\.index) == [1, 2, 3, 4] && readable.damage == 1)
   }
 
-  /// Behind damage too the log is what its frames make it: an entry that was replaced is not read
-  /// in place of the one that replaced it.
-  @Test func whatWasTruncatedBehindDamageIsNotReplayed() throws {
+  /// A reader that skips a corrupt batch must not return entries that a later frame replaced.
+  @Test func replayAppliesTruncationsAfterCorruptBatch() throws {
     var log = try log(2)
     try log.segment.batch([.filler(10, 3), .filler(10, 4), .filler(10, 5)], durable: 2)
     try log.segment.batch([.filler(20, 4), .filler(20, 5)], durable: 3, truncateAfter: 3)
     try log.segment.marker()
-    let sound = try log.readable()
-    #expect(sound.entries.map(\.payload.count) == [100, 100, 10, 20, 20] && sound.damage == 0)
+    let intact = try log.readable()
+    #expect(intact.entries.map(\.payload.count) == [100, 100, 10, 20, 20] && intact.damage == 0)
     try log.segment.flip(at: log.segment.frames[1].bodyEnd - 20)
     let readable = try log.readable()
-    #expect(readable.entries == sound.entries.filter { $0.index != 2 })
+    #expect(readable.entries == intact.entries.filter { $0.index != 2 })
     #expect(readable.damage == 1)
   }
 
-  /// In the free space behind a clean close it is nobody's loss.
-  @Test func oneFlippedBitBehindTheCloseIsHealed() throws {
+  @Test func bitFlipInFreeSpaceOfClosedLogIsRecoverable() throws {
     var log = try log(3)
     try log.close()
     for offset in [log.segment.end, log.segment.end + 600, log.segment.capacity - 1] {

@@ -1,6 +1,3 @@
-// LostTruncationTests: a frame that cannot be read may have taken entries back. Whoever reads those is
-// told, unless a later frame says where the log stood behind it.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,17 +6,22 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests the warning that a lost frame may have truncated earlier entries.
+///
+/// Readers must be warned that those entries may be stale, unless other evidence shows where the
+/// log continued.
 @Suite struct LostTruncationTests {
-  /// Entries 1-18 in three frames; `frame` is the fourth.
+  /// Creates a log with entries 1-18 in three frames, then calls `appendFrame` to add a fourth
+  /// frame.
   private func log(
-    _ frame: (inout SegmentFixture) throws -> PlacedFrame
+    _ appendFrame: (inout SegmentFixture) throws -> PlacedFrame
   ) throws -> (log: LogFixture, frame: PlacedFrame) {
     var log = try LogFixture()
     for i in 0..<3 {
       try log.segment.batch((0..<6).map { .filler(50, i * 6 + $0) }, durable: UInt32(i))
     }
-    let placed = try frame(&log.segment)
-    return (log, placed)
+    let written = try appendFrame(&log.segment)
+    return (log, written)
   }
 
   private func bareTruncation() throws -> (log: LogFixture, frame: PlacedFrame) {
@@ -31,21 +33,21 @@ import Testing
     sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
     let diagnosis = try log.diagnose(.full)
-    let found = try #require(diagnosis.blockingFindings.first, sourceLocation: sourceLocation)
+    let finding = try #require(diagnosis.blockingFindings.first, sourceLocation: sourceLocation)
     #expect(
       diagnosis.blockingFindings.last?.possiblyTruncated == range, sourceLocation: sourceLocation)
-    let words = "may have been taken back"
-    let isSaid = diagnosis.blockingFindings.contains { $0.detail.contains(words) }
-    #expect(isSaid == (range != nil), sourceLocation: sourceLocation)
-    #expect(found.verdict == .corruptBatch, sourceLocation: sourceLocation)
+    let warning = "may be stale"
+    let hasWarning = diagnosis.blockingFindings.contains { $0.detail.contains(warning) }
+    #expect(hasWarning == (range != nil), sourceLocation: sourceLocation)
+    #expect(finding.verdict == .corruptBatch, sourceLocation: sourceLocation)
     let view = try #require(LogView(diagnosis, in: log.disk), sourceLocation: sourceLocation)
-    var told: [String] = []
-    try view.replay(onDamage: { told.append($0.message) }) { _ in true }
-    #expect(told.contains { $0.contains(words) } == (range != nil), sourceLocation: sourceLocation)
+    var messages: [String] = []
+    try view.replay(onDamage: { messages.append($0.message) }) { _ in true }
+    #expect(messages.contains { $0.contains(warning) } == (range != nil), sourceLocation: sourceLocation)
   }
 
   @Test(arguments: [false, true])
-  func aLostBareTruncationIsNamed(_ withMarker: Bool) throws {
+  func lostTruncationFrameMakesEarlierEntriesPossiblyStale(_ withMarker: Bool) throws {
     var (log, frame) = try bareTruncation()
     if withMarker { try log.segment.marker() }
     try log.close()
@@ -53,7 +55,7 @@ import Testing
     try expectUncertain(log, 1...18)
   }
 
-  @Test func aLostReplacementIsNamed() throws {
+  @Test func lostReplacementWarnsOnlyIfBatchHeaderIsAlsoCorrupt() throws {
     var (log, frame) = try log {
       try $0.batch([.filler(90, 1), .filler(90, 2)], durable: 3, truncateAfter: 10)
     }
@@ -61,13 +63,13 @@ import Testing
     try log.segment.flip(at: frame.offset + 17)
     try log.segment.flip(at: frame.offset + Layout.frame + 9)
     try expectUncertain(log, 1...18)
-    // The body alone tells which entries it brought, and so what was taken back.
+    // Restore the batch header. Its first index reveals the truncation point.
     try log.segment.flip(at: frame.offset + Layout.frame + 9)
     try expectUncertain(log, nil)
   }
 
-  /// A reader that stops before the damage is told all the same, and gets every entry before.
-  @Test func aReaderThatStopsBeforeIsTold() throws {
+  /// The reader receives all requested entries before the error is thrown.
+  @Test func replayWarnsEvenIfItStopsBeforeLostFrame() throws {
     var (log, frame) = try bareTruncation()
     try log.close()
     try log.segment.flip(at: frame.offset + 17)
@@ -79,33 +81,32 @@ import Testing
           indices += entries.map(\.index)
           return true
         }
-        Issue.record("entries were served as certain")
+        Issue.record("replay did not report the possibly stale entries")
       } catch let error as RecoveryError {
         #expect(error.code == .corrupt)
-        #expect(error.message.contains("entries 1-18 may have been taken back"))
+        #expect(error.message.contains("entries 1-18 may be stale"))
       }
       #expect(indices == Array(1...min(to, 18)))
     }
   }
 
-  /// A later frame that is valid says where the log stood: what it goes on from was not taken back.
-  @Test func aLaterFrameSettlesIt() throws {
-    var (batch, lost) = try bareTruncation()
-    try batch.segment.entry(durable: 4)
-    try batch.close()
-    try batch.segment.flip(at: lost.offset + 17)
-    try expectUncertain(batch, nil)
-    #expect(try batch.indices == Array(1...11))
-    var (truncation, gone) = try bareTruncation()
-    try truncation.segment.bare(.truncation, durable: 4, truncateAfter: 8)
-    try truncation.close()
-    try truncation.segment.flip(at: gone.offset + 17)
-    try expectUncertain(truncation, nil)
-    #expect(try truncation.indices == Array(1...8))
+  /// A later batch or truncation shows which entries were still in the log.
+  @Test func laterValidFrameRemovesWarning() throws {
+    var (withBatch, lost) = try bareTruncation()
+    try withBatch.segment.entry(durable: 4)
+    try withBatch.close()
+    try withBatch.segment.flip(at: lost.offset + 17)
+    try expectUncertain(withBatch, nil)
+    #expect(try withBatch.indices == Array(1...11))
+    var (withTruncation, lostFrame) = try bareTruncation()
+    try withTruncation.segment.bare(.truncation, durable: 4, truncateAfter: 8)
+    try withTruncation.close()
+    try withTruncation.segment.flip(at: lostFrame.offset + 17)
+    try expectUncertain(withTruncation, nil)
+    #expect(try withTruncation.indices == Array(1...8))
   }
 
-  /// One damaged batch in the middle is what it was: nothing before it is in doubt.
-  @Test func anOrdinaryDamagedBatchPutsNothingInDoubt() throws {
+  @Test func corruptAppendInMiddleOfLogCausesNoWarning() throws {
     for offset in [20, Layout.frame + Layout.bodyHeader + 3] {
       var (log, frame) = try log { try $0.entry(600, durable: 3) }
       try log.segment.entry(durable: 4)
@@ -116,8 +117,9 @@ import Testing
     }
   }
 
-  /// The frame at the end can be read, and those behind it are gone: one may have been a truncation.
-  @Test func framesThatAreGoneWithoutATraceMayHaveTakenBack() throws {
+  /// The last readable frame is not a truncation, but the close record shows that another frame
+  /// followed it.
+  @Test func zeroedFramesAfterCorruptBatchCauseWarning() throws {
     var (log, frame) = try log { try $0.entry(600, durable: 3) }
     let truncation = try log.segment.bare(.truncation, durable: 4, truncateAfter: 10)
     try log.close()
@@ -126,8 +128,8 @@ import Testing
     try expectUncertain(log, 1...18)
   }
 
-  /// A repair says it too, whatever loss is accepted.
-  @Test func aRepairSaysIt() throws {
+  /// Accepting the loss does not suppress the warning.
+  @Test func repairPlanWarnsAboutPossiblyStaleEntries() throws {
     var (log, frame) = try bareTruncation()
     try log.close()
     try log.segment.flip(at: frame.offset + 17)
@@ -135,6 +137,6 @@ import Testing
     let plan = try RepairPlan.make(
       for: try log.diagnose(.full), in: log.disk, accepting: [Loss(first: 19)], keep: .before,
       using: &generator)
-    #expect(plan.notes.contains { $0.contains("entries 1-18 may have been taken back") })
+    #expect(plan.notes.contains { $0.contains("entries 1-18 may be stale") })
   }
 }

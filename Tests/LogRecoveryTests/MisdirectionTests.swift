@@ -1,6 +1,3 @@
-// Pages in the wrong place: whole and valid, and not the ones that belong there. Opening does not read
-// a sealed segment's batches, so whoever reads them has to notice.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -8,8 +5,12 @@ import LogRecovery
 import SimulatedIO
 import Testing
 
+/// Tests misdirected writes, which leave a valid page at the wrong offset.
+///
+/// Recovery does not read the batches of a sealed segment, so the read path must detect these
+/// pages.
 @Suite struct MisdirectionTests {
-  /// Puts the page at which one frame begins where another begins.
+  /// Overwrites the first page of `target` with the first page of `source`.
   private func misdirect(
     _ source: PlacedFrame, to target: PlacedFrame, in segment: SegmentFixture
   ) throws {
@@ -17,7 +18,7 @@ import Testing
     try segment.disk.write(page, to: segment.name, at: target.offset)
   }
 
-  @Test func aPageOfAnotherBatchIsNoHole() throws {
+  @Test func misdirectedPageIsReportedAsCorruption() throws {
     var log = try LogFixture()
     for i in 0..<5 { try log.segment.entry(durable: UInt32(i)) }
     let sealed = try log.roll(isSealed: true)
@@ -31,7 +32,7 @@ import Testing
     let view = try #require(LogView(try log.diagnose(), in: log.disk))
     do {
       try view.replay { _ in true }
-      Issue.record("a hole was passed over")
+      Issue.record("replay skipped an entry without an error")
     } catch let error as RecoveryError {
       #expect(error.code == .corrupt)
       #expect(error.message.contains("\(sealed.name) at byte \(sealed.frames[3].offset)"))
@@ -39,8 +40,8 @@ import Testing
     }
   }
 
-  /// Both batches begin with the same index; the log holds the second alone.
-  @Test func aPageOfWhatWasTruncatedIsNotRead() throws {
+  /// Both batches start at the same index, so an index check alone would accept the stale batch.
+  @Test func misdirectedPageDoesNotResurrectTruncatedEntry() throws {
     var log = try LogFixture()
     try log.segment.entry()
     let old = Bytes.filler(100, 77)
@@ -56,10 +57,11 @@ import Testing
     #expect(readable.entries.map(\.index) == [1] && readable.damage == 1)
   }
 
-  /// A batch is read whole or in part where its location says so, and never beyond.
-  @Test func aBatchIsHeldAgainstItsLocation() throws {
+  /// A location may select part of a batch, but it must have the right ordinal and stay within the
+  /// batch.
+  @Test func batchIsValidatedAgainstItsLocation() throws {
     var segment = try SegmentFixture(header: SegmentFixture.header(firstIndex: 50))
-    // Of entries 49 to 52 the log takes all but the first.
+    // The batch contains entries 49-52, and the frame skips entry 49.
     try segment.batch([.filler(10), .filler(20), .filler(30), .filler(40)], skip: 1)
     let location = try #require(try segment.scan().batches.first)
     #expect(location.firstIndex == 50 && location.lastIndex == 52)
@@ -67,13 +69,13 @@ import Testing
     var clamped = location
     clamped.lastIndex = 51
     #expect(try segment.entries(at: [clamped]).map(\.index) == [50, 51])
-    var other = location
-    other.ordinal += 1
-    var early = location
-    early.firstIndex -= 1
-    var late = location
-    late.lastIndex += 1
-    for wrong in [other, early, late] {
+    var wrongOrdinal = location
+    wrongOrdinal.ordinal += 1
+    var startsTooEarly = location
+    startsTooEarly.firstIndex -= 1
+    var endsTooLate = location
+    endsTooLate.lastIndex += 1
+    for wrong in [wrongOrdinal, startsTooEarly, endsTooLate] {
       #expect(throws: RecoveryError.self) { try segment.entries(at: [wrong]) }
     }
   }

@@ -1,5 +1,3 @@
-// What is in a directory beside a log's own files, or has the name of one and is none.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -16,14 +14,14 @@ import Testing
   import Glibc
 #endif
 
-/// A directory in which some names are no regular files.
+/// A directory wrapper that simulates non-regular files, such as symbolic links and subdirectories.
 private final class OddDirectory: ForwardingDirectory {
   let directory: any StorageDirectory
   private let odd: [FileInfo]
 
-  init(_ directory: any StorageDirectory, _ odd: [FileInfo]) {
+  init(_ directory: any StorageDirectory, _ files: [FileInfo]) {
     self.directory = directory
-    self.odd = odd
+    self.odd = files
   }
 
   func list() throws(StorageError) -> [FileInfo] {
@@ -40,13 +38,15 @@ private final class OddDirectory: ForwardingDirectory {
   }
 }
 
+/// Tests recovery with unrecognized files, and with non-regular files that use the log's file
+/// names.
 @Suite struct OddNamesTests {
   private static let segment = "0000000014-00000000000000003001.wal"
 
   private func diagnose(
-    _ directory: any StorageDirectory, _ odd: [FileInfo]
+    _ directory: any StorageDirectory, _ nonRegularFiles: [FileInfo]
   ) throws -> (directory: any StorageDirectory, diagnosis: Diagnosis) {
-    let directory = OddDirectory(directory, odd)
+    let directory = OddDirectory(directory, nonRegularFiles)
     return (directory, Diagnosis(try DirectoryEvidence.collect(directory)))
   }
 
@@ -59,17 +59,17 @@ private final class OddDirectory: ForwardingDirectory {
     }
   }
 
-  // MARK: Names that only look like the log's
+  // MARK: Names that resemble log files
 
   @Test(arguments: ["thesis.tmp", "manifest.tmp", "spare-", "spare-wheel", "spare-01", "spare--1"])
-  func whatOnlyLooksLikeTheLogsIsAStranger(_ name: String) throws {
+  func similarlyNamedFileIsUnrecognizedAndPreserved(_ name: String) throws {
     let disk = SimulatedDisk()
     try disk.make(name, Bytes("years of work"))
     let (directory, diagnosis) = try diagnose(disk, [])
     #expect(diagnosis.evidence.unrecognizedFiles.map(\.name) == [name])
     #expect(diagnosis.evidence.unlistedFiles.isEmpty)
     #expect(refusal(directory, diagnosis)?.code == .notALogDirectory)
-    // Beside a log it is let alone.
+    // In an existing log directory, recovery ignores the file.
     let log = try LogFixture()
     try log.disk.make(name, Bytes("years of work"))
     try LogFixture.open(log.disk)
@@ -77,55 +77,56 @@ private final class OddDirectory: ForwardingDirectory {
   }
 
   @Test(arguments: ["MANIFEST.tmp", "spare-1", "spare-18446744073709551615", segment + ".tmp"])
-  func whatTheLogLeavesBehindIsRemoved(_ name: String) throws {
+  func recoveryRemovesLeftoverFiles(_ name: String) throws {
     let log = try LogFixture()
     try log.disk.make(name, .zeros(10))
     try LogFixture.open(log.disk)
     #expect(try log.disk.list().allSatisfy { $0.name != name })
   }
 
-  // MARK: Names of the log that are no files
+  // MARK: Non-regular files with reserved names
 
-  /// With a manifest: a segment that it lacks may be behind the name, so nothing is opened.
+  /// A segment name prevents opening even if it is unlisted, because the path may lead to a segment
+  /// that is missing from the manifest.
   @Test(
     arguments: [segment, "LOCK", "MANIFEST.tmp"],
     [
       FileInfo.Kind.directory, .symbolicLink, .other,
     ])
-  func aNameOfTheLogThatIsNoFileIsAnInputOutputError(name: String, kind: FileInfo.Kind) throws {
+  func nonRegularFileWithRequiredNameIsAnIOError(name: String, kind: FileInfo.Kind) throws {
     let log = try LogFixture()
-    let odd = FileInfo(name: name, size: 0, kind: kind)
-    let (directory, diagnosis) = try diagnose(log.disk, [odd])
+    let file = FileInfo(name: name, size: 0, kind: kind)
+    let (directory, diagnosis) = try diagnose(log.disk, [file])
     #expect(diagnosis.findings.map(\.verdict) == [.inputOutput])
     #expect(diagnosis.findings.first?.file == name)
     let error = try #require(diagnosis.findings.first?.failure?.error)
-    #expect(error.errno == StorageError(opening: odd, in: log.disk.path).errno)
+    #expect(error.errno == StorageError(opening: file, in: log.disk.path).errno)
     #expect(error.isInvalidLockFile == (name == "LOCK"))
-    let refused = refusal(directory, diagnosis)?.storageError
-    #expect(refused?.isNotRegularFile == true || refused?.isInvalidLockFile == true)
+    let openError = refusal(directory, diagnosis)?.storageError
+    #expect(openError?.isNotRegularFile == true || openError?.isInvalidLockFile == true)
   }
 
-  /// What the log can do without is somebody else's, and in nobody's way.
   @Test(
     arguments: ["reserve", "spare-1", segment + ".tmp"],
     [
       FileInfo.Kind.directory, .symbolicLink, .other,
     ])
-  func aNameThatTheLogCanDoWithoutIsLeftAlone(name: String, kind: FileInfo.Kind) throws {
+  func nonRegularFileWithOptionalNameIsIgnored(name: String, kind: FileInfo.Kind) throws {
     let log = try LogFixture()
-    let odd = FileInfo(name: name, size: 0, kind: kind)
-    let (directory, diagnosis) = try diagnose(log.disk, [odd])
-    #expect(diagnosis.blockingFindings.isEmpty && diagnosis.evidence.unrecognizedFiles == [odd])
+    let file = FileInfo(name: name, size: 0, kind: kind)
+    let (directory, diagnosis) = try diagnose(log.disk, [file])
+    #expect(diagnosis.blockingFindings.isEmpty && diagnosis.evidence.unrecognizedFiles == [file])
     var generator = SeededGenerator(seed: 3)
     let plan = try RecoveryPlan.make(
       for: diagnosis, in: directory, options: RecoveryOptions(), using: &generator)
     #expect(!plan.steps.contains(.remove(name)) && plan.opened.reserveBytes == nil)
   }
 
-  /// A dropped file whose name something else has stays dropped: the name is known at every opening.
-  @Test func whatHasTheNameOfADroppedFileIsLeftAlone() throws {
-    let place = TemporaryDirectory()
-    let disk = try POSIXDirectory(path: place.path)
+  /// The manifest must keep the name in its dropped list, so that every later recovery recognizes
+  /// it.
+  @Test func directoryNamedLikeDroppedSegmentIsPreserved() throws {
+    let temporary = TemporaryDirectory()
+    let disk = try POSIXDirectory(path: temporary.path)
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
     let opened = try LogOpener.open(disk, options: options, seed: 1, reporter: .silent).opened
@@ -143,17 +144,16 @@ private final class OddDirectory: ForwardingDirectory {
     }
   }
 
-  /// In place of one copy it is set aside, and the copy made anew; nothing of it is lost.
   @Test(
     arguments: ManifestHeader.names + VoteFile.names, [S_IFDIR, S_IFLNK, S_IFIFO])
-  func aCopyThatIsNoFileIsMadeAnew(name: String, kind: mode_t) throws {
-    let place = TemporaryDirectory()
-    let disk = try POSIXDirectory(path: place.path)
+  func nonRegularManifestOrVoteCopyIsQuarantinedAndRecreated(name: String, kind: mode_t) throws {
+    let temporary = TemporaryDirectory()
+    let disk = try POSIXDirectory(path: temporary.path)
     let options = EngineOptions()
     _ = try LogOpener.open(disk, options: options, seed: 1, reporter: .silent)
     for isRepair in [false, true] {
       try disk.remove(name)
-      let path = "\(place.path)/\(name)"
+      let path = "\(temporary.path)/\(name)"
       switch kind {
       case S_IFDIR: #expect(unsafe mkdir(path, 0o700) == 0)
       case S_IFLNK: #expect(unsafe symlink("elsewhere", path) == 0)
@@ -172,18 +172,18 @@ private final class OddDirectory: ForwardingDirectory {
       }
       #expect(Diagnosis(try DirectoryEvidence.collect(disk)).findings.isEmpty)
     }
-    let aside = try POSIXDirectory(path: "\(place.path)/quarantine").list()
-    let copies = aside.filter { [name, "\(name).2"].contains($0.name) }
+    let quarantined = try POSIXDirectory(path: "\(temporary.path)/quarantine").list()
+    let copies = quarantined.filter { [name, "\(name).2"].contains($0.name) }
     #expect(copies.count == 2 && copies.allSatisfy { !$0.isRegular })
   }
 
-  /// Without one it may hold what a rebuilt log would lack.
-  @Test func noLogIsRebuiltBesideASegmentThatIsNoFile() throws {
+  /// The link may point to entries that would be missing from the rebuilt log.
+  @Test func nonRegularSegmentPreventsManifestRebuild() throws {
     var log = try LogFixture()
     try log.segment.entry()
     for name in ManifestHeader.names { try log.disk.remove(name) }
-    let odd = FileInfo(name: Self.segment, size: 0, kind: .symbolicLink)
-    let (directory, diagnosis) = try diagnose(log.disk, [odd])
+    let file = FileInfo(name: Self.segment, size: 0, kind: .symbolicLink)
+    let (directory, diagnosis) = try diagnose(log.disk, [file])
     #expect(Set(diagnosis.findings.map(\.verdict)) == [.manifestLost, .inputOutput])
     var generator = SeededGenerator(seed: 1)
     let error = #expect(throws: RecoveryError.self) {
@@ -193,20 +193,20 @@ private final class OddDirectory: ForwardingDirectory {
     #expect(error?.message.contains(Self.segment) == true)
   }
 
-  // MARK: Other people's directories
+  // MARK: Directories without a log
 
   @Test(arguments: [FileInfo.Kind.directory, .symbolicLink, .other])
-  func aPlaceWithSomethingInItIsNotTakenOver(_ kind: FileInfo.Kind) throws {
-    let odd = FileInfo(name: "photos", size: 0, kind: kind)
-    let (directory, diagnosis) = try diagnose(SimulatedDisk(), [odd])
+  func logIsNotCreatedInNonEmptyDirectory(_ kind: FileInfo.Kind) throws {
+    let file = FileInfo(name: "photos", size: 0, kind: kind)
+    let (directory, diagnosis) = try diagnose(SimulatedDisk(), [file])
     #expect(refusal(directory, diagnosis)?.code == .notALogDirectory)
   }
 
-  /// The root of a new file system, and the log's own directory.
-  @Test func ownDirectoriesAreNoStrangers() throws {
+  /// The root of a new file system contains `lost+found`, and the log itself creates `quarantine`.
+  @Test func lostAndFoundAndQuarantineDoNotPreventCreation() throws {
     let names = ["lost+found", "quarantine"]
-    let odd = names.map { FileInfo(name: $0, size: 0, kind: .directory) }
-    let (directory, diagnosis) = try diagnose(SimulatedDisk(), odd)
+    let directories = names.map { FileInfo(name: $0, size: 0, kind: .directory) }
+    let (directory, diagnosis) = try diagnose(SimulatedDisk(), directories)
     #expect(diagnosis.evidence.unrecognizedFiles.isEmpty && diagnosis.isUninitialized)
     var generator = SeededGenerator(seed: 3)
     #expect(throws: Never.self) {

@@ -1,5 +1,3 @@
-// How much is read: what recovery costs must not grow with the damage, nor opening with the log.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -7,17 +5,19 @@ import LogRecovery
 import SimulatedIO
 import Testing
 
+/// Tests that the bytes read by recovery do not grow with the number of breaks or the size of
+/// sealed segments.
 @Suite struct ReadCountTests {
   enum Damage: CaseIterable {
     case zeroedFrame, flippedFrame, flippedBody
   }
 
-  /// Every second frame is damaged, and none vouches for any: each break has to know that, and where
-  /// the next frame begins.
+  /// Every second frame is damaged, and no frame proves another durable. Searching the rest of the
+  /// file for proof at each break would take quadratic time.
   @Test(arguments: Damage.allCases)
-  func aScanReadsAFileAFewTimesHoweverManyBreaksThereAre(_ damage: Damage) throws {
+  func scanReadsAreBoundedRegardlessOfBreakCount(_ damage: Damage) throws {
     var segment = try SegmentFixture(capacity: 2 << 20)
-    // The last frame is whole, or damage of the one before could not be told from the end.
+    // An odd count keeps the last frame intact. A zeroed last frame would look like free space.
     let count = 301
     for _ in 0..<count { try segment.entry() }
     for frame in segment.frames where frame.frame.ordinal % 2 == 0 {
@@ -40,10 +40,10 @@ import Testing
     #expect(
       breaks.allSatisfy { $0.firstIndex == LogIndex($0.ordinal) && $0.lastIndex == $0.firstIndex })
     let read = try #require(counting.bytesRead[segment.name])
-    #expect(read <= 4 * segment.capacity, "\(read) bytes of a file of \(segment.capacity)")
+    #expect(read <= 4 * segment.capacity, "read \(read) bytes from a \(segment.capacity)-byte file")
   }
 
-  /// A log with a sealed segment of `count` batches.
+  /// Creates a log with a sealed segment of `count` batches.
   private func log(_ count: Int) throws -> (log: LogFixture, sealed: SegmentFixture) {
     var log = try LogFixture()
     for _ in 0..<count { try log.segment.entry() }
@@ -55,7 +55,7 @@ import Testing
   }
 
   @Test(arguments: [1, 400])
-  func openingReadsTwoPagesOfASealedSegment(_ count: Int) throws {
+  func recoveryReadsTwoPagesPerSealedSegment(_ count: Int) throws {
     let (log, sealed) = try log(count)
     let counting = CountingDirectory(log.disk)
     let evidence = try DirectoryEvidence.collect(counting)
@@ -64,14 +64,14 @@ import Testing
     #expect(footer.lastIndex == LogIndex(count) && footer.batches.isEmpty)
     let read = try #require(counting.bytesRead[sealed.name])
     #expect(read <= Layout.segmentHeader + Layout.page + 16, "\(read) bytes")
-    // Who wants to know where the batches lie says so.
-    let more = try DirectoryEvidence.collect(log.disk, depth: .batchIndexes)
-    #expect(more.segments.first?.footer?.batches.count == count)
+    // The batch index is loaded only on request.
+    let withIndexes = try DirectoryEvidence.collect(log.disk, depth: .batchIndexes)
+    #expect(withIndexes.segments.first?.footer?.batches.count == count)
     #expect(try log.indices == Array(1...LogIndex(count) + 1))
   }
 
-  /// Terms that change at every entry take more than a page of the footer, and opening needs them.
-  @Test func openingReadsAllTerms() throws {
+  /// Each entry has a new term, so the term runs occupy more than one page of the footer.
+  @Test func recoveryReadsAllTermRunsOfLargeFooter() throws {
     var log = try LogFixture()
     for i in 0..<300 { try log.segment.batch([.filler(10, i)], term: Term(i + 1)) }
     try log.segment.marker()
@@ -81,10 +81,10 @@ import Testing
     #expect(try log.diagnose().findings.isEmpty)
   }
 
-  /// What opening does not read of a footer is found when every byte is read, and costs no entry.
-  @Test func aDamagedBatchIndexIsFoundWhenEverythingIsRead() throws {
+  /// Recovery does not read the footer's batch index. The entries remain readable without it.
+  @Test func corruptBatchIndexIsDetectedOnlyByDeeperScans() throws {
     let (log, sealed) = try log(5)
-    // Behind the fixed part and one run of terms.
+    // The batch index follows the fixed fields (168 bytes) and one term run (16 bytes).
     try sealed.flip(at: sealed.end + 168 + 16 + 5)
     #expect(try log.diagnose().findings.isEmpty)
     #expect(try log.diagnose(.batchIndexes).findings.map(\.verdict) == [.badFooter])

@@ -1,6 +1,3 @@
-// ReadFailureTests: what a device or a file system does not deliver is told as that: which file, which
-// bytes, and why. It is never taken for rot, for a lost file, or for a reason to rebuild.
-
 import LogFormat
 import LogIO
 import LogRecovery
@@ -9,13 +6,17 @@ import SystemPackage
 import TestSupport
 import Testing
 
+/// Tests that read errors are reported with their file, byte range and cause.
+///
+/// A read error must never be treated as corruption, as a lost file or as a reason to rebuild the
+/// log.
 @Suite struct ReadFailureTests {
   private static let ioError = Errno.ioError.rawValue
   private static let denied = Errno.permissionDenied.rawValue
   private static let isDirectory = Errno.isDirectory.rawValue
   private static let isLink = Errno.tooManySymbolicLinkLevels.rawValue
 
-  /// Entries 1 and 2 in a sealed segment, entry 3 in the active one.
+  /// Creates a log with entries 1-2 in a sealed segment and entry 3 in the active segment.
   private func twoSegments() throws -> (log: LogFixture, sealed: SegmentFixture) {
     var log = try LogFixture()
     try log.segment.batch([.filler(3000, 1)], term: 1)
@@ -36,7 +37,7 @@ import Testing
     return try log.diagnose(.full)
   }
 
-  /// Opening refuses as an I/O error and writes nothing.
+  /// Expects recovery to fail with an I/O error without modifying any file.
   private func expectRefusal(
     _ log: LogFixture, _ faults: [SimulatedFault],
     sourceLocation: SourceLocation = #_sourceLocation
@@ -45,7 +46,7 @@ import Testing
     log.disk.faults = faults
     do {
       try LogFixture.open(log.disk)
-      Issue.record("the log was opened", sourceLocation: sourceLocation)
+      Issue.record("expected the log to refuse to open", sourceLocation: sourceLocation)
     } catch let error as RecoveryError {
       #expect(error.code == .storage, sourceLocation: sourceLocation)
       #expect(error.storageError != nil, sourceLocation: sourceLocation)
@@ -55,7 +56,7 @@ import Testing
     #expect(try log.disk.contents() == before, sourceLocation: sourceLocation)
   }
 
-  /// No repair is planned, whatever loss is accepted.
+  /// Expects repair planning to throw while `faults` are active.
   private func expectNoRepair(_ log: LogFixture, _ faults: [SimulatedFault]) throws {
     let diagnosis = try diagnose(log, faults)
     log.disk.faults = faults
@@ -70,28 +71,28 @@ import Testing
   // MARK: Manifests and votes
 
   @Test(arguments: [0, 1])
-  func oneManifestThatDoesNotComeIsHealedAndTold(copy: Int) throws {
+  func oneUnreadableManifestIsReportedAndRewritten(copy: Int) throws {
     for sector in 0..<4 {
       let log = try twoSegments().log
       let name = ManifestHeader.names[copy]
       let faults = [SimulatedFault.unreadable(file: name, sector: sector)]
       let diagnosis = try diagnose(log, faults)
-      let found = try #require(diagnosis.findings.first)
+      let finding = try #require(diagnosis.findings.first)
       #expect(diagnosis.findings.count == 1)
-      #expect(found.verdict == .badManifestCopy && found.severity == .inputOutput)
-      #expect(found.file == name && found.offset == sector * Layout.sector)
-      #expect(found.unreadable == [sector * Layout.sector..<(sector + 1) * Layout.sector])
-      #expect("\(found)".contains("bytes \(sector * 512)-\(sector * 512 + 511)"))
+      #expect(finding.verdict == .badManifestCopy && finding.severity == .inputOutput)
+      #expect(finding.file == name && finding.offset == sector * Layout.sector)
+      #expect(finding.unreadable == [sector * Layout.sector..<(sector + 1) * Layout.sector])
+      #expect("\(finding)".contains("bytes \(sector * 512)-\(sector * 512 + 511)"))
       #expect(diagnosis.severity == .inputOutput && diagnosis.blockingFindings.isEmpty)
       log.disk.faults = faults
       try LogFixture.open(log.disk)
-      // The copy was made anew.
+      // Replacing the file clears its simulated fault.
       #expect(log.disk.faults.isEmpty)
       #expect(try log.indices == [1, 2, 3])
     }
   }
 
-  @Test func twoManifestsThatDoNotComeAreNotLost() throws {
+  @Test func twoUnreadableManifestsAreNotReportedAsLost() throws {
     let log = try twoSegments().log
     let faults = ManifestHeader.names.map { bad($0, at: 0) }
     let diagnosis = try diagnose(log, faults)
@@ -103,8 +104,8 @@ import Testing
     try expectNoRepair(log, faults)
   }
 
-  /// Both copies hide what comes behind an edit: the log as it was then is not the log.
-  @Test func editsThatDoNotComeAreNotPassedOver() throws {
+  /// Using only the readable edits would roll the log back to an earlier state.
+  @Test func unreadableLastEditPreventsOpen() throws {
     let log = try twoSegments().log
     let last = (log.position.end - 1) / Layout.sector
     let faults = ManifestHeader.names.map { SimulatedFault.unreadable(file: $0, sector: last) }
@@ -116,18 +117,17 @@ import Testing
     try expectNoRepair(log, faults)
   }
 
-  /// The other one is gone: what does not come is all there is.
-  @Test func theOnlyManifestThatDoesNotComeIsNotLost() throws {
+  @Test func unreadableSoleManifestIsNotReportedAsLost() throws {
     let log = try twoSegments().log
     try log.disk.remove(ManifestHeader.names[0])
     let faults = [bad(ManifestHeader.names[1], at: 0)]
-    let found = try #require(try diagnose(log, faults).findings.first)
-    #expect(found.verdict == .inputOutput && found.file == ManifestHeader.names[1])
+    let finding = try #require(try diagnose(log, faults).findings.first)
+    #expect(finding.verdict == .inputOutput && finding.file == ManifestHeader.names[1])
     try expectRefusal(log, faults)
     try expectNoRepair(log, faults)
   }
 
-  @Test func votesThatDoNotComeAreNotForgotten() throws {
+  @Test func unreadableVotesAreNotReportedAsLost() throws {
     let log = try twoSegments().log
     let one = try diagnose(log, [bad(VoteFile.names[0], at: 0)])
     #expect(one.findings.map(\.verdict) == [.badVoteCopy])
@@ -142,7 +142,7 @@ import Testing
 
   // MARK: Segments
 
-  @Test func headersAndFootersAreRestoredAndTold() throws {
+  @Test func unreadableHeaderAndFooterAreReportedAsIOErrors() throws {
     let (log, sealed) = try twoSegments()
     let header = try diagnose(log, [bad(sealed.name, at: 1024)])
     #expect(header.findings.map(\.verdict) == [.badHeader])
@@ -154,49 +154,49 @@ import Testing
     #expect(footer.findings[0].evidence == .footer(.unreadable))
     #expect(footer.findings[0].unreadable.first?.lowerBound == sealed.end)
     #expect(footer.severity == .inputOutput)
-    // Rot of the same bytes is no I/O error.
+    // Corruption of the same bytes has a lower severity than a read error.
     try sealed.flip(at: 1024)
     #expect(try log.diagnose(.full).severity == .recoverable)
   }
 
-  @Test func aSealedBodyThatDoesNotComeIsAnInputOutputError() throws {
+  @Test func unreadableBatchInSealedSegmentIsAnIOError() throws {
     let (log, sealed) = try twoSegments()
     let first = sealed.frames[0]
     let faults = [bad(sealed.name, at: first.offset + Layout.sector)]
     let diagnosis = try diagnose(log, faults)
-    let found = try #require(diagnosis.findings.first)
-    #expect(found.verdict == .corruptBatch && found.severity == .inputOutput)
-    #expect(found.firstIndex == 1 && found.lastIndex == 1)
+    let finding = try #require(diagnosis.findings.first)
+    #expect(finding.verdict == .corruptBatch && finding.severity == .inputOutput)
+    #expect(finding.firstIndex == 1 && finding.lastIndex == 1)
     let start = first.offset + Layout.sector
-    #expect(found.unreadable == [start..<start + Layout.sector])
-    // Opening does not read it; a reader is told which bytes did not come.
+    #expect(finding.unreadable == [start..<start + Layout.sector])
+    // A recovery scan does not read the batch, so replay must report the unreadable bytes.
     log.disk.faults = faults
     defer { log.disk.faults = [] }
     let view = try #require(LogView(try log.diagnose(), in: log.disk))
     do {
       try view.replay { _ in true }
-      Issue.record("the log was read")
+      Issue.record("expected replay to fail with a read error")
     } catch let error as RecoveryError {
       #expect(error.code == .storage && error.storageError != nil)
       #expect(error.message.contains("bytes \(start)-\(start + 511)"))
     }
   }
 
-  /// A batch that may have been acknowledged, and that does not come, is not cut.
-  @Test func aTailThatDoesNotComeIsNotCut() throws {
+  /// The unreadable batch may have been acknowledged.
+  @Test func unreadableTailIsNotDiscarded() throws {
     var log = try LogFixture()
     try log.segment.batch([.filler(10)], term: 1)
     let last = try log.segment.entry(2000)
     for offset in [last.offset, last.offset + Layout.sector] {
       let faults = [bad(log.segment.name, at: offset)]
-      let found = try #require(try diagnose(log, faults).findings.first)
-      #expect(found.verdict == .inputOutput && found.firstIndex == 2)
+      let finding = try #require(try diagnose(log, faults).findings.first)
+      #expect(finding.verdict == .inputOutput && finding.firstIndex == 2)
       try expectRefusal(log, faults)
     }
     #expect(try log.indices == [1, 2])
   }
 
-  @Test func paddingThatDoesNotComeIsToldAndOpens() throws {
+  @Test func unreadablePaddingIsReportedButDoesNotPreventOpen() throws {
     let (log, sealed) = try twoSegments()
     let frame = sealed.frames[0]
     #expect(frame.bodyEnd <= frame.end - Layout.sector)
@@ -210,9 +210,9 @@ import Testing
     #expect(try log.indices == [1, 2, 3])
   }
 
-  /// The digest of a file is the one of what lies in it: where that is not known, the log goes on in
-  /// another, and every later opening finds it whole.
-  @Test func theLogDoesNotGoOnInAFileOfWhichSomethingDoesNotCome() throws {
+  /// The digest of a partly unreadable file is unknown, so recovery must continue in a new segment
+  /// whose digest later scans can verify.
+  @Test func recoveryReplacesActiveSegmentWithUnreadableSector() throws {
     for isPadding in [true, false] {
       var log = try LogFixture()
       let entry = try log.segment.entry(100)
@@ -232,29 +232,29 @@ import Testing
     }
   }
 
-  /// Behind a torn frame something does not come: a frame there might say that it was synced.
-  @Test func nothingIsCutBeforeWhatDoesNotCome() throws {
+  /// The unreadable sector may contain a frame that proves the tail durable.
+  @Test func damagedTailBeforeUnreadableSectorIsNotDiscarded() throws {
     var log = try LogFixture()
     try log.segment.entry()
     let last = try log.segment.entry(2000, durable: 1)
-    let hidden = [bad(log.segment.name, at: last.end + Layout.page)]
+    let faults = [bad(log.segment.name, at: last.end + Layout.page)]
     for offset in [last.bodyEnd - 40, last.offset + 17] {
       try log.segment.flip(at: offset)
       #expect(try log.diagnose().findings.map(\.verdict) == [.ambiguousTail])
-      #expect(try diagnose(log, hidden).blockingFindings.map(\.verdict) == [.inputOutput])
-      try expectRefusal(log, hidden)
+      #expect(try diagnose(log, faults).blockingFindings.map(\.verdict) == [.inputOutput])
+      try expectRefusal(log, faults)
       try log.segment.flip(at: offset)
     }
     try log.segment.zero(last.offset..<last.offset + Layout.sector)
     #expect(try log.diagnose().findings.map(\.verdict) == [.tornFrame])
-    #expect(try diagnose(log, hidden).blockingFindings.map(\.verdict) == [.inputOutput])
-    try expectRefusal(log, hidden)
+    #expect(try diagnose(log, faults).blockingFindings.map(\.verdict) == [.inputOutput])
+    try expectRefusal(log, faults)
   }
 
-  /// What was sound when it was scanned is read once more to be copied, and checked once more: a device
-  /// that changes its mind is told, and nothing that it made up becomes part of the log.
-  @Test func aCopyIsCheckedLikeAnythingElseThatIsRead() throws {
-    enum Change: CaseIterable { case rot, hiddenPayload, hiddenTable, otherBatch }
+  /// Recovery reads each batch a second time to copy it. If a failing device returns different
+  /// bytes than it did during the scan, those bytes must not enter the log.
+  @Test func copyForwardRevalidatesBatches() throws {
+    enum Change: CaseIterable { case bitFlip, unreadablePayload, unreadableTable, otherBatch }
     for change in Change.allCases {
       var log = try LogFixture()
       let first = try log.segment.entry(5000)
@@ -262,9 +262,9 @@ import Testing
       let diagnosis = try log.diagnose()
       #expect(diagnosis.blockingFindings.isEmpty)
       switch change {
-      case .rot: try log.segment.flip(at: second.offset + 3000)
-      case .hiddenPayload: log.disk.faults = [bad(log.segment.name, at: second.offset + 3000)]
-      case .hiddenTable: log.disk.faults = [bad(log.segment.name, at: second.bodyEnd - 1)]
+      case .bitFlip: try log.segment.flip(at: second.offset + 3000)
+      case .unreadablePayload: log.disk.faults = [bad(log.segment.name, at: second.offset + 3000)]
+      case .unreadableTable: log.disk.faults = [bad(log.segment.name, at: second.bodyEnd - 1)]
       case .otherBatch: try log.disk.write(first.bytes, to: log.segment.name, at: second.offset)
       }
       var generator = SeededGenerator(seed: 2)
@@ -276,10 +276,9 @@ import Testing
     }
   }
 
-  /// Its frame rotted, and of what follows something does not come: that may be its body, and nothing
-  /// that may be read tomorrow is cut today.
+  /// The unreadable sector may belong to the corrupt frame's body, and a later read may succeed.
   @Test(arguments: [1, 3, 9])
-  func anUnreadableBatchOfWhichAPartDoesNotComeIsNotCut(sector: Int) throws {
+  func corruptFrameWithUnreadableBodyIsNotDiscarded(sector: Int) throws {
     var log = try LogFixture()
     try log.segment.entry()
     let last = try log.segment.entry(8000, durable: 1)
@@ -290,36 +289,36 @@ import Testing
     try expectRefusal(log, faults)
   }
 
-  // MARK: Files that do not open
+  // MARK: Files that cannot be opened
 
   @Test(arguments: [
     (denied, UnopenableFile.denied), (isDirectory, .notAFile), (isLink, .symbolicLink),
     (ioError, .failed),
   ])
-  func aSegmentThatDoesNotOpenIsOneFindingAndNoLoss(
+  func unopenableSegmentIsReportedOnceAsIOError(
     errno: Int32, reason: UnopenableFile
   ) throws {
     let (log, sealed) = try twoSegments()
     let faults = [SimulatedFault.unopenable(file: sealed.name, errno: errno)]
     let diagnosis = try diagnose(log, faults)
-    let found = try #require(diagnosis.findings.first)
+    let finding = try #require(diagnosis.findings.first)
     #expect(diagnosis.findings.count == 1)
-    #expect(found.verdict == .inputOutput && found.evidence == .unopenable(reason))
-    #expect(found.file == sealed.name && found.firstIndex == 1 && found.lastIndex == 2)
-    #expect(found.failure?.error.errorNumber == Int(errno) && found.unreadable.isEmpty)
-    // The others are looked at all the same.
+    #expect(finding.verdict == .inputOutput && finding.evidence == .unopenable(reason))
+    #expect(finding.file == sealed.name && finding.firstIndex == 1 && finding.lastIndex == 2)
+    #expect(finding.failure?.error.errorNumber == Int(errno) && finding.unreadable.isEmpty)
+    // The remaining segments are still scanned.
     #expect(diagnosis.evidence.segments[1].scan?.end.index == 3)
     try expectRefusal(log, faults)
     try expectNoRepair(log, faults)
   }
 
-  /// A link is told with what to do; the file that is written last hides how far the log goes.
-  @Test func theActiveSegmentThatDoesNotOpenIsNotTakenForAnEmptyOne() throws {
+  /// The end of the log is unknown without the active segment, so replay must report an error.
+  @Test func unopenableActiveSegmentIsNotTreatedAsEmpty() throws {
     let log = try twoSegments().log
     let faults = [SimulatedFault.unopenable(file: log.segment.name, errno: Self.isLink)]
     let diagnosis = try diagnose(log, faults)
-    let found = try #require(diagnosis.findings.first)
-    #expect("\(found)".contains("replace the link by the file"))
+    let finding = try #require(diagnosis.findings.first)
+    #expect("\(finding)".contains("replace the link with the file"))
     log.disk.faults = faults
     defer { log.disk.faults = [] }
     let view = try #require(LogView(diagnosis, in: log.disk))
@@ -332,7 +331,7 @@ import Testing
     #expect(indices == [1, 2] && codes == [.storage])
   }
 
-  @Test func copiesThatDoNotOpenAreLikeCopiesThatDoNotCome() throws {
+  @Test func unopenableCopiesAreTreatedAsUnreadable() throws {
     let log = try twoSegments().log
     for names in [ManifestHeader.names, VoteFile.names] {
       let faults = names.map { SimulatedFault.unopenable(file: $0, errno: Self.denied) }
@@ -343,8 +342,8 @@ import Testing
     }
   }
 
-  /// A file that the manifest does not know, and that may be what it lacks.
-  @Test func anUnknownSegmentThatDoesNotComeIsNotMovedAside() throws {
+  /// The segment may continue the log.
+  @Test func unreadableUnlistedSegmentIsNotQuarantined() throws {
     var log = try twoSegments().log
     var next = try log.nextSegment()
     let frame = try next.entry()
@@ -352,8 +351,8 @@ import Testing
       SimulatedFault.unopenable(file: next.name, errno: Self.denied), bad(next.name, at: 0),
       bad(next.name, at: frame.offset),
     ] {
-      let found = try #require(try diagnose(log, [fault]).blockingFindings.first)
-      #expect(found.verdict == .inputOutput && found.file == next.name)
+      let finding = try #require(try diagnose(log, [fault]).blockingFindings.first)
+      #expect(finding.verdict == .inputOutput && finding.file == next.name)
       try expectRefusal(log, [fault])
     }
   }

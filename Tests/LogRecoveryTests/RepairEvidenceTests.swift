@@ -1,6 +1,3 @@
-// RepairEvidenceTests: what a repair may take for the whole log, for durable, or for a file of the log,
-// and what opening does with a directory that was a log once.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,6 +7,8 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests how repair and recovery infer whether a log existed, whether it is complete, and which
+/// frames were durable.
 @Suite struct RepairEvidenceTests {
   private func repair(
     _ disk: SimulatedDisk, _ keep: RepairPlan.Keep = .before, accepting: [Loss] = []
@@ -27,15 +26,15 @@ import Testing
     for name in ManifestHeader.names { try disk.remove(name) }
   }
 
-  // MARK: A log that lost its manifests is no log that was never started
+  // MARK: Lost manifests and uninitialized directories
 
-  /// Compacted to its end and closed: no frame is left, and no vote was given.
-  @Test func aCompactedLogWithoutAFrameIsNotUnborn() throws {
+  /// The log has no frames and has never voted, so only its empty segment shows that it existed.
+  @Test func fullyCompactedLogWithoutManifestIsNotUninitialized() throws {
     let disk = SimulatedDisk()
-    let generation = VoteFile(
+    let initialVote = VoteFile(
       generation: 0, state: HardState(), incarnation: UID(high: 1, low: 1),
       group: SegmentFixture.group)
-    for name in VoteFile.names { try disk.make(name, generation.encoded()) }
+    for name in VoteFile.names { try disk.make(name, initialVote.encoded()) }
     let header = SegmentFixture.header(firstIndex: 2001, previousTerm: 3, sequence: 4)
     _ = try SegmentFixture(on: disk, header: header)
     #expect(try LogFixture.diagnose(disk).blockingFindings.map(\.verdict) == [.manifestLost])
@@ -45,9 +44,9 @@ import Testing
     #expect(opened.manifest.firstIndex == 2001 && opened.manifest.previousTerm == 3)
   }
 
-  /// A segment that is not the first, though nothing but its name is left; and the reserve, which is
-  /// made by a log that is open.
-  @Test func whatOnlyALogMakesIsATraceOfOne() throws {
+  /// Only an initialized log creates these files, so their names suffice even if they contain only
+  /// zeros.
+  @Test func laterSegmentNameOrReserveFileProvesLogExisted() throws {
     let names = [
       SegmentName(sequence: 2, firstIndex: 1), SegmentName(sequence: 1, firstIndex: 9),
     ].map(\.description)
@@ -59,8 +58,8 @@ import Testing
     }
   }
 
-  /// Wherever the first start is cut short before its first rename, it starts over.
-  @Test func aStartThatDidNotGetFinishedIsNoLog() throws {
+  /// An initialization that is interrupted before that rename can safely start again.
+  @Test func directoryIsUninitializedUntilFirstRename() throws {
     let disk = SimulatedDisk()
     var generator = SeededGenerator(seed: 5)
     let plan = try RecoveryPlan.make(
@@ -77,9 +76,9 @@ import Testing
     #expect(steps > 8)
   }
 
-  // MARK: A segment that is not whole
+  // MARK: Incomplete segments
 
-  /// Nine entries, and no manifest.
+  /// Creates a log with nine entries and deletes its manifests.
   private func nine() throws -> LogFixture {
     var log = try LogFixture()
     for i in 0..<9 { try log.segment.entry(durable: UInt32(i)) }
@@ -87,22 +86,22 @@ import Testing
     return log
   }
 
-  @Test func aSegmentThatWasCutOffIsNotWhole() throws {
+  @Test func truncatedSegmentFileIsAnOpenEndedLoss() throws {
     #expect(try repair(try nine().disk).losses.isEmpty)
     let sizes = [0, 1, 100]
-    for more in sizes {
+    for extraBytes in sizes {
       let log = try nine()
-      try log.segment.cut(to: log.segment.frames[4].end + more)
+      try log.segment.cut(to: log.segment.frames[4].end + extraBytes)
       let loss = Loss(first: 6)
-      #expect(try repair(log.disk).losses == [loss], "\(more)")
+      #expect(try repair(log.disk).losses == [loss], "\(extraBytes)")
       #expect(try repair(log.disk, accepting: [Loss(6...9)]).steps.isEmpty)
       #expect(try repair(log.disk, accepting: [loss]).isAccepted)
       #expect(try log.indices == [1, 2, 3, 4, 5])
     }
   }
 
-  /// The frame says how far its batch went, and nobody how far the log did.
-  @Test func aSegmentThatEndsWithinABatchIsNotWhole() throws {
+  /// The incomplete batch has a known range, but any number of batches may have followed it.
+  @Test func fileTruncatedWithinBatchIsAnOpenEndedLoss() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
     let last = try log.segment.entry(20_000, durable: 3)
@@ -112,8 +111,8 @@ import Testing
     #expect(try repair(log.disk).losses == [Loss(first: 4)])
   }
 
-  /// A segment that was full to the last page that a writer uses.
-  @Test func aFullSegmentIsWhole() throws {
+  /// The engine fills the segment, which leaves the least free space that a valid file can have.
+  @Test func fullSegmentIsNotMistakenForTruncatedFile() throws {
     let disk = SimulatedDisk()
     let log = try WrittenLog(disk)
     var count = 0
@@ -123,7 +122,7 @@ import Testing
     }
     let state = try #require(try LogFixture.diagnose(disk).evidence.manifest?.state)
     try disk.remove(state.segments[1].fileName)
-    // As it was before the roll.
+    // Remove the footer and restore the size that the file had before the roll.
     let full = state.segments[0]
     let end = try #require(full.end)
     try disk.open(full.fileName, .update).truncate(to: end.offset)
@@ -133,9 +132,10 @@ import Testing
     #expect(try repair(disk).losses.isEmpty)
   }
 
-  /// A segment's name, and nothing in the file: a writer gives no file that name before its header.
+  /// A writer gives a file its segment name only after writing the header, so this file has lost
+  /// data.
   @Test(arguments: [0, 100, 8192])
-  func aSegmentOfZerosIsALoss(_ size: Int) throws {
+  func zeroedSegmentIsAnOpenEndedLoss(_ size: Int) throws {
     let log = try nine()
     let name = SegmentName(sequence: 2, firstIndex: 10).description
     try log.disk.make(name, .zeros(size))
@@ -145,21 +145,21 @@ import Testing
     #expect(try log.indices == Array(1...9))
   }
 
-  /// Three entries and a damaged batch of two, and no manifest.
+  /// Creates a log with entries 1-3, a corrupt batch of entries 4-5, and no manifests.
   private func damagedAtItsEnd() throws -> LogFixture {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
-    let gone = try log.segment.batch([.filler(50), .filler(50)], durable: 3)
+    let corrupt = try log.segment.batch([.filler(50), .filler(50)], durable: 3)
     try loseManifests(log.disk)
-    try log.segment.flip(at: gone.bodyEnd - 1)
+    try log.segment.flip(at: corrupt.bodyEnd - 1)
     return log
   }
 
-  /// A repair that was cut short leaves no file that the next one takes for a lost segment.
-  @Test func whatACutShortRepairLeavesIsNoLoss() throws {
+  /// The second repair must not mistake a file left by the first repair for a lost segment.
+  @Test func interruptedRepairCausesNoAdditionalLoss() throws {
     #expect(try repair(try damagedAtItsEnd().disk).losses == [Loss(4...5)])
     let count = try repair(try damagedAtItsEnd().disk, accepting: [Loss(4...5)]).steps.count
-    for stop in 0..<count {
+    for completed in 0..<count {
       let log = try damagedAtItsEnd()
       let disk = log.disk
       var generator = SeededGenerator(seed: 17)
@@ -167,17 +167,18 @@ import Testing
         for: try LogFixture.diagnose(disk, depth: .full), in: disk,
         accepting: [Loss(4...5)], keep: .before, using: &generator)
       var executor = DiskExecutor(directory: disk)
-      try executor.run(Array(plan.steps.prefix(stop)))
-      #expect(try repair(disk, accepting: [Loss(4...5)]).isAccepted, "\(stop) of \(count) steps")
+      try executor.run(Array(plan.steps.prefix(completed)))
+      #expect(try repair(disk, accepting: [Loss(4...5)]).isAccepted, "\(completed) of \(count) steps")
       try LogFixture.open(disk)
-      #expect(try log.indices == [1, 2, 3], "\(stop) of \(count) steps")
+      #expect(try log.indices == [1, 2, 3], "\(completed) of \(count) steps")
     }
   }
 
-  // MARK: What only the page cache may have
+  // MARK: Data that may exist only in the page cache
 
-  /// Entry 3 is above the mark and valid. A sync would not tell whether the disk has it.
-  @Test func whatIsAboveTheMarkIsMadeAnew() throws {
+  /// Entry 3 is valid but not proven durable. If an earlier sync failed, syncing the old file again
+  /// could succeed without writing the entry.
+  @Test func repairRewritesEntriesAboveDurableWatermark() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
     let last = try log.segment.entry(durable: 2)
@@ -186,16 +187,16 @@ import Testing
     let old = log.segment.name
     let plan = try repair(log.disk, accepting: [Loss(4...4)])
     #expect(plan.losses == [Loss(4...4)] && plan.isAccepted)
-    let isTrusted = plan.steps.contains { $0 == .sync(old) }
-    #expect(!isTrusted)
+    let syncsOldFile = plan.steps.contains { $0 == .sync(old) }
+    #expect(!syncsOldFile)
     let state = try #require(try log.diagnose().evidence.manifest).state
     #expect(state.segments.allSatisfy { $0.fileName != old })
     #expect(state.segments[0].purpose == .rebuilt && state.segments[0].end?.index == 3)
     #expect(try log.indices == [1, 2, 3])
   }
 
-  /// What a later frame vouches for stays where it is, though that frame lies behind the damage.
-  @Test func whatIsVouchedForStays() throws {
+  /// The sync marker proves the entries durable even though it follows the corrupt batch.
+  @Test func repairKeepsDurableEntriesInPlace() throws {
     var log = try LogFixture()
     for i in 0..<4 { try log.segment.entry(durable: UInt32(i)) }
     try log.segment.marker()
@@ -208,10 +209,10 @@ import Testing
     #expect(try log.indices == [1, 2, 3])
   }
 
-  // MARK: What opening cuts without asking
+  // MARK: Ambiguous tails
 
-  /// Entries 2 and 3 in an ambiguous tail: a repair that cuts it asks first.
-  @Test func anAmbiguousTailIsALoss() throws {
+  /// Recovery would discard entries 2-3 without confirmation, but repair must not.
+  @Test func repairOfAmbiguousTailRequiresAcceptingLoss() throws {
     var log = try LogFixture()
     try log.segment.entry()
     let tail = try log.segment.batch([.filler(50, 1), .filler(50, 2)], durable: 1)
@@ -221,15 +222,15 @@ import Testing
     for accepted in [[], [Loss(2...2)], [Loss(3...9)], [Loss(1...1), Loss(3...9)]] {
       let plan = try repair(log.disk, accepting: accepted)
       #expect(plan.losses == [Loss(2...3)] && !plan.isAccepted && plan.steps.isEmpty)
-      #expect(plan.notes.contains { $0.contains("entries 2-3") && $0.contains("does not ask") })
+      #expect(plan.notes.contains { $0.contains("entries 2-3") && $0.contains("without confirmation") })
     }
     #expect(try log.disk.contents() == untouched)
     #expect(try repair(log.disk, accepting: [Loss(2...3)]).isAccepted)
     #expect(try log.indices == [1])
   }
 
-  /// Beside damage that is repaired it is left to the next opening, and named all the same.
-  @Test func anAmbiguousTailIsNamedBesideOtherDamage() throws {
+  /// The repair leaves the tail for the next recovery to discard, but must still report the loss.
+  @Test func ambiguousTailIsListedWithOtherLosses() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
     let ended = try log.roll(isSealed: true)
@@ -239,16 +240,16 @@ import Testing
     try log.disk.remove(ended.name)
     let plan = try repair(log.disk, .after)
     #expect(plan.losses == [Loss(1...3), Loss(5...6)])
-    #expect(plan.notes.contains { $0.contains("left to the next opening") })
+    #expect(plan.notes.contains { $0.contains("deferred until the log is next opened") })
     #expect(try repair(log.disk, .after, accepting: [Loss(1...6)]).isAccepted)
     try LogFixture.open(log.disk)
     #expect(try log.indices == [4])
   }
 
-  // MARK: A footer that only a look at every byte contradicts
+  // MARK: Damage that only a full scan detects
 
-  /// Opening neither sees nor mends it, and the words of its row do not say so.
-  @Test func paddingThatRottedIsMendedByARepair() throws {
+  /// Recovery does not detect this corruption, so the verdict must direct the operator to repair.
+  @Test func corruptPaddingInSealedSegmentRequiresRepair() throws {
     var log = try LogFixture()
     try log.segment.entry()
     let sealed = try log.roll(isSealed: true)
@@ -256,9 +257,9 @@ import Testing
     try log.segment.marker()
     try sealed.flip(at: sealed.frames[0].end - 1)
     try LogFixture.open(log.disk)
-    let found = try #require(
+    let finding = try #require(
       try log.diagnose(.full).findings.first { $0.verdict == .badFooter })
-    #expect(found.verdict.action.contains("`walinspect repair` does"))
+    #expect(finding.verdict.action.contains("run `walinspect repair`"))
     #expect(try repair(log.disk).losses.isEmpty)
     #expect(try log.diagnose(.full).findings.isEmpty)
   }

@@ -1,6 +1,3 @@
-// RepairLossTests: logs drawn from a seed, damaged in several places, and repaired. Whatever was in
-// the log before is in it afterwards, byte for byte, or the repair named it as given up.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,13 +6,13 @@ import SimulatedIO
 import TestSupport
 import Testing
 
-/// A log, closed or stopped in the middle of a write, and every entry that it holds.
+/// A random log that ends with a clean close or a torn write, together with its expected entries.
 private struct DrawnLog {
   var log: LogFixture
-  /// In order, the active one last.
+  /// The segments in log order, ending with the active segment.
   var segments: [SegmentFixture] = []
   private(set) var entries: [Entry] = []
-  /// True when the last write, which was to replace a suffix, did not get finished.
+  /// Whether the log ends with a torn write that would have replaced a suffix.
   private(set) var isTorn = false
 
   init(using generator: inout SeededGenerator) throws {
@@ -40,7 +37,8 @@ private struct DrawnLog {
     entries = read.entries
   }
 
-  /// Everything before is vouched for, and stands.
+  /// Appends a sync marker and a torn replacement batch. Closes the log instead if the active
+  /// segment has no entries.
   private mutating func tear(_ generator: inout SeededGenerator) throws {
     let (first, last) = (log.segment.header.firstIndex, log.segment.lastIndex)
     guard last >= first else { return try log.close() }
@@ -68,14 +66,17 @@ private struct DrawnLog {
   }
 }
 
-/// What is done to a log. Nothing here leaves what a crash leaves: all but a torn write is vouched for.
+/// A kind of damage to inject into a segment.
+///
+/// Every frame except a final torn write is proven durable, so a crash cannot explain damage to
+/// those frames.
 private enum InjectedFault: CaseIterable {
   case frame, frameAndBody, body, zeros, header, footer, missing
 
-  /// True for damage that nobody can see once no manifest says what was there.
+  /// Whether the damage may be undetectable without a manifest.
   var needsManifest: Bool { self == .zeros || self == .missing }
 
-  /// - Returns: false where there is nothing to damage like this.
+  /// Damages `segment`, or returns `false` if the fault does not apply to it.
   func inflict(
     on segment: SegmentFixture, _ disk: SimulatedDisk, _ generator: inout SeededGenerator
   ) throws -> Bool {
@@ -95,23 +96,25 @@ private enum InjectedFault: CaseIterable {
       return true
     }
     guard !segment.frames.isEmpty else { return false }
-    let placed = segment.frames[generator.below(segment.frames.count)]
+    let target = segment.frames[generator.below(segment.frames.count)]
     switch self {
     case .frame, .frameAndBody:
-      try segment.flip(at: placed.offset + 8 + generator.below(48), bit: generator.below(8))
+      try segment.flip(at: target.offset + 8 + generator.below(48), bit: generator.below(8))
       if self == .frameAndBody {
-        try segment.flip(at: placed.offset + Layout.frame + 4 + generator.below(56))
+        try segment.flip(at: target.offset + Layout.frame + 4 + generator.below(56))
       }
     case .body:
-      guard placed.frame.bodyBytes > 0 else { return false }
-      try segment.flip(at: placed.offset + Layout.frame + generator.below(placed.frame.bodyBytes))
-    case .zeros: try segment.zero(placed.range)
+      guard target.frame.bodyBytes > 0 else { return false }
+      try segment.flip(at: target.offset + Layout.frame + generator.below(target.frame.bodyBytes))
+    case .zeros: try segment.zero(target.range)
     case .header, .footer, .missing: break
     }
     return true
   }
 }
 
+/// Repairs random logs with multiple faults. Every original entry must either survive unchanged or
+/// be reported as lost.
 @Suite struct RepairLossTests {
   private func repair(
     _ disk: SimulatedDisk, _ keep: RepairPlan.Keep, accepting: [Loss]
@@ -122,104 +125,103 @@ private enum InjectedFault: CaseIterable {
       keep: keep, using: &generator)
   }
 
-  /// Opens the log and reads it.
-  private func opened(_ disk: SimulatedDisk, _ place: String) throws -> [Entry] {
+  /// Runs recovery and returns all entries.
+  private func opened(_ disk: SimulatedDisk, _ context: String) throws -> [Entry] {
     try LogFixture.open(disk)
     let diagnosis = try LogFixture.diagnose(disk, depth: .full)
-    #expect(diagnosis.blockingFindings.isEmpty, "\(place): \(diagnosis.blockingFindings)")
+    #expect(diagnosis.blockingFindings.isEmpty, "\(context): \(diagnosis.blockingFindings)")
     let view = try #require(LogView(diagnosis, in: disk))
     var entries: [Entry] = []
-    try view.replay { more in
-      entries += more
+    try view.replay { batch in
+      entries += batch
       return true
     }
     return entries
   }
 
-  /// A drawn log, damaged: the same for the same seed.
-  private func damaged(_ seed: UInt64) throws -> (drawn: DrawnLog, what: String) {
+  /// Generates and damages a log deterministically from `seed`. The summary lists the faults.
+  private func damaged(_ seed: UInt64) throws -> (original: DrawnLog, summary: String) {
     var generator = SeededGenerator(seed: seed)
-    let drawn = try DrawnLog(using: &generator)
+    let original = try DrawnLog(using: &generator)
     let hasManifest = generator.below(3) > 0
-    var what: [String] = []
+    var summary: [String] = []
     for _ in 0..<1 + generator.below(3) {
-      let injury = InjectedFault.allCases[generator.below(InjectedFault.allCases.count)]
-      let segment = drawn.segments[generator.below(drawn.segments.count)]
-      guard hasManifest || !injury.needsManifest else { continue }
-      if try injury.inflict(on: segment, drawn.log.disk, &generator) {
-        what.append("\(injury) in \(segment.name)")
+      let fault = InjectedFault.allCases[generator.below(InjectedFault.allCases.count)]
+      let segment = original.segments[generator.below(original.segments.count)]
+      guard hasManifest || !fault.needsManifest else { continue }
+      if try fault.inflict(on: segment, original.log.disk, &generator) {
+        summary.append("\(fault) in \(segment.name)")
       }
     }
     if !hasManifest {
-      for name in ManifestHeader.names { try drawn.log.disk.remove(name) }
-      what.append("no manifest")
+      for name in ManifestHeader.names { try original.log.disk.remove(name) }
+      summary.append("no manifest")
     }
-    return (drawn, what.joined(separator: ", "))
+    return (original, summary.joined(separator: ", "))
   }
 
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: RepairPlan.Keep.allCases)
-  func everyEntryIsThereOrNamed(_ keep: RepairPlan.Keep) throws {
-    var repaired = 0
+  func everyEntryIsKeptOrReportedAsLost(_ keep: RepairPlan.Keep) throws {
+    var withLoss = 0
     var torn = 0
-    var open = 0
+    var openEnded = 0
     for seed in UInt64(0)..<250 {
-      let (drawn, what) = try damaged(seed)
-      let disk = drawn.log.disk
-      let place = "seed \(seed), \(what), keep \(keep)"
+      let (original, summary) = try damaged(seed)
+      let disk = original.log.disk
+      let context = "seed \(seed), \(summary), keep \(keep)"
       let plan: RepairPlan
       do {
         plan = try repair(disk, keep, accepting: [Loss(first: 1)])
       } catch let error as RecoveryError {
-        // No header is left that says whose log this was, or none of it was ever written.
-        let isUninitialized = error.code == .noLog && drawn.entries.isEmpty
-        #expect(error.code == .lost || isUninitialized, "\(place): \(error)")
+        // Planning may fail only if no valid segment header remains or the log never had entries.
+        let isUninitialized = error.code == .noLog && original.entries.isEmpty
+        #expect(error.code == .lost || isUninitialized, "\(context): \(error)")
         continue
       }
       var executor = DiskExecutor(directory: disk)
       try executor.run(plan.steps)
-      let kept = try opened(disk, place)
+      let kept = try opened(disk, context)
       let byIndex = Dictionary(kept.map { ($0.index, $0) }, uniquingKeysWith: { $1 })
-      for entry in drawn.entries {
-        let isNamed = plan.losses.contains { $0.contains(entry.index) }
-        #expect(isNamed || byIndex[entry.index] == entry, "\(place): entry \(entry.index)")
+      for entry in original.entries {
+        let isReportedLost = plan.losses.contains { $0.contains(entry.index) }
+        #expect(isReportedLost || byIndex[entry.index] == entry, "\(context): entry \(entry.index)")
       }
-      // And nothing is in the log that was not.
-      #expect(Set(kept).isSubset(of: drawn.entries), "\(place)")
-      torn += drawn.isTorn ? 1 : 0
-      repaired += plan.losses.isEmpty ? 0 : 1
-      open += plan.losses.contains(where: \.isOpenEnded) ? 1 : 0
+      // The repair must not introduce entries.
+      #expect(Set(kept).isSubset(of: original.entries), "\(context)")
+      torn += original.isTorn ? 1 : 0
+      withLoss += plan.losses.isEmpty ? 0 : 1
+      openEnded += plan.losses.contains(where: \.isOpenEnded) ? 1 : 0
     }
     #expect(
-      repaired >= 80 && open >= 10 && torn >= 40,
-      "\(repaired) with a loss, \(open) without an end, \(torn) torn")
+      withLoss >= 80 && openEnded >= 10 && torn >= 40,
+      "\(withLoss) with a loss, \(openEnded) open-ended, \(torn) torn")
   }
 
-  /// The ranges that a plan asks for are enough, and nothing less is.
-  @Test func aLossIsAcceptedByItsNameAlone() throws {
+  @Test func acceptingReportedLossesIsNecessaryAndSufficient() throws {
     var tried = 0
-    var apart = 0
+    var withMultipleLosses = 0
     for seed in UInt64(1000)..<1080 {
-      let (drawn, what) = try damaged(seed)
-      guard let plan = try? repair(drawn.log.disk, .before, accepting: []), !plan.losses.isEmpty
+      let (original, summary) = try damaged(seed)
+      guard let plan = try? repair(original.log.disk, .before, accepting: []), !plan.losses.isEmpty
       else { continue }
       tried += 1
-      apart += plan.losses.count > 1 ? 1 : 0
+      withMultipleLosses += plan.losses.count > 1 ? 1 : 0
       func isAccepted(_ accepted: [Loss]) throws -> Bool {
-        try repair(drawn.log.disk, .before, accepting: accepted).isAccepted
+        try repair(original.log.disk, .before, accepting: accepted).isAccepted
       }
-      #expect(!plan.isAccepted && plan.steps.isEmpty, "\(what)")
-      #expect(try isAccepted(plan.losses), "\(what): \(plan.losses)")
+      #expect(!plan.isAccepted && plan.steps.isEmpty, "\(summary)")
+      #expect(try isAccepted(plan.losses), "\(summary): \(plan.losses)")
       for (i, loss) in plan.losses.enumerated() {
-        var named = plan.losses
-        named.remove(at: i)
-        #expect(try !isAccepted(named), "\(what): without \(loss)")
+        var otherLosses = plan.losses
+        otherLosses.remove(at: i)
+        #expect(try !isAccepted(otherLosses), "\(summary): without \(loss)")
         #expect(
-          try !isAccepted(named + [Loss(first: loss.first + 1, last: loss.last)]), "\(what)")
+          try !isAccepted(otherLosses + [Loss(first: loss.first + 1, last: loss.last)]), "\(summary)")
         let shorter = (loss.last ?? 1000) - 1
         guard shorter >= loss.first else { continue }
-        #expect(try !isAccepted(named + [Loss(loss.first...shorter)]), "\(what): \(loss)")
+        #expect(try !isAccepted(otherLosses + [Loss(loss.first...shorter)]), "\(summary): \(loss)")
       }
     }
-    #expect(tried >= 20 && apart >= 3, "\(tried) with a loss, \(apart) with several")
+    #expect(tried >= 20 && withMultipleLosses >= 3, "\(tried) with a loss, \(withMultipleLosses) with several")
   }
 }

@@ -1,6 +1,3 @@
-// RepairTests: a directory that does not open is made to open again, and nothing is given up unless
-// it was named. Each log is written on afterwards, over several segments, as production does it.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,7 +7,7 @@ import SimulatedIO
 import TestSupport
 import Testing
 
-/// A log under its engine, driven by hand.
+/// Runs a real `LogEngine` synchronously on a simulated disk.
 final class WrittenLog {
   private(set) var engine: LogEngine
   private var driver: SynchronousDriver
@@ -32,10 +29,10 @@ final class WrittenLog {
   }
 
   var activeName: String { engine.active.record.fileName }
-  /// How often the log has gone on in a new segment since it was opened.
+  /// The number of segment rolls since the log was opened.
   private(set) var rolls = 0
 
-  /// Appends entries one by one, each acknowledged before the next.
+  /// Appends `count` entries, syncing each entry before the next.
   func append(_ count: Int, of payload: Bytes = .filler(100)) throws {
     for _ in 0..<count {
       let term = engine.lastTerm
@@ -58,7 +55,9 @@ final class WrittenLog {
   }
 }
 
-/// What is done to a log before it is repaired.
+/// The damage that a test applies before it repairs the log.
+///
+/// `losesManifests(_:)` depends on the `lostManifest` prefix of the case names.
 enum Wound: CaseIterable {
   case activeMiddle, activeEnd, marker, truncation
   case sealedMiddle, endedMiddle, endedEnd
@@ -69,14 +68,21 @@ enum Wound: CaseIterable {
   case lostManifestAndHalfAFooter
 }
 
+/// Tests that repair makes a damaged log usable again and discards only entries whose loss was
+/// accepted.
 struct RepairTests {
   // MARK: Helpers
 
-  /// Almost a segment, so that a few fill the largest that a repair makes, and roll behind it.
+  /// A payload that nearly fills a regular segment, so that a few appends also fill the largest
+  /// segment that a repair creates.
   private static let large = Bytes.filler(50_000)
 
-  /// Entries 1-4 in a sealed segment, 5-7 in one that ended without a seal, 8-11 in the active one.
-  private func wounded(_ wound: Wound) throws -> LogFixture {
+  /// Creates a log and damages its segments. The caller deletes the manifests if the scenario
+  /// requires it.
+  ///
+  /// Entries 1-4 are in a sealed segment, 5-7 in an ended but unsealed segment, and 8-11 in the
+  /// active segment.
+  private func wounded(_ scenario: Wound) throws -> LogFixture {
     var log = try LogFixture()
     for i in 0..<4 { try log.segment.entry(durable: UInt32(i)) }
     let sealed = try log.roll(isSealed: true)
@@ -87,11 +93,11 @@ struct RepairTests {
     let marker = try log.segment.marker()
     try log.segment.entry(durable: 3)
     try log.segment.entry(durable: 4)
-    if wound == .truncation {
+    if scenario == .truncation {
       try log.segment.batch([.filler(70, 1), .filler(70, 2)], durable: 5, truncateAfter: 9)
     }
     try log.segment.marker()
-    switch wound {
+    switch scenario {
     case .activeMiddle: try log.segment.flip(at: log.segment.frames[1].bodyEnd - 20)
     case .activeEnd: try log.segment.flip(at: log.segment.frames[4].bodyEnd - 20)
     case .marker: try log.segment.flip(at: marker.offset + 20)
@@ -117,7 +123,7 @@ struct RepairTests {
     return log
   }
 
-  private func isLost(_ wound: Wound) -> Bool { "\(wound)".hasPrefix("lostManifest") }
+  private func isLost(_ scenario: Wound) -> Bool { "\(scenario)".hasPrefix("lostManifest") }
 
   private func repair(
     _ disk: SimulatedDisk, _ keep: RepairPlan.Keep = .before,
@@ -138,14 +144,14 @@ struct RepairTests {
     let diagnosis = try LogFixture.diagnose(disk, depth: depth)
     let view = try #require(LogView(diagnosis, in: disk))
     var entries: [Entry] = []
-    try view.replay(onDamage: { _ in }) { more in
-      entries += more
+    try view.replay(onDamage: { _ in }) { batch in
+      entries += batch
       return true
     }
     return entries
   }
 
-  /// Expects a manifest that makes sense, and whose last segment can be gone on in.
+  /// Expects a valid manifest whose last segment accepts appends.
   private func expectSoundState(
     _ disk: SimulatedDisk, _ comment: String = "",
     sourceLocation: SourceLocation = #_sourceLocation
@@ -157,12 +163,12 @@ struct RepairTests {
     let isOpen = last.end == nil && !last.hasDiscardedTail && last.seal == nil
     #expect(isOpen, "\(comment)", sourceLocation: sourceLocation)
     for record in state.segments.dropLast() {
-      let isSound = record.end != nil && (record.seal == nil || !record.hasDiscardedTail)
-      #expect(isSound, "\(comment)", sourceLocation: sourceLocation)
+      let isValid = record.end != nil && (record.seal == nil || !record.hasDiscardedTail)
+      #expect(isValid, "\(comment)", sourceLocation: sourceLocation)
     }
   }
 
-  /// Opens the log, appends over several segments, closes it, and looks at every byte.
+  /// Opens the log, appends across several segments, closes it and verifies it with a full scan.
   private func expectToGoOn(
     _ disk: SimulatedDisk, with kept: [Entry], _ comment: String = "",
     sourceLocation: SourceLocation = #_sourceLocation
@@ -178,11 +184,11 @@ struct RepairTests {
     #expect(Array(after.prefix(kept.count)) == kept, "\(comment)", sourceLocation: sourceLocation)
     #expect(after.count == kept.count + 26, "\(comment)", sourceLocation: sourceLocation)
     for (a, b) in zip(after, after.dropFirst()) where a.index + 1 != b.index {
-      Issue.record("a gap behind entry \(a.index): \(comment)", sourceLocation: sourceLocation)
+      Issue.record("gap after entry \(a.index): \(comment)", sourceLocation: sourceLocation)
     }
-    // And once more, from what it wrote itself.
-    let again = try WrittenLog(disk, seed: 11)
-    try again.append(1)
+    // The log must also reopen after these appends.
+    let reopened = try WrittenLog(disk, seed: 11)
+    try reopened.append(1)
     #expect(try entries(disk).count == kept.count + 27, sourceLocation: sourceLocation)
   }
 
@@ -190,15 +196,15 @@ struct RepairTests {
     for name in ManifestHeader.names { try disk.remove(name) }
   }
 
-  // MARK: Every repair
+  // MARK: All damage scenarios
 
-  /// Whatever is wrong, and whichever side is kept: what was readable and is not named as a loss is
-  /// there, and the log goes on.
+  /// Every readable entry outside the reported losses must survive, whichever side of the damage is
+  /// kept.
   @Test(arguments: Wound.allCases, RepairPlan.Keep.allCases)
-  func whatIsRepairedGoesOn(_ wound: Wound, _ keep: RepairPlan.Keep) throws {
-    let log = try wounded(wound)
+  func repairedLogKeepsRemainingEntriesAndAcceptsAppends(_ scenario: Wound, _ keep: RepairPlan.Keep) throws {
+    let log = try wounded(scenario)
     let readable = try entries(log.disk, .full)
-    if isLost(wound) { try loseManifests(log.disk) }
+    if isLost(scenario) { try loseManifests(log.disk) }
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk, keep)
     if !plan.losses.isEmpty {
@@ -207,15 +213,16 @@ struct RepairTests {
       let accepted = try repair(log.disk, keep, accepting: [Loss(first: 1)])
       #expect(accepted.isAccepted && accepted.losses == plan.losses)
     }
-    try expectSoundState(log.disk, "\(wound), \(keep)")
+    try expectSoundState(log.disk, "\(scenario), \(keep)")
     let kept = try entries(log.disk)
     let expected = readable.filter { entry in !plan.losses.contains { $0.contains(entry.index) } }
-    #expect(kept == expected, "\(wound), \(keep): \(kept.map(\.index)), lost \(plan.losses)")
-    try expectToGoOn(log.disk, with: kept, "\(wound), \(keep)")
+    #expect(kept == expected, "\(scenario), \(keep): \(kept.map(\.index)), lost \(plan.losses)")
+    try expectToGoOn(log.disk, with: kept, "\(scenario), \(keep)")
   }
 
-  /// The same, to the number: a plan that names everything would pass above.
-  @Test func aLossIsNoLargerThanItMustBe() throws {
+  /// Checks the exact ranges, because a plan that reports every entry as lost would pass the
+  /// previous test.
+  @Test func reportedLossesAreMinimal() throws {
     func losses(_ range: ClosedRange<LogIndex>) -> [Loss] { [Loss(range)] }
     func losses(from first: LogIndex) -> [Loss] { [Loss(first: first)] }
     let expected: [(Wound, before: [Loss], after: [Loss])] = [
@@ -227,32 +234,32 @@ struct RepairTests {
       (.endedEnd, losses(7...11), losses(1...7)),
       (.missingSealed, losses(1...4), losses(1...4)),
       (.missingEnded, losses(5...11), losses(1...7)),
-      // Entries 8-11 were there, and nothing is left that says so.
+      // Nothing records that the missing segment ended at entry 11.
       (.missingActive, losses(from: 8), losses(from: 8)),
       (.otherFile, losses(5...11), losses(1...7)), (.lostManifest, [], []),
       (.lostManifestAndFirst, [], []), (.lostManifestAndMiddle, losses(5...11), losses(1...7)),
       (.lostManifestAndLast, [], []), (.lostManifestAndDamage, losses(2...11), losses(1...2)),
-      // A marker, but nothing is left that says that it was none of a hundred entries.
+      // The zeroed frame was a sync marker, but repair cannot rule out that it was a batch.
       (.lostManifestAndTornTail, losses(from: 12), losses(from: 12)),
       (.lostManifestAndBadFooter, [], []), (.lostManifestAndHalfAFooter, [], []),
     ]
     #expect(expected.count == Wound.allCases.count)
-    for (wound, before, after) in expected {
+    for (scenario, before, after) in expected {
       for (keep, losses) in [(RepairPlan.Keep.before, before), (.after, after)] {
-        let log = try wounded(wound)
-        if isLost(wound) { try loseManifests(log.disk) }
+        let log = try wounded(scenario)
+        if isLost(scenario) { try loseManifests(log.disk) }
         let plan = try repair(log.disk, keep)
-        #expect(plan.losses == losses, "\(wound), \(keep)")
-        // Where the sides differ, the plan says what each would cost.
+        #expect(plan.losses == losses, "\(scenario), \(keep)")
+        // If the loss depends on which side is kept, the plan lists both choices.
         let choices = before == after ? [] : [before, after]
-        #expect(plan.choices.map(\.losses) == choices, "\(wound), \(keep)")
+        #expect(plan.choices.map(\.losses) == choices, "\(scenario), \(keep)")
       }
     }
   }
 
-  // MARK: Losses without an end
+  // MARK: Open-ended losses
 
-  /// Ten entries, each synced before the next, and one batch of a hundred, closed behind it.
+  /// Creates a closed log with ten single-entry batches, followed by one batch of entries 11-110.
   private func batchOfAHundred(hasLossRecord: Bool = true) throws -> LogFixture {
     var log = try LogFixture()
     for i in 0..<10 { try log.segment.entry(durable: UInt32(i)) }
@@ -262,13 +269,13 @@ struct RepairTests {
     return log
   }
 
-  /// The frame of a batch is broken, and nothing but a marker follows: the body says what it held.
+  /// No later batch exists, so only the batch header shows which entries are lost.
   @Test(arguments: [true, false])
-  func aBodyWithoutItsFrameSaysWhatIsGone(_ hasLossRecord: Bool) throws {
-    let log = try batchOfAHundred(hasLossRecord: hasLossRecord)
+  func intactBodyBoundsLossOfCorruptFrame(_ hasMarker: Bool) throws {
+    let log = try batchOfAHundred(hasLossRecord: hasMarker)
     try log.segment.flip(at: log.segment.frames[10].offset + 40)
-    let found = try #require(try log.diagnose().blockingFindings.first)
-    #expect(found.verdict == .corruptBatch && found.rangeDescription == "entries 11-110")
+    let finding = try #require(try log.diagnose().blockingFindings.first)
+    #expect(finding.verdict == .corruptBatch && finding.rangeDescription == "entries 11-110")
     #expect(try repair(log.disk).losses == [Loss(11...110)])
     #expect(try !repair(log.disk, accepting: [Loss(11...109)]).isAccepted)
     #expect(try repair(log.disk, accepting: [Loss(11...110)]).isAccepted)
@@ -276,21 +283,21 @@ struct RepairTests {
     try expectToGoOn(log.disk, with: try entries(log.disk))
   }
 
-  /// Frame and body are broken: nobody can know how many entries there were.
+  /// Both the frame and the batch header are corrupt, so the number of lost entries is unknown.
   @Test(arguments: [true, false])
-  func aLossWithoutAnEndIsAcceptedAsSuch(_ hasLossRecord: Bool) throws {
-    let log = try batchOfAHundred(hasLossRecord: hasLossRecord)
+  func openEndedLossRequiresOpenEndedAcceptance(_ hasMarker: Bool) throws {
+    let log = try batchOfAHundred(hasLossRecord: hasMarker)
     try log.segment.flip(at: log.segment.frames[10].offset + 40)
     try log.segment.flip(at: log.segment.frames[10].offset + Layout.frame + 24)
-    let found = try #require(try log.diagnose().blockingFindings.first)
-    #expect(found.verdict == .corruptBatch && found.rangeDescription == "entries from 11 on")
+    let finding = try #require(try log.diagnose().blockingFindings.first)
+    #expect(finding.verdict == .corruptBatch && finding.rangeDescription == "entries from 11 onward")
     #expect(try log.readable().damage == 1)
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk)
     #expect(plan.losses == [Loss(first: 11)] && !plan.isAccepted)
-    #expect(plan.reasons.contains { $0.hasPrefix("entries from 11 on are given up") })
-    for named in [Loss(11...11), Loss(11...110), Loss(1...1000), Loss(first: 12)] {
-      #expect(try !repair(log.disk, accepting: [named]).isAccepted, "\(named)")
+    #expect(plan.reasons.contains { $0.hasPrefix("entries from 11 onward will be lost") })
+    for accepted in [Loss(11...11), Loss(11...110), Loss(1...1000), Loss(first: 12)] {
+      #expect(try !repair(log.disk, accepting: [accepted]).isAccepted, "\(accepted)")
     }
     #expect(try log.disk.contents() == untouched)
     #expect(try repair(log.disk, accepting: [Loss(first: 11)]).isAccepted)
@@ -298,10 +305,10 @@ struct RepairTests {
     try expectToGoOn(log.disk, with: try entries(log.disk))
   }
 
-  /// A sound body of this log, where another one was: it does not go on where the log ends, or not
-  /// up to where the next frame begins. It says nothing.
+  /// The body is valid, but it either starts at the wrong index or does not extend to the next
+  /// frame.
   @Test(arguments: [true, false])
-  func aBodyThatDoesNotBelongSaysNothing(_ isEarlier: Bool) throws {
+  func misplacedBodyDoesNotBoundLoss(_ isEarlier: Bool) throws {
     let log = try batchOfAHundred()
     let broken = log.segment.frames[10]
     var builder = BatchBuilder(
@@ -311,13 +318,13 @@ struct RepairTests {
       kind: .batch, ordinal: 11, durableOrdinal: 10, manifestEdit: 1, previousChecksum: 0)
     let other = builder.finish(.none).framed(frame, seed: FrameSeed(salt: 1))
     try log.disk.write(other.bytes, to: log.segment.name, at: broken.offset)
-    let found = try #require(try log.diagnose().blockingFindings.first)
-    #expect(found.rangeDescription == "entries from 11 on")
+    let finding = try #require(try log.diagnose().blockingFindings.first)
+    #expect(finding.rangeDescription == "entries from 11 onward")
     #expect(try repair(log.disk).losses == [Loss(first: 11)])
   }
 
-  /// What a frame took back that cannot be read stays gone: its body says from where on.
-  @Test func aBodyWithoutItsFrameSaysWhatItReplaced() throws {
+  /// The batch's first index gives the truncation point, so the replaced entries must not reappear.
+  @Test func intactBodyRevealsTruncationOfCorruptFrame() throws {
     var log = try LogFixture()
     for i in 0..<6 { try log.segment.entry(durable: UInt32(i)) }
     let replaced = try log.segment.batch(
@@ -333,55 +340,56 @@ struct RepairTests {
     try expectToGoOn(log.disk, with: try entries(log.disk))
   }
 
-  /// A frame that vouches for what is gone says no more than that it was there.
-  @Test func damageBeforeACutTailHasNoEnd() throws {
+  /// The sync marker proves that the zeroed frame existed, but not how many entries it had.
+  @Test func lossBeforeDiscardedTailIsOpenEnded() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
-    let gone = try log.segment.batch([.filler(90), .filler(90)], durable: 3)
+    let lost = try log.segment.batch([.filler(90), .filler(90)], durable: 3)
     try log.segment.marker()
     try log.segment.entry(6000, durable: 5)
-    try log.segment.zero(gone.range)
-    // The last frame is torn, and with it goes what would say which entry it began with.
+    try log.segment.zero(lost.range)
+    // Tear the last frame, whose first index would otherwise bound the loss.
     try log.segment.zeroSector(0, of: log.segment.frames[5])
-    #expect(try log.diagnose().blockingFindings.first?.rangeDescription == "entries from 4 on")
+    #expect(try log.diagnose().blockingFindings.first?.rangeDescription == "entries from 4 onward")
     #expect(try repair(log.disk).losses == [Loss(first: 4)])
   }
 
-  /// Zeros where the manifest knows that there was a frame.
-  @Test func zerosBelowTheMarkAreALossWithoutAnEnd() throws {
+  /// The close record in the manifest proves that the frame existed.
+  @Test func zeroedDurableFrameIsAnOpenEndedLoss() throws {
     let log = try batchOfAHundred(hasLossRecord: false)
     try log.segment.zero(log.segment.frames[10].range)
-    let found = try #require(try log.diagnose().blockingFindings.first)
-    #expect(found.verdict == .corruptBatch && found.rangeDescription == "entries from 11 on")
+    let finding = try #require(try log.diagnose().blockingFindings.first)
+    #expect(finding.verdict == .corruptBatch && finding.rangeDescription == "entries from 11 onward")
     #expect(try repair(log.disk).losses == [Loss(first: 11)])
-    // A reader says it too, and does not end as if the log did.
+    // Replay must report the damage instead of treating the zeros as the end of the log.
     let readable = try log.readable()
     #expect(readable.entries.count == 10 && readable.damage == 1)
   }
 
-  @Test func aReaderNamesWhatAMissingFileHeld() throws {
+  @Test func replayReportsMissingActiveSegment() throws {
     let log = try wounded(.missingActive)
     let readable = try log.readable()
     #expect(readable.entries.map(\.index) == Array(1...7) && readable.damage == 1)
   }
 
-  /// Without a manifest a segment whose header cannot be read is more than a file to tidy up.
-  @Test func aSegmentWithoutAHeaderIsALoss() throws {
+  /// The header cannot be restored without a manifest, and the file must not be treated as a
+  /// leftover.
+  @Test func corruptHeaderWithoutManifestIsALoss() throws {
     let log = try wounded(.lostManifest)
     try loseManifests(log.disk)
     try log.segment.flip(at: 40)
     #expect(try repair(log.disk).losses == [Loss(first: 8)])
     let first = try #require(try log.disk.list().first { SegmentName($0.name) != nil })
-    let both = try wounded(.lostManifest)
-    try loseManifests(both.disk)
-    try both.disk.flip(first.name, at: 40)
-    #expect(try repair(both.disk).losses == [Loss(1...4)])
-    #expect(try repair(both.disk, accepting: [Loss(1...4)]).isAccepted)
-    try expectToGoOn(both.disk, with: try entries(both.disk))
+    let otherLog = try wounded(.lostManifest)
+    try loseManifests(otherLog.disk)
+    try otherLog.disk.flip(first.name, at: 40)
+    #expect(try repair(otherLog.disk).losses == [Loss(1...4)])
+    #expect(try repair(otherLog.disk, accepting: [Loss(1...4)]).isAccepted)
+    try expectToGoOn(otherLog.disk, with: try entries(otherLog.disk))
   }
 
-  /// A segment gets its footer once another one goes on behind it: if none is there, it is lost.
-  @Test func aSealedSegmentIsNeverTheLast() throws {
+  /// A segment is sealed only after its successor has been created.
+  @Test func sealedLastSegmentImpliesLostSuccessor() throws {
     var log = try LogFixture()
     for i in 0..<4 { try log.segment.entry(durable: UInt32(i)) }
     try log.roll(isSealed: true)
@@ -391,25 +399,25 @@ struct RepairTests {
     #expect(try repair(log.disk).losses == [Loss(first: 5)])
   }
 
-  // MARK: What a device does not deliver
+  // MARK: Read errors
 
-  /// A sector that fails today may be read tomorrow, or on another device: it is given up by whoever
-  /// names what it may hold, and by nobody else.
+  /// The sector may become readable later, so repair fails unless the accepted loss covers its
+  /// entries.
   @Test(arguments: [0, 1, 3])
-  func aFailedSectorIsGivenUpByNameAlone(_ sector: Int) throws {
+  func unreadableBatchIsDiscardedOnlyIfLossIsAccepted(_ sector: Int) throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(6000, durable: UInt32(i)) }
     try log.segment.marker()
     let failed = log.segment.frames[1].offset / Layout.sector + sector
     log.disk.faults = [.unreadable(file: log.segment.name, sector: failed)]
-    for named in [[], [Loss(1...1)], [Loss(3...9)]] {
+    for accepted in [[], [Loss(1...1)], [Loss(3...9)]] {
       do {
-        _ = try repair(log.disk, accepting: named)
-        Issue.record("a repair was planned around a failing device")
+        _ = try repair(log.disk, accepting: accepted)
+        Issue.record("expected repair to fail with a read error")
       } catch let error as RecoveryError {
         #expect(error.code == .storage)
         #expect(error.message.contains("byte \(failed * Layout.sector)"))
-        #expect(error.message.contains("accept the loss of 2 by name"))
+        #expect(error.message.contains("`--accept-loss 2`"))
       }
     }
     log.disk.faults = []
@@ -421,8 +429,7 @@ struct RepairTests {
     #expect(try log.indices == [3])
   }
 
-  /// What is not delivered of free space holds nothing, and stands in the way of no other repair.
-  @Test func freeSpaceThatFailsIsNoObstacle() throws {
+  @Test func unreadableFreeSpaceDoesNotPreventRepair() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(6000, durable: UInt32(i)) }
     let end = try log.segment.marker().end
@@ -435,11 +442,10 @@ struct RepairTests {
     #expect(try log.indices == [3])
   }
 
-  /// Of the free space behind a torn end a sector fails that can hold a frame: what that would say
-  /// nobody knows, so the log does not open, until what it may say is given up by name. One that can
-  /// hold none is in nobody's way.
+  /// Frames are page-aligned, so only the first sector of a page can contain a frame that proves
+  /// the torn batch durable.
   @Test(arguments: [0, 1, 7])
-  func aTornEndBeforeAFailedSector(_ sector: Int) throws {
+  func unreadableSectorAfterTornTailPreventsOpenOnlyAtPageStart(_ sector: Int) throws {
     var log = try LogFixture()
     try log.segment.entry()
     let last = try log.segment.entry(2000, durable: 1)
@@ -464,39 +470,40 @@ struct RepairTests {
     #expect(try log.indices == [1])
   }
 
-  /// Without a manifest as well: a header that fails is not one that is gone.
-  @Test func aFailedHeaderIsNoLoss() throws {
+  /// The header may still be intact, so the segment must not be treated as lost.
+  @Test func unreadableHeaderWithoutManifestPreventsRepair() throws {
     let log = try wounded(.lostManifest)
     try loseManifests(log.disk)
     log.disk.faults = [.unreadable(file: log.segment.name, sector: 0)]
     do {
       _ = try repair(log.disk, accepting: [Loss(first: 1)])
-      Issue.record("a repair was planned around a failing device")
+      Issue.record("expected repair to fail with a read error")
     } catch let error as RecoveryError {
       #expect(error.code == .storage)
     }
   }
 
-  // MARK: A lost vote
+  // MARK: Lost votes
 
-  /// It is no entry, and opening goes on without it: the plan says so, and what is to be done first.
-  @Test func aLostVoteIsExplained() throws {
+  /// No entries are lost, but the plan must advise the operator to restore a vote file first.
+  @Test func repairPlanExplainsLostVote() throws {
     let log = try wounded(.lostManifest)
     for name in VoteFile.names { try log.disk.flip(name, at: 30) }
     let plan = try repair(log.disk)
     #expect(plan.losses.isEmpty && plan.isAccepted && !plan.steps.isEmpty)
     #expect(plan.notes.count == 1 && plan.notes[0].contains("vote-0 or vote-1"))
-    // And with the manifest gone as well, which nobody can hold the votes against.
-    let both = try wounded(.lostManifest)
-    try loseManifests(both.disk)
-    for name in VoteFile.names { try both.disk.flip(name, at: 30) }
-    #expect(try repair(both.disk).notes.contains { $0.contains("vote-0 or vote-1") })
+    // The note must also appear if there is no manifest to validate the vote files against.
+    let withoutManifest = try wounded(.lostManifest)
+    try loseManifests(withoutManifest.disk)
+    for name in VoteFile.names { try withoutManifest.disk.flip(name, at: 30) }
+    #expect(try repair(withoutManifest.disk).notes.contains { $0.contains("vote-0 or vote-1") })
   }
 
-  // MARK: A lost manifest
+  // MARK: Lost manifests
 
-  /// Every segment was rebuilt as a cut one: its log trapped at the seal after the next roll.
-  @Test func aRebuiltManifestSaysWhatTheOldOneSaid() throws {
+  /// Repair used to set `hasDiscardedTail` on every segment, which caused a trap when the active
+  /// segment was later sealed.
+  @Test func rebuiltManifestMatchesOriginal() throws {
     let log = try wounded(.lostManifest)
     let kept = try entries(log.disk)
     #expect(kept.map(\.index) == Array(1...11))
@@ -506,16 +513,16 @@ struct RepairTests {
     let state = try #require(try log.diagnose().evidence.manifest).state
     #expect(state.segments.map(\.uid) == log.state.segments.map(\.uid))
     #expect(state.segments.map(\.end) == log.state.segments.map(\.end))
-    // Sealed, to be sealed, and to be written on: as they were.
+    // The segments are still sealed, unsealed and active, respectively.
     #expect(state.segments.map(\.seal) == log.state.segments.map(\.seal))
     #expect(state.segments.map(\.hasDiscardedTail) == [false, false, false])
     #expect(state.incarnation == log.state.incarnation)
     try expectToGoOn(log.disk, with: kept)
   }
 
-  /// A segment was copied after a crash; the manifest is lost before and after the copy joined it.
+  /// Reopening the log without closing it makes recovery copy the active segment.
   @Test(arguments: [true, false])
-  func aCopyTakesItsSourcesPlaceOnce(_ isAppendedTo: Bool) throws {
+  func rebuildDoesNotDuplicateCopiedEntries(_ isAppendedTo: Bool) throws {
     let disk = SimulatedDisk()
     var log = try WrittenLog(disk)
     try log.append(3)
@@ -529,8 +536,9 @@ struct RepairTests {
     try expectToGoOn(disk, with: kept)
   }
 
-  /// A suffix was cut off in a new segment: the old entries are no loss, and do not come back.
-  @Test func whatWasTruncatedIsNoLoss() throws {
+  /// A later segment starts at entry 4. The old entries 4-6 must neither reappear nor be reported
+  /// as lost.
+  @Test func rebuildAppliesTruncationByLaterSegment() throws {
     var log = try LogFixture()
     for i in 0..<6 { try log.segment.entry(durable: UInt32(i)) }
     try log.segment.marker()
@@ -550,8 +558,8 @@ struct RepairTests {
     try expectToGoOn(log.disk, with: kept)
   }
 
-  /// A segment that was begun for a truncation and holds nothing takes nothing back.
-  @Test func anEmptySegmentTakesNothingBack() throws {
+  /// The segment was created for a truncation but never received a frame.
+  @Test func emptyOverlappingSegmentDoesNotTruncate() throws {
     var log = try LogFixture()
     for i in 0..<6 { try log.segment.entry(durable: UInt32(i)) }
     try log.segment.marker()
@@ -565,7 +573,7 @@ struct RepairTests {
     try expectToGoOn(log.disk, with: kept)
   }
 
-  @Test func segmentsOfTwoGroupsAreNoLog() throws {
+  @Test func rebuildRejectsSegmentsFromTwoClusters() throws {
     let log = try wounded(.lostManifest)
     var other = try SegmentFixture(
       on: log.disk, header: SegmentFixture.header(sequence: 7, group: UID(high: 1, low: 1)))
@@ -573,23 +581,24 @@ struct RepairTests {
     try loseManifests(log.disk)
     do {
       _ = try repair(log.disk)
-      Issue.record("two groups were made one log")
+      Issue.record("repair accepted segments from two clusters")
     } catch let error as RecoveryError {
       #expect(error.code == .foreign)
     }
   }
 
-  /// Row P is one finding: its segments are no orphans.
-  @Test func aLostManifestIsReportedOnce() throws {
+  /// The segments must not be reported as orphans in addition to verdict P.
+  @Test func lostManifestProducesOneFinding() throws {
     let log = try wounded(.lostManifest)
     try loseManifests(log.disk)
     #expect(try log.diagnose(.full).findings.map(\.verdict) == [.manifestLost])
   }
 
-  // MARK: Edits that are gone
+  // MARK: Lost manifest edits
 
-  /// What a writer appended to a copy was deleted with it, when both manifests were older ones.
-  @Test func aCopyThatWasAppendedToIsNeverDeleted() throws {
+  /// If both manifests were outdated, recovery used to delete the copied segment along with the
+  /// entries appended to it.
+  @Test func unlistedCopyWithNewEntriesIsNotDeleted() throws {
     let disk = SimulatedDisk()
     var log = try WrittenLog(disk)
     try log.append(3)
@@ -616,7 +625,8 @@ struct RepairTests {
     try expectToGoOn(disk, with: kept)
   }
 
-  /// A log with an entry that nobody vouches for, and its opening, cut short before the manifest.
+  /// Creates a log with an unsynced entry and interrupts recovery after it copies the segment but
+  /// before it replaces the manifest.
   private func halfOpened() throws -> (log: LogFixture, copy: String) {
     var log = try LogFixture()
     try log.segment.entry()
@@ -635,7 +645,7 @@ struct RepairTests {
     return (log, copy)
   }
 
-  @Test func anUnfinishedCopyOfWhatIsThereIsDeleted() throws {
+  @Test func redundantCopyFromInterruptedRecoveryIsDeleted() throws {
     let (log, copy) = try halfOpened()
     #expect(try log.diagnose().findings.allSatisfy { $0.verdict == .leftover })
     try LogFixture.open(log.disk)
@@ -644,21 +654,22 @@ struct RepairTests {
     #expect(throws: StorageError.self) { try log.disk.bytes(of: "quarantine/\(copy)") }
   }
 
-  /// The source had it in the page cache alone: nobody can tell that from a lost edit.
-  @Test func anUnfinishedCopyOfWhatIsGoneIsKept() throws {
+  /// The source had entry 2 only in the page cache. This is indistinguishable from a lost manifest
+  /// edit.
+  @Test func copyWithEntryMissingFromSourceIsQuarantined() throws {
     let (log, copy) = try halfOpened()
     try log.segment.zero(log.segment.frames[1].range)
     let bytes = try log.disk.bytes(of: copy)
-    let found = try #require(try log.diagnose().findings.first { $0.file == copy })
-    #expect(found.verdict == .orphan)
+    let finding = try #require(try log.diagnose().findings.first { $0.file == copy })
+    #expect(finding.verdict == .orphan)
     try LogFixture.open(log.disk)
     #expect(try log.indices == [1])
     #expect(try log.disk.bytes(of: "quarantine/\(copy)") == bytes)
   }
 
-  /// The source has another entry there, of the same size: the frames have the same checksum, as the payload has no part in
-  /// it where a batch has one entry.
-  @Test func anUnfinishedCopyOfAnotherEntryIsKept() throws {
+  /// The source has a different entry of the same size. Comparing frame checksums is not enough,
+  /// because the frame checksum of a single-entry batch does not depend on the payload bytes.
+  @Test func copyWithDifferentPayloadIsQuarantined() throws {
     let (log, copy) = try halfOpened()
     let bytes = try log.disk.bytes(of: copy)
     let old = log.segment.frames[1]
@@ -667,14 +678,13 @@ struct RepairTests {
     let other = builder.finish(.none).framed(old.frame, seed: log.segment.header.seed)
     #expect(other.frame.checksum == old.frame.checksum && other.bytes != old.bytes)
     try log.disk.write(other.bytes, to: log.segment.name, at: old.offset)
-    let found = try #require(try log.diagnose().findings.first { $0.file == copy })
-    #expect(found.verdict == .orphan)
+    let finding = try #require(try log.diagnose().findings.first { $0.file == copy })
+    #expect(finding.verdict == .orphan)
     try LogFixture.open(log.disk)
     #expect(try log.disk.bytes(of: "quarantine/\(copy)") == bytes)
   }
 
-  /// Another lost edit: a segment was begun, and goes on where the log ends for all that is known.
-  @Test func aForgottenSegmentJoinsTheLog() throws {
+  @Test func repairAddsUnlistedSegmentsThatContinueLog() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
     var next = try log.nextSegment()
@@ -693,10 +703,10 @@ struct RepairTests {
     try expectToGoOn(log.disk, with: kept)
   }
 
-  // MARK: What is kept aside
+  // MARK: Quarantine
 
-  /// What opening would mend is mended behind copies, byte for byte.
-  @Test func whatIsMendedIsSavedFirst() throws {
+  /// Repair makes backups even for problems that recovery would fix automatically.
+  @Test func repairBacksUpFilesBeforeModifyingThem() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
     try log.roll(isSealed: false)
@@ -716,7 +726,7 @@ struct RepairTests {
     }
     #expect(saved >= 5)
     #expect(try log.indices == [1, 2, 3, 4, 5])
-    // In the order in which it must be: no file is changed before its copy is durable.
+    // The backups must be durable before the first write.
     let firstChange = plan.steps.firstIndex { if case .write = $0 { true } else { false } }
     let lastCopy = plan.steps.lastIndex { if case .copy = $0 { true } else { false } }
     let synced = plan.steps.firstIndex(of: .syncDirectory("quarantine"))
@@ -724,24 +734,24 @@ struct RepairTests {
     #expect(order == order.sorted())
   }
 
-  /// A number that comes again does not overwrite what was set aside under it.
-  @Test func quarantineKeepsBothFilesOfOneName() throws {
+  /// File names can collide if a segment sequence number is reused.
+  @Test func quarantineDoesNotOverwriteFileWithSameName() throws {
     let log = try LogFixture()
-    var stray = try SegmentFixture(
+    var orphan = try SegmentFixture(
       on: log.disk,
       header: SegmentFixture.header(firstIndex: 7, salt: 3, sequence: 9, group: log.state.group))
-    try stray.entry()
-    let bytes = try log.disk.bytes(of: stray.name)
-    try log.disk.make("quarantine/\(stray.name)", Bytes("set aside before"))
+    try orphan.entry()
+    let bytes = try log.disk.bytes(of: orphan.name)
+    try log.disk.make("quarantine/\(orphan.name)", Bytes("set aside before"))
     try LogFixture.open(log.disk)
-    #expect(try log.disk.bytes(of: "quarantine/\(stray.name)") == Bytes("set aside before"))
-    #expect(try log.disk.bytes(of: "quarantine/\(stray.name).2") == bytes)
+    #expect(try log.disk.bytes(of: "quarantine/\(orphan.name)") == Bytes("set aside before"))
+    #expect(try log.disk.bytes(of: "quarantine/\(orphan.name).2") == bytes)
   }
 
-  // MARK: Rows
+  // MARK: Other verdicts
 
-  /// The frames are all valid, and the file is still not what was sealed.
-  @Test func aDigestThatIsWrongIsAFooterToMend() throws {
+  /// A bit flip in padding leaves every frame valid but changes the digest of the sealed file.
+  @Test func repairFixesDigestMismatch() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
     let sealed = try log.roll(isSealed: true)
@@ -755,8 +765,7 @@ struct RepairTests {
     #expect(try log.indices == [1, 2, 3, 4])
   }
 
-  /// What a writer is doing right now is nothing to report.
-  @Test func filesOfALiveWriterAreClean() throws {
+  @Test func filesCreatedByLiveWriterAreNotReported() throws {
     var log = try LogFixture()
     try log.segment.entry()
     try log.segment.marker()
@@ -774,9 +783,10 @@ struct RepairTests {
       ])
   }
 
-  /// A newer program allows to read a segment and not to write it.
+  /// The header has an unknown feature bit that lets older versions read the segment but not modify
+  /// it.
   @Test(arguments: [true, false])
-  func aReadOnlySegmentIsReadAndNotWritten(_ isActive: Bool) throws {
+  func readOnlySegmentFeatureAllowsReadingButNotWriting(_ isActive: Bool) throws {
     var log = try LogFixture()
     let newer = log.segment.header.encoded().replacing(at: 20, with: UInt32(1) << 4)
       .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
@@ -802,7 +812,7 @@ struct RepairTests {
       #expect(error.code == .unsupported)
       return
     }
-    // Nothing is wrong with it, so there is nothing to repair, but for what only opening writes.
+    // The repair may succeed only if it has nothing to fix.
     #expect(try log.diagnose(.full).findings.isEmpty)
   }
 }

@@ -1,5 +1,3 @@
-// ScanTests: the scan says what lies in a segment, and where exactly it stopped making sense.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -8,10 +6,12 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests that `SegmentScan` finds the valid frames of a segment, and locates and classifies each
+/// break.
 struct ScanTests {
   // MARK: Clean tails
 
-  @Test func anEmptySegmentIsClean() throws {
+  @Test func emptySegmentIsClean() throws {
     let segment = try SegmentFixture()
     let scan = try segment.scan()
     #expect(scan.breaks.map(\.shape) == [.zeros])
@@ -23,7 +23,7 @@ struct ScanTests {
     #expect(scan.digest == segment.header.encoded().checksum)
   }
 
-  @Test func aCleanTailIsReadToItsEnd() throws {
+  @Test func cleanSegmentIsScannedToItsEnd() throws {
     var segment = try SegmentFixture()
     try segment.batch([.filler(10), Bytes(), .filler(3000)], term: 2)
     try segment.batch([.filler(6000)], term: 5, durable: 1)
@@ -43,11 +43,11 @@ struct ScanTests {
     #expect(scan.breaks[0].ordinal == 4 && scan.breaks[0].firstIndex == 5)
     #expect(
       scan.batchesAfterBreak == [] && scan.corruptPaddingOffsets == [] && scan.unsupported == nil)
-    let whole = try segment.disk.bytes(of: segment.name)
-    #expect(scan.digest == whole[0..<marker.end].checksum)
+    let contents = try segment.disk.bytes(of: segment.name)
+    #expect(scan.digest == contents[0..<marker.end].checksum)
   }
 
-  @Test func aSegmentThatIsFullToItsLastByteIsClean() throws {
+  @Test func completelyFullSegmentIsClean() throws {
     var segment = try SegmentFixture(capacity: 3 * Layout.page)
     try segment.entry()
     try segment.entry()
@@ -57,7 +57,7 @@ struct ScanTests {
     #expect(scan.breaks.map(\.shape) == [.zeros] && scan.breaks[0].offset == segment.end)
   }
 
-  @Test func theFooterOfAScanDescribesTheFile() throws {
+  @Test func footerBuiltFromScanMatchesSegment() throws {
     var segment = try SegmentFixture(header: SegmentFixture.header(firstIndex: 50, previousTerm: 3))
     try segment.batch([.filler(10), .filler(10)], term: 3)
     try segment.batch([.filler(10)], term: 4)
@@ -70,7 +70,7 @@ struct ScanTests {
     #expect(footer.digest == scan.digest)
   }
 
-  @Test func aLimitIsWhereTheScanEnds() throws {
+  @Test func scanStopsAtLimit() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let second = try segment.entry()
@@ -82,33 +82,33 @@ struct ScanTests {
     #expect(try segment.scan().breaks.map(\.shape) == [.bodyCorrupt])
   }
 
-  @Test func aScanGoesOnWhereItEnded() throws {
+  @Test func extendedScanMatchesFreshScan() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     var scan = try segment.scan()
     let file = try segment.disk.open(segment.name, .read)
-    var isMore = try scan.extend(file)
-    #expect(!isMore)
-    // A writer is in the middle of a batch, then it is done.
+    var hasNewFrames = try scan.extend(file)
+    #expect(!hasNewFrames)
+    // Simulate a write in progress, then complete it.
     let second = try segment.entry(6000)
     try segment.zeroSector(0, of: second)
-    isMore = try scan.extend(file)
-    #expect(!isMore && scan.end.ordinal == 1)
+    hasNewFrames = try scan.extend(file)
+    #expect(!hasNewFrames && scan.end.ordinal == 1)
     try segment.restore(second)
     try segment.bare(.truncation, truncateAfter: 1)
-    isMore = try scan.extend(file)
-    #expect(isMore)
-    let afresh = try segment.scan()
-    #expect(scan.end == afresh.end && scan.end.index == 1)
-    #expect(scan.batches == afresh.batches && scan.digest == afresh.digest)
+    hasNewFrames = try scan.extend(file)
+    #expect(hasNewFrames)
+    let fresh = try segment.scan()
+    #expect(scan.end == fresh.end && scan.end.index == 1)
+    #expect(scan.batches == fresh.batches && scan.digest == fresh.digest)
   }
 
   // MARK: Torn tails
 
-  /// Whatever sectors of the last write arrived, the scan says torn, or clean where only padding or
-  /// nothing is missing: never that anything was damaged.
+  /// Any subset of the last write's sectors may be lost. The tail is clean if only padding or the
+  /// entire write is lost, and torn otherwise.
   @Test(arguments: 0..<8)
-  func everyTornLastBatchLooksTorn(_ seed: UInt64) throws {
+  func tornLastBatchIsNeverReportedAsCorrupt(_ seed: UInt64) throws {
     var generator = SeededGenerator(seed: seed)
     var segment = try SegmentFixture()
     try segment.entry()
@@ -116,81 +116,81 @@ struct ScanTests {
     let dataSectors = (last.bodyEnd - last.offset + Layout.sector - 1) / Layout.sector
     let sectors = last.bytes.count / Layout.sector
     #expect(dataSectors == 12 && sectors == 16)
-    var rows: Set<Verdict> = []
+    var verdicts: Set<Verdict> = []
     for _ in 0..<60 {
       try segment.restore(last)
-      // Dense and sparse losses alike.
+      // Vary the probability to cover both dense and sparse losses.
       let odds = 1 + generator.below(15)
       let lost = (0..<sectors).filter { _ in generator.below(16) < odds }
       for sector in lost { try segment.zeroSector(sector, of: last) }
       let scan = try segment.scan()
-      let row = try #require(scan.breaks.first).row()
-      rows.insert(row)
-      let isWhole = lost.allSatisfy { $0 >= dataSectors }
-      #expect(scan.end.ordinal == (isWhole ? 2 : 1), "lost \(lost)")
-      if isWhole || lost.count == sectors {
-        #expect(row == .clean, "lost \(lost)")
+      let verdict = try #require(scan.breaks.first).row()
+      verdicts.insert(verdict)
+      let isIntact = lost.allSatisfy { $0 >= dataSectors }
+      #expect(scan.end.ordinal == (isIntact ? 2 : 1), "lost \(lost)")
+      if isIntact || lost.count == sectors {
+        #expect(verdict == .clean, "lost \(lost)")
       } else {
-        #expect(row == (lost.contains(0) ? .tornFrame : .tornBody), "lost \(lost)")
+        #expect(verdict == (lost.contains(0) ? .tornFrame : .tornBody), "lost \(lost)")
         #expect(scan.breaks[0].offset == last.offset && scan.breaks[0].later == .none)
         #expect(scan.breaks[0].ordinal == 2 && scan.breaks[0].firstIndex == 2)
       }
     }
-    #expect(rows.isSuperset(of: [.tornFrame, .tornBody]))
+    #expect(verdicts.isSuperset(of: [.tornFrame, .tornBody]))
   }
 
-  @Test func aTornBodyNamesItsEntriesWhileTheirTableIsKnown() throws {
+  @Test func tornBatchHasKnownRangeIfItsHeaderSurvives() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let last = try segment.batch([.filler(2000), .filler(2000), .filler(2000)])
     try segment.zeroSector(5, of: last)
-    let found = try #require(try segment.scan().breaks.first)
-    #expect(found.shape == .bodyTorn && found.row() == .tornBody)
-    // The body's header is in the first sector, and says how many entries there are.
-    #expect(found.firstIndex == 2 && found.lastIndex == 4)
+    let segmentBreak = try #require(try segment.scan().breaks.first)
+    #expect(segmentBreak.shape == .bodyTorn && segmentBreak.row() == .tornBody)
+    // The batch header is in the first sector and contains the entry count.
+    #expect(segmentBreak.firstIndex == 2 && segmentBreak.lastIndex == 4)
     try segment.zeroSector(0, of: last)
     let frameless = try #require(try segment.scan().breaks.first)
     #expect(frameless.shape == .frameMissing && frameless.row() == .tornFrame)
     #expect(frameless.firstIndex == 2 && frameless.lastIndex == nil)
   }
 
-  /// Sectors that are zero by content do not make a whole batch look torn, and their loss does not
-  /// hide the loss of others.
-  @Test func contentOfZerosIsNotATear() throws {
+  /// Zero sectors in a payload must neither look like a torn write nor hide a real torn write.
+  @Test func zeroPayloadDoesNotAffectTornWriteDetection() throws {
     var segment = try SegmentFixture()
     let last = try segment.batch([.zeros(6000)])
     #expect(last.frame.blankSectors > 5)
     #expect(try segment.scan().end.ordinal == 1)
-    // A sector of zeros was zero before: losing it loses nothing.
+    // Losing a sector that was already zero changes nothing.
     try segment.zeroSector(3, of: last)
     #expect(try segment.scan().end.ordinal == 1)
-    // The last data sector holds the table.
+    // The last data sector contains the entry table, so it is not zero.
     try segment.zeroSector(11, of: last)
     #expect(try segment.scan().breaks.first?.shape == .bodyTorn)
-    // Rot is no tear, however many zeros there are.
+    // A bit flip is corruption, regardless of the number of zero sectors.
     try segment.restore(last)
     try segment.flip(at: last.offset + 3000)
     #expect(try segment.scan().breaks.first?.shape == .bodyCorrupt)
   }
 
-  /// A sector with one bit set counts as blank, so that a flip of that bit never looks like a tear.
-  @Test func aFlipThatBlanksASectorIsNotATear() throws {
+  /// The frame counts a sector with a single set bit as blank, so clearing that bit does not change
+  /// the count.
+  @Test func bitFlipThatZeroesSectorIsNotATornWrite() throws {
     var segment = try SegmentFixture()
     var payload = [UInt8](repeating: 0xFF, count: 6000)
-    let front = Layout.sector - Layout.frame - Layout.bodyHeader
-    let sector = front + 2 * Layout.sector
+    let firstSectorPayloadBytes = Layout.sector - Layout.frame - Layout.bodyHeader
+    let sector = firstSectorPayloadBytes + 2 * Layout.sector
     for i in sector..<sector + Layout.sector { payload[i] = 0 }
     payload[sector + 9] = 0x10
     let last = try segment.batch([Bytes(payload)])
     #expect(last.frame.blankSectors == 1)
     try segment.flip(at: last.offset + 3 * Layout.sector + 9, bit: 4)
-    let found = try #require(try segment.scan().breaks.first)
-    #expect(found.shape == .bodyCorrupt && found.row() == .ambiguousTail)
+    let segmentBreak = try #require(try segment.scan().breaks.first)
+    #expect(segmentBreak.shape == .bodyCorrupt && segmentBreak.row() == .ambiguousTail)
   }
 
-  // MARK: Rot
+  // MARK: Corruption
 
-  @Test func everyFlippedBitOfTheLastFrameIsAmbiguous() throws {
+  @Test func bitFlipInLastFrameIsAmbiguous() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let last = try segment.entry()
@@ -206,7 +206,7 @@ struct ScanTests {
     #expect(try segment.scan().end.ordinal == 2)
   }
 
-  @Test func everyFlippedBitOfTheLastBodyIsAmbiguous() throws {
+  @Test func bitFlipInLastBodyIsAmbiguous() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let last = try segment.entry()
@@ -223,7 +223,7 @@ struct ScanTests {
     #expect(try segment.scan().end.ordinal == 2)
   }
 
-  @Test func everyFlippedBitOfPaddingIsHarmlessAndSaid() throws {
+  @Test func bitFlipInPaddingIsReportedButHarmless() throws {
     var segment = try SegmentFixture()
     let first = try segment.entry()
     try segment.entry()
@@ -237,11 +237,11 @@ struct ScanTests {
     #expect(try segment.scan().corruptPaddingOffsets == [])
   }
 
-  @Test func bytesBehindTheEndAreEvidence() throws {
+  @Test func nonzeroBytesAfterLastFrameAreDetected() throws {
     var segment = try SegmentFixture()
     let last = try segment.entry()
-    // In the next frame's sector, where no torn write explains it; further on, where one does.
-    for (offset, shape, row) in [
+    // A torn write can explain the nonzero byte only if the next frame's sector is still zero.
+    for (offset, shape, verdict) in [
       (last.end, BreakShape.frameCorrupt, Verdict.ambiguousTail),
       (last.end + 511, .frameCorrupt, .ambiguousTail),
       (last.end + 512, .frameMissing, .tornFrame),
@@ -251,14 +251,14 @@ struct ScanTests {
       let scan = try segment.scan()
       #expect(scan.end.ordinal == 1)
       #expect(scan.breaks.map(\.shape) == [shape], "byte \(offset)")
-      #expect(scan.breaks.first?.row() == row, "byte \(offset)")
+      #expect(scan.breaks.first?.row() == verdict, "byte \(offset)")
       try segment.flip(at: offset)
     }
   }
 
   // MARK: Later frames
 
-  @Test func severalWritesInFlightAreFoundBehindATornOne() throws {
+  @Test func scanFindsValidBatchesAfterTornWrite() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let second = try segment.entry(6000, durable: 1)
@@ -267,53 +267,53 @@ struct ScanTests {
     try segment.zeroSector(4, of: second)
     let scan = try segment.scan()
     #expect(scan.end.ordinal == 1 && scan.end.index == 1)
-    let found = try #require(scan.breaks.first)
-    #expect(found.shape == .bodyTorn && found.later == .inconclusive)
-    #expect(found.row() == .tornMultiple)
-    #expect(found.firstIndex == 2 && found.lastIndex == 2 && found.resumesAt == third.offset)
+    let segmentBreak = try #require(scan.breaks.first)
+    #expect(segmentBreak.shape == .bodyTorn && segmentBreak.later == .inconclusive)
+    #expect(segmentBreak.row() == .tornMultiple)
+    #expect(segmentBreak.firstIndex == 2 && segmentBreak.lastIndex == 2 && segmentBreak.resumesAt == third.offset)
     #expect(scan.batchesAfterBreak.map(\.ordinal) == [3, 4])
     #expect(scan.batchesAfterBreak.map(\.firstIndex) == [3, 4])
     #expect(scan.breaks.dropFirst().map(\.shape) == [.zeros])
     #expect(scan.durableOrdinal == 0 && scan.highestDurableOrdinal == 1)
   }
 
-  @Test func aLostFrameIsSearchedBehindPageByPage() throws {
+  @Test func scanResumesAtNextValidFrameAfterLostFrame() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let second = try segment.entry(20_000, durable: 1)
     let third = try segment.entry(durable: 1)
-    // Its length is lost with the frame: the next one may be on any page.
+    // The body length is lost with the frame, so the next frame could start on any page.
     try segment.zero(second.range)
-    let found = try #require(try segment.scan().breaks.first)
-    #expect(found.shape == .frameMissing && found.later == .inconclusive)
-    #expect(found.resumesAt == third.offset)
-    #expect(found.firstIndex == 2 && found.lastIndex == 2)
+    let segmentBreak = try #require(try segment.scan().breaks.first)
+    #expect(segmentBreak.shape == .frameMissing && segmentBreak.later == .inconclusive)
+    #expect(segmentBreak.resumesAt == third.offset)
+    #expect(segmentBreak.firstIndex == 2 && segmentBreak.lastIndex == 2)
   }
 
   @Test(arguments: [true, false])
-  func aLaterFrameVouches(_ byMarker: Bool) throws {
+  func laterFrameProvesBrokenFrameDurable(_ byMarker: Bool) throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let second = try segment.entry(6000, durable: 1)
     try segment.entry(durable: 1)
-    // Not the next frame, but one behind it, was written when the second was durable.
+    // Only frame 4 records that frame 2 was synced, so the scan must continue past frame 3.
     if byMarker { try segment.marker() } else { try segment.entry(durable: 2) }
     try segment.zeroSector(4, of: second)
     let scan = try segment.scan()
-    let found = try #require(scan.breaks.first)
-    #expect(found.later == .proveDurable)
-    for stop in BreakFacts.Shutdown.allCases { #expect(found.row(stop) == .corruptBatch) }
+    let segmentBreak = try #require(scan.breaks.first)
+    #expect(segmentBreak.later == .proveDurable)
+    for shutdown in BreakFacts.Shutdown.allCases { #expect(segmentBreak.row(shutdown) == .corruptBatch) }
     #expect(scan.highestDurableOrdinal >= 2 && scan.durableOrdinal == 0)
-    #expect(found.firstIndex == 2 && found.lastIndex == 2)
+    #expect(segmentBreak.firstIndex == 2 && segmentBreak.lastIndex == 2)
   }
 
-  @Test func eachBreakHasItsOwnWitnesses() throws {
+  @Test func durabilityIsDeterminedForEachBreak() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let second = try segment.entry(durable: 1)
     let third = try segment.entry(durable: 1)
     try segment.entry(durable: 2)
-    // In the payloads: the bodies' headers still say which entries these were.
+    // Corrupt only the payloads, so that the batch headers still give the index ranges.
     try segment.flip(at: second.offset + 150)
     try segment.flip(at: third.offset + 150)
     let scan = try segment.scan()
@@ -325,9 +325,8 @@ struct ScanTests {
     #expect(scan.batchesAfterBreak.map(\.firstIndex) == [4])
   }
 
-  /// Each break is told by the frames behind it alone, however many there are of either.
   @Test(arguments: 0..<8)
-  func witnessesAgreeWithALook(_ seed: UInt64) throws {
+  func laterFrameEvidenceMatchesBruteForceSearch(_ seed: UInt64) throws {
     var generator = SeededGenerator(seed: 400 + seed)
     var segment = try SegmentFixture(capacity: 1 << 20)
     var durable: UInt32 = 0
@@ -337,60 +336,58 @@ struct ScanTests {
       }
       try segment.entry(generator.below(4) == 0 ? 6000 : 100, durable: durable)
     }
-    // Not the last one: without it nobody knows that it was there.
-    let isWhole = segment.frames.map { _ in generator.below(2) == 0 }
-    let damaged = segment.frames.dropLast().filter { !isWhole[Int($0.frame.ordinal) - 1] }
-    for placed in damaged { try segment.zero(placed.range) }
-    let whole = segment.frames.filter { frame in !damaged.contains { $0.offset == frame.offset } }
+    // Keep the last frame intact, because zeroing it would be undetectable.
+    let isIntact = segment.frames.map { _ in generator.below(2) == 0 }
+    let damaged = segment.frames.dropLast().filter { !isIntact[Int($0.frame.ordinal) - 1] }
+    for written in damaged { try segment.zero(written.range) }
+    let intact = segment.frames.filter { frame in !damaged.contains { $0.offset == frame.offset } }
     let scan = try segment.scan()
     var breaks = 0
-    for found in scan.breaks where found.shape != .zeros {
-      let behind = whole.filter { $0.offset > found.offset }
-      #expect(found.resumesAt == behind.first?.offset)
-      let isVouched = behind.contains { $0.frame.durableOrdinal >= found.ordinal }
-      #expect(found.later == (isVouched ? .proveDurable : .inconclusive))
+    for segmentBreak in scan.breaks where segmentBreak.shape != .zeros {
+      let laterFrames = intact.filter { $0.offset > segmentBreak.offset }
+      #expect(segmentBreak.resumesAt == laterFrames.first?.offset)
+      let isProvenDurable = laterFrames.contains { $0.frame.durableOrdinal >= segmentBreak.ordinal }
+      #expect(segmentBreak.later == (isProvenDurable ? .proveDurable : .inconclusive))
       breaks += 1
     }
     #expect(breaks >= 3)
-    #expect(scan.batches.count + scan.batchesAfterBreak.count == whole.count)
+    #expect(scan.batches.count + scan.batchesAfterBreak.count == intact.count)
   }
 
-  /// Repair gives up what is reported as damaged and keeps the rest: between the two nothing may be
-  /// missing, whatever part of which frame is gone.
-  @Test func everyEntryIsReadableOrInTheRangeOfABreak() throws {
+  /// Repair relies on these ranges, so an entry that is in neither set would be lost silently.
+  @Test func everyEntryIsReadableOrCoveredByABreak() throws {
     var generator = SeededGenerator(seed: 21)
-    var severed = 0
+    var multiFaultRuns = 0
     for _ in 0..<80 {
       var segment = try SegmentFixture()
       for i in 0..<6 { try segment.batch([.filler(60, i), .filler(60, i)], durable: UInt32(i)) }
       try segment.marker()
-      // Frames lost whole, with only their own bytes wrong, or with only their payloads wrong.
+      // Zero the entire write, corrupt only the frame, or corrupt only the payload.
       var damaged = 0
-      for placed in segment.frames.dropLast() where generator.below(2) == 0 {
+      for written in segment.frames.dropLast() where generator.below(2) == 0 {
         damaged += 1
         switch generator.below(3) {
-        case 0: try segment.zero(placed.range)
-        case 1: try segment.flip(at: placed.offset + 20)
-        default: try segment.flip(at: placed.offset + 150)
+        case 0: try segment.zero(written.range)
+        case 1: try segment.flip(at: written.offset + 20)
+        default: try segment.flip(at: written.offset + 150)
         }
       }
       let scan = try segment.scan()
       let readable = (scan.batches + scan.batchesAfterBreak).flatMap {
         $0.firstIndex...$0.lastIndex
       }
-      let known = scan.breaks.dropLast().flatMap { found in
-        found.firstIndex..<max(found.firstIndex, (found.lastIndex ?? 12) + 1)
+      let reported = scan.breaks.dropLast().flatMap { segmentBreak in
+        segmentBreak.firstIndex..<max(segmentBreak.firstIndex, (segmentBreak.lastIndex ?? 12) + 1)
       }
       #expect(readable.count == 12 - 2 * damaged)
-      #expect(Set(readable).union(known) == Set(1...12), "readable \(readable), damaged \(known)")
-      #expect(Set(readable).isDisjoint(with: known), "readable \(readable), damaged \(known)")
-      severed += damaged > 1 ? 1 : 0
+      #expect(Set(readable).union(reported) == Set(1...12), "readable \(readable), damaged \(reported)")
+      #expect(Set(readable).isDisjoint(with: reported), "readable \(readable), damaged \(reported)")
+      multiFaultRuns += damaged > 1 ? 1 : 0
     }
-    #expect(severed > 20)
+    #expect(multiFaultRuns > 20)
   }
 
-  /// A marker holds no entry, so its damage makes none unreadable.
-  @Test func aDamagedMarkerTakesNoEntryWithIt() throws {
+  @Test func corruptSyncMarkerLosesNoEntries() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     try segment.entry()
@@ -400,25 +397,25 @@ struct ScanTests {
     try segment.flip(at: marker.offset + 20)
     let scan = try segment.scan()
     #expect(scan.batchesAfterBreak.map(\.firstIndex) == [3, 4])
-    let found = try #require(scan.breaks.first)
-    #expect(found.ordinal == 3 && found.later == .proveDurable && found.firstIndex == 3)
-    #expect(found.lastIndex == 2, "entry 3 can be read, and is reported as damaged")
+    let segmentBreak = try #require(scan.breaks.first)
+    #expect(segmentBreak.ordinal == 3 && segmentBreak.later == .proveDurable && segmentBreak.firstIndex == 3)
+    #expect(segmentBreak.lastIndex == 2, "entry 3 is readable and must not be reported as damaged")
   }
 
-  // MARK: Order
+  // MARK: Frame order
 
-  /// Expects that the last frame, valid by itself, is out of order behind the frame `after`.
+  /// Expects the valid prefix to end at ordinal `after` and the last frame to be out of order.
   private func expectDisorder(
     _ segment: SegmentFixture, after: UInt32, sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
     let scan = try segment.scan()
     #expect(scan.end.ordinal == after, sourceLocation: sourceLocation)
-    let found = try #require(scan.breaks.first, sourceLocation: sourceLocation)
-    #expect(found.shape == .outOfOrder, "\(found.detail)", sourceLocation: sourceLocation)
-    #expect(found.offset == segment.frames.last?.offset, sourceLocation: sourceLocation)
-    #expect(found.row() == .corruptOrder, sourceLocation: sourceLocation)
-    #expect(found.row(.clean) == .dataAfterClose, sourceLocation: sourceLocation)
-    #expect(found.row(mark: .atOrBelow) == .corruptOrder, sourceLocation: sourceLocation)
+    let segmentBreak = try #require(scan.breaks.first, sourceLocation: sourceLocation)
+    #expect(segmentBreak.shape == .outOfOrder, "\(segmentBreak.detail)", sourceLocation: sourceLocation)
+    #expect(segmentBreak.offset == segment.frames.last?.offset, sourceLocation: sourceLocation)
+    #expect(segmentBreak.row() == .corruptOrder, sourceLocation: sourceLocation)
+    #expect(segmentBreak.row(.clean) == .dataAfterClose, sourceLocation: sourceLocation)
+    #expect(segmentBreak.row(mark: .atOrBelow) == .corruptOrder, sourceLocation: sourceLocation)
   }
 
   private func twoEntries() throws -> SegmentFixture {
@@ -427,7 +424,7 @@ struct ScanTests {
     return segment
   }
 
-  @Test func aFrameHasTheNextOrdinal() throws {
+  @Test func nonconsecutiveOrdinalIsOutOfOrder() throws {
     for ordinal in [1, 3, UInt32.max - 1] {
       var segment = try twoEntries()
       try segment.batch([.filler(10)], ordinal: ordinal)
@@ -435,7 +432,7 @@ struct ScanTests {
     }
   }
 
-  @Test func aFrameIsChainedToTheOneBefore() throws {
+  @Test func brokenChecksumChainIsOutOfOrder() throws {
     var segment = try twoEntries()
     try segment.batch([.filler(10)], previous: 0)
     try expectDisorder(segment, after: 1)
@@ -444,7 +441,7 @@ struct ScanTests {
     try expectDisorder(first, after: 0)
   }
 
-  @Test func indicesNeitherGoBackNorLeaveAGap() throws {
+  @Test func indexGapOrOverlapIsOutOfOrder() throws {
     for index in [1, 10, 11, 12, 14, 100] as [LogIndex] {
       var segment = try twoEntries()
       try segment.batch([.filler(10)], firstIndex: index)
@@ -455,11 +452,11 @@ struct ScanTests {
     #expect(try segment.scan().end.ordinal == 2)
   }
 
-  @Test func termsNeverFall() throws {
+  @Test func decreasingTermIsOutOfOrder() throws {
     var segment = try twoEntries()
     try segment.batch([.filler(10)], term: 3)
     try expectDisorder(segment, after: 1)
-    // After a truncation the term that counts is the one of the entry before it.
+    // After a truncation, the term is compared with that of the last remaining entry.
     var truncated = try twoEntries()
     try truncated.batch([.filler(10)], term: 3, truncateAfter: 10)
     #expect(try truncated.scan().end.term == 3)
@@ -468,7 +465,7 @@ struct ScanTests {
     try expectDisorder(early, after: 1)
   }
 
-  @Test func aTruncationStaysWithinItsSegment() throws {
+  @Test func truncationOutsideSegmentIsOutOfOrder() throws {
     for index in [0, 9, 13, Layout.indexMax] {
       var segment = try twoEntries()
       try segment.bare(.truncation, truncateAfter: index)
@@ -481,13 +478,13 @@ struct ScanTests {
     }
   }
 
-  @Test func aBatchBelongsToTheGroup() throws {
+  @Test func batchWithOtherGroupIDIsOutOfOrder() throws {
     var segment = try twoEntries()
     try segment.batch([.filler(10)], group: UID(high: 1, low: 1))
     try expectDisorder(segment, after: 1)
   }
 
-  @Test func aBatchIsNotSkippedWhole() throws {
+  @Test func fullySkippedBatchIsOutOfOrder() throws {
     var segment = try twoEntries()
     try segment.batch([.filler(10), .filler(10)], firstIndex: 11, skip: 2)
     try expectDisorder(segment, after: 1)
@@ -499,7 +496,7 @@ struct ScanTests {
     var segment = try SegmentFixture()
     try segment.batch([.filler(10), .filler(10), .filler(10)], term: 1)
     try segment.batch([.filler(10), .filler(10)], term: 2)
-    // A body of entries 4 to 6, of which the log takes 5 and 6, over its own entry 5.
+    // The body contains entries 4-6. The frame skips entry 4 and replaces the existing entry 5.
     try segment.batch([.filler(10, 4), .filler(10, 5), .filler(10, 6)], skip: 1, truncateAfter: 4)
     var scan = try segment.scan()
     #expect(
@@ -518,7 +515,7 @@ struct ScanTests {
     #expect(scan.batches.map(\.lastIndex) == [2])
     #expect(scan.end.index == 2 && scan.end.term == 1 && scan.end.ordinal == 4)
     #expect(scan.termRuns == [TermRun(firstIndex: 1, term: 1)])
-    // Where the chain was earlier, what was truncated later is gone as well.
+    // The end at an earlier ordinal also reflects later truncations.
     #expect(scan.end(at: 3).index == 2 && scan.end(at: 3).offset == 16384)
     #expect(scan.end(at: 0).index == 0 && scan.end(at: 0).checksum == segment.header.checksum)
 
@@ -528,11 +525,10 @@ struct ScanTests {
     #expect(scan.end.index == 0 && scan.end.term == 0 && scan.end.ordinal == 5)
   }
 
-  /// The log as a list: entries are added, cut off and replaced, and the scan says the same.
   @Test(arguments: 0..<12 as Range<UInt64>)
-  func aScanAgreesWithAList(_ seed: UInt64) throws {
+  func scanMatchesModelUnderRandomAppendsAndTruncations(_ seed: UInt64) throws {
     var generator = SeededGenerator(seed: seed)
-    var list: [(term: Term, payload: Bytes)] = []
+    var model: [(term: Term, payload: Bytes)] = []
     var segment = try SegmentFixture(capacity: 1 << 20)
     var truncations = 0
     for step in 0..<60 {
@@ -543,49 +539,49 @@ struct ScanTests {
       }
       var truncation: LogIndex?
       if kind < 3 {
-        let count = generator.below(list.count + 1)
-        truncations += count < list.count ? 1 : 0
-        list.removeLast(list.count - count)
+        let count = generator.below(model.count + 1)
+        truncations += count < model.count ? 1 : 0
+        model.removeLast(model.count - count)
         truncation = LogIndex(count)
       }
       if kind == 1 {
         try segment.bare(.truncation, truncateAfter: truncation)
         continue
       }
-      let term = max(1, (list.last?.term ?? 0) + Term(generator.below(2)))
-      let skip = generator.below(min(list.count, 3) + 1)
-      let taken = (0...generator.below(4)).map { Bytes.filler(1 + $0 * 50, step) }
+      let term = max(1, (model.last?.term ?? 0) + Term(generator.below(2)))
+      let skip = generator.below(min(model.count, 3) + 1)
+      let appended = (0...generator.below(4)).map { Bytes.filler(1 + $0 * 50, step) }
       try segment.batch(
-        [Bytes](repeating: Bytes("skipped"), count: skip) + taken, term: term, skip: skip,
+        [Bytes](repeating: Bytes("skipped"), count: skip) + appended, term: term, skip: skip,
         truncateAfter: truncation)
-      list += taken.map { (term, $0) }
-      try expectSame(try segment.scan(), segment, list)
+      model += appended.map { (term, $0) }
+      try expectSame(try segment.scan(), segment, model)
     }
     #expect(truncations > 3)
     #expect(try segment.scan().end.ordinal == 60)
   }
 
   private func expectSame(
-    _ scan: SegmentScan, _ segment: SegmentFixture, _ list: [(term: Term, payload: Bytes)]
+    _ scan: SegmentScan, _ segment: SegmentFixture, _ model: [(term: Term, payload: Bytes)]
   ) throws {
     #expect(scan.breaks.map(\.shape) == [.zeros])
-    #expect(scan.end.index == LogIndex(list.count))
-    #expect(scan.end.term == list.last?.term ?? 0)
+    #expect(scan.end.index == LogIndex(model.count))
+    #expect(scan.end.term == model.last?.term ?? 0)
     let entries = try segment.entries(at: scan.batches)
-    #expect(entries.map(\.index) == list.indices.map { LogIndex($0) + 1 })
-    #expect(entries.map(\.payload) == list.map(\.payload))
-    #expect(entries.map(\.term) == list.map(\.term))
+    #expect(entries.map(\.index) == model.indices.map { LogIndex($0) + 1 })
+    #expect(entries.map(\.payload) == model.map(\.payload))
+    #expect(entries.map(\.term) == model.map(\.term))
     var runs: [TermRun] = []
-    for (i, entry) in list.enumerated() where runs.last?.term != entry.term {
+    for (i, entry) in model.enumerated() where runs.last?.term != entry.term {
       runs.append(TermRun(firstIndex: LogIndex(i) + 1, term: entry.term))
     }
     #expect(scan.termRuns == runs)
   }
 
-  // MARK: Files that are too short
+  // MARK: Truncated files
 
-  /// No crash makes a file shorter than it was made: whatever is missing may have been acknowledged.
-  @Test func everyCutOfAFileIsNoticed() throws {
+  /// A crash cannot shrink a preallocated file, so the missing data may have been acknowledged.
+  @Test func truncatedFileIsDetectedAtAnySize() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let last = try segment.entry(5000)
@@ -593,30 +589,30 @@ struct ScanTests {
     for size in stride(from: last.end, through: Layout.segmentHeader, by: -61) {
       try segment.cut(to: size)
       let scan = try segment.scan()
-      let found = try #require(scan.breaks.first, "cut to \(size)")
-      shapes.insert(found.shape)
-      #expect(found.row() == .ambiguousTail, "cut to \(size)")
-      #expect(found.row(mark: .atOrBelow) == .corruptBatch, "cut to \(size)")
-      // A frame counts as long as its body is there.
-      let whole = segment.frames.count { $0.bodyEnd <= size }
-      #expect(scan.end.ordinal == UInt32(whole), "cut to \(size)")
+      let segmentBreak = try #require(scan.breaks.first, "truncated to \(size)")
+      shapes.insert(segmentBreak.shape)
+      #expect(segmentBreak.row() == .ambiguousTail, "truncated to \(size)")
+      #expect(segmentBreak.row(mark: .atOrBelow) == .corruptBatch, "truncated to \(size)")
+      // A frame with a complete body is valid even if its padding is missing.
+      let completeFrames = segment.frames.count { $0.bodyEnd <= size }
+      #expect(scan.end.ordinal == UInt32(completeFrames), "truncated to \(size)")
     }
     #expect(shapes.contains(.fileTruncated))
   }
 
-  @Test func aFileThatEndsWhereItsFramesDoIsStillTooShort() throws {
+  @Test func fileTruncatedAtFrameBoundaryIsDetectedIfCapacityIsKnown() throws {
     var segment = try SegmentFixture()
     let last = try segment.entry()
     try segment.cut(to: last.end)
     #expect(try segment.scan().breaks.map(\.shape) == [.fileTruncated])
-    // Nobody said how large this one was made.
+    // Without the capacity, the same file looks like a full segment.
     let file = try segment.disk.open(segment.name, .read)
     let detached = try SegmentScan.scan(file, header: segment.header)
     #expect(detached.breaks.map(\.shape) == [.zeros])
     #expect(detached.end.ordinal == 1)
   }
 
-  // MARK: Sectors that cannot be read
+  // MARK: Unreadable sectors
 
   private func scan(_ segment: SegmentFixture, unreadable offset: Int) throws -> SegmentScan {
     segment.disk.faults = [.unreadable(file: segment.name, sector: offset / Layout.sector)]
@@ -624,16 +620,16 @@ struct ScanTests {
     return try segment.scan()
   }
 
-  @Test func anUnreadableSectorIsOneBadSectorAndNoMore() throws {
+  @Test func unreadableSectorAffectsOnlyItsBatch() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let second = try segment.entry(6000, durable: 1)
     try segment.entry(durable: 2)
-    // The frame's own sector.
+    // The read error is in the sector that contains the frame.
     let frame = try scan(segment, unreadable: second.offset)
     #expect(frame.breaks.first?.shape == .unreadable && frame.breaks.first?.later == .proveDurable)
     #expect(frame.batches.count == 1 && frame.batchesAfterBreak.count == 1)
-    // In the body: it must not look like the zeros of a torn write.
+    // A read error in the body must not be mistaken for the zeros of a torn write.
     for sector in 1..<12 {
       let body = try scan(segment, unreadable: second.offset + sector * Layout.sector)
       #expect(body.breaks.first?.shape == .unreadable, "sector \(sector)")
@@ -642,34 +638,34 @@ struct ScanTests {
       #expect(body.breaks.first?.row() == .corruptBatch)
       #expect(body.end.ordinal == 1 && body.batchesAfterBreak.count == 1)
     }
-    // In padding: harmless, and said.
+    // A read error in the padding is reported but loses no entries.
     let padding = try scan(segment, unreadable: second.end - 1)
     #expect(padding.end.ordinal == 3 && padding.corruptPaddingOffsets == [second.offset])
   }
 
-  @Test func anUnreadableTailIsNeverTakenForFreeSpace() throws {
+  @Test func unreadableTailIsNotMistakenForFreeSpace() throws {
     var segment = try SegmentFixture()
     let last = try segment.entry()
     let next = try scan(segment, unreadable: last.end)
     #expect(next.breaks.map(\.shape) == [.unreadable])
     #expect(next.breaks.first?.row() == .inputOutput)
     let further = try scan(segment, unreadable: last.end + Layout.page)
-    // Space behind the end: a frame there would have followed one here.
+    // The next frame's page is zero, so an unreadable page after it counts as free space.
     #expect(further.breaks.map(\.shape) == [.zeros] && further.failure != nil)
-    // Bytes there are a cut all the same.
+    // Nonzero bytes after the unreadable sector are still detected.
     try segment.flip(at: segment.capacity - 1)
     let bytes = try scan(segment, unreadable: last.end + Layout.page)
     #expect(bytes.breaks.map(\.shape) == [.frameMissing])
     try segment.flip(at: segment.capacity - 1)
-    // The last batch itself, and nothing behind it.
+    // The last batch is unreadable, and no frame follows it.
     let body = try scan(segment, unreadable: last.offset)
     #expect(body.breaks.first?.shape == .unreadable)
     #expect(body.breaks.first?.row() == .inputOutput)
   }
 
-  // MARK: Newer frames
+  // MARK: Newer frame formats
 
-  @Test func aFrameOfAnUnknownKindStopsTheScan() throws {
+  @Test func unknownFrameKindStopsScan() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     let newer = try segment.bare(FrameKind(rawValue: 9))
@@ -679,39 +675,39 @@ struct ScanTests {
     #expect(scan.end.ordinal == 1 && scan.breaks.isEmpty)
   }
 
-  /// The bytes of a frame with some of them replaced, and checksums that are right for them.
+  /// Applies `change` to the bytes of a frame and recomputes the frame checksum.
   private func forged(
-    _ placed: PlacedFrame, of segment: SegmentFixture, _ change: (Bytes) -> Bytes
+    _ written: PlacedFrame, of segment: SegmentFixture, _ change: (Bytes) -> Bytes
   ) -> Bytes {
     var salt = ByteWriter(capacity: 8)
     salt.u64(segment.header.salt)
-    return change(placed.bytes)
+    return change(written.bytes)
       .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: salt.finish().checksum)
   }
 
-  /// A sound checksum over what this program does not know: the program is too old, not the disk
-  /// bad. Behind a break too, or a cut would take it away.
+  /// A valid checksum shows that a newer version wrote the frame. The scan must also detect such a
+  /// frame after a break, or recovery would discard it.
   @Test(arguments: [true, false])
-  func aFrameThatSaysMoreIsNotDamage(_ isBehindBreak: Bool) throws {
+  func frameWithUnknownFieldsIsUnsupported(_ isAfterBreak: Bool) throws {
     for offset in [9, 10, 11, 56, 63] {
       var segment = try SegmentFixture()
       let first = try segment.entry()
       let last = try segment.entry()
       let newer = forged(last, of: segment) { $0.replacing(at: offset, with: UInt8(0x40)) }
       try segment.disk.write(newer, to: segment.name, at: last.offset)
-      if isBehindBreak { try segment.flip(at: first.bodyEnd - 20) }
+      if isAfterBreak { try segment.flip(at: first.bodyEnd - 20) }
       let scan = try segment.scan()
       #expect(scan.unsupported?.offset == last.offset, "byte \(offset)")
-      #expect(scan.breaks.count == (isBehindBreak ? 1 : 0))
-      // With a checksum that is not right it is damage.
-      let rotten = last.bytes.replacing(at: offset, with: UInt8(0x40))
-      try segment.disk.write(rotten, to: segment.name, at: last.offset)
+      #expect(scan.breaks.count == (isAfterBreak ? 1 : 0))
+      // The same change without a valid checksum is corruption.
+      let corrupt = last.bytes.replacing(at: offset, with: UInt8(0x40))
+      try segment.disk.write(corrupt, to: segment.name, at: last.offset)
       #expect(try segment.scan().unsupported == nil)
     }
   }
 
-  @Test func aBodyWithAnotherCodecIsNotDamage() throws {
-    // The codec, and the reserved bytes of a body's header.
+  @Test func bodyWithUnknownCodecOrFieldsIsUnsupported() throws {
+    // The offsets of the codec and the reserved bytes in the batch header.
     for offset in [4, 5, 7, 60] {
       var segment = try SegmentFixture()
       try segment.entry()
@@ -726,15 +722,15 @@ struct ScanTests {
       let scan = try segment.scan()
       #expect(scan.unsupported?.offset == last.offset, "byte \(offset)")
       #expect(scan.breaks.isEmpty && scan.end.ordinal == 1)
-      // A body that is not the one that its frame names was never written so.
+      // If the frame records a different body checksum, the same change is corruption.
       try segment.disk.write(changed, to: segment.name, at: last.offset)
       let other = try segment.scan()
       #expect(other.unsupported == nil && other.breaks.map(\.shape) == [.bodyCorrupt])
     }
   }
 
-  /// The frame is sound, so what it took back is gone, though what replaced it cannot be read.
-  @Test func aDamagedBatchStillTakesBackWhatItReplaced() throws {
+  /// The frame is valid, so its truncation applies even though the new entries are corrupt.
+  @Test func corruptReplacementStillHidesReplacedEntries() throws {
     var segment = try SegmentFixture()
     for i in 0..<4 { try segment.entry(durable: UInt32(i)) }
     let last = try segment.batch(
@@ -742,14 +738,15 @@ struct ScanTests {
     try segment.marker()
     try segment.flip(at: last.bodyEnd - 30)
     let scan = try segment.scan()
-    let found = try #require(scan.breaks.first)
-    #expect(found.later == .proveDurable && found.firstIndex == 3 && found.lastIndex == 4)
+    let segmentBreak = try #require(scan.breaks.first)
+    #expect(segmentBreak.later == .proveDurable && segmentBreak.firstIndex == 3 && segmentBreak.lastIndex == 4)
     #expect(scan.readableBatches.map(\.lastIndex) == [1, 2])
-    // The unbroken chain is what it was: the write may not have been durable.
+    // The valid prefix ignores the truncation, because in general the write may not have been
+    // durable.
     #expect(scan.end.index == 4)
   }
 
-  /// Its frame is lost as well, and a later batch begins below what was known.
+  /// The truncating frame is lost, so the batches after it repeat indexes from the valid prefix.
   @Test func readableBatchesNeverOverlap() throws {
     var segment = try SegmentFixture()
     for i in 0..<5 { try segment.entry(durable: UInt32(i)) }
@@ -762,7 +759,7 @@ struct ScanTests {
     #expect(readable.last?.lastIndex == 5)
   }
 
-  @Test func aFrameThatMayBePassedOverIsPassedOver() throws {
+  @Test func ignorableUnknownFrameKindIsSkipped() throws {
     var segment = try SegmentFixture()
     try segment.entry()
     try segment.bare(FrameKind(rawValue: 0x85), durable: 1)

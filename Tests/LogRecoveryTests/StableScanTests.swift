@@ -1,13 +1,12 @@
-// StableScan: what a writer does while a directory is looked at is no damage, and damage is.
-
 import LogFormat
 import LogIO
 import LogRecovery
 import SimulatedIO
 import Testing
 
+/// Tests that `StableScan` distinguishes the changes of a concurrent writer from damage.
 @Suite struct StableScanTests {
-  /// Two segments: entries 1 and 2 in a sealed one, entry 3 in the active one.
+  /// Creates a log with entries 1-2 in a sealed segment and entry 3 in the active segment.
   private func twoSegments() throws -> (log: LogFixture, first: SegmentFixture) {
     var log = try LogFixture()
     try log.segment.entry()
@@ -18,16 +17,16 @@ import Testing
     return (log, first)
   }
 
-  /// The manifest is read, then a compaction drops the segment that it names, and removes its file.
+  /// The compaction deletes a segment after the scan has read the manifest that lists it.
   @Test(arguments: [[true], [false, true]])
-  func aCompactionBetweenTwoReadsIsNoLoss(locked: [Bool]) throws {
+  func compactionDuringScanIsNotReportedAsLoss(locked: [Bool]) throws {
     let (log, first) = try twoSegments()
-    let watched = WatchedDisk(log.disk, locked: locked)
+    let disk = WatchedDisk(log.disk, locked: locked)
     var compacted = log
-    var isDone = false
-    watched.onOpen = { name in
-      guard name == VoteFile.names[0], !isDone else { return }
-      isDone = true
+    var didCompact = false
+    disk.onOpen = { name in
+      guard name == VoteFile.names[0], !didCompact else { return }
+      didCompact = true
       do {
         try compacted.edit([.logStart(3, previousTerm: 0), .dropped(first.header.uid)])
         try log.disk.remove(first.name)
@@ -35,45 +34,46 @@ import Testing
         Issue.record(error)
       }
     }
-    let look = try StableScan(watched)
-    #expect(isDone)
-    #expect(look.findings.isEmpty)
-    let view = try #require(LogView(look.diagnosis, in: watched))
+    let scan = try StableScan(disk)
+    #expect(didCompact)
+    #expect(scan.findings.isEmpty)
+    let view = try #require(LogView(scan.diagnosis, in: disk))
     #expect(view.firstIndex == 3 && view.lastIndex == 3)
   }
 
   @Test(arguments: [[true], [false, true]])
-  func anEditThatIsUnderWayIsNoDamage(locked: [Bool]) throws {
+  func manifestEditInProgressIsNotReported(locked: [Bool]) throws {
     var (log, _) = try twoSegments()
     try log.edit(
       [.closed(log.segment.header.uid, ordinal: log.segment.ordinal)],
       copies: [ManifestHeader.names[0]])
-    let look = try StableScan(WatchedDisk(log.disk, locked: locked))
-    #expect(look.isLive)
-    #expect(look.findings.isEmpty)
+    let scan = try StableScan(WatchedDisk(log.disk, locked: locked))
+    #expect(scan.isLive)
+    #expect(scan.findings.isEmpty)
     let stopped = try StableScan(WatchedDisk(log.disk, locked: [false]))
     #expect(!stopped.isLive)
     #expect(stopped.findings.map(\.verdict) == [.badManifestCopy])
   }
 
-  /// What a writer leaves unsealed for a while is not news beside it, also when it has just come.
-  @Test func aWriterThatComesMeanwhileIsNotTakenForAStoppedOne() throws {
+  /// An unsealed segment is normal while a writer is live, even if the writer has only just locked
+  /// the directory.
+  @Test func writerThatStartsDuringScanIsDetected() throws {
     var log = try LogFixture()
     try log.segment.entry()
     try log.roll(isSealed: false)
-    let look = try StableScan(WatchedDisk(log.disk, locked: [false, true]))
-    #expect(look.isLive)
-    #expect(look.findings.isEmpty)
+    let scan = try StableScan(WatchedDisk(log.disk, locked: [false, true]))
+    #expect(scan.isLive)
+    #expect(scan.findings.isEmpty)
     let stopped = try StableScan(WatchedDisk(log.disk, locked: [false]))
     #expect(stopped.findings.map(\.verdict) == [.unsealed])
   }
 
   @Test(arguments: [[true], [false], [false, true], [true, false]])
-  func aLostFileIsLostBesideAWriterToo(locked: [Bool]) throws {
+  func missingSegmentIsReportedWithOrWithoutWriter(locked: [Bool]) throws {
     let (log, first) = try twoSegments()
     try log.disk.remove(first.name)
-    let look = try StableScan(WatchedDisk(log.disk, locked: locked))
-    #expect(look.findings.map(\.verdict) == [.lostFile])
-    #expect(look.severity == .lost)
+    let scan = try StableScan(WatchedDisk(log.disk, locked: locked))
+    #expect(scan.findings.map(\.verdict) == [.lostFile])
+    #expect(scan.severity == .lost)
   }
 }

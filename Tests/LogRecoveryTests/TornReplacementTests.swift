@@ -1,6 +1,3 @@
-// TornReplacementTests: a write that was to replace a suffix, and did not get finished or rotted. What
-// opening cuts takes nothing back; what may have been acknowledged is named, with what it replaced.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,8 +6,14 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests torn and corrupt replacements. A replacement is a batch that truncates the log and appends
+/// new entries in one write.
+///
+/// If recovery discards a replacement, the truncation must not take effect. If the replacement may
+/// have been acknowledged, the reported loss must include the entries that it replaced.
 @Suite struct TornReplacementTests {
-  /// Entries 1 to 6, all vouched for, and behind them a batch for entry 4 that cuts the log behind 3.
+  /// Creates a log with durable entries 1-6, followed by a batch that truncates after entry 3 and
+  /// appends a new entry 4.
   private func replaced() throws -> (log: LogFixture, frame: PlacedFrame) {
     var log = try LogFixture()
     for _ in 1...6 { try log.segment.entry() }
@@ -19,7 +22,7 @@ import Testing
     return (log, frame)
   }
 
-  /// The same, torn.
+  /// Creates the same log as `makeLogWithReplacement()`, but tears the replacement.
   private func torn() throws -> LogFixture {
     let (log, frame) = try replaced()
     try log.segment.zero(frame.bodyEnd - 1200..<frame.end)
@@ -38,7 +41,7 @@ import Testing
     return plan
   }
 
-  @Test func aTornOneTakesNothingBack() throws {
+  @Test func tornReplacementDoesNotTruncate() throws {
     let log = try torn()
     #expect(try log.diagnose().findings.map(\.verdict) == [.tornBody])
     #expect(try log.indices == Array(1...6))
@@ -46,8 +49,8 @@ import Testing
     #expect(try log.indices == Array(1...6))
   }
 
-  /// Neither for who reads past damage before it, nor for a repair of that.
-  @Test func aTornOneBehindDamageTakesNothingBack() throws {
+  /// Both replay and repair read past the corrupt batch, and both must ignore the torn truncation.
+  @Test func tornReplacementAfterCorruptBatchDoesNotTruncate() throws {
     let log = try torn()
     try log.segment.flip(at: log.segment.frames[1].offset + Layout.frame + 70)
     #expect(try log.diagnose().findings.map(\.verdict) == [.corruptBatch, .tornBody])
@@ -59,8 +62,8 @@ import Testing
     #expect(try log.indices == [3, 4, 5, 6])
   }
 
-  /// Without a manifest nobody knows that it was not finished: all of it is named.
-  @Test func withoutAManifestItNamesWhatItWasToReplace() throws {
+  /// Without a manifest, repair cannot rule out that the replacement was synced.
+  @Test func tornReplacementWithoutManifestReportsReplacedEntriesAsLost() throws {
     let log = try torn()
     for name in ManifestHeader.names { try log.disk.remove(name) }
     let plan = try repair(log, .before)
@@ -70,19 +73,21 @@ import Testing
     #expect(try log.indices == [1, 2, 3])
   }
 
-  /// Rot in one that may have been acknowledged: what the log goes on with is older, and that is said.
-  @Test func anAmbiguousOneNamesWhatItReplaced() throws {
+  /// The corrupt replacement may have been acknowledged, and discarding it restores the older
+  /// entries.
+  @Test func ambiguousReplacementReportsReplacedEntriesAsPossiblyStale() throws {
     let (log, frame) = try replaced()
     try log.segment.flip(at: frame.bodyEnd - 40)
     let finding = try #require(try log.diagnose().findings.first)
     #expect(finding.verdict == .ambiguousTail && finding.possiblyTruncated == 4...6)
     #expect(finding.firstIndex == 4 && finding.lastIndex == 6)
-    #expect(finding.detail.contains("may have been taken back"))
+    #expect(finding.detail.contains("may be stale"))
     #expect(try repair(log, .before).losses == [Loss(4...6)])
   }
 
-  /// Rot in one batch takes along what was written with it: what that brought, and what it replaced.
-  @Test func rotTakesAlongWhatWasWrittenWithIt() throws {
+  /// Recovery also discards the batches after the corrupt batch, so the loss includes the entries
+  /// that they added or replaced.
+  @Test func ambiguousTailIncludesEffectsOfLaterBatches() throws {
     var log = try LogFixture()
     for _ in 1...6 { try log.segment.entry() }
     try log.segment.marker()
@@ -99,9 +104,9 @@ import Testing
     #expect(try log.indices == Array(1...6))
   }
 
-  /// What is cut takes nothing back, so it does not say either that damage before it hid nothing: the
-  /// entry that is gone stays lost, and whoever gives it up is asked.
-  @Test func whatACutFrameWasToTakeBackIsStillLost() throws {
+  /// The torn replacement would have removed the lost entry 5. Its truncation does not take effect,
+  /// so the loss must still be accepted.
+  @Test func discardedTruncationDoesNotHideEarlierLoss() throws {
     var log = try LogFixture()
     for _ in 1...5 { try log.segment.entry() }
     try log.segment.marker()
@@ -118,8 +123,9 @@ import Testing
     #expect(!plan.isAccepted && plan.losses == [Loss(first: 5)])
   }
 
-  /// The same where the frame went further back than the damage, and brought the log further than that.
-  @Test func damageThatWasTakenBackInPartIsLostWhole() throws {
+  /// The lost batch contains entries 5-9, and the torn replacement would have truncated after entry
+  /// 6.
+  @Test func discardedTruncationWithinLostBatchDoesNotReduceLoss() throws {
     var log = try LogFixture()
     for _ in 1...4 { try log.segment.entry() }
     let lost = try log.segment.batch((5...9).map { .filler(50, $0) })
@@ -131,8 +137,9 @@ import Testing
     #expect(try repair(log, .before).losses == [Loss(first: 5)])
   }
 
-  /// It says of those before it that they stood, and of no others.
-  @Test func aCutTruncationClearsNoDoubtBehindItself() throws {
+  /// A truncation after entry 2 proves that entries 1-2 were still in the log. It proves nothing
+  /// about entries 3-4.
+  @Test func discardedTruncationNarrowsPossiblyStaleRange() throws {
     var log = try LogFixture()
     for _ in 1...4 { try log.segment.entry() }
     try log.segment.bare(.marker, durable: 4)
@@ -144,9 +151,9 @@ import Testing
     #expect(findings[0].possiblyTruncated == 3...4)
   }
 
-  /// The frame is gone and the body tells what it brought: it took the place of more than that.
+  /// The intact body contains only entry 4, but the batch replaced entries 4-6.
   @Test(arguments: [true, false])
-  func aFramelessReplacementNamesAllThatItReplaced(_ hasManifest: Bool) throws {
+  func replacementWithCorruptFrameReportsAllReplacedEntries(_ hasManifest: Bool) throws {
     let (log, frame) = try replaced()
     try log.segment.flip(at: frame.offset + 17)
     if hasManifest {
@@ -160,9 +167,9 @@ import Testing
     #expect(!plan.isAccepted && plan.losses == [Loss(4...6)])
   }
 
-  /// The frame that replaced the end of a segment is gone without a trace, and the manifests with it:
-  /// the next segment says that it follows a higher term.
-  @Test func aReplacementThatTheNextSegmentKnowsOfIsMissing() throws {
+  /// The replacement is zeroed and the manifests are missing. Only the next segment's header shows
+  /// that entry 3 should have term 3.
+  @Test func lostReplacementIsDetectedFromNextSegmentsPreviousTerm() throws {
     var log = try LogFixture()
     for _ in 1...3 { try log.segment.batch([.filler(10)], term: 2) }
     let replacement = try log.segment.batch([.filler(10)], term: 3, truncateAfter: 2)
@@ -177,8 +184,8 @@ import Testing
     #expect(try log.indices == [1, 2])
   }
 
-  /// Sectors of free space far behind damage are not part of it.
-  @Test func damageEndsWhereItsFrameSays() throws {
+  /// The valid frame gives the size of the corrupt batch, and the unreadable sector is outside it.
+  @Test func unreadableFreeSpaceDoesNotExtendLoss() throws {
     var log = try LogFixture()
     for _ in 1...3 { try log.segment.entry() }
     try log.close()
@@ -190,8 +197,8 @@ import Testing
     #expect(!plan.isAccepted && plan.losses == [Loss(3...3)])
   }
 
-  /// A number that leaves no room: a repair that would not open afterwards is not planned.
-  @Test func noRepairIsPlannedThatWouldNotOpen() throws {
+  /// The repaired log could not be opened, so the repair must not modify anything.
+  @Test func repairFailsIfEditNumberHasNoHeadroom() throws {
     var log = try LogFixture()
     try log.segment.batch([.filler(80)], manifestEdit: Layout.indexMax - 10)
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.corruptManifest])
@@ -199,25 +206,25 @@ import Testing
     let error = #expect(throws: RecoveryError.self) {
       try repair(log, .before, accepting: [Loss(first: 1)])
     }
-    #expect(error?.message.contains("leaves no room") == true)
+    #expect(error?.message.contains("too close to its limit") == true)
     #expect(try log.disk.contents() == before)
   }
 
-  /// Who waits behind damage without an end is told, and does not wait for ever.
-  @Test func aFollowerBehindDamageIsTold() throws {
+  /// The requested entry may be among the lost entries, so the tailer could otherwise wait forever.
+  @Test func tailerStartingPastOpenEndedLossThrows() throws {
     var log = try LogFixture()
     for _ in 1...3 { try log.segment.entry() }
     try log.close()
     try log.segment.zero(log.segment.frames[2].range)
     #expect(try log.diagnose().blockingFindings.first?.verdict == .corruptBatch)
-    var follower = LogTailer(log.disk, from: 100)
+    var tailer = LogTailer(log.disk, from: 100)
     #expect(throws: RecoveryError.self) {
-      _ = try follower.poll(onTruncation: { _ in }, into: { _ in true })
+      _ = try tailer.poll(onTruncation: { _ in }, into: { _ in true })
     }
   }
 
-  /// Of the frame before the torn one nothing is left: the torn one says that it was there.
-  @Test func whatLayBeforeATornFrameIsNamedByAll() throws {
+  /// Frame 6 is zeroed. Only the torn frame after it shows that frame 6 existed and was durable.
+  @Test func lossBeforeTornFrameIsReportedByAllReaders() throws {
     var log = try LogFixture()
     for _ in 1...6 { try log.segment.entry() }
     let torn = try log.segment.batch([.filler(3000)], durable: 6)
@@ -228,37 +235,38 @@ import Testing
     #expect(findings[0].firstIndex == 6 && findings[0].lastIndex == 6)
     let read = try log.readable()
     #expect(read.entries.map(\.index) == Array(1...5) && read.damage == 1)
-    var follower = LogTailer(log.disk, from: 1)
+    var tailer = LogTailer(log.disk, from: 1)
     #expect(throws: RecoveryError.self) {
-      while try follower.poll(onTruncation: { _ in }, into: { _ in true }) {}
+      while try tailer.poll(onTruncation: { _ in }, into: { _ in true }) {}
     }
     #expect(try repair(log, .before).losses == [Loss(6...6)])
   }
 
-  // MARK: Beside a writer
+  // MARK: Concurrent writer
 
-  /// The log grows between two looks, and what is said of the damage with it: it is the same damage.
-  @Test func damageIsConfirmedThoughTheLogHasGrown() throws {
+  /// An append between two scans changes the details of the finding. `StableScan` must still
+  /// recognize it as the same corruption.
+  @Test func corruptionIsConfirmedWhileLogGrows() throws {
     var log = try LogFixture()
     for _ in 1...6 { try log.segment.entry() }
     try log.segment.marker()
     let last = log.segment.frames[5]
     let noise = Bytes([UInt8](repeating: 0xEE, count: last.bytes.count))
     try log.disk.write(noise, to: log.segment.name, at: last.offset)
-    let watched = WatchedDisk(log.disk, locked: [true])
-    let look = try StableScan(
-      watched,
+    let disk = WatchedDisk(log.disk, locked: [true])
+    let scan = try StableScan(
+      disk,
       pause: {
         do { try log.segment.entry() } catch { Issue.record(error) }
       })
     #expect(log.segment.lastIndex > 6)
-    #expect(look.findings.map(\.verdict) == [.corruptBatch])
-    let view = try #require(LogView(look, in: watched))
+    #expect(scan.findings.map(\.verdict) == [.corruptBatch])
+    let view = try #require(LogView(scan, in: disk))
     #expect(throws: RecoveryError.self) { try view.replay { _ in true } }
   }
 
-  /// The file as it was when the scan began, and as a busy writer has left it when the scan reads it once
-  /// more: two frames have come, and the second vouches for the first.
+  /// A file that simulates a concurrent append. The first read returns zeros for the hidden range,
+  /// and later reads return the real bytes.
   private final class GrowingFile: ForwardingFile, @unchecked Sendable {
     let file: any StorageFile
     private let hidden: Range<Int>
@@ -279,9 +287,11 @@ import Testing
     }
   }
 
+  /// Two frames appear during the scan. The second proves the first durable, although the scan has
+  /// already seen the first as incomplete.
   @Test(arguments: [100, 6000])
-  func framesThatComeWhileAScanIsUnderWayAreNoDamage(_ bytes: Int) throws {
-    // The first window does not hold the whole file, so that what lies behind is read later.
+  func framesAppendedDuringScanAreNotCorruption(_ bytes: Int) throws {
+    // The file is larger than the scan window, so the scan needs more than one read.
     var segment = try SegmentFixture(capacity: 4 << 20)
     try segment.entry()
     let first = try segment.entry(bytes, durable: 1)

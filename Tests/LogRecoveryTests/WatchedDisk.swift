@@ -1,14 +1,13 @@
-// WatchedDisk: a simulated disk that a test can change between two calls of whoever reads it.
-
 import LogIO
 import SimulatedIO
 import TestSupport
 
+/// A disk wrapper that lets a test act as a concurrent writer during a scan.
 final class WatchedDisk: ForwardingDirectory, @unchecked Sendable {
   let disk: SimulatedDisk
-  /// Called before a file is opened.
+  /// Called with the file name before each file is opened.
   var onOpen: (String) -> Void = { _ in }
-  /// What is answered in turn to who asks for the lock; the last answer stays.
+  /// The results of successive calls to `isLocked()`. The last result repeats.
   var locked: [Bool]
 
   init(_ disk: SimulatedDisk, locked: [Bool]) {

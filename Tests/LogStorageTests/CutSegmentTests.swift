@@ -1,6 +1,3 @@
-// A segment that a crash has cut keeps entries of the log, and never gets a footer that says where they are. What rots
-// in it is no hole in the log.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,15 +6,19 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests reading a segment whose tail was discarded by recovery.
+///
+/// Such a segment never gets a footer, so readers locate its batches by scanning. A corrupt batch
+/// must cause an error instead of being skipped.
 @Suite struct CutSegmentTests {
-  /// Large enough that a crash cuts a segment, and does not copy all of it.
+  /// Uses segments large enough that recovery copies only the tail instead of the entire segment.
   private static func grow(_ options: inout EngineOptions) {
     options.segmentBytes = 256 << 10
     options.initialSegmentBytes = 256 << 10
     options.tailCacheBytesMax = 0
   }
 
-  /// A log of 41 entries whose writer died; opened again, and then entry 5 rots.
+  /// Writes 41 entries, reopens the log without closing it, and then corrupts entry 5.
   private func rotten(_ disk: SimulatedDisk) throws -> EngineFixture {
     let first = try EngineFixture(on: disk, Self.grow)
     for i in 1...40 {
@@ -25,61 +26,61 @@ import Testing
       try first.settle()
     }
     let batches = first.engine.active.batches
-    // The last one is written, and nothing vouches for it.
+    // No later frame proves this batch durable, so recovery copies it to a new segment.
     _ = try first.append("entry 41")
     try first.execute(try first.take(), .writer)
-    let bench = try EngineFixture(on: disk, seed: 3, Self.grow)
-    let segments = bench.engine.manifest.segments
-    let cut = try #require(segments.first)
-    #expect(segments.count == 2 && cut.hasDiscardedTail && cut.end.map { $0.index > 8 } == true)
-    let file = try disk.open(cut.fileName, .update)
-    let place = batches[4].offset + Layout.frame + Layout.bodyHeader
-    #expect(try file.read(7, at: place) == Bytes("entry 5"))
-    try file.write(Bytes("Entry"), at: place)
-    return bench
+    let fixture = try EngineFixture(on: disk, seed: 3, Self.grow)
+    let segments = fixture.engine.manifest.segments
+    let segment = try #require(segments.first)
+    #expect(segments.count == 2 && segment.hasDiscardedTail && segment.end.map { $0.index > 8 } == true)
+    let file = try disk.open(segment.fileName, .update)
+    let offset = batches[4].offset + Layout.frame + Layout.bodyHeader
+    #expect(try file.read(7, at: offset) == Bytes("entry 5"))
+    try file.write(Bytes("Entry"), at: offset)
+    return fixture
   }
 
-  @Test func aNodeReadsUpToTheDamage() throws {
+  @Test func readRequestStopsAtCorruptBatch() throws {
     let disk = SimulatedDisk()
-    let bench = try rotten(disk)
-    let (before, damaged) = (bench.engine.readRequest(from: 3), bench.engine.readRequest(from: 5))
+    let fixture = try rotten(disk)
+    let (before, corrupt) = (fixture.engine.readRequest(from: 3), fixture.engine.readRequest(from: 5))
     #expect(try before?.read(bytesMax: 1 << 20, in: disk).map(\.indices) == [3...3, 4...4])
-    let error = #expect(throws: LogError.self) { try damaged?.read(bytesMax: 1 << 20, in: disk) }
+    let error = #expect(throws: LogError.self) { try corrupt?.read(bytesMax: 1 << 20, in: disk) }
     #expect(error?.code == .corrupt)
   }
 
-  /// A log of gigabytes is read in pieces, and a crash leaves the last segment without a footer.
-  @Test func whoReadsOnDoesNotLookForTheBatchesAgain() throws {
+  /// Large logs are read in chunks, and rescanning the segment for each chunk would be slow.
+  @Test func batchIndexCacheAvoidsRescanningSegment() throws {
     let disk = SimulatedDisk()
-    let bench = try rotten(disk)
-    let index = BatchIndexCache()
-    func reads(for entry: LogIndex) throws -> Int {
+    let fixture = try rotten(disk)
+    let cache = BatchIndexCache()
+    func diskReads(for entry: LogIndex) throws -> Int {
       let before = disk.readCount
-      let place = bench.engine.readRequest(from: entry)
-      #expect(try place?.read(bytesMax: 1, in: disk, index).map(\.indices) == [entry...entry])
+      let request = fixture.engine.readRequest(from: entry)
+      #expect(try request?.read(bytesMax: 1, in: disk, cache).map(\.indices) == [entry...entry])
       return disk.readCount - before
     }
-    let first = try reads(for: 3)
-    #expect(try reads(for: 4) < first)
-    index.clear()
-    #expect(try reads(for: 4) == first)
+    let first = try diskReads(for: 3)
+    #expect(try diskReads(for: 4) < first)
+    cache.clear()
+    #expect(try diskReads(for: 4) == first)
   }
 
-  /// What was read wrong once is not taken for what the disk has: whoever asks again looks again.
-  @Test func aDamageThatGoesAwayIsForgotten() throws {
+  /// The corruption may be transient, so a retry must read the disk again.
+  @Test func readSucceedsAfterTransientCorruption() throws {
     let disk = SimulatedDisk()
-    let bench = try rotten(disk)
-    let (index, place) = (BatchIndexCache(), bench.engine.readRequest(from: 5))
-    #expect(throws: LogError.self) { try place?.read(bytesMax: 1, in: disk, index) }
-    let name = try #require(bench.engine.manifest.segments.first?.fileName)
+    let fixture = try rotten(disk)
+    let (cache, request) = (BatchIndexCache(), fixture.engine.readRequest(from: 5))
+    #expect(throws: LogError.self) { try request?.read(bytesMax: 1, in: disk, cache) }
+    let name = try #require(fixture.engine.manifest.segments.first?.fileName)
     let file = try disk.open(name, .update)
     let bytes = try file.read(file.size(), at: 0).array
-    let found = bytes.indices.first { bytes[$0...].starts(with: "Entry 5".utf8) }
-    try file.write(Bytes("entry"), at: try #require(found))
-    #expect(try place?.read(bytesMax: 1, in: disk, index).map(\.indices) == [5...5])
+    let offset = bytes.indices.first { bytes[$0...].starts(with: "Entry 5".utf8) }
+    try file.write(Bytes("entry"), at: try #require(offset))
+    #expect(try request?.read(bytesMax: 1, in: disk, cache).map(\.indices) == [5...5])
   }
 
-  @Test func aReaderIsToldOfTheDamage() async throws {
+  @Test func segmentedLogFailsOnlyReadsThatIncludeCorruptEntry() async throws {
     let disk = SimulatedDisk()
     _ = try rotten(disk)
     let copy = SharedDisk()

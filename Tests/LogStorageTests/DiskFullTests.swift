@@ -1,5 +1,3 @@
-// Opening a log when the disk is full: what makes room, and in which order.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,14 +8,14 @@ import SystemPackage
 import TestSupport
 import Testing
 
-/// A disk whose file system keeps a journal: what a removed file took may be used again once the
-/// directory is synced, and not before.
+/// Models a journaling file system, which frees the space of a deleted file only when the directory
+/// is synced.
 private final class JournaledDisk: ForwardingDirectory, @unchecked Sendable {
   let disk: SimulatedDisk
-  /// Bytes of removed files that nobody can use yet.
+  /// The size of the files deleted since the last directory sync.
   private(set) var unsynced = 0
 
-  /// - Parameter free: bytes that are left.
+  /// Wraps `disk` and limits its remaining space to `free` bytes.
   init(_ disk: SimulatedDisk, free: Int) throws {
     self.disk = disk
     disk.capacity = try disk.bytes + free
@@ -40,7 +38,7 @@ private final class JournaledDisk: ForwardingDirectory, @unchecked Sendable {
   }
 }
 
-/// A disk of which one sync of a file finds no space.
+/// Fails file sync number `failingSync`, counted from 1, with `ENOSPC`.
 private final class SyncFailingDisk: ForwardingDirectory, @unchecked Sendable {
   let directory: any StorageDirectory
   private let call: Int
@@ -84,85 +82,84 @@ extension SimulatedDisk {
   }
 }
 
+/// Tests how recovery frees space on a full disk.
 @Suite struct DiskFullTests {
   private static let segment = 64 << 10
 
-  /// A log of one entry that nobody vouches for: opening has to copy it to a new segment.
+  /// Returns an unclosed log with one entry and no sync marker. Recovery must allocate a new
+  /// segment to copy that entry forward.
   private func unclean(reserve: Int) throws -> EngineFixture {
-    let bench = try EngineFixture { $0.reserveBytes = reserve }
-    _ = try bench.append("kept")
-    try bench.settle()
-    let files = try bench.disk.list().map(\.name)
+    let fixture = try EngineFixture { $0.reserveBytes = reserve }
+    _ = try fixture.append("kept")
+    try fixture.settle()
+    let files = try fixture.disk.list().map(\.name)
     #expect(files.contains("reserve") == (reserve > 0))
     #expect(!files.contains { $0.hasPrefix("spare") })
-    return bench
+    return fixture
   }
 
-  /// `LogOpener.releaseReserve`: the directory is synced before opening is tried again. Without the
-  /// sync the second attempt finds the disk as full as the first did.
-  @Test func theReserveIsFreeWhenOpeningIsTriedAgain() throws {
-    let bench = try unclean(reserve: 2 * Self.segment)
-    let disk = try JournaledDisk(bench.disk, free: Self.segment / 2)
-    let opened = try LogOpener.open(disk, options: bench.engine.options, seed: 3, reporter: .silent)
+  /// `LogOpener.releaseReserve` must sync the directory. Otherwise the disk is still full during
+  /// the second recovery attempt.
+  @Test func recoveryReleasesReserveAndRetries() throws {
+    let fixture = try unclean(reserve: 2 * Self.segment)
+    let disk = try JournaledDisk(fixture.disk, free: Self.segment / 2)
+    let opened = try LogOpener.open(disk, options: fixture.engine.options, seed: 3, reporter: .silent)
       .opened
     #expect(opened.active.end.index == 1)
     #expect(opened.reserveBytes == nil)
-    #expect(try bench.disk.size(of: "reserve") == nil)
+    #expect(try fixture.disk.size(of: "reserve") == nil)
   }
 
-  /// And without a reserve it does not open, and says why.
-  @Test func withoutAReserveAFullDiskIsAnError() throws {
-    let bench = try unclean(reserve: 0)
-    let disk = try JournaledDisk(bench.disk, free: Self.segment / 2)
+  @Test func recoveryWithoutReserveThrowsDiskFull() throws {
+    let fixture = try unclean(reserve: 0)
+    let disk = try JournaledDisk(fixture.disk, free: Self.segment / 2)
     let error = #expect(throws: LogError.self) {
-      try LogOpener.open(disk, options: bench.engine.options, seed: 3, reporter: .silent)
+      try LogOpener.open(disk, options: fixture.engine.options, seed: 3, reporter: .silent)
     }
     #expect(error?.code == .diskFull)
   }
 
-  /// `RecoveryPlanner.removeLeftovers`: what an opening or a spare left behind goes before anything is made.
-  /// Without it, or if it came later, the new segment would find no room.
+  /// The new segment fits only if `RecoveryPlanner.removeLeftovers` runs first.
   @Test(arguments: ["spare-7", "MANIFEST.tmp", "0000000009-00000000000000000002.wal"])
-  func leftoversGoBeforeAnythingIsMade(_ leftover: String) throws {
-    let bench = try unclean(reserve: 0)
-    try bench.disk.open(leftover, .create).extendWithZeros(to: Self.segment)
-    // Enough for a manifest beside the ones that it replaces, and not for a segment.
-    bench.disk.capacity = try bench.disk.bytes + 40 << 10
-    let options = bench.engine.options
-    let opened = try LogOpener.open(bench.disk, options: options, seed: 3, reporter: .silent).opened
+  func recoveryDeletesLeftoversBeforeAllocating(_ leftover: String) throws {
+    let fixture = try unclean(reserve: 0)
+    try fixture.disk.open(leftover, .create).extendWithZeros(to: Self.segment)
+    // Leave enough space for a temporary manifest, but not for a segment.
+    fixture.disk.capacity = try fixture.disk.bytes + 40 << 10
+    let options = fixture.engine.options
+    let opened = try LogOpener.open(fixture.disk, options: options, seed: 3, reporter: .silent).opened
     #expect(opened.active.end.index == 1)
-    #expect(try bench.disk.size(of: leftover) == nil)
+    #expect(try fixture.disk.size(of: leftover) == nil)
   }
 
-  /// `LogEngine.init`, `background.hasReserve`: a reserve that is short was never finished, and one of
-  /// another size was made under other options. Either is made anew; the right one stays.
+  /// The size can be wrong because a crash interrupted the allocation or the options changed.
   @Test(arguments: [0, 1000, 64 << 10, 96 << 10])
-  func aReserveOfAnotherSizeIsMadeAnew(_ size: Int) throws {
+  func reserveIsRecreatedOnlyIfItsSizeIsWrong(_ size: Int) throws {
     let reserve = 64 << 10
     let first = try unclean(reserve: reserve)
     try first.disk.open("reserve", .update).truncate(to: size)
-    let bench = try EngineFixture(on: first.disk, seed: 11) { $0.reserveBytes = reserve }
-    let files = try bench.disk.list()
+    let fixture = try EngineFixture(on: first.disk, seed: 11) { $0.reserveBytes = reserve }
+    let files = try fixture.disk.list()
     #expect(files.first { $0.name == "reserve" }?.size == size)
-    var isMade = false
-    while let job = bench.engine.nextJob(.background, now: .zero) {
-      isMade = isMade || job.steps.contains(.create("reserve", zeros: reserve))
-      try bench.execute(job, .background)
+    var wasRecreated = false
+    while let job = fixture.engine.nextJob(.background, now: .zero) {
+      wasRecreated = wasRecreated || job.steps.contains(.create("reserve", zeros: reserve))
+      try fixture.execute(job, .background)
     }
-    #expect(isMade == (size != reserve))
-    #expect(try bench.disk.size(of: "reserve") == reserve)
+    #expect(wasRecreated == (size != reserve))
+    #expect(try fixture.disk.size(of: "reserve") == reserve)
   }
 
-  /// After a sync that failed, for want of space too, nothing that reads as written is believed, and
-  /// so nothing is tried again: there might be room the second time.
+  /// After any failed sync, including `ENOSPC`, reads may return data that is not on disk. Recovery
+  /// must not release the reserve and retry, because the retry could appear to succeed.
   @Test(arguments: 1...5)
-  func noSyncIsTriedAgain(_ call: Int) throws {
-    let bench = try unclean(reserve: 64 << 10)
-    let disk = SyncFailingDisk(bench.disk, call: call)
+  func recoveryDoesNotRetryAfterFailedSync(_ failingSync: Int) throws {
+    let fixture = try unclean(reserve: 64 << 10)
+    let disk = SyncFailingDisk(fixture.disk, call: failingSync)
     let error = #expect(throws: LogError.self) {
-      try LogOpener.open(disk, options: bench.engine.options, seed: 5, reporter: .silent)
+      try LogOpener.open(disk, options: fixture.engine.options, seed: 5, reporter: .silent)
     }
-    #expect(error?.storageError?.isSyncFailure == true && disk.syncs == call)
-    #expect(try bench.disk.list().contains { $0.name == "reserve" })
+    #expect(error?.storageError?.isSyncFailure == true && disk.syncs == failingSync)
+    #expect(try fixture.disk.list().contains { $0.name == "reserve" })
   }
 }

@@ -1,7 +1,3 @@
-// Bench: an engine on a simulated disk, for tests that carry its jobs out themselves.
-//
-// What must always hold: nothing is carried out that a test did not ask for.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,24 +6,25 @@ import LogStorage
 import SimulatedIO
 import Testing
 
+/// A `LogEngine` on a simulated disk. Disk jobs run only when the test executes them.
 final class EngineFixture {
   let disk: SimulatedDisk
   var engine: LogEngine
   private var driver: SynchronousDriver
 
-  /// - Parameters:
-  ///   - disk: holds a log that is recovered, or nothing yet.
-  ///   - seed: what names and salts are drawn from; another one for each opening of a log.
+  /// Recovers the log on `disk`, or creates a log if the disk is empty.
+  ///
+  /// `seed` determines UIDs and salts. Use a different seed each time the same log is opened.
   init(
     on disk: SimulatedDisk = SimulatedDisk(), seed: UInt64 = 1,
-    _ change: (inout EngineOptions) -> Void = { _ in }
+    _ configure: (inout EngineOptions) -> Void = { _ in }
   ) throws {
     self.disk = disk
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
     options.initialSegmentBytes = 64 << 10
     options.reserveBytes = 0
-    change(&options)
+    configure(&options)
     let plan = try LogOpener.open(disk, options: options, seed: seed, reporter: .silent)
     engine = LogEngine(plan.opened, options: options, seed: seed + 1)
     driver = SynchronousDriver(directory: disk, onFailure: .abort)
@@ -40,24 +37,24 @@ final class EngineFixture {
 
   func next(at now: Duration = .zero) -> [DiskStep]? { engine.nextJob(.writer, now: now)?.steps }
 
-  /// The writer's next job, which must be there.
+  /// Dequeues the next writer job, and fails the test if there is none.
   func take() throws -> DiskJob {
     let job = engine.nextJob(.writer, now: .zero)
     return try #require(job)
   }
 
-  /// Carries out a job of a lane, and reports it.
+  /// Executes a job and reports its completion to the engine.
   func execute(_ job: DiskJob, _ lane: Lane, at now: Duration = .zero) throws {
     try run(job.steps, lane)
     engine.completed(job.id, nil, now: now)
   }
 
-  /// Carries out steps of a job that nobody reports.
+  /// Executes steps without notifying the engine.
   func run(_ steps: [DiskStep], _ lane: Lane) throws {
     if let failure = driver.execute(steps, on: lane) { throw failure.error }
   }
 
-  /// Carries out everything that there is to do.
+  /// Executes jobs until both lanes are idle.
   func settle(at now: Duration = .zero) throws {
     while try driver.runNextJob(of: &engine, now: now) {}
   }

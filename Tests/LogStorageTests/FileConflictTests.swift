@@ -1,6 +1,3 @@
-// Names that something else has: what the log does when a file that is no part of it yet cannot be
-// made, named or removed. Nothing that was acknowledged is in doubt, so the log goes on.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,7 +6,8 @@ import LogStorage
 import TestSupport
 import Testing
 
-/// An engine on a real directory, where a directory has a name that the log wants.
+/// An engine on a real file system. Tests cause conflicts by creating a directory with a name that
+/// the log needs for a file.
 private final class ObstructedLog {
   let place = TemporaryDirectory()
   let disk: POSIXDirectory
@@ -29,7 +27,7 @@ private final class ObstructedLog {
     background = DiskExecutor(directory: disk)
   }
 
-  /// Carries out the jobs of these lanes, and reports what became of them.
+  /// Executes the jobs of `lanes` until none remain, and reports each result to the engine.
   func settle(_ lanes: [Lane] = [.writer, .background]) {
     var isDone = false
     while !isDone {
@@ -43,7 +41,7 @@ private final class ObstructedLog {
     }
   }
 
-  /// Appends an entry; the error, if it failed.
+  /// Appends an entry and returns the error if the write fails.
   func append(_ text: String, _ lanes: [Lane] = [.writer, .background]) throws -> LogError? {
     _ = try engine.append([Bytes(text)])
     settle(lanes)
@@ -54,26 +52,29 @@ private final class ObstructedLog {
   var isPoisoned: Bool { engine.poison != nil }
   var segments: Int { engine.manifest.segments.count }
   var segment: SegmentRecord { engine.active.record }
-  var lastIndices: (durable: LogIndex, taken: LogIndex) {
+  var lastIndices: (durable: LogIndex, accepted: LogIndex) {
     (engine.durableIndex, engine.lastIndex)
   }
   func drainWarnings() -> [StorageError] { engine.drainWarnings() }
 }
 
+/// Tests failures to create, rename or delete a file that holds no live entries.
+///
+/// These failures cannot affect acknowledged data, so they must not poison the log.
 @Suite struct FileConflictTests {
-  @Test func withoutAReserveTheLogGoesOn() throws {
+  @Test func logContinuesIfReserveCannotBeCreated() throws {
     let log = try ObstructedLog(reserve: 64 << 10)
     try log.disk.makeDirectory("reserve")
     #expect(try log.append("kept") == nil)
-    let obstacles = log.drainWarnings()
-    #expect(obstacles.count == 1)
-    #expect(obstacles.first?.path == "\(log.place.path)/reserve")
+    let warnings = log.drainWarnings()
+    #expect(warnings.count == 1)
+    #expect(warnings.first?.path == "\(log.place.path)/reserve")
     #expect(!log.isPoisoned && log.lastIndices == (1, 1))
-    // What has the name is let alone.
+    // The conflicting directory is untouched.
     #expect(try log.disk.list().contains(FileInfo(name: "reserve", size: 0, kind: .directory)))
   }
 
-  @Test func aSpareThatCannotBeMadeIsMadeUnderTheNextNumber() throws {
+  @Test func failedPreallocationRetriesWithNextName() throws {
     let log = try ObstructedLog()
     try log.disk.makeDirectory("spare-1")
     for i in 1...40 { #expect(try log.append("entry \(i)") == nil) }
@@ -82,8 +83,8 @@ private final class ObstructedLog {
     #expect(try log.disk.list().contains(FileInfo(name: "spare-1", size: 0, kind: .directory)))
   }
 
-  /// The append that needs the segment fails and says why; the next one gets the next number.
-  @Test func aSegmentsNameThatIsTakenFailsTheAppend() throws {
+  /// The following append succeeds because it uses the next sequence number.
+  @Test func segmentNameConflictFailsOneAppend() throws {
     let log = try ObstructedLog()
     let sequence = log.segment.sequence + 1
     let names = (2...40).map { SegmentName(sequence: sequence, firstIndex: $0).description }
@@ -105,30 +106,29 @@ private final class ObstructedLog {
     #expect(!log.isPoisoned && log.segments == 2)
     #expect(log.segment.sequence == sequence + 1)
     #expect(log.lastIndices == (appended + 1, appended + 1))
-    // Nothing is left of the attempt.
+    // The failed attempt did not leak a preallocated segment.
     #expect(try log.disk.list().filter { $0.name.hasPrefix("spare") }.count <= 1)
   }
 
-  /// A spare that cannot be removed keeps no log from being closed.
-  @Test func aSpareThatCannotBeRemovedIsLeft() throws {
+  @Test func closeSucceedsIfPreallocatedSegmentCannotBeDeleted() throws {
     let log = try ObstructedLog()
-    var spare: String?
-    while spare == nil {
+    var preallocated: String?
+    while preallocated == nil {
       #expect(try log.append("entry") == nil)
-      spare = try log.disk.list().map(\.name).first { $0.hasPrefix("spare-") }
+      preallocated = try log.disk.list().map(\.name).first { $0.hasPrefix("spare-") }
     }
-    try log.disk.remove(spare!)
-    try log.disk.makeDirectory(spare!)
+    try log.disk.remove(preallocated!)
+    try log.disk.makeDirectory(preallocated!)
     _ = try log.engine.close()
     log.settle()
     #expect(log.isClosed && !log.isPoisoned)
-    #expect(log.drainWarnings().map(\.path) == ["\(log.place.path)/\(spare!)"])
-    let again = try LogOpener.open(
+    #expect(log.drainWarnings().map(\.path) == ["\(log.place.path)/\(preallocated!)"])
+    let reopened = try LogOpener.open(
       log.disk, options: log.engine.options, seed: 9, reporter: .silent)
-    #expect(again.findings.isEmpty && again.opened.active.end.index == log.lastIndices.taken)
+    #expect(reopened.findings.isEmpty && reopened.opened.active.end.index == log.lastIndices.accepted)
   }
 
-  @Test func aDroppedFileThatCannotBeRemovedIsLeft() throws {
+  @Test func compactionContinuesIfDroppedSegmentCannotBeDeleted() throws {
     let log = try ObstructedLog()
     let name = log.segment.fileName
     while log.segments < 4 { #expect(try log.append("entry") == nil) }
@@ -140,7 +140,7 @@ private final class ObstructedLog {
     try log.disk.makeDirectory(name)
     log.settle()
     #expect(log.drainWarnings().map(\.path) == ["\(log.place.path)/\(name)"])
-    // The others are gone all the same.
+    // The other dropped segments were still deleted.
     #expect(others.count == 2)
     #expect(try log.disk.list().allSatisfy { !others.contains($0.name) })
     let dropped = log.engine.manifest.dropped.map(\.description)

@@ -1,12 +1,7 @@
-// GoldenDirectory: a log's directory as a program of format version 1 left it, and the text beside
-// it that says what is in there.
-//
-// What must always hold: nothing under Golden/ is ever written by a test. What is to be opened for
-// writing is copied first.
-
 import LogBuffers
 import LogFormat
 import LogIO
+import LogRecovery
 import SystemPackage
 import Testing
 
@@ -16,6 +11,9 @@ import Testing
   import Foundation
 #endif
 
+/// A checked-in log directory in format version 1, with the `.expected` file that describes it.
+///
+/// Tests must never modify these files. Copy the directory before opening it for writing.
 struct GoldenDirectory {
   /// Every directory under `Golden/version-1`.
   static let names = ["clean", "compacted", "killed", "terms", "torn", "voted"]
@@ -30,12 +28,13 @@ struct GoldenDirectory {
     expected = try file.contents().text.split(separator: "\n").map { String($0) }
   }
 
-  /// The expected lines that begin with `word`.
-  func lines(_ word: String) -> [String] {
-    expected.filter { $0 == word || $0.hasPrefix(word + " ") }
+  /// Returns the lines of the `.expected` file that begin with `keyword`.
+  func lines(_ keyword: String) -> [String] {
+    expected.filter { $0 == keyword || $0.hasPrefix(keyword + " ") }
   }
 
-  /// The line of the hard state; none was ever stored where there is none.
+  /// The expected `hardstate` line. Defaults to the initial hard state if the file has no such
+  /// line.
   var hardStateLine: String { lines("hardstate").first ?? HardState().goldenLine }
 
   /// The last index that the writer had acknowledged when it was killed.
@@ -47,7 +46,7 @@ struct GoldenDirectory {
     }
   }
 
-  /// The files as they are now, in the words of the expected lines.
+  /// Describes the actual files in the format of the `file` lines.
   func files() throws -> [String] {
     try directory.list().map { file in
       let bytes = try directory.open(file.name, .read).contents()
@@ -66,17 +65,22 @@ struct GoldenDirectory {
 }
 
 extension StorageFile {
-  /// Everything in the file.
+  /// Reads the entire file.
   func contents() throws -> Bytes { try read(try size(), at: 0) }
 }
 
+extension Verdict.Severity {
+  /// The severity as a line of an `.expected` file, where `recoverable` is spelled `mended`.
+  var goldenLine: String { self == .recoverable ? "severity mended" : "severity \(self)" }
+}
+
 extension Entry {
-  /// The entry in the words of the expected lines.
+  /// The entry as a line of an `.expected` file.
   var goldenLine: String { "entry \(index) \(term) \(kind) \(Hex.string(checksum))" }
   var goldenPayloadLine: String { "payload \(index) \(Data(payload.array).base64EncodedString())" }
 }
 
 extension HardState {
-  /// Term and vote in the words of the expected lines.
+  /// The term and vote as a line of an `.expected` file.
   var goldenLine: String { "hardstate \(term) \(vote.map { "\($0)" } ?? "-")" }
 }

@@ -1,13 +1,13 @@
-// GoldenEncodingTests: fixed values have the bytes that version 1 gave them, in both directions.
-//
-// What must always hold: the bytes here were not taken from this encoder. A second implementation,
-// in another language and after Docs/Internals/Format.md, made them; they hold the document to its word, too.
-
 import LogBuffers
 import LogFormat
 import LogRecovery
 import Testing
 
+/// Checks encoding and decoding against fixed bytes in format version 1.
+///
+/// An independent implementation in another language produced the bytes from
+/// `Docs/Internals/Format.md`, so these tests also verify that document. Never regenerate the bytes
+/// with the encoder under test.
 @Suite struct GoldenEncodingTests {
   private static let group = UID(high: 0x0123_4567_89AB_CDEF, low: 0xFEDC_BA98_7654_3210)
   private static let incarnation = UID(high: 0x0F1E_2D3C_4B5A_6978, low: 0x8796_A5B4_C3D2_E1F0)
@@ -26,17 +26,17 @@ import Testing
   private static let cut = header(.copyForward, uid: 0xB1, sequence: 13, firstIndex: 151, term: 6)
   private static let active = header(.roll, uid: 0xC1, sequence: 14, firstIndex: 151, term: 6)
 
-  /// Bytes as hexadecimal words; `00..4096` stands for zeros up to byte 4096.
+  /// Parses whitespace-separated hex. The token `00..4096` repeats `00` up to offset 4096.
   private func bytes(_ text: String) throws -> Bytes {
     var bytes: [UInt8] = []
-    for word in text.split(whereSeparator: \.isWhitespace) {
-      if let dots = word.firstIndex(of: ".") {
-        let end = try #require(Int(word[dots...].drop { $0 == "." }))
-        let value = try #require(UInt8(word[..<dots], radix: 16))
+    for token in text.split(whereSeparator: \.isWhitespace) {
+      if let dots = token.firstIndex(of: ".") {
+        let end = try #require(Int(token[dots...].drop { $0 == "." }))
+        let value = try #require(UInt8(token[..<dots], radix: 16))
         bytes += [UInt8](repeating: value, count: end - bytes.count)
         continue
       }
-      var digits = word
+      var digits = token
       while !digits.isEmpty {
         bytes.append(try #require(UInt8(digits.prefix(2), radix: 16)))
         digits = digits.dropFirst(2)
@@ -45,7 +45,7 @@ import Testing
     return Bytes(bytes)
   }
 
-  /// Sixteen bytes a row, so that a difference is seen where it is.
+  /// Formats 16 bytes per row, so that a failed comparison shows the offset of the difference.
   private func rows(_ bytes: Bytes) -> [String] {
     stride(from: 0, to: bytes.count, by: 16).map { start in
       let row = bytes[start..<min(start + 16, bytes.count)].array
@@ -55,7 +55,7 @@ import Testing
 
   // MARK: Segments
 
-  @Test func aSegmentHeader() throws {
+  @Test func segmentHeaderMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c5345 474d5401 6bf76128 01000000 00000000 00000000 00000000 01000000 efcdab89
@@ -75,8 +75,8 @@ import Testing
       payload: Bytes([UInt8](repeating: 0, count: 1000))),
   ]
 
-  /// Every field of a frame that is not zero by rule, and a batch behind it that is not compressed.
-  @Test func aBatch() throws {
+  /// Covers an uncompressed batch whose frame has a nonzero value in every non-reserved field.
+  @Test func batchMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c4631 5e35acf1 01010000 60040000 03000000 02000000 09000000 00000000 01efcdab
@@ -104,7 +104,7 @@ import Testing
     #expect(try batch.entries() == Self.entries)
   }
 
-  @Test func aMarker() throws {
+  @Test func syncMarkerMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c4631 c553e9db 02000000 00000000 04000000 03000000 09000000 00000000 02efcdab
@@ -117,7 +117,7 @@ import Testing
     #expect(try Frame(decoding: golden.span, seed: Self.seed) == written.frame)
   }
 
-  @Test func aTruncation() throws {
+  @Test func truncationFrameMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c4631 f69a2e99 03010000 00000000 05000000 03000000 0a000000 00000000 03efcdab
@@ -131,8 +131,8 @@ import Testing
     #expect(try Frame(decoding: golden.span, seed: Self.seed) == written.frame)
   }
 
-  /// Only decoded: a later liblz4 may find other bytes for the same payloads.
-  @Test func aCompressedBatch() throws {
+  /// Encoding is not tested because the compressed bytes may differ between liblz4 versions.
+  @Test func compressedBatchDecodesFromGoldenBytes() throws {
     let golden = try bytes(
       """
       239ef827 01000000 efcdab89 67452301 10325476 98badcfe 32000000 00000000 09000000
@@ -149,7 +149,7 @@ import Testing
       ])
   }
 
-  @Test func aFooter() throws {
+  @Test func segmentFooterMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c464f 4f545201 1ceeef15 02000000 02000000 37ab939b 00400000 00000000 03000000
@@ -172,7 +172,7 @@ import Testing
     #expect(try SegmentFooter(decoding: golden.span, header: Self.sealed) == footer)
   }
 
-  // MARK: The manifest
+  // MARK: Manifest
 
   private static let end = SegmentEnd(
     ordinal: 3, offset: 16_384, index: 150, term: 6, checksum: 0xC0FF_EE03,
@@ -181,7 +181,7 @@ import Testing
     ordinal: 0, offset: 4096, index: 150, term: 6, checksum: cut.checksum, termRuns: [])
   private static let seal = SegmentSeal(size: 20_480, digest: 0xD16E_5701)
 
-  /// A segment of each kind: sealed, cut, and being written.
+  /// A manifest with a sealed segment, a segment with a discarded tail, and an active segment.
   private static var state: ManifestState {
     var state = ManifestState(group: group, incarnation: incarnation)
     state.firstIndex = 120
@@ -200,7 +200,7 @@ import Testing
     return state
   }
 
-  @Test func aManifest() throws {
+  @Test func manifestMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c4d41 4e494601 6e86f5f8 01000000 00000000 00000000 00000000 00000000 efcdab89
@@ -227,8 +227,8 @@ import Testing
     #expect(scan.lastEditNumber == 30 && scan.isClean && scan.isWritable)
   }
 
-  /// The changes that a rewritten manifest does not begin with.
-  @Test func anEdit() throws {
+  /// Covers the kinds of change that do not occur in the first edit of a rewritten manifest.
+  @Test func manifestEditMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c4531 9daf0769 cb000000 0df0feca 1f000000 00000000 05a10000 00000000 00a20000
@@ -254,9 +254,9 @@ import Testing
     #expect(decoded.previousChecksum == 0xCAFE_F00D)
   }
 
-  // MARK: The hard state
+  // MARK: Hard state
 
-  @Test func aVote() throws {
+  @Test func voteFileMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c564f 54450001 827a3b20 01000000 0c000000 00000000 07000000 00000000 03000000
@@ -270,7 +270,7 @@ import Testing
     #expect(try VoteFile(decoding: golden.span) == file)
   }
 
-  @Test func aTermWithoutAVote() throws {
+  @Test func voteFileWithoutVoteMatchesGoldenBytes() throws {
     let golden = try bytes(
       """
       524c564f 54450001 67ba8360 01000000 0d000000 00000000 08000000 00000000 00000000

@@ -1,10 +1,3 @@
-// GoldenScript: what made the golden directories that no program can make: several terms, votes, every
-// kind of entry, and a stop between two steps of one job.
-//
-// What must always hold: what is expected comes from what was asked of the engine, and never from
-// reading back; no seed, size or order here changes once its directory was written, and a directory
-// that is there is never written over.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -21,11 +14,16 @@ import TestSupport
   import Glibc
 #endif
 
-/// A log in the making, and what it has to hold in the end.
+/// Generates the golden directories that the command-line tools cannot produce.
+///
+/// They cover multiple terms, votes, every entry kind, and a crash in the middle of a disk job. The
+/// expected entries and hard state come from the requests, never from reading the log back.
+///
+/// Do not change the seeds, sizes or request order of a script whose directory is checked in.
 final class GoldenScript {
   static let names = ["terms", "voted"]
 
-  /// Where the directories are to be written, if somebody asks for that: `RAFTLOG_WRITE_GOLDEN`.
+  /// The value of `RAFTLOG_WRITE_GOLDEN`, or `nil` if no directories should be written.
   static var target: String? {
     guard let value = unsafe getenv("RAFTLOG_WRITE_GOLDEN") else { return nil }
     return unsafe String(cString: value)
@@ -41,7 +39,7 @@ final class GoldenScript {
     switch name {
     case "terms": try writeTerms()
     case "voted": try writeVoted()
-    default: preconditionFailure("no golden directory \(name) is made here")
+    default: preconditionFailure("no script for golden directory \(name)")
     }
   }
 
@@ -49,7 +47,7 @@ final class GoldenScript {
     _ disk: SimulatedDisk, session: UInt64, _ compression: Compression
   ) throws -> EngineFixture {
     try EngineFixture(on: disk, seed: 0x601D_0000 + 16 * session) {
-      // Five small batches a segment.
+      // Each segment holds five small batches.
       $0.segmentBytes = 32 << 10
       $0.initialSegmentBytes = 32 << 10
       $0.compression = compression
@@ -85,8 +83,8 @@ final class GoldenScript {
   }
 
   private static func text(_ count: Int) -> Bytes {
-    let words = Array("a term is a vote, and a vote is kept; ".utf8)
-    return Bytes((0..<count).map { words[$0 % words.count] })
+    let pattern = Array("a term is a vote, and a vote is kept; ".utf8)
+    return Bytes((0..<count).map { pattern[$0 % pattern.count] })
   }
 
   private static func noise(_ count: Int, _ seed: UInt64) -> Bytes {
@@ -94,38 +92,38 @@ final class GoldenScript {
     return Bytes(generator.bytes(count))
   }
 
-  // MARK: The directories
+  // MARK: Scripts
 
-  /// Two sessions, both closed; the second one compresses.
+  /// Runs two sessions that both close cleanly. The second session uses LZ4.
   private func writeTerms() throws {
     try append(Bytes(), kind: .noop, term: 1)
     try bench.settle()
     for i in 2...4 { try append(Bytes("entry \(i)"), term: 1) }
     try bench.settle()
     try save(HardState(term: 2, vote: 1))
-    // A batch in which the term changes, twice.
+    // Change the term twice within one batch.
     try append(Bytes(), kind: .noop, term: 2)
     try append(Bytes("of term 2"), term: 2)
     try append(Bytes("one, two, three"), kind: .configuration, term: 3)
     try append(Bytes("of term 5"), term: 5)
     try bench.settle()
-    // Segments that roll and are sealed.
+    // Write enough to roll and seal segments.
     for i in 0..<8 {
       try append(Self.noise(3000, UInt64(i)), term: 5)
       try bench.settle()
     }
-    // A term without a vote; a truncation below the active segment, and within a batch.
+    // Save a term without a vote, then truncate in the middle of a batch in an earlier segment.
     try save(HardState(term: 6, vote: nil))
     try truncate(after: 7)
     try append(Bytes(), kind: .noop, term: 6)
     try bench.settle()
-    // A truncation within a batch, and what takes the place of the suffix, in one write.
+    // Truncate in the middle of a batch and append the replacement in the same write.
     for i in 0..<3 { try append(Bytes("to be replaced \(i)"), term: 6) }
     try bench.settle()
     try truncate(after: entries.last!.index - 2)
     try append(Bytes("replaced"), term: 7)
     try bench.settle()
-    // Idle for a while: a marker.
+    // Advance the clock so that the idle log writes a sync marker.
     try bench.settle(at: .milliseconds(50))
     try close()
 
@@ -142,7 +140,7 @@ final class GoldenScript {
     try save(HardState(term: 9, vote: 3))
     try append(Self.text(40), term: 9)
     try bench.settle()
-    // A truncation that nothing follows.
+    // End with a truncation that has no replacement entries.
     for i in 1...2 { try append(Bytes("short-lived \(i)"), term: 9) }
     try bench.settle()
     try truncate(after: entries.last!.index - 1)
@@ -150,38 +148,39 @@ final class GoldenScript {
     try close()
   }
 
-  /// One session, cut short: the segment that ended has no footer, the last batch is not vouched for,
-  /// and of the vote one copy was written.
+  /// Runs one session that ends in a crash. The first segment has no footer, the last batch has no
+  /// sync marker, and only one copy of the last vote is written.
   private func writeVoted() throws {
     try save(HardState(term: 3, vote: 2))
     try append(Bytes(), kind: .noop, term: 3)
     try bench.settle()
     try append(Self.text(500), term: 3)
     try bench.settle()
-    let first = bench.engine.manifest.segments.count
-    var isHeld = false
-    while bench.engine.manifest.segments.count == first {
+    let initialCount = bench.engine.manifest.segments.count
+    var isStalled = false
+    while bench.engine.manifest.segments.count == initialCount {
       try append(Self.noise(2500, UInt64(entries.count)), term: 4)
-      try settleHoldingSeals(&isHeld)
+      try settleHoldingSeals(&isStalled)
     }
     try append(Self.text(900), term: 5)
     try append(Bytes("not vouched for"), term: 6)
-    try settleHoldingSeals(&isHeld)
+    try settleHoldingSeals(&isStalled)
     try save(HardState(term: 6, vote: 4))
-    // One copy, synced; then the process is gone.
+    // Write and sync the first vote file, then stop as if the process had crashed.
     try bench.run(Array(try bench.take().steps.prefix(2)), .writer)
   }
 
-  /// Carries out everything but the sealing of a segment, and what would come behind that.
-  private func settleHoldingSeals(_ isHeld: inout Bool) throws {
+  /// Executes all pending jobs, but stalls the background lane at the first job that seals a
+  /// segment.
+  private func settleHoldingSeals(_ isStalled: inout Bool) throws {
     while true {
       if let job = bench.engine.nextJob(.writer, now: .zero) {
         try bench.execute(job, .writer)
-      } else if !isHeld, let job = bench.engine.nextJob(.background, now: .zero) {
+      } else if !isStalled, let job = bench.engine.nextJob(.background, now: .zero) {
         if case .write(let name, _, at: _, trailingZeros: _)? = job.steps.first,
           name.hasSuffix(".wal")
         {
-          isHeld = true
+          isStalled = true
         } else {
           try bench.execute(job, .background)
         }
@@ -193,11 +192,11 @@ final class GoldenScript {
 
   // MARK: Writing
 
-  /// What has to be found, in the lines of a file `NAME.expected`.
+  /// Returns the lines of the `.expected` file.
   func expected() throws -> [String] {
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(bench.disk, depth: .full))
     var lines = [
-      "severity \(diagnosis.severity)",
+      diagnosis.severity.goldenLine,
       (["rows"] + diagnosis.findings.map(\.verdict.rawValue)).joined(separator: " "),
       "first \(firstIndex)", "last \(entries.last?.index ?? firstIndex - 1)", hardState.goldenLine,
     ]
@@ -208,14 +207,14 @@ final class GoldenScript {
     return lines + entries.map(\.goldenPayloadLine)
   }
 
-  /// Every file that holds anything.
+  /// Returns all files except preallocated segments.
   private func files() throws -> [(name: String, bytes: Bytes)] {
     try bench.disk.list().filter { !$0.name.hasPrefix("spare") }.map { file in
       (file.name, try bench.disk.open(file.name, .read).contents())
     }
   }
 
-  /// Writes the directory and the file beside it, unless they are there.
+  /// Writes the directory and its `.expected` file. Throws instead of overwriting an existing file.
   func write(_ name: String, to path: String) throws {
     let text = Bytes(try expected().joined(separator: "\n") + "\n")
     let parent = try POSIXDirectory(path: path, create: true)

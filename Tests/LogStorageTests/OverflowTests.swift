@@ -1,5 +1,3 @@
-// Numbers that run out: an error each, and never a trap, a wrap, or bytes that nobody reads back.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,12 +7,13 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Checks that extreme values never trap, wrap around, or produce files that cannot be read back.
 @Suite struct OverflowTests {
-  /// An engine whose next entry has this index.
+  /// Returns an engine whose next entry has index `next`.
   private func engine(next: LogIndex, term: Term = 0) throws -> LogEngine {
-    let bench = try EngineFixture()
+    let fixture = try EngineFixture()
     let plan = try LogOpener.open(
-      bench.disk, options: bench.engine.options, seed: 3, reporter: .silent)
+      fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
     var opened = plan.opened
     let header = SegmentHeader(
       purpose: .roll, group: opened.manifest.group, uid: UID(high: 1, low: 2), salt: 3,
@@ -29,7 +28,7 @@ import Testing
         ordinal: 0, offset: Layout.segmentHeader, index: next - 1, term: term,
         checksum: header.checksum, termRuns: []),
       durableOrdinal: 0, batches: [], digest: CRC32C.checksum(header.encoded().span))
-    return LogEngine(opened, options: bench.engine.options, seed: 2)
+    return LogEngine(opened, options: fixture.engine.options, seed: 2)
   }
 
   private func code<T>(_ body: () throws -> T) -> LogError.Code? {
@@ -41,8 +40,8 @@ import Testing
     }
   }
 
-  /// `LogEngine.append`: the last index is one below `Layout.indexMax`.
-  @Test func indicesRunOut() throws {
+  /// The highest valid index is `Layout.indexMax - 1`.
+  @Test func appendBeyondMaximumIndexIsRejected() throws {
     var engine = try engine(next: Layout.indexMax - 2)
     let payload = Bytes("last")
     let tooMany = code { try engine.append([payload, payload, payload]) }
@@ -58,8 +57,8 @@ import Testing
     #expect(last == Layout.indexMax - 1)
   }
 
-  /// `LogEngine.append` and `LogEngine.save`: a term above `Layout.indexMax` could not be read back.
-  @Test func termsRunOut() throws {
+  /// A term above `Layout.indexMax` would be rejected when it is decoded.
+  @Test func termAboveMaximumIsRejected() throws {
     var engine = try engine(next: 10, term: Layout.indexMax - 1)
     let payload = Bytes("term")
     let above = code { try engine.append(payload.span, term: Layout.indexMax + 1) }
@@ -72,28 +71,29 @@ import Testing
     #expect(highestVote == nil)
   }
 
-  /// `RecoveryPlanner.rewriteVotes`: a generation just below the highest was counted on, and what was
-  /// saved second could not be read back: the vote was lost.
+  /// Regression test for `RecoveryPlanner.rewriteVotes`: a generation near the limit was
+  /// incremented past it, so the second vote saved after recovery could not be decoded and was
+  /// lost.
   @Test(arguments: [Layout.indexMax, Layout.indexMax - 1, Layout.indexMax - 2])
-  func generationsOfVotesBeginAnewBeforeTheyRunOut(_ generation: UInt64) throws {
-    let bench = try EngineFixture()
-    _ = try bench.engine.save(HardState(term: 6, vote: 1))
-    try bench.settle()
-    _ = try bench.engine.close()
-    try bench.settle()
+  func voteGenerationRestartsBeforeReachingLimit(_ generation: UInt64) throws {
+    let fixture = try EngineFixture()
+    _ = try fixture.engine.save(HardState(term: 6, vote: 1))
+    try fixture.settle()
+    _ = try fixture.engine.close()
+    try fixture.settle()
     let vote = VoteFile(
       generation: generation, state: HardState(term: 7, vote: 2),
-      incarnation: bench.engine.manifest.incarnation, group: bench.engine.group)
+      incarnation: fixture.engine.manifest.incarnation, group: fixture.engine.group)
     for name in VoteFile.names {
-      try bench.disk.open(name, .update).write(vote.encoded(), at: 0)
+      try fixture.disk.open(name, .update).write(vote.encoded(), at: 0)
     }
-    let again = try EngineFixture(on: bench.disk, seed: 11)
-    let found = again.engine.hardState
-    #expect(found == HardState(term: 7, vote: 2))
+    let reopened = try EngineFixture(on: fixture.disk, seed: 11)
+    let recovered = reopened.engine.hardState
+    #expect(recovered == HardState(term: 7, vote: 2))
     for term in Term(8)...11 {
-      _ = try again.engine.save(HardState(term: term, vote: 3))
-      try again.settle()
-      let evidence = try DirectoryEvidence.collect(bench.disk)
+      _ = try reopened.engine.save(HardState(term: term, vote: 3))
+      try reopened.settle()
+      let evidence = try DirectoryEvidence.collect(fixture.disk)
       let saved = HardState(term: term, vote: 3)
       #expect(evidence.votes.map(\.file?.state) == [saved, saved])
     }
@@ -101,8 +101,7 @@ import Testing
 
   // MARK: Options
 
-  /// Sizes that cannot work are refused by name; none of them traps, or makes a log that nobody opens.
-  @Test func optionsThatCannotWorkAreRefused() throws {
+  @Test func invalidOptionsAreRejected() throws {
     let changes: [(inout EngineOptions) -> Void] = [
       { $0.segmentBytes = .max }, { $0.segmentBytes = 0 }, { $0.initialSegmentBytes = .max },
       { $0.initialSegmentBytes = .min }, { $0.manifestHeadroomBytes = .max },
@@ -119,7 +118,7 @@ import Testing
       change(&options)
       #expect(code { try options.validate() } == .invalidOptions, "change \(i)")
     }
-    // A small segment needs a small cap, whatever the first one would be.
+    // The minimum quota depends on `segmentBytes`, even if `initialSegmentBytes` is larger.
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
     options.bytesMax = 4 << 20
@@ -127,19 +126,19 @@ import Testing
   }
 
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  func theLargestManifestRoomCanBeReadBack() throws {
-    let bench = try EngineFixture {
+  func logWithMaximumManifestHeadroomReopens() throws {
+    let fixture = try EngineFixture {
       $0.manifestHeadroomBytes = EngineOptions.manifestHeadroomBytesMax
     }
-    _ = try bench.append("kept")
-    try bench.settle()
+    _ = try fixture.append("kept")
+    try fixture.settle()
     let plan = try LogOpener.open(
-      bench.disk, options: bench.engine.options, seed: 3, reporter: .silent)
+      fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.active.end.index == 1)
   }
 
-  /// The longest times there are: the writer's thread waits for as long as it can.
-  @Test func timesWithoutEndAreWaitedFor() async throws {
+  /// The writer thread must clamp its timeout instead of overflowing.
+  @Test func hugeSyncIntervalAndMarkerDelayDoNotOverflow() async throws {
     for longest in [Duration.seconds(Int64.max), .seconds(Int64.max / 2)] {
       var options = LogOptions()
       options.engine.syncMode = .interval(longest)
@@ -153,16 +152,16 @@ import Testing
     }
   }
 
-  @Test func whatIsRefusedMakesNoDirectory() throws {
-    let place = TemporaryDirectory()
+  @Test func openWithInvalidOptionsCreatesNoDirectory() throws {
+    let temporary = TemporaryDirectory()
     var options = LogOptions()
     options.engine.entryBytesMax = 0
     #expect(
-      code { try SegmentedLog.open("\(place.path)/new", options: options) } == .invalidOptions)
-    #expect(try POSIXDirectory(path: place.path).list().isEmpty)
+      code { try SegmentedLog.open("\(temporary.path)/new", options: options) } == .invalidOptions)
+    #expect(try POSIXDirectory(path: temporary.path).list().isEmpty)
   }
 
-  @Test func thereIsNoEntryZero() async throws {
+  @Test func segmentedLogRejectsIndexZeroAndTermAboveMaximum() async throws {
     let log = try SegmentedLog.open(SharedDisk(), options: LogOptions(), seed: 1)
     try await log.append(Bytes("one"))
     #expect(code { try log.read(0) } == .outOfRange)

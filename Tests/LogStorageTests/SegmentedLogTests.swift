@@ -1,5 +1,3 @@
-// SegmentedLog on a real file system: what an embedder sees.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -12,21 +10,22 @@ import Testing
 
 private func payloads(_ range: ClosedRange<Int>) -> [Bytes] { range.map { Bytes("entry \($0)") } }
 
-private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOptions {
+private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> LogOptions {
   var options = LogOptions()
   options.engine.segmentBytes = 32 << 10
   options.engine.initialSegmentBytes = 16 << 10
   options.engine.batchBytesMax = 4 << 10
   options.engine.entryBytesMax = 16 << 10
   options.engine.reserveBytes = 4 << 10
-  change(&options.engine)
+  configure(&options.engine)
   return options
 }
 
+/// Tests the public API of `SegmentedLog`, mostly on a real file system.
 @Suite struct SegmentedLogTests {
   let directory = TemporaryDirectory()
 
-  @Test func whatWasAppendedIsThereAfterAReopen() async throws {
+  @Test func appendedEntriesSurviveReopen() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     #expect(log.firstIndex == 1)
     #expect(log.appendedIndex == 0)
@@ -35,19 +34,19 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     #expect(log.durableIndex == 500)
     try await log.close()
 
-    let again = try SegmentedLog.open(directory.path, options: small())
-    #expect(again.findings.isEmpty)
-    #expect(again.durableIndex == 500)
-    #expect(try again.read(1).payload.text == "one")
+    let reopened = try SegmentedLog.open(directory.path, options: small())
+    #expect(reopened.findings.isEmpty)
+    #expect(reopened.durableIndex == 500)
+    #expect(try reopened.read(1).payload.text == "one")
     for index in LogIndex(2)...500 {
-      let entry = try again.read(index)
+      let entry = try reopened.read(index)
       #expect(entry.index == index)
       #expect(entry.payload.text == "entry \(index)")
     }
-    try await again.close()
+    try await reopened.close()
   }
 
-  @Test func rangesAreReadAcrossSegmentsAndClampedByBytes() async throws {
+  @Test func rangeReadSpansSegmentsAndRespectsByteLimit() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     for i in 1...300 { try await log.append(Bytes("entry \(i)")) }
     #expect(log.status.segmentCount > 3)
@@ -60,8 +59,9 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     try await log.close()
   }
 
-  /// What was written last is in memory: what does not fit any more is not looked for on the disk.
-  @Test func aBoundedReadAtTheTailReadsNoFile() async throws {
+  /// A read that reaches its byte limit in the tail cache must not continue on disk. The test makes
+  /// the segments impossible to open, so any disk access fails.
+  @Test func boundedTailReadIsServedFromCache() async throws {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: small(), seed: 1)
     try await log.append(contentsOf: payloads(1...20))
@@ -78,12 +78,12 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
 
   @Test func concurrentAppendersShareSyncsAndKeepTheirOrder() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
-    let each = 40
+    let appendsPerWriter = 40
     try await withThrowingTaskGroup(of: [LogIndex].self) { group in
       for writer in 0..<32 {
         group.addTask {
           var indices: [LogIndex] = []
-          for i in 0..<each { indices.append(try await log.append(Bytes("\(writer) \(i)"))) }
+          for i in 0..<appendsPerWriter { indices.append(try await log.append(Bytes("\(writer) \(i)"))) }
           return indices
         }
       }
@@ -92,12 +92,12 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
         #expect(indices == indices.sorted())
         seen.formUnion(indices)
       }
-      #expect(seen.count == 32 * each)
+      #expect(seen.count == 32 * appendsPerWriter)
     }
-    // Group commit: far fewer syncs than entries.
-    #expect(log.status.syncCount < 32 * each)
+    // Group commit needs fewer syncs than entries.
+    #expect(log.status.syncCount < 32 * appendsPerWriter)
     var next = Array(repeating: 0, count: 32)
-    for entry in try log.read(1...LogIndex(32 * each), bytesMax: .max) {
+    for entry in try log.read(1...LogIndex(32 * appendsPerWriter), bytesMax: .max) {
       let parts = entry.payload.text.split(separator: " ").compactMap { Int($0) }
       #expect(parts[1] == next[parts[0]])
       next[parts[0]] += 1
@@ -105,7 +105,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     try await log.close()
   }
 
-  @Test func blockingAndAsyncAppendersMix() async throws {
+  @Test func blockingAndAsyncAppendsRunConcurrently() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     try await withThrowingTaskGroup(of: Void.self) { group in
       group.addTask { for i in 1...100 { try await log.append(Bytes("a\(i)")) } }
@@ -116,12 +116,12 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     try await log.close()
   }
 
-  @Test func theTailIsFollowed() async throws {
+  @Test func entryStreamDeliversNewEntriesUntilClose() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     try await log.append(contentsOf: payloads(1...3))
     var reader = log.entries(from: 2).makeAsyncIterator()
     for i in 2...3 { #expect(try await reader.next()?.index == LogIndex(i)) }
-    // Whatever the reader has, it has: each entry is one that it had to wait for.
+    // The reader has caught up, so each read now races with the append of its entry.
     for i in 4...20 {
       async let appended = log.append(Bytes("entry \(i)"))
       let entry = try await reader.next()
@@ -132,18 +132,18 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     #expect(try await reader.next() == nil)
   }
 
-  @Test func aCancelledReaderStops() async throws {
+  @Test func cancelledEntryStreamThrowsCancelled() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     let reading = Task {
       for try await _ in log.entries(from: 1) {}
     }
     reading.cancel()
     let error = await #expect(throws: LogError.self) { try await reading.value }
-    #expect(error?.code == .cancelled && error?.message.contains("nothing was asked") == true)
+    #expect(error?.code == .cancelled && error?.message.contains("log was not modified") == true)
     try await log.close()
   }
 
-  @Test func aSuffixIsReplaced() async throws {
+  @Test func truncateAndAppendReplaceSuffix() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     try await log.append(contentsOf: payloads(1...5))
     try await log.truncate(after: 3)
@@ -151,13 +151,13 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     #expect(try log.read(4).payload.text == "new 4")
     #expect(throws: LogError.self) { try log.read(5) }
     try await log.close()
-    let again = try SegmentedLog.open(directory.path, options: small())
+    let reopened = try SegmentedLog.open(directory.path, options: small())
     #expect(
-      try again.read(1...4).map(\.payload.text) == ["entry 1", "entry 2", "entry 3", "new 4"])
-    try await again.close()
+      try reopened.read(1...4).map(\.payload.text) == ["entry 1", "entry 2", "entry 3", "new 4"])
+    try await reopened.close()
   }
 
-  @Test func truncationReachesBelowTheActiveSegment() async throws {
+  @Test func truncationIntoEarlierSegmentSurvivesReopen() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     for i in 1...60 { try await log.append(Bytes("entry \(i)")) }
     #expect(log.status.segmentCount > 4)
@@ -165,14 +165,14 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     #expect(log.appendedIndex == 4)
     try await log.append(Bytes("five"))
     try await log.close()
-    let again = try SegmentedLog.open(directory.path, options: small())
-    #expect(again.appendedIndex == 5)
-    #expect(try again.read(4).payload.text == "entry 4")
-    #expect(try again.read(5).payload.text == "five")
-    try await again.close()
+    let reopened = try SegmentedLog.open(directory.path, options: small())
+    #expect(reopened.appendedIndex == 5)
+    #expect(try reopened.read(4).payload.text == "entry 4")
+    #expect(try reopened.read(5).payload.text == "five")
+    try await reopened.close()
   }
 
-  @Test func compactionForgetsAndDeletes() async throws {
+  @Test func compactionAdvancesFirstIndexAndDeletesSegments() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     for i in 1...60 { try await log.append(Bytes("entry \(i)")) }
     let before = log.status
@@ -186,24 +186,24 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     try await log.close()
     let files = try POSIXDirectory(path: directory.path).list().filter { $0.name.hasSuffix(".wal") }
     #expect(files.count < before.segmentCount)
-    let again = try SegmentedLog.open(directory.path, options: small())
-    #expect(again.firstIndex == 51)
-    try await again.close()
+    let reopened = try SegmentedLog.open(directory.path, options: small())
+    #expect(reopened.firstIndex == 51)
+    try await reopened.close()
   }
 
-  @Test func hardStateIsKept() async throws {
+  @Test func hardStateSurvivesReopenAndRejectsLowerTerm() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     try await log.save(HardState(term: 7, vote: 3))
     let error = await #expect(throws: LogError.self) { try await log.save(HardState(term: 6)) }
     #expect(error?.code == .termRegressed)
     try await log.close()
-    let again = try SegmentedLog.open(directory.path, options: small())
-    #expect(again.hardState == HardState(term: 7, vote: 3))
-    try await again.close()
+    let reopened = try SegmentedLog.open(directory.path, options: small())
+    #expect(reopened.hardState == HardState(term: 7, vote: 3))
+    try await reopened.close()
   }
 
   @Test(arguments: [SyncMode.interval(.milliseconds(5)), .never])
-  func laxModesAreHonestAboutWhatIsDurable(mode: SyncMode) async throws {
+  func relaxedSyncModesReportDurabilityOnlyAfterSync(mode: SyncMode) async throws {
     let log = try SegmentedLog.open(directory.path, options: small { $0.syncMode = mode })
     let receipt = try await log.enqueue(payloads(1...3))
     try await log.wait(for: receipt)
@@ -219,7 +219,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
   }
 
   @Test(arguments: Compression.allCases)
-  func everyCodecReadsBack(compression: Compression) async throws {
+  func entriesRoundTripInEveryCompressionMode(compression: Compression) async throws {
     let log = try SegmentedLog.open(
       directory.path, options: small { $0.compression = compression })
     let large = Bytes(String(repeating: "abcdefgh", count: 1500))
@@ -234,7 +234,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
 @Suite struct BadInputTests {
   let directory = TemporaryDirectory()
 
-  @Test func aSecondOpenerIsToldSo() async throws {
+  @Test func secondOpenThrowsLocked() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     let error = #expect(throws: LogError.self) {
       try SegmentedLog.open(directory.path, options: small())
@@ -244,13 +244,14 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     try await SegmentedLog.open(directory.path, options: small()).close()
   }
 
-  /// Somebody "cleans up" beside a writer. A second one would take back what the first acknowledges.
-  @Test func aDeletedLockFileLetsNobodyIn() async throws {
+  /// An operator may delete `LOCK` while the log is open. Recovery by a second writer would then
+  /// discard entries that the first writer acknowledges.
+  @Test func logStaysLockedAfterLockFileIsDeleted() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     try await log.append(Bytes("first"))
     try POSIXDirectory(path: directory.path).remove("LOCK")
     for _ in 1...2 {
-      // The second time there is a lock file again, which the refused opener made.
+      // The first attempt recreates the lock file, so the second attempt finds an unlocked file.
       let error = #expect(throws: LogError.self) {
         try SegmentedLog.open(directory.path, options: small())
       }
@@ -258,12 +259,12 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     }
     try await log.append(Bytes("second"))
     try await log.close()
-    let again = try SegmentedLog.open(directory.path, options: small())
-    #expect(try again.read(1).payload.text == "first" && again.read(2).payload.text == "second")
-    try await again.close()
+    let reopened = try SegmentedLog.open(directory.path, options: small())
+    #expect(try reopened.read(1).payload.text == "first" && reopened.read(2).payload.text == "second")
+    try await reopened.close()
   }
 
-  @Test func anotherDirectoryIsNotTurnedIntoALog() throws {
+  @Test func openRejectsUnrelatedDirectory() throws {
     let other = try POSIXDirectory(path: directory.path)
     try other.open("thesis.txt", .create).write(Bytes("years of work"), at: 0)
     let error = #expect(throws: LogError.self) {
@@ -271,11 +272,11 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     }
     #expect(error?.code == .notALogDirectory)
     #expect(try other.open("thesis.txt", .read).read(100, at: 0).text == "years of work")
-    // Nothing was made, not even a lock file.
+    // Not even a lock file was created.
     #expect(try other.list().map(\.name) == ["thesis.txt"])
   }
 
-  @Test func aMissingLogIsNotMadeUnasked() throws {
+  @Test func missingLogIsNotCreatedIfCreationIsDisabled() throws {
     var options = small()
     options.createsIfMissing = false
     let error = #expect(throws: LogError.self) {
@@ -289,7 +290,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     #expect(try POSIXDirectory(path: directory.path).list().isEmpty)
   }
 
-  @Test func aForeignGroupIsRefused() async throws {
+  @Test func openRejectsMismatchedGroupID() async throws {
     try await SegmentedLog.open(directory.path, options: small()).close()
     var options = small()
     options.group = UID(high: 1, low: 2)
@@ -297,7 +298,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
       try SegmentedLog.open(directory.path, options: options)
     }
     #expect(error?.code == .foreign)
-    // A copy of the log without its lock file does not get one either.
+    // The rejected open must not create a missing lock file.
     let copy = try POSIXDirectory(path: directory.path)
     try copy.remove("LOCK")
     let files = try copy.list()
@@ -305,7 +306,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     #expect(try copy.list() == files)
   }
 
-  @Test func anEntryOverTheLimitIsRefusedWhole() async throws {
+  @Test func oversizedEntryFailsEntireAppend() async throws {
     let log = try SegmentedLog.open(directory.path, options: small { $0.entryBytesMax = 10 })
     let error = await #expect(throws: LogError.self) {
       try await log.append(contentsOf: [Bytes("fits"), Bytes("does not fit")])
@@ -315,7 +316,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     try await log.close()
   }
 
-  @Test func indicesOutsideTheLogAreRefused() async throws {
+  @Test func outOfRangeIndicesAndAppendAfterCloseAreRejected() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     try await log.append(contentsOf: payloads(1...3))
     #expect(throws: LogError.self) { try log.read(4) }
@@ -326,7 +327,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     await #expect(throws: LogError.self) { try await log.append(Bytes("late")) }
   }
 
-  @Test func aTermNeverFalls() async throws {
+  @Test func appendWithLowerTermIsRejected() async throws {
     let log = try SegmentedLog.open(directory.path, options: small())
     try await log.append(Bytes("a"), term: 5)
     let error = await #expect(throws: LogError.self) { try await log.append(Bytes("b"), term: 4) }
@@ -336,7 +337,7 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
 }
 
 @Suite struct FullDiskTests {
-  @Test func appendsFailWholeAndGoOnWhenThereIsRoom() async throws {
+  @Test func appendsFailOnFullDiskAndResumeAfterCompaction() async throws {
     let disk = SharedDisk()
     disk.withDisk { $0.capacity = 256 << 10 }
     let log = try SegmentedLog.open(disk, options: small(), seed: 1)
@@ -354,17 +355,17 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     #expect(acknowledged > 10)
     #expect(log.appendedIndex == acknowledged)
     #expect(try log.read(acknowledged).payload.text == "entry \(acknowledged)")
-    // Votes still work, and so does compaction, which makes room.
+    // Votes and compaction still work on a full disk, and compaction frees space.
     try await log.save(HardState(term: 1, vote: 1))
     try await log.compact(through: acknowledged - 1)
     #expect(try await log.append(Bytes("resumed")) == acknowledged + 1)
     try await log.close()
-    let again = try SegmentedLog.open(disk, options: small(), seed: 2)
-    #expect(try again.read(acknowledged + 1).payload.text == "resumed")
-    try await again.close()
+    let reopened = try SegmentedLog.open(disk, options: small(), seed: 2)
+    #expect(try reopened.read(acknowledged + 1).payload.text == "resumed")
+    try await reopened.close()
   }
 
-  @Test func theLogsOwnCapIsHonoured() async throws {
+  @Test func appendsFailAtQuotaAndResumeAfterCompaction() async throws {
     let disk = SharedDisk()
     let options = small { $0.bytesMax = 200 << 10 }
     let log = try SegmentedLog.open(disk, options: options, seed: 1)
@@ -381,8 +382,9 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
 }
 
 @Suite struct FailedSyncTests {
-  /// fsync fails once and then claims success (ATC '20): nobody may believe it.
-  @Test func aFailedSyncStopsTheLog() async throws {
+  /// After `fsync` fails, a retry can report success although the data was lost (Rebello et al.,
+  /// ATC '20).
+  @Test func failedSyncPoisonsLog() async throws {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: 1)
     try await log.append(Bytes("kept"))
@@ -393,15 +395,15 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
     #expect(later?.code == .poisoned)
     #expect(log.durableIndex == 1)
     #expect(try log.read(1).payload.text == "kept")
-    // Closing says why once more, and gives the directory up all the same.
+    // `close()` throws the same error, but still releases the directory lock.
     let last = await #expect(throws: LogError.self) { try await log.close() }
     #expect(last?.code == .poisoned)
-    let again = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: 2)
-    #expect(try again.read(1).payload.text == "kept")
-    try await again.close()
+    let reopened = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: 2)
+    #expect(try reopened.read(1).payload.text == "kept")
+    try await reopened.close()
   }
 
-  @Test func closingTwiceAtOnceIsFine() async throws {
+  @Test func concurrentClosesAllSucceed() async throws {
     for seed in 1...50 as ClosedRange<UInt64> {
       let disk = SharedDisk()
       let log = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: seed)
@@ -411,24 +413,24 @@ private func small(_ change: (inout EngineOptions) -> Void = { _ in }) -> LogOpt
         for _ in 1...4 { group.addTask { try await log.close() } }
         try await group.waitForAll()
       }
-      // It was done, and stays so.
+      // The receipt still reports success after the log is closed.
       try await log.wait(for: receipt)
-      let again = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: 99)
-      #expect(again.durableIndex == 2)
-      try await again.close()
+      let reopened = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: 99)
+      #expect(reopened.durableIndex == 2)
+      try await reopened.close()
     }
   }
 }
 
 @Suite struct CrashLoopTests {
-  /// Kills without end leave neither a segment each nor a slow open.
-  @Test func aCrashLoopCostsLittle() async throws {
+  /// Leaving one segment per crash would waste space and slow down recovery.
+  @Test func repeatedCrashesDoNotAccumulateSegments() async throws {
     let disk = SharedDisk()
     let options = small {
       $0.initialSegmentBytes = 64 << 10; $0.segmentBytes = 64 << 10
     }
     for i in 1...300 {
-      // Dropped without a close: the process is gone.
+      // Simulate a crash by releasing the log without closing it.
       let log = try SegmentedLog.open(disk, options: options, seed: UInt64(i))
       try await log.append(Bytes("entry \(i)"))
     }

@@ -1,5 +1,3 @@
-// Reading beside truncations: nothing is delivered that was taken back, and what took its place is.
-
 import Dispatch
 import LogBuffers
 import LogFormat
@@ -22,7 +20,7 @@ private func small() -> LogOptions {
   return options
 }
 
-/// A disk on which opening one file waits until the test says so, and then finds it gone.
+/// Blocks the opening of one file until the test resumes it, and then fails with `ENOENT`.
 private final class HeldDisk: ForwardingDirectory {
   let disk = SharedDisk()
   private let held = Mutex<String?>(nil)
@@ -32,7 +30,7 @@ private final class HeldDisk: ForwardingDirectory {
 
   init() { (arrivals, reached) = AsyncStream.makeStream() }
 
-  /// The next to open `name` for reading waits.
+  /// Blocks the next attempt to open `name` for reading.
   func hold(_ name: String) { held.withLock { $0 = name } }
 
   func waitUntilReached() async {
@@ -44,19 +42,19 @@ private final class HeldDisk: ForwardingDirectory {
   var directory: any StorageDirectory { disk }
 
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
-    let isHeld = held.withLock { held in
+    let shouldPause = held.withLock { held in
       guard held == name, case .read = access else { return false }
       held = nil
       return true
     }
-    guard isHeld else { return try disk.open(name, access) }
+    guard shouldPause else { return try disk.open(name, access) }
     reached.yield()
     release.wait()
     throw StorageError(.open, path: name, errno: .noSuchFileOrDirectory)
   }
 }
 
-/// A disk on which reading one file waits, with what it read, until the test says so.
+/// Blocks one read, after it has fetched its bytes, until the test resumes it.
 private final class PausedDisk: ForwardingDirectory {
   let disk = SharedDisk()
   private let held = Mutex<String?>(nil)
@@ -66,7 +64,7 @@ private final class PausedDisk: ForwardingDirectory {
 
   init() { (arrivals, reached) = AsyncStream.makeStream() }
 
-  /// The next to read from `name` waits.
+  /// Blocks the next read from `name`.
   func hold(_ name: String) { held.withLock { $0 = name } }
 
   func waitUntilReached() async {
@@ -76,12 +74,12 @@ private final class PausedDisk: ForwardingDirectory {
   func letGo() { release.signal() }
 
   fileprivate func wait(at name: String) {
-    let isHeld = held.withLock { held in
+    let shouldPause = held.withLock { held in
       guard held == name else { return false }
       held = nil
       return true
     }
-    guard isHeld else { return }
+    guard shouldPause else { return }
     reached.yield()
     release.wait()
   }
@@ -113,17 +111,22 @@ private final class PausedFile: ForwardingFile {
   }
 }
 
+/// Checks that a read concurrent with a truncation returns the replacement entries instead of the
+/// truncated entries.
 @Suite struct TruncatedReadingTests {
-  /// Reads beside a truncation that comes while the first file is being read.
+  /// Reads from a new log, and truncates the log while the read is blocked in the first segment.
   ///
   /// - Parameters:
-  ///   - size: bytes of the segments.
-  ///   - kept: the last entry that the truncation keeps.
-  ///   - last: the last entry that is appended behind it.
+  ///   - range: The indices to read.
+  ///   - count: The number of entries before the truncation.
+  ///   - size: The segment size in bytes.
+  ///   - kept: The last index that the truncation keeps.
+  ///   - last: The last index after the replacement entries are appended.
+  /// - Returns: The result of the read, and the original last index of the first segment.
   private func read(
     _ range: ClosedRange<LogIndex>, of count: LogIndex, size: Int, kept: LogIndex,
     last: LogIndex
-  ) async throws -> (texts: Result<[String], any Error>, firstFileHolds: LogIndex) {
+  ) async throws -> (texts: Result<[String], any Error>, firstSegmentEnd: LogIndex) {
     let disk = PausedDisk()
     var options = small()
     options.engine.segmentBytes = size
@@ -134,7 +137,7 @@ private final class PausedFile: ForwardingFile {
     let second = names.dropFirst().first.flatMap { SegmentName($0)?.firstIndex }
     disk.hold(names[0])
     async let reading = withCheckedContinuation { continuation in
-      // A thread that may block.
+      // The read blocks, so keep it off the cooperative thread pool.
       DispatchQueue.global().async {
         continuation.resume(
           returning: Result { try log.read(range, bytesMax: .max).map(\.payload.text) })
@@ -149,46 +152,45 @@ private final class PausedFile: ForwardingFile {
     return (texts, (second ?? count + 1) - 1)
   }
 
-  /// Entries of before and of behind a truncation are never returned by one call.
-  @Test func aReadOfSeveralRoundsIsOneLog() async throws {
-    let (texts, first) = try await read(1...60, of: 60, size: 64 << 10, kept: 4, last: 60)
-    // The first round reads some that are taken back, and not all of them.
-    try #require(first > 4 && first < 60)
+  @Test func multiSegmentReadNeverMixesTruncatedAndNewEntries() async throws {
+    let (texts, firstSegmentEnd) = try await read(1...60, of: 60, size: 64 << 10, kept: 4, last: 60)
+    // The first segment must contain some, but not all, of the truncated entries.
+    try #require(firstSegmentEnd > 4 && firstSegmentEnd < 60)
     let expected = (1...4).map { "entry \($0)" } + (5...60).map { "new \($0)" }
     #expect(try texts.get() == expected)
   }
 
-  @Test func whatIsTakenBackWhileItIsReadIsNotReturned() async throws {
-    let (texts, first) = try await read(1...40, of: 40, size: 4 << 20, kept: 20, last: 25)
-    try #require(first == 40)
+  @Test func entriesTruncatedDuringReadAreNotReturned() async throws {
+    let (texts, firstSegmentEnd) = try await read(1...40, of: 40, size: 4 << 20, kept: 20, last: 25)
+    try #require(firstSegmentEnd == 40)
     #expect(
       try texts.get() == (1...20).map { "entry \($0)" } + (21...25).map { "new \($0)" })
   }
 
-  @Test func anEntryThatIsTakenBackWhileItIsReadIsNotThere() async throws {
-    let (texts, first) = try await read(30...30, of: 40, size: 4 << 20, kept: 20, last: 20)
-    try #require(first == 40)
+  @Test func readOfConcurrentlyTruncatedEntryThrowsOutOfRange() async throws {
+    let (texts, firstSegmentEnd) = try await read(30...30, of: 40, size: 4 << 20, kept: 20, last: 20)
+    try #require(firstSegmentEnd == 40)
     let error = #expect(throws: LogError.self) { try texts.get() }
     #expect(error?.code == .outOfRange)
   }
 
-  /// A segment is cut off between the moment at which a reader finds out where an entry lies and the
-  /// one at which it opens the file.
-  @Test func aReadThatRacesWithACutReadsWhatTookThePlace() async throws {
+  /// The truncation deletes the segment after the reader locates the entry but before it opens the
+  /// file.
+  @Test func readRetriesIfTruncationDeletesItsSegment() async throws {
     let disk = HeldDisk()
     let log = try SegmentedLog.open(disk, options: small(), seed: 1)
     for i in 1...40 { try await log.append(Bytes("entry \(i)")) }
     let names = try disk.list().map(\.name).filter { $0.hasSuffix(".wal") }
-    let segments = names.compactMap { name in
+    let firstIndices = names.compactMap { name in
       name.split(whereSeparator: { "-.".contains($0) }).dropFirst().first.flatMap { LogIndex($0) }
     }
-    // The first segment that begins behind entry 4; the name of a segment ends with its first index.
-    let position = try #require(segments.firstIndex { $0 > 4 })
-    let index = segments[position]
-    try #require(position < segments.count - 1)
+    // Find the first segment that starts after entry 4.
+    let position = try #require(firstIndices.firstIndex { $0 > 4 })
+    let index = firstIndices[position]
+    try #require(position < firstIndices.count - 1)
     disk.hold(names[position])
     async let reading = withCheckedContinuation { continuation in
-      // A thread that may block.
+      // The read blocks, so keep it off the cooperative thread pool.
       DispatchQueue.global().async {
         continuation.resume(returning: Result { try log.read(index) })
       }
@@ -203,8 +205,8 @@ private final class PausedFile: ForwardingFile {
     try await log.close()
   }
 
-  /// More batches in one segment than a reader takes over at a time.
-  @Test func aSegmentOfManyBatchesIsReadWhole() async throws {
+  /// The segment has more batches than one internal read request can list.
+  @Test func segmentWithManyBatchesIsReadCompletely() async throws {
     var options = small()
     options.engine.segmentBytes = 16 << 20
     options.engine.initialSegmentBytes = 16 << 20
@@ -219,7 +221,7 @@ private final class PausedFile: ForwardingFile {
     try await log.close()
   }
 
-  @Test func whatWasReadAheadAndTakenBackIsNotDelivered() async throws {
+  @Test func entryStreamDiscardsTruncatedReadAhead() async throws {
     let log = try SegmentedLog.open(SharedDisk(), options: small(), seed: 1)
     for i in 1...10 { try await log.append(Bytes("entry \(i)")) }
     var entries = log.entries(from: 1).makeAsyncIterator()
@@ -233,16 +235,16 @@ private final class PausedFile: ForwardingFile {
   }
 
   @Test(arguments: [LogIndex(1), 8])
-  func whatWasDeliveredAndTakenBackIsDeliveredAnew(from first: LogIndex) async throws {
+  func entryStreamRewindsAfterTruncation(from first: LogIndex) async throws {
     let log = try SegmentedLog.open(SharedDisk(), options: small(), seed: 1)
     for i in 1...10 { try await log.append(Bytes("entry \(i)")) }
-    let (delivered, isDelivered) = AsyncStream<Void>.makeStream()
-    // It may wait for entry 11 already when the log is cut back, or not yet.
+    let (delivered, continuation) = AsyncStream<Void>.makeStream()
+    // The reader may or may not be waiting for entry 11 when the truncation happens.
     let reading = Task {
       var seen: [Entry] = []
       for try await entry in log.entries(from: first) {
         seen.append(entry)
-        if entry.payload.text == "entry 10" { isDelivered.yield() }
+        if entry.payload.text == "entry 10" { continuation.yield() }
         if entry.payload.text == "new 9" { break }
       }
       return seen
@@ -251,9 +253,9 @@ private final class PausedFile: ForwardingFile {
     try await log.truncate(after: 5)
     for i in 6...9 { try await log.append(Bytes("new \(i)")) }
     let seen = try await reading.value
-    // Never to below the index that it began with.
-    let again = max(first, 6)
-    #expect(seen.map(\.index) == Array(first...10) + Array(again...9))
+    // The reader never rewinds to before its starting index.
+    let rewindIndex = max(first, 6)
+    #expect(seen.map(\.index) == Array(first...10) + Array(rewindIndex...9))
     #expect(seen.suffix(2).map(\.payload.text) == ["new 8", "new 9"])
     try await log.close()
   }

@@ -1,67 +1,64 @@
-// Who waits for the log, which requests failed, and how far it was cut back: the bookkeeping.
-
 import LogFormat
 import LogStorage
 import TestSupport
 import Testing
 
 @Suite struct WaitQueueTests {
-  @Test func theLowestGoalComesFirstAndThenWhoCameFirst() {
-    var line = WaitQueue<Int, String>()
-    for (i, (goal, name)) in [(5, "a"), (3, "b"), (5, "c"), (1, "d"), (3, "e")].enumerated() {
-      line.add(name, for: goal, id: UInt64(i))
+  @Test func waitersAreOrderedByTargetThenArrival() {
+    var queue = WaitQueue<Int, String>()
+    for (i, (target, name)) in [(5, "a"), (3, "b"), (5, "c"), (1, "d"), (3, "e")].enumerated() {
+      queue.add(name, for: target, id: UInt64(i))
     }
-    #expect(line.count == 5)
-    #expect(line.waiters == ["d", "b", "e", "a", "c"])
-    #expect(line.remove(1, target: 3) == "b")
-    #expect(line.remove(1, target: 3) == nil)
-    #expect(line.remove(0, target: 3) == nil)
-    #expect(line.firstTarget == 1)
-    #expect(line.removeFirst() == "d")
-    #expect(line.firstTarget == 3)
-    let taken = line.removeAll { $0 == 5 ? $0 * 2 : nil }
-    #expect(taken.map(\.waiter) == ["a", "c"])
-    #expect(taken.map(\.result) == [10, 10])
-    #expect(line.waiters == ["e"])
-    #expect(line.removeFirst() == "e")
-    #expect(line.isEmpty && line.firstTarget == nil)
+    #expect(queue.count == 5)
+    #expect(queue.waiters == ["d", "b", "e", "a", "c"])
+    #expect(queue.remove(1, target: 3) == "b")
+    #expect(queue.remove(1, target: 3) == nil)
+    #expect(queue.remove(0, target: 3) == nil)
+    #expect(queue.firstTarget == 1)
+    #expect(queue.removeFirst() == "d")
+    #expect(queue.firstTarget == 3)
+    let removed = queue.removeAll { $0 == 5 ? $0 * 2 : nil }
+    #expect(removed.map(\.waiter) == ["a", "c"])
+    #expect(removed.map(\.result) == [10, 10])
+    #expect(queue.waiters == ["e"])
+    #expect(queue.removeFirst() == "e")
+    #expect(queue.isEmpty && queue.firstTarget == nil)
   }
 
-  /// Taken out from the front, from the middle and in between, a line is what a sorted array is.
-  @Test func aLineIsWhatASortedArrayIs() {
-    var line = WaitQueue<Int, UInt64>()
-    var model: [(goal: Int, number: UInt64)] = []
+  @Test func queueMatchesSortedArrayModel() {
+    var queue = WaitQueue<Int, UInt64>()
+    var model: [(target: Int, id: UInt64)] = []
     var random = SeededGenerator(seed: 7)
-    for number in UInt64(0)..<20_000 {
+    for id in UInt64(0)..<20_000 {
       switch random.next() % 5 {
       case 0 where !model.isEmpty:
-        #expect(line.firstTarget == model[0].goal)
-        #expect(line.removeFirst() == model.removeFirst().number)
+        #expect(queue.firstTarget == model[0].target)
+        #expect(queue.removeFirst() == model.removeFirst().id)
       case 1 where !model.isEmpty:
-        let out = model.remove(at: Int(random.next() % UInt64(model.count)))
-        #expect(line.remove(out.number, target: out.goal) == out.number)
+        let victim = model.remove(at: Int(random.next() % UInt64(model.count)))
+        #expect(queue.remove(victim.id, target: victim.target) == victim.id)
       default:
-        let goal = Int(number) + Int(random.next() % 50)
-        line.add(number, for: goal, id: number)
-        model.insert((goal, number), at: model.firstIndex { $0.goal > goal } ?? model.count)
+        let target = Int(id) + Int(random.next() % 50)
+        queue.add(id, for: target, id: id)
+        model.insert((target, id), at: model.firstIndex { $0.target > target } ?? model.count)
       }
-      #expect(line.count == model.count)
+      #expect(queue.count == model.count)
     }
-    #expect(line.waiters == model.map(\.number))
+    #expect(queue.waiters == model.map(\.id))
   }
 }
 
 @Suite struct CancelledWaitTests {
-  /// One who waits at the front must not make a line keep all who came and went behind.
-  @Test func thoseWhoWaitNoMoreAreNotKept() {
-    final class Visitor {}
-    var line = WaitQueue<Int, Visitor>()
-    line.add(Visitor(), for: 1, id: 0)
-    for number in UInt64(1)...20_000 {
-      line.add(Visitor(), for: 2, id: number)
-      #expect(line.remove(number, target: 2) != nil)
-      #expect(line.count == 1)
-      #expect(line.slotCount <= 2 * line.count + 512)
+  /// A long-lived waiter at the front must not prevent the slots after it from being reclaimed.
+  @Test func slotsOfCancelledWaitersAreReclaimed() {
+    final class Waiter {}
+    var queue = WaitQueue<Int, Waiter>()
+    queue.add(Waiter(), for: 1, id: 0)
+    for id in UInt64(1)...20_000 {
+      queue.add(Waiter(), for: 2, id: id)
+      #expect(queue.remove(id, target: 2) != nil)
+      #expect(queue.count == 1)
+      #expect(queue.slotCount <= 2 * queue.count + 512)
     }
   }
 }
@@ -70,7 +67,7 @@ import Testing
   private let full = LogError(.diskFull, "full")
   private let poisoned = LogError(.poisoned, "poisoned")
 
-  @Test func whatSomebodyWasToldStays() {
+  @Test func laterFailureDoesNotOverwriteRecordedError() {
     var failed = FailedTickets()
     failed.add([10...12, 20...21], full)
     failed.add([5...30], poisoned)
@@ -86,7 +83,7 @@ import Testing
     #expect(failed.hasNewFailures)
   }
 
-  @Test func neighboursAreOne() {
+  @Test func adjacentRangesAreMerged() {
     var failed = FailedTickets()
     for ticket in Ticket(1)...100_000 { failed.add([ticket...ticket], full) }
     #expect(failed.count == 1)
@@ -94,9 +91,8 @@ import Testing
     #expect(failed.error(for: 100_001) == nil)
   }
 
-  /// However many failed, what is kept is bounded; of what was forgotten nobody is told that it was
-  /// done.
-  @Test func whatIsForgottenIsNotSaidToBeDone() {
+  /// The history is bounded, so old failures are evicted.
+  @Test func evictedFailureIsNotReportedAsSuccess() {
     var failed = FailedTickets()
     for ticket in stride(from: Ticket(2), through: 100_000, by: 2) {
       failed.add([ticket...ticket], full)
@@ -110,13 +106,13 @@ import Testing
 }
 
 @Suite struct TruncationHistoryTests {
-  /// Asked from any point, the lowest index is the lowest since, or a little lower.
-  @Test func theLowestIsNeverTooHigh() {
+  /// The history merges old records, so it may report an index that is too low.
+  @Test func reportedIndexNeverExceedsLowestTruncation() {
     let history = TruncationHistory()
     var all: [LogIndex] = []
     var random = SeededGenerator(seed: 3)
     for i in 0..<500 {
-      // Rising on the whole, so that many stay in force.
+      // Use mostly increasing indices, so that few truncations supersede earlier ones.
       let index = LogIndex(i * 10) + random.next() % 100
       history.record(after: index)
       all.append(index)

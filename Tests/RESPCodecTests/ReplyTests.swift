@@ -1,5 +1,3 @@
-// ReplyTests: each kind of answer, in both versions of the protocol.
-
 import LogBuffers
 import RESPCodec
 import Testing
@@ -25,8 +23,8 @@ import Testing
       (.pairs([pair]), "*1\r\n*2\r\n$1\r\nk\r\n:1\r\n", "%1\r\n$1\r\nk\r\n:1\r\n"),
       (.text("hi"), "$2\r\nhi\r\n", "=6\r\ntxt:hi\r\n"),
     ] as [(Reply, String, String)])
-  func repliesAreEncoded(_ reply: Reply, _ old: String, _ new: String) {
-    #expect(text(reply, .resp2) == old)
-    #expect(text(reply, .resp3) == new)
+  func replyEncodesInRESP2AndRESP3(_ reply: Reply, _ resp2: String, _ resp3: String) {
+    #expect(text(reply, .resp2) == resp2)
+    #expect(text(reply, .resp3) == resp3)
   }
 }

@@ -1,30 +1,28 @@
-// RequestParserTests: what clients send, whole and in pieces.
-
 import LogBuffers
 import RESPCodec
 import Testing
 
 @Suite struct RequestParserTests {
-  /// Has a parser read `text`, which arrives in pieces of `size` bytes.
+  /// Feeds `text` to a parser in chunks of `size` bytes and returns the parsed requests.
   private func requests(
     in text: String, piecesOf size: Int = .max, limits: RequestParser.Limits = .init()
   ) throws(ProtocolError) -> [[String]] {
     var parser = RequestParser(limits: limits)
-    var rest = Array(text.utf8)[...]
+    var remaining = Array(text.utf8)[...]
     var buffer: [UInt8] = []
-    var found: [[String]] = []
-    while !rest.isEmpty {
-      buffer += rest.prefix(size)
-      rest = rest.dropFirst(size)
-      var taken = 0
-      let arrived = buffer
-      let input = arrived.rawSpan
-      while let request = try parser.next(in: input, consumed: &taken) {
-        found.append(request.map { String(decoding: $0, as: UTF8.self) })
+    var parsed: [[String]] = []
+    while !remaining.isEmpty {
+      buffer += remaining.prefix(size)
+      remaining = remaining.dropFirst(size)
+      var consumed = 0
+      let received = buffer
+      let input = received.rawSpan
+      while let request = try parser.next(in: input, consumed: &consumed) {
+        parsed.append(request.map { String(decoding: $0, as: UTF8.self) })
       }
-      buffer.removeFirst(taken)
+      buffer.removeFirst(consumed)
     }
-    return found
+    return parsed
   }
 
   private func fault(_ text: String, limits: RequestParser.Limits = .init()) -> String? {
@@ -36,20 +34,19 @@ import Testing
     }
   }
 
-  /// Whatever the network makes of it, the requests are the same.
   @Test(arguments: [Int.max, 1, 2, 3, 7])
-  func requestsArriveInPieces(of size: Int) throws {
+  func parsingIsIndependentOfChunkSize(_ size: Int) throws {
     let text =
       "*2\r\n$3\r\nGET\r\n$1\r\na\r\n*1\r\n$4\r\nPING\r\nset a \"b c\"\r\n*3\r\n$3\r\nSET\r\n$0\r\n\r\n"
       + "$4\r\n\r\n\r\n\r\n\n*0\r\n*-1\r\nping\n"
-    let found = try requests(in: text, piecesOf: size)
+    let parsed = try requests(in: text, piecesOf: size)
     #expect(
-      found == [
+      parsed == [
         ["GET", "a"], ["PING"], ["set", "a", "b c"], ["SET", "", "\r\n\r\n"], ["ping"],
       ])
   }
 
-  @Test func nothingIsReturnedBeforeItIsThere() throws {
+  @Test func incompleteRequestIsNotReturned() throws {
     #expect(try requests(in: "*2\r\n$3\r\nGET\r\n$1\r\na\r").isEmpty)
     #expect(try requests(in: "ping").isEmpty)
     #expect(try requests(in: "*1").isEmpty)
@@ -60,11 +57,11 @@ import Testing
     (#""\x41\\\"" z"#, [#"A\""#, "z"]), (#"'' "" "#, ["", ""]), (#"a"b""#, ["ab"]),
     (#""\xg1""#, ["xg1"]),
   ])
-  func linesAreCutIntoWords(_ line: String, _ words: [String]) throws {
-    #expect(try requests(in: line + "\n") == [words])
+  func inlineCommandIsSplitIntoArguments(_ line: String, _ arguments: [String]) throws {
+    #expect(try requests(in: line + "\n") == [arguments])
   }
 
-  @Test func whatIsNoRequestIsAnError() {
+  @Test func malformedRequestsThrowProtocolErrors() {
     #expect(fault("*a\r\n") == "invalid multibulk length")
     #expect(fault("*01\r\n") == "invalid multibulk length")
     #expect(fault("*2147483648\r\n") == "invalid multibulk length")
@@ -80,7 +77,7 @@ import Testing
     #expect(fault(String(repeating: "a", count: 70_000)) == "too big inline request")
   }
 
-  @Test func limitsHold() throws {
+  @Test func configuredLimitsAreEnforced() throws {
     var limits = RequestParser.Limits()
     limits.argumentBytesMax = 4
     limits.requestBytesMax = 6
@@ -89,12 +86,12 @@ import Testing
     #expect(fault("*4\r\n", limits: limits) == "invalid multibulk length")
     #expect(
       fault("*3\r\n$4\r\naaaa\r\n$3\r\n", limits: limits) == "too big request")
-    // Each request has the limit for itself.
-    let two = "*1\r\n$4\r\naaaa\r\n*1\r\n$4\r\nbbbb\r\n"
-    #expect(try requests(in: two, limits: limits) == [["aaaa"], ["bbbb"]])
+    // The byte limit applies to each request separately.
+    let twoRequests = "*1\r\n$4\r\naaaa\r\n*1\r\n$4\r\nbbbb\r\n"
+    #expect(try requests(in: twoRequests, limits: limits) == [["aaaa"], ["bbbb"]])
   }
 
-  @Test func numbersHaveOneSpelling() {
+  @Test func onlyCanonicalDecimalIntegersParse() {
     for (text, value) in [
       ("0", 0), ("-1", -1), ("9223372036854775807", .max), ("-9223372036854775808", .min),
     ] as [(String, Int64)] {

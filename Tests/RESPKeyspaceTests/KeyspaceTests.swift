@@ -1,5 +1,3 @@
-// KeyspaceTests: a keyspace as a value, and as bytes.
-
 import LogBuffers
 import LogFormat
 import RESPKeyspace
@@ -14,8 +12,8 @@ import Testing
     return shell
   }
 
-  /// What a snapshot is taken of does not change while it is written.
-  @Test func aCopyStaysAsItIs() {
+  /// A snapshot is written from a copy while the original keeps changing.
+  @Test func copyIsUnaffectedByLaterWrites() {
     var shell = Self.filled()
     let copy = shell
     _ = shell.run("SET key1 other")
@@ -26,37 +24,37 @@ import Testing
     #expect(old.run("EXISTS key2") == ":1" && shell.run("EXISTS key2") == ":0")
   }
 
-  @Test func itsBytesHoldAllOfIt() throws {
+  @Test func snapshotRoundTrips() throws {
     var shell = Self.filled()
-    var parts: [Bytes] = []
-    shell.keyspace.encode { parts.append($0) }
-    #expect(parts.count > 1)
-    var other = Shell()
-    for part in parts { try other.keyspace.restoreRecord(part.span) }
+    var records: [Bytes] = []
+    shell.keyspace.encode { records.append($0) }
+    #expect(records.count > 1)
+    var restored = Shell()
+    for record in records { try restored.keyspace.restoreRecord(record.span) }
     for line in [
       "DBSIZE", "GET key499", "XRANGE stream1 - +", "XREVRANGE stream2 + -", "XLEN stream0",
       "XADD stream0 3000 n m", "XADD stream0 * n m", "MGET key1 key2 key3",
     ] {
-      #expect(other.run(line) == shell.run(line), "\(line)")
+      #expect(restored.run(line) == shell.run(line), "\(line)")
     }
   }
 
-  /// Bytes that are cut or changed are refused, or are another keyspace: nothing traps.
-  @Test func damagedBytesDoNoHarm() {
-    var parts: [[UInt8]] = []
-    Self.filled().keyspace.encode { parts.append($0.array) }
+  /// A truncated or bit-flipped record must either be rejected or decode to different contents.
+  @Test func corruptSnapshotRecordsDoNotTrap() {
+    var records: [[UInt8]] = []
+    Self.filled().keyspace.encode { records.append($0.array) }
     var random = SplitMix64(seed: 3)
-    var refused = 0
+    var rejected = 0
     for _ in 0..<300 {
-      var damaged = parts[Int(random.next() % UInt64(parts.count))]
+      var corrupt = records[Int(random.next() % UInt64(records.count))]
       if random.next() % 2 == 0 {
-        damaged.removeLast(1 + Int(random.next() % UInt64(damaged.count)))
+        corrupt.removeLast(1 + Int(random.next() % UInt64(corrupt.count)))
       } else {
-        damaged[Int(random.next() % UInt64(damaged.count))] ^= UInt8(1 << (random.next() % 8))
+        corrupt[Int(random.next() % UInt64(corrupt.count))] ^= UInt8(1 << (random.next() % 8))
       }
       var keyspace = Keyspace()
-      do throws(FormatError) { try keyspace.restoreRecord(damaged.rawSpan) } catch { refused += 1 }
+      do throws(FormatError) { try keyspace.restoreRecord(corrupt.rawSpan) } catch { rejected += 1 }
     }
-    #expect(refused > 100)
+    #expect(rejected > 100)
   }
 }

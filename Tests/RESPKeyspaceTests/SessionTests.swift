@@ -1,5 +1,3 @@
-// SessionTests: requests that are carried out once, however often they are sent.
-
 import LogBuffers
 import LogFormat
 import RESPCodec
@@ -7,8 +5,9 @@ import RESPKeyspace
 import RaftSessions
 import Testing
 
+/// Tests request deduplication with `RAFT SESSION`.
 @Suite struct SessionTests {
-  @Test func whatIsSentAgainIsNotDoneAgain() {
+  @Test func retriedRequestIsExecutedOnce() {
     var shell = Shell()
     shell.expect(
       """
@@ -25,7 +24,7 @@ import Testing
       GET n
       -> $5 other
       RAFT SESSION 1 1 INCR n
-      -> -ERR request 2 has followed this one: its answer is not kept, and it may have been done
+      -> -ERR request superseded by request 2; it may have been executed, but its reply is no longer available
       RAFT SESSION 1 5 INCR n
       -> -ERR value is not an integer or out of range
       SET n 1
@@ -39,44 +38,44 @@ import Testing
       RAFT SESSION
       -> :2
       RAFT SESSION 7 1 INCR n
-      -> -SESSIONEXPIRED there is no session 7 any more, and nobody can say whether this was done
+      -> -SESSIONEXPIRED session 7 has expired or does not exist; the request may have been executed earlier
       RAFT SESSION 1 6 GET n
-      -> -ERR a session is for commands that write
+      -> -ERR only write commands can run in a session
       RAFT SESSION 1 6 RAFT SESSION 1 7 INCR n
-      -> -ERR a session is for commands that write
+      -> -ERR only write commands can run in a session
       RAFT SESSION 1 6 RAFT SESSION
-      -> -ERR a session is for commands that write
+      -> -ERR only write commands can run in a session
       RAFT SESSION 1
       -> -ERR wrong number of arguments for 'raft|session' command
       RAFT SESSION 0 1 INCR n
-      -> -ERR a session and its requests have numbers of 1 or more
+      -> -ERR session ID and request number must be positive integers
       DBSIZE
       -> :0
       """)
   }
 
-  /// Whoever gets the state in a snapshot knows them, too.
-  @Test func sessionsAreInASnapshot() throws {
+  /// A node that is restored from a snapshot must still detect duplicates.
+  @Test func snapshotPreservesSessions() throws {
     var shell = Shell()
     for i in 1...3000 {
       _ = shell.run("RAFT SESSION")
       _ = shell.run("RAFT SESSION \(i) 1 APPEND text \(String(repeating: "x", count: i % 50))")
     }
-    var parts: [Bytes] = []
-    shell.keyspace.encode { parts.append($0) }
-    #expect(parts.count > 2)
-    var other = Shell()
-    for part in parts { try other.keyspace.restoreRecord(part.span) }
+    var records: [Bytes] = []
+    shell.keyspace.encode { records.append($0) }
+    #expect(records.count > 2)
+    var restored = Shell()
+    for record in records { try restored.keyspace.restoreRecord(record.span) }
     for i in [1, 1500, 3000] {
       let line = "RAFT SESSION \(i) 1 APPEND text x"
-      #expect(other.run(line) == shell.run(line) && other.run(line) != "")
+      #expect(restored.run(line) == shell.run(line) && restored.run(line) != "")
     }
-    #expect(other.run("STRLEN text") == shell.run("STRLEN text"))
-    #expect(other.run("RAFT SESSION") == ":3001")
+    #expect(restored.run("STRLEN text") == shell.run("STRLEN text"))
+    #expect(restored.run("RAFT SESSION") == ":3001")
   }
 
-  /// An older program must not take it for something else.
-  @Test func entriesWithSessionsHaveAVersionOfTheirOwn() throws {
+  /// The higher version keeps a release without session support from misinterpreting the entry.
+  @Test func sessionEntriesUseFormatVersion2() throws {
     for (line, version) in [("RAFT SESSION", 2), ("INCR n", 1)] as [(String, UInt8)] {
       let transaction = Transaction(time: 1, requests: [.command(Shell.words(line))])
       #expect(transaction.encoded.array[4] == version)
@@ -86,7 +85,7 @@ import Testing
     #expect(try append.committed().appendedStreams == [Array("s".utf8)])
   }
 
-  @Test func thoseGoThatWereNotUsedForLongest() {
+  @Test func leastRecentlyUsedSessionsAreEvicted() {
     var table = SessionTable<Int>()
     let first = table.open()
     for _ in 1..<SessionTable<Int>.countMax { _ = table.open() }
@@ -94,15 +93,15 @@ import Testing
     let last = table.open()
     #expect(table.count < SessionTable<Int>.countMax)
     guard case .duplicate(7) = table.status(of: 1, in: first) else {
-      Issue.record("one that was used is gone")
+      Issue.record("a recently used session was evicted")
       return
     }
     guard case .expired = table.status(of: 1, in: first + 1) else {
-      Issue.record("one that was not used is there")
+      Issue.record("the least recently used session was not evicted")
       return
     }
     guard case .new = table.status(of: 1, in: last) else {
-      Issue.record("the newest one is gone")
+      Issue.record("the newest session was evicted")
       return
     }
   }

@@ -1,15 +1,14 @@
-// StreamTests: commands on streams, with the answers that Redis 7 gives, and the stream itself against an array.
-
 import LogBuffers
 import LogFormat
 import RESPCodec
 import RESPKeyspace
 import Testing
 
+/// Tests stream commands against the replies of Redis 7.
 @Suite struct StreamTests {
   private var shell = Shell()
 
-  @Test mutating func idsOnlyGrow() {
+  @Test mutating func xaddRequiresIncreasingIDs() {
     shell.expect(
       """
       XADD s * f v
@@ -41,7 +40,7 @@ import Testing
       """)
   }
 
-  @Test mutating func entriesAreRead() {
+  @Test mutating func readCommandsReturnRequestedEntries() {
     shell.expect(
       """
       XADD s 1-1 a 1
@@ -89,7 +88,7 @@ import Testing
       """)
   }
 
-  @Test mutating func streamsAreTrimmed() {
+  @Test mutating func trimmingHonorsMaxlenMinidAndLimit() {
     for i in 1...300 { _ = shell.run("XADD s \(i) f v") }
     shell.expect(
       """
@@ -128,23 +127,23 @@ import Testing
       """)
   }
 
-  /// A question that is asked again later does not forget what "now" was.
-  @Test mutating func aReadThatWaitsIsPinned() throws {
+  /// A blocked `XREAD` runs again after an append. If it resolved `$` again, it would miss the new
+  /// entries.
+  @Test mutating func blockedReadKeepsItsResolvedPositions() throws {
     _ = shell.run("XADD s 5 f v")
     guard
       case .read(.streamRead(let read)) = try Command(Shell.words("XREAD BLOCK 0 STREAMS s t $ $"))
     else { return }
-    let pinned = shell.keyspace.resolvePositions(read)
-    #expect(shell.keyspace.execute(.streamRead(pinned)) == .nullArray)
+    let resolved = shell.keyspace.resolvePositions(read)
+    #expect(shell.keyspace.execute(.streamRead(resolved)) == .nullArray)
     _ = shell.run("XADD t 1 f v")
     _ = shell.run("XADD s 6 f v")
     #expect(
-      Shell.text(shell.keyspace.execute(.streamRead(pinned)))
+      Shell.text(shell.keyspace.execute(.streamRead(resolved)))
         == "*2 *2 $1 s *1 *2 $3 6-0 *2 $1 f $1 v *2 $1 t *1 *2 $3 1-0 *2 $1 f $1 v")
   }
 
-  /// The stream in chunks, against an array.
-  @Test func aStreamIsAListOfEntries() {
+  @Test func entryStreamMatchesArrayModel() {
     var random = SplitMix64(seed: 7)
     var stream = EntryStream()
     var model: [EntryStream.Entry] = []
@@ -159,12 +158,12 @@ import Testing
         let bounds = [random.next() % (last + 2), random.next() % (last + 2)].sorted()
         let range = StreamID(bounds[0], 0)...StreamID(bounds[1], 0)
         let limit = Int(random.next() % 300)
-        let found = model.filter { range.contains($0.id) }
+        let expected = model.filter { range.contains($0.id) }
         #expect(
-          stream.entries(in: range, limit: limit, isReversed: false) == Array(found.prefix(limit)))
+          stream.entries(in: range, limit: limit, isReversed: false) == Array(expected.prefix(limit)))
         #expect(
           stream.entries(in: range, limit: limit, isReversed: true)
-            == Array(found.reversed().prefix(limit)))
+            == Array(expected.reversed().prefix(limit)))
         #expect(
           stream.count(before: range.lowerBound) == model.count { $0.id < range.lowerBound })
       default:

@@ -1,5 +1,3 @@
-// StringTests: commands on strings, with the answers that Redis 7 gives.
-
 import LogBuffers
 import LogFormat
 import RESPCodec
@@ -7,6 +5,7 @@ import RESPKeyspace
 import TestSupport
 import Testing
 
+/// Tests string commands against the replies of Redis 7, and the execution of transactions.
 @Suite struct StringTests {
   private var shell = Shell()
 
@@ -52,8 +51,7 @@ import Testing
       """)
   }
 
-  /// The table of `SET` in its documentation, with and without `GET`.
-  @Test mutating func setHasConditions() {
+  @Test mutating func setSupportsConditionsAndGetButNotExpiry() {
     shell.expect(
       """
       SET a 1 XX
@@ -85,7 +83,7 @@ import Testing
       """)
   }
 
-  @Test mutating func numbersAreCounted() {
+  @Test mutating func incrementAndAppendUpdateValues() {
     shell.expect(
       """
       INCR n
@@ -119,7 +117,7 @@ import Testing
       """)
   }
 
-  @Test mutating func mistakesAreNamed() {
+  @Test mutating func invalidCommandsReturnRedisErrors() {
     shell.expect(
       """
       GET
@@ -151,8 +149,8 @@ import Testing
       """)
   }
 
-  /// What the log holds of a transaction is done as a whole, and what fails in it keeps nothing back.
-  @Test mutating func aTransactionGoesOn() throws {
+  /// As in Redis, a failed command neither rolls back nor aborts the transaction.
+  @Test mutating func transactionContinuesAfterFailedCommand() throws {
     let lines = ["SET a x", "INCR a", "SET b 1", "GET a"]
     let transaction = Transaction(time: 5, requests: [.exec(lines.map(Shell.words))])
     #expect(try transaction.committed().time == 5)
@@ -160,9 +158,10 @@ import Testing
     #expect(text == "*4 +OK -ERR value is not an integer or out of range +OK $1 x")
   }
 
-  /// Other nodes may know what it does.
+  /// Nodes that run a newer release may execute the command, so skipping it would make the replicas
+  /// diverge.
   @Test(arguments: ["NOPE", "SET a 1 EX 10"])
-  mutating func aCommandOfANewerProgramStopsHere(_ line: String) {
+  mutating func committedUnsupportedCommandThrows(_ line: String) {
     let error = #expect(throws: FormatError.self) {
       try shell.keyspace.apply(
         Transaction(time: 5, requests: [.exec([Shell.words("SET b 1"), Shell.words(line)])]))
@@ -170,36 +169,37 @@ import Testing
     #expect(error?.code == .unsupported)
   }
 
-  /// One after the other, as the client takes them.
-  @Test mutating func longAnswersComeInParts() throws {
+  /// Execution stops at the byte limit, so that the client can drain the replies before more are
+  /// produced.
+  @Test mutating func replyBytesAreBounded() throws {
     let value = String(repeating: "v", count: 1 << 20)
     #expect(shell.run("SET long \(value)") == "+OK")
     let get = Request.command(Shell.words("GET long"))
     let requests = Array(repeating: get, count: 10)
     #expect(shell.keyspace.replies(to: requests, bytesMax: 3 << 20).count == 3)
-    // What an EXEC is answered is one.
-    let all = Request.exec(Array(repeating: Shell.words("GET long"), count: 70))
-    guard case .array(let items)? = shell.keyspace.replies(to: [all]).first
+    // An `EXEC` has a single reply that cannot be split, so reads past the limit fail instead.
+    let exec = Request.exec(Array(repeating: Shell.words("GET long"), count: 70))
+    guard case .array(let items)? = shell.keyspace.replies(to: [exec]).first
     else {
-      Issue.record("an EXEC has no list of answers")
+      Issue.record("EXEC did not return an array")
       return
     }
     #expect(items.count == 70 && items[63] == .bulk(Array(value.utf8)))
-    #expect(Shell.text(items[64]).hasPrefix("-ERR the answers to this transaction"))
+    #expect(Shell.text(items[64]).hasPrefix("-ERR transaction replies exceed"))
   }
 
-  /// They are nowhere else any more.
-  @Test mutating func oldValuesAreToldHoweverLong() throws {
+  /// The old value has been overwritten, so the client could not fetch it with another request.
+  @Test mutating func getsetRepliesAreExemptFromByteLimit() throws {
     let value = String(repeating: "v", count: 1 << 20)
     #expect(shell.run("SET long \(value)") == "+OK")
-    let exchange = Request.command(Shell.words("GETSET long \(value)"))
-    let changes = Transaction(time: 5, requests: Array(repeating: exchange, count: 70))
-    let replies = try shell.keyspace.apply(changes).map(\.reply)
+    let getset = Request.command(Shell.words("GETSET long \(value)"))
+    let transaction = Transaction(time: 5, requests: Array(repeating: getset, count: 70))
+    let replies = try shell.keyspace.apply(transaction).map(\.reply)
     #expect(replies.count == 70 && replies.allSatisfy { $0 == .bulk(Array(value.utf8)) })
   }
 
-  /// Whenever the client takes its answer.
-  @Test mutating func queriesHearOfTheKeysAsTheyWereThen() throws {
+  /// The replies are evaluated only after a later write, which must not affect them.
+  @Test mutating func readsSeeStateAtTheirPositionInTransaction() throws {
     let lines = ["SET a 1", "GET a", "SET a 2", "GET a", "DEL a", "GET a"]
     let requests = lines.map { Request.command(Shell.words($0)) }
     let pending = try shell.keyspace.apply(Transaction(time: 5, requests: requests))
@@ -207,34 +207,34 @@ import Testing
     #expect(pending.map { Shell.text($0.reply) } == ["+OK", "$1 1", "+OK", "$1 2", ":1", "$-1"])
   }
 
-  /// A query between two changes holds no copy of the value that the second one makes longer; where nobody asked it is not
-  /// even answered.
-  @Test mutating func queriesBetweenChangesCostNoCopies() throws {
+  /// A deferred read retains the keyspace, which would force the next `APPEND` to copy the value.
+  /// Reads are skipped entirely if no client waits for the replies.
+  @Test mutating func readsBetweenWritesAreNotDeferred() throws {
     #expect(shell.run("SET long \(String(repeating: "v", count: 1 << 20))") == "+OK")
     let lines = Array(repeating: ["STRLEN long", "APPEND long x"], count: 500).flatMap { $0 }
     let requests = (lines + ["STRLEN long"]).map { Request.command(Shell.words($0)) }
     let transaction = Transaction(time: 5, requests: requests)
-    var other = shell.keyspace
+    var replica = shell.keyspace
     let pending = try shell.keyspace.apply(transaction)
-    let isHeld = pending.map { if case .deferred = $0 { true } else { false } }
-    #expect(isHeld.count { $0 } == 1 && isHeld.last == true)
-    #expect(pending[998].reply == .integer(1 << 20 + 499), "the order stays")
-    #expect(try other.apply(transaction, isAwaited: false).isEmpty)
-    #expect(other.execute(.length(Array("long".utf8))) == pending[1000].reply)
+    let isDeferred = pending.map { if case .deferred = $0 { true } else { false } }
+    #expect(isDeferred.count { $0 } == 1 && isDeferred.last == true)
+    #expect(pending[998].reply == .integer(1 << 20 + 499), "replies must be in request order")
+    #expect(try replica.apply(transaction, isAwaited: false).isEmpty)
+    #expect(replica.execute(.length(Array("long".utf8))) == pending[1000].reply)
   }
 
-  /// What was too long once is not looked at again and again.
+  /// The second `XRANGE` must fail without scanning the stream again.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  mutating func whatIsTooLongIsLookedAtOnce() throws {
+  mutating func oversizedRangeExhaustsReplyBudget() throws {
     let value = String(repeating: "v", count: 1 << 20)
     for _ in 0..<70 { _ = shell.run("XADD s * f \(value)") }
     let range = Shell.words("XRANGE s - +")
     let reply = shell.keyspace.replies(to: [.exec([range, range])])[0]
     guard case .array(let items) = reply else {
-      Issue.record("an EXEC has no list of answers")
+      Issue.record("EXEC did not return an array")
       return
     }
-    #expect(Shell.text(items[0]).hasPrefix("-ERR these entries have more than"))
-    #expect(Shell.text(items[1]).hasPrefix("-ERR the answers to this transaction"))
+    #expect(Shell.text(items[0]).hasPrefix("-ERR stream range exceeds"))
+    #expect(Shell.text(items[1]).hasPrefix("-ERR transaction replies exceed"))
   }
 }

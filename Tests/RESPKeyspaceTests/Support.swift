@@ -1,12 +1,10 @@
-// What the tests of commands share: a keyspace that takes lines as people type them, and answers in one line.
-
 import LogBuffers
 import RESPCodec
 import RESPKeyspace
 import Testing
 
 extension Transaction {
-  /// As it comes out of the log.
+  /// Encodes and decodes the transaction, as if it had passed through the log.
   func committed() throws -> CommittedTransaction {
     try #require(try CommittedTransaction(decoding: encoded.span))
   }
@@ -26,32 +24,33 @@ extension Keyspace {
   }
 }
 
+/// Runs inline commands against a keyspace and formats each reply as one line.
 struct Shell {
   var keyspace = Keyspace()
   var time: UInt64 = 1000
 
-  /// The reply to `line` as RESP2 has it, with a blank for each end of a line.
+  /// Runs `line` and returns its RESP2 reply, with each CRLF replaced by a space.
   mutating func run(_ line: String) -> String {
-    let words = Self.words(line)
+    let arguments = Self.words(line)
     do throws(CommandError) {
-      _ = try Command(words)
+      _ = try Command(arguments)
     } catch {
-      // It never comes into the log.
+      // The server rejects an invalid command before it reaches the log.
       return Self.text(error.reply)
     }
-    let replies = try? keyspace.apply(Transaction(time: time, requests: [.command(words)]))
-    return replies.map { Self.text($0[0].reply) } ?? "not known"
+    let replies = try? keyspace.apply(Transaction(time: time, requests: [.command(arguments)]))
+    return replies.map { Self.text($0[0].reply) } ?? "failed to apply"
   }
 
   static func words(_ line: String) -> [[UInt8]] {
     var parser = RequestParser()
-    var taken = 0
+    var consumed = 0
     let input = Array((line + "\n").utf8)
     let bytes = input.rawSpan
-    guard let words = try? parser.next(in: bytes, consumed: &taken) else {
-      preconditionFailure("no command: \(line)")
+    guard let arguments = try? parser.next(in: bytes, consumed: &consumed) else {
+      preconditionFailure("cannot parse command: \(line)")
     }
-    return words
+    return arguments
   }
 
   static func text(_ reply: Reply) -> String {
@@ -62,7 +61,7 @@ struct Shell {
     return text
   }
 
-  /// Runs `script`: commands, each with the reply on the next line behind an arrow.
+  /// Runs a script in which each command is followed by a line of the form `-> expected reply`.
   mutating func expect(_ script: String, sourceLocation: SourceLocation = #_sourceLocation) {
     var command = ""
     for line in script.split(separator: "\n") {

@@ -1,13 +1,13 @@
-// TransactionTests: what entries of the log hold of commands: bytes that every program after this one reads.
-
 import LogBuffers
 import LogFormat
 import RESPCodec
 import RESPKeyspace
 import Testing
 
+/// Tests the encoding of transactions as log entries, which all future releases must be able to
+/// read.
 @Suite struct TransactionTests {
-  /// `SET k v`, and `INCR n` twice in an EXEC, at 258 ms.
+  /// Encodes `SET k v`, then an `EXEC` of two `INCR n` commands, with a timestamp of 258 ms.
   private static let first: [UInt8] =
     Array("\nKV:".utf8) + [1, 2, 1, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0]
     + [0, 3, 0, 0, 0, 3, 0, 0, 0] + Array("SET".utf8) + [1, 0, 0, 0] + Array("k".utf8)
@@ -15,7 +15,7 @@ import Testing
     + [1, 2, 0, 0, 0] + increment + increment
   private static let increment: [UInt8] =
     [2, 0, 0, 0, 4, 0, 0, 0] + Array("INCR".utf8) + [1, 0, 0, 0] + Array("n".utf8)
-  /// `RAFT SESSION`: another version.
+  /// Encodes `RAFT SESSION`, which requires format version 2.
   private static let second: [UInt8] =
     Array("\nKV:".utf8) + [2, 2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]
     + [0, 2, 0, 0, 0, 4, 0, 0, 0] + Array("RAFT".utf8) + [7, 0, 0, 0] + Array("SESSION".utf8)
@@ -24,7 +24,7 @@ import Testing
     try CommittedTransaction(decoding: Bytes(bytes).span)
   }
 
-  @Test func entriesStayAsTheyAre() throws {
+  @Test func entryEncodingIsStable() throws {
     let requests: [Request] = [
       .command(Shell.words("SET k v")), .exec([Shell.words("INCR n"), Shell.words("INCR n")]),
     ]
@@ -37,19 +37,20 @@ import Testing
     #expect(keyspace.apply(try #require(try read(Self.second))).map(\.reply) == [.integer(1)])
   }
 
-  /// The checksum of the entry says that nobody wrote this: it may be anything.
-  @Test func damagedEntriesAreRefused() throws {
+  /// The log's checksum does not guarantee a well-formed payload, so the decoder must handle
+  /// arbitrary bytes.
+  @Test func malformedEntriesDoNotTrap() throws {
     for entry in [Self.first, Self.second] {
       for end in 5..<entry.count {
-        #expect(throws: FormatError.self, "\(end) bytes of it") { try read(Array(entry[..<end])) }
+        #expect(throws: FormatError.self, "length \(end)") { try read(Array(entry[..<end])) }
       }
       #expect(throws: FormatError.self) { try read(entry + [0]) }
       for i in 4..<entry.count {
         for value in [0, 1, 0x7F, 0x80, 0xFF] as [UInt8] {
-          var damaged = entry
-          damaged[i] = value
-          // It may be another command now.
-          guard let transaction = try? read(damaged) else { continue }
+          var corrupt = entry
+          corrupt[i] = value
+          // The modified bytes may still encode a valid transaction.
+          guard let transaction = try? read(corrupt) else { continue }
           var keyspace = Keyspace()
           _ = keyspace.apply(transaction)
         }
@@ -57,9 +58,9 @@ import Testing
     }
   }
 
-  /// What looks like a name is none with something in front of it, behind it, or in the middle.
+  /// NUL bytes, Unicode case folding and overlong names must not produce a match for `SET`.
   @Test(arguments: ["\0SET", "SET\0", "S\0ET", "ſet", "", "SETSETSETSETSETSET"])
-  func namesAreTakenExactly(_ name: String) {
+  func lookalikeCommandNamesAreRejected(_ name: String) {
     let error = #expect(throws: CommandError.self) {
       try Command([Array(name.utf8), Array("k".utf8), Array("v".utf8)])
     }

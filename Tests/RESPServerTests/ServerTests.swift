@@ -1,5 +1,3 @@
-// ServerTests: connections, and what becomes of them when clients are hasty, slow, many or hostile.
-
 import LogBuffers
 import NIOCore
 import RESPKeyspace
@@ -7,25 +5,25 @@ import RESPServer
 import RaftLog
 import Testing
 
+/// Tests the server over TCP: pipelining, half-close, blocking commands and resource limits.
 @Suite struct ServerTests {
-  /// It is answered although it says nothing more.
-  @Test func aClientMayCloseItsSide() async throws {
+  @Test func halfClosedClientReceivesReplies() async throws {
     try await withServer { port in
-      for (question, answer) in [
+      for (request, expected) in [
         ("RAFT LEADER", ":1\r\n"), ("WAIT 5 0", ":0\r\n"),
         ("SET a 1\r\nWAIT 5 0\r\nGET a", "+OK\r\n:0\r\n$1\r\n1\r\n"),
       ] {
         try await Client.with(port) { client in
-          try await client.send("\(question)\r\n")
+          try await client.send("\(request)\r\n")
           try await client.finish()
-          #expect(try await client.receiveAll() == answer)
+          #expect(try await client.receiveAll() == expected)
         }
       }
     }
   }
 
-  /// Long replies leave in pieces, and in their order.
-  @Test func muchIsAnsweredInItsOrder() async throws {
+  /// The replies are large enough to need several writes.
+  @Test func largeRepliesArriveInOrder() async throws {
     try await withServer { port in
       let value = String(repeating: "v", count: 300_000)
       let reply = "$300000\r\n\(value)\r\n"
@@ -43,34 +41,34 @@ import Testing
     }
   }
 
-  /// What comes together is answered in order, queries behind the changes before them.
-  @Test func pipelinesAreAnsweredInOrder() async throws {
+  /// Each read must observe the writes that precede it in the pipeline.
+  @Test func pipelinedRequestsExecuteInOrder() async throws {
     try await withServer { port in
       try await Client.with(port) { client in
         var sent = ""
-        var wanted = ""
+        var expected = ""
         for i in 1...5000 {
           sent += "INCR n\r\n*2\r\n$3\r\nGET\r\n$1\r\nn\r\n"
-          wanted += ":\(i)\r\n$\(String(i).count)\r\n\(i)\r\n"
+          expected += ":\(i)\r\n$\(String(i).count)\r\n\(i)\r\n"
           if i % 1000 == 0 {
             sent += "PING\r\nMULTI\r\nINCR m\r\nEXEC\r\n"
-            wanted += "+PONG\r\n+OK\r\n+QUEUED\r\n*1\r\n:\(i / 1000)\r\n"
+            expected += "+PONG\r\n+OK\r\n+QUEUED\r\n*1\r\n:\(i / 1000)\r\n"
           }
         }
         try await client.send(sent)
-        #expect(try await client.receive(wanted.utf8.count) == wanted)
+        #expect(try await client.receive(expected.utf8.count) == expected)
       }
     }
   }
 
-  /// A client that lost its connection sends its request over another one.
-  @Test func aRequestIsCarriedOutOnceWhereverItComesFrom() async throws {
+  /// A client that loses its connection retries the request on a new connection.
+  @Test func sessionDeduplicatesAcrossConnections() async throws {
     try await withServer { port in
       try await Client.with(port) { client in
         try await client.expect(
           """
           RAFT SESSION 1 1 INCR n
-          -SESSIONEXPIRED there is no session 1 any more, and nobody can say whether this was done
+          -SESSIONEXPIRED session 1 has expired or does not exist; the request may have been executed earlier
           RAFT SESSION
           :1
           RAFT SESSION 1 1 INCR n
@@ -89,8 +87,7 @@ import Testing
     }
   }
 
-  /// A client that has said everything, and closed its side, hears the end of it.
-  @Test func whatWasAskedBeforeTheEndIsAnswered() async throws {
+  @Test func halfCloseDiscardsOnlyTheIncompleteRequest() async throws {
     try await withServer { port in
       try await Client.with(port) { client in
         try await client.send("SET a 1\r\nGET a\r\nGE")
@@ -100,24 +97,24 @@ import Testing
     }
   }
 
-  /// Nor does it wait for what may never come, and the end of its connection is nobody's trouble.
-  @Test func whoHasLeftDoesNotWait() async throws {
+  /// These commands have no timeout and could otherwise hold the connection open forever.
+  @Test func halfCloseUnblocksBlockingCommands() async throws {
     try await withServer { port in
-      for (asked, wanted) in [
+      for (requests, expected) in [
         ("SET a 1\r\nXREAD BLOCK 0 STREAMS s $\r\nGET a\r\n", "+OK\r\n*-1\r\n$1\r\n1\r\n"),
         ("WAIT 9 0\r\nGET a\r\n", ":0\r\n$1\r\n1\r\n"),
       ] {
         try await Client.with(port) { client in
-          try await client.send(asked)
+          try await client.send(requests)
           try await client.finish()
-          #expect(try await client.receiveAll() == wanted)
+          #expect(try await client.receiveAll() == expected)
         }
       }
     }
   }
 
-  /// A few bytes ask for more than anybody can send.
-  @Test func aReplyHasAnEnd() async throws {
+  /// A request of a few hundred bytes can demand an 800 MB reply.
+  @Test func oversizedReplyAndTransactionAreRejected() async throws {
     try await withServer { port in
       try await Client.with(port) { client in
         let count = 4_000_000
@@ -126,7 +123,7 @@ import Testing
             + "\r\n")
         #expect(try await client.receive(5) == "+OK\r\n")
         try await client.send("MGET" + String(repeating: " a", count: 200) + "\r\nSTRLEN a\r\n")
-        #expect(try await client.receive(13) == "-ERR the repl")
+        #expect(try await client.receive(19) == "-ERR reply of about")
         while try await client.receive(1) != "\n" {}
         #expect(try await client.receive(10) == ":4000000\r\n")
         try await client.send("MULTI\r\n")
@@ -136,13 +133,13 @@ import Testing
         try await client.send(echo)
         #expect(try await client.receive(9) == "+QUEUED\r\n")
         try await client.send(echo)
-        #expect(try await client.receive(22) == "-ERR a transaction has")
+        #expect(try await client.receive(24) == "-ERR transaction exceeds")
       }
     }
   }
 
-  /// The log may have lines in it that are no business of clients.
-  @Test func otherEntriesChangeNoKeys() async throws {
+  /// The log may also contain raw entries that were appended without going through the server.
+  @Test func nonTransactionEntriesAreIgnored() async throws {
     try await withNode { port, node in
       try await Client.with(port) { client in
         try await client.expect("SET a 1\n+OK")
@@ -152,8 +149,8 @@ import Testing
     }
   }
 
-  /// What only a newer program understands ends the node before it guesses.
-  @Test func aNewerTransactionIsNotGuessedAt() async throws {
+  /// Skipping or misinterpreting the entry would make this replica diverge.
+  @Test func unsupportedTransactionVersionHaltsNode() async throws {
     let error = await #expect(throws: NodeError.self) {
       try await withNode { port, node in
         try await Client.with(port) { try await $0.expect("SET a 1\n+OK") }
@@ -164,8 +161,8 @@ import Testing
     #expect(error?.message.contains("version 3") == true)
   }
 
-  /// Looking takes longer than such a client waits.
-  @Test func whatIsThereIsToldHoweverShortTheWait() async throws {
+  /// The 1 ms timeout can expire before the initial read completes.
+  @Test func blockingReadReturnsExistingEntriesDespiteShortTimeout() async throws {
     try await withServer { port in
       try await Client.with(port) { client in
         try await client.expect("XADD s 1-1 f v\n$3 ~ 1-1")
@@ -178,13 +175,13 @@ import Testing
     }
   }
 
-  @Test func readersWaitForEntries() async throws {
+  @Test func blockingReadEndsOnAppendTimeoutOrUnblock() async throws {
     try await withServer { port in
       try await Client.with(port) { reader in
         try await Client.with(port) { writer in
           try await writer.expect("XADD s 1-1 f old\n$3 ~ 1-1")
           try await reader.send("XREAD BLOCK 0 STREAMS s $\r\nPING\r\n")
-          // A connection is read in order: whoever hears this knows that the reader waits.
+          // Wait until the reader is blocked, so that `$` is resolved before the writes below.
           while try await waiting(writer: &writer) == 0 {}
           try await writer.expect(
             """
@@ -214,7 +211,7 @@ import Testing
     }
   }
 
-  /// How many clients wait for entries, from INFO.
+  /// Returns the `blocked_clients` field of `INFO`.
   private func waiting(writer: inout Client) async throws -> Int {
     try await writer.send("INFO clients\r\n")
     let head = try await writer.receive(5)
@@ -223,9 +220,9 @@ import Testing
     return Int(text.split(separator: "blocked_clients:")[1].prefix { $0.isNumber })!
   }
 
-  @Test func nonsenseEndsTheConnection() async throws {
+  @Test func protocolErrorClosesConnection() async throws {
     try await withServer { port in
-      for (input, wanted) in [
+      for (input, expected) in [
         ("PING\r\n*x\r\n", "+PONG\r\n-ERR Protocol error: invalid multibulk length\r\n"),
         ("SET a 1\r\n*1\r\nPING\r\n", "+OK\r\n-ERR Protocol error: expected '$', got 'P'\r\n"),
         ("*1\r\n$99999999\r\n", "-ERR Protocol error: invalid bulk length\r\n"),
@@ -233,30 +230,30 @@ import Testing
       ] {
         try await Client.with(port) { client in
           try await client.send(input)
-          #expect(try await client.receiveAll() == wanted, "\(input)")
+          #expect(try await client.receiveAll() == expected, "\(input)")
         }
       }
       try await Client.with(port) { try await $0.expect("GET a\n$1 ~ 1") }
     }
   }
 
-  @Test func thereIsAnEndToClients() async throws {
+  @Test func connectionsOverClientLimitAreRejected() async throws {
     try await withServer {
       $0.clientsMax = 1
     } _: { port in
       try await Client.with(port) { first in
         try await first.expect("PING\n+PONG")
         try await Client.with(port) { second in
-          let heard = try await second.receiveAll()
-          #expect(heard == "-ERR max number of clients reached\r\n")
+          let received = try await second.receiveAll()
+          #expect(received == "-ERR max number of clients reached\r\n")
         }
         try await first.expect("PING\n+PONG")
       }
     }
   }
 
-  /// What a client makes the server keep has a bound, and others go on.
-  @Test func whoHasTooMuchKeptIsCutOff() async throws {
+  /// Only the client that uses the memory is disconnected. The other client keeps working.
+  @Test func clientOverMemoryLimitIsDisconnected() async throws {
     try await withServer {
       $0.memoryBytesMax = 2 << 20
     } _: { port in
@@ -264,17 +261,17 @@ import Testing
         try await quiet.expect("PING\n+PONG")
         try await Client.with(port) { greedy in
           try await greedy.send("*2\r\n$3\r\nGET\r\n$4000000\r\n")
-          // The connection breaks somewhere on the way.
+          // The server may close the connection during this write.
           _ = try? await greedy.send(String(repeating: "x", count: 3_900_000))
-          let heard = try? await greedy.receiveAll()
-          #expect(heard ?? "" == "")
+          let received = try? await greedy.receiveAll()
+          #expect(received ?? "" == "")
         }
         try await quiet.expect("PING\n+PONG")
       }
     }
   }
 
-  @Test func thoseInChargeSeeAndEndConnections() async throws {
+  @Test func adminCommandsKillClientsAndValidateArguments() async throws {
     try await withServer { port in
       try await Client.with(port) { first in
         try await first.expect("CLIENT SETNAME one\n+OK")
@@ -294,11 +291,11 @@ import Testing
             RAFT LEADER
             :1
             RAFT NOPE
-            -ERR unknown subcommand; there are RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id | SNAPSHOT | SCRUB | ADD id host:port [LEARNER] | REPLACE old new host:port | PROMOTE id | REMOVE id
+            -ERR unknown subcommand; usage: RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id | SNAPSHOT | SCRUB | ADD id host:port [LEARNER] | REPLACE old new host:port | PROMOTE id | REMOVE id
             RAFT ADD 7
             -ERR wrong number of arguments for 'raft|add' command
             RAFT ADD 7 nowhere
-            -ERR “nowhere” is no host:port, such as 10.0.0.4:7001
+            -ERR invalid address 'nowhere'; expected host:port, such as 10.0.0.4:7001
             RAFT ADD 7 127.0.0.1:1 VOTER
             -ERR syntax error
             RAFT ADD 1 127.0.0.1:1
@@ -314,7 +311,7 @@ import Testing
             RAFT REMOVE 1
             -ERR the configuration has no voters
             RAFT TRANSFER 7
-            -ERR node 7 is no voter of the group, or leads already
+            -ERR node 7 is not a voter, or is already the leader
             """)
           #expect(try await first.receiveAll() == "")
           try await second.send("CLIENT KILL SKIPME no\r\n")

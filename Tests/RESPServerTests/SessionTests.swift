@@ -1,10 +1,9 @@
-// SessionTests: what a client and a server say about themselves and each other, as Redis has it.
-
 import RESPServer
 import Testing
 
+/// Tests per-connection state: protocol version, authentication, `MULTI` and reply mode.
 @Suite struct SessionTests {
-  @Test func clientsGreetInEitherProtocol() async throws {
+  @Test func handshakeAndIntrospectionCommandsMatchRedis() async throws {
     try await withServer { port in
       try await Client.with(port) { client in
         try await client.expect(
@@ -71,7 +70,7 @@ import Testing
     }
   }
 
-  @Test func nothingIsDoneBeforeThePassword() async throws {
+  @Test func commandsRequireAuthenticationWhenPasswordIsSet() async throws {
     try await withServer {
       $0.password = Array("secret".utf8)
     } _: { port in
@@ -110,7 +109,7 @@ import Testing
           +OK
           """)
       }
-      // A stranger is given little memory.
+      // An unauthenticated client has a much lower request size limit.
       try await Client.with(port) { client in
         try await client.send("*2\r\n$4\r\nAUTH\r\n$20000\r\n")
         #expect(
@@ -119,7 +118,7 @@ import Testing
     }
   }
 
-  @Test func aTransactionIsOneAnswerOrNothing() async throws {
+  @Test func multiQueuesCommandsUntilExecOrDiscard() async throws {
     try await withServer { port in
       try await Client.with(port) { client in
         try await client.expect(
@@ -183,7 +182,7 @@ import Testing
     }
   }
 
-  @Test func aClientHearsWhatItWants() async throws {
+  @Test func clientReplyOffAndSkipSuppressReplies() async throws {
     try await withServer { port in
       try await Client.with(port) { client in
         try await client.send("CLIENT REPLY OFF\r\nSET a 1\r\nNOPE\r\nCLIENT REPLY ON\r\n")

@@ -1,6 +1,3 @@
-// SimulatedClientTests: clients of a group whose time and network are simulated, over channels that are no sockets: what
-// depends on when something happens is the same each time.
-
 import LogFormat
 import Logging
 import NIOCore
@@ -10,12 +7,14 @@ import RaftLog
 import RaftLogTesting
 import Testing
 
+/// Tests timing-dependent behavior deterministically, using embedded channels and a simulated
+/// cluster.
 @Suite struct SimulatedClientTests {
   private let group: TestCluster<KeyspaceMachine>
 
   init() throws { group = try TestCluster(leaderTimeout: .zero) { _ in KeyspaceMachine() } }
 
-  /// A client of a node, who says everything at once.
+  /// Connects a new client to `node`.
   private func client(of node: NodeID) throws -> EmbeddedChannel {
     let service = ClientService(
       group[node], on: group.host(of: node), ServerOptions(host: "", port: 0),
@@ -26,11 +25,11 @@ import Testing
     return channel
   }
 
-  /// What the server has said since somebody asked last.
+  /// Returns the server's output since the previous call.
   private func answer(_ channel: EmbeddedChannel) throws -> String {
     var text = ""
-    while let piece = try channel.readOutbound(as: ByteBuffer.self) {
-      text += String(buffer: piece)
+    while let chunk = try channel.readOutbound(as: ByteBuffer.self) {
+      text += String(buffer: chunk)
     }
     return text
   }
@@ -44,18 +43,18 @@ import Testing
     #expect(try answer(client) == "")
     group.advance(by: .seconds(2))
     #expect(try answer(client) == "+OK\r\n$1\r\n1\r\n")
-    // Now nobody can lead.
+    // With two of the three nodes down, no leader can be elected.
     group.kill(others[1])
     group.advance(by: .seconds(10))
     try client.writeInbound(ByteBuffer(string: "SET a 2\r\n"))
     group.advance(by: .seconds(2))
-    #expect(try answer(client) == "", "somebody may lead soon")
+    #expect(try answer(client) == "", "the request should still be waiting for a leader")
     group.advance(by: .seconds(2))
     #expect(try answer(client).hasPrefix("-CLUSTERDOWN "))
   }
 
-  /// It cannot hear that it was done.
-  @Test func nothingIsDoneForWhoHasLeft() throws {
+  /// The client would never learn that the write took effect.
+  @Test func requestIsNotRetriedAfterClientDisconnects() throws {
     let leader = try group.leader()
     let follower = try #require(group.nodes.first { $0 != leader })
     group.isolate(follower)
@@ -72,12 +71,12 @@ import Testing
     #expect(try answer(other) == "$-1\r\n")
   }
 
-  /// Nobody knows what becomes of it: to try again would be to do it twice.
-  @Test func whatMayHaveBeenDoneIsNotTriedAgain() throws {
+  /// The write may have been committed, so a retry could apply it twice.
+  @Test func writeWithUnknownOutcomeIsNotRetried() throws {
     let leader = try group.leader()
     let client = try client(of: leader)
     try client.writeInbound(ByteBuffer(string: "INCR n\r\n"))
-    // It is in the leader's log, and on its way.
+    // Let the leader append the entry and start replicating it.
     group.advance(by: .microseconds(10))
     group.isolate(leader)
     group.advance(by: .seconds(5))
@@ -89,59 +88,60 @@ import Testing
     #expect(["$-1\r\n", "$1\r\n1\r\n"].contains(try answer(other)))
   }
 
-  /// Nobody has the server keep more by asking quicker than it answers.
-  @Test func whoAsksForMuchHasToWait() throws {
+  /// Backpressure bounds the memory used by a client that sends faster than the server can reply.
+  @Test func readsPauseWhileRequestBacklogIsLarge() throws {
     let client = try client(of: try group.leader())
-    let line = try client.pipeline.syncOperations.handler(type: Line.self)
+    let socket = try client.pipeline.syncOperations.handler(type: Line.self)
     let count = 300_000
     try client.writeInbound(ByteBuffer(string: String(repeating: "PING\r\n", count: count)))
     client.pipeline.read()
-    #expect(line.reads == 0, "most of it waits for its turn")
+    #expect(socket.reads == 0, "reads should pause until the backlog drains")
     group.advance(by: .seconds(1))
-    #expect(try answer(client).utf8.count == count * 7 && line.reads == 1)
+    #expect(try answer(client).utf8.count == count * 7 && socket.reads == 1)
   }
 
-  @Test func whoDoesNotReadIsNotListenedTo() throws {
+  @Test func readsPauseWhileChannelIsUnwritable() throws {
     let client = try client(of: try group.leader())
-    let line = try client.pipeline.syncOperations.handler(type: Line.self)
+    let socket = try client.pipeline.syncOperations.handler(type: Line.self)
     client.isWritable = false
     client.pipeline.fireChannelWritabilityChanged()
     client.pipeline.read()
-    #expect(line.reads == 0)
+    #expect(socket.reads == 0)
     try client.writeInbound(ByteBuffer(string: "PING\r\n"))
     #expect(try answer(client) == "")
     client.isWritable = true
     client.pipeline.fireChannelWritabilityChanged()
-    #expect(try answer(client) == "+PONG\r\n" && line.reads == 1)
+    #expect(try answer(client) == "+PONG\r\n" && socket.reads == 1)
   }
 
-  /// It has a minute to take what it was told, however it has left, and then two seconds to close its side.
-  @Test(arguments: [false, true]) func whoLeavesHearsTheEnd(hasClosed: Bool) throws {
-    for takesIt in [true, false] {
+  /// After `QUIT` or a half-close, a client has one minute to read its remaining replies, and then
+  /// two seconds to close the connection.
+  @Test(arguments: [false, true]) func closingConnectionDrainsRepliesUntilTimeout(_ isHalfClosed: Bool) throws {
+    for readsReplies in [true, false] {
       let client = try client(of: try group.leader())
-      let line = try client.pipeline.syncOperations.handler(type: Line.self)
-      line.isSlow = true
-      if hasClosed {
+      let socket = try client.pipeline.syncOperations.handler(type: Line.self)
+      socket.isSlow = true
+      if isHalfClosed {
         client.pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)
       } else {
         try client.writeInbound(ByteBuffer(string: "QUIT\r\n"))
       }
       client.embeddedEventLoop.advanceTime(by: .seconds(30))
       #expect(client.isActive)
-      if takesIt { line.deliver() }
-      client.embeddedEventLoop.advanceTime(by: .seconds(takesIt ? 2 : 30))
+      if readsReplies { socket.deliver() }
+      client.embeddedEventLoop.advanceTime(by: .seconds(readsReplies ? 2 : 30))
       #expect(!client.isActive)
-      line.deliver()
+      socket.deliver()
     }
   }
 }
 
-/// The way to a client: it counts how often somebody wants to read from there, and may take its time.
+/// Stands in for the client's socket. It counts read requests and can stall writes.
 private final class Line: ChannelOutboundHandler {
   typealias OutboundIn = ByteBuffer
 
   private(set) var reads = 0
-  /// What is said does not arrive before `deliver`.
+  /// Whether writes stay pending until `completeWrites()` is called.
   var isSlow = false
   private var waiting: [EventLoopPromise<Void>] = []
 

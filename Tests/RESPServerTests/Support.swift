@@ -1,5 +1,3 @@
-// What the tests of the server share: a node that clients can reach, and a client that says what arrives.
-
 import Logging
 import NIOCore
 import NIOPosix
@@ -10,46 +8,46 @@ import RaftTransport
 import TestSupport
 import Testing
 
-/// A node by itself, with a server, for as long as `body` runs.
+/// Runs a server on a single-node cluster for the duration of `body`, which receives the port.
 func withServer(
-  _ change: (inout ServerOptions) -> Void = { _ in },
+  _ configure: (inout ServerOptions) -> Void = { _ in },
   _ body: @Sendable (Int) async throws -> Void
 ) async throws {
-  try await withNode(change) { port, _ in try await body(port) }
+  try await withNode(configure) { port, _ in try await body(port) }
 }
 
-/// The same, and the node itself.
+/// Like `withServer`, but also passes the node to `body`.
 func withNode(
   leaderTimeout: Duration = .zero,
-  _ change: (inout ServerOptions) -> Void = { _ in },
+  _ configure: (inout ServerOptions) -> Void = { _ in },
   _ body: @Sendable (Int, ReplicatedLog<KeyspaceMachine>) async throws -> Void
 ) async throws {
   let directory = TemporaryDirectory()
   defer { withExtendedLifetime(directory) {} }
   let logger = Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() }
   let host = try TCPHost(logger: logger)
-  var nodeSettings = ReplicatedLogOptions(
+  var nodeOptions = ReplicatedLogOptions(
     id: 1, path: directory.path, peers: [PeerAddress(id: 1, host: "127.0.0.1", port: 0)],
     logger: logger)
-  nodeSettings.leaderTimeout = leaderTimeout
-  let node = try ReplicatedLog(nodeSettings, machine: KeyspaceMachine()) { host }
-  var settings = ServerOptions(host: "127.0.0.1", port: 0)
-  change(&settings)
-  let server = RESPServer(node, on: host, settings, logger: logger)
-  async let end: Void = node.run()
+  nodeOptions.leaderTimeout = leaderTimeout
+  let node = try ReplicatedLog(nodeOptions, machine: KeyspaceMachine()) { host }
+  var options = ServerOptions(host: "127.0.0.1", port: 0)
+  configure(&options)
+  let server = RESPServer(node, on: host, options, logger: logger)
+  async let nodeTask: Void = node.run()
   let port = try await server.bind()
-  async let served: Void = server.run()
+  async let serverTask: Void = server.run()
   while try await node.status()?.leader == nil { await Task.yield() }
   let result: Result<Void, any Error>
   do { result = .success(try await body(port, node)) } catch { result = .failure(error) }
   server.stop()
-  try await served
+  try await serverTask
   node.stop()
-  try await end
+  try await nodeTask
   try result.get()
 }
 
-/// A connection that sends bytes as they are, and takes what comes.
+/// A TCP client that sends and receives raw bytes.
 struct Client {
   private let connection: NIOAsyncChannel<ByteBuffer, ByteBuffer>
   private let writer: NIOAsyncChannelOutboundWriter<ByteBuffer>
@@ -73,31 +71,31 @@ struct Client {
 
   func send(_ text: String) async throws { try await writer.write(ByteBuffer(string: text)) }
 
-  /// Nothing more will be sent.
+  /// Half-closes the connection.
   func finish() async throws { try await connection.channel.close(mode: .output) }
 
-  /// What the server says next, as many bytes as that; fewer if it ends the connection before.
+  /// Reads `count` bytes, or fewer if the server closes the connection first.
   mutating func receive(_ count: Int) async throws -> String {
-    while rest.readableBytes < count, var more = try await arrived.next(isolation: #isolation) {
-      rest.writeBuffer(&more)
+    while rest.readableBytes < count, var chunk = try await arrived.next(isolation: #isolation) {
+      rest.writeBuffer(&chunk)
     }
     return rest.readString(length: min(count, rest.readableBytes))!
   }
 
-  /// Everything up to the end of the connection.
+  /// Reads until the server closes the connection.
   mutating func receiveAll() async throws -> String { try await receive(.max) }
 
-  /// Sends each line of `script`, and compares the reply with the line behind it, which has a blank for each end of a
-  /// line.
+  /// Runs a script whose lines alternate between a command and its expected reply. In a reply, ` ~
+  /// ` stands for CRLF.
   mutating func expect(
     _ script: String, sourceLocation: SourceLocation = #_sourceLocation
   ) async throws {
     let lines = script.split(separator: "\n").map(String.init)
     for i in stride(from: 0, to: lines.count, by: 2) {
       try await send(lines[i] + "\r\n")
-      let wanted = lines[i + 1].replacing(" ~ ", with: "\r\n") + "\r\n"
-      let reply = try await receive(wanted.utf8.count)
-      #expect(reply == wanted, "\(lines[i])", sourceLocation: sourceLocation)
+      let expected = lines[i + 1].replacing(" ~ ", with: "\r\n") + "\r\n"
+      let reply = try await receive(expected.utf8.count)
+      #expect(reply == expected, "\(lines[i])", sourceLocation: sourceLocation)
     }
   }
 }

@@ -1,5 +1,3 @@
-// SessionMachineTests: a state machine that is given each request of a client once.
-
 import LogBuffers
 import LogFormat
 import RaftLog
@@ -32,7 +30,7 @@ import Testing
     return try machine.apply(CommittedEntry(index: index, term: 1, payload: payload))
   }
 
-  /// A request as it stands in the log.
+  /// Encodes and applies a session request. Returns its output, or `nil` if it was rejected.
   private mutating func request(_ session: UInt64, _ number: UInt64, _ command: String) throws
     -> Int?
   {
@@ -53,7 +51,7 @@ import Testing
     return id
   }
 
-  @Test mutating func whatComesTwiceCountsOnce() throws {
+  @Test mutating func duplicateRequestIsAppliedOnce() throws {
     #expect(try open() == 1 && open() == 2)
     #expect(try request(1, 1, "5") == 5 && request(1, 1, "5") == 5)
     #expect(try request(2, 1, "1") == 6 && request(1, 1, "5") == 5 && request(1, 2, "1") == 7)
@@ -61,21 +59,21 @@ import Testing
     #expect(machine.base.value == 7)
   }
 
-  /// A log that had entries before it had sessions goes on, and so does one that somebody appends to.
+  /// A log may contain entries that predate its use of sessions or were appended without one.
   @Test(arguments: [
     Bytes("5"), Bytes(), Bytes([0]), Bytes([0xff] + Array("sessio".utf8) + [1, 2]),
   ])
-  mutating func whatBelongsToNoSessionIsACommand(_ entry: Bytes) throws {
+  mutating func nonSessionEntryIsPassedToBaseStateMachine(_ entry: Bytes) throws {
     guard case .done(let value) = try apply(entry) else {
-      Issue.record("it was taken for something else")
+      Issue.record("the entry was not applied as a plain command")
       return
     }
     #expect(value == Int(entry.text) ?? 0)
     #expect(try open() == 1 && request(1, 1, "5") == value + 5)
   }
 
-  /// Whoever starts with a snapshot knows what was done before.
-  @Test mutating func aSnapshotHasTheSessions() throws {
+  /// A node that is restored from a snapshot must still detect duplicates.
+  @Test mutating func snapshotPreservesSessions() throws {
     _ = try open()
     _ = try request(1, 1, "5")
     var state = StateReader(try StateWriter.bytes(of: machine.capture()))

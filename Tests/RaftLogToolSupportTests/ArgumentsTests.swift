@@ -1,23 +1,21 @@
-// ArgumentsTests: a word that is no text is refused, and shown as it is.
-
 import RaftLogToolSupport
 import Testing
 
 @Suite struct ArgumentsTests {
-  @Test func textIsTaken() throws {
+  @Test func validUTF8IsAccepted() throws {
     try Arguments.validateUTF8([])
-    let words = ["raftlog", "größer\u{FFFD}"]
-    try Arguments.validateUTF8(words.map { Array($0.utf8) })
+    let arguments = ["raftlog", "größer\u{FFFD}"]
+    try Arguments.validateUTF8(arguments.map { Array($0.utf8) })
   }
 
-  @Test func theFirstWordThatIsNoTextIsNamed() throws {
+  @Test func errorIdentifiesFirstInvalidArgument() throws {
     let arguments = [Array("raftlog".utf8), Array("read".utf8), [0x61, 0xFF, 0x62], [0xC3]]
     let error = try #require(throws: CommandFailure.self) { try Arguments.validateUTF8(arguments) }
     #expect(error.message.hasPrefix("argument 2, a\\xffb, is not valid UTF-8"))
   }
 
-  /// However the program was started, its own name is nobody's path.
-  @Test func theProgramsOwnNameIsNotRead() throws {
+  /// The program name is never used as a path, so its encoding does not matter.
+  @Test func programNameIsNotValidated() throws {
     try Arguments.validateUTF8([[0xFF], Array("read".utf8)])
   }
 }

@@ -1,25 +1,23 @@
-// CommandEnvironmentTests: what a command prints within another program, and where its paths lead.
-
 import RaftLogToolSupport
 import Testing
 
 @Suite struct CommandEnvironmentTests {
-  @Test func whatIsPrintedIsKept() throws {
-    let surroundings = CommandEnvironment(directories: nil)
-    try CommandEnvironment.$current.withValue(surroundings) {
+  @Test func environmentCapturesOutputAndErrors() throws {
+    let environment = CommandEnvironment(directories: nil)
+    try CommandEnvironment.$current.withValue(environment) {
       var output = Output.standard
       try output.line("one")
-      #expect(surroundings.output.isEmpty, "nothing is printed before it is flushed")
+      #expect(environment.output.isEmpty, "output should be buffered until it is flushed")
       try output.line(UInt64(2))
       try output.flush()
       StandardError.line("three\u{1B}")
       StandardError.progress("four")
     }
-    #expect(surroundings.output == Array("one\n2\n".utf8))
-    #expect(surroundings.errors == Array("three\\x1b\n".utf8), "memory is no terminal")
+    #expect(environment.output == Array("one\n2\n".utf8))
+    #expect(environment.errors == Array("three\\x1b\n".utf8), "progress should not be captured")
   }
 
-  @Test func runsDoNotShareWhatTheyPrint() throws {
+  @Test func nestedEnvironmentsCaptureSeparately() throws {
     let (outer, inner) = (
       CommandEnvironment(directories: nil), CommandEnvironment(directories: nil)
     )
@@ -32,14 +30,14 @@ import Testing
     #expect(inner.errors == Array("inner\n".utf8))
   }
 
-  @Test func whatIsPrintedIntoMemoryHasNoColour() {
+  @Test func capturedOutputIsNotColored() {
     CommandEnvironment.$current.withValue(CommandEnvironment(directories: nil)) {
       #expect(!Terminal.output.isTerminal && !Terminal.error.isTerminal)
       #expect(Terminal.output.styled("text", .bad) == "text")
     }
   }
 
-  @Test func otherDirectoriesAreNotThere() throws {
+  @Test func injectedDirectoriesHideRealFileSystem() throws {
     CommandEnvironment.$current.withValue(CommandEnvironment(directories: [:])) {
       #expect(throws: (any Error).self) { try CommandEnvironment.directory("/") }
       #expect(CommandEnvironment.file("/etc/passwd") == nil)

@@ -1,5 +1,3 @@
-// JSONWriterTests: what is printed is JSON, whatever the values are.
-
 import LogBuffers
 import LogFormat
 import RaftLogToolSupport
@@ -12,7 +10,7 @@ import Testing
     return String(decoding: json.finish(), as: UTF8.self)
   }
 
-  @Test func theFormatComesFirst() { #expect(text { _ in } == #"{"format":"test/1"}"#) }
+  @Test func formatFieldComesFirst() { #expect(text { _ in } == #"{"format":"test/1"}"#) }
 
   @Test func stringsAreEscaped() {
     #expect(
@@ -21,7 +19,7 @@ import Testing
     #expect(text { $0.field("s", String?.none) } == #"{"format":"test/1","s":null}"#)
   }
 
-  @Test func numbersAreNumbersOrNull() {
+  @Test func missingAndNonFiniteNumbersEncodeAsNull() {
     #expect(
       text {
         $0.field("a", UInt64.max)
@@ -35,7 +33,7 @@ import Testing
         + #""f":[0.50,null]}"#)
   }
 
-  @Test func objectsNest() {
+  @Test func objectsAndArraysNest() {
     #expect(
       text {
         $0.object("o") { $0.field("x", 1) }
@@ -46,7 +44,7 @@ import Testing
         == #"{"format":"test/1","o":{"x":1},"l":[{"y":1},{"y":2}],"s":["a","b"],"empty":{}}"#)
   }
 
-  @Test func anEntryHasItsChecksumInHexAndItsPayloadInBase64() {
+  @Test func entryHasHexChecksumAndBase64Payload() {
     let entry = Entry(index: 7, term: 3, kind: .data, payload: Bytes("a"), checksum: 0xC1D0_4330)
     let json = JSONWriter(format: "test/1", entry: entry)
     #expect(

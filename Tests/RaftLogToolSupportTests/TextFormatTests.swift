@@ -1,11 +1,9 @@
-// TextFormatTests: numbers as people read them, and nothing that a terminal would obey.
-
 import LogBuffers
 import RaftLogToolSupport
 import Testing
 
 @Suite struct TextFormatTests {
-  @Test func countsHaveGroups() {
+  @Test func countsUseThousandsSeparatorsAndPlurals() {
     #expect(TextFormat.count(0) == "0")
     #expect(TextFormat.count(999) == "999")
     #expect(TextFormat.count(1_000) == "1,000")
@@ -17,7 +15,7 @@ import Testing
     #expect(TextFormat.ungroupedCount(12345, "entry", "entries") == "12345 entries")
   }
 
-  @Test func bytesHaveADecimalOnlyWhereTheyAreNotExact() {
+  @Test func byteSizesShowDecimalOnlyIfInexact() {
     #expect(TextFormat.bytes(0) == "0 B")
     #expect(TextFormat.bytes(1023) == "1023 B")
     #expect(TextFormat.bytes(1024) == "1 KiB")
@@ -30,7 +28,7 @@ import Testing
     #expect(TextFormat.bytes(-2048) == "-2 KiB")
   }
 
-  @Test func decimalsAreRoundedToTheirPlaces() {
+  @Test func decimalsRoundToRequestedPlaces() {
     #expect(TextFormat.decimal(0, 2) == "0.00")
     #expect(TextFormat.decimal(1.005, 1) == "1.0")
     #expect(TextFormat.decimal(0.096, 2) == "0.10")
@@ -40,25 +38,25 @@ import Testing
     #expect(TextFormat.decimal(.infinity, 1) == "-")
   }
 
-  @Test func rangesNameTheirEnds() {
+  @Test func indexRangesShowFirstAndLastIndex() {
     #expect(TextFormat.indices(3, 2) == "none")
     #expect(TextFormat.indices(3, 3) == "3")
     #expect(TextFormat.indices(3, 9) == "3-9")
   }
 
-  @Test func nothingPrintedIsAControlCharacter() {
+  @Test func controlCharactersAreEscaped() {
     #expect(TextFormat.escaped("a\u{1B}[2J\r\n\u{7F}\u{202E}ü") == "a\\x1b[2J\\r\\n\\x7f\\u{202e}ü")
     #expect(TextFormat.escaped(Bytes([0x41, 0xFF, 0x22, 0x5C, 0x00])) == "A\\xff\\\"\\\\\\x00")
   }
 
-  @Test func linesBreakBehindCommas() {
+  @Test func wrappingPrefersBreaksAfterCommas() {
     #expect(TextFormat.wrapped("one, two, three", width: 9) == ["one, two,", "three"])
     #expect(TextFormat.wrapped("unbreakable", width: 3) == ["unbreakable"])
     #expect(TextFormat.wrapped("one, two and three", width: 9) == ["one, two", "and three"])
   }
 
-  /// What a terminal makes of it, and not how many characters there are.
-  @Test func columnsAreATerminals() {
+  /// CJK characters and emoji occupy two columns, and combining marks occupy none.
+  @Test func displayWidthCountsTerminalColumns() {
     #expect("plain".displayWidth == 5 && "".displayWidth == 0)
     #expect("長い名前".displayWidth == 8 && "한글".displayWidth == 4)
     #expect("naïve".displayWidth == 5 && "nai\u{308}ve".displayWidth == 5)

@@ -1,5 +1,3 @@
-// BootstrapStateTests: whose a directory is, and that no crash on the way to a group leaves it nobody's.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,6 +8,7 @@ import RaftNode
 import SimulatedIO
 import Testing
 
+/// Tests how a data directory records its cluster membership, including crashes during bootstrap.
 @Suite struct BootstrapStateTests {
   private var random = SplitMix64(seed: 1)
   private let options = NodeOptions()
@@ -24,7 +23,7 @@ import Testing
   private mutating func formingFile(in disk: SimulatedDisk) throws -> BootstrapFile {
     guard case .bootstrapping(let file) = try NodeOpener.bootstrapState(of: disk, using: &random)
     else {
-      throw LogError(.unexpectedIndex, "an empty directory belongs to somebody")
+      throw LogError(.unexpectedIndex, "expected the directory to be bootstrapping")
     }
     return file
   }
@@ -34,7 +33,7 @@ import Testing
     return nil
   }
 
-  @Test mutating func anEmptyDirectoryKeepsItsName() throws {
+  @Test mutating func bootstrapFilePersistsAcrossOpens() throws {
     let disk = SimulatedDisk()
     let file = try formingFile(in: disk)
     #expect(try formingFile(in: disk) == file)
@@ -44,29 +43,29 @@ import Testing
     #expect(try formingFile(in: disk) == agreed)
   }
 
-  /// Whatever the step after which the process or the power fails: the directory goes on from there, and has
-  /// one name.
+  /// Simulates a process crash or power loss at each disk operation. The node must keep its
+  /// incarnation.
   @Test(arguments: [false, true])
-  mutating func aCrashWhileAGroupIsFormedLosesNothing(isPowerCut: Bool) throws {
+  mutating func bootstrapResumesAfterCrashAtAnyStep(isPowerLoss: Bool) throws {
     var call = 1
     while true {
       var disk = SimulatedDisk()
       let file = try formingFile(in: disk)
-      let founders = try founders(file)
-      let group = UID(initialConfiguration: founders)
-      try BootstrapFile(incarnation: file.incarnation, initialConfiguration: founders).write(
+      let configuration = try founders(file)
+      let group = UID(initialConfiguration: configuration)
+      try BootstrapFile(incarnation: file.incarnation, initialConfiguration: configuration).write(
         in: disk)
       disk.failPersistently(after: call)
       let isDone =
         (try? NodeOpener.bootstrap(
-          founders, file, in: disk, options: options, seed: 3, reporter: .silent)) != nil
+          configuration, file, in: disk, options: options, seed: 3, reporter: .silent)) != nil
       disk.clearFaults()
-      if isPowerCut { disk = disk.afterPowerLoss() }
+      if isPowerLoss { disk = disk.afterPowerLoss() }
       switch try NodeOpener.bootstrapState(of: disk, using: &random) {
       case .bootstrapping(let found):
-        #expect(!isDone && found.initialConfiguration == founders)
+        #expect(!isDone && found.initialConfiguration == configuration)
         try NodeOpener.bootstrap(
-          founders, found, in: disk, options: options, seed: 4, reporter: .silent)
+          configuration, found, in: disk, options: options, seed: 4, reporter: .silent)
       case .member(let found): #expect(found == group)
       }
       let opened = try NodeOpener.open(
@@ -74,16 +73,16 @@ import Testing
       #expect(opened.incarnation == file.incarnation && opened.snapshotIndex == 0)
       let node = opened.start(applied: 0, seed: 6, at: .zero)
       let members = node.status.configuration.configuration
-      #expect(members == founders)
+      #expect(members == configuration)
       if isDone { break }
       call += 1
     }
     #expect(call > 20, "the disk never failed")
   }
 
-  /// A node that finds its group is its member's after every crash, or asks again.
+  /// After a crash, the node is either a member or still bootstrapping and able to join again.
   @Test(arguments: [false, true])
-  mutating func aCrashWhileANodeJoinsLosesNothing(isPowerCut: Bool) throws {
+  mutating func joinResumesAfterCrashAtAnyStep(isPowerLoss: Bool) throws {
     let group = UID(high: 4, low: 4)
     var call = 1
     while true {
@@ -94,7 +93,7 @@ import Testing
         (try? NodeOpener.join(group, file, in: disk, options: options, seed: 3, reporter: .silent))
         != nil
       disk.clearFaults()
-      if isPowerCut { disk = disk.afterPowerLoss() }
+      if isPowerLoss { disk = disk.afterPowerLoss() }
       switch try NodeOpener.bootstrapState(of: disk, using: &random) {
       case .bootstrapping(let found):
         #expect(!isDone && found == file)
@@ -112,20 +111,20 @@ import Testing
     #expect(call > 10, "the disk never failed")
   }
 
-  @Test mutating func whatBelongsToOthersIsRefused() throws {
-    let alone = SimulatedDisk()
-    _ = try LogOpener.open(alone, options: options.engine, seed: 1, reporter: .silent)
-    let isForeign = code { _ = try NodeOpener.bootstrapState(of: alone, using: &random) }
-    #expect(isForeign == .foreign)
-    let strange = SimulatedDisk()
-    _ = try strange.open("letters.txt", .create)
-    let isStrange = code { _ = try NodeOpener.bootstrapState(of: strange, using: &random) }
-    #expect(isStrange == .notALogDirectory)
-    #expect(try strange.list().map(\.name) == ["letters.txt"])
+  @Test mutating func bootstrapRejectsStandaloneLogAndUnrecognizedFiles() throws {
+    let standalone = SimulatedDisk()
+    _ = try LogOpener.open(standalone, options: options.engine, seed: 1, reporter: .silent)
+    let standaloneCode = code { _ = try NodeOpener.bootstrapState(of: standalone, using: &random) }
+    #expect(standaloneCode == .foreign)
+    let unrelated = SimulatedDisk()
+    _ = try unrelated.open("letters.txt", .create)
+    let unrelatedCode = code { _ = try NodeOpener.bootstrapState(of: unrelated, using: &random) }
+    #expect(unrelatedCode == .notALogDirectory)
+    #expect(try unrelated.list().map(\.name) == ["letters.txt"])
   }
 
-  /// A file that only the page cache may hold is made durable before anybody counts on it.
-  @Test mutating func whatAKilledProcessLeftIsDurableBeforeItIsUsed() throws {
+  /// A killed process may have left the file only in the page cache.
+  @Test mutating func existingBootstrapFileIsSyncedBeforeUse() throws {
     var call = 0
     var isDone = false
     while !isDone {
@@ -140,7 +139,7 @@ import Testing
     #expect(call > 4, "the disk never failed")
   }
 
-  @Test mutating func aNewerProgramsFileIsNotDamaged() throws {
+  @Test mutating func bootstrapFileFromNewerVersionIsUnsupported() throws {
     let disk = SimulatedDisk()
     _ = try formingFile(in: disk)
     let file = try disk.open("forming", .update)
@@ -155,8 +154,9 @@ import Testing
     #expect(found == .unsupported)
   }
 
-  /// Peers count on its name, and on what it agreed to, as soon as it says so.
-  @Test mutating func whatItSaidIsThereAfterAPowerCut() throws {
+  /// Peers rely on the incarnation and the initial configuration as soon as the node announces
+  /// them.
+  @Test mutating func bootstrapFileSurvivesPowerLoss() throws {
     let disk = SimulatedDisk()
     let file = try formingFile(in: disk)
     #expect(try formingFile(in: disk.afterPowerLoss()) == file)
@@ -166,30 +166,30 @@ import Testing
     #expect(try formingFile(in: disk.afterPowerLoss()) == agreed)
   }
 
-  /// Others count on what a member's log holds: nobody appends to it behind its node's back.
-  @Test mutating func aMembersLogIsNobodyElses() throws {
+  /// Appending without going through Raft would make the log diverge from the other replicas.
+  @Test mutating func memberDirectoryCannotBeOpenedAsStandaloneLog() throws {
     let (disk, _) = try member()
     let code = code {
       _ = try LogOpener.open(disk, options: options.engine, seed: 1, reporter: .silent)
     }
     #expect(code == .foreign)
-    let young = SimulatedDisk()
-    _ = try formingFile(in: young)
-    let early = self.code {
-      _ = try LogOpener.open(young, options: options.engine, seed: 1, reporter: .silent)
+    let bootstrapping = SimulatedDisk()
+    _ = try formingFile(in: bootstrapping)
+    let bootstrappingCode = self.code {
+      _ = try LogOpener.open(bootstrapping, options: options.engine, seed: 1, reporter: .silent)
     }
-    #expect(early == .foreign)
+    #expect(bootstrappingCode == .foreign)
   }
 
   private mutating func member() throws -> (disk: SimulatedDisk, group: UID) {
     let disk = SimulatedDisk()
     let file = try formingFile(in: disk)
-    let founders = try founders(file)
-    try NodeOpener.bootstrap(founders, file, in: disk, options: options, seed: 3, reporter: .silent)
-    return (disk, UID(initialConfiguration: founders))
+    let configuration = try founders(file)
+    try NodeOpener.bootstrap(configuration, file, in: disk, options: options, seed: 3, reporter: .silent)
+    return (disk, UID(initialConfiguration: configuration))
   }
 
-  /// Puts an entry into the log, and lets the process end there.
+  /// Appends one durable entry without closing the log, as if the process had crashed.
   private func append(to disk: SimulatedDisk) throws {
     let plan = try LogOpener.open(
       disk, options: options.engine, isMember: true, seed: 7, reporter: .silent)
@@ -199,8 +199,8 @@ import Testing
     try driver.run(&engine, untilDurable: ticket)
   }
 
-  /// Nothing else says who the members are: a node that knew nobody would be one more that cannot vote.
-  @Test mutating func aMemberWithoutASoundSnapshotIsRefused() throws {
+  /// The snapshot holds the only record of the cluster's membership.
+  @Test mutating func openFailsWithoutValidSnapshot() throws {
     let (disk, group) = try member()
     let file = try disk.open("snapshot-0-0", .update)
     try file.write(Bytes([0xFF]), at: 20)
@@ -209,10 +209,10 @@ import Testing
         .incarnation
     }
     #expect(code == .corrupt)
-    #expect(try disk.list().contains { $0.name == "snapshot-0-0" }, "it was moved")
+    #expect(try disk.list().contains { $0.name == "snapshot-0-0" }, "the file must not be moved")
   }
 
-  @Test mutating func aSnapshotOfANewerProgramIsRefused() throws {
+  @Test mutating func snapshotFromNewerVersionIsUnsupported() throws {
     let (disk, group) = try member()
     let file = try disk.open("snapshot-0-0", .update)
     let bytes = try file.read(try file.size(), at: 0)
@@ -229,8 +229,9 @@ import Testing
     #expect(code == .unsupported)
   }
 
-  /// Others counted on what a repair gives up: the member has to know that, and so has its vote.
-  @Test mutating func aRepairedMemberIsMarked() throws {
+  /// An offline repair may discard acknowledged entries, so the node must restrict its votes
+  /// afterward.
+  @Test mutating func repairedMemberHasLossRecord() throws {
     let (disk, group) = try member()
     try append(to: disk)
     for name in ["MANIFEST-0", "MANIFEST-1"] { try disk.remove(name) }
@@ -245,6 +246,6 @@ import Testing
       1, disk, group: group, options: options, seed: 5, reporter: .silent)
     let node = opened.start(applied: 0, seed: 6, at: .zero)
     #expect(node.lossRecord != nil)
-    #expect(node.boot.counter > 1 << 40, "a life that peers know may come again")
+    #expect(node.boot.counter > 1 << 40, "boot counters that peers have seen must not be reused")
   }
 }

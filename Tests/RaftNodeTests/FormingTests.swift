@@ -1,16 +1,14 @@
-// FormingTests: nodes with empty directories become one group, or say why they do not.
-
 import LogFormat
 import Raft
 import RaftNode
 import Testing
 
-/// Nodes that are forming a group, with directories that keep what was saved.
+/// A set of bootstrapping nodes whose messages, writes and crashes the test controls.
 private struct Nursery {
   struct Node {
     var file: BootstrapFile
     var forming: ClusterBootstrap
-    /// What was told to save, and is not on the disk yet.
+    /// The configuration of a `save` effect that is not durable yet.
     var unsaved: Configuration?
     var formed: Configuration?
     var failure: BootstrapError?
@@ -45,34 +43,34 @@ private struct Nursery {
   mutating func take(_ effects: [ClusterBootstrap.Effect], _ i: Int) {
     for effect in effects {
       switch effect {
-      case .save(let founders): nodes[i].unsaved = founders
+      case .save(let configuration): nodes[i].unsaved = configuration
       case .announce: break
-      case .complete(let founders): nodes[i].formed = founders
+      case .complete(let configuration): nodes[i].formed = configuration
       case .fail(let error): nodes[i].failure = error
       }
     }
   }
 
-  /// What a node tells others, also once it is formed.
+  /// Returns the identity that the node currently sends in handshakes.
   func announcement(_ i: Int) -> PeerIdentity {
-    var announcement = nodes[i].forming.identity
-    announcement.isBootstrapped = nodes[i].formed != nil
-    return announcement
+    var identity = nodes[i].forming.identity
+    identity.isBootstrapped = nodes[i].formed != nil
+    return identity
   }
 
   mutating func tell(_ from: Int, _ to: Int) {
-    let announcement = announcement(from)
-    take(nodes[to].forming.receive(announcement), to)
+    let sender = announcement(from)
+    take(nodes[to].forming.receive(sender), to)
   }
 
   mutating func save(_ i: Int) {
-    guard let founders = nodes[i].unsaved else { return }
-    nodes[i].file.initialConfiguration = founders
+    guard let configuration = nodes[i].unsaved else { return }
+    nodes[i].file.initialConfiguration = configuration
     nodes[i].unsaved = nil
     take(nodes[i].forming.didSave(), i)
   }
 
-  /// What was not saved is gone; a group that was formed is there.
+  /// Restarts a node from its saved file. Does nothing if the node has completed the bootstrap.
   mutating func restart(_ i: Int) throws {
     guard nodes[i].formed == nil else { return }
     nodes[i] = try Self.node(peers[i].id, peers, nodes[i].file)
@@ -85,82 +83,84 @@ private struct Nursery {
   }
 }
 
+/// Tests that nodes with empty data directories either form one cluster or report an error.
 @Suite struct FormingTests {
-  /// Announcements come in any order, and late; nodes crash before and after they have saved something.
-  @Test func whateverHappensThereIsOneGroup() throws {
+  /// Interleaves handshakes, writes, restarts and disk wipes. Without wipes, every node must
+  /// succeed.
+  @Test func randomInterleavingsFormAtMostOneCluster() throws {
     for seed in 1...2000 as ClosedRange<UInt64> {
-      var nursery = try Nursery(1 + Int(seed % 5), seed: seed)
+      var fixture = try Nursery(1 + Int(seed % 5), seed: seed)
       var random = SplitMix64(seed: ~seed)
       let wipes = seed % 3 == 0
       for _ in 0..<40 {
-        let (a, b) = (pick(&random, nursery), pick(&random, nursery))
+        let (a, b) = (pick(&random, fixture), pick(&random, fixture))
         switch random.next() % 12 {
-        case 0: try nursery.restart(a)
-        case 1 where wipes: try nursery.wipe(a)
-        case 1...4: nursery.save(a)
-        default: if a != b { nursery.tell(a, b) }
+        case 0: try fixture.restart(a)
+        case 1 where wipes: try fixture.wipe(a)
+        case 1...4: fixture.save(a)
+        default: if a != b { fixture.tell(a, b) }
         }
       }
       for _ in 0..<4 {
-        for a in nursery.nodes.indices {
-          nursery.save(a)
-          for b in nursery.nodes.indices where a != b { nursery.tell(a, b) }
+        for a in fixture.nodes.indices {
+          fixture.save(a)
+          for b in fixture.nodes.indices where a != b { fixture.tell(a, b) }
         }
       }
-      let groups = Set(nursery.nodes.compactMap(\.formed).map(UID.init(initialConfiguration:)))
+      let groups = Set(fixture.nodes.compactMap(\.formed).map(UID.init(initialConfiguration:)))
       #expect(groups.count <= 1, "seed \(seed)")
       guard !wipes else { continue }
-      #expect(nursery.nodes.allSatisfy { $0.formed != nil && $0.failure == nil }, "seed \(seed)")
+      #expect(fixture.nodes.allSatisfy { $0.formed != nil && $0.failure == nil }, "seed \(seed)")
     }
   }
 
-  private func pick(_ random: inout SplitMix64, _ nursery: Nursery) -> Int {
-    Int(random.next() % UInt64(nursery.nodes.count))
+  private func pick(_ random: inout SplitMix64, _ fixture: Nursery) -> Int {
+    Int(random.next() % UInt64(fixture.nodes.count))
   }
 
-  @Test func aGroupOfOneIsFormedAtOnce() throws {
-    var nursery = try Nursery(1, seed: 1)
-    nursery.save(0)
-    #expect(nursery.nodes[0].formed?.members.map(\.id) == [1])
+  @Test func singleNodeBootstrapsWithoutHandshake() throws {
+    var fixture = try Nursery(1, seed: 1)
+    fixture.save(0)
+    #expect(fixture.nodes[0].formed?.members.map(\.id) == [1])
   }
 
-  @Test func itIsKnownWhoIsMissing() throws {
-    var nursery = try Nursery(3, seed: 1)
-    #expect(nursery.nodes[0].forming.missingPeers == [2, 3])
-    nursery.tell(2, 0)
-    #expect(nursery.nodes[0].forming.missingPeers == [2])
+  @Test func missingPeersListsNodesWithoutHandshake() throws {
+    var fixture = try Nursery(3, seed: 1)
+    #expect(fixture.nodes[0].forming.missingPeers == [2, 3])
+    fixture.tell(2, 0)
+    #expect(fixture.nodes[0].forming.missingPeers == [2])
   }
 
-  /// Somebody made a directory anew after others had agreed to the old one.
-  @Test func aDirectoryThatWasMadeAnewIsNamed() throws {
-    var nursery = try Nursery(2, seed: 1)
-    nursery.tell(1, 0)
-    nursery.save(0)
-    try nursery.wipe(1)
-    nursery.tell(0, 1)
-    nursery.tell(1, 0)
-    nursery.save(1)
-    nursery.tell(1, 0)
-    let error = try #require(nursery.nodes[0].failure ?? nursery.nodes[1].failure)
+  /// Node 2 is wiped after node 1 has saved a configuration with node 2's old incarnation.
+  @Test func wipeDuringBootstrapReportsDisagreement() throws {
+    var fixture = try Nursery(2, seed: 1)
+    fixture.tell(1, 0)
+    fixture.save(0)
+    try fixture.wipe(1)
+    fixture.tell(0, 1)
+    fixture.tell(1, 0)
+    fixture.save(1)
+    fixture.tell(1, 0)
+    let error = try #require(fixture.nodes[0].failure ?? fixture.nodes[1].failure)
     #expect(error.code == .disagreement)
     #expect(error.message.contains("delete the data directories of nodes 1, 2"))
   }
 
-  /// A member that lost its disk after the group was formed is no founder, and must not found another.
-  @Test func aWipedMemberIsRefused() throws {
-    var nursery = try Nursery(2, seed: 1)
-    nursery.tell(1, 0)
-    nursery.tell(0, 1)
-    for i in [0, 1] { nursery.save(i) }
-    nursery.tell(1, 0)
-    #expect(nursery.nodes[0].formed != nil)
-    try nursery.wipe(1)
-    nursery.tell(0, 1)
-    let error = try #require(nursery.nodes[1].failure)
-    #expect(error.code == .foreignCluster && error.message.contains("take its place"))
+  /// The wiped node has a new incarnation. It must neither rejoin nor bootstrap a second cluster.
+  @Test func wipeAfterBootstrapReportsForeignCluster() throws {
+    var fixture = try Nursery(2, seed: 1)
+    fixture.tell(1, 0)
+    fixture.tell(0, 1)
+    for i in [0, 1] { fixture.save(i) }
+    fixture.tell(1, 0)
+    #expect(fixture.nodes[0].formed != nil)
+    try fixture.wipe(1)
+    fixture.tell(0, 1)
+    let error = try #require(fixture.nodes[1].failure)
+    #expect(error.code == .foreignCluster && error.message.contains("to replace it"))
   }
 
-  @Test func peersThatAreNoGroupAreRefused() {
+  @Test func invalidPeerListIsRejected() {
     func code(_ peers: [(id: NodeID, address: String)]) -> BootstrapError.Code? {
       do throws(BootstrapError) {
         _ = try ClusterBootstrap(

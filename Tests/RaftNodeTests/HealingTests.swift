@@ -1,5 +1,3 @@
-// HealingTests: what a member's disk has lost of the log it gets back from others, and nothing else.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,6 +8,7 @@ import RaftNode
 import SimulatedIO
 import Testing
 
+/// Tests that a node detects corrupt segments and snapshots and repairs them while it runs.
 @Suite struct HealingTests {
   private let peer = Member(id: 2, incarnation: UID(high: 1, low: 2))
   private let lone: SingleNodeFixture
@@ -28,7 +27,7 @@ import Testing
     return options
   }
 
-  /// A follower with 20 entries, a batch each, in several segments.
+  /// Creates a follower with 20 single-entry batches spread over several segments.
   init() throws {
     lone = try SingleNodeFixture(Self.options, peers: [peer])
     for index: LogIndex in 1...20 { try receive(index) }
@@ -38,7 +37,7 @@ import Testing
 
   private var session: ReplicationEpoch { ReplicationEpoch(boot: lone.node.boot) }
 
-  /// The leader sends an entry that is committed.
+  /// Delivers one committed entry from the leader.
   private func receive(_ index: LogIndex) throws {
     let batch = try batch(index)
     let previous = index == 1 ? LogPosition() : LogPosition(term: 1, index: index - 1)
@@ -61,7 +60,7 @@ import Testing
 
   private func flip(_ name: String, at offset: Int) throws { try lone.flip(name, at: offset) }
 
-  /// What was asked for last.
+  /// The last message that the node sent, if it is a repair request.
   private var lookedUp: RepairRequest? {
     guard case .repair(let request)? = lone.sent.last else { return nil }
     return request
@@ -80,12 +79,13 @@ import Testing
       let entries = try found.flatMap { try $0.batch.entries(in: index...index) }
       #expect(entries.map(\.payload) == [Bytes("entry \(index) of 1")])
     }
-    let told = lone.damages.count
+    let reportCount = lone.damages.count
     lone.step(.scrub)
-    #expect(lone.damages.count == told && lone.halt == nil)
+    #expect(lone.damages.count == reportCount && lone.halt == nil)
   }
 
-  /// Both manifests are lost, and the segments say in which order they are.
+  /// Deletes both manifests and checks that an offline repair can recover all entries from the
+  /// segments.
   private func expectWholeWithoutManifest() throws {
     lone.step(.close)
     for name in ManifestHeader.names { try lone.disk.remove(name) }
@@ -93,26 +93,26 @@ import Testing
     var random = SplitMix64(seed: 1)
     let plan = try RepairPlan.make(
       for: diagnosis, in: lone.disk, accepting: [], keep: .before, using: &random)
-    // Whether there were entries behind the last one nobody can say without it.
+    // Without a manifest, the repair cannot rule out that entries after the last one were lost.
     #expect(plan.losses.allSatisfy { $0.first > 20 })
   }
 
-  /// Payload, table, frame: entries are gone, and are asked for.
+  /// The offsets are in the payload, the entry table and the frame header.
   @Test(arguments: [4096 + 130, 4096 + 70, 4096 + 10])
-  func whatIsLackingIsAskedFor(_ offset: Int) throws {
-    let damaged = try segments[1]
-    let first = try #require(SegmentName(damaged)?.firstIndex)
-    try flip(damaged, at: offset)
+  func corruptEntriesAreFetchedFromPeer(_ offset: Int) throws {
+    let corruptFile = try segments[1]
+    let first = try #require(SegmentName(corruptFile)?.firstIndex)
+    try flip(corruptFile, at: offset)
     lone.step(.scrub)
     #expect(lone.damages.count == 1 && lookedUp == RepairRequest(first: first, last: first))
     try answer([try batch(first)])
     let names = try segments
-    #expect(lone.healed.count == 1 && !names.contains(damaged))
+    #expect(lone.healed.count == 1 && !names.contains(corruptFile))
     try expectWhole()
   }
 
-  /// An entry of that index that is none of this log: its leader has failed to commit it.
-  @Test func anEntryOfAnotherTermIsNotTaken() throws {
+  /// A peer may have a different, uncommitted entry at the same index.
+  @Test func repairRejectsEntryWithDifferentTerm() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
     try flip(try segments[1], at: 4096 + 130)
     lone.step(.scrub)
@@ -124,31 +124,30 @@ import Testing
     try expectWhole()
   }
 
-  /// Header, footer, and what fills the pages: every entry is there.
+  /// The offsets are in the segment header, the footer and the page padding.
   @Test(arguments: [100, -10, 8191])
-  func whatHoldsNoEntryIsMadeAnew(_ offset: Int) throws {
+  func corruptionOutsideEntriesIsRepairedLocally(_ offset: Int) throws {
     try flip(try segments[1], at: offset)
     lone.step(.scrub)
     #expect(lone.damages.count == 1 && lone.healed.count == 1 && lookedUp == nil)
     try expectWhole()
   }
 
-  @Test func aFileThatIsGoneIsMadeOfWhatOthersHave() throws {
+  @Test func missingSegmentIsRebuiltFromPeer() throws {
     let names = try segments
     let first = try #require(SegmentName(names[1])?.firstIndex)
     let last = try #require(SegmentName(names[2])?.firstIndex) - 1
     try lone.disk.remove(names[1])
     lone.step(.entryUnreadable(first, isRequired: true))
     #expect(lookedUp == RepairRequest(first: first, last: last))
-    // Not all of it at once.
+    // The entries arrive in two replies.
     try answer([try batch(first)])
     try answer(try (first + 1...last).map { try batch($0) })
     #expect(lone.healed.count == 1)
     try expectWhole()
   }
 
-  /// The log leaves the segment that is being written, and that is mended like the others.
-  @Test func theActiveSegmentIsLeft() throws {
+  @Test func corruptActiveSegmentIsRolledAndRepaired() throws {
     let active = try #require(try segments.last)
     let first = try #require(SegmentName(active)?.firstIndex)
     try flip(active, at: 4096 + 130)
@@ -160,8 +159,8 @@ import Testing
     try expectWhole()
   }
 
-  /// Others have them in snapshots alone: so may this one.
-  @Test func whatEverybodyHasCompactedIsCompacted() throws {
+  /// No peer can supply the entries, but the node has applied them and can take its own snapshot.
+  @Test func corruptEntriesAreCompactedIfPeersCompactedThem() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
     try flip(try segments[1], at: 4096 + 130)
     lone.step(.scrub)
@@ -174,23 +173,23 @@ import Testing
     }
     lone.pass(.seconds(2))
     #expect(lone.node.firstIndex > first && lone.halt == nil)
-    let told = lone.damages.count
+    let reportCount = lone.damages.count
     lone.step(.scrub)
-    #expect(lone.damages.count == told)
+    #expect(lone.damages.count == reportCount)
   }
 
-  /// Others have in snapshots alone what this one has not applied yet: the leader sends its own, and what is behind that in
-  /// the log stays.
-  @Test func whatWasNotAppliedComesInASnapshot() throws {
+  /// The node has not applied the corrupt entry, and the peer has compacted it. Entries after the
+  /// leader's snapshot must be kept.
+  @Test func corruptUnappliedEntryIsReplacedByLeaderSnapshot() throws {
     lone.applies = false
     for index: LogIndex in 21...40 { try receive(index) }
-    let damaged = try #require(try segments.last { SegmentName($0)!.firstIndex <= 30 })
-    let first = try #require(SegmentName(damaged)?.firstIndex)
+    let corruptFile = try #require(try segments.last { SegmentName($0)!.firstIndex <= 30 })
+    let first = try #require(SegmentName(corruptFile)?.firstIndex)
     try #require(first > 21)
-    try flip(damaged, at: 4096 + 130)
+    try flip(corruptFile, at: 4096 + 130)
     lone.step(.entryUnreadable(first, isRequired: true))
     try answer([], compacted: 35)
-    // It goes on as it was until it is sure of that, and then takes nothing else.
+    // Once the node knows that it needs a snapshot, it rejects appends.
     try receive(41)
     #expect(answered == .entryLost(first) && lone.node.lastPosition.index == 40)
     let (info, file) = try lone.snapshot(at: SnapshotName(index: 35, term: 1), Bytes([1]))
@@ -201,11 +200,11 @@ import Testing
     try receive(41)
     #expect(answered == .matched(41) && lone.halt == nil)
     lone.pass(.seconds(2))
-    #expect(lone.healed == [damaged])
+    #expect(lone.healed == [corruptFile])
   }
 
-  /// It was on its way for long.
-  @Test func aSnapshotOfWhatIsCommittedHereIsNotTaken() throws {
+  /// A delayed snapshot can arrive after the node has caught up.
+  @Test func snapshotBelowCommitIndexIsIgnored() throws {
     let (info, file) = try lone.snapshot(at: SnapshotName(index: 10, term: 1), Bytes([1]))
     let chunk = FileChunk(
       file: .snapshot(info), offset: 0, bytes: file.count, epoch: session, firstContactIndex: 20)
@@ -214,34 +213,34 @@ import Testing
     #expect(try snapshots == ["snapshot-0-0"])
   }
 
-  /// What the leader was answered last.
   private var answered: AppendReply.Result? {
     lone.sent.compactMap { if case .appendReply(let reply) = $0 { reply.result } else { nil } }.last
   }
 
-  /// Nobody else can have it: the node goes on while nobody needs it, and ends when the state machine does.
-  @Test func aLoneNodeEndsWhenItHasTo() throws {
-    let alone = try SingleNodeFixture(Self.options)
-    for i in 0..<20 as Range<UInt8> { _ = alone.propose([Bytes([i])]) }
-    let names = try alone.disk.list().map(\.name).filter { $0.hasSuffix(".wal") }
+  /// Without peers the entry cannot be repaired, but the node can run until the state machine needs
+  /// it.
+  @Test func singleNodeHaltsOnlyWhenCorruptEntryIsRequired() throws {
+    let single = try SingleNodeFixture(Self.options)
+    for i in 0..<20 as Range<UInt8> { _ = single.propose([Bytes([i])]) }
+    let names = try single.disk.list().map(\.name).filter { $0.hasSuffix(".wal") }
     let first = try #require(SegmentName(names[1])?.firstIndex)
-    // It is there, whatever somebody says.
-    alone.step(.entryUnreadable(first, isRequired: true))
-    #expect(alone.halt == nil && alone.damages.isEmpty)
-    try alone.flip(names[1], at: 4096 + 130)
-    alone.step(.scrub)
-    #expect(alone.halt == nil && alone.damages.count == 1 && !alone.node.isScrubbingOrRepairing)
-    alone.step(.entryUnreadable(first, isRequired: true))
-    alone.pass(.seconds(2))
-    guard case .corrupt(let reason)? = alone.halt else {
-      Issue.record("\(String(describing: alone.halt))")
+    // A spurious read failure is harmless, because the scrub finds the entry intact.
+    single.step(.entryUnreadable(first, isRequired: true))
+    #expect(single.halt == nil && single.damages.isEmpty)
+    try single.flip(names[1], at: 4096 + 130)
+    single.step(.scrub)
+    #expect(single.halt == nil && single.damages.count == 1 && !single.node.isScrubbingOrRepairing)
+    single.step(.entryUnreadable(first, isRequired: true))
+    single.pass(.seconds(2))
+    guard case .corrupt(let reason)? = single.halt else {
+      Issue.record("\(String(describing: single.halt))")
       return
     }
     #expect(reason.contains(names[1]))
   }
 
-  /// A rebuilt segment is younger than those behind it, and takes the place of none of them.
-  @Test func theLogIsWholeWithoutItsManifest() throws {
+  /// A rebuilt segment is newer than the segments that follow it, but must not supersede them.
+  @Test func rebuiltSegmentIsRecoverableWithoutManifest() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
     try flip(try segments[1], at: 4096 + 130)
     lone.step(.scrub)
@@ -249,8 +248,7 @@ import Testing
     try expectWholeWithoutManifest()
   }
 
-  /// The same of two neighbours: the second one takes nothing from behind it.
-  @Test func neighboursAreInTheirPlacesWithoutTheManifest() throws {
+  @Test func adjacentRebuiltSegmentsAreRecoverableWithoutManifest() throws {
     for name in try segments[1...2] {
       let first = try #require(SegmentName(name)?.firstIndex)
       try flip(name, at: 4096 + 130)
@@ -262,27 +260,26 @@ import Testing
     try expectWholeWithoutManifest()
   }
 
-  /// What arrives on the disk is read back before the damaged file is given up.
-  @Test func whatDidNotArriveHasNoPlace() throws {
+  /// The first replacement file is corrupted on disk, so the node must keep the original and retry.
+  @Test func rebuiltSegmentIsVerifiedBeforeReplacingOriginal() throws {
     let name = try segments[1]
     try flip(name, at: 100)
-    var spoiled: [String] = []
-    lone.beforeLook = { [lone] in
-      let new = try lone.disk.list().map(\.name).first { $0.hasSuffix(".tmp") }
-      guard spoiled.isEmpty, let new else { return }
-      spoiled.append(new)
-      try lone.flip(new, at: 4096 + 130)
+    var corrupted: [String] = []
+    lone.beforeLook = { [fixture = self.lone] in
+      let replacement = try fixture.disk.list().map(\.name).first { $0.hasSuffix(".tmp") }
+      guard corrupted.isEmpty, let replacement else { return }
+      corrupted.append(replacement)
+      try fixture.flip(replacement, at: 4096 + 130)
     }
     lone.step(.scrub)
-    #expect(spoiled.count == 1 && lone.healed.isEmpty)
+    #expect(corrupted.count == 1 && lone.healed.isEmpty)
     #expect(try segments.contains(name))
     lone.pass(.seconds(2))
     #expect(lone.healed == [name])
     try expectWhole()
   }
 
-  /// What was damaged is kept for people.
-  @Test func theDamagedFileGoesToQuarantine() throws {
+  @Test func corruptSegmentIsQuarantined() throws {
     let name = try segments[1]
     try flip(name, at: 100)
     lone.step(.scrub)
@@ -292,8 +289,8 @@ import Testing
     #expect(kept.count == 1)
   }
 
-  /// The state machine has all that a snapshot holds: another one takes the place of one that has rotted.
-  @Test func aSnapshotIsTakenAnew() throws {
+  /// The state machine still has the data, so the repair needs no peer.
+  @Test func corruptSnapshotIsReplacedByNewSnapshot() throws {
     lone.capture(Bytes([1, 2, 3]), at: 20)
     let name = try #require(try lone.disk.list().compactMap { SnapshotName($0.name) }.max())
       .description
@@ -307,8 +304,8 @@ import Testing
     #expect(lone.damages.count == 1)
   }
 
-  /// Others write meanwhile: the one that takes its place has another name, and what has rotted stands in for none.
-  @Test func theSpareSnapshotIsOneThatIsSound() throws {
+  /// The log grows during the repair, so the new snapshot does not overwrite the corrupt file.
+  @Test func corruptSnapshotIsNotKeptAsFallback() throws {
     lone.capture(Bytes([1]), at: 20)
     for index: LogIndex in 21...24 { try receive(index) }
     lone.capture(Bytes([2]), at: 24)
@@ -323,8 +320,8 @@ import Testing
     #expect(lone.node.snapshotIndex == 20 && lone.node.lastPosition.index == 28)
   }
 
-  /// It is the entries behind the one before it that are needed now.
-  @Test func aFullDiskKeepsWhatARottenSnapshotHeld() throws {
+  /// Recovery now depends on the previous snapshot and all entries after it.
+  @Test func fullDiskDoesNotCompactThroughCorruptSnapshot() throws {
     for index: LogIndex in [10, 20] { lone.capture(Bytes([1]), at: index) }
     try flip("snapshot-20-1", at: -40)
     lone.step(.scrub)
@@ -343,8 +340,8 @@ import Testing
     }
   }
 
-  /// A member cannot make use of the leader's snapshot: the leader looks, and sends it no more.
-  @Test func aSnapshotThatWasDeclinedIsLookedAt() throws {
+  /// If the scrub finds corruption, the leader sends no more chunks until it has a new snapshot.
+  @Test func leaderScrubsSnapshotDeclinedByFollower() throws {
     for index: LogIndex in [10, 20] { lone.capture(Bytes([1, 2, 3]), at: index) }
     let file = try SnapshotFile("snapshot-20-1", group: lone.node.group, in: lone.disk)
     try lead()
@@ -357,19 +354,18 @@ import Testing
     hear(decline)
     #expect(lone.damages.count == 1)
     let sent = chunks
-    // The peer is there all the time.
-    func goOn() {
+    // Keep the peer responsive so that the leader does not step down.
+    func tick() {
       lone.wait()
       hear(.appendReply(AppendReply(.busy, epoch: other)))
     }
-    for _ in 0..<100 { goOn() }
+    for _ in 0..<100 { tick() }
     #expect(chunks == sent)
     lone.capture(Bytes([1, 2, 3]), at: 20)
-    for _ in 0..<100 where chunks == sent { goOn() }
+    for _ in 0..<100 where chunks == sent { tick() }
     #expect(chunks > sent)
   }
 
-  /// The other member's life.
   private var other: ReplicationEpoch { ReplicationEpoch(boot: Boot(counter: 1, random: 7)) }
 
   private func hear(_ message: Message) { lone.hear(message, from: peer, term: lone.node.term) }
@@ -378,7 +374,8 @@ import Testing
     lone.sent.count { if case .chunk = $0 { true } else { false } }
   }
 
-  /// The node is elected by a peer that has nothing.
+  /// Elects the node, then replies as a follower with an empty log so that the node sends a
+  /// snapshot.
   private func lead() throws {
     for _ in 0..<1000 where lone.node.roleKind != .leader {
       switch lone.sent.last {
@@ -395,11 +392,10 @@ import Testing
     }
   }
 
-  /// Whoever has the entries answers, and says what it has let go of.
-  @Test func othersAreAnswered() throws {
+  @Test func nodeRepliesToRepairRequests() throws {
     lone.hear(.repair(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
     guard case .repairReply(let reply)? = lone.sent.last else {
-      Issue.record("no answer")
+      Issue.record("expected a repair reply")
       return
     }
     #expect(reply == RepairReply(first: 3, compacted: 0))
@@ -407,12 +403,12 @@ import Testing
     #expect(lone.sent.last == .repairReply(RepairReply(first: 21, compacted: 0)))
   }
 
-  /// A leader that is to be no member any more leads on until that is committed (Raft dissertation, section 4.2.2), and
-  /// may need an entry back for just that.
-  @Test func aLeaderThatLeavesIsAnswered() throws {
+  /// A removed leader keeps its role until the removal commits (Raft dissertation 4.2.2), and may
+  /// have to repair an entry to commit it.
+  @Test func nodeRepliesToRepairRequestFromRemovedLeader() throws {
     var builder = BatchBuilder(group: lone.node.group, firstIndex: 21)
-    let founders = lone.node.status.configuration.configuration.members
-    let remaining = try Configuration(founders.filter { $0.id != peer.id })
+    let members = lone.node.status.configuration.configuration.members
+    let remaining = try Configuration(members.filter { $0.id != peer.id })
     builder.append(remaining.encoded.span, kind: .configuration, term: 1)
     let change = try Batch(builder.finish(.none).body)
     let request = AppendRequest(
@@ -423,9 +419,9 @@ import Testing
       commit: 20, epoch: session, firstContactIndex: 21)
     lone.hear(.append(request), from: peer, term: 1, batches: [change])
     #expect(lone.node.status.configuration.configuration == remaining)
-    // And it is asked: until then this node is not alone.
-    let isAlone = lone.node.isSoleMember
-    #expect(!isAlone)
+    // Until the removal commits, this node can also repair its own entries from the leader.
+    let isSoleMember = lone.node.isSoleMember
+    #expect(!isSoleMember)
     lone.hear(.repair(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
     #expect(lone.sent.last == .repairReply(RepairReply(first: 3, compacted: 0)))
   }

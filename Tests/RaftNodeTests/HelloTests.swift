@@ -1,10 +1,9 @@
-// HelloTests: who is greeted, who is refused, and why.
-
 import LogBuffers
 import LogFormat
 import RaftNode
 import Testing
 
+/// Tests the encoding and validation of the peer handshake.
 @Suite struct HelloTests {
   private let group = UID(high: 5, low: 6)
 
@@ -23,13 +22,13 @@ import Testing
     PeerIdentity(id: 1, incarnation: UID(high: 9, low: 1), group: group, isBootstrapped: true)
   }
 
-  @Test func whatIsSaidIsWhatIsHeard() throws {
-    var placed = hello()
-    placed.address = "node-1.example:7001"
-    let stranger = Hello(PeerIdentity(id: 4, incarnation: UID(high: 1, low: 2)))
-    var knowing = hello()
-    knowing.observedTerm = 12
-    for hello in [hello(), hello(isFormed: false, boots: 1...16), stranger, knowing, placed] {
+  @Test func helloRoundTripsAndRejectsCorruption() throws {
+    var withAddress = hello()
+    withAddress.address = "node-1.example:7001"
+    let withoutGroup = Hello(PeerIdentity(id: 4, incarnation: UID(high: 1, low: 2)))
+    var withTerm = hello()
+    withTerm.observedTerm = 12
+    for hello in [hello(), hello(isFormed: false, boots: 1...16), withoutGroup, withTerm, withAddress] {
       let bytes = hello.encoded
       #expect(try Hello(decoding: bytes.span) == hello)
       #expect(bytes.count <= Hello.bytesMax)
@@ -44,47 +43,48 @@ import Testing
     }
   }
 
-  @Test func whoBelongsElsewhereIsRefused() throws {
-    var book = PeerRegistry()
-    try book.meet(hello(), own: own)
-    #expect(throws: HandshakeError.duplicateID(1)) { try book.meet(hello(1), own: own) }
+  @Test func handshakeRejectsIncompatiblePeers() throws {
+    var registry = PeerRegistry()
+    try registry.meet(hello(), own: own)
+    #expect(throws: HandshakeError.duplicateID(1)) { try registry.meet(hello(1), own: own) }
     let foreign = hello(3, group: UID(high: 0, low: 1))
     #expect(throws: HandshakeError.groupMismatch(peer: UID(high: 0, low: 1), local: group)) {
-      try book.meet(foreign, own: own)
+      try registry.meet(foreign, own: own)
     }
-    try book.meet(hello(3, group: UID(high: 0, low: 1), isFormed: false), own: own)
+    try registry.meet(hello(3, group: UID(high: 0, low: 1), isFormed: false), own: own)
     var newer = hello()
     newer.versions = 2...3
-    #expect(throws: HandshakeError.unsupportedVersions(2...3)) { try book.meet(newer, own: own) }
+    #expect(throws: HandshakeError.unsupportedVersions(2...3)) { try registry.meet(newer, own: own) }
   }
 
-  /// A directory that was copied, or restored from a backup, has another past than the one that was met.
-  @Test func aCopyIsRefused() throws {
-    var book = PeerRegistry()
-    try book.meet(hello(boots: 1...5), own: own)
-    try book.meet(hello(boots: 1...5), own: own)
-    try book.meet(hello(boots: 1...6), own: own)
+  /// A data directory that was copied or restored from a backup is missing the last boot seen by
+  /// its peers.
+  @Test func handshakeRejectsDivergedBootHistory() throws {
+    var registry = PeerRegistry()
+    try registry.meet(hello(boots: 1...5), own: own)
+    try registry.meet(hello(boots: 1...5), own: own)
+    try registry.meet(hello(boots: 1...6), own: own)
     let lastSeen = try #require(hello(boots: 1...6).boots.last)
     #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
-      try book.meet(hello(boots: 1...5), own: own)
+      try registry.meet(hello(boots: 1...5), own: own)
     }
     #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
-      try book.meet(hello(boots: 1...6, copy: 1), own: own)
+      try registry.meet(hello(boots: 1...6, copy: 1), own: own)
     }
     // The peer has restarted so often that its history no longer reaches back to that boot.
-    try book.meet(hello(boots: 8...23), own: own)
+    try registry.meet(hello(boots: 8...23), own: own)
   }
 
-  /// A directory whose vote is not what it was is told so by whoever heard it in a later term.
-  @Test func theLatestTermIsRemembered() throws {
-    var book = PeerRegistry()
+  /// The handshake reports this term to the peer, so that the peer can detect a stale hard state.
+  @Test func registryTracksHighestTermPerIncarnation() throws {
+    var registry = PeerRegistry()
     let incarnation = hello().identity.incarnation
-    #expect(book.heard(from: incarnation) == 0)
-    try book.meet(hello(), own: own)
-    book.hear(7, from: incarnation)
-    book.hear(5, from: incarnation)
-    try book.meet(hello(boots: 1...4), own: own)
-    #expect(book.heard(from: incarnation) == 7)
-    #expect(book.heard(from: UID(high: 8, low: 8)) == 0)
+    #expect(registry.heard(from: incarnation) == 0)
+    try registry.meet(hello(), own: own)
+    registry.hear(7, from: incarnation)
+    registry.hear(5, from: incarnation)
+    try registry.meet(hello(boots: 1...4), own: own)
+    #expect(registry.heard(from: incarnation) == 7)
+    #expect(registry.heard(from: UID(high: 8, low: 8)) == 0)
   }
 }

@@ -1,15 +1,14 @@
-// ImportTests: a node is a value: nothing in it waits, so that the simulator runs the same code as production.
-
 import SystemPackage
 import TestSupport
 import Testing
 
+/// Keeps `Node` deterministic, so that the simulator can run the same code as production.
 @Suite struct ImportTests {
   private static let allowed: Set<Substring> = [
     "LogBuffers", "DequeModule", "LogFormat", "LogStorage", "Raft", "LogRecovery", "LogIO",
   ]
 
-  @Test func aNodeWaitsForNothing() throws {
+  @Test func nodeUsesOnlyAllowedImportsAndNoConcurrency() throws {
     var package = FilePath(#filePath)
     for _ in 0..<3 { package.removeLastComponent() }
     let folder = package.appending("Sources/Consensus/RaftNode").string
@@ -20,7 +19,7 @@ import Testing
       for line in text.split(separator: "\n") where line.contains(#/^(\S+ )*import /#) {
         #expect(Self.allowed.contains(line.split(separator: " ").last!), "\(name): \(line)")
       }
-      #expect(!text.contains(/\b(async|await|Task)\b/), "\(name) waits")
+      #expect(!text.contains(/\b(async|await|Task)\b/), "\(name) uses Swift concurrency")
     }
   }
 }

@@ -1,5 +1,3 @@
-// IncomingSegmentTests: a sealed segment that the leader sends becomes part of a follower's log as it lies, or not at all.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,6 +8,7 @@ import RaftNode
 import SimulatedIO
 import Testing
 
+/// Tests that a follower either adopts a transferred segment byte for byte or rejects all of it.
 @Suite struct IncomingSegmentTests {
   private let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
   private let lone: SingleNodeFixture
@@ -22,7 +21,7 @@ import Testing
     session = ReplicationEpoch(boot: lone.node.boot)
   }
 
-  /// A file as another member would have sealed it, and what it says of it.
+  /// Builds a sealed segment file and its metadata, as the leader would send them.
   private func segment(
     _ indices: ClosedRange<LogIndex>, behind term: Term = 1, number: UInt64 = 7,
     members: Configuration? = nil
@@ -40,15 +39,15 @@ import Testing
       }
       try copy.append(try Batch(builder.finish(.none).body), index...index)
     }
-    let made = copy.sealed()
-    let seal = try #require(made.record.seal)
+    let sealed = copy.sealed()
+    let seal = try #require(sealed.record.seal)
     let disk = SimulatedDisk()
     var executor = DiskExecutor(directory: disk)
-    try executor.run(made.writeSteps + made.renameSteps)
+    try executor.run(sealed.writeSteps + sealed.renameSteps)
     let info = SegmentInfo(
       uid: header.uid, previous: LogPosition(term: term, index: indices.lowerBound - 1),
       last: LogPosition(term: 1, index: indices.upperBound), bytes: seal.size, digest: seal.digest)
-    return (info, try disk.open(made.record.fileName, .read).read(seal.size, at: 0))
+    return (info, try disk.open(sealed.record.fileName, .read).read(seal.size, at: 0))
   }
 
   private func send(_ info: SegmentInfo, _ file: Bytes) {
@@ -61,7 +60,7 @@ import Testing
     }
   }
 
-  /// The file in the log that has these bytes.
+  /// Returns the name of the file in the data directory that has exactly these contents.
   private func name(of file: Bytes) throws -> String? {
     try lone.disk.list().map(\.name).first {
       try lone.disk.open($0, .read).read(file.count + 1, at: 0) == file
@@ -76,16 +75,16 @@ import Testing
     }
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(lone.disk, depth: .full))
     #expect(diagnosis.blockingFindings.isEmpty)
-    // Room that was prepared, and not used yet.
+    // Unused preallocated files are reported as leftovers.
     #expect(diagnosis.findings.allSatisfy { $0.verdict == .leftover })
   }
 
   private var last: Message? { lone.sent.last }
 
-  @Test func aSegmentIsTakenAsItLies() throws {
+  @Test func segmentIsAdoptedUnmodified() throws {
     let members = lone.node.status.configuration.configuration
     let first = try segment(1...5, behind: 0, number: 1)
-    // The number that this log gives next, and the same one again.
+    // The leader's sequence numbers collide with the numbers that this log assigns.
     let second = try segment(6...9, number: 3, members: members)
     send(first.info, first.file)
     #expect(last == .appendReply(AppendReply(.matched(5), epoch: session)))
@@ -98,7 +97,7 @@ import Testing
       #expect(SegmentName(name)?.firstIndex == header.firstIndex && name != header.fileName)
     }
     try expectWhole(through: 9)
-    // Entries follow as before, and all of it is there in the next life.
+    // Regular appends still work, and all entries survive a restart.
     var builder = BatchBuilder(group: lone.node.group, firstIndex: 10)
     builder.append(Bytes("entry 10").span, kind: .data, term: 1)
     let batch = try Batch(builder.finish(.none).body)
@@ -112,8 +111,8 @@ import Testing
     try expectWhole(through: 10)
   }
 
-  /// Both manifests are lost: the files say in which order they came here.
-  @Test func withoutAManifestItHasItsPlace() throws {
+  /// The leader's sequence numbers decrease here, so the repair must use the order of adoption.
+  @Test func adoptedSegmentsAreRecoverableWithoutManifest() throws {
     let first = try segment(1...5, behind: 0, number: 40)
     let second = try segment(6...9, number: 20)
     send(first.info, first.file)
@@ -127,9 +126,9 @@ import Testing
     #expect(plan.losses.allSatisfy { $0.first > 9 })
   }
 
-  /// Header, frame, payload, padding, footer.
+  /// The offsets cover the segment header, a frame header, a payload, the padding and the footer.
   @Test(arguments: [20, 100, 4096 + 10, 4096 + 130, 8000, -10, -4000])
-  func aBitThatIsNotWhatItWasIsNotTaken(_ offset: Int) throws {
+  func corruptSegmentIsDeclined(_ offset: Int) throws {
     let (info, file) = try segment(1...5, behind: 0)
     var bytes = file.array
     bytes[offset < 0 ? bytes.count + offset : offset] ^= 4
@@ -141,16 +140,17 @@ import Testing
     #expect(lone.node.applied == 5)
   }
 
-  /// What the leader's log has left in the middle is not what it has to say.
-  @Test func aFileThatHoldsMoreIsNotTaken() throws {
+  /// The extra entries may have been truncated from the leader's log.
+  @Test func segmentWithExtraEntriesIsRejected() throws {
     var (info, file) = try segment(1...5, behind: 0)
     info.last.index = 4
     send(info, file)
     #expect(lone.node.lastPosition.index == 0 && lone.halt == nil)
   }
 
-  /// A log with a cap of its own could have no room for it, ever: it takes the entries.
-  @Test func whatIsTooLargeForTheLogIsDeclined() throws {
+  /// The segment might never fit within the follower's quota, so the leader must send entries
+  /// instead.
+  @Test func segmentTooLargeForQuotaIsDeclined() throws {
     var options = NodeOptions()
     options.engine.initialSegmentBytes = 64 << 10
     options.engine.reserveBytes = 0
@@ -168,8 +168,8 @@ import Testing
     #expect(small.last == .chunkReply(decline))
   }
 
-  /// The disk has no room for what the log needs beside the file: it is there when there is some.
-  @Test func aFullDiskTakesItLater() throws {
+  /// The disk fills up after the file is received but before the log has adopted it.
+  @Test func adoptionIsRetriedAfterDiskFull() throws {
     let (info, file) = try segment(1...5, behind: 0)
     lone.isPrompt = false
     send(info, file)
@@ -177,7 +177,7 @@ import Testing
     lone.disk.capacity = 0
     for _ in 0..<5 { lone.work() }
     try #require(lone.isFull && lone.node.applied == 0)
-    // Another leader's begins with the same entry, and is not taken for this one.
+    // A different segment with the same first index must not replace the pending segment.
     let other = try segment(1...7, behind: 0, number: 8)
     send(other.info, other.file)
     #expect(last == .appendReply(AppendReply(.matched(0), epoch: session)))

@@ -1,5 +1,3 @@
-// NodeTests: what a node does with its log, beyond what histories of whole groups show.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,122 +8,125 @@ import RaftNode
 import SimulatedIO
 import Testing
 
+/// Tests storage behavior of `Node` that the cluster simulation does not check directly.
 @Suite struct NodeTests {
-  /// Several could be cut apart by a power cut, and the proposal is all or nothing.
-  @Test func aProposalIsOneBatch() throws {
+  /// A proposal is atomic. If it spanned several batches, a power loss could keep only some of
+  /// them.
+  @Test func proposalIsWrittenAsOneBatch() throws {
     var options = NodeOptions()
     options.engine.batchBytesMax = 4096
-    let lone = try SingleNodeFixture(options)
+    let fixture = try SingleNodeFixture(options)
     let payloads = (0..<4).map { Bytes([UInt8](repeating: $0, count: 3000)) }
-    #expect(lone.propose(payloads) == .done(LogPosition(term: 1, index: 5)))
-    let batches = try lone.batches(from: 2, through: 5)
+    #expect(fixture.propose(payloads) == .done(LogPosition(term: 1, index: 5)))
+    let batches = try fixture.batches(from: 2, through: 5)
     #expect(batches.map(\.indices) == [2...5])
     #expect(try batches[0].batch.entries().map(\.payload) == payloads)
   }
 
-  @Test func whatOneBatchCannotHoldIsRefused() throws {
-    let lone = try SingleNodeFixture()
+  @Test func oversizedOrEmptyProposalIsRejected() throws {
+    let fixture = try SingleNodeFixture()
     let many = [Bytes](repeating: Bytes(), count: Layout.batchEntriesMax + 1)
     #expect(
-      lone.propose(many)
+      fixture.propose(many)
         == .rejected(.tooManyEntries(entries: many.count, limit: Layout.batchEntriesMax)))
     let large = Bytes([UInt8](repeating: 0, count: (4 << 20) + 1))
     #expect(
-      lone.propose([large]) == .rejected(.tooLarge(bytes: large.count, limit: large.count - 1)))
-    let half = Bytes([UInt8](repeating: 0, count: 4 << 20))
+      fixture.propose([large]) == .rejected(.tooLarge(bytes: large.count, limit: large.count - 1)))
+    let largestEntry = Bytes([UInt8](repeating: 0, count: 4 << 20))
     guard
-      case .rejected(.tooLarge(_, Layout.entryBytesMax))? = lone.propose(
-        [Bytes](repeating: half, count: 17))
+      case .rejected(.tooLarge(_, Layout.entryBytesMax))? = fixture.propose(
+        [Bytes](repeating: largestEntry, count: 17))
     else {
-      Issue.record("more was taken than one batch holds")
+      Issue.record("expected a proposal larger than one batch to be rejected")
       return
     }
-    #expect(lone.propose([]) == .rejected(.malformed))
-    #expect(lone.node.lastPosition.index == 1)
+    #expect(fixture.propose([]) == .rejected(.malformed))
+    #expect(fixture.node.lastPosition.index == 1)
   }
 
-  /// A sync has failed: the kernel may have dropped what it was for, and the next sync would say nothing of
-  /// it. The log is not closed as if all were well.
-  @Test func nothingIsWrittenAfterASyncOfASnapshotFailed() throws {
-    let lone = try SingleNodeFixture()
-    _ = lone.propose([Bytes("an entry")])
-    lone.disk.failNextSync()
-    lone.capture(Bytes("a state"), at: 2)
-    guard case .storage? = lone.halt else {
-      Issue.record("it went on: \(String(describing: lone.halt))")
+  /// After a failed sync, the kernel may have dropped the dirty pages, and a later sync would still
+  /// succeed. The node must not record a clean shutdown.
+  @Test func snapshotSyncFailureStopsAllWrites() throws {
+    let fixture = try SingleNodeFixture()
+    _ = fixture.propose([Bytes("an entry")])
+    fixture.disk.failNextSync()
+    fixture.capture(Bytes("a state"), at: 2)
+    guard case .storage? = fixture.halt else {
+      Issue.record("expected a storage halt, got \(String(describing: fixture.halt))")
       return
     }
-    let jobs = lone.jobs
-    lone.step(.close)
-    #expect(lone.isClosed && lone.jobs == jobs)
-    let evidence = try DirectoryEvidence.collect(lone.disk)
+    let jobs = fixture.jobs
+    fixture.step(.close)
+    #expect(fixture.isClosed && fixture.jobs == jobs)
+    let evidence = try DirectoryEvidence.collect(fixture.disk)
     #expect(evidence.manifest?.state.isClosed == false)
   }
 
-  @Test func aStateMachineThatFailsStopsItsNode() throws {
-    let lone = try SingleNodeFixture()
-    lone.step(.stateMachineFailed("no such key"))
-    #expect(lone.halt == .stateMachine("no such key"))
-    #expect(lone.propose([Bytes("late")]) == .rejected(.halted(.stateMachine("no such key"))))
-    // Nothing is wrong with the log.
-    lone.step(.close)
-    #expect(lone.isClosed)
-    #expect(try DirectoryEvidence.collect(lone.disk).manifest?.state.isClosed == true)
+  @Test func stateMachineFailureHaltsNode() throws {
+    let fixture = try SingleNodeFixture()
+    fixture.step(.stateMachineFailed("no such key"))
+    #expect(fixture.halt == .stateMachine("no such key"))
+    #expect(fixture.propose([Bytes("late")]) == .rejected(.halted(.stateMachine("no such key"))))
+    // The log is intact, so it still closes cleanly.
+    fixture.step(.close)
+    #expect(fixture.isClosed)
+    #expect(try DirectoryEvidence.collect(fixture.disk).manifest?.state.isClosed == true)
   }
 
-  /// It may have voted in that term, and would again.
-  @Test func aNodeThatForgotItsTermStops() throws {
-    let lone = try SingleNodeFixture()
-    lone.step(.peerObservedTerm(1))
-    #expect(lone.halt == nil)
-    lone.step(.peerObservedTerm(2))
-    #expect(lone.halt == .voteLost(observed: 2, stored: 1))
+  /// The node may have voted in the term that it lost, and could vote a second time.
+  @Test func nodeHaltsIfPeerObservedHigherTerm() throws {
+    let fixture = try SingleNodeFixture()
+    fixture.step(.peerObservedTerm(1))
+    #expect(fixture.halt == nil)
+    fixture.step(.peerObservedTerm(2))
+    #expect(fixture.halt == .voteLost(observed: 2, stored: 1))
   }
 
-  /// Whom it voted for nobody can say, nor whether its log is all that it had: that is noted with the vote.
-  @Test func whoLostItsVoteIsNotOpened() throws {
-    let lone = try SingleNodeFixture()
-    _ = lone.propose([Bytes("an entry")])
-    lone.step(.close)
-    for name in VoteFile.names { try lone.flip(name, at: 20) }
-    let error = #expect(throws: LogError.self) { try lone.reopen() }
+  /// The vote files hold both the vote and the loss record, so the node cannot safely rejoin.
+  @Test func openFailsIfBothVoteFilesAreCorrupt() throws {
+    let fixture = try SingleNodeFixture()
+    _ = fixture.propose([Bytes("an entry")])
+    fixture.step(.close)
+    for name in VoteFile.names { try fixture.flip(name, at: 20) }
+    let error = #expect(throws: LogError.self) { try fixture.reopen() }
     #expect(error?.message.contains("recover-quorum") ?? false)
-    // Another group has all of it.
-    #expect(try QuorumRecovery(from: lone.disk).last == LogPosition(term: 1, index: 2))
+    // Quorum recovery can still use the entire log for a new cluster.
+    #expect(try QuorumRecovery(from: fixture.disk).last == LogPosition(term: 1, index: 2))
   }
 
-  @Test func aProposalForAnotherTermIsRefused() throws {
-    let lone = try SingleNodeFixture()
-    #expect(lone.propose([Bytes("late")], fence: 7) == .rejected(.fenced(current: 1)))
-    #expect(lone.propose([Bytes("in time")], fence: 1) == .done(LogPosition(term: 1, index: 2)))
+  @Test func proposalFencedToAnotherTermIsRejected() throws {
+    let fixture = try SingleNodeFixture()
+    #expect(fixture.propose([Bytes("late")], fence: 7) == .rejected(.fenced(current: 1)))
+    #expect(fixture.propose([Bytes("in time")], fence: 1) == .done(LogPosition(term: 1, index: 2)))
   }
 
-  /// What is acknowledged is on the disk: others count on it.
-  @Test func aMemberSyncs() {
+  /// Raft requires entries to be durable before they are acknowledged.
+  @Test func intervalSyncModeIsRejected() {
     var options = NodeOptions()
     options.engine.syncMode = .interval(.seconds(1))
     let error = #expect(throws: LogError.self) { _ = try SingleNodeFixture(options) }
     #expect(error?.code == .invalidOptions)
   }
 
-  /// Wherever they stand in the log: who counted other majorities would lose entries.
-  @Test func theMembersAreFoundAmongManyEntries() throws {
+  /// A node that missed a configuration entry would use the wrong quorum and could lose committed
+  /// entries.
+  @Test func recoveryFindsConfigurationAmongLargeEntries() throws {
     var options = NodeOptions()
     options.engine.compression = .none
-    let lone = try SingleNodeFixture(options)
+    let fixture = try SingleNodeFixture(options)
     let megabyte = Bytes([UInt8](repeating: 7, count: 1 << 20))
-    for _ in 0..<5 { _ = lone.propose([megabyte]) }
+    for _ in 0..<5 { _ = fixture.propose([megabyte]) }
     let learner = Member(id: 2, incarnation: UID(high: 1, low: 2))
-    lone.step(.changeMembers(RequestID(rawValue: 100), .change([.learner(learner)])))
-    #expect(lone.outcomes[RequestID(rawValue: 100)] == .done(LogPosition(term: 1, index: 7)))
-    _ = lone.propose([megabyte])
-    lone.step(.close)
-    try lone.reopen()
-    #expect(lone.node.status.configuration.index == 7)
-    #expect(lone.node.status.configuration.configuration.members.map(\.id) == [1, 2])
+    fixture.step(.changeMembers(RequestID(rawValue: 100), .change([.learner(learner)])))
+    #expect(fixture.outcomes[RequestID(rawValue: 100)] == .done(LogPosition(term: 1, index: 7)))
+    _ = fixture.propose([megabyte])
+    fixture.step(.close)
+    try fixture.reopen()
+    #expect(fixture.node.status.configuration.index == 7)
+    #expect(fixture.node.status.configuration.configuration.members.map(\.id) == [1, 2])
   }
 
-  /// A log of segments that hold five entries like this one.
+  /// Returns a fixture with 1 MiB segments, and a payload that fits into a segment five times.
   private static func smallSegments() throws -> (SingleNodeFixture, payload: Bytes) {
     var options = NodeOptions()
     options.engine.compression = .none
@@ -134,111 +135,113 @@ import Testing
     return (try SingleNodeFixture(options), Bytes([UInt8](repeating: 7, count: 200 << 10)))
   }
 
-  /// Entries are kept for followers that are a little behind; not where nothing new can be written for them.
-  @Test func aFullDiskLetsGoOfWhatTheSnapshotHolds() throws {
-    let (lone, payload) = try Self.smallSegments()
-    for _ in 0..<20 { _ = lone.propose([payload]) }
-    lone.capture(Bytes("a state"), at: lone.node.commitIndex)
-    #expect(lone.node.firstIndex == 1, "entries are not kept")
-    lone.disk.capacity = 6 << 20
-    var refused = 0
+  /// These entries are normally retained for lagging followers, but new writes take priority.
+  @Test func fullDiskCompactsEntriesCoveredBySnapshot() throws {
+    let (fixture, payload) = try Self.smallSegments()
+    for _ in 0..<20 { _ = fixture.propose([payload]) }
+    fixture.capture(Bytes("a state"), at: fixture.node.commitIndex)
+    #expect(fixture.node.firstIndex == 1, "entries must be retained while there is space")
+    fixture.disk.capacity = 6 << 20
+    var blocked = 0
     for _ in 0..<40 {
-      if lone.propose([payload]) != nil { continue }
-      refused += 1
-      lone.pass(.seconds(1))
+      if fixture.propose([payload]) != nil { continue }
+      blocked += 1
+      fixture.pass(.seconds(1))
     }
-    try #require(lone.isFull && refused > 0, "the disk was never full")
-    #expect(lone.halt == nil && lone.node.firstIndex > 1)
+    try #require(fixture.isFull && blocked > 0, "the disk was never full")
+    #expect(fixture.halt == nil && fixture.node.firstIndex > 1)
   }
 
-  /// Followers need it. (They got nothing, and asked no more; found by the simulation of clusters.)
-  @Test func whatAFullDiskRefusedIsReadFromMemory() throws {
-    let (lone, payload) = try Self.smallSegments()
-    lone.disk.capacity = 4 << 20
-    for _ in 0..<40 where !lone.isFull { _ = lone.propose([payload]) }
-    let last = lone.node.lastPosition.index
-    try #require(lone.isFull && lone.node.durableIndex < last, "the disk was never full")
-    #expect(try lone.batches(from: last, through: last).map(\.indices) == [last...last])
+  /// The leader must still replicate these entries. The cluster simulation found that an empty read
+  /// stalled followers permanently.
+  @Test func unwrittenEntriesAreReadFromMemoryWhenDiskIsFull() throws {
+    let (fixture, payload) = try Self.smallSegments()
+    fixture.disk.capacity = 4 << 20
+    for _ in 0..<40 where !fixture.isFull { _ = fixture.propose([payload]) }
+    let last = fixture.node.lastPosition.index
+    try #require(fixture.isFull && fixture.node.durableIndex < last, "the disk was never full")
+    #expect(try fixture.batches(from: last, through: last).map(\.indices) == [last...last])
   }
 
-  /// A leader took a proposal, lost its disk, and its new directory says that it never had it: the entry may be committed
-  /// all the same. But one that leads, and that this node has not heard of as a member yet, may say that it is.
-  @Test func aWipedMemberCannotRefuseWhatItTook() throws {
+  /// A leader may accept a proposal, lose its disk, and then reject a duplicate, although the entry
+  /// can still commit. A success reply is trusted, because it may come from a new leader that is
+  /// not yet in this node's configuration.
+  @Test func proposalRejectionFromOtherIncarnationIsIgnored() throws {
     let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
-    let lone = try SingleNodeFixture(peers: [leader])
-    let session = ReplicationEpoch(boot: lone.node.boot)
-    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, epoch: session)
-    lone.hear(.append(heartbeat), from: leader, term: 1)
-    #expect(lone.propose([Bytes("an entry")]) == nil)
-    guard case .propose(let request)? = lone.sent.last else {
-      Issue.record("it was not passed on")
+    let fixture = try SingleNodeFixture(peers: [leader])
+    let epoch = ReplicationEpoch(boot: fixture.node.boot)
+    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, epoch: epoch)
+    fixture.hear(.append(heartbeat), from: leader, term: 1)
+    #expect(fixture.propose([Bytes("an entry")]) == nil)
+    guard case .propose(let request)? = fixture.sent.last else {
+      Issue.record("the proposal was not forwarded")
       return
     }
-    func answer(_ outcome: RequestOutcome, from member: Member) -> RequestOutcome? {
+    func deliverReply(_ outcome: RequestOutcome, from member: Member) -> RequestOutcome? {
       let id = request.proposal.id
       let reply = ProposeReply(id: id, boot: request.boot, outcome: outcome)
-      lone.hear(.proposeReply(reply), from: member, term: 1)
-      return lone.outcomes[id]
+      fixture.hear(.proposeReply(reply), from: member, term: 1)
+      return fixture.outcomes[id]
     }
     let wiped = Member(id: 2, incarnation: UID(high: 1, low: 3))
-    #expect(answer(.rejected(.notLeader(hint: nil)), from: wiped) == nil)
+    #expect(deliverReply(.rejected(.notLeader(hint: nil)), from: wiped) == nil)
     let position = LogPosition(term: 1, index: 7)
-    #expect(answer(.done(position), from: wiped) == .done(position))
+    #expect(deliverReply(.done(position), from: wiped) == .done(position))
   }
 
-  /// A snapshot that went bad is passed over, and kept: the one before it stands in, with the log behind that.
+  /// The newest snapshot is either corrupt or unreadable.
   @Test(arguments: [true, false])
-  func anOlderSnapshotStandsInForADamagedOne(_ isReadable: Bool) throws {
+  func recoveryFallsBackToOlderSnapshot(_ isReadable: Bool) throws {
     var options = NodeOptions()
     options.snapshots = SnapshotPolicy()
     options.snapshots?.entriesKept = 0
-    let lone = try SingleNodeFixture(options)
+    let fixture = try SingleNodeFixture(options)
     for index in 2...4 as ClosedRange<LogIndex> {
-      _ = lone.propose([Bytes("entry \(index)")])
-      lone.capture(Bytes("a state"), at: index)
+      _ = fixture.propose([Bytes("entry \(index)")])
+      fixture.capture(Bytes("a state"), at: index)
     }
-    let names = try lone.disk.list().map(\.name).filter { $0.hasPrefix("snapshot-") }
+    let names = try fixture.disk.list().map(\.name).filter { $0.hasPrefix("snapshot-") }
     #expect(names.sorted() == ["snapshot-3-1", "snapshot-4-1"])
-    #expect(lone.node.firstIndex == 4, "the log does not go on from the older one")
-    lone.step(.close)
+    #expect(fixture.node.firstIndex == 4, "the log must start right after the older snapshot")
+    fixture.step(.close)
     if isReadable {
-      try lone.disk.open("snapshot-4-1", .update).write(Bytes([0xFF]), at: 30)
+      try fixture.disk.open("snapshot-4-1", .update).write(Bytes([0xFF]), at: 30)
     } else {
-      lone.disk.faults = [.failRead(call: lone.disk.readCount + 1, errno: 5)]
+      fixture.disk.faults = [.failRead(call: fixture.disk.readCount + 1, errno: 5)]
     }
-    try lone.reopen()
-    #expect(lone.node.lastPosition.index == 4 && lone.node.status.halt == nil)
-    #expect(lone.node.snapshotIndex == 3)
-    #expect((try? lone.disk.open("quarantine/snapshot-4-1", .read)) != nil, "it is not kept")
+    try fixture.reopen()
+    #expect(fixture.node.lastPosition.index == 4 && fixture.node.status.halt == nil)
+    #expect(fixture.node.snapshotIndex == 3)
+    #expect((try? fixture.disk.open("quarantine/snapshot-4-1", .read)) != nil, "not quarantined")
   }
 
-  /// As much of the log as the last snapshot has bytes, and not before it is answered.
-  @Test func aSnapshotIsDueWhenTheLogHasGrown() throws {
+  /// The log must grow by `logBytes` or by the size of the last snapshot, whichever is larger.
+  @Test func snapshotIsRequestedWhenLogHasGrown() throws {
     var options = NodeOptions()
     options.engine.compression = .none
     options.snapshots = SnapshotPolicy()
     options.snapshots?.logBytes = 1 << 20
-    let lone = try SingleNodeFixture(options)
+    let fixture = try SingleNodeFixture(options)
     let payload = Bytes([UInt8](repeating: 7, count: 100 << 10))
-    func grow(_ count: Int) { for _ in 0..<count { _ = lone.propose([payload]) } }
+    func grow(_ count: Int) { for _ in 0..<count { _ = fixture.propose([payload]) } }
     grow(9)
-    #expect(lone.captures == 0)
+    #expect(fixture.captures == 0)
     grow(9)
-    #expect(lone.captures == 1)
-    // It came to nothing.
-    lone.pass(.seconds(11))
+    #expect(fixture.captures == 1)
+    // The request produced no snapshot, so the node repeats it after the retry interval.
+    fixture.pass(.seconds(11))
     grow(1)
-    #expect(lone.captures == 2)
+    #expect(fixture.captures == 2)
     var random = SplitMix64(seed: 1)
     let state = (0..<3 << 20 / 8).map { _ in random.next() }
-    lone.capture(
+    fixture.capture(
       Bytes(
         state.flatMap { number in (0..<8).map { UInt8(truncatingIfNeeded: number >> ($0 * 8)) } }),
-      at: lone.node.commitIndex)
+      at: fixture.node.commitIndex)
     grow(20)
-    #expect(lone.captures == 2)
+    #expect(fixture.captures == 2)
     grow(20)
-    #expect(lone.captures == 3)
+    #expect(fixture.captures == 3)
   }
 
   private func capped() -> NodeOptions {
@@ -251,51 +254,51 @@ import Testing
     return options
   }
 
-  /// Each takes a page of the log, however small it is.
-  @Test func smallWritesDoNotFillALogWithACap() throws {
-    let lone = try SingleNodeFixture(capped())
+  /// Every write occupies at least one page, which the snapshot schedule must account for.
+  @Test func smallWritesTriggerSnapshotsBeforeQuotaIsReached() throws {
+    let fixture = try SingleNodeFixture(capped())
     for i in 0..<2000 {
-      let captures = lone.captures
-      let outcome = lone.propose([Bytes("small")])
+      let captures = fixture.captures
+      let outcome = fixture.propose([Bytes("small")])
       guard case .done? = outcome else {
-        Issue.record("write \(i) was not taken: \(String(describing: outcome))")
+        Issue.record("write \(i) was not committed: \(String(describing: outcome))")
         return
       }
-      if lone.captures > captures { lone.capture(Bytes("state"), at: lone.node.commitIndex) }
+      if fixture.captures > captures { fixture.capture(Bytes("state"), at: fixture.node.commitIndex) }
     }
-    #expect(lone.captures > 1 && !lone.isFull)
+    #expect(fixture.captures > 1 && !fixture.isFull)
   }
 
-  /// No snapshot could be taken in time: nothing more comes in, and one is asked for all the same.
-  @Test func aLogThatReachedItsCapAsksForASnapshot() throws {
-    let lone = try SingleNodeFixture(capped())
-    for _ in 0..<2000 where !lone.isFull { _ = lone.propose([Bytes("small")]) }
-    try #require(lone.isFull, "the log never reached its cap")
-    let captures = lone.captures
-    for _ in 0..<4 { lone.pass(.seconds(6)) }
-    try #require(lone.captures > captures)
-    lone.capture(Bytes("state"), at: lone.node.commitIndex)
-    lone.pass(.seconds(1))
-    guard case .done? = lone.propose([Bytes("small")]) else {
-      Issue.record("it does not go on")
+  /// A log at its quota cannot grow, so snapshot requests must not depend on further appends.
+  @Test func logAtQuotaKeepsRequestingSnapshots() throws {
+    let fixture = try SingleNodeFixture(capped())
+    for _ in 0..<2000 where !fixture.isFull { _ = fixture.propose([Bytes("small")]) }
+    try #require(fixture.isFull, "the log never reached its quota")
+    let captures = fixture.captures
+    for _ in 0..<4 { fixture.pass(.seconds(6)) }
+    try #require(fixture.captures > captures)
+    fixture.capture(Bytes("state"), at: fixture.node.commitIndex)
+    fixture.pass(.seconds(1))
+    guard case .done? = fixture.propose([Bytes("small")]) else {
+      Issue.record("writes did not resume after the snapshot")
       return
     }
   }
 
-  /// What lies behind the last entry that was asked for may not be committed, and a state machine must not see it:
-  /// in memory as on the disk.
-  @Test func noMoreIsReadThanWasAskedFor() throws {
-    let lone = try SingleNodeFixture()
-    for count in [1, 7, 3] { _ = lone.propose((0..<count).map { Bytes("entry \($0)") }) }
-    let last = lone.node.lastPosition.index
+  /// Later entries in the same batch may be uncommitted and must not reach the state machine. The
+  /// first pass reads from memory and the second from disk.
+  @Test func readReturnsOnlyRequestedRange() throws {
+    let fixture = try SingleNodeFixture()
+    for count in [1, 7, 3] { _ = fixture.propose((0..<count).map { Bytes("entry \($0)") }) }
+    let last = fixture.node.lastPosition.index
     for _ in 0..<2 {
       for first in 1...last {
         for end in first...last {
-          let found = try lone.batches(from: first, through: end)
+          let found = try fixture.batches(from: first, through: end)
           #expect(found.first?.indices.lowerBound == first && found.last?.indices.upperBound == end)
         }
       }
-      try lone.reopen()
+      try fixture.reopen()
     }
   }
 }

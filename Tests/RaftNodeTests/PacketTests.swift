@@ -1,5 +1,3 @@
-// PacketTests: what is sent is what is read, and nothing else is read.
-
 import LogBuffers
 import LogFormat
 import Raft
@@ -7,6 +5,7 @@ import RaftNode
 import TestSupport
 import Testing
 
+/// Tests the wire encoding of Raft messages.
 @Suite struct PacketTests {
   private let group = UID(high: 1, low: 2)
 
@@ -29,7 +28,7 @@ import Testing
     }
     let framed = builder.finish(.none)
     guard let batch = try? Batch(framed.body) else {
-      preconditionFailure("a batch that is none")
+      preconditionFailure("failed to decode a newly built batch")
     }
     return batch
   }
@@ -37,7 +36,7 @@ import Testing
   private let session = ReplicationEpoch(addedAt: 7, boot: Boot(counter: 3, random: .max))
   private let position = LogPosition(term: 4, index: 9)
 
-  /// A message of each kind, with what belongs to it.
+  /// Returns packets that cover every message kind, with their attachments.
   private func packets() throws -> [Packet] {
     let configuration = try Configuration(
       [member(1), member(2, .outgoing), member(3, .incoming), member(4, .learner)],
@@ -50,7 +49,7 @@ import Testing
       configuration: ConfigurationEntry(index: 3, configuration: configuration),
       uid: UID(high: 4, low: 4), bytes: 1 << 40)
     let batches = [batch(8, [4, 4, 4]), batch(11, [4, 5, 5], configuration: configuration)]
-    // The first batch begins before the entries.
+    // The first batch starts at index 8, before the first appended entry.
     let entries = LogSlice(
       10...13, runs: [TermRun(firstIndex: 10, term: 4), TermRun(firstIndex: 12, term: 5)],
       bytes: batches.reduce(0) { $0 + $1.bytes.count },
@@ -64,7 +63,7 @@ import Testing
     let segment = SegmentInfo(
       uid: UID(high: 6, low: 6), previous: position, last: LogPosition(term: 5, index: 20),
       bytes: 64 << 20, digest: 0xD16E_5701)
-    let part = FileChunk(
+    let segmentChunk = FileChunk(
       file: .segment(segment), offset: 99, bytes: 5, epoch: session, firstContactIndex: 1)
     let id = RequestID(rawValue: .max)
     let plain: [Message] = [
@@ -93,7 +92,7 @@ import Testing
     return plain.map { Packet(envelope($0)) } + [
       Packet(envelope(.append(request)), batches: batches),
       Packet(envelope(.chunk(chunk)), chunk: Bytes("chunk")),
-      Packet(envelope(.chunk(part)), chunk: Bytes("parts")),
+      Packet(envelope(.chunk(segmentChunk)), chunk: Bytes("parts")),
       Packet(envelope(.repairReply(RepairReply(first: 10, compacted: 2))), batches: batches),
       Packet(
         envelope(.propose(ProposeRequest(proposal: proposal, boot: boot, sequence: 8))),
@@ -104,23 +103,23 @@ import Testing
       }
   }
 
-  /// What the batch of three entries takes that a leader will make of them.
+  /// The size of the batch that the leader builds from the three proposed entries.
   private var proposedBytes: Int {
     Layout.bodyHeader + 3 * Layout.tableRow + 3 * "entry 1".utf8.count
   }
 
-  @Test func whatIsSentIsWhatIsRead() throws {
+  @Test func packetsRoundTrip() throws {
     for packet in try packets() {
-      let read = try Packet(decoding: packet.encoded, group: group)
-      #expect(read.envelope == packet.envelope)
+      let decoded = try Packet(decoding: packet.encoded, group: group)
+      #expect(decoded.envelope == packet.envelope)
       #expect(
-        read.chunk == packet.chunk && read.batches.map(\.bytes) == packet.batches.map(\.bytes))
-      #expect(read.encoded == packet.encoded)
+        decoded.chunk == packet.chunk && decoded.batches.map(\.bytes) == packet.batches.map(\.bytes))
+      #expect(decoded.encoded == packet.encoded)
     }
   }
 
   /// Every byte is covered by a checksum.
-  @Test func nothingElseIsRead() throws {
+  @Test func truncatedExtendedOrCorruptPacketsAreRejected() throws {
     for packet in try packets() {
       let bytes = packet.encoded.array
       for length in 0..<bytes.count { expectRefusal(Array(bytes.prefix(length))) }
@@ -138,12 +137,12 @@ import Testing
   private func expectRefusal(
     _ bytes: [UInt8], sourceLocation: SourceLocation = #_sourceLocation
   ) {
-    let isRead = (try? Packet(decoding: Bytes(bytes), group: group)) != nil
-    #expect(!isRead, sourceLocation: sourceLocation)
+    let isDecoded = (try? Packet(decoding: Bytes(bytes), group: group)) != nil
+    #expect(!isDecoded, sourceLocation: sourceLocation)
   }
 
-  /// Checksums are right, and batches are not those of the entries.
-  @Test func batchesThatAreNotTheEntriesAreRefused() throws {
+  /// All checksums are valid here, so only the consistency checks can reject these packets.
+  @Test func batchesThatDoNotMatchEntriesAreRejected() throws {
     func code(_ batches: [Batch], through last: LogIndex, group: UID? = nil) -> FormatError.Code? {
       let entries = LogSlice(10...last, term: 4, bytes: 0)
       let request = AppendRequest(
@@ -156,23 +155,23 @@ import Testing
         return error.code
       }
     }
-    let right = batch(10, [4, 4, 4])
-    #expect(code([right], through: 12) == nil)
-    #expect(code([right], through: 11) == nil, "a batch may end behind the entries")
-    #expect(code([right], through: 13) == .inconsistent)
+    let valid = batch(10, [4, 4, 4])
+    #expect(code([valid], through: 12) == nil)
+    #expect(code([valid], through: 11) == nil, "a batch may extend past the last entry")
+    #expect(code([valid], through: 13) == .inconsistent)
     #expect(code([], through: 12) == .inconsistent)
     #expect(code([batch(11, [4, 4])], through: 12) == .inconsistent)
-    #expect(code([batch(7, [4, 4]), right], through: 12) == .inconsistent)
-    #expect(code([right, batch(14, [4])], through: 14) == .inconsistent, "a gap")
-    #expect(code([right, right], through: 12) == .inconsistent, "twice the same")
-    #expect(code([right, batch(13, [3])], through: 13) == .inconsistent, "terms fall")
-    #expect(code([right], through: 12, group: UID(high: 0, low: 0)) == .inconsistent)
-    let broken = try Configuration([member(1)]).encoded.array.dropLast()
+    #expect(code([batch(7, [4, 4]), valid], through: 12) == .inconsistent)
+    #expect(code([valid, batch(14, [4])], through: 14) == .inconsistent, "gap between batches")
+    #expect(code([valid, valid], through: 12) == .inconsistent, "duplicate batch")
+    #expect(code([valid, batch(13, [3])], through: 13) == .inconsistent, "decreasing terms")
+    #expect(code([valid], through: 12, group: UID(high: 0, low: 0)) == .inconsistent)
+    let truncated = try Configuration([member(1)]).encoded.array.dropLast()
     var builder = BatchBuilder(group: group, firstIndex: 10)
-    builder.append(Bytes(Array(broken)).span, kind: .configuration, term: 4)
+    builder.append(Bytes(Array(truncated)).span, kind: .configuration, term: 4)
     let framed = builder.finish(.none)
-    let odd = try Batch(framed.body)
-    #expect(code([odd], through: 10) == .truncated, "a configuration that is none")
+    let malformed = try Batch(framed.body)
+    #expect(code([malformed], through: 10) == .truncated, "truncated configuration")
   }
 }
 
@@ -181,7 +180,7 @@ import Testing
     Member(id: id, incarnation: UID(high: 1, low: id), address: address, suffrage: suffrage)
   }
 
-  @Test func aConfigurationIsReadAsItWasWritten() throws {
+  @Test func configurationRoundTripsAndRejectsWrongLength() throws {
     let joint = try Configuration(
       [
         member(1, .voter, "größe:1"), member(2, .incoming), member(9, .demoted),
@@ -203,7 +202,7 @@ import Testing
     }
   }
 
-  @Test func whatNoChangeLeadsToIsRefused() throws {
+  @Test func invalidConfigurationEncodingIsRejected() throws {
     let bytes = try Configuration([member(1, .voter), member(2, .learner)]).encoded.array
     func code(_ change: (inout [UInt8]) -> Void) -> FormatError.Code? {
       var changed = bytes
@@ -218,10 +217,10 @@ import Testing
     #expect(code { $0[0] = 2 } == .unsupported)
     #expect(code { $0[1] = 3 } == .outOfRange)
     #expect(code { $0[3] = 0xFF } == .outOfRange)
-    #expect(code { $0[4] = 2 } == .inconsistent, "two members of one id")
+    #expect(code { $0[4] = 2 } == .inconsistent, "duplicate member ID")
     #expect(code { $0[28] = 0 } == .inconsistent, "no voters")
-    #expect(code { $0[28] = 2 } == .inconsistent, "incoming, and not joint")
+    #expect(code { $0[28] = 2 } == .inconsistent, "incoming voter outside joint consensus")
     #expect(code { $0[28] = 9 } == .unsupported)
-    #expect(code { $0[30] = 0xFF } == .outOfRange, "an address without end")
+    #expect(code { $0[30] = 0xFF } == .outOfRange, "address too long")
   }
 }

@@ -1,5 +1,3 @@
-// QuorumRecoveryTests: a group of one that goes on from what a member of a lost group has.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,28 +7,29 @@ import RaftNode
 import SimulatedIO
 import Testing
 
+/// Tests creating a single-node cluster from a surviving member after permanent quorum loss.
 @Suite struct QuorumRecoveryTests {
-  /// A member with entries, and a snapshot of some of them.
+  /// Returns a closed node with nine entries and, optionally, a snapshot at `index`.
   private func member(snapshotAt index: LogIndex?) throws -> SingleNodeFixture {
-    let lone = try SingleNodeFixture()
-    for i in 2...9 { _ = lone.propose([Bytes("entry \(i)")]) }
-    if let index { lone.capture(Bytes("state"), at: index) }
-    lone.step(.close)
-    return lone
+    let fixture = try SingleNodeFixture()
+    for i in 2...9 { _ = fixture.propose([Bytes("entry \(i)")]) }
+    if let index { fixture.capture(Bytes("state"), at: index) }
+    fixture.step(.close)
+    return fixture
   }
 
   @Test(arguments: [nil, 5, 8] as [LogIndex?])
-  func allThatThereIsIsHandedOn(_ snapshot: LogIndex?) throws {
-    let lone = try member(snapshotAt: snapshot)
-    let files = try lone.disk.list()
-    let old = try QuorumRecovery(from: lone.disk)
-    #expect(old.last == LogPosition(term: 1, index: 9) && old.members.members.map(\.id) == [1])
-    #expect(old.snapshot.index == snapshot ?? 0)
+  func newClusterKeepsSnapshotAndEntries(_ snapshot: LogIndex?) throws {
+    let fixture = try member(snapshotAt: snapshot)
+    let files = try fixture.disk.list()
+    let recovery = try QuorumRecovery(from: fixture.disk)
+    #expect(recovery.last == LogPosition(term: 1, index: 9) && recovery.members.members.map(\.id) == [1])
+    #expect(recovery.snapshot.index == snapshot ?? 0)
     let disk = SimulatedDisk()
-    let group = try old.createCluster(
+    let group = try recovery.createCluster(
       7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
-    #expect(try lone.disk.list() == files && group != old.group)
-    // As a program that starts finds it.
+    #expect(try fixture.disk.list() == files && group != recovery.group)
+    // Open the new directory through the regular startup path.
     var random = SplitMix64(seed: 1)
     #expect(try NodeOpener.bootstrapState(of: disk, using: &random) == .member(of: group))
     let opened = try NodeOpener.open(
@@ -46,22 +45,22 @@ import Testing
     #expect(try batch.batch.entries(in: 9...9).map(\.payload) == [Bytes("entry 9")])
   }
 
-  /// Who joins a group later is told who belongs to it, and not who once did.
-  @Test func theNewStateKnowsTheNewMember() throws {
-    let old = try QuorumRecovery(from: try member(snapshotAt: 5).disk)
+  /// Nodes that join later receive this snapshot and must not see the old membership.
+  @Test func copiedSnapshotContainsNewConfiguration() throws {
+    let recovery = try QuorumRecovery(from: try member(snapshotAt: 5).disk)
     let disk = SimulatedDisk()
-    let group = try old.createCluster(
+    let group = try recovery.createCluster(
       7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
     let name = try #require(try disk.list().map(\.name).first { SnapshotName($0) != nil })
     let file = try SnapshotFile(name, group: group, in: disk)
     #expect(file.info.configuration.configuration.members.map(\.address) == ["there:1"])
   }
 
-  @Test func whatIsNoMembersIsRefused() throws {
+  @Test func emptyDirectoryAndStandaloneLogAreRejected() throws {
     #expect(throws: LogError.self) { try QuorumRecovery(from: SimulatedDisk()) }
-    let alone = SimulatedDisk()
-    _ = try LogOpener.open(alone, options: NodeOptions().engine, seed: 1, reporter: .silent)
-    let error = #expect(throws: LogError.self) { try QuorumRecovery(from: alone) }
+    let standalone = SimulatedDisk()
+    _ = try LogOpener.open(standalone, options: NodeOptions().engine, seed: 1, reporter: .silent)
+    let error = #expect(throws: LogError.self) { try QuorumRecovery(from: standalone) }
     #expect(error?.code == .foreign)
   }
 }

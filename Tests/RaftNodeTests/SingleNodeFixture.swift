@@ -1,6 +1,3 @@
-// SingleNodeFixture: the only member of its group, or one whose peers the test speaks for. Its disk does at once what
-// it is asked for, or when the test says so, and it applies what it may.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -10,29 +7,32 @@ import RaftNode
 import SimulatedIO
 import Testing
 
+/// Runs one `Node` on a simulated disk and records its effects.
+///
+/// The test plays the role of any peers. By default, disk jobs complete and committed entries are
+/// applied immediately.
 final class SingleNodeFixture {
   let disk = SimulatedDisk()
   private(set) var node: Node
   private(set) var outcomes: [RequestID: RequestOutcome] = [:]
   private(set) var halt: HaltReason?
   private(set) var isClosed = false
-  /// True once the disk had no room.
+  /// Whether the node has ever reported a full disk.
   private(set) var isFull = false
-  /// Messages that have left.
+  /// The messages that the node has sent, oldest first.
   private(set) var sent: [Message] = []
-  /// How often a snapshot was due.
+  /// The number of times the node has requested a snapshot of the state machine.
   private(set) var captures = 0
-  /// What was wrong with files of the log.
+  /// The file name and description of each reported corruption.
   private(set) var damages: [String] = []
-  /// Files that were damaged, and are so no more.
   private(set) var healed: [String] = []
-  /// Jobs that the disk was given.
+  /// The number of disk jobs executed.
   private(set) var jobs = 0
-  /// What happens to the disk before a segment is looked at.
+  /// Called before each segment scrub, so that a test can inject corruption.
   var beforeLook: () throws -> Void = {}
-  /// False while its state machine cannot go on.
+  /// Set to `false` to simulate a stalled state machine.
   var applies = true
-  /// False to have jobs wait for `work`.
+  /// Set to `false` to queue disk jobs until `runPendingJobs()` is called.
   var isPrompt = true
   private var waiting: [DiskJob] = []
   private var captured = Bytes()
@@ -40,30 +40,30 @@ final class SingleNodeFixture {
   private var now = Duration.zero
   private var requests: UInt64 = 0
 
-  /// - Parameter peers: founders of the group beside this one, which is node 1.
+  /// Bootstraps a cluster of node 1 and `peers`. Without peers, runs until node 1 is leader.
   init(_ options: NodeOptions = NodeOptions(), peers: [Member] = []) throws {
     self.options = options
     var random = SplitMix64(seed: 1)
     guard case .bootstrapping(let file) = try NodeOpener.bootstrapState(of: disk, using: &random)
     else {
-      preconditionFailure("an empty directory belongs to somebody")
+      preconditionFailure("expected an empty directory to be bootstrapping")
     }
-    let founders = try Configuration([Member(id: 1, incarnation: file.incarnation)] + peers)
-    try NodeOpener.bootstrap(founders, file, in: disk, options: options, seed: 2, reporter: .silent)
+    let configuration = try Configuration([Member(id: 1, incarnation: file.incarnation)] + peers)
+    try NodeOpener.bootstrap(configuration, file, in: disk, options: options, seed: 2, reporter: .silent)
     node = try NodeOpener.open(
-      1, disk, group: UID(initialConfiguration: founders), options: options, seed: 3,
+      1, disk, group: UID(initialConfiguration: configuration), options: options, seed: 3,
       reporter: .silent
     ).start(applied: 0, seed: 4, at: now)
     while peers.isEmpty, node.roleKind != .leader { wait() }
   }
 
-  /// The time comes that the node waits for.
+  /// Advances the clock to the node's next deadline and fires the timer.
   func wait() {
     now = max(now, node.deadline!)
     step(.deadline)
   }
 
-  /// One bit of a file is another one; counted from its end if `offset` is negative.
+  /// Flips one bit in a file. A negative `offset` is relative to the end of the file.
   func flip(_ name: String, at offset: Int) throws {
     let file = try disk.open(name, .update)
     let offset = offset < 0 ? try file.size() + offset : offset
@@ -76,7 +76,7 @@ final class SingleNodeFixture {
     step(.deadline)
   }
 
-  /// Another member says something to this life.
+  /// Delivers a message from `peer` to the node.
   func hear(
     _ message: Message, from peer: Member, term: Term, batches: [Batch] = [], chunk: Bytes = Bytes()
   ) {
@@ -84,14 +84,14 @@ final class SingleNodeFixture {
     step(.received(Packet(envelope, batches: batches, chunk: chunk), from: peer.incarnation))
   }
 
-  /// The disk does what has waited, but not what follows.
+  /// Runs the queued disk jobs. Any jobs that they trigger wait for the next call.
   func work() {
     let jobs = waiting
     waiting = []
     for job in jobs { step(execute(job)) }
   }
 
-  /// The process ends, and another one begins.
+  /// Simulates a process restart, without closing the node first.
   func reopen() throws {
     let opened = try NodeOpener.open(
       1, disk, group: node.group, options: options, seed: 5, reporter: .silent)
@@ -106,13 +106,14 @@ final class SingleNodeFixture {
     return outcomes[id]
   }
 
-  /// The batches that hold these entries; none if the log does not.
+  /// Returns the batches that contain the given entries, or an empty array if they are not in the
+  /// log.
   func batches(from first: LogIndex, through last: LogIndex) throws -> [StoredBatch] {
     let source = node.entries(from: first, through: last, bytesMax: 1 << 20)
     return try source?.read(bytesMax: 1 << 20, in: disk) ?? []
   }
 
-  /// The file of a snapshot of this group, as another member may have it.
+  /// Builds a snapshot file and its metadata, as a peer would send them.
   func snapshot(at name: SnapshotName, _ state: Bytes) throws -> (SnapshotInfo, Bytes) {
     let header = SnapshotHeader(
       group: node.group, uid: UID(high: 8, low: 8), name: name, configurationIndex: 0,
@@ -126,7 +127,7 @@ final class SingleNodeFixture {
     return (try SnapshotInfo(header, bytes: file.count), file)
   }
 
-  /// A snapshot is taken of this state.
+  /// Makes the node save `state` as its snapshot at `index`.
   func capture(_ state: Bytes, at index: LogIndex) {
     captured = state
     step(.snapshotCaptured(index))
@@ -141,7 +142,7 @@ final class SingleNodeFixture {
     }
   }
 
-  /// - Returns: what follows at once.
+  /// Executes an effect and returns its completion event, if it completes immediately.
   private func execute(_ effect: NodeEffect) -> NodeEvent? {
     switch effect {
     case .execute(_, let job):
@@ -154,18 +155,18 @@ final class SingleNodeFixture {
     case .captureSnapshot: captures += 1
     case .saveSnapshot(let header): return .snapshotSaved(header.uid, Result { try save(header) })
     case .verifySnapshot(let file, let info):
-      let isSound = SnapshotFile.isValid(info, file, group: node.group, in: disk)
-      return .snapshotVerified(info.uid, isValid: isSound)
+      let isValid = SnapshotFile.isValid(info, file, group: node.group, in: disk)
+      return .snapshotVerified(info.uid, isValid: isValid)
     case .fetch(let fetch, let source, let bytesMax):
       return .fetched(
         fetch, Result { () throws(LogError) in try source.read(bytesMax: bytesMax, in: disk) })
-    case .scrubSegment(let uid, let examination):
-      do { try beforeLook() } catch { preconditionFailure("the disk cannot be changed: \(error)") }
+    case .scrubSegment(let uid, let scrub):
+      do { try beforeLook() } catch { preconditionFailure("fault injection failed: \(error)") }
       return .segmentScrubbed(
-        uid, Result { () throws(LogError) in try examination.run(in: disk) })
-    case .verifySegment(let arrival):
+        uid, Result { () throws(LogError) in try scrub.run(in: disk) })
+    case .verifySegment(let segment):
       return .segmentVerified(
-        arrival.info.uid, Result { () throws(LogError) in try arrival.run(in: disk) })
+        segment.info.uid, Result { () throws(LogError) in try segment.run(in: disk) })
     case .report(.corrupt(let file, let fault, _)): damages.append("\(file): \(fault)")
     case .report(.repaired(let file)): healed.append(file)
     case .resolve(let id, let outcome): outcomes[id] = outcome
@@ -177,17 +178,17 @@ final class SingleNodeFixture {
     return nil
   }
 
-  /// Writes the state that was captured.
+  /// Writes the captured state to a snapshot file and returns the file's size in bytes.
   private func save(_ header: SnapshotHeader) throws -> Int {
-    var scribe = SnapshotWriter()
+    var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: disk)
-    try executor.run(scribe.begin(header))
+    try executor.run(writer.begin(header))
     for start in stride(from: 0, to: captured.count, by: SnapshotEncoder.blockBytes) {
       let end = min(start + SnapshotEncoder.blockBytes, captured.count)
-      try executor.run(scribe.add(captured[start..<end]))
+      try executor.run(writer.add(captured[start..<end]))
     }
-    try executor.run(scribe.finish())
-    return scribe.bytes
+    try executor.run(writer.finish())
+    return writer.bytes
   }
 
   private func execute(_ job: DiskJob) -> NodeEvent {

@@ -1,5 +1,3 @@
-// SnapshotArrivalTests: a follower that gets a snapshot while its disk is slow, or full.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,11 +7,12 @@ import RaftNode
 import SimulatedIO
 import Testing
 
+/// Tests a follower that receives a snapshot while its disk is slow or full.
 @Suite struct SnapshotArrivalTests {
   private let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
   private let lone: SingleNodeFixture
   private let session: ReplicationEpoch
-  /// A snapshot's file, as the leader has it.
+  /// The metadata of the leader's snapshot, whose contents are in `file`.
   private let info: SnapshotInfo
   private let file: Bytes
 
@@ -38,8 +37,9 @@ import Testing
     lone.sent.compactMap { if case .chunkReply(let reply) = $0 { reply.received } else { nil } }
   }
 
-  /// The leader's window is what bounds the parts that are in memory: it hears how far the disk has come.
-  @Test func aPartIsAcknowledgedWhenItIsWritten() {
+  /// Acknowledging after the write lets the leader's window bound the chunks in the follower's
+  /// memory.
+  @Test func chunkIsAcknowledgedAfterItIsWritten() {
     lone.hear(heartbeat, from: leader, term: 1)
     lone.isPrompt = false
     send(0..<100)
@@ -50,8 +50,8 @@ import Testing
     #expect(received == [100, 200])
   }
 
-  /// It may have stopped because that very part could not be written.
-  @Test func aNodeThatHaltedAcknowledgesNoParts() {
+  /// The node may have halted because the write of that chunk failed.
+  @Test func haltedNodeDoesNotAcknowledgeChunks() {
     lone.hear(heartbeat, from: leader, term: 1)
     lone.isPrompt = false
     send(0..<100)
@@ -60,8 +60,8 @@ import Testing
     #expect(received.isEmpty)
   }
 
-  /// What there is no room for has not arrived, and takes none from the log.
-  @Test func aPartThatCannotBeWrittenIsNotAcknowledged() throws {
+  /// The node also deletes the partial file to free space for the log.
+  @Test func chunkIsNotAcknowledgedWhenDiskIsFull() throws {
     lone.hear(heartbeat, from: leader, term: 1)
     lone.isPrompt = false
     send(0..<100)
@@ -73,7 +73,7 @@ import Testing
     #expect(received == [100])
     lone.work()
     #expect(try !lone.disk.list().contains { $0.name.hasPrefix("snapshot.received") })
-    // The leader finds out, and begins again.
+    // The follower reports offset 0, and the leader restarts the transfer.
     lone.disk.capacity = nil
     send(100..<200)
     send(0..<100)
@@ -81,8 +81,8 @@ import Testing
     #expect(received == [100, 0, 100] && lone.halt == nil)
   }
 
-  /// A disk may hang for hours, and the leader is heard all that time.
-  @Test func whatWaitsForTheDiskDoesNotFillTheMemory() {
+  /// Replies are held until the term is durable, while heartbeats may keep arriving for hours.
+  @Test func heldRepliesAreBoundedDuringDiskStall() {
     lone.isPrompt = false
     for _ in 0..<10_000 { lone.hear(heartbeat, from: leader, term: 1) }
     #expect(lone.sent.isEmpty)
@@ -90,8 +90,8 @@ import Testing
     #expect((1...5000).contains(lone.sent.count))
   }
 
-  /// Leaders take new snapshots all that time.
-  @Test func whatWaitsOfAnEarlierSnapshotGoes() {
+  /// The leader may start many transfers during a disk stall. Their chunks must not accumulate.
+  @Test func newSnapshotDiscardsQueuedChunksOfPreviousSnapshot() {
     lone.hear(heartbeat, from: leader, term: 1)
     lone.isPrompt = false
     let jobs = lone.jobs
@@ -100,8 +100,8 @@ import Testing
     #expect(lone.jobs == jobs + 2 && received == [100])
   }
 
-  /// Its own state may still be on its way to the disk when a later one of the leader's has its name.
-  @Test func aSnapshotThatIsKeptLateIsNotTheNewest() throws {
+  /// The local snapshot at index 1 is published after the leader's snapshot at index 10.
+  @Test func lateLocalSnapshotDoesNotSupersedeNewerSnapshot() throws {
     var builder = BatchBuilder(group: lone.node.group, firstIndex: 1)
     builder.append(Bytes([1]).span, kind: .data, term: 1)
     let batch = try Batch(builder.finish(.none).body)
@@ -118,8 +118,8 @@ import Testing
     var order: [String] = []
     for _ in 0..<20 {
       lone.work()
-      let there = Set(try lone.disk.list().map(\.name))
-      order += names.filter { there.contains($0) && !order.contains($0) }
+      let existing = Set(try lone.disk.list().map(\.name))
+      order += names.filter { existing.contains($0) && !order.contains($0) }
     }
     #expect(order == names && lone.node.snapshotIndex == 10 && lone.halt == nil)
   }
@@ -129,41 +129,41 @@ import Testing
       AppendRequest(previous: LogPosition(), commit: 0, epoch: session, firstContactIndex: 10))
   }
 
-  /// A log that has all that it may take begins anew behind a snapshot all the same, for it lets go of more than it needs.
-  @Test func aLogAtItsCapTakesASnapshot() throws {
+  /// Resetting the log to the snapshot frees more space than it needs.
+  @Test func logAtQuotaInstallsSnapshot() throws {
     var options = NodeOptions()
     options.engine.segmentBytes = 64 << 10
     options.engine.initialSegmentBytes = 16 << 10
     options.engine.reserveBytes = 16 << 10
     options.engine.bytesMax = 1 << 20
     options.snapshots = .onRequest
-    let capped = try SingleNodeFixture(options, peers: [leader])
-    let session = ReplicationEpoch(boot: capped.node.boot)
-    for _ in 0..<1000 where !capped.isFull {
-      let previous = capped.node.lastPosition
-      var builder = BatchBuilder(group: capped.node.group, firstIndex: previous.index + 1)
+    let limited = try SingleNodeFixture(options, peers: [leader])
+    let epoch = ReplicationEpoch(boot: limited.node.boot)
+    for _ in 0..<1000 where !limited.isFull {
+      let previous = limited.node.lastPosition
+      var builder = BatchBuilder(group: limited.node.group, firstIndex: previous.index + 1)
       builder.append(Bytes([1]).span, kind: .data, term: 1)
       let batch = try Batch(builder.finish(.none).body)
       let slice = LogSlice(previous.index + 1...previous.index + 1, term: 1, bytes: 1)
-      capped.hear(
+      limited.hear(
         .append(
           AppendRequest(
-            previous: previous, entries: slice, commit: previous.index, epoch: session,
+            previous: previous, entries: slice, commit: previous.index, epoch: epoch,
             firstContactIndex: 10)), from: leader, term: 1, batches: [batch])
     }
-    try #require(capped.isFull)
-    let index = capped.node.lastPosition.index + 10
-    let (info, file) = try capped.snapshot(at: SnapshotName(index: index, term: 1), Bytes([1]))
+    try #require(limited.isFull)
+    let index = limited.node.lastPosition.index + 10
+    let (info, file) = try limited.snapshot(at: SnapshotName(index: index, term: 1), Bytes([1]))
     let chunk = FileChunk(
-      file: .snapshot(info), offset: 0, bytes: file.count, epoch: session, firstContactIndex: 10)
-    capped.hear(.chunk(chunk), from: leader, term: 1, chunk: file)
-    #expect(capped.node.applied == index && capped.halt == nil)
-    try capped.reopen()
-    #expect(capped.node.lastPosition == LogPosition(term: 1, index: index))
+      file: .snapshot(info), offset: 0, bytes: file.count, epoch: epoch, firstContactIndex: 10)
+    limited.hear(.chunk(chunk), from: leader, term: 1, chunk: file)
+    #expect(limited.node.applied == index && limited.halt == nil)
+    try limited.reopen()
+    #expect(limited.node.lastPosition == LogPosition(term: 1, index: index))
   }
 
-  /// What the disk had no room for is in the snapshot: the node goes on behind that.
-  @Test func aFullDiskWaitsForASnapshot() throws {
+  /// The snapshot covers the entry that did not fit on the disk.
+  @Test func snapshotSupersedesWriteBlockedByFullDisk() throws {
     var builder = BatchBuilder(group: lone.node.group, firstIndex: 1)
     builder.append(Bytes([UInt8](repeating: 1, count: 3 << 20)).span, kind: .data, term: 1)
     let batch = try Batch(builder.finish(.none).body)
@@ -177,8 +177,8 @@ import Testing
     send(0..<file.count - 1)
     lone.isPrompt = false
     send(file.count - 1..<file.count)
-    // Each job by itself, and time for the disk to be asked again in between. There is room from the moment on
-    // in which the log begins behind the snapshot.
+    // Run the jobs step by step, with time for write retries in between. Free the disk once the
+    // snapshot is published.
     for _ in 0..<20 where lone.node.lastPosition.index != 10 {
       lone.work()
       if try lone.disk.list().contains(where: { $0.name == "snapshot-10-1" }) {

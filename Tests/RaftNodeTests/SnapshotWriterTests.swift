@@ -1,5 +1,3 @@
-// SnapshotWriterTests: a state on its way into a file.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -19,7 +17,7 @@ import Testing
       configurationIndex: 0, configuration: members.encoded)
   }
 
-  /// What nothing makes smaller.
+  /// Returns incompressible bytes.
   private static func noise(_ count: Int) -> Bytes {
     var random = SplitMix64(seed: 9)
     var writer = ByteWriter(capacity: count)
@@ -27,26 +25,27 @@ import Testing
     return writer.finish()
   }
 
-  /// Whole pages go around the page cache, where a sync of the log would have to wait for them.
+  /// Page-aligned writes can bypass the page cache, where dirty snapshot pages would delay log
+  /// syncs.
   @Test(arguments: [0, 100, 5000, 700_000, 1_048_576])
-  func theDiskIsGivenWholePages(_ bytes: Int) throws {
+  func snapshotIsWrittenInPageAlignedChunks(_ bytes: Int) throws {
     let state = Self.noise(bytes)
-    var scribe = SnapshotWriter()
-    var steps = scribe.begin(try Self.header())
+    var writer = SnapshotWriter()
+    var steps = writer.begin(try Self.header())
     for start in stride(from: 0, to: bytes, by: SnapshotEncoder.blockBytes) {
-      steps += scribe.add(state[start..<min(start + SnapshotEncoder.blockBytes, bytes)])
+      steps += writer.add(state[start..<min(start + SnapshotEncoder.blockBytes, bytes)])
     }
-    steps += scribe.finish()
+    steps += writer.finish()
     var end = 0
     for step in steps {
-      guard case .write(_, let piece, let offset, _) = step else { continue }
+      guard case .write(_, let chunk, let offset, _) = step else { continue }
       #expect(offset == end && offset % Layout.page == 0)
-      #expect(piece.count % Layout.page == 0 || offset + piece.count == scribe.bytes)
-      // No more of the state is in memory than that.
-      #expect(piece.count <= 3 * SnapshotEncoder.blockBytes)
-      end += piece.count
+      #expect(chunk.count % Layout.page == 0 || offset + chunk.count == writer.bytes)
+      // The chunk size bounds how much state the writer buffers.
+      #expect(chunk.count <= 3 * SnapshotEncoder.blockBytes)
+      end += chunk.count
     }
-    #expect(end == scribe.bytes)
+    #expect(end == writer.bytes)
     let disk = SimulatedDisk()
     var executor = DiskExecutor(directory: disk)
     try executor.run(steps)

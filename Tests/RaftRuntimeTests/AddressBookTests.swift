@@ -1,5 +1,3 @@
-// AddressBookTests: to whom a node has connections while members come, go and move.
-
 import LogFormat
 import Raft
 import RaftNode
@@ -21,26 +19,27 @@ import Testing
     return ConfigurationEntry(index: index, configuration: try Configuration(members))
   }
 
-  private mutating func call(from id: NodeID, at address: String, as other: UID? = nil) {
+  private mutating func call(from id: NodeID, at address: String, as claimed: UID? = nil) {
     book.call(
-      from: PeerIdentity(id: id, incarnation: other ?? incarnation(id), isBootstrapped: true),
+      from: PeerIdentity(id: id, incarnation: claimed ?? incarnation(id), isBootstrapped: true),
       at: address
     )
   }
 
-  /// What is done, in words.
+  /// Returns the pending connection changes as text: `-ID` to disconnect, and `ID=address|address`
+  /// to connect.
   private mutating func changes() -> String {
     let changes = book.changes()
-    let reached = changes.reached.map { places in
-      "\(places[0].id)=" + places.map(\.address).joined(separator: "|")
+    let connects = changes.connect.map { addresses in
+      "\(addresses[0].id)=" + addresses.map(\.address).joined(separator: "|")
     }
-    return (changes.left.map { "-\($0)" } + reached).joined(separator: " ")
+    return (changes.disconnect.map { "-\($0)" } + connects).joined(separator: " ")
   }
 
   private static let founders: [NodeID: String] = [1: "a:1", 2: "b:1", 3: "c:1"]
 
-  /// The log may be behind, and so may what somebody started the node with.
-  @Test mutating func membersAreWhereAnybodySays() throws {
+  /// Both the log and the startup options can be stale, so no single source is trusted.
+  @Test mutating func addressesFromLogHandshakeAndHintsAreMerged() throws {
     #expect(changes() == "2=hint2:7 3=hint3:7")
     book.learn(try entry(0, Self.founders), commit: 0)
     #expect(changes() == "2=b:1|hint2:7 3=c:1|hint3:7")
@@ -52,35 +51,35 @@ import Testing
     #expect(book.knows(5, commit: 9) && !book.knows(6, commit: 9))
     call(from: 2, at: "f:1")
     #expect(changes() == "2=b:1|f:1|hint2:7")
-    // Where it was last is worth a look.
+    // A member's last advertised address is kept after it disconnects.
     book.hangUp(incarnation(2))
     #expect(changes() == "")
-    // It is back, and waits for an answer.
+    // When the member reconnects, it is dialed immediately because it is waiting for a reply.
     call(from: 2, at: "f:1")
     #expect(changes() == "2=b:1|f:1|hint2:7")
     #expect(changes() == "")
   }
 
-  /// A leader that is removed needs the answers of the others until that is decided.
-  @Test mutating func whoIsRemovedIsReachedUntilThatIsCommitted() throws {
+  /// A leader that removes itself needs acknowledgements until the removal is committed.
+  @Test mutating func removedMemberStaysConnectedUntilRemovalCommits() throws {
     book.learn(try entry(0, Self.founders), commit: 0)
     _ = changes()
-    var fewer = Self.founders
-    fewer[3] = nil
-    book.learn(try entry(5, fewer), commit: 4)
+    var remaining = Self.founders
+    remaining[3] = nil
+    book.learn(try entry(5, remaining), commit: 4)
     #expect(changes() == "" && book.knows(5, commit: 4) && !book.knows(5, commit: 5))
-    book.learn(try entry(5, fewer), commit: 5)
+    book.learn(try entry(5, remaining), commit: 5)
     #expect(changes() == "-3" && book.knows(5, commit: 6))
   }
 
-  /// A log that is caught up may tell of old times, in which whoever leads now was not there.
-  @Test mutating func whoeverSpeaksIsAnsweredForThatLong() throws {
+  /// A node that is catching up may see an old configuration that omits the current leader.
+  @Test mutating func nonMemberIsDialedWhileItHasInboundConnection() throws {
     book.learn(try entry(0, Self.founders), commit: 0)
     call(from: 3, at: "c:1")
     _ = changes()
-    var fewer = Self.founders
-    fewer[3] = nil
-    book.learn(try entry(5, fewer), commit: 5)
+    var remaining = Self.founders
+    remaining[3] = nil
+    book.learn(try entry(5, remaining), commit: 5)
     #expect(changes() == "")
     book.hangUp(incarnation(3))
     #expect(changes() == "-3")
@@ -91,8 +90,8 @@ import Testing
     #expect(changes() == "-9")
   }
 
-  /// An id is used again while the one that was removed goes on to speak.
-  @Test mutating func anotherDirectoryGetsAConnectionOfItsOwn() throws {
+  /// The ID of a removed node is reused while that node is still connected.
+  @Test mutating func newIncarnationGetsNewConnection() throws {
     let other = UID(high: 2, low: 3)
     book.learn(try entry(0, Self.founders), commit: 0)
     call(from: 3, at: "c:1")
@@ -112,8 +111,8 @@ import Testing
     try validate(other)
   }
 
-  /// Two strangers take turns in claiming an id that no member has.
-  @Test mutating func whoeverCameLastUnderAnIdIsMeant() throws {
+  /// Two non-members alternately claim the same ID. The connection must not flap between them.
+  @Test mutating func newestClaimantOfNonMemberIDWins() throws {
     let other = UID(high: 2, low: 9)
     book.learn(try entry(0, Self.founders), commit: 0)
     _ = changes()
@@ -128,8 +127,9 @@ import Testing
     }
   }
 
-  /// The log has not got so far: it will from whoever leads, and waits for an answer.
-  @Test mutating func whoLeadsIsAnsweredWhateverTheLogSays() throws {
+  /// The local log may not contain the leader's incarnation yet, and can catch up only if this node
+  /// replies to the leader.
+  @Test mutating func leaderIncarnationOverridesStaleConfiguration() throws {
     let other = UID(high: 2, low: 3)
     book.learn(try entry(0, Self.founders), commit: 0)
     _ = changes()
@@ -139,27 +139,28 @@ import Testing
     #expect(changes() == "-3 3=c:1|d:1|hint3:7")
   }
 
-  /// Whoever ends a node by what it says has to be where the node knows its members to be.
-  @Test mutating func whoSaysToBeSomewhereIsNotNamed() throws {
+  /// A handshake reply can halt this node, so it is trusted only from an address in the log or the
+  /// startup options.
+  @Test mutating func advertisedAddressIsNotTrusted() throws {
     book.learn(try entry(0, Self.founders), commit: 0)
     call(from: 3, at: "evil:1")
-    let places = book.changes().reached.last
-    let isNamed = places?.map { book.names($0) }
-    #expect(isNamed == [true, false, true])
+    let addresses = book.changes().connect.last
+    let isConfigured = addresses?.map { book.names($0) }
+    #expect(isConfigured == [true, false, true])
   }
 
-  /// Nobody makes a node call everybody.
-  @Test mutating func strangersAreFew() throws {
+  /// Forged handshakes must not make the node dial an unbounded number of peers.
+  @Test mutating func trackedNonMembersAreLimited() throws {
     book.learn(try entry(0, Self.founders), commit: 0)
     _ = changes()
     for id in 10..<100 as Range<NodeID> { call(from: id, at: "z:1") }
-    #expect(book.changes().reached.count == 64)
+    #expect(book.changes().connect.count == 64)
     for id in 10..<100 as Range<NodeID> { book.hangUp(incarnation(id)) }
-    // Nor do those that call themselves a member keep it from knowing others.
+    // Disconnected peers that claimed a member's ID must not use up the limit.
     for i in 10..<100 as Range<UInt64> {
-      let made = UID(high: 2, low: i)
-      call(from: 3, at: "z:1", as: made)
-      book.hangUp(made)
+      let forged = UID(high: 2, low: i)
+      call(from: 3, at: "z:1", as: forged)
+      book.hangUp(forged)
     }
     call(from: 2, at: "f:1")
     let changed = changes()

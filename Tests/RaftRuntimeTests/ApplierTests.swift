@@ -1,5 +1,3 @@
-// ApplierTests: a state machine, who waits for it, and what becomes of them when it fails.
-
 import LogBuffers
 import LogFormat
 import LogStorage
@@ -8,10 +6,10 @@ import Synchronization
 import Testing
 
 @Suite struct ApplierTests {
-  /// The sum of what it was given; it fails halfway at a zero.
+  /// Sums its entries. A zero entry throws after it has modified the state.
   private struct Sum: StateMachine {
     var value = 0
-    /// A negative number is in the log alone.
+    /// Cleared by a negative entry, which stands for data that a snapshot would omit.
     var allowsAutomaticSnapshots = true
 
     mutating func apply(_ entry: CommittedEntry) throws -> Int {
@@ -58,19 +56,20 @@ import Testing
     unsafe runner.read([reader], at: index, since: time)
   }
 
-  @Test func eachEntryIsAnsweredAndReadsWait() throws {
+  @Test func waitersCompleteWhenTheirIndexIsApplied() throws {
     expect(2)
     read(at: 3)
     #expect(try runner.apply([try batch(1, [1, 2])]) == 2)
     #expect(told.all == ["2: 3"])
-    // What comes once more is not applied once more.
+    // Entries 1 and 2 are delivered again and must not be reapplied.
     #expect(try runner.apply([try batch(1, [1, 2, 3])]) == 3)
     expect(3)
     #expect(told.all == ["2: 3", "read 6", "3: unknown"])
   }
 
-  /// Those whose entries are committed together ask together, and one of them may be late.
-  @Test func entriesAreExpectedTogether() throws {
+  /// Waiters are registered in batches. The output of an entry that is already applied is no longer
+  /// available.
+  @Test func lateWaiterFailsWithoutAffectingItsBatch() throws {
     _ = try runner.apply([try batch(1, [1])])
     unsafe runner.expect([proposer(2), proposer(1), proposer(4)], since: .zero)
     #expect(told.all == ["1: unknown"])
@@ -78,8 +77,8 @@ import Testing
     #expect(told.all == ["1: unknown", "2: 2", "4: 4"])
   }
 
-  /// What is nowhere but in the log is not let go of unless somebody asks for that.
-  @Test func aStateThatLacksEntriesIsTakenOnRequestAlone() throws {
+  /// An automatic snapshot would allow compaction of data that exists only in the log.
+  @Test func disablingAutomaticSnapshotsStillAllowsRequestedOnes() throws {
     _ = try runner.apply([try batch(1, [1])])
     #expect(try runner.capture(isAsked: false)?.0 == 1)
     _ = try runner.apply([try batch(2, [-1])])
@@ -87,8 +86,8 @@ import Testing
     #expect(try runner.capture(isAsked: true)?.0 == 2)
   }
 
-  /// Nobody sees what a machine has that failed halfway.
-  @Test func aMachineThatFailedIsNotLookedAt() throws {
+  /// A state machine that throws may be partially updated.
+  @Test func failedStateMachineIsNeverUsedAgain() throws {
     expect(2)
     #expect(throws: CancellationError.self) { try runner.apply([try batch(1, [5, 0])]) }
     read(at: 1)
@@ -98,8 +97,8 @@ import Testing
     #expect(told.all == ["not read", "2: unknown"])
   }
 
-  /// A member that was removed hears of an entry that never comes.
-  @Test func nobodyWaitsForEver() {
+  /// A removed member may wait for an entry that it will never receive.
+  @Test func waitersForMissingEntriesExpire() {
     expect(9, since: .seconds(1))
     read(at: 9, since: .seconds(2))
     runner.giveUp(behind: 0, since: .zero)

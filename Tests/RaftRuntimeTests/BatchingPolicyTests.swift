@@ -1,5 +1,3 @@
-// BatchingPolicyTests: when entries that gather leave for the log.
-
 import RaftRuntime
 import Testing
 
@@ -7,31 +5,31 @@ import Testing
   private var departures = BatchingPolicy()
   private var now = Duration.seconds(1)
 
-  /// A group leaves, and ends after `journey`; `waiting` others have come by then.
-  private mutating func travel(_ count: Int, _ journey: Duration, waiting: Int = 0) {
+  /// Submits a batch of `count` requests and completes it after `latency`, with `waiting` more
+  /// requests queued by then.
+  private mutating func travel(_ count: Int, _ latency: Duration, waiting: Int = 0) {
     departures.left(count, at: now)
-    now += journey
-    departures.arrived(count, since: now - journey, waiting: waiting, at: now)
+    now += latency
+    departures.arrived(count, since: now - latency, waiting: waiting, at: now)
   }
 
-  @Test mutating func aLoneClientIsNeverKeptWaiting() {
+  @Test mutating func singleClientIsNeverDelayed() {
     for _ in 0..<10 {
       #expect(departures.wait(at: now) == .nothing)
       travel(1, .microseconds(500))
     }
   }
 
-  @Test mutating func thoseWhoWereAnsweredTogetherAskTogether() {
+  @Test mutating func nextBatchWaitsForReturningClients() {
     travel(30, .microseconds(600), waiting: 2)
-    let end = now + .microseconds(300)
-    #expect(departures.wait(at: now) == .company(of: 32, until: end))
-    #expect(departures.wait(at: end) == .nothing, "no longer than half of the way")
+    let deadline = now + .microseconds(300)
+    #expect(departures.wait(at: now) == .company(of: 32, until: deadline))
+    #expect(departures.wait(at: deadline) == .nothing, "the delay is at most half the latency")
     travel(32, .milliseconds(50))
     #expect(departures.wait(at: now) == .company(of: 32, until: now + .milliseconds(2)))
   }
 
-  /// Whoever has no more to ask is waited for less and less often.
-  @Test mutating func thoseWhoDoNotComeAreNotWaitedFor() {
+  @Test mutating func waitingBacksOffWhenClientsDoNotReturn() {
     var waits = 0
     for _ in 0..<200 {
       travel(30, .microseconds(600))
@@ -41,8 +39,8 @@ import Testing
     #expect((5...12).contains(waits))
   }
 
-  /// On a long way the next group leaves an eighth of it later, and no more than eight are under way.
-  @Test mutating func groupsFollowEachOther() {
+  /// Batches are spaced by one eighth of the latency, with at most eight in flight.
+  @Test mutating func batchesArePipelinedWhenLatencyIsHigh() {
     travel(1, .milliseconds(80))
     for i in 0..<8 {
       if i > 0 {

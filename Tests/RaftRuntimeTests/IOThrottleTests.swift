@@ -1,5 +1,3 @@
-// IOThrottleTests: who can wait leaves the disk to whoever cannot.
-
 import LogBuffers
 import LogIO
 import RaftRuntime
@@ -8,17 +6,17 @@ import Synchronization
 import Testing
 
 @Suite struct IOThrottleTests {
-  /// A clock that moves while somebody works, and counts how long they rest.
+  /// A manually advanced clock that records the total requested sleep time.
   private final class Clock: Sendable {
-    private let times = Mutex((now: Duration.seconds(100), rested: Duration.zero))
+    private let times = Mutex((now: Duration.seconds(100), slept: Duration.zero))
 
     var now: Duration { times.withLock { $0.now } }
     func pass(_ time: Duration) { times.withLock { $0.now += time } }
-    func rest(_ time: Duration) { times.withLock { $0.rested += time } }
+    func rest(_ time: Duration) { times.withLock { $0.slept += time } }
     func takeRested() -> Duration {
       times.withLock { times in
-        defer { times.rested = .zero }
-        return times.rested
+        defer { times.slept = .zero }
+        return times.slept
       }
     }
   }
@@ -36,16 +34,16 @@ import Testing
     return clock.takeRested()
   }
 
-  @Test func whileTheLogIsWrittenItHasMostOfTheDisk() {
+  @Test func backgroundIOIsThrottledWhileLogIsWritten() {
     #expect(rest(after: .milliseconds(5)) == .zero)
     pace.wrote()
     #expect(rest(after: .milliseconds(5)) == .milliseconds(20))
-    // A disk that stood still keeps nobody for ever.
+    // The sleep is capped, so that a disk stall does not cause an even longer pause.
     #expect(rest(after: .seconds(5)) == .milliseconds(250))
     #expect(rest(after: .milliseconds(5)) == .zero)
   }
 
-  @Test func nobodyRestsWhileTheLogWaitsForThem() {
+  @Test func bypassDisablesThrottling() {
     pace.wrote()
     pace.hurry(true)
     #expect(rest(after: .milliseconds(5)) == .zero)
@@ -53,7 +51,7 @@ import Testing
     #expect(rest(after: .milliseconds(5)) == .milliseconds(20))
   }
 
-  @Test func aPacedDirectoryIsADirectory() throws {
+  @Test func throttledDirectoryForwardsOperations() throws {
     let base = SimulatedDisk()
     let directory = ThrottledDirectory(base, pace)
     let file = try directory.open("a", .create)

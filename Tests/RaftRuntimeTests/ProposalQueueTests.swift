@@ -1,5 +1,3 @@
-// ProposalQueueTests: proposals that gather, and what each of those who made them is told.
-
 import CoreMetrics
 import LogBuffers
 import LogFormat
@@ -19,75 +17,76 @@ import Testing
   }
 
   private func next() -> ProposalQueue.ProposalBatch? {
-    if case .group(let group) = intake.next() { group } else { nil }
+    if case .group(let batch) = intake.next() { batch } else { nil }
   }
 
-  @Test func everybodyLearnsTheirOwnPlace() {
-    #expect(add("a", count: 2) && !add("b") && !add("c", count: 3), "the loop is called once")
+  @Test func eachProposalReceivesItsOwnPosition() {
+    #expect(add("a", count: 2) && !add("b") && !add("c", count: 3), "expected only one wake-up")
     intake.isHeard()
-    #expect(add("d", fence: 7), "and again once it has looked")
-    let group = next()
-    #expect(group?.payloads.count == 6 && group?.fence == nil)
-    group?.resolve(.done(LogPosition(term: 3, index: 16)))
+    #expect(add("d", fence: 7), "expected another wake-up after rearming")
+    let batch = next()
+    #expect(batch?.payloads.count == 6 && batch?.fence == nil)
+    batch?.resolve(.done(LogPosition(term: 3, index: 16)))
     #expect(answers.all == ["a 12", "b 13", "c 16"])
     #expect(next()?.fence == 7 && next() == nil)
   }
 
-  @Test func aGroupHasAnEnd() {
+  @Test func batchSizeIsLimited() {
     for i in 0..<5 { _ = add("\(i)", bytes: 400_000) }
     var sizes: [Int] = []
-    while let group = next() { sizes.append(group.payloads.count) }
+    while let batch = next() { sizes.append(batch.payloads.count) }
     #expect(sizes == [2, 2, 1])
   }
 
-  /// While others are under way a group stays as long as it can grow.
-  @Test func whatComesMeanwhileGathers() {
-    func stays() -> Bool {
+  /// While other batches are in flight, the next batch is held back to collect more proposals.
+  @Test func batchIsHeldOnlyWhileItCanGrow() {
+    func isHeld() -> Bool {
       if case .gathering = intake.next(least: .max) { true } else { false }
     }
-    for name in ["a", "b"] { #expect(add(name) == (name == "a") && stays()) }
+    for name in ["a", "b"] { #expect(add(name) == (name == "a") && isHeld()) }
     _ = add("c", fence: 7)
     _ = add("d")
-    #expect(!stays(), "what comes behind these goes another way")
+    #expect(!isHeld(), "a different fence ends the batch")
     #expect(next()?.fence == 7)
     for i in 0..<3 { _ = add("\(i)", bytes: 400_000) }
-    #expect(!stays(), "no more fits")
+    #expect(!isHeld(), "the batch is full")
   }
 
-  /// The loop is called when there is something for it to do, and not for each of those it waits for.
-  @Test func theLoopIsCalledForSoMany() {
+  /// The node loop is woken once a batch is ready, rather than for each proposal.
+  @Test func wakeUpIsDeferredUntilThreshold() {
     intake.isHeard(callAt: 3)
     #expect(!add("a") && !add("b") && add("c") && !add("d"))
     intake.isHeard(callAt: .max)
-    #expect(!add("e") && add("f", fence: 7), "what comes behind these goes another way")
+    #expect(!add("e") && add("f", fence: 7), "a different fence ends the batch")
   }
 
-  /// Whoever does not wait for answers fills no more memory than that.
-  @Test func whatWaitsIsLimited() {
+  /// The limit bounds the memory used by a caller that does not wait for results.
+  @Test func proposalsOverByteLimitAreRejected() {
     for i in 0..<100 { _ = add("\(i)", bytes: 1 << 20) }
     #expect(
-      (30...40).contains(answers.all.count) && answers.all.allSatisfy { $0.hasSuffix("refused") })
+      (30...40).contains(answers.all.count) && answers.all.allSatisfy { $0.hasSuffix("rejected") })
   }
 
-  @Test func nothingWaitsForAnEnd() {
+  @Test func shutdownRejectsQueuedAndLaterProposals() {
     _ = add("early")
     intake.end()
     #expect(!add("late") && next() == nil)
-    #expect(answers.all == ["early refused", "late refused"])
+    #expect(answers.all == ["early rejected", "late rejected"])
   }
 
-  /// Clients may ask another node where a disk has failed, and not where a program is broken.
-  @Test func whoComesLateIsToldWhy() {
+  /// Clients need the reason, because retrying on another node helps after a disk failure but not
+  /// after a software bug.
+  @Test func rejectionAfterShutdownIncludesHaltReason() {
     intake.end(.storage("no such device"))
     let item = ProposalQueue.Item(payloads: [Bytes("late")]) { [answers] in answers.add("\($0)", $0)
     }
-    let isNews = intake.add(item)
-    #expect(!isNews)
+    let needsWakeUp = intake.add(item)
+    #expect(!needsWakeUp)
     #expect(answers.all.count == 1 && answers.all[0].contains("no such device"))
   }
 }
 
-/// What was told, in order.
+/// Records proposal outcomes in completion order.
 private final class Answers: Sendable {
   private let list = Mutex<[String]>([])
   var all: [String] { list.withLock { $0 } }
@@ -96,7 +95,7 @@ private final class Answers: Sendable {
     let text =
       switch outcome {
       case .done(let position): "\(position.index)"
-      case .rejected: "refused"
+      case .rejected: "rejected"
       case .unknown: "unknown"
       }
     list.withLock { $0.append("\(name) \(text)") }

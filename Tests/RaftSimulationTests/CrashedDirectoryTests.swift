@@ -1,5 +1,3 @@
-// Crash images on a real file system: what reads them there sees what it sees in the simulator.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -9,8 +7,9 @@ import SimulatedIO
 import TestSupport
 import Testing
 
+/// Tests the export of simulated crash images to a real file system.
 @Suite struct CrashedDirectoryTests {
-  /// Keeps the first few of each origin.
+  /// Collects the first few crash images of each origin.
   private final class Collector: CrashVisitor {
     static let each = 8
     private(set) var crashed: [CrashedDirectory] = []
@@ -23,7 +22,7 @@ import Testing
     func visit(_ directory: CrashedDirectory) { crashed.append(directory) }
   }
 
-  /// Everything that reading a directory comes to.
+  /// The result of scanning a directory and replaying its log.
   private struct Reading: Equatable {
     var files: [FileInfo]
     var strangers: [FileInfo]
@@ -52,7 +51,7 @@ import Testing
     }
   }
 
-  @Test func aRealDirectoryReadsLikeTheSimulatedOne() throws {
+  @Test func exportedImageMatchesSimulatedImage() throws {
     var exploration = ExplorationOptions()
     exploration.pointsEvery = 20
     exploration.imagesPerPoint = 1
@@ -80,14 +79,14 @@ import Testing
           try a.read(size, at: 0) == b.read(size, at: 0), "\(name), \(crashed.history)")
       }
       for depth in [ScanDepth.recovery, .full] {
-        let (there, here) = (try Reading(real, depth), try Reading(simulated, depth))
-        #expect(there == here, "\(crashed.history)")
-        #expect(there.entries == crashed.entries, "\(crashed.history)")
+        let (realScan, simulatedScan) = (try Reading(real, depth), try Reading(simulated, depth))
+        #expect(realScan == simulatedScan, "\(crashed.history)")
+        #expect(realScan.entries == crashed.entries, "\(crashed.history)")
       }
     }
   }
 
-  @Test func theWriterWritesWhatWasAskedFor() throws {
+  @Test func imageWriterWritesRequestedImagesAndExpectations() throws {
     let temporary = TemporaryDirectory()
     let path = "\(temporary.path)/images"
     let writer = try ImageWriter(path: path, count: 20)
@@ -102,19 +101,19 @@ import Testing
       let file = try directory.open(name, .read)
       let lines = try file.read(file.size(), at: 0).text.split(separator: "\n")
       let image = try POSIXDirectory(path: "\(path)/\(name.prefix(5))")
-      let reading = try Reading(image, .full)
-      let status = reading.isUninitialized ? CrashedDirectory.noLogStatus : severity(reading)
+      let scan = try Reading(image, .full)
+      let status = scan.isUninitialized ? CrashedDirectory.noLogStatus : severity(scan)
       #expect(lines[0] == "verify \(status)")
-      #expect(lines.count == 4 + reading.entries.count)
+      #expect(lines.count == 4 + scan.entries.count)
     }
-    // A second run does not write over the first one.
+    // A second run must not overwrite the existing images.
     let second = try ImageWriter(path: path, count: 1)
     _ = second.run(seeds: 1...1, every: 1)
     #expect(second.failure?.operation == .open)
     #expect(second.count == 0)
   }
 
-  private func severity(_ reading: Reading) -> Int {
-    reading.findings.map(\.verdict.severity.rawValue).max() ?? 0
+  private func severity(_ scan: Reading) -> Int {
+    scan.findings.map(\.verdict.severity.rawValue).max() ?? 0
   }
 }

@@ -1,6 +1,3 @@
-// LinearizabilityTests: histories that are known to be right or wrong, and every small one held against a
-// search that tries all orders.
-
 import LogFormat
 import RaftSimulation
 import Testing
@@ -11,7 +8,7 @@ import Testing
 
   private func isLinearizable(_ history: [Step]) -> Bool { checker.violation(in: history) == nil }
 
-  @Test func whatIsDoneOneAfterTheOtherIsRight() {
+  @Test func sequentialHistoryIsLinearizable() {
     #expect(isLinearizable([]))
     #expect(
       isLinearizable([
@@ -22,8 +19,9 @@ import Testing
       ]))
   }
 
-  /// While a write goes on, one reader may see it before another that began earlier does not.
-  @Test func whatOverlapsMayBeInEitherOrder() {
+  /// During a write, two reads that overlap may disagree. A read that starts after another read has
+  /// returned the new value must also return it.
+  @Test func onlyOverlappingOperationsMayBeReordered() {
     let write = Step(.write(1), from: 0, to: 100, .written)
     #expect(
       isLinearizable([
@@ -32,10 +30,10 @@ import Testing
     #expect(
       !isLinearizable([
         write, Step(.read, from: 10, to: 20, .value(1)), Step(.read, from: 30, to: 40, .value(nil)),
-      ]), "a value that goes away again")
+      ]), "a later read must not return the older value")
   }
 
-  @Test func aStaleReadIsFound() throws {
+  @Test func staleReadIsDetected() throws {
     let history = [
       Step(.write(1), from: 0, to: 1, .written), Step(.write(2), from: 2, to: 3, .written),
       Step(.read, from: 4, to: 5, .value(1)),
@@ -44,37 +42,36 @@ import Testing
     #expect(violation.stuckAt == 2 && violation.order.count == 2)
   }
 
-  @Test func aLostWriteIsFound() {
+  @Test func lostWriteIsDetected() {
     #expect(
       !isLinearizable([
         Step(.write(1), from: 0, to: 1, .written), Step(.read, from: 2, to: 3, .value(nil)),
       ]))
   }
 
-  /// A write that nobody was told of may be seen, even much later, and is no error if it never is.
-  @Test func anUnknownOutcomeMayBeEither() {
+  @Test func writeWithUnknownOutcomeMayApplyLateOrNever() {
     let unknown = Step(.write(7), from: 0)
     let before = Step(.read, from: 5, to: 6, .value(nil))
     let after = Step(.read, from: 50, to: 60, .value(7))
     #expect(isLinearizable([unknown, before, after]))
     #expect(isLinearizable([unknown, before]))
     #expect(isLinearizable([unknown, after]))
-    #expect(!isLinearizable([before, after]), "dropped from the history as if it had failed")
-    let gone = Step(.read, from: 70, to: 80, .value(nil))
-    #expect(!isLinearizable([unknown, after, gone]), "done and undone")
+    #expect(!isLinearizable([before, after]), "no write explains the value")
+    let reverted = Step(.read, from: 70, to: 80, .value(nil))
+    #expect(!isLinearizable([unknown, after, reverted]), "an observed write cannot be undone")
   }
 
-  /// Two clients that both change 1 into something else: the comparison and the change were not one.
-  @Test func aCompareAndSetInTwoStepsIsFound() {
-    let first = Step(.write(1), from: 0, to: 1, .written)
-    let one = Step(.compareAndSet(1, 2), from: 2, to: 10, .wasSet(true))
-    let other = Step(.compareAndSet(1, 3), from: 3, to: 9, .wasSet(true))
-    #expect(!isLinearizable([first, one, other]))
+  /// Two concurrent operations cannot both succeed in replacing the value 1.
+  @Test func nonAtomicCompareAndSetIsDetected() {
+    let write = Step(.write(1), from: 0, to: 1, .written)
+    let setTo2 = Step(.compareAndSet(1, 2), from: 2, to: 10, .wasSet(true))
+    let setTo3 = Step(.compareAndSet(1, 3), from: 3, to: 9, .wasSet(true))
+    #expect(!isLinearizable([write, setTo2, setTo3]))
     #expect(
-      isLinearizable([first, one, Step(.compareAndSet(2, 3), from: 3, to: 9, .wasSet(true))]))
+      isLinearizable([write, setTo2, Step(.compareAndSet(2, 3), from: 3, to: 9, .wasSet(true))]))
   }
 
-  @Test func keysHaveNothingToDoWithEachOther() throws {
+  @Test func keysAreCheckedIndependently() throws {
     var history: [Step] = []
     for i in 0..<200 as Range<UInt64> {
       history.append(Step(key: "a", .write(i), from: 4 * i, to: 4 * i + 1, .written))
@@ -85,9 +82,10 @@ import Testing
     #expect(try #require(checker.violation(in: history)).key == "b")
   }
 
-  /// Writes that nobody was told of are tried where nothing else explains an answer, so that it costs
-  /// little if there are many. (To find that no order explains it, all of them have to be tried.)
-  @Test func manyUnknownOutcomesCostLittle() {
+  /// The checker tries a write with an unknown outcome only if nothing else explains a result, so a
+  /// valid history is cheap to check. Proving a violation requires trying all such writes, which is
+  /// why the invalid history is shorter.
+  @Test func manyUnknownOutcomesAreCheckedQuickly() {
     func history(_ unknown: UInt64) -> [Step] {
       (0..<unknown).map { Step(.write($0), from: $0) }
         + (0..<unknown * 5).map {
@@ -95,12 +93,13 @@ import Testing
         }
     }
     #expect(isLinearizable(history(60)))
-    let again = Step(.read, from: 600, to: 601, .value(3))
-    #expect(!isLinearizable(history(10) + [again]), "done, undone and done again")
+    let staleRead = Step(.read, from: 600, to: 601, .value(3))
+    #expect(!isLinearizable(history(10) + [staleRead]), "a write cannot apply twice")
   }
 
-  /// All histories of a register that answers at a moment of its own are right, however they overlap.
-  @Test func aRegisterIsRight() {
+  /// Each operation takes effect at one instant within a random interval, so the histories are
+  /// linearizable by construction.
+  @Test func atomicRegisterHistoriesAreLinearizable() {
     for seed in 1...200 as ClosedRange<UInt64> {
       var random = SplitMix64(seed: seed)
       var state: UInt64?
@@ -121,9 +120,8 @@ import Testing
     }
   }
 
-  /// Small histories with any answers: the checker says what trying every order says.
-  @Test func smallHistoriesAreJudgedLikeByTryingAllOrders() {
-    var right = 0
+  @Test func checkerMatchesBruteForceOnSmallHistories() {
+    var validCount = 0
     let seeds = 1...20_000 as ClosedRange<UInt64>
     for seed in seeds {
       var random = SplitMix64(seed: seed)
@@ -137,11 +135,11 @@ import Testing
             : Step(input, from: begin, to: begin + random.next() % 8, output))
       }
       let expected = hasOrder(history, from: nil)
-      if expected { right += 1 }
+      if expected { validCount += 1 }
       #expect(isLinearizable(history) == expected, "seed \(seed)")
     }
-    // Both kinds were there.
-    #expect(right > 1000 && right < seeds.count - 1000)
+    // The sample must contain many valid and many invalid histories.
+    #expect(validCount > 1000 && validCount < seeds.count - 1000)
   }
 
   private func draw(_ random: inout SplitMix64) -> RegisterModel.Input {
@@ -164,15 +162,16 @@ import Testing
     }
   }
 
-  /// Tries every operation that may come first, and then the others.
-  private func hasOrder(_ left: [Step], from state: UInt64?) -> Bool {
-    if left.allSatisfy({ $0.output == nil }) { return true }
-    let firstAnswer = left.filter { $0.output != nil }.map(\.end).min()!
-    for (i, step) in left.enumerated() where step.begin <= firstAnswer {
+  /// Searches for a linearization by trying each operation that could come first and recursing on
+  /// the rest.
+  private func hasOrder(_ history: [Step], from state: UInt64?) -> Bool {
+    if history.allSatisfy({ $0.output == nil }) { return true }
+    let earliestEnd = history.filter { $0.output != nil }.map(\.end).min()!
+    for (i, step) in history.enumerated() where step.begin <= earliestEnd {
       guard let next = RegisterModel().state(after: step.input, on: state, step.output) else {
         continue
       }
-      var rest = left
+      var rest = history
       rest.remove(at: i)
       if hasOrder(rest, from: next) { return true }
     }

@@ -1,10 +1,8 @@
-// Crashes during repairs, at a size that fits a test run. `raftlog-sim repairs` runs the same at any
-// size.
-
 import RaftSimulation
 import TestSupport
 import Testing
 
+/// Injects crashes during repairs. Use `raftlog-sim repairs` for longer runs.
 @Suite struct RepairExplorationTests {
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
   func repairsSurviveEveryCrash() {
@@ -16,19 +14,19 @@ import Testing
     }
     #expect(report.failures.isEmpty, "\(report.failures)")
     #expect(report.repairs >= 16, "only \(report.repairs) repairs")
-    #expect(report.repairsWithLoss >= 6, "only \(report.repairsWithLoss) repairs with a loss")
-    #expect(report.images >= 250, "only \(report.images) states")
+    #expect(report.repairsWithLoss >= 6, "only \(report.repairsWithLoss) repairs with data loss")
+    #expect(report.images >= 250, "only \(report.images) crash states")
     #expect(
       report.tornTails >= 3 && report.corruptionsBeforeTornTail >= 2,
-      "\(report.tornTails) torn tails, \(report.corruptionsBeforeTornTail) injuries before them")
-    // Crashes before the manifest was replaced and behind it.
+      "\(report.tornTails) torn tails, \(report.corruptionsBeforeTornTail) preceded by corruption")
+    // Crashes must occur both before and after the manifest is replaced.
     #expect(report.unrepairedImages >= 100 && report.unrepairedImages < report.images)
-    for row in ["F", "P", "R"] {
-      #expect(report.verdicts[row] ?? 0 > 0, "row @\(row) was never met")
+    for verdict in ["F", "P", "R"] {
+      #expect(report.verdicts[verdict] ?? 0 > 0, "verdict @\(verdict) was not covered")
     }
   }
 
-  @Test func theSameSeedRepairsTheSame() {
+  @Test func sameSeedProducesSameRepairReport() {
     func run() -> RepairReport {
       var explorer = RepairExplorer(seed: 3, imagesPerPoint: 2)
       explorer.explore(corruptions: 2)

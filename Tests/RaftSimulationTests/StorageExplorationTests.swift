@@ -1,5 +1,3 @@
-// Crashes, failures and rot, at a size that fits a test run. `raftlog-sim` runs the same at any size.
-
 import LogFormat
 import LogIO
 import LogStorage
@@ -14,11 +12,13 @@ import Testing
   import Glibc
 #endif
 
+/// Injects crashes and I/O errors into storage workloads. Use `raftlog-sim storage` for longer
+/// runs.
 @Suite struct StorageExplorationTests {
-  /// A slice of all sequences of three operations under each seed; four seeds cover sync modes,
-  /// compression and segment sizes. Below the floor the exploration itself is broken.
+  /// Each seed tests a different sample of the three-operation sequences. The four seeds cover the
+  /// sync modes, compression and segment sizes. The minimum counts detect a broken explorer.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...4)
-  func sequencesOfThreeSurviveEveryCrash(seed: UInt64) {
+  func threeOperationSequencesSurviveEveryCrash(seed: UInt64) {
     var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 40
     let explorer = StorageExplorer(seed: seed, exploration: exploration)
@@ -42,10 +42,10 @@ import Testing
     #expect(explorer.report.images >= 1_000, "only \(explorer.report.images) distinct states")
   }
 
-  /// Gone through in order, the first images of a point with many pending sectors have each sector
-  /// as it was or as it should be. Drawn, those that read as zeros or as garbage are among them.
+  /// If many sectors are unsynced, the first images in enumeration order contain only old or new
+  /// sector contents. Random sampling also reaches zeroed and garbage sectors.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...4)
-  func everyFateOfASectorIsMetAndSurvived(seed: UInt64) {
+  func everyCrashOutcomeIsCoveredAndRecovered(seed: UInt64) {
     var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 12
     exploration.samplesImages = true
@@ -55,15 +55,15 @@ import Testing
     }
     let report = explorer.report
     #expect(report.failures.isEmpty, "\(report.failures)")
-    for fate in CrashOutcome.allCases {
-      #expect(report.crashOutcomes[fate, default: 0] > 0, "no image shows the fate \(fate)")
+    for outcome in CrashOutcome.allCases {
+      #expect(report.crashOutcomes[outcome, default: 0] > 0, "\(outcome) was not covered")
     }
   }
 
-  /// Truncations, appends, compactions and votes behind each other, while none of them has reached
-  /// the disk yet; compactions that come behind a truncation are among them.
+  /// A burst submits truncations, appends, compactions and votes without waiting for the disk. The
+  /// run must include a compaction that is queued after a pending truncation.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  func requestsThatWaitForNothingSurviveEveryCrash() {
+  func requestBurstsSurviveEveryCrash() {
     var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 4
     exploration.samplesImages = true
@@ -79,10 +79,9 @@ import Testing
     #expect(report.compactionsDuringTruncation > 0)
   }
 
-  /// The rows that a crash can lead to are all met, so none of them goes untested here; the rarest
-  /// ends the search.
+  /// Runs seeds until every verdict that a crash can cause has occurred.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  func everyRowOfACrashIsMet() {
+  func everyCrashVerdictIsCovered() {
     var exploration = ExplorationOptions()
     exploration.imagesPerPoint = 40
     var missing: Set = ["A", "B", "C", "D", "E", "K", "L", "M", "N", "T", "U", "V"]
@@ -91,20 +90,19 @@ import Testing
       explorer.explore(explorer.randomSequence())
       missing.subtract(explorer.report.verdicts.keys)
     }
-    #expect(missing.isEmpty, "never met: \(missing.sorted())")
+    #expect(missing.isEmpty, "verdicts not covered: \(missing.sorted())")
   }
 
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...3)
-  func everyFailedCallIsSurvived(seed: UInt64) {
+  func logSurvivesErrorInEveryIOCall(seed: UInt64) {
     let explorer = StorageExplorer(seed: seed)
     explorer.exploreFaults(explorer.randomSequence())
     #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
     #expect(explorer.report.faults >= 100, "only \(explorer.report.faults) calls failed")
   }
 
-  /// A call fails while other requests wait behind the one that it was for.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(51)...52)
-  func aFailedCallIsSurvivedWithRequestsBehindIt(seed: UInt64) {
+  func logSurvivesIOErrorWithRequestsQueued(seed: UInt64) {
     let explorer = StorageExplorer(seed: seed)
     explorer.exploreFaults(
       [.batch, .burst, .large, .burst, .sync, .burst, .close, .burst], runsSerially: false)
@@ -112,9 +110,9 @@ import Testing
     #expect(explorer.report.faults >= 100, "only \(explorer.report.faults) calls failed")
   }
 
-  /// Appends fail for want of space, nothing that was acknowledged is lost, and what a compaction
-  /// frees is used.
-  @Test func aFullDiskAndACapAreSurvived() {
+  /// Appends must fail when space runs out and resume after a compaction, without losing
+  /// acknowledged entries.
+  @Test func logSurvivesFullDiskAndExceededQuota() {
     var report = StorageReport()
     for seed in UInt64(61)...68 {
       let explorer = StorageExplorer(seed: seed)
@@ -126,7 +124,7 @@ import Testing
     #expect(report.appendsResumed >= 8, "\(report.appendsResumed) appends after a compaction")
   }
 
-  @Test func theSameSeedDoesTheSame() {
+  @Test func sameSeedProducesSameStorageReport() {
     func run() -> StorageReport {
       var exploration = ExplorationOptions()
       exploration.imagesPerPoint = 10
@@ -139,33 +137,33 @@ import Testing
     #expect(a.crashPoints == b.crashPoints)
     #expect(a.verdicts == b.verdicts)
     #expect(a.crashOutcomes == b.crashOutcomes)
-    // A state that both have seen is one state.
-    var both = a
-    both.add(b)
-    #expect(both.images == a.images)
-    #expect(both.crashPoints == 2 * a.crashPoints)
+    // Merging reports counts identical crash images once.
+    var merged = a
+    merged.add(b)
+    #expect(merged.images == a.images)
+    #expect(merged.crashPoints == 2 * a.crashPoints)
   }
 }
 
-/// Crashes that once led to a finding; each seed stays here after what it found was mended.
+/// Replays the seeds with which the simulator found bugs.
 @Suite struct FoundBySimulationTests {
-  /// The edit that ended a segment was in the page cache alone when the process died; the next opening
-  /// sealed the segment before that edit was on the disk, and then the power went: a footer behind
-  /// frames that nobody had ended looked like rot.
+  /// The process died while the manifest edit that ended a segment was only in the page cache.
+  /// Recovery sealed the segment without syncing that edit. After a subsequent power loss, the
+  /// segment had a footer but no recorded end, which was misdiagnosed as corruption.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  func aSegmentIsSealedOnlyOnceItsEndIsDurable() { explore(seed: 676_553_795, sequences: 6) }
+  func segmentIsSealedOnlyAfterItsEndIsDurable() { explore(seed: 676_553_795, sequences: 6) }
 
-  /// Of two votes the newer was in the page cache alone when the process died; the next opening wrote
-  /// over the other one first, the power went, and both were gone.
+  /// The process died while the newer of the two vote copies was only in the page cache. Recovery
+  /// overwrote the older copy first, so a subsequent power loss destroyed both.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  func noVoteIsWrittenOver() {
+  func recoveryPreservesTheOnlyDurableVoteCopy() {
     let explorer = StorageExplorer(seed: 24)
     for _ in 0..<6 { explorer.explore(explorer.randomSequence()) }
     #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
     #expect(explorer.report.crashOutcomes[.garbage] ?? 0 > 0)
   }
 
-  /// Explores a seed as it was when there were no bursts.
+  /// Explores a seed with bursts disabled, which reproduces a run from before bursts were added.
   private func explore(seed: UInt64, sequences: Int) {
     var exploration = ExplorationOptions()
     exploration.burstEvery = 0
@@ -177,10 +175,10 @@ import Testing
 }
 
 @Suite struct FlipTests {
-  /// One flipped bit at every byte of a directory of at most 64 KiB, and every truncated length of
-  /// its last segment.
+  /// Flips one bit in each byte of a data directory of at most 64 KiB, and truncates the last
+  /// segment to every possible length.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: StopKind.allCases)
-  func noFlippedBitIsSilent(stop: StopKind) throws {
+  func bitFlipsAndTruncationsCauseNoSilentCorruption(stop: StopKind) throws {
     var explorer = try FlipExplorer(stop: stop, seed: 1)
     #expect(explorer.bytes <= 64 << 10)
     explorer.flipAll()
@@ -189,15 +187,17 @@ import Testing
     #expect(report.failures.isEmpty, "\(report.failures)")
     #expect(report.bytes == explorer.bytes)
     #expect(report.lengths >= 8 << 10)
-    // Rot is seen for what it is: damage below the mark, and in headers, footers, votes, manifests.
-    for row in ["F", "I", "J", "K", "L"] {
-      #expect(report.verdicts[row] ?? 0 > 0, "row @\(row) was never met")
+    // Corruption must be diagnosed below the durable watermark and in headers, footers, vote files
+    // and manifests.
+    for verdict in ["F", "I", "J", "K", "L"] {
+      #expect(report.verdicts[verdict] ?? 0 > 0, "verdict @\(verdict) was not covered")
     }
   }
-  /// Of batches that share a write, nothing says of any that it was synced: rot in the first takes the
-  /// others along.
+
+  /// Batches in the same write cannot prove each other durable. Corruption in the first batch of
+  /// the final write therefore discards the later batches too.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  func noFlippedBitInASharedWriteIsSilent() throws {
+  func bitFlipsInMultiBatchWriteCauseNoSilentCorruption() throws {
     let step = 17
     let ambiguous = try [1, 3].map { batches in
       var explorer = try FlipExplorer(lastWriteOf: batches, seed: 1)
@@ -209,9 +209,9 @@ import Testing
     #expect(ambiguous[1] - ambiguous[0] > 2 * Layout.frame / step)
   }
 
-  /// Every page of every segment in the place of every other page of it.
+  /// Copies each page of each segment over every other page of that segment.
   @Test(arguments: StopKind.allCases)
-  func noPageInTheWrongPlaceIsSilent(stop: StopKind) throws {
+  func misdirectedPagesCauseNoSilentCorruption(stop: StopKind) throws {
     for seed in UInt64(1)...3 {
       var explorer = try FlipExplorer(misdirecting: stop, seed: seed)
       explorer.misdirectAll()
@@ -224,24 +224,24 @@ import Testing
 }
 
 @Suite struct SectorTests {
-  /// Every sector of every file unreadable, each pair of them in manifests and votes, every file
-  /// unopenable, every read of an opening failing once.
+  /// Makes each sector unreadable in turn, then each pair of sectors in the manifests and vote
+  /// files. Also fails the open of each file, and each read during recovery once.
   @Test(arguments: StopKind.allCases)
-  func noSectorThatDoesNotComeIsALoss(stop: StopKind) throws {
+  func readErrorsCauseNoDataLoss(stop: StopKind) throws {
     var explorer = try SectorExplorer(stop: stop, seed: 1)
     explorer.exploreAll()
     let report = explorer.report
     #expect(report.failures.isEmpty, "\(report.failures)")
     #expect(report.sectors > explorer.sectors && report.files >= 4 * 6 && report.reads >= 8)
-    // Both ends are met: what is not needed does not keep a log from opening, what is does.
+    // The log refuses to open only if it needs the unreadable data. Both cases must occur.
     #expect(report.successfulOpens > 0 && report.failedOpens > 0)
-    for row in ["F", "I", "J", "K", "L", "Y", "Z"] {
-      #expect(report.verdicts[row] ?? 0 > 0, "row @\(row) was never met")
+    for verdict in ["F", "I", "J", "K", "L", "Y", "Z"] {
+      #expect(report.verdicts[verdict] ?? 0 > 0, "verdict @\(verdict) was not covered")
     }
   }
 
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: StopKind.allCases)
-  func noSectorOfManyBatchesIsALoss(stop: StopKind) throws {
+  func readErrorsInLogWithManyBatchesCauseNoDataLoss(stop: StopKind) throws {
     for seed in UInt64(2)...3 {
       var explorer = try SectorExplorer(manyBatches: stop, seed: seed)
       explorer.failEachSector()
@@ -252,8 +252,8 @@ import Testing
 }
 
 @Suite struct IrregularFileTests {
-  /// What has the name of a file and is none does not open, and is not taken for one that is gone.
-  @Test func whatIsNoRegularFileIsToldAsThat() throws {
+  /// A directory, symbolic link or FIFO must not be mistaken for a missing file.
+  @Test func openRejectsNonRegularFiles() throws {
     let temporary = TemporaryDirectory()
     let directory = try POSIXDirectory(path: temporary.path)
     try directory.open("file", .create).sync()

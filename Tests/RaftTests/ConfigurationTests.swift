@@ -1,11 +1,9 @@
-// ConfigurationTests: every configuration that changes lead to keeps its promises, and any two that
-// follow each other have no two majorities without a common member.
-
 import LogFormat
 import Raft
 import TestSupport
 import Testing
 
+/// Tests that membership changes produce valid configurations whose quorums intersect.
 @Suite struct ConfigurationTests {
   private func member(_ id: NodeID, incarnation: UInt64 = 1) -> Member {
     Member(id: id, incarnation: UID(high: incarnation, low: id), address: "node-\(id)")
@@ -26,7 +24,7 @@ import Testing
     }
   }
 
-  @Test func anotherDirectoryIsAnotherMember() throws {
+  @Test func changingIncarnationRequiresRemovingMemberFirst() throws {
     let three = try stable(1...3)
     let wiped = member(3, incarnation: 2)
     #expect(refusal { try three.applying([.voter(wiped)]) } == .incarnationMismatch)
@@ -38,9 +36,8 @@ import Testing
     #expect(replaced[3]?.incarnation == wiped.incarnation)
   }
 
-  /// A directory may not take the place of another within one joint configuration either: the id would
-  /// vote twice, once with each.
-  @Test func anIdIsNotReplacedWithinATransition() throws {
+  /// Otherwise one node ID could vote twice in the joint configuration, once per incarnation.
+  @Test func jointChangeCannotReplaceIncarnation() throws {
     let wiped = member(3, incarnation: 2)
     let three = try stable(1...3)
     #expect(
@@ -48,8 +45,9 @@ import Testing
         == .incarnationMismatch)
   }
 
-  /// A voter stays one, and nobody takes the place of one that came later under the same id.
-  @Test func whoJoinsChangesNothingYet() throws {
+  /// Adding an existing voter as `joining` has no effect. Removing a member cancels its pending
+  /// replacement, which could otherwise remove a later member with the same ID.
+  @Test func joiningMemberDoesNotAffectQuorum() throws {
     let three = try stable(1...3)
     #expect(try three.applying([.joining(member(3))]) == three)
     var joining = member(4)
@@ -60,19 +58,19 @@ import Testing
     let joint = try four.enteringJoint([.voter(joining), .remove(3)], transition: .automatic)
     #expect(joint[4]?.suffrage == .incoming && joint[3]?.suffrage == .outgoing)
     #expect(try joint.leavingJoint().members.map(\.id) == [1, 2, 4])
-    var own = member(4)
-    own.replaced = 4
-    #expect(refusal { try three.applying([.joining(own)]) } == .malformed)
+    var selfReplacing = member(4)
+    selfReplacing.replaced = 4
+    #expect(refusal { try three.applying([.joining(selfReplacing)]) } == .malformed)
   }
 
-  @Test func anAddressChangesNothingElse() throws {
+  @Test func addressChangePreservesQuorumAndMembers() throws {
     let three = try stable(1...3)
     let moved = try three.applying([.address(2, "elsewhere"), .address(9, "nowhere")])
     #expect(moved[2]?.address == "elsewhere" && moved.quorum == three.quorum)
     #expect(moved.members.count == 3)
   }
 
-  @Test func whatNoChangeLeadsToIsRefused() {
+  @Test func invalidMemberListsAreRejected() {
     let joint = Member(id: 2, incarnation: UID(high: 1, low: 2), suffrage: .incoming)
     #expect(refusal { try Configuration([member(1), joint]) } == .malformed)
     #expect(refusal { try Configuration([member(2), member(1)]) } == .malformed)
@@ -82,22 +80,22 @@ import Testing
     #expect(refusal { try Configuration([joint], joint: .automatic) } == .noVoters)
   }
 
-  /// True if a majority of `a` and one of `b` can be found that have no member in common.
+  /// Returns whether two disjoint sets of nodes can satisfy `a` and `b`.
   private func canDecideApart(_ a: Quorum, _ b: Quorum) -> Bool {
     let ids = Array(Set([a, b].flatMap { $0.incoming.voters + $0.outgoing.voters })).sorted()
-    return (0..<1 << ids.count).contains { side in
+    return (0..<1 << ids.count).contains { subset in
       func wins(_ quorum: Quorum, _ isIn: (Int) -> Bool) -> Bool {
         quorum.voteResult { id in isIn(ids.firstIndex(of: id)!) } == .won
       }
-      return wins(a) { side & 1 << $0 != 0 } && wins(b) { side & 1 << $0 == 0 }
+      return wins(a) { subset & 1 << $0 != 0 } && wins(b) { subset & 1 << $0 == 0 }
     }
   }
 
   @Test(arguments: 0..<40 as Range<UInt64>)
-  func configurationsThatFollowEachOtherOverlap(_ seed: UInt64) throws {
+  func consecutiveConfigurationsHaveIntersectingQuorums(_ seed: UInt64) throws {
     var generator = SeededGenerator(seed: seed)
     var configuration = try stable(1...NodeID(1 + seed % 5))
-    var made = (simple: 0, joint: 0)
+    var changeCounts = (simple: 0, joint: 0)
     for _ in 0..<60 {
       let changes: [MemberChange] = (0..<1 + generator.below(3)).map { _ in
         let id = NodeID(1 + generator.below(6))
@@ -114,10 +112,10 @@ import Testing
           next = try configuration.leavingJoint()
         } else if generator.below(2) == 0 {
           next = try configuration.applying(changes)
-          made.simple += 1
+          changeCounts.simple += 1
         } else {
           next = try configuration.enteringJoint(changes, transition: .automatic)
-          made.joint += 1
+          changeCounts.joint += 1
         }
       } catch {
         continue
@@ -127,6 +125,6 @@ import Testing
       #expect(next.members.allSatisfy { next.isVoter($0.id) == next.quorum.contains($0.id) })
       configuration = next
     }
-    #expect(made.simple > 0 && made.joint > 0)
+    #expect(changeCounts.simple > 0 && changeCounts.joint > 0)
   }
 }

@@ -1,31 +1,29 @@
-// CoreSeedsTests: random histories of groups of bare cores, a few of the many that raftlog-sim runs.
-
 import RaftSimulation
 import TestSupport
 import Testing
 
+/// Runs a sample of the randomized `RaftCore` simulations that `raftlog-sim` runs at scale.
 @Suite struct CoreSeedsTests {
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: 0..<8 as Range<UInt64>)
-  func groupsKeepTheirPromisesAndServeAgain(_ part: UInt64) {
-    for seed in part * 50 + 1...part * 50 + 50 {
-      let finding = CoreExplorer(seed: seed, steps: 500).run()
-      #expect(finding == nil, "seed \(seed)")
+  func randomHistoriesSatisfySafetyAndLiveness(_ shard: UInt64) {
+    for seed in shard * 50 + 1...shard * 50 + 50 {
+      let violation = CoreExplorer(seed: seed, steps: 500).run()
+      #expect(violation == nil, "seed \(seed)")
     }
   }
 
-  /// Elections had failed for so long, and without pre-votes, that the next ones took their time.
-  @Test func aGroupThatWasLongWithoutALeaderFindsOne() {
+  /// With this seed, pre-vote is disabled and repeated failed elections cause a long backoff.
+  @Test func clusterElectsLeaderAfterLongElectionBackoff() {
     #expect(CoreExplorer(seed: 214_407_507, steps: 1000).run() == nil)
   }
 
-  /// The last voter forgets its log: nobody else may decide what was in it.
+  /// With these seeds, the only voter loses its log. Recovery then requires an operator.
   @Test(arguments: [14_292, 21_736])
-  func whatTheOnlyVoterForgotIsForAnOperator(_ seed: UInt64) {
+  func soleVoterLosingItsLogIsNotAViolation(_ seed: UInt64) {
     #expect(CoreExplorer(seed: seed, steps: 1000).run() == nil)
   }
 
-  /// A seed says everything that happens.
-  @Test func theSameSeedIsTheSameHistory() {
+  @Test func sameSeedProducesSameHistory() {
     for seed in 1...20 as ClosedRange<UInt64> {
       let explorer = CoreExplorer(seed: seed, steps: 500)
       let (first, second) = (

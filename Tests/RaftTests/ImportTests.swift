@@ -1,14 +1,12 @@
-// ImportTests: the core is made of decisions alone. Nothing that does I/O, reads a clock or waits can be
-// reached from it, because it imports nothing but the types of the log's format, and a queue.
-
 import SystemPackage
 import TestSupport
 import Testing
 
+/// Keeps the Raft core deterministic by forbidding imports that provide I/O, clocks or threads.
 @Suite struct ImportTests {
   private static let allowed = ["LogFormat", "DequeModule"]
 
-  @Test func theCoreImportsNothingThatWaits() throws {
+  @Test func coreUsesOnlyAllowedImportsAndNoConcurrency() throws {
     var package = FilePath(#filePath)
     for _ in 0..<3 { package.removeLastComponent() }
     let folder = package.appending("Sources/Consensus/Raft").string
@@ -22,7 +20,7 @@ import Testing
       for line in imports {
         #expect(Self.allowed.contains(String(line.split(separator: " ").last!)), "\(name): \(line)")
       }
-      #expect(!text.contains(/\b(async|await|Task)\b/), "\(name) waits")
+      #expect(!text.contains(/\b(async|await|Task)\b/), "\(name) uses Swift concurrency")
     }
     #expect(imported >= 20)
   }

@@ -1,13 +1,12 @@
-// ScenarioTests: the scripts of Scenarios, each with the transcript of what happened.
-//
-// A transcript is there to be read: a change of it is a change of the protocol's behaviour, and is looked
-// at before it is kept. RAFTLOG_REWRITE=1 writes them anew.
-
 import RaftSimulation
 import SystemPackage
 import TestSupport
 import Testing
 
+/// Runs each script in `Scenarios` and compares its output with the recorded transcript.
+///
+/// Set `RAFTLOG_REWRITE=1` to regenerate the transcripts. Review the diff before committing it,
+/// because it shows how the protocol's behavior has changed.
 @Suite struct ScenarioTests {
   private static let folder = FilePath(#filePath).removingLastComponent().appending("Scenarios")
     .string
@@ -15,18 +14,18 @@ import Testing
   private static let names: [String] =
     ((try? TextFile.names(below: folder, ending: ".scenario")) ?? []).sorted()
 
-  @Test func thereAreScenarios() { #expect(Self.names.count >= 15) }
+  @Test func scenarioFilesExist() { #expect(Self.names.count >= 15) }
 
   @Test(arguments: names)
-  func aScenarioHappensAsItIsWritten(_ name: String) throws {
+  func scenarioMatchesRecordedTranscript(_ name: String) throws {
     let scenario = Scenario()
     try scenario.run(try TextFile.text(of: name, in: Self.folder))
     let transcript = String(name.dropLast("scenario".count)) + "transcript"
     if EnvironmentVariable.value(of: "RAFTLOG_REWRITE") == "1" {
       try TextFile.write(scenario.transcript, to: transcript, in: Self.folder)
     }
-    let known = try TextFile.text(of: transcript, in: Self.folder)
-    #expect(scenario.transcript == known)
+    let expected = try TextFile.text(of: transcript, in: Self.folder)
+    #expect(scenario.transcript == expected)
   }
 
   @Test(
@@ -42,10 +41,10 @@ import Testing
       ("cluster voters=3\npropose 1", "as NAME"), ("cluster voters=3\ndrop 12", "invalid link"),
       ("cluster voters=3\npropose 1 as a\nexpect a pending", "found rejected"),
     ])
-  func whatCannotBeReadSaysWhere(_ text: String, _ reason: String) {
+  func scriptErrorReportsReasonAndLine(_ text: String, _ reason: String) {
     do {
       try Scenario().run(text)
-      Issue.record("“\(text)” was taken")
+      Issue.record("expected “\(text)” to fail")
     } catch {
       #expect("\(error)".contains(reason) && error.line == text.split(separator: "\n").count)
     }

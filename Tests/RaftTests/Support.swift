@@ -1,12 +1,11 @@
-// What the tests of the protocol share: ways to bring a group where a test begins.
-
 import LogFormat
 import Raft
 import RaftSimulation
 import Testing
 
+// Helpers that set up a cluster and inject messages into it.
 extension CoreCluster {
-  /// A group whose nodes have scripted logs, one list of terms each.
+  /// Creates a cluster with one node per log. Each log lists the terms of its entries.
   convenience init(
     logs: [[Term]], terms: [Term]? = nil, learners: Int = 0, options: RaftOptions = RaftOptions(),
     exceptions: [NodeID: RaftOptions] = [:]
@@ -23,10 +22,12 @@ extension CoreCluster {
     }
   }
 
-  /// What the last lives of nodes may have promised is over.
+  /// Advances the clock past the vote lease during which a newly started node rejects vote
+  /// requests.
   func outlivePromises() { now += options.electionTimeout }
 
-  /// Lets a node's time come, and everything be delivered: it has to win.
+  /// Fires the node's election timer, delivers all messages and requires that the node becomes
+  /// leader.
   func elect(_ id: NodeID, sourceLocation: SourceLocation = #_sourceLocation) throws {
     fireTimer(id)
     deliver()
@@ -34,19 +35,20 @@ extension CoreCluster {
     try #require(violation == nil, sourceLocation: sourceLocation)
   }
 
-  /// Something says this to a node.
+  /// Delivers a message constructed by the test, as if node `from` had sent it.
   func say(
     _ message: Message, from: NodeID, to: NodeID, term: Term
   ) {
     deliver(CorePacket(scripted: Envelope(from: from, to: to, term: term, message)))
   }
 
-  /// What a node is about to say to another one.
+  /// Returns a node's undelivered messages, optionally filtered by recipient.
   func said(from: NodeID, to: NodeID? = nil) -> [Envelope] {
     inFlight.map(\.envelope).filter { $0.from == from && (to ?? $0.to) == $0.to }
   }
 
-  /// An AppendEntries to this life of a node, of entries of the terms that are given.
+  /// Builds an AppendEntries message for the node's current boot, with one entry per element of
+  /// `terms`.
   func append(
     to id: NodeID, after previous: LogPosition = LogPosition(), terms: [Term] = [],
     commit: LogIndex = 0
@@ -66,7 +68,7 @@ extension CoreCluster {
         epoch: ReplicationEpoch(boot: node(id).boot)))
   }
 
-  /// A vote request that names the node as the group knows it.
+  /// Builds a vote request addressed to the incarnation of node `id`.
   func vote(
     of id: NodeID, term: Term, last: LogPosition, isTransfer: Bool = false
   ) -> VoteRequest {

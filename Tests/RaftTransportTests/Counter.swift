@@ -1,11 +1,10 @@
-// Counter: the smallest state machine: it counts, and says how far it is.
-
 import LogBuffers
 import RaftLog
 
+/// A state machine that counts its entries and throws on the payload `fail`.
 struct Counter: StateMachine {
   private(set) var value = 0
-  /// What was applied, in order.
+  /// The applied payloads, in order.
   private(set) var texts: [String] = []
 
   mutating func apply(_ entry: CommittedEntry) throws -> Int {

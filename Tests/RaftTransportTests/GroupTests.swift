@@ -1,6 +1,3 @@
-// GroupTests: what the users of a group see of it: outputs, reads, the log as a sequence, snapshots, and a leader that
-// hands over. Three nodes with threads, sockets and disks.
-
 import LogBuffers
 import LogFormat
 import LogStorage
@@ -14,10 +11,11 @@ import ServiceLifecycle
 import TestSupport
 import Testing
 
+/// Tests the public `ReplicatedLog` API on clusters with real threads, sockets and disks.
 @Suite struct GroupTests {
   private typealias Node = ReplicatedLog<Counter>
 
-  /// Runs a group of three for as long as `body` takes.
+  /// Runs a three-node cluster for the duration of `body`.
   private static func withGroup(
     _ body: @escaping @Sendable ([Node]) async throws -> Void
   ) async throws {
@@ -42,15 +40,15 @@ import Testing
         do { try await body(nodes) } catch { return error }
         return nil
       }
-      // A node that ends with an error says why, here. What the body makes of that counts only if none did.
+      // A node's error takes precedence, because an error in `body` is probably a consequence of
+      // it.
       var failure: (any Error)?
       for try await error in group { failure = failure ?? error }
       if let failure { throw failure }
     }
   }
 
-  /// Whichever node is asked, the machine's answer is that of the same state.
-  @Test func everyNodeTakesCommands() async throws {
+  @Test func everyNodeAcceptsCommands() async throws {
     try await Self.withGroup { nodes in
       for round in 0..<10 {
         for (i, node) in nodes.enumerated() {
@@ -60,13 +58,13 @@ import Testing
       }
       for node in nodes {
         let seen = try await node.read { $0.value }
-        #expect(seen == 30, "a read that lags behind")
+        #expect(seen == 30, "stale read")
       }
     }
   }
 
-  /// Many at once: what comes together goes into the log together, and each gets its own answer.
-  @Test func everybodyGetsTheirOwnAnswer() async throws {
+  /// Concurrent commands are batched, so each output must be routed back to its caller.
+  @Test func concurrentCommandsReceiveTheirOwnOutputs() async throws {
     try await Self.withGroup { nodes in
       _ = try await nodes[0].perform(Bytes("first"))
       let values = try await withThrowingTaskGroup { group in
@@ -83,10 +81,9 @@ import Testing
     }
   }
 
-  /// The log as a sequence: what was there, and what comes.
-  @Test func committedEntriesCanBeFollowed() async throws {
+  @Test func subscriberReceivesCommittedEntriesInOrder() async throws {
     try await Self.withGroup { nodes in
-      async let followed = {
+      async let received = {
         var texts: [String] = []
         for try await entry in nodes[2].committed() {
           texts.append(entry.payload.text)
@@ -97,12 +94,12 @@ import Testing
       for i in 0..<20 {
         _ = try await nodes[i % 2].append([Bytes("entry \(i)")])
       }
-      #expect(try await followed == (0..<20).map { "entry \($0)" })
+      #expect(try await received == (0..<20).map { "entry \($0)" })
     }
   }
 
-  /// A leader that stops has handed over before: the others need no election timeout.
-  @Test func aLeaderHandsOver() async throws {
+  /// The transfer saves the remaining nodes from waiting for an election timeout.
+  @Test func stoppingLeaderTransfersLeadership() async throws {
     try await Self.withGroup { nodes in
       _ = try await nodes[0].perform(Bytes("first"))
       let leader = try await Self.leader(of: nodes)
@@ -129,33 +126,32 @@ import Testing
       id: 1, path: directory.path, peers: try await ReplicatedLogTests.addresses(1), logger: silent)
   }
 
-  /// The state comes back from the snapshot, and from the log behind it.
-  @Test func aStateOutlivesItsNode() async throws {
+  @Test func restartRestoresStateFromSnapshotAndLog() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let first = try Node(try await Self.settings(directory), machine: Counter())
-    async let end: Void = first.run()
+    async let firstTask: Void = first.run()
     for text in ["a", "b"] {
       _ = try await first.perform(Bytes(text))
     }
     #expect(try await first.takeSnapshot() == 3)
     _ = try await first.perform(Bytes("c"))
     first.stop()
-    try await end
+    try await firstTask
     let second = try Node(try await Self.settings(directory), machine: Counter())
-    async let again: Void = second.run()
+    async let secondTask: Void = second.run()
     let texts = try await second.read { $0.texts }
     #expect(texts == ["a", "b", "c"])
     second.stop()
-    try await again
+    try await secondTask
   }
 
-  /// Whoever asks for one while one is taken gets the next.
-  @Test func everySnapshotIsAnswered() async throws {
+  /// A request that arrives while a snapshot is in progress is served by the next snapshot.
+  @Test func concurrentSnapshotRequestsAllComplete() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let node = try Node(try await Self.settings(directory), machine: Counter())
-    async let end: Void = node.run()
+    async let nodeTask: Void = node.run()
     _ = try await node.perform(Bytes("first"))
     try await withThrowingTaskGroup { group in
       for i in 0..<20 {
@@ -167,17 +163,16 @@ import Testing
       try await group.waitForAll()
     }
     node.stop()
-    try await end
+    try await nodeTask
   }
 
-  /// What nobody takes is refused by itself, whatever others append at the same time.
-  @Test func entriesThatAreTooLargeAreRefused() async throws {
+  @Test func invalidAppendsDoNotAffectConcurrentAppends() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    var settings = try await Self.settings(directory)
-    settings.node.engine.entryBytesMax = 100
-    let node = try Node(settings, machine: Counter())
-    async let end: Void = node.run()
+    var options = try await Self.settings(directory)
+    options.node.engine.entryBytesMax = 100
+    let node = try Node(options, machine: Counter())
+    async let nodeTask: Void = node.run()
     _ = try await node.perform(Bytes("first"))
     let codes = await withTaskGroup { group in
       for i in 0..<100 {
@@ -195,69 +190,67 @@ import Testing
     }
     #expect(codes == ["done": 49, "tooLarge": 50, "invalidRequest": 1])
     node.stop()
-    try await end
+    try await nodeTask
   }
 
-  /// Nobody waits for a node that has ended, or never began.
-  @Test(arguments: [false, true]) func everythingIsRefusedAfterTheEnd(_ isStarted: Bool)
+  /// Requests must fail rather than hang, even if the node was stopped before it started.
+  @Test(arguments: [false, true]) func stoppedNodeRejectsAllRequests(_ isStarted: Bool)
     async throws
   {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let node = try Node(try await Self.settings(directory), machine: Counter())
     if isStarted {
-      async let end: Void = node.run()
+      async let nodeTask: Void = node.run()
       _ = try await node.perform(Bytes("first"))
       node.stop()
-      try await end
+      try await nodeTask
     } else {
       node.stop()
       try await node.run()
     }
-    let questions: [@Sendable () async throws -> Void] = [
+    let requests: [@Sendable () async throws -> Void] = [
       { try await node.append([Bytes("late")]) }, { _ = try await node.perform(Bytes("late")) },
       { _ = try await node.read { $0.value } }, { _ = try await node.readLocally { $0.value } },
       { _ = try await node.status() }, { try await node.takeSnapshot() },
       { try await node.change(.leaveJoint) }, { try await node.transferLeadership(to: 2) },
       { for try await _ in node.committed(from: 9) {} },
     ]
-    for (i, question) in questions.enumerated() {
-      let error = await #expect(throws: ReplicatedLogError.self) { try await question() }
-      #expect(error?.code == .stopped, "question \(i)")
+    for (i, request) in requests.enumerated() {
+      let error = await #expect(throws: ReplicatedLogError.self) { try await request() }
+      #expect(error?.code == .stopped, "request \(i)")
     }
-    await #expect(throws: NodeError.self, "it runs a second time") { try await node.run() }
+    await #expect(throws: NodeError.self, "a node can run only once") { try await node.run() }
   }
 
-  /// A machine that fails ends its node, and whoever waits gets to know.
-  @Test func aMachineThatFailsEndsItsNode() async throws {
+  @Test func stateMachineErrorHaltsNodeAndFailsCommand() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let node = try Node(try await Self.settings(directory), machine: Counter())
-    let end = Task { try await node.run() }
+    let nodeTask = Task { try await node.run() }
     let error = await #expect(throws: ReplicatedLogError.self) {
       try await node.perform(Bytes("fail"))
     }
     #expect(error?.code == .unknownOutput)
-    let reason = await #expect(throws: NodeError.self) { try await end.value }
+    let reason = await #expect(throws: NodeError.self) { try await nodeTask.value }
     #expect(reason?.code == .halted && reason?.message.contains("the state machine failed") == true)
   }
 
-  /// A task that is cancelled waits no longer, and a service that is shut down closes its log.
-  @Test func cancellationEndsTheWait() async throws {
+  @Test func cancellationEndsSubscriptionAndStopsNode() async throws {
     let peers = try await ReplicatedLogTests.addresses(2)
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    // The other node never comes: nothing is committed.
+    // Node 2 never starts, so nothing is committed.
     let node = try Node(
       ReplicatedLogOptions.forTests(id: 1, path: directory.path, peers: peers, logger: silent),
       machine: Counter())
     let service = Task { try await node.run() }
-    let follower = Task {
+    let subscriber = Task {
       var entries = node.committed().makeAsyncIterator()
       return try await entries.next()
     }
-    follower.cancel()
-    let error = await #expect(throws: ReplicatedLogError.self) { try await follower.value }
+    subscriber.cancel()
+    let error = await #expect(throws: ReplicatedLogError.self) { try await subscriber.value }
     #expect(error?.code == .cancelled)
     service.cancel()
     try await service.value

@@ -22,7 +22,7 @@ import Testing
       logger: Logger(label: "test") { _ in handler })
     options.node.engine.reserveBytes = reserveBytes
     let node = try ReplicatedLog(options, machine: Counter())
-    async let end: Void = node.run()
+    async let nodeTask: Void = node.run()
     do {
       defer { node.stop() }
       _ = try await node.perform(Bytes("entry"))
@@ -30,7 +30,7 @@ import Testing
         try await Task.sleep(for: .milliseconds(1))
       }
     }
-    try await end
+    try await nodeTask
     return handler.entries.filter { $0.message == message }
   }
 

@@ -1,5 +1,3 @@
-// PeerLinkTests: the connection on which a node speaks, as peers that are silent, wrong or gone see it.
-
 import LogBuffers
 import LogFormat
 import NIOCore
@@ -10,21 +8,22 @@ import RaftNode
 import RaftTransport
 import Testing
 
+/// Tests outbound peer connections: handshake, reconnection and backpressure.
 @Suite struct PeerLinkTests {
-  /// The node that the link belongs to, and the network.
+  /// Owns the link under test, and acts as both its delegate and the network.
   private final class Node: SilentPeer, @unchecked Sendable {
     let loop = EmbeddedEventLoop()
     var refusal: HandshakeError?
     private(set) var losses = 0
-    /// Every connection that was made, oldest first.
+    /// All established connections, oldest first.
     private(set) var channels: [EmbeddedChannel] = []
     private(set) var attempts = 0
-    /// Where they were made to, by their ports.
+    /// The destination port of each connection attempt.
     private(set) var ports: [Int] = []
     var isReachable = true
-    /// The only port where somebody is; nil for all of them.
+    /// The only port that accepts connections, or `nil` if all ports do.
     var open: Int?
-    /// Connections that take their time.
+    /// If not `nil`, connection attempts stay pending and their promises are collected here.
     var pending: [EventLoopPromise<any Channel>]?
     private var link: PeerLink?
 
@@ -46,16 +45,16 @@ import Testing
     }
 
     private func dial(
-      _ place: PeerAddress, _ prepare: @Sendable (any Channel) -> EventLoopFuture<Void>
+      _ peer: PeerAddress, _ prepare: @Sendable (any Channel) -> EventLoopFuture<Void>
     ) -> EventLoopFuture<any Channel> {
       attempts += 1
-      ports.append(place.port)
+      ports.append(peer.port)
       if pending != nil {
         let promise = loop.makePromise(of: (any Channel).self)
         pending?.append(promise)
         return promise.futureResult
       }
-      guard isReachable, open == nil || open == place.port else {
+      guard isReachable, open == nil || open == peer.port else {
         return loop.makeFailedFuture(ChannelError.eof)
       }
       let channel = EmbeddedChannel(loop: loop)
@@ -64,7 +63,7 @@ import Testing
       return prepare(channel).flatMap { channel.connect(to: address!) }.map { channel }
     }
 
-    override func validateHandshake(_ hello: Hello, at place: PeerAddress) throws(HandshakeError) {
+    override func validateHandshake(_ hello: Hello, at peer: PeerAddress) throws(HandshakeError) {
       if let refusal { throw refusal }
     }
     override func lost(_ peer: NodeID) { losses += 1 }
@@ -75,22 +74,22 @@ import Testing
       from: 1, to: 2, term: 1,
       .append(AppendRequest(previous: LogPosition(), commit: 0, epoch: ReplicationEpoch()))))
 
-  @Test func aGreetingThatIsAnsweredOpensIt() throws {
+  @Test func linkOpensAfterHandshakeReply() throws {
     let node = Node()
     #expect(try node.channels[0].hellos() == [node.hello])
-    #expect(!node.speaking.send(heartbeat), "it is not open yet")
+    #expect(!node.speaking.send(heartbeat), "the handshake is not complete yet")
     try node.channels[0].hear(.hello(hello(2).encoded))
     #expect(node.speaking.send(heartbeat))
     node.speaking.flush()
     guard case .packet(heartbeat.encoded)? = try node.channels[0].frames().first else {
-      Issue.record("it was not sent")
+      Issue.record("the heartbeat was not sent")
       return
     }
   }
 
-  /// What a node was when it first greeted may be out of date before it is answered: a peer that knows
-  /// only that would wait for ever.
-  @Test func whatChangesBeforeTheAnswerIsSaidAtOnce() throws {
+  /// A node's identity can change before the handshake completes. A peer that saw only the stale
+  /// identity would wait forever.
+  @Test func identityChangeIsAnnouncedDuringHandshake() throws {
     let node = Node()
     _ = try node.channels[0].hellos()
     node.hello = Hello(
@@ -99,7 +98,7 @@ import Testing
     #expect(try node.channels[0].hellos() == [node.hello])
   }
 
-  @Test func aPeerThatDoesNotAnswerIsTriedAgain() throws {
+  @Test func linkReconnectsAfterHandshakeTimeout() throws {
     let node = Node()
     node.loop.advanceTime(by: .seconds(4))
     #expect(node.channels[0].isActive)
@@ -108,16 +107,15 @@ import Testing
     #expect(node.channels.count == 2)
   }
 
-  /// A link that was answered in time is not taken for a silent one later.
-  @Test func aPeerThatAnsweredIsKept() throws {
+  @Test func establishedLinkOutlivesHandshakeTimeout() throws {
     let node = Node()
     try node.channels[0].hear(.hello(hello(2).encoded))
     node.loop.advanceTime(by: .seconds(60))
     #expect(node.channels[0].isActive && node.channels.count == 1)
   }
 
-  /// Later each time, up to a second; at once after it was there.
-  @Test func aPeerThatIsGoneIsTriedAgain() throws {
+  /// The first retry follows the disconnect almost immediately. The delay then grows to one second.
+  @Test func linkReconnectsWithBackoff() throws {
     let node = Node()
     try node.channels[0].hear(.hello(hello(2).encoded))
     node.isReachable = false
@@ -135,32 +133,32 @@ import Testing
     #expect(node.channels.count == 2 && node.channels[1].isActive)
   }
 
-  /// A log may be behind, and settings out of date: one of them is right.
-  @Test func eachPlaceGetsItsTurn() throws {
+  /// Any address from the log or the startup options may be stale.
+  @Test func addressesAreTriedInRotation() throws {
     let node = Node(at: [1, 2, 3], open: 3)
     node.loop.advanceTime(by: .milliseconds(40))
     #expect(node.ports == [1, 2, 3])
     try node.channels[0].hear(.hello(hello(2).encoded))
-    // Where it was, it is looked for first.
+    // The last working address is tried first.
     node.channels[0].close(promise: nil)
     node.loop.run()
     node.loop.advanceTime(by: .milliseconds(20))
     #expect(node.ports == [1, 2, 3, 3])
-    // Another node may listen where it was.
+    // A different node now listens at that address, so the link moves on.
     try node.channels[1].hear(.hello(hello(3).encoded))
     node.loop.run()
     node.loop.advanceTime(by: .milliseconds(20))
     #expect(node.ports.suffix(2) == [3, 1])
   }
 
-  @Test func aPeerThatHasMovedIsFoundAtOnce() throws {
+  @Test func changedAddressIsDialedImmediately() throws {
     let node = Node(at: [1], open: 2)
     node.loop.advanceTime(by: .seconds(60))
     let attempts = node.attempts
     node.speaking.move(to: Node.places([2, 1]))
     #expect(node.attempts == attempts + 1 && node.ports.last == 2)
     try node.channels[0].hear(.hello(hello(2).encoded))
-    // It stays where it answers.
+    // An established connection is kept while its address is still listed.
     node.speaking.move(to: Node.places([1, 2]))
     node.loop.advanceTime(by: .seconds(60))
     #expect(node.channels[0].isActive && node.attempts == attempts + 1)
@@ -168,15 +166,15 @@ import Testing
     node.open = 3
     node.speaking.move(to: Node.places([3, 1]))
     #expect(!node.channels[0].isActive && node.ports.last == 3)
-    // It has not answered there yet, and is somewhere else again.
+    // The address changes again before the handshake completes.
     node.speaking.move(to: Node.places([4, 1]))
     #expect(!node.channels[1].isActive && node.ports.last == 4)
     node.loop.run()
     #expect(node.losses == losses + 2)
   }
 
-  /// A stranger may say a thousand times that a member has moved.
-  @Test func oneConnectionIsMadeAtATime() throws {
+  /// A flood of forged address changes must not cause a flood of connection attempts.
+  @Test func onlyOneConnectionAttemptIsInFlight() throws {
     let node = Node(at: [1], open: 2)
     node.pending = []
     node.loop.advanceTime(by: .seconds(1))
@@ -192,7 +190,7 @@ import Testing
     #expect(node.speaking.send(heartbeat))
   }
 
-  @Test func whoeverListensThereMustBeThePeer() throws {
+  @Test func linkRejectsPeerWithWrongIDOrIncarnation() throws {
     let node = Node()
     try node.channels[0].hear(.hello(hello(3).encoded))
     #expect(!node.channels[0].isActive)
@@ -202,8 +200,9 @@ import Testing
     #expect(!node.channels[1].isActive && !node.speaking.send(heartbeat))
   }
 
-  /// A peer that does not read costs a bounded amount of memory; what is refused counts as lost.
-  @Test func aPeerThatDoesNotReadIsToldNoMore() throws {
+  /// The limit bounds the memory used for a peer that does not read. Rejected packets count as
+  /// lost.
+  @Test func sendFailsWhileOutboundBufferIsFull() throws {
     let node = Node()
     try node.channels[0].hear(.hello(hello(2).encoded))
     let info = SnapshotInfo(
@@ -217,13 +216,13 @@ import Testing
     let packet = Packet(
       Envelope(from: 1, to: 2, term: 1, .chunk(chunk)),
       chunk: Bytes([UInt8](repeating: 1, count: 16 << 20)))
-    let taken = (0..<10).prefix { _ in node.speaking.send(packet) }.count
-    #expect(taken == 3)
+    let accepted = (0..<10).prefix { _ in node.speaking.send(packet) }.count
+    #expect(accepted == 3)
     node.speaking.flush()
     #expect(node.speaking.send(packet))
   }
 
-  @Test func aClosedLinkStaysClosed() {
+  @Test func closedLinkDoesNotReconnect() {
     let node = Node()
     node.speaking.close()
     node.loop.advanceTime(by: .seconds(60))

@@ -1,5 +1,3 @@
-// PeerListenerTests: what a node hears, and from whom it hears nothing.
-
 import LogBuffers
 import LogFormat
 import NIOCore
@@ -10,6 +8,7 @@ import RaftNode
 import RaftTransport
 import Testing
 
+/// Tests inbound peer connections: handshake, sender validation and resource limits.
 @Suite struct PeerListenerTests {
   private final class Node: SilentPeer, @unchecked Sendable {
     let loop = EmbeddedEventLoop()
@@ -26,7 +25,7 @@ import Testing
       listener = PeerListener(logger: silent, delegate: self, guestsMax: guestsMax)
     }
 
-    /// Somebody connects.
+    /// Simulates a new inbound connection.
     func guest() throws -> EmbeddedChannel {
       let channel = EmbeddedChannel(loop: loop)
       try listener!.receive(channel)
@@ -54,48 +53,49 @@ import Testing
     .packet(Packet(Envelope(from: id, to: 1, term: 1, .timeoutNow)).encoded)
   }
 
-  @Test func whoGreetsIsHeard() throws {
+  @Test func packetsAreDeliveredAfterHandshake() throws {
     let node = Node()
-    let guest = try node.guest()
-    try guest.hear(.hello(hello(2).encoded))
-    #expect(try guest.hellos() == [node.hello])
-    try guest.hear(packet(from: 2))
+    let channel = try node.guest()
+    try channel.hear(.hello(hello(2).encoded))
+    #expect(try channel.hellos() == [node.hello])
+    try channel.hear(packet(from: 2))
     #expect(node.packets.map(\.envelope.from) == [2])
     node.loop.advanceTime(by: .seconds(60))
-    #expect(guest.isActive)
-    guest.close(promise: nil)
+    #expect(channel.isActive)
+    channel.close(promise: nil)
     node.loop.run()
     #expect(node.losses == [2])
   }
 
-  /// Heartbeats wait behind a long message: whoever sends that is there all the same.
-  @Test func whoSaysSomethingLongIsHeardMeanwhile() throws {
+  /// A large frame delays the heartbeats that follow it, so partial data must count as evidence
+  /// that the peer is alive.
+  @Test func partialFrameIsReportedToDelegate() throws {
     let node = Node()
-    let guest = try node.guest()
-    try guest.hear(.hello(hello(2).encoded))
-    try guest.hear(packet(from: 2))
+    let channel = try node.guest()
+    try channel.hear(.hello(hello(2).encoded))
+    try channel.hear(packet(from: 2))
     #expect(node.arriving.isEmpty)
     var frame = ByteBuffer()
     frame.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 100_000))))
-    try guest.writeInbound(frame.readSlice(length: 50_000)!)
-    #expect(node.arriving == [2] && guest.isActive)
+    try channel.writeInbound(frame.readSlice(length: 50_000)!)
+    #expect(node.arriving == [2] && channel.isActive)
   }
 
-  /// Whoever takes all connections keeps the real one out.
-  @Test func aNodeSpeaksOnTwoConnectionsAtMost() throws {
+  /// Otherwise, an impostor could occupy every connection slot and lock out the real member.
+  @Test func peerIsLimitedToTwoConnections() throws {
     let node = Node()
-    let guests = try (0..<5).map { _ in try node.guest() }
-    for guest in guests { try guest.hear(.hello(hello(2).encoded)) }
+    let channels = try (0..<5).map { _ in try node.guest() }
+    for channel in channels { try channel.hear(.hello(hello(2).encoded)) }
     node.loop.run()
-    #expect(guests.map(\.isActive) == [false, false, false, true, true])
+    #expect(channels.map(\.isActive) == [false, false, false, true, true])
     #expect(node.losses.isEmpty)
   }
 
-  /// The network may tell late that a connection broke; by then there is another one.
-  @Test func whoSpeaksOnANewConnectionIsNotLost() throws {
+  /// A broken connection may be detected only after the peer has reconnected.
+  @Test func disconnectIsReportedOnlyForLastConnection() throws {
     let node = Node()
     let (old, new) = (try node.guest(), try node.guest())
-    for guest in [old, new, new] { try guest.hear(.hello(hello(2).encoded)) }
+    for channel in [old, new, new] { try channel.hear(.hello(hello(2).encoded)) }
     old.close(promise: nil)
     node.loop.run()
     #expect(node.losses.isEmpty)
@@ -104,62 +104,62 @@ import Testing
     #expect(node.losses == [2])
   }
 
-  @Test func whoSaysNothingIsCutOff() throws {
+  @Test func connectionWithoutHandshakeTimesOut() throws {
     let node = Node()
-    let guest = try node.guest()
+    let channel = try node.guest()
     node.loop.advanceTime(by: .seconds(4))
-    #expect(guest.isActive)
+    #expect(channel.isActive)
     node.loop.advanceTime(by: .seconds(2))
-    #expect(!guest.isActive && node.losses.isEmpty)
+    #expect(!channel.isActive && node.losses.isEmpty)
   }
 
-  @Test func nothingIsHeardBeforeAGreeting() throws {
+  @Test func packetBeforeHandshakeIsRejected() throws {
     let node = Node()
-    let guest = try node.guest()
-    try guest.hear(packet(from: 2))
-    #expect(!guest.isActive && node.packets.isEmpty)
-    #expect(try guest.refusal() == "a packet before the greeting")
+    let channel = try node.guest()
+    try channel.hear(packet(from: 2))
+    #expect(!channel.isActive && node.packets.isEmpty)
+    #expect(try channel.refusal() == "received a packet before the handshake")
   }
 
-  @Test func whoIsNotWantedIsToldWhy() throws {
+  @Test func rejectedPeerReceivesReason() throws {
     let node = Node()
     node.refusal = .notInitialMember(9)
-    let guest = try node.guest()
-    try guest.hear(.hello(hello(9).encoded))
-    #expect(!guest.isActive)
-    #expect(try guest.refusal() == HandshakeError.notInitialMember(9).description)
+    let channel = try node.guest()
+    try channel.hear(.hello(hello(9).encoded))
+    #expect(!channel.isActive)
+    #expect(try channel.refusal() == HandshakeError.notInitialMember(9).description)
   }
 
-  @Test func nobodySpeaksInTheNameOfOthers() throws {
+  @Test func senderMustMatchHandshakeIdentity() throws {
     let node = Node()
-    let guest = try node.guest()
-    try guest.hear(.hello(hello(2).encoded))
-    try guest.hear(packet(from: 3))
-    #expect(!guest.isActive && node.packets.isEmpty)
+    let channel = try node.guest()
+    try channel.hear(.hello(hello(2).encoded))
+    try channel.hear(packet(from: 3))
+    #expect(!channel.isActive && node.packets.isEmpty)
     let other = try node.guest()
     try other.hear(.hello(hello(2).encoded))
     try other.hear(.hello(hello(3).encoded))
-    #expect(try other.refusal() == "two nodes on one connection")
+    #expect(try other.refusal() == "the peer changed its identity after the handshake")
   }
 
-  @Test func whoBreaksTheProtocolIsCutOff() throws {
+  @Test func protocolViolationIsReportedToPeer() throws {
     let node = Node()
     node.fault = ProtocolViolation(.invalidTerm, "a term that cannot be")
-    let guest = try node.guest()
-    try guest.hear(.hello(hello(2).encoded))
-    try guest.hear(packet(from: 2))
-    #expect(try guest.refusal() == "a term that cannot be")
+    let channel = try node.guest()
+    try channel.hear(.hello(hello(2).encoded))
+    try channel.hear(packet(from: 2))
+    #expect(try channel.refusal() == "a term that cannot be")
   }
 
-  /// What came together with something that ended the connection is not heard any more.
-  @Test func whoWasRefusedIsNotHeard() throws {
+  /// Both frames arrive in one read, so the second is already buffered when the first is rejected.
+  @Test func framesAfterRejectionAreIgnored() throws {
     let node = Node()
     node.refusal = .notInitialMember(2)
-    let guest = try node.guest()
+    let channel = try node.guest()
     var both = ByteBuffer()
     both.writeFrame(.hello(hello(2).encoded))
     both.writeFrame(.hello(hello(2).encoded))
-    try guest.writeInbound(both)
+    try channel.writeInbound(both)
     #expect(node.greetings == 1)
     node.refusal = nil
     let other = try node.guest()
@@ -169,57 +169,60 @@ import Testing
     #expect(node.losses == [2])
   }
 
-  /// A stranger's word takes no memory.
-  @Test func aStrangersFramesAreSmall() throws {
+  /// The length field alone triggers the rejection, so an unidentified peer cannot make the node
+  /// buffer a large frame.
+  @Test func largeFrameBeforeHandshakeIsRejected() throws {
     let node = Node()
-    let guest = try node.guest()
+    let channel = try node.guest()
     var buffer = ByteBuffer()
     buffer.writeInteger(UInt32(PeerFrame.strangerBytesMax + 1), endianness: .little)
     buffer.writeRepeatingByte(1, count: 4)
-    try guest.writeInbound(buffer)
-    #expect(!guest.isActive)
-    #expect(try guest.refusal() == "a frame of 1025 bytes")
+    try channel.writeInbound(buffer)
+    #expect(!channel.isActive)
+    #expect(try channel.refusal() == "frame too large: 1025 bytes (limit 1024)")
   }
 
-  /// What a node says that is no member may be long, for it may lead; but not what many say at once.
-  @Test func strangersSayLongThingsOneAfterTheOther() throws {
+  /// A non-member may be a leader that this node does not know yet, so it must be able to send
+  /// large frames. Receiving them one at a time bounds memory use.
+  @Test func nonMembersSendLargeFramesOneAtATime() throws {
     let node = Node()
-    let guests = try (0..<4).map { _ in try node.guest() }
-    for (i, guest) in guests.enumerated() {
-      try guest.hear(.hello(hello(i == 3 ? 2 : 8).encoded(i)))
+    let channels = try (0..<4).map { _ in try node.guest() }
+    for (i, channel) in channels.enumerated() {
+      try channel.hear(.hello(hello(i == 3 ? 2 : 8).encoded(i)))
     }
-    var long = ByteBuffer()
-    long.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 100_000))))
-    let (front, back) = (long.readSlice(length: 5000)!, long)
-    for guest in guests { try guest.writeInbound(front) }
-    // The last one is a member.
-    #expect(guests.map(\.isRead) == [true, false, false, true])
-    // One reading may bring the rest before it has an end.
+    var largeFrame = ByteBuffer()
+    largeFrame.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 100_000))))
+    let (head, tail) = (largeFrame.readSlice(length: 5000)!, largeFrame)
+    for channel in channels { try channel.writeInbound(head) }
+    // The last connection belongs to a member and is not paused.
+    #expect(channels.map(\.isRead) == [true, false, false, true])
+    // A read that is already in progress can complete the frame on a paused connection.
     let quick = try node.guest()
     try quick.hear(.hello(hello(8).encoded(4)))
-    try quick.writeInbound(front)
+    try quick.writeInbound(head)
     #expect(!quick.isRead)
-    try quick.writeInbound(back)
+    try quick.writeInbound(tail)
     #expect(quick.isRead)
-    // It is no packet, and ends the connection; what counts is that it has arrived.
-    try guests[0].writeInbound(back)
-    #expect(guests.map(\.isRead) == [true, true, false, true])
-    // Whoever does not go on gives way.
+    // The frame is not a valid packet and closes the connection, but completing it still resumes
+    // the next sender.
+    try channels[0].writeInbound(tail)
+    #expect(channels.map(\.isRead) == [true, true, false, true])
+    // A stalled sender is disconnected if another sender is waiting.
     node.loop.advanceTime(by: .seconds(3))
-    #expect(!guests[1].isActive && guests[2].isActive && guests[2].isRead)
+    #expect(!channels[1].isActive && channels[2].isActive && channels[2].isRead)
     node.loop.advanceTime(by: .seconds(60))
-    #expect(guests[2].isActive, "nobody waits for it")
+    #expect(channels[2].isActive, "no other sender is waiting")
   }
 
-  /// Also if it says something all the time.
-  @Test func whoNeverComesToAnEndGivesWay() throws {
+  /// Sending a few bytes at a time must not extend the deadline for a large frame.
+  @Test func tricklingSenderIsDisconnectedWhenAnotherWaits() throws {
     let node = Node()
     let (slow, other) = (try node.guest(), try node.guest())
-    var long = ByteBuffer()
-    long.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 100_000))))
-    for (i, guest) in [slow, other].enumerated() {
-      try guest.hear(.hello(hello(8).encoded(i)))
-      try guest.writeInbound(long.getSlice(at: 0, length: 5000)!)
+    var largeFrame = ByteBuffer()
+    largeFrame.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 100_000))))
+    for (i, channel) in [slow, other].enumerated() {
+      try channel.hear(.hello(hello(8).encoded(i)))
+      try channel.writeInbound(largeFrame.getSlice(at: 0, length: 5000)!)
     }
     for _ in 0..<5 {
       node.loop.advanceTime(by: .milliseconds(500))
@@ -230,8 +233,8 @@ import Testing
     #expect(!slow.isActive && other.isRead)
   }
 
-  /// Whoever has said something long, and stays, keeps no memory.
-  @Test func whatALongFrameTookIsLetGo() throws {
+  /// An idle connection must not retain the memory of its largest frame.
+  @Test func bufferShrinksAfterLargeFrame() throws {
     var decoder = FrameDecoder(isGreeted: { true })
     var buffer = ByteBuffer()
     buffer.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 2 << 20))))
@@ -240,16 +243,15 @@ import Testing
     #expect(buffer.readableBytes == 1 && buffer.capacity < 1 << 20)
   }
 
-  /// So many connections and no more: whoever is no member makes room, and members stay.
-  @Test func strangersMakeRoom() throws {
+  @Test func connectionLimitEvictsOnlyNonMembers() throws {
     let node = Node(guestsMax: 2)
     node.members = [2, 3]
-    let (member, stranger) = (try node.guest(), try node.guest())
+    let (member, nonMember) = (try node.guest(), try node.guest())
     try member.hear(.hello(hello(2).encoded))
-    try stranger.hear(.hello(hello(9).encoded))
+    try nonMember.hear(.hello(hello(9).encoded))
     let other = try node.guest()
     node.loop.run()
-    #expect([member, stranger, other].map(\.isActive) == [true, false, true])
+    #expect([member, nonMember, other].map(\.isActive) == [true, false, true])
     try other.hear(.hello(hello(3).encoded))
     #expect(throws: FrameError.self) { _ = try node.guest() }
     member.close(promise: nil)
@@ -259,16 +261,16 @@ import Testing
 }
 
 extension Hello {
-  /// The greeting of one of several directories.
-  fileprivate func encoded(_ directory: Int) -> Bytes {
+  /// Encodes the handshake with a distinct incarnation for each number.
+  fileprivate func encoded(_ incarnationNumber: Int) -> Bytes {
     var hello = self
-    hello.identity.incarnation = UID(high: 1, low: UInt64(directory))
+    hello.identity.incarnation = UID(high: 1, low: UInt64(incarnationNumber))
     return hello.encoded
   }
 }
 
 extension EmbeddedChannel {
-  /// False while nothing more is read of it.
+  /// Whether `autoRead` is enabled.
   fileprivate var isRead: Bool {
     options.last { $0.option is ChannelOptions.Types.AutoReadOption }?.value as? Bool ?? true
   }

@@ -1,5 +1,3 @@
-// ReplicatedLogTests: nodes with threads, sockets and a disk of their own, on the loopback.
-
 import LogBuffers
 import LogFormat
 import LogIO
@@ -15,59 +13,60 @@ import RaftTransport
 import TestSupport
 import Testing
 
+/// Tests node startup, shutdown and handshakes with real threads, disks and loopback sockets.
 @Suite struct ReplicatedLogTests {
   private typealias Node = ReplicatedLog<Counter>
 
-  /// Addresses for a group, on ports that the kernel chose.
+  /// Returns loopback addresses for `count` nodes, on reserved ports.
   static func addresses(_ count: Int) async throws -> [PeerAddress] {
     try await LocalCluster.reservePorts(count).enumerated().map {
       PeerAddress(id: NodeID($0.offset + 1), host: "127.0.0.1", port: $0.element)
     }
   }
 
-  /// A port that was chosen is nobody else's: only who reuses addresses, as nodes do, gets it by its number.
-  ///
-  /// The system keeps it for a minute. Beside the other tests an answer may take longer, and then says nothing.
-  @Test func aChosenPortIsKept() async throws {
+  /// A reserved port stays in `TIME_WAIT` for one minute. Concurrent tests can delay the bind past
+  /// that time, so a slow attempt is inconclusive and is repeated.
+  @Test func reservedPortCanBeBoundOnlyWithReuseAddr() async throws {
     let server = ServerBootstrap(group: MultiThreadedEventLoopGroup.singleton)
     var port: Int
-    var isRefused: Bool
+    var didBindFail: Bool
     var begin: ContinuousClock.Instant
     repeat {
       begin = .now
       port = try await Self.addresses(1)[0].port
       do {
         try await server.bind(host: "127.0.0.1", port: port).get().close()
-        isRefused = false
+        didBindFail = false
       } catch {
-        isRefused = true
+        didBindFail = true
       }
     } while begin.duration(to: .now) > .seconds(30)
-    #expect(isRefused)
+    #expect(didBindFail)
     let node = server.serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
     try await node.bind(host: "127.0.0.1", port: port).get().close()
   }
 
-  /// Appends as soon as somebody leads.
+  /// Appends `text`, waiting for a leader if necessary.
   private static func append(
     _ text: String, to node: Node
   ) async throws(ReplicatedLogError) -> LogPosition {
     try await node.append([Bytes(text)])
   }
 
-  private static func node(_ settings: ReplicatedLogOptions) throws -> Node {
-    try ReplicatedLog(settings, machine: Counter())
+  private static func node(_ options: ReplicatedLogOptions) throws -> Node {
+    try ReplicatedLog(options, machine: Counter())
   }
 
-  /// The only member of its group, started with peers that are none.
+  /// Bootstraps a single-node cluster, then reopens the node with a peer list that includes
+  /// non-members.
   private static func founder(
     in directory: TemporaryDirectory, _ peers: [PeerAddress]
   ) async throws -> Node {
     let first = try Self.node(Self.settings(1, directory, [peers[0]]))
-    async let founded: Void = first.run()
+    async let bootstrapTask: Void = first.run()
     _ = try await Self.append("first", to: first)
     first.stop()
-    try await founded
+    try await bootstrapTask
     return try Self.node(Self.settings(1, directory, peers))
   }
 
@@ -77,27 +76,26 @@ import Testing
     ReplicatedLogOptions.forTests(id: id, path: directory.path, peers: peers, logger: silent)
   }
 
-  /// Before anything is made of it.
-  @Test func timeoutsThatCannotBeAreRefused() async throws {
+  @Test func initializerRejectsInvalidElectionTimeout() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    var settings = Self.settings(1, directory, try await Self.addresses(1))
-    settings.node.raft.electionTimeout = .milliseconds(50)
-    let error = #expect(throws: NodeError.self) { _ = try Self.node(settings) }
+    var options = Self.settings(1, directory, try await Self.addresses(1))
+    options.node.raft.electionTimeout = .milliseconds(50)
+    let error = #expect(throws: NodeError.self) { _ = try Self.node(options) }
     #expect(error?.code == .invalidOptions)
   }
 
-  @Test func aNodeAloneServesUntilItIsStopped() async throws {
+  @Test func singleNodeAcceptsAppendsUntilStopped() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
     let node = try Self.node(Self.settings(1, directory, peers))
-    async let end: Void = node.run()
-    // The leader's own entry is the first one.
+    async let nodeTask: Void = node.run()
+    // Index 1 holds the entry that the leader appends when it is elected.
     let position = try await Self.append("first", to: node)
     #expect(position.index == 2)
     node.stop()
-    try await end
+    try await nodeTask
     let error = await #expect(throws: ReplicatedLogError.self) {
       try await node.append([Bytes("late")])
     }
@@ -107,7 +105,7 @@ import Testing
     #expect(evidence.manifest?.state.isClosed == true)
   }
 
-  @Test func threeNodesHoldOneLog() async throws {
+  @Test func appendsOnThreeNodesGetDistinctIndices() async throws {
     let peers = try await Self.addresses(3)
     let directories = peers.map { _ in TemporaryDirectory() }
     defer { withExtendedLifetime(directories) {} }
@@ -126,16 +124,15 @@ import Testing
     }
   }
 
-  /// What a directory holds contradicts itself: the node says so, and ends.
-  @Test func aNodeThatCannotTakePartSaysWhy() async throws {
+  @Test func nodeWithInconsistentStateFailsWithReason() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
     let first = try Self.node(Self.settings(1, directory, peers))
-    async let end: Void = first.run()
+    async let nodeTask: Void = first.run()
     _ = try await Self.append("first", to: first)
     first.stop()
-    try await end
+    try await nodeTask
     try forgetTerm(in: directory)
     let second = try Self.node(Self.settings(1, directory, peers))
     let error = await #expect(throws: NodeError.self) { try await second.run() }
@@ -147,7 +144,7 @@ import Testing
     #expect(late?.code == .stopped)
   }
 
-  /// The vote file says what no node writes: a term before that of the log.
+  /// Rewrites both vote files with term 0, which is lower than the term of the log's entries.
   private func forgetTerm(in directory: TemporaryDirectory) throws {
     let disk = try POSIXDirectory(path: directory.path)
     for name in VoteFile.names {
@@ -160,75 +157,77 @@ import Testing
     }
   }
 
-  /// Who belongs to another group is told so; anybody else may be a member of whom this node has not heard.
-  @Test func aStrangerIsRefused() async throws {
+  /// The peer is rejected for its group ID. An unknown node ID alone could belong to a newly added
+  /// member.
+  @Test func peerFromAnotherClusterIsRejected() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
     let node = try Self.node(Self.settings(1, directory, peers))
-    async let end: Void = node.run()
+    async let nodeTask: Void = node.run()
     _ = try await Self.append("first", to: node)
-    let stranger = Hello(
+    let foreignHello = Hello(
       PeerIdentity(
         id: 9, incarnation: UID(high: 1, low: 9), group: UID(high: 1, low: 1), isBootstrapped: true)
     )
-    let answer = try await greet(peers[0], with: stranger)
-    guard case .refusal(let reason)? = answer else {
-      Issue.record("it was greeted: \(String(describing: answer))")
+    let reply = try await greet(peers[0], with: foreignHello)
+    guard case .refusal(let reason)? = reply else {
+      Issue.record("expected a rejection, got \(String(describing: reply))")
       return
     }
     #expect(reason.contains("it belongs to group"))
     node.stop()
-    try await end
+    try await nodeTask
   }
 
-  /// A node that hears of a term that it has forgotten ends, and has to be replaced: that is not for whoever
-  /// comes along to say.
-  @Test func aGreetingDoesNotEndANode() async throws {
+  /// A node halts and must be replaced if a peer has seen it in a term that it has since lost. An
+  /// arbitrary inbound connection must not be able to trigger this.
+  @Test func forgedObservedTermDoesNotHaltNode() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(2)
     let node = try await Self.founder(in: directory, peers)
-    async let end: Void = node.run()
+    async let nodeTask: Void = node.run()
     _ = try await Self.append("second", to: node)
     var forged = hello(2)
     forged.observedTerm = 1 << 40
-    let answer = try await greet(peers[0], with: forged)
-    guard case .hello? = answer else {
-      Issue.record("it was not greeted: \(String(describing: answer))")
+    let reply = try await greet(peers[0], with: forged)
+    guard case .hello? = reply else {
+      Issue.record("expected a handshake reply, got \(String(describing: reply))")
       return
     }
     _ = try await Self.append("third", to: node)
     node.stop()
-    try await end
+    try await nodeTask
   }
 
-  /// Nor does somebody who speaks in its name, in a term that nobody was ever in: what a node has heard it tells
-  /// whose directory that is, and who hears of a term that it has forgotten ends.
-  @Test func aTermThatWasMadeUpIsNotRepeated() async throws {
+  /// A handshake reply reports the highest term seen from the peer. If an impostor could raise that
+  /// term, the real peer would conclude that it had lost state and halt.
+  @Test func forgedTermIsNotEchoedInHandshake() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(2)
     let node = try await Self.founder(in: directory, peers)
-    async let end: Void = node.run()
+    async let nodeTask: Void = node.run()
     _ = try await Self.append("second", to: node)
     let forged = hello(2, boots: [Boot(counter: 1, random: 1)])
     let term = Term(1) << 40
     for receiver in [3, 2] as [NodeID] {
-      let lie = Packet(Envelope(from: 2, to: receiver, term: term, .timeoutNow))
-      _ = try await greet(peers[0], with: forged, saying: lie)
+      let forgedPacket = Packet(Envelope(from: 2, to: receiver, term: term, .timeoutNow))
+      _ = try await greet(peers[0], with: forged, saying: forgedPacket)
     }
     guard case .hello(let bytes)? = try await greet(peers[0], with: forged) else {
-      Issue.record("it was not greeted")
+      Issue.record("expected a handshake reply")
       return
     }
-    let answer = try Hello(decoding: bytes.span)
-    #expect(answer.observedTerm < term)
+    let reply = try Hello(decoding: bytes.span)
+    #expect(reply.observedTerm < term)
     node.stop()
-    try await end
+    try await nodeTask
   }
 
-  /// - Returns: the first thing that is answered.
+  /// Sends `hello` and an optional packet on a new connection, and returns the first frame of the
+  /// reply.
   private func greet(
     _ address: PeerAddress, with hello: Hello, saying packet: Packet? = nil
   ) async throws -> PeerFrame? {
@@ -238,24 +237,24 @@ import Testing
           try NIOAsyncChannel<ByteBuffer, ByteBuffer>(wrappingChannelSynchronously: channel)
         }
       }
-    var answer: PeerFrame?
+    var reply: PeerFrame?
     do {
       try await channel.executeThenClose { inbound, outbound in
-        var greeting = ByteBuffer()
-        greeting.writeFrame(.hello(hello.encoded))
-        if let packet { greeting.writeFrame(.packet(packet.encoded)) }
-        try await outbound.write(greeting)
+        var request = ByteBuffer()
+        request.writeFrame(.hello(hello.encoded))
+        if let packet { request.writeFrame(.packet(packet.encoded)) }
+        try await outbound.write(request)
         var received = ByteBuffer()
-        for try await part in inbound {
-          received.writeImmutableBuffer(part)
+        for try await chunk in inbound {
+          received.writeImmutableBuffer(chunk)
           var decoder = FrameDecoder(isGreeted: { false })
-          answer = try decoder.decode(buffer: &received)
-          if answer != nil { return }
+          reply = try decoder.decode(buffer: &received)
+          if reply != nil { return }
         }
       }
-    } catch let error as ChannelError where error == .ioOnClosedChannel && answer != nil {
-      // Who refuses closes the connection as soon as that is said.
+    } catch let error as ChannelError where error == .ioOnClosedChannel && reply != nil {
+      // The node closes the connection immediately after it sends a rejection.
     }
-    return answer
+    return reply
   }
 }

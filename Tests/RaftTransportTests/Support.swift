@@ -1,5 +1,3 @@
-// What the tests of connections share: channels without sockets, on a loop whose time the test moves.
-
 import LogBuffers
 import LogFormat
 import Logging
@@ -17,7 +15,7 @@ func hello(_ id: NodeID, boots: [Boot] = []) -> Hello {
 }
 
 extension EmbeddedChannel {
-  /// What was written to it since the last time, as the other side would see it.
+  /// Decodes the frames that were written to the channel since the previous call.
   func frames() throws -> [PeerFrame] {
     var all = ByteBuffer()
     while var written = try readOutbound(as: ByteBuffer.self) { all.writeBuffer(&written) }
@@ -44,7 +42,7 @@ extension EmbeddedChannel {
   }
 }
 
-/// A node that says who it is, and takes whatever it is told.
+/// A delegate that identifies itself as node 1, accepts every peer and ignores all events.
 class SilentPeer: PeerDelegate, @unchecked Sendable {
   var hello = RaftTransportTests.hello(1)
   let acceptedGroup: UID? = UID(high: 5, low: 5)
@@ -52,7 +50,7 @@ class SilentPeer: PeerDelegate, @unchecked Sendable {
   func answer(to hello: Hello) -> Hello { self.hello }
   func isMember(_ peer: PeerIdentity) -> Bool { true }
   func validateHandshake(by hello: Hello) throws(HandshakeError) {}
-  func validateHandshake(_ hello: Hello, at place: PeerAddress) throws(HandshakeError) {}
+  func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError) {}
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {}
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {}
   func lost(_ peer: NodeID) {}
@@ -64,8 +62,8 @@ extension ReplicatedLogOptions {
   /// Concurrent CPU-bound tests can delay the task that runs a node for minutes, so requests need
   /// more than the default leader timeout.
   static func forTests(id: NodeID, path: String, peers: [PeerAddress], logger: Logger) -> Self {
-    var settings = ReplicatedLogOptions(id: id, path: path, peers: peers, logger: logger)
-    settings.leaderTimeout = .seconds(1800)
-    return settings
+    var options = ReplicatedLogOptions(id: id, path: path, peers: peers, logger: logger)
+    options.leaderTimeout = .seconds(1800)
+    return options
   }
 }

@@ -1,12 +1,11 @@
-// LogTests: what the core knows of its log, held against the plainest way to know it.
-
 import LogFormat
 import Raft
 import TestSupport
 import Testing
 
+/// Tests the core's log bookkeeping, mostly by comparison with array-based models.
 @Suite struct LogTests {
-  /// A log of a few terms, as a table and as an array from index 1.
+  /// Returns a random log as both a term table and an array whose first element is entry 1.
   private func log(
     _ random: inout SplitMix64, compacted: Int = 0
   ) -> (table: TermTable, terms: [Term]) {
@@ -32,7 +31,7 @@ import Testing
     return LogSlice(first...LogIndex(terms.endIndex), runs: runs, bytes: 1)
   }
 
-  @Test func whereLogsPartIsWhereArraysDo() throws {
+  @Test func findConflictMatchesArrayModel() throws {
     var random = SplitMix64(seed: 1)
     for _ in 0..<20_000 {
       let compacted = Int(random.next() % 5)
@@ -45,7 +44,7 @@ import Testing
     }
   }
 
-  @Test func theLastCommonPositionIsFound() {
+  @Test func lastPositionMatchesArrayModel() {
     var random = SplitMix64(seed: 2)
     for _ in 0..<20_000 {
       let (table, terms) = log(&random, compacted: Int(random.next() % 5))
@@ -61,7 +60,7 @@ import Testing
     }
   }
 
-  @Test func termsOfARangeAreThoseOfItsEntries() {
+  @Test func termRunsMatchArrayModel() {
     var random = SplitMix64(seed: 3)
     for _ in 0..<5000 {
       let (table, terms) = log(&random)
@@ -73,7 +72,7 @@ import Testing
     }
   }
 
-  @Test func aSliceThatNoLogHasIsRefused() {
+  @Test func invalidLogSliceIsRejected() {
     let run = TermRun(firstIndex: 5, term: 2)
     #expect(LogSlice(5...6, runs: [run], bytes: 1) != nil)
     #expect(LogSlice(5...6, runs: [], bytes: 1) == nil)
@@ -86,9 +85,8 @@ import Testing
     #expect(LogSlice(5...6, runs: [run], bytes: 1, configurations: [outside]) == nil)
   }
 
-  /// The sizes of the newest batches, against an array of them.
   @Test(arguments: 0..<40 as Range<UInt64>)
-  func theTailIsAnArrayOfBatches(_ seed: UInt64) {
+  func cachedTailMatchesArrayModel(_ seed: UInt64) {
     var random = SplitMix64(seed: seed)
     var tail = CachedTail(after: 10)
     var batches: [(first: LogIndex, last: LogIndex, bytes: Int)] = []
@@ -96,11 +94,11 @@ import Testing
     for _ in 0..<400 {
       switch random.next() % 8 {
       case 0:
-        let cut = last - min(random.next() % 6, last - 10)
-        tail.truncate(after: cut)
-        while let batch = batches.last, batch.first > cut { batches.removeLast() }
-        if let batch = batches.last, batch.last > cut { batches[batches.count - 1].last = cut }
-        last = min(last, cut)
+        let newLast = last - min(random.next() % 6, last - 10)
+        tail.truncate(after: newLast)
+        while let batch = batches.last, batch.first > newLast { batches.removeLast() }
+        if let batch = batches.last, batch.last > newLast { batches[batches.count - 1].last = newLast }
+        last = min(last, newLast)
       case 1:
         let through = seed % 2 == 0 ? .max : last - min(random.next() % 20, last - 10)
         tail.trim(to: 300, through: through)
@@ -140,8 +138,8 @@ import Testing
     }
   }
 
-  /// A late notice confirms nothing that is gone (ra#516).
-  @Test func aWriteConfirmsWhatIsLeftOfIt() {
+  /// Entries can be truncated while their write is pending (ra#516).
+  @Test func completedWriteExcludesTruncatedEntries() {
     var writes = PendingWrites(stallTimeoutRange: .milliseconds(150) ... .seconds(30))
     let first = writes.issue(last: 10, bytes: 70, at: .zero)
     let vote = writes.issue(last: nil, bytes: 0, at: .zero)
@@ -157,9 +155,9 @@ import Testing
     #expect(writes.complete(WriteID(rawValue: 99), at: .zero).isKnown == false)
   }
 
-  /// A disk that does one write after the other does not stall, however many there are; a slow one has four
-  /// times as long as it took, and one that hung for an hour is not that slow.
-  @Test func aDiskStallsWhenItDoesNothing() {
+  /// Each completion restarts the stall timeout, which is four times the recent latency. Latency
+  /// samples are clamped, so an hour-long hang only quadruples the timeout.
+  @Test func stallDeadlineAdaptsToWriteLatency() {
     var writes = PendingWrites(stallTimeoutRange: .milliseconds(10) ... .seconds(1))
     #expect(writes.stallDeadline == nil)
     let ids = (1...9).map { writes.issue(last: $0, bytes: 1, at: .zero) }
@@ -175,11 +173,10 @@ import Testing
       _ = writes.complete(WriteID(rawValue: UInt64(hour) + 7), at: .seconds(3600 * hour))
       _ = writes.issue(last: 10, bytes: 1, at: .seconds(3600 * hour))
     }
-    #expect(writes.stallDeadline == .seconds(3600 * 9 + 1), "there is an end to it")
+    #expect(writes.stallDeadline == .seconds(3600 * 9 + 1), "the timeout must be capped")
   }
 
-  /// What is on its way, against an array of messages.
-  @Test func theWindowIsTheSumOfItsMessages() {
+  @Test func inflightsMatchArrayModel() {
     var random = SplitMix64(seed: 4)
     var options = RaftOptions()
     options.inflightMessagesMax = 20
@@ -188,8 +185,8 @@ import Testing
     var messages: [(last: LogIndex, bytes: Int)] = []
     var last: LogIndex = 0
     for _ in 0..<20_000 {
-      if let room = window.availableBytes(options) {
-        #expect(messages.count < 20 && room == 500 - messages.reduce(0) { $0 + $1.bytes })
+      if let available = window.availableBytes(options) {
+        #expect(messages.count < 20 && available == 500 - messages.reduce(0) { $0 + $1.bytes })
         last += 1 + random.next() % 3
         let bytes = Int(random.next() % 100)
         window.add(last: last, bytes: bytes)
@@ -210,8 +207,8 @@ import Testing
     }
   }
 
-  /// The last message may be larger than the room that was left; one more is too much.
-  @Test func aWindowThatIsTooFullIsKnown() {
+  /// Only the last message may overshoot the byte limit.
+  @Test func inflightsDetectExceededLimits() {
     var options = RaftOptions()
     options.inflightBytesMax = 100
     var window = Inflights()

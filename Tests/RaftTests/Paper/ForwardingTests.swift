@@ -1,10 +1,9 @@
-// ForwardingTests: proposals that a follower passes on to its leader: at most once, and with one answer.
-
 import LogFormat
 import Raft
 import RaftSimulation
 import Testing
 
+/// Tests that a proposal forwarded to the leader is appended at most once and gets one outcome.
 @Suite struct ForwardingTests {
   private func isProposal(_ envelope: Envelope) -> Bool {
     if case .propose = envelope.message { true } else { false }
@@ -14,211 +13,210 @@ import Testing
     if case .proposeReply = envelope.message { true } else { false }
   }
 
-  @Test func aFollowerPassesAProposalOn() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.propose(2, count: 3)
-    #expect(group.outcome(2, request) == nil)
-    group.deliver()
-    #expect(group.outcome(2, request) == .done(LogPosition(term: 1, index: 4)))
-    #expect(group[1].last.index == 4 && group.violation == nil)
+  @Test func followerForwardsProposalToLeader() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.propose(2, count: 3)
+    #expect(cluster.outcome(2, request) == nil)
+    cluster.deliver()
+    #expect(cluster.outcome(2, request) == .done(LogPosition(term: 1, index: 4)))
+    #expect(cluster[1].last.index == 4 && cluster.violation == nil)
   }
 
-  /// A follower applies an entry when it hears that it is committed: by then it knows who waits for what it gives, also
-  /// where one write of the leader commits several.
-  @Test func allAnswersComeBeforeTheCommit() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    group.autoCompletes = false
+  /// A follower applies entries as soon as it learns the commit index. It needs the replies first
+  /// to match the results to its proposals, even if one write on the leader commits several.
+  @Test func proposalRepliesPrecedeCommitUpdate() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    cluster.autoCompletes = false
     for _ in 0..<3 {
-      _ = group.propose(2)
-      group.deliver()
+      _ = cluster.propose(2)
+      cluster.deliver()
     }
-    group.completeWrites(2)
-    group.deliver()
-    #expect(group[1].commit == 1)
-    group.completeWrites(1)
-    let said = group.said(from: 1, to: 2)
-    #expect(group[1].commit == 4 && said.prefix { isReply($0) }.count == 3)
-    #expect(said.dropFirst(3).first?.append?.commit == 4)
+    cluster.completeWrites(2)
+    cluster.deliver()
+    #expect(cluster[1].commit == 1)
+    cluster.completeWrites(1)
+    let messages = cluster.said(from: 1, to: 2)
+    #expect(cluster[1].commit == 4 && messages.prefix { isReply($0) }.count == 3)
+    #expect(messages.dropFirst(3).first?.append?.commit == 4)
   }
 
-  /// The network repeats itself: the leader does not.
-  @Test func whatComesTwiceIsTakenOnce() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    _ = group.propose(2)
-    let first = try #require(group.inFlight.first { isProposal($0.envelope) })
-    let second = group.propose(2)
-    group.deliver()
-    #expect(group[1].last.index == 3)
-    // Late, and once more.
-    group.deliver(first)
-    group.deliver(first)
-    group.deliver()
-    #expect(group[1].last.index == 3)
-    #expect(group.outcome(2, second) == .done(LogPosition(term: 1, index: 3)))
+  @Test func duplicateProposalIsAppendedOnce() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    _ = cluster.propose(2)
+    let first = try #require(cluster.inFlight.first { isProposal($0.envelope) })
+    let second = cluster.propose(2)
+    cluster.deliver()
+    #expect(cluster[1].last.index == 3)
+    // Deliver two delayed duplicates of the first proposal.
+    cluster.deliver(first)
+    cluster.deliver(first)
+    cluster.deliver()
+    #expect(cluster[1].last.index == 3)
+    #expect(cluster.outcome(2, second) == .done(LogPosition(term: 1, index: 3)))
   }
 
-  /// Nobody can say what became of it: it was done, and the follower is not told.
-  @Test func withoutAnAnswerTheOutcomeIsUnknown() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.propose(2)
-    group.deliver { !isReply($0) }
-    group.drop { isReply($0) }
-    #expect(group[1].commit == 2 && group.outcome(2, request) == nil)
-    group.advanceTime(group.options.electionTimeoutMax + .seconds(1))
-    #expect(group.outcome(2, request) == .unknown)
-    #expect(group[1].last.index == 2, "it was passed on again")
+  /// The proposal commits, but the follower cannot know that and must not retry it.
+  @Test func lostReplyMakesOutcomeUnknown() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.propose(2)
+    cluster.deliver { !isReply($0) }
+    cluster.drop { isReply($0) }
+    #expect(cluster[1].commit == 2 && cluster.outcome(2, request) == nil)
+    cluster.advanceTime(cluster.options.electionTimeoutMax + .seconds(1))
+    #expect(cluster.outcome(2, request) == .unknown)
+    #expect(cluster[1].last.index == 2, "the proposal was forwarded twice")
   }
 
-  /// Also a connection that breaks, and a leader that is lost, leave it open.
-  @Test func aLostLeaderLeavesTheOutcomeUnknown() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let broken = group.propose(2)
-    group.step(2, .unreachable(3))
-    #expect(group.outcome(2, broken) == nil)
-    group.step(2, .unreachable(1))
-    #expect(group.outcome(2, broken) == .unknown)
-    let early = group.propose(2)
-    #expect(group.outcome(2, early) == .rejected(.notLeader(hint: nil)), "before it is heard again")
-    group.advanceTime(.milliseconds(50))
-    let lost = group.propose(2)
-    group.drop()
-    group.crash(1)
-    group.advanceTime(.seconds(3))
-    #expect(group.outcome(2, lost) == .unknown)
-    #expect(group.violation == nil)
+  @Test func leaderDisconnectOrCrashMakesOutcomeUnknown() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let broken = cluster.propose(2)
+    cluster.step(2, .unreachable(3))
+    #expect(cluster.outcome(2, broken) == nil)
+    cluster.step(2, .unreachable(1))
+    #expect(cluster.outcome(2, broken) == .unknown)
+    let early = cluster.propose(2)
+    #expect(cluster.outcome(2, early) == .rejected(.notLeader(hint: nil)), "the leader is still unreachable")
+    cluster.advanceTime(.milliseconds(50))
+    let lost = cluster.propose(2)
+    cluster.drop()
+    cluster.crash(1)
+    cluster.advanceTime(.seconds(3))
+    #expect(cluster.outcome(2, lost) == .unknown)
+    #expect(cluster.violation == nil)
   }
 
-  /// A follower that does not hear its leader for a while asks whether it would be elected, and it would not: the answer
-  /// counts when it comes.
-  @Test func aLeaderThatIsLateAnswersYet() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.propose(2)
-    group.deliver { $0.to != 2 }
-    group.fireTimer(2)
-    #expect(group[2].role == .preCandidate && group.outcome(2, request) == nil)
-    group.deliver()
-    #expect(group[2].leader == 1 && group[2].hardState.term == 1)
-    #expect(group.outcome(2, request) == .done(LogPosition(term: 1, index: 2)))
+  /// The follower times out and starts a pre-vote, but the leader does not change, so the reply is
+  /// still valid.
+  @Test func delayedReplyIsAcceptedDuringPreVote() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.propose(2)
+    cluster.deliver { $0.to != 2 }
+    cluster.fireTimer(2)
+    #expect(cluster[2].role == .preCandidate && cluster.outcome(2, request) == nil)
+    cluster.deliver()
+    #expect(cluster[2].leader == 1 && cluster[2].hardState.term == 1)
+    #expect(cluster.outcome(2, request) == .done(LogPosition(term: 1, index: 2)))
   }
 
-  /// Nobody can be elected, and nobody has to wait until then.
-  @Test func aLeaderThatIsNotHeardOfAgainIsNotWaitedFor() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.propose(2)
-    group.drop()
-    group.crash(1)
-    group.crash(3)
-    group.advanceTime(group.options.electionTimeout * 5)
-    #expect(group[2].hardState.term == 1 && group.outcome(2, request) == .unknown)
+  /// Without a quorum the term never changes, so the proposal cannot wait for a new leader.
+  @Test func forwardedProposalExpiresWithoutNewLeader() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.propose(2)
+    cluster.drop()
+    cluster.crash(1)
+    cluster.crash(3)
+    cluster.advanceTime(cluster.options.electionTimeout * 5)
+    #expect(cluster[2].hardState.term == 1 && cluster.outcome(2, request) == .unknown)
   }
 
-  /// What never left was not done: it can be proposed again.
-  @Test func whatNeverLeftIsRefused() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.propose(2)
-    group.drop()
-    group.step(2, .notForwarded(request))
-    #expect(group.outcome(2, request) == .rejected(.notLeader(hint: nil)))
-    group.step(2, .notForwarded(request))
-    #expect(group.violation == nil)
+  /// A proposal that was never sent cannot commit, so the client may safely retry it.
+  @Test func unsentProposalIsRejected() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.propose(2)
+    cluster.drop()
+    cluster.step(2, .notForwarded(request))
+    #expect(cluster.outcome(2, request) == .rejected(.notLeader(hint: nil)))
+    cluster.step(2, .notForwarded(request))
+    #expect(cluster.violation == nil)
   }
 
-  /// Whoever leads no longer may have taken it before: it came twice, perhaps.
-  @Test func whoLeadsNoLongerDoesNotKnow() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.propose(2)
-    let parcel = try #require(group.inFlight.first { isProposal($0.envelope) })
-    group.drop()
-    group.crash(1)
-    group.start(1)
-    group.deliver(parcel)
-    group.deliver { isReply($0) }
-    #expect(group.outcome(2, request) == .unknown)
+  /// The message could be a duplicate of a proposal that the node accepted while it was leader.
+  @Test func formerLeaderRepliesWithUnknownOutcome() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.propose(2)
+    let packet = try #require(cluster.inFlight.first { isProposal($0.envelope) })
+    cluster.drop()
+    cluster.crash(1)
+    cluster.start(1)
+    cluster.deliver(packet)
+    cluster.deliver { isReply($0) }
+    #expect(cluster.outcome(2, request) == .unknown)
   }
 
-  /// Whoever is told where entries are counts back from the last of them.
-  @Test func anAnswerThatCannotBeIsNone() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.propose(2, count: 3)
-    group.drop()
+  /// Callers compute a proposal's first index from its last. Three entries cannot end at index 2.
+  @Test func replyWithImpossibleIndexIsProtocolViolation() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.propose(2, count: 3)
+    cluster.drop()
     let reply = ProposeReply(
-      id: request, boot: group.node(2).boot, outcome: .done(LogPosition(term: 1, index: 2)))
-    group.say(.proposeReply(reply), from: 1, to: 2, term: 1)
-    #expect(group.outcome(2, request) == .unknown)
-    guard case .protocolViolation(1, _)? = group.node(2).violations.first else {
-      Issue.record("nobody says that node 1 misbehaves")
+      id: request, boot: cluster.node(2).boot, outcome: .done(LogPosition(term: 1, index: 2)))
+    cluster.say(.proposeReply(reply), from: 1, to: 2, term: 1)
+    #expect(cluster.outcome(2, request) == .unknown)
+    guard case .protocolViolation(1, _)? = cluster.node(2).violations.first else {
+      Issue.record("expected a protocol violation by node 1")
       return
     }
   }
 
-  /// A leader remembers of each life what it has passed on, and lives can be made up: whoever does that harms
-  /// nobody else.
-  @Test func livesWithoutEndAreNotRemembered() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    _ = group.propose(2)
-    let parcel = try #require(group.inFlight.first { isProposal($0.envelope) })
-    guard case .propose(var own) = parcel.envelope.message else { return }
-    group.drop()
-    let before = group[1].last.index
-    for life in 0..<1000 {
-      own.boot = Boot(counter: 100 + UInt64(life), random: 1)
-      group.say(.propose(own), from: 2, to: 1, term: group[1].hardState.term)
+  /// The leader keeps deduplication state for each boot of a peer. A peer that fabricates boots
+  /// must not exhaust the leader's memory or block other peers.
+  @Test func leaderLimitsTrackedBootsPerPeer() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    _ = cluster.propose(2)
+    let packet = try #require(cluster.inFlight.first { isProposal($0.envelope) })
+    guard case .propose(var request) = packet.envelope.message else { return }
+    cluster.drop()
+    let before = cluster[1].last.index
+    for i in 0..<1000 {
+      request.boot = Boot(counter: 100 + UInt64(i), random: 1)
+      cluster.say(.propose(request), from: 2, to: 1, term: cluster[1].hardState.term)
     }
-    #expect((1..<500).contains(group[1].last.index - before))
-    guard case .proposeReply(let last)? = group.said(from: 1).last?.message else {
-      Issue.record("no answer")
+    #expect((1..<500).contains(cluster[1].last.index - before))
+    guard case .proposeReply(let last)? = cluster.said(from: 1).last?.message else {
+      Issue.record("expected a proposal reply")
       return
     }
-    #expect(last.boot == own.boot && last.outcome == .unknown)
-    group.drop()
-    let other = group.propose(3)
-    group.advanceTime(.seconds(1))
-    guard case .done? = group.outcome(3, other) else {
-      Issue.record("the proposal of node 3 has no place")
+    #expect(last.boot == request.boot && last.outcome == .unknown)
+    cluster.drop()
+    let other = cluster.propose(3)
+    cluster.advanceTime(.seconds(1))
+    guard case .done? = cluster.outcome(3, other) else {
+      Issue.record("the proposal from node 3 was not committed")
       return
     }
   }
 
-  /// What cannot leave before the term is on the disk is not taken: it would fill the memory while a disk hangs.
-  @Test func aFollowerWhoseTermIsNotWrittenPassesNothingOn() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    group.autoCompletes = false
-    group.say(group.append(to: 2), from: 3, to: 2, term: 5)
-    let early = group.propose(2)
-    #expect(group[2].leader == 3 && group.outcome(2, early) == .rejected(.notLeader(hint: 3)))
-    group.completeWrites(2)
-    let late = group.propose(2)
-    #expect(group.outcome(2, late) == nil)
+  /// Messages are held until the term is durable, so proposals would fill memory during a disk
+  /// stall.
+  @Test func followerRejectsProposalsUntilTermIsDurable() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    cluster.autoCompletes = false
+    cluster.say(cluster.append(to: 2), from: 3, to: 2, term: 5)
+    let early = cluster.propose(2)
+    #expect(cluster[2].leader == 3 && cluster.outcome(2, early) == .rejected(.notLeader(hint: 3)))
+    cluster.completeWrites(2)
+    let late = cluster.propose(2)
+    #expect(cluster.outcome(2, late) == nil)
   }
 
-  @Test func theLeadersRefusalIsTheAnswer() throws {
+  @Test func forwardedProposalReportsRejectionReason() throws {
     var options = RaftOptions()
     options.uncommittedBytesMax = 150
-    let group = CoreCluster(voters: 3, options: options)
-    try group.elect(1)
-    let (one, fenced) = (group.propose(1), group.propose(2, fence: 9))
-    #expect(group.outcome(2, fenced) == .rejected(.fenced(current: 1)))
-    let other = group.propose(2)
-    group.deliver { isProposal($0) || isReply($0) }
+    let cluster = CoreCluster(voters: 3, options: options)
+    try cluster.elect(1)
+    let (local, fenced) = (cluster.propose(1), cluster.propose(2, fence: 9))
+    #expect(cluster.outcome(2, fenced) == .rejected(.fenced(current: 1)))
+    let forwarded = cluster.propose(2)
+    cluster.deliver { isProposal($0) || isReply($0) }
     #expect(
-      group.outcome(2, other) == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))
-    let (first, second) = (group.propose(3), group.propose(3))
+      cluster.outcome(2, forwarded) == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))
+    let (first, second) = (cluster.propose(3), cluster.propose(3))
     #expect(
-      group.outcome(3, second) == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))
-    group.deliver()
-    #expect(group.outcome(1, one) == .done(LogPosition(term: 1, index: 2)))
-    #expect(group.outcome(3, first) != nil)
+      cluster.outcome(3, second) == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))
+    cluster.deliver()
+    #expect(cluster.outcome(1, local) == .done(LogPosition(term: 1, index: 2)))
+    #expect(cluster.outcome(3, first) != nil)
   }
 }

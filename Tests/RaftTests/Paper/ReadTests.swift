@@ -1,173 +1,169 @@
-// Dissertation 6.4: reads that are linearizable without an entry in the log.
-
 import LogFormat
 import Raft
 import RaftSimulation
 import Testing
 
+/// Tests linearizable reads with ReadIndex. Quotations are from the Raft dissertation, section 6.4.
+///
+/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
 @Suite struct ReadTests {
-  /// "If the leader has not yet marked an entry from its current term committed, it waits until it has
-  /// done so" (regression 24).
-  @Test func aReadWaitsForAnEntryOfTheLeadersOwnTerm() throws {
-    let group = CoreCluster(logs: [[1, 1], [1, 1], [1, 1]])
-    group.fireTimer(1)
-    group.deliver { $0.append?.entries == nil }
-    try #require(group[1].role == .leader && group[1].commit == 0)
-    let read = group.read(1)
-    group.deliver { $0.append?.entries == nil }
-    #expect(group.readOutcome(1, read) == nil)
-    group.advanceTime(.milliseconds(100))
-    #expect(group.readOutcome(1, read) == .ready(3) && group.violation == nil)
+  /// "If the leader has not yet marked an entry from its current term committed, it waits until it
+  /// has done so" (regression 24).
+  @Test func readWaitsForCommitInCurrentTerm() throws {
+    let cluster = CoreCluster(logs: [[1, 1], [1, 1], [1, 1]])
+    cluster.fireTimer(1)
+    cluster.deliver { $0.append?.entries == nil }
+    try #require(cluster[1].role == .leader && cluster[1].commit == 0)
+    let read = cluster.read(1)
+    cluster.deliver { $0.append?.entries == nil }
+    #expect(cluster.readOutcome(1, read) == nil)
+    cluster.advanceTime(.milliseconds(100))
+    #expect(cluster.readOutcome(1, read) == .ready(3) && cluster.violation == nil)
   }
 
   /// "It issues a new round of heartbeats and waits for their acknowledgments from a majority."
-  @Test func aReadWaitsForAMajority() throws {
-    let group = CoreCluster(voters: 5)
-    try group.elect(1)
-    let read = group.read(1)
-    group.deliver { $0.to == 2 || $0.from == 2 }
-    #expect(group.readOutcome(1, read) == nil)
-    group.deliver { $0.to == 3 || $0.from == 3 }
-    #expect(group.readOutcome(1, read) == .ready(1))
+  @Test func readWaitsForHeartbeatMajority() throws {
+    let cluster = CoreCluster(voters: 5)
+    try cluster.elect(1)
+    let read = cluster.read(1)
+    cluster.deliver { $0.to == 2 || $0.from == 2 }
+    #expect(cluster.readOutcome(1, read) == nil)
+    cluster.deliver { $0.to == 3 || $0.from == 3 }
+    #expect(cluster.readOutcome(1, read) == .ready(1))
   }
 
-  /// Answers to an earlier question do not count.
-  @Test func aRoundBeginsAfterItsReads() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let first = group.read(1)
-    let second = group.read(1)
-    group.deliverOne { $0.to == 2 }
-    group.deliver { $0.from == 2 }
-    #expect(group.readOutcome(1, first) == .ready(1))
-    #expect(group.readOutcome(1, second) == nil, "it came when the question was out")
-    group.deliver()
-    #expect(group.readOutcome(1, second) == .ready(1))
+  @Test func readIsNotConfirmedByEarlierRound() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let first = cluster.read(1)
+    let second = cluster.read(1)
+    cluster.deliverOne { $0.to == 2 }
+    cluster.deliver { $0.from == 2 }
+    #expect(cluster.readOutcome(1, first) == .ready(1))
+    #expect(cluster.readOutcome(1, second) == nil, "this read arrived after the round started")
+    cluster.deliver()
+    #expect(cluster.readOutcome(1, second) == .ready(1))
   }
 
   /// "It suffices to do one round of heartbeats for any number of read-only queries that it has
   /// accumulated."
-  @Test func readsShareARound() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let reads = (0..<100).map { _ in group.read(1) }
-    #expect(group.said(from: 1, to: 2).count == 1)
-    group.deliver()
-    #expect(reads.allSatisfy { group.readOutcome(1, $0) == .ready(1) })
+  @Test func concurrentReadsShareHeartbeatRound() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let reads = (0..<100).map { _ in cluster.read(1) }
+    #expect(cluster.said(from: 1, to: 2).count == 1)
+    cluster.deliver()
+    #expect(reads.allSatisfy { cluster.readOutcome(1, $0) == .ready(1) })
   }
 
-  /// A leader that was replaced and does not know answers nothing.
-  @Test func aLeaderThatWasReplacedAnswersNothing() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    group.advanceTime(.milliseconds(400)) { $0.from != 1 && $0.to != 1 }
-    let leader = try #require([2, 3].first { group[$0].role == .leader })
-    group.drop()
-    _ = group.propose(leader)
-    group.deliver { $0.from != 1 && $0.to != 1 }
-    let read = group.read(1)
-    group.advanceTime(.seconds(1))
-    if case .ready? = group.readOutcome(1, read) { Issue.record("a stale read") }
-    #expect(group.readOutcome(1, read) != nil && group.violation == nil)
+  @Test func deposedLeaderDoesNotServeReads() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    cluster.advanceTime(.milliseconds(400)) { $0.from != 1 && $0.to != 1 }
+    let leader = try #require([2, 3].first { cluster[$0].role == .leader })
+    cluster.drop()
+    _ = cluster.propose(leader)
+    cluster.deliver { $0.from != 1 && $0.to != 1 }
+    let read = cluster.read(1)
+    cluster.advanceTime(.seconds(1))
+    if case .ready? = cluster.readOutcome(1, read) { Issue.record("served a stale read") }
+    #expect(cluster.readOutcome(1, read) != nil && cluster.violation == nil)
   }
 
-  /// Followers ask the leader, and read when they have applied what it says.
-  @Test func followersReadToo() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    _ = group.propose(1, count: 4)
-    group.deliver()
-    let read = group.read(3)
-    group.deliver()
-    #expect(group.readOutcome(3, read) == .ready(5))
+  @Test func followerGetsReadIndexFromLeader() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    _ = cluster.propose(1, count: 4)
+    cluster.deliver()
+    let read = cluster.read(3)
+    cluster.deliver()
+    #expect(cluster.readOutcome(3, read) == .ready(5))
   }
 
-  /// A request that comes twice is answered once (regression 37).
-  @Test func aReadThatComesTwiceIsOneRead() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let read = group.read(3)
-    group.inFlight += group.inFlight + group.inFlight
-    group.deliver { $0.to != 3 || $0.append != nil }
-    #expect(group.said(from: 1, to: 3).count { $0.append == nil } == 1, "answered more than once")
-    group.deliver()
-    #expect(group.readOutcome(3, read) == .ready(1) && group.violation == nil)
+  /// Covers regression 37.
+  @Test func duplicateReadRequestGetsOneReply() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let read = cluster.read(3)
+    cluster.inFlight += cluster.inFlight + cluster.inFlight
+    cluster.deliver { $0.to != 3 || $0.append != nil }
+    #expect(cluster.said(from: 1, to: 3).count { $0.append == nil } == 1, "expected one reply")
+    cluster.deliver()
+    #expect(cluster.readOutcome(3, read) == .ready(1) && cluster.violation == nil)
   }
 
-  @Test func aReadWithoutALeaderFails() throws {
-    let group = CoreCluster(voters: 3)
-    let early = group.read(1)
-    #expect(group.readOutcome(1, early) == .failed(.notLeader(hint: nil)))
-    try group.elect(1)
-    let lost = group.read(2)
-    group.drop()
-    group.now += group.options.electionTimeout * 2
-    group.step(2, .deadline)
-    #expect(group.readOutcome(2, lost) == .failed(.timedOut))
-    let orphan = group.read(3)
-    group.drop()
-    group.say(group.append(to: 3), from: 2, to: 3, term: 9)
-    #expect(group.readOutcome(3, orphan) == .failed(.notLeader(hint: nil)))
+  @Test func readFailsWithoutReachableLeader() throws {
+    let cluster = CoreCluster(voters: 3)
+    let early = cluster.read(1)
+    #expect(cluster.readOutcome(1, early) == .failed(.notLeader(hint: nil)))
+    try cluster.elect(1)
+    let lost = cluster.read(2)
+    cluster.drop()
+    cluster.now += cluster.options.electionTimeout * 2
+    cluster.step(2, .deadline)
+    #expect(cluster.readOutcome(2, lost) == .failed(.timedOut))
+    let orphan = cluster.read(3)
+    cluster.drop()
+    cluster.say(cluster.append(to: 3), from: 2, to: 3, term: 9)
+    #expect(cluster.readOutcome(3, orphan) == .failed(.notLeader(hint: nil)))
   }
 
-  /// A voter that a read waits for is removed: the read goes on without it.
-  @Test func aReadDoesNotWaitForAMemberThatLeft() throws {
-    let group = CoreCluster(voters: 2)
-    try group.elect(1)
-    let read = group.read(1)
-    group.drop()
-    _ = group.changeMembers(1, .change([.remove(2)]))
-    #expect(group.readOutcome(1, read) == .ready(1))
-    let later = group.read(1)
-    #expect(group.readOutcome(1, later) != nil)
+  @Test func readCompletesWhenAwaitedVoterIsRemoved() throws {
+    let cluster = CoreCluster(voters: 2)
+    try cluster.elect(1)
+    let read = cluster.read(1)
+    cluster.drop()
+    _ = cluster.changeMembers(1, .change([.remove(2)]))
+    #expect(cluster.readOutcome(1, read) == .ready(1))
+    let later = cluster.read(1)
+    #expect(cluster.readOutcome(1, later) != nil)
   }
 
-  /// Followers whose disks stall answer heartbeats, and keep a new leader from its first commitment: its
-  /// reads are given up after an election timeout.
-  @Test func aReadThatGetsNoIndexIsGivenUp() throws {
-    let group = CoreCluster(voters: 3)
-    group.fireTimer(1)
-    group.deliver { $0.append?.entries == nil }
-    let read = group.read(1)
-    group.advanceTime(.milliseconds(200)) { $0.append?.entries == nil }
-    #expect(group[1].role == .leader && group.readOutcome(1, read) == .failed(.timedOut))
+  /// Followers with stalled disks acknowledge heartbeats but not entries, so a new leader keeps its
+  /// role without committing anything. Its reads fail after an election timeout.
+  @Test func readTimesOutIfLeaderCannotCommit() throws {
+    let cluster = CoreCluster(voters: 3)
+    cluster.fireTimer(1)
+    cluster.deliver { $0.append?.entries == nil }
+    let read = cluster.read(1)
+    cluster.advanceTime(.milliseconds(200)) { $0.append?.entries == nil }
+    #expect(cluster[1].role == .leader && cluster.readOutcome(1, read) == .failed(.timedOut))
   }
 
-  /// One peer that asks without end leaves room for others.
-  @Test func aPeerHasItsShareOfReads() throws {
+  @Test func onePeerCannotFillReadQueue() throws {
     var options = RaftOptions()
     options.waitingReadsMax = 10
-    let group = CoreCluster(voters: 3, options: options)
-    try group.elect(1)
+    let cluster = CoreCluster(voters: 3, options: options)
+    try cluster.elect(1)
     for i in 0..<20 as Range<UInt64> {
-      let request = ReadRequest(id: RequestID(rawValue: i), boot: group.node(3).boot)
-      group.say(.read(request), from: 3, to: 1, term: 1)
+      let request = ReadRequest(id: RequestID(rawValue: i), boot: cluster.node(3).boot)
+      cluster.say(.read(request), from: 3, to: 1, term: 1)
     }
-    // The sixth and all after it are refused at once.
+    // The leader queues five reads and immediately rejects the rest.
     #expect(
-      group.said(from: 1, to: 3).count { if case .readReply = $0.message { true } else { false } }
+      cluster.said(from: 1, to: 3).count { if case .readReply = $0.message { true } else { false } }
         == 15)
-    let own = group.read(1)
-    group.deliver()
-    #expect(group.readOutcome(1, own) == .ready(1))
+    let localRead = cluster.read(1)
+    cluster.deliver()
+    #expect(cluster.readOutcome(1, localRead) == .ready(1))
   }
 
-  @Test func waitingReadsAreLimited() throws {
+  @Test func readIsRejectedWhenQueueIsFull() throws {
     var options = RaftOptions()
     options.waitingReadsMax = 2
-    let group = CoreCluster(voters: 3, options: options)
-    try group.elect(1)
-    let reads = (0..<3).map { _ in group.read(1) }
+    let cluster = CoreCluster(voters: 3, options: options)
+    try cluster.elect(1)
+    let reads = (0..<3).map { _ in cluster.read(1) }
     #expect(
-      group.readOutcome(1, reads[2]) == .failed(.overloaded(waiting: 2, limit: 2, unit: .reads)))
-    group.deliver()
-    #expect(group.readOutcome(1, reads[1]) == .ready(1))
+      cluster.readOutcome(1, reads[2]) == .failed(.overloaded(waiting: 2, limit: 2, unit: .reads)))
+    cluster.deliver()
+    #expect(cluster.readOutcome(1, reads[1]) == .ready(1))
   }
 
-  @Test func aGroupOfOneReadsAtOnce() {
-    let group = CoreCluster(voters: 1)
-    group.advanceTime(.zero)
-    let read = group.read(1)
-    #expect(group.readOutcome(1, read) == .ready(1))
+  @Test func singleNodeServesReadImmediately() {
+    let cluster = CoreCluster(voters: 1)
+    cluster.advanceTime(.zero)
+    let read = cluster.read(1)
+    #expect(cluster.readOutcome(1, read) == .ready(1))
   }
 }

@@ -1,13 +1,14 @@
-// Raft section 5.4: why a leader has everything that is committed.
-
 import LogFormat
 import Raft
 import RaftSimulation
 import Testing
 
+/// Tests the rules that protect committed entries (Raft paper section 5.4).
+///
+/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
 @Suite struct SafetyTests {
-  /// "The voter denies its vote if its own log is more up-to-date than that of the candidate": the later
-  /// last term, and then the longer log (5.4.1).
+  /// "The voter denies its vote if its own log is more up-to-date than that of the candidate." Logs
+  /// are compared by last term, then by length (section 5.4.1).
   @Test(
     arguments: [
       ([1, 1, 2], LogPosition(term: 2, index: 3), true),
@@ -17,172 +18,170 @@ import Testing
       ([1, 1, 2], LogPosition(term: 1, index: 100), false),
       ([], LogPosition(), true), ([1], LogPosition(), false),
     ] as [([Term], LogPosition, Bool)])
-  func votesAreForLogsThatAreUpToDate(
+  func voteRequiresUpToDateLog(
     _ log: [Term], _ last: LogPosition, _ isGranted: Bool
   ) throws {
-    let group = CoreCluster(logs: [log, log])
-    group.outlivePromises()
-    group.say(.vote(group.vote(of: 1, term: 9, last: last)), from: 2, to: 1, term: 9)
-    #expect(group.said(from: 1).first?.voteReply?.isGranted == isGranted)
-    #expect(group[1].hardState == HardState(term: 9, vote: isGranted ? 2 : nil))
+    let cluster = CoreCluster(logs: [log, log])
+    cluster.outlivePromises()
+    cluster.say(.vote(cluster.vote(of: 1, term: 9, last: last)), from: 2, to: 1, term: 9)
+    #expect(cluster.said(from: 1).first?.voteReply?.isGranted == isGranted)
+    #expect(cluster[1].hardState == HardState(term: 9, vote: isGranted ? 2 : nil))
   }
 
-  /// Figure 8: an entry of an earlier term that is on a majority is not committed by that, for it can
-  /// still be replaced; it is once an entry of the leader's own term is (5.4.2).
+  /// Reproduces figure 8 (section 5.4.2). An entry from an earlier term can be overwritten even
+  /// after it reaches a majority. It commits only with an entry from the leader's own term.
   @Test(arguments: [false, true])
-  func figure8(_ isReplaced: Bool) throws {
-    let group = CoreCluster(
+  func earlierTermEntryIsNotCommittedByCountingReplicas(_ isReplaced: Bool) throws {
+    let cluster = CoreCluster(
       logs: [[1, 2], [1, 2], [1], [1], [1, 3]], terms: [3, 3, 3, 3, 3])
-    // (c) node 1 leads term 4 and brings its entry of term 2 to a majority, and nothing of term 4.
-    group.fireTimer(1)
-    group.deliver { $0.append == nil }
-    try #require(group[1].role == .leader && group[1].hardState.term == 4)
-    group.autoCompletes = false
-    // Its own first entry goes nowhere, and what it finds the others to lack it sends one at a time.
+    // (c) Node 1 leads term 4 and replicates only its term 2 entry to a majority.
+    cluster.fireTimer(1)
+    cluster.deliver { $0.append == nil }
+    try #require(cluster[1].role == .leader && cluster[1].hardState.term == 4)
+    cluster.autoCompletes = false
+    // Withhold messages with the term 4 no-op, and fetch one entry so that it is sent alone.
     let isOld = { (e: Envelope) in (e.append?.entries?.lastPosition.term ?? 0) < 4 }
     for id in [2, 3] as [NodeID] {
-      group.deliver { ($0.to == id || $0.from == id) && isOld($0) }
+      cluster.deliver { ($0.to == id || $0.from == id) && isOld($0) }
     }
-    group.drop()
-    group.fireTimer(1)
+    cluster.drop()
+    cluster.fireTimer(1)
     for id in [2, 3] as [NodeID] {
-      group.deliver { ($0.to == id || $0.from == id) && isOld($0) }
+      cluster.deliver { ($0.to == id || $0.from == id) && isOld($0) }
     }
-    group.completeFetch(1, 1)
-    group.deliver { ($0.to == 3 || $0.from == 3) && isOld($0) }
-    group.completeWrites(3)
-    group.deliver { $0.from == 3 && isOld($0) }
-    group.drop()
-    try #require(group[1].peers.prefix(2).allSatisfy { $0.match == 2 })
-    #expect((1...3).allSatisfy { group.node($0).terms.prefix(2) == [1, 2] })
-    #expect(group[1].commit == 0, "committed by counting")
-    group.autoCompletes = true
+    cluster.completeFetch(1, 1)
+    cluster.deliver { ($0.to == 3 || $0.from == 3) && isOld($0) }
+    cluster.completeWrites(3)
+    cluster.deliver { $0.from == 3 && isOld($0) }
+    cluster.drop()
+    try #require(cluster[1].peers.prefix(2).allSatisfy { $0.match == 2 })
+    #expect((1...3).allSatisfy { cluster.node($0).terms.prefix(2) == [1, 2] })
+    #expect(cluster[1].commit == 0, "committed an earlier term's entry by counting replicas")
+    cluster.autoCompletes = true
     if isReplaced {
-      // (d) node 5 is elected by 2, 3 and 4, and replaces it everywhere.
-      group.crash(1)
-      group.drop()
-      group.now += .seconds(1)
-      group.fireTimer(5)
-      group.advanceTime(.seconds(1))
-      try #require(group[5].role == .leader)
-      #expect((2...5).allSatisfy { group.node($0).terms.prefix(2) == [1, 3] })
+      // (d) Nodes 2, 3 and 4 elect node 5, which overwrites the term 2 entry.
+      cluster.crash(1)
+      cluster.drop()
+      cluster.now += .seconds(1)
+      cluster.fireTimer(5)
+      cluster.advanceTime(.seconds(1))
+      try #require(cluster[5].role == .leader)
+      #expect((2...5).allSatisfy { cluster.node($0).terms.prefix(2) == [1, 3] })
     } else {
-      // (e) an entry of its own term commits both.
-      group.advanceTime(.seconds(1))
-      #expect(group[1].commit == 3 && group.node(5).terms == [1, 2, 4])
+      // (e) Node 1 replicates its term 4 entry, which also commits the earlier entries.
+      cluster.advanceTime(.seconds(1))
+      #expect(cluster[1].commit == 3 && cluster.node(5).terms == [1, 2, 4])
     }
-    #expect(group.violation == nil)
+    #expect(cluster.violation == nil)
   }
 
-  /// A follower commits what it has in common with the leader, and no more (regression 14).
-  @Test func aFollowerCommitsWhatWasVerified() {
-    let group = CoreCluster(logs: [[1, 2, 2, 2], [1, 2]])
-    group.say(
-      group.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [2], commit: 9), from: 2,
+  /// Entries after the appended range may still differ from the leader's (regression 14).
+  @Test func followerCommitsOnlyEntriesKnownToMatchLeader() {
+    let cluster = CoreCluster(logs: [[1, 2, 2, 2], [1, 2]])
+    cluster.say(
+      cluster.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [2], commit: 9), from: 2,
       to: 1, term: 3)
-    #expect(group[1].commit == 2)
-    group.say(
-      group.append(to: 1, after: LogPosition(term: 2, index: 2), terms: [3, 3], commit: 3), from: 2,
+    #expect(cluster[1].commit == 2)
+    cluster.say(
+      cluster.append(to: 1, after: LogPosition(term: 2, index: 2), terms: [3, 3], commit: 3), from: 2,
       to: 1, term: 3)
-    #expect(group[1].commit == 3 && group.node(1).terms == [1, 2, 3, 3])
+    #expect(cluster[1].commit == 3 && cluster.node(1).terms == [1, 2, 3, 3])
   }
 
-  /// What is committed is never replaced: the node stops instead (regressions 18 and 38). What agrees may
-  /// come again.
+  /// A node halts instead of overwriting a committed entry (regressions 18 and 38). Receiving
+  /// matching entries again is harmless.
   @Test(
     arguments: [
       (LogPosition(), [1, 1, 1, 3], nil), (LogPosition(), [2], 1), (LogPosition(), [1, 1, 2], 3),
       (LogPosition(term: 1, index: 2), [2], 3), (LogPosition(term: 2, index: 3), [], 3),
       (LogPosition(term: 2, index: 2), [], 2), (LogPosition(term: 2, index: 4), [], nil),
     ] as [(LogPosition, [Term], LogIndex?)])
-  func aConflictWithWhatIsCommittedHalts(
+  func conflictWithCommittedEntryHaltsNode(
     _ previous: LogPosition, _ terms: [Term], _ conflict: LogIndex?
   ) {
-    let group = CoreCluster(logs: [[1, 1, 1], [1]])
-    group.say(
-      group.append(to: 1, after: LogPosition(term: 1, index: 3), commit: 3), from: 2, to: 1, term: 2
+    let cluster = CoreCluster(logs: [[1, 1, 1], [1]])
+    cluster.say(
+      cluster.append(to: 1, after: LogPosition(term: 1, index: 3), commit: 3), from: 2, to: 1, term: 2
     )
-    #expect(group[1].commit == 3)
-    group.say(group.append(to: 1, after: previous, terms: terms), from: 2, to: 1, term: 3)
-    #expect(group[1].halt == conflict.map { .conflictBelowCommit($0, commit: 3) })
-    #expect(group.node(1).terms.prefix(3) == [1, 1, 1])
+    #expect(cluster[1].commit == 3)
+    cluster.say(cluster.append(to: 1, after: previous, terms: terms), from: 2, to: 1, term: 3)
+    #expect(cluster[1].halt == conflict.map { .conflictBelowCommit($0, commit: 3) })
+    #expect(cluster.node(1).terms.prefix(3) == [1, 1, 1])
   }
 
-  /// A leader that goes on with an earlier term than that of what is committed cannot have that (found by
-  /// FuzzStep).
-  @Test func entriesOlderThanWhatIsCommittedHalt() {
-    let group = CoreCluster(logs: [[1, 2], [1]])
-    group.say(
-      group.append(to: 1, after: LogPosition(term: 2, index: 2), commit: 2), from: 2, to: 1, term: 2
+  /// A leader whose log continues in term 1 cannot have the entry committed in term 2. Found by
+  /// FuzzStep.
+  @Test func appendWithTermBelowCommittedEntryHaltsNode() {
+    let cluster = CoreCluster(logs: [[1, 2], [1]])
+    cluster.say(
+      cluster.append(to: 1, after: LogPosition(term: 2, index: 2), commit: 2), from: 2, to: 1, term: 2
     )
-    group.say(
-      group.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [1, 1]), from: 2, to: 1,
+    cluster.say(
+      cluster.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [1, 1]), from: 2, to: 1,
       term: 2)
-    #expect(group[1].halt == .conflictBelowCommit(2, commit: 2))
+    #expect(cluster[1].halt == .conflictBelowCommit(2, commit: 2))
   }
 
-  /// Two leaders in one term: a vote was given twice, and nothing can be trusted (regression 38).
+  /// Two leaders in one term prove that a node voted twice (regression 38).
   @Test(arguments: [false, true])
-  func twoLeadersInOneTermHalt(_ isLeader: Bool) throws {
-    let group = CoreCluster(voters: 3)
+  func secondLeaderInSameTermHaltsNode(_ isLeader: Bool) throws {
+    let cluster = CoreCluster(voters: 3)
     if isLeader {
-      try group.elect(1)
-      group.say(group.append(to: 1), from: 2, to: 1, term: 1)
-      #expect(group[1].halt == .twoLeaders(1, 1, 2))
+      try cluster.elect(1)
+      cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 1)
+      #expect(cluster[1].halt == .twoLeaders(1, 1, 2))
     } else {
-      group.say(group.append(to: 1), from: 2, to: 1, term: 1)
-      group.say(group.append(to: 1), from: 3, to: 1, term: 1)
-      #expect(group[1].halt == .twoLeaders(1, 2, 3))
+      cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 1)
+      cluster.say(cluster.append(to: 1), from: 3, to: 1, term: 1)
+      #expect(cluster[1].halt == .twoLeaders(1, 2, 3))
     }
-    let proposal = group.propose(1)
-    guard case .rejected(.halted)? = group.outcome(1, proposal) else {
-      Issue.record("a halted node took a proposal")
+    let proposal = cluster.propose(1)
+    guard case .rejected(.halted)? = cluster.outcome(1, proposal) else {
+      Issue.record("expected the halted node to reject the proposal")
       return
     }
-    #expect(group.node(1).deadline == nil)
+    #expect(cluster.node(1).deadline == nil)
   }
 
-  /// A proposal that a leader could not commit before it lost its place has an unknown outcome, and is
-  /// told so once (regression 32).
-  @Test func aLostLeaderDoesNotKnow() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let proposals = (0..<3).map { _ in group.propose(1) }
-    group.drop()
-    group.say(group.append(to: 1), from: 2, to: 1, term: 5)
-    #expect(proposals.allSatisfy { group.outcome(1, $0) == .unknown })
-    group.advanceTime(.seconds(2))
-    #expect(group.violation == nil, "resolved twice")
+  /// The next leader may still commit the proposals. Each must be resolved exactly once (regression
+  /// 32).
+  @Test func deposedLeaderResolvesPendingProposalsAsUnknown() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let proposals = (0..<3).map { _ in cluster.propose(1) }
+    cluster.drop()
+    cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 5)
+    #expect(proposals.allSatisfy { cluster.outcome(1, $0) == .unknown })
+    cluster.advanceTime(.seconds(2))
+    #expect(cluster.violation == nil, "a proposal was resolved twice")
   }
 
-  /// A write that ends after its entries were replaced makes nothing durable that is gone
-  /// (regression 17).
-  @Test func aLateNoticeConfirmsNothingThatIsGone() {
-    let group = CoreCluster(logs: [[1], [1], [1]])
-    group.autoCompletes = false
+  /// The entries are overwritten while their write is pending (regression 17).
+  @Test func writeOfReplacedEntriesDoesNotAdvanceDurableIndex() {
+    let cluster = CoreCluster(logs: [[1], [1], [1]])
+    cluster.autoCompletes = false
     let previous = LogPosition(term: 1, index: 1)
-    group.say(group.append(to: 1, after: previous, terms: [2, 2, 2]), from: 2, to: 1, term: 2)
-    group.say(group.append(to: 1, after: previous, terms: [3, 3]), from: 3, to: 1, term: 3)
-    #expect(group.node(1).terms == [1, 3, 3])
-    // Term and entries of the first leader.
-    group.completeWrites(1, 2)
-    #expect(group[1].durable == 1)
-    group.completeWrites(1)
-    #expect(group[1].durable == 3 && group.violation == nil)
+    cluster.say(cluster.append(to: 1, after: previous, terms: [2, 2, 2]), from: 2, to: 1, term: 2)
+    cluster.say(cluster.append(to: 1, after: previous, terms: [3, 3]), from: 3, to: 1, term: 3)
+    #expect(cluster.node(1).terms == [1, 3, 3])
+    // Complete only the hard state and entry writes from term 2.
+    cluster.completeWrites(1, 2)
+    #expect(cluster[1].durable == 1)
+    cluster.completeWrites(1)
+    #expect(cluster[1].durable == 3 && cluster.violation == nil)
   }
 
-  /// After a failed write nothing more is said.
-  @Test func aFailedDiskHalts() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let proposal = group.propose(1)
-    group.drop()
-    group.step(1, .storageFailed("write: Input/output error"))
-    #expect(group[1].halt == .storage("write: Input/output error"))
-    #expect(group.outcome(1, proposal) == .unknown)
-    group.say(
-      .vote(group.vote(of: 1, term: 9, last: LogPosition(term: 8, index: 9))), from: 2, to: 1,
+  @Test func storageFailureHaltsNode() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let proposal = cluster.propose(1)
+    cluster.drop()
+    cluster.step(1, .storageFailed("write: Input/output error"))
+    #expect(cluster[1].halt == .storage("write: Input/output error"))
+    #expect(cluster.outcome(1, proposal) == .unknown)
+    cluster.say(
+      .vote(cluster.vote(of: 1, term: 9, last: LogPosition(term: 8, index: 9))), from: 2, to: 1,
       term: 9)
-    #expect(group.inFlight.isEmpty)
+    #expect(cluster.inFlight.isEmpty)
   }
 }

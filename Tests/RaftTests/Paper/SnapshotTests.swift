@@ -1,10 +1,11 @@
-// Raft section 7: logs that are compacted, and followers that need what is gone.
-
 import LogFormat
 import Raft
 import RaftSimulation
 import Testing
 
+/// Tests log compaction and snapshot transfer. Quotations are from the Raft paper, section 7.
+///
+/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
 @Suite struct SnapshotTests {
   private var smallChunks: RaftOptions {
     var options = RaftOptions()
@@ -13,196 +14,196 @@ import Testing
     return options
   }
 
-  /// A leader with a snapshot of everything, and a follower that was down.
+  /// Returns a cluster whose leader has compacted its entire log while node 3 is down.
   private func group(chunkBytes: Int = 100) throws -> CoreCluster {
     var options = smallChunks
     options.chunkBytes = chunkBytes
-    let group = CoreCluster(voters: 3, options: options)
-    group.entriesKept = 0
-    group.crash(3)
-    try group.elect(1)
-    for _ in 0..<20 { _ = group.propose(1) }
-    group.deliver()
-    group.takeSnapshot(1, bytes: 730)
-    try #require(group[1].compacted == 21 && group[1].snapshot?.index == 21)
-    return group
+    let cluster = CoreCluster(voters: 3, options: options)
+    cluster.entriesKept = 0
+    cluster.crash(3)
+    try cluster.elect(1)
+    for _ in 0..<20 { _ = cluster.propose(1) }
+    cluster.deliver()
+    cluster.takeSnapshot(1, bytes: 730)
+    try #require(cluster[1].compacted == 21 && cluster[1].snapshot?.index == 21)
+    return cluster
   }
 
-  /// "The leader must occasionally send snapshots to followers that lag behind", when "the leader has
-  /// already discarded the next log entry that it needs to send".
-  @Test func aFollowerThatLagsGetsASnapshot() throws {
-    let group = try group()
-    group.start(3)
-    group.advanceTime(.seconds(1))
-    #expect(group[3].applied == 21 && group[3].compacted == 21 && group[3].last.index == 21)
-    _ = group.propose(1)
-    group.deliver()
-    #expect(group[3].commit == 22 && group.violation == nil)
+  /// "The leader must occasionally send snapshots to followers that lag behind", when "the leader
+  /// has already discarded the next log entry that it needs to send".
+  @Test func laggingFollowerReceivesSnapshot() throws {
+    let cluster = try group()
+    cluster.start(3)
+    cluster.advanceTime(.seconds(1))
+    #expect(cluster[3].applied == 21 && cluster[3].compacted == 21 && cluster[3].last.index == 21)
+    _ = cluster.propose(1)
+    cluster.deliver()
+    #expect(cluster[3].commit == 22 && cluster.violation == nil)
   }
 
-  /// Chunks that are lost are sent again, from where they are missing, and not from the beginning.
-  @Test func aTransferGoesOnWhereItStopped() throws {
-    let group = try group()
-    group.start(3)
+  @Test func snapshotTransferResumesAfterChunkLoss() throws {
+    let cluster = try group()
+    cluster.start(3)
     var arrived: [Int: Int] = [:]
     var sent = 0
-    while group[3].applied < 21, group.now < .seconds(30) {
-      while let i = group.inFlight.indices.first {
-        let parcel = group.inFlight.remove(at: i)
-        if case .chunk(let chunk) = parcel.envelope.message {
+    while cluster[3].applied < 21, cluster.now < .seconds(30) {
+      while let i = cluster.inFlight.indices.first {
+        let packet = cluster.inFlight.remove(at: i)
+        if case .chunk(let chunk) = packet.envelope.message {
           sent += 1
-          // Every third one is lost.
+          // Drop every third chunk.
           if sent % 3 == 0 { continue }
           arrived[chunk.offset, default: 0] += 1
         }
-        group.deliver(parcel)
+        cluster.deliver(packet)
       }
-      group.fireTimer(1)
+      cluster.fireTimer(1)
     }
-    #expect(group[3].applied == 21 && group.violation == nil)
-    #expect(arrived.count >= 4, "a snapshot of \(arrived.count) chunks shows nothing")
-    #expect(arrived[0] == 1, "begun again")
+    #expect(cluster[3].applied == 21 && cluster.violation == nil)
+    #expect(arrived.count >= 4, "\(arrived.count) chunks are too few to test resumption")
+    #expect(arrived[0] == 1, "the transfer restarted from the beginning")
   }
 
-  /// A follower that was cut off in the middle of a transfer does not wait for as long again once it is back.
-  @Test func aTransferGoesOnAsSoonAsTheFollowerIsBack() throws {
-    let group = try group()
-    group.start(3)
-    group.deliver { $0.to != 3 || $0.append != nil }
+  /// The retry backoff that builds up during a partition must not delay the transfer afterward.
+  @Test func snapshotTransferResumesPromptlyAfterPartition() throws {
+    let cluster = try group()
+    cluster.start(3)
+    cluster.deliver { $0.to != 3 || $0.append != nil }
     for _ in 0..<20 {
-      group.advanceTime(.seconds(1)) { $0.from != 3 && $0.to != 3 }
-      group.drop()
+      cluster.advanceTime(.seconds(1)) { $0.from != 3 && $0.to != 3 }
+      cluster.drop()
     }
-    group.step(1, .unreachable(3))
-    group.advanceTime(.milliseconds(400))
-    #expect(group[3].applied == 21 && group.violation == nil)
+    cluster.step(1, .unreachable(3))
+    cluster.advanceTime(.milliseconds(400))
+    #expect(cluster[3].applied == 21 && cluster.violation == nil)
   }
 
-  /// All have entries 2 to 11, and only node 1 has applied them, and keeps them in a snapshot alone.
+  /// Returns a cluster in which entries 2 to 11 are committed, but only node 1 has applied and
+  /// compacted them.
   private func groupBeforeApplying() throws -> CoreCluster {
-    let group = CoreCluster(voters: 3, options: smallChunks)
-    group.entriesKept = 0
-    try group.elect(1)
-    group.autoCompletes = false
-    _ = group.propose(1, count: 10)
-    // The second time the others hear what is committed.
+    let cluster = CoreCluster(voters: 3, options: smallChunks)
+    cluster.entriesKept = 0
+    try cluster.elect(1)
+    cluster.autoCompletes = false
+    _ = cluster.propose(1, count: 10)
+    // The second pass delivers the commit index to the followers.
     for _ in 1...2 {
-      group.advanceTime(.milliseconds(100))
-      for id in 1...3 as ClosedRange<NodeID> { group.completeWrites(id) }
-      group.advanceTime(.milliseconds(100))
+      cluster.advanceTime(.milliseconds(100))
+      for id in 1...3 as ClosedRange<NodeID> { cluster.completeWrites(id) }
+      cluster.advanceTime(.milliseconds(100))
     }
-    group.apply(1)
-    group.takeSnapshot(1, bytes: 730)
-    try #require(group[1].compacted == 11 && group[3].commit == 11 && group[3].applied == 1)
-    return group
+    cluster.apply(1)
+    cluster.takeSnapshot(1, bytes: 730)
+    try #require(cluster[1].compacted == 11 && cluster[3].commit == 11 && cluster[3].applied == 1)
+    return cluster
   }
 
-  /// Its disk has lost what its state machine is to have next, and nobody's log has it: a follower asks for a snapshot of
-  /// what it has acknowledged long ago.
-  @Test func aFollowerThatLostWhatIsCommittedGetsASnapshot() throws {
-    let group = try groupBeforeApplying()
-    group.step(3, .entryLost(5))
-    group.advanceTime(.seconds(1))
-    try #require(group.node(3).hasInstall)
-    group.completeInstall(3)
-    #expect(group[3].applied == 11 && group[3].compacted == 11 && group.violation == nil)
-    group.autoCompletes = true
-    _ = group.propose(1)
-    group.advanceTime(.seconds(1))
-    #expect(group[3].applied == 12 && group.violation == nil)
+  /// The follower loses a committed entry before applying it, and the leader has compacted that
+  /// entry. The follower needs a snapshot even though it has acknowledged the entire log.
+  @Test func followerThatLostCommittedEntryReceivesSnapshot() throws {
+    let cluster = try groupBeforeApplying()
+    cluster.step(3, .entryLost(5))
+    cluster.advanceTime(.seconds(1))
+    try #require(cluster.node(3).hasInstall)
+    cluster.completeInstall(3)
+    #expect(cluster[3].applied == 11 && cluster[3].compacted == 11 && cluster.violation == nil)
+    cluster.autoCompletes = true
+    _ = cluster.propose(1)
+    cluster.advanceTime(.seconds(1))
+    #expect(cluster[3].applied == 12 && cluster.violation == nil)
   }
 
-  /// Nobody sends a leader anything: another one has to lead.
-  @Test func aLeaderThatLostWhatIsCommittedGivesWay() throws {
-    let group = try groupBeforeApplying()
-    group.step(1, .transferLeadership(RequestID(rawValue: 99), to: 2))
-    for _ in 1...10 where group.leader != 2 {
-      group.advanceTime(.milliseconds(20))
-      for id in 1...3 as ClosedRange<NodeID> { group.completeWrites(id) }
+  /// Only a follower can receive a snapshot.
+  @Test func leaderThatLostCommittedEntryStepsDown() throws {
+    let cluster = try groupBeforeApplying()
+    cluster.step(1, .transferLeadership(RequestID(rawValue: 99), to: 2))
+    for _ in 1...10 where cluster.leader != 2 {
+      cluster.advanceTime(.milliseconds(20))
+      for id in 1...3 as ClosedRange<NodeID> { cluster.completeWrites(id) }
     }
-    try #require(group.leader == 2 && group[2].applied == 1)
-    group.step(2, .entryLost(5))
-    #expect(group[2].role == .follower)
-    group.autoCompletes = true
-    group.advanceTime(.seconds(2))
-    #expect(group.leader != nil && group.leader != 2 && group.violation == nil)
+    try #require(cluster.leader == 2 && cluster[2].applied == 1)
+    cluster.step(2, .entryLost(5))
+    #expect(cluster[2].role == .follower)
+    cluster.autoCompletes = true
+    cluster.advanceTime(.seconds(2))
+    #expect(cluster.leader != nil && cluster.leader != 2 && cluster.violation == nil)
   }
 
-  /// Node 3 gets all of a snapshot, and cannot install it.
-  private func failToInstall(_ group: CoreCluster) throws {
-    group.autoCompletes = false
-    for _ in 0..<20 where !group.node(3).hasInstall {
-      group.advanceTime(.milliseconds(30))
-      for id in 1...3 as ClosedRange<NodeID> { group.completeWrites(id) }
+  /// Transfers the complete snapshot to node 3, then fails the installation.
+  private func failToInstall(_ cluster: CoreCluster) throws {
+    cluster.autoCompletes = false
+    for _ in 0..<20 where !cluster.node(3).hasInstall {
+      cluster.advanceTime(.milliseconds(30))
+      for id in 1...3 as ClosedRange<NodeID> { cluster.completeWrites(id) }
     }
-    try #require(group.node(3).hasInstall)
-    group.failInstall(3)
-    group.autoCompletes = true
+    try #require(cluster.node(3).hasInstall)
+    cluster.failInstall(3)
+    cluster.autoCompletes = true
   }
 
-  /// It came while nobody wrote, could not be installed, and is sent again although somebody does.
-  @Test func anInstallThatFailsIsTriedAgainBesideUsers() throws {
-    let group = try group()
-    group.advanceTime(.seconds(1))
-    group.start(3)
-    try failToInstall(group)
-    for _ in 0..<200 where group[3].applied < 21 {
-      _ = group.propose(1)
-      group.advanceTime(.milliseconds(10))
+  /// The first transfer runs on an idle cluster. Throttling under load must not block the retry.
+  @Test func failedInstallIsRetriedUnderWriteLoad() throws {
+    let cluster = try group()
+    cluster.advanceTime(.seconds(1))
+    cluster.start(3)
+    try failToInstall(cluster)
+    for _ in 0..<200 where cluster[3].applied < 21 {
+      _ = cluster.propose(1)
+      cluster.advanceTime(.milliseconds(10))
     }
-    #expect(group[3].applied >= 21 && group.violation == nil)
+    #expect(cluster[3].applied >= 21 && cluster.violation == nil)
   }
 
-  /// While users write a file takes a sixth of the time, unless they write so much that it would never arrive.
+  /// Under write load a transfer is limited to one sixth of the time, unless the load is so high
+  /// that the follower would never catch up.
   ///
   /// - Parameters:
-  ///   - bytes: of a proposal every 10 ms; nil for none.
-  ///   - share: how many of a hundred moments belong to the file.
+  ///   - bytes: The size of the proposal made every 10 ms, or `nil` for no load.
+  ///   - dutyCycle: The expected percentage of 10 ms ticks in which chunks are in flight.
   @Test(
     arguments: [(nil, 90...100), (1, 12...20), (50_000, 90...100)] as [(Int?, ClosedRange<Int>)])
-  func usersComeFirst(_ bytes: Int?, _ share: ClosedRange<Int>) throws {
-    let group = try group(chunkBytes: 20_000)
-    _ = group.propose(1)
-    group.deliver()
-    group.takeSnapshot(1, bytes: 4_000_000)
-    group.start(3)
-    var (moments, busy) = (0, 0)
-    while group[3].applied < 22, moments < 2000 {
-      if let bytes { _ = group.propose(1, bytes: bytes) }
-      group.deliver { $0.chunkReply == nil }
-      let replies = group.inFlight.count
-      if busy > 0 || replies > 0 { moments += 1 }
+  func snapshotTransferIsThrottledUnderWriteLoad(_ bytes: Int?, _ dutyCycle: ClosedRange<Int>) throws {
+    let cluster = try group(chunkBytes: 20_000)
+    _ = cluster.propose(1)
+    cluster.deliver()
+    cluster.takeSnapshot(1, bytes: 4_000_000)
+    cluster.start(3)
+    var (ticks, busy) = (0, 0)
+    while cluster[3].applied < 22, ticks < 2000 {
+      if let bytes { _ = cluster.propose(1, bytes: bytes) }
+      cluster.deliver { $0.chunkReply == nil }
+      let replies = cluster.inFlight.count
+      if busy > 0 || replies > 0 { ticks += 1 }
       if replies > 0 { busy += 1 }
       // Chunks are acknowledged after 10 ms.
-      group.advanceTime(.milliseconds(10)) { $0.chunkReply == nil }
-      for _ in 0..<replies { group.deliverOne { $0.chunkReply != nil } }
+      cluster.advanceTime(.milliseconds(10)) { $0.chunkReply == nil }
+      for _ in 0..<replies { cluster.deliverOne { $0.chunkReply != nil } }
     }
-    #expect(group[3].applied >= 22 && group.violation == nil)
-    #expect(share.contains(busy * 100 / moments), "\(busy) of \(moments)")
+    #expect(cluster[3].applied >= 22 && cluster.violation == nil)
+    #expect(dutyCycle.contains(busy * 100 / ticks), "busy for \(busy) of \(ticks) ticks")
   }
 
-  /// A snapshot that could not be installed is asked for again, from its beginning.
-  @Test func anInstallThatFailsIsTriedAgain() throws {
-    let group = try group()
-    group.start(3)
-    try failToInstall(group)
-    group.advanceTime(.seconds(1))
-    #expect(group[3].applied == 21 && group.violation == nil)
+  @Test func failedInstallIsRetried() throws {
+    let cluster = try group()
+    cluster.start(3)
+    try failToInstall(cluster)
+    cluster.advanceTime(.seconds(1))
+    #expect(cluster[3].applied == 21 && cluster.violation == nil)
   }
 
-  /// What the log has forgotten it still knows the term of, at the boundary (regressions 6 and 9).
-  @Test func theBoundaryHasATerm() throws {
-    let group = try group()
-    group.deliver()
-    let proposal = group.propose(1)
-    let request = group.said(from: 1, to: 2).first?.append
+  /// The next append needs that term for its consistency check (regressions 6 and 9).
+  @Test func compactionKeepsTermOfLastCompactedEntry() throws {
+    let cluster = try group()
+    cluster.deliver()
+    let proposal = cluster.propose(1)
+    let request = cluster.said(from: 1, to: 2).first?.append
     #expect(request?.previous == LogPosition(term: 1, index: 21))
-    group.deliver()
-    #expect(group.outcome(1, proposal) == .done(LogPosition(term: 1, index: 22)))
+    cluster.deliver()
+    #expect(cluster.outcome(1, proposal) == .done(LogPosition(term: 1, index: 22)))
   }
 
   private func chunk(
-    _ group: CoreCluster, to id: NodeID, at position: LogPosition, members: [NodeID],
+    _ cluster: CoreCluster, to id: NodeID, at position: LogPosition, members: [NodeID],
     uid: UInt64 = 5
   ) throws -> CorePacket {
     let configuration = try Configuration(members.map { CoreCluster.member($0) })
@@ -212,76 +213,74 @@ import Testing
       uid: UID(high: 1, low: uid), bytes: 10)
     let chunk = FileChunk(
       file: .snapshot(info), offset: 0, bytes: 10,
-      epoch: ReplicationEpoch(boot: group.node(id).boot),
+      epoch: ReplicationEpoch(boot: cluster.node(id).boot),
       firstContactIndex: 0)
-    var parcel = CorePacket(
+    var packet = CorePacket(
       envelope: Envelope(from: 2, to: id, term: 9, .chunk(chunk)))
-    parcel.state = CoreState(applied: position.index, chainHash: 1)
-    return parcel
+    packet.state = CoreState(applied: position.index, chainHash: 1)
+    return packet
   }
 
-  /// "If instead the follower receives a snapshot that describes a prefix of its log, then log entries
-  /// covered by the snapshot are deleted but entries following the snapshot are still valid and must be
-  /// retained"; where the entry at its end has another term, everything goes (regression 23), the
-  /// configuration with it.
+  /// "If instead the follower receives a snapshot that describes a prefix of its log, then log
+  /// entries covered by the snapshot are deleted but entries following the snapshot are still valid
+  /// and must be retained." If the terms differ at the snapshot's index, the follower discards its
+  /// entire log and configuration (regression 23).
   @Test(
     arguments: [(LogPosition(term: 2, index: 2), [3, 3]), (LogPosition(term: 4, index: 2), [])]
       as [(LogPosition, [Term])])
-  func entriesBehindASnapshotStayIfItsEndAgrees(
-    _ position: LogPosition, _ rest: [Term]
+  func entriesAfterSnapshotAreKeptOnlyIfTermMatches(
+    _ position: LogPosition, _ remainingTerms: [Term]
   ) throws {
-    let group = CoreCluster(logs: [[1, 2, 3, 3], [1]])
-    group.deliver(try chunk(group, to: 1, at: position, members: [1, 2, 3]))
-    #expect(group.node(1).terms == rest)
-    #expect(group[1].compacted == 2 && group[1].commit == 2 && group[1].applied == 2)
-    #expect(group[1].last.index == 2 + LogIndex(rest.count))
-    let members = group[1].configuration.configuration.members.map(\.id)
-    #expect(members == (rest.isEmpty ? [1, 2, 3] : [1, 2]))
-    #expect(group.said(from: 1, to: 2).contains { $0.matched == 2 })
+    let cluster = CoreCluster(logs: [[1, 2, 3, 3], [1]])
+    cluster.deliver(try chunk(cluster, to: 1, at: position, members: [1, 2, 3]))
+    #expect(cluster.node(1).terms == remainingTerms)
+    #expect(cluster[1].compacted == 2 && cluster[1].commit == 2 && cluster[1].applied == 2)
+    #expect(cluster[1].last.index == 2 + LogIndex(remainingTerms.count))
+    let members = cluster[1].configuration.configuration.members.map(\.id)
+    #expect(members == (remainingTerms.isEmpty ? [1, 2, 3] : [1, 2]))
+    #expect(cluster.said(from: 1, to: 2).contains { $0.matched == 2 })
   }
 
-  /// A snapshot of what is committed already changes nothing, and says what is.
-  @Test func aStaleSnapshotChangesNothing() throws {
-    let group = CoreCluster(logs: [[1, 2, 3, 3], [1]])
-    group.say(
-      group.append(to: 1, after: LogPosition(term: 3, index: 3), commit: 3), from: 2, to: 1, term: 9
+  /// The follower has already committed past the snapshot, and replies with its commit index.
+  @Test func staleSnapshotIsIgnored() throws {
+    let cluster = CoreCluster(logs: [[1, 2, 3, 3], [1]])
+    cluster.say(
+      cluster.append(to: 1, after: LogPosition(term: 3, index: 3), commit: 3), from: 2, to: 1, term: 9
     )
-    group.drop()
-    group.deliver(try chunk(group, to: 1, at: LogPosition(term: 2, index: 2), members: [1]))
-    #expect(group[1].compacted == 0 && group[1].configuration.configuration.members.count == 2)
-    #expect(group.said(from: 1).first?.matched == 3)
+    cluster.drop()
+    cluster.deliver(try chunk(cluster, to: 1, at: LogPosition(term: 2, index: 2), members: [1]))
+    #expect(cluster[1].compacted == 0 && cluster[1].configuration.configuration.members.count == 2)
+    #expect(cluster.said(from: 1).first?.matched == 3)
   }
 
-  /// Nothing is taken, nor is there a campaign, while a snapshot is being installed.
-  @Test func nothingIsTakenWhileASnapshotIsInstalled() throws {
-    let group = CoreCluster(logs: [[1], [1]])
-    group.autoCompletes = false
-    group.deliver(try chunk(group, to: 1, at: LogPosition(term: 2, index: 5), members: [1, 2]))
-    group.completeWrites(1)
-    group.drop()
-    group.say(
-      group.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [9]), from: 2, to: 1,
+  @Test func followerDoesNotAppendOrCampaignDuringInstall() throws {
+    let cluster = CoreCluster(logs: [[1], [1]])
+    cluster.autoCompletes = false
+    cluster.deliver(try chunk(cluster, to: 1, at: LogPosition(term: 2, index: 5), members: [1, 2]))
+    cluster.completeWrites(1)
+    cluster.drop()
+    cluster.say(
+      cluster.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [9]), from: 2, to: 1,
       term: 9)
-    #expect(group.said(from: 1).first?.appendReply?.result == .busy)
-    #expect(group.node(1).terms == [1])
-    group.fireTimer(1)
-    #expect(group[1].role == .follower)
-    group.completeInstall(1)
-    #expect(group[1].commit == 5 && group.node(1).terms == [])
+    #expect(cluster.said(from: 1).first?.appendReply?.result == .busy)
+    #expect(cluster.node(1).terms == [1])
+    cluster.fireTimer(1)
+    #expect(cluster[1].role == .follower)
+    cluster.completeInstall(1)
+    #expect(cluster[1].commit == 5 && cluster.node(1).terms == [])
   }
 
-  /// A node that restarts in the middle of a log goes on from its snapshot, and applies nothing twice
-  /// (regression 35).
-  @Test func aRestartGoesOnFromTheSnapshot() throws {
-    let group = try group()
-    _ = group.propose(1, count: 5)
-    group.deliver()
-    group.crash(1)
-    group.start(1)
-    #expect(group[1].applied == 21 && group[1].last.index == 26)
-    group.start(3)
-    group.advanceTime(.seconds(4))
-    #expect((1...3).allSatisfy { group[$0].applied == group[1].last.index })
-    #expect(group[1].last.index >= 26 && group.violation == nil)
+  /// Entries covered by the snapshot must not be applied again (regression 35).
+  @Test func restartResumesApplyingAfterSnapshot() throws {
+    let cluster = try group()
+    _ = cluster.propose(1, count: 5)
+    cluster.deliver()
+    cluster.crash(1)
+    cluster.start(1)
+    #expect(cluster[1].applied == 21 && cluster[1].last.index == 26)
+    cluster.start(3)
+    cluster.advanceTime(.seconds(4))
+    #expect((1...3).allSatisfy { cluster[$0].applied == cluster[1].last.index })
+    #expect(cluster[1].last.index >= 26 && cluster.violation == nil)
   }
 }

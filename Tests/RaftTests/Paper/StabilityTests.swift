@@ -1,239 +1,238 @@
-// Dissertation 4.2.3, 6.2 and 9.6: what keeps a leader in place while it serves, and takes it out of
-// it when it does not.
-
 import LogFormat
 import Raft
 import RaftSimulation
 import Testing
 
+/// Tests that a healthy leader is not disrupted and that an unhealthy leader steps down.
+///
+/// Quotations are from the Raft dissertation, sections 4.2.3, 6.2 and 9.6.
+///
+/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
 @Suite struct StabilityTests {
-  // MARK: Pre-vote, 9.6
+  // MARK: Pre-vote (9.6)
 
-  /// "A candidate only increments its term if it first learns from a majority of the cluster that they
-  /// would be willing to grant the candidate their votes": until then nothing changes, for anybody.
-  @Test func aPreVoteChangesNothing() throws {
-    let group = CoreCluster(voters: 3)
-    group.fireTimer(1)
-    #expect(group[1].role == .preCandidate && group[1].hardState == HardState())
-    group.deliver { $0.preVote != nil }
-    #expect((1...3).allSatisfy { group[$0].hardState == HardState() })
-    let answers = group.inFlight.compactMap(\.envelope.preVoteReply)
-    #expect(answers == [VoteReply(term: 1, isGranted: true), VoteReply(term: 1, isGranted: true)])
-    group.deliver()
-    #expect(group[1].role == .leader && group[1].hardState.term == 1)
+  /// "A candidate only increments its term if it first learns from a majority of the cluster that
+  /// they would be willing to grant the candidate their votes."
+  @Test func preVoteDoesNotChangeHardState() throws {
+    let cluster = CoreCluster(voters: 3)
+    cluster.fireTimer(1)
+    #expect(cluster[1].role == .preCandidate && cluster[1].hardState == HardState())
+    cluster.deliver { $0.preVote != nil }
+    #expect((1...3).allSatisfy { cluster[$0].hardState == HardState() })
+    let replies = cluster.inFlight.compactMap(\.envelope.preVoteReply)
+    #expect(replies == [VoteReply(term: 1, isGranted: true), VoteReply(term: 1, isGranted: true)])
+    cluster.deliver()
+    #expect(cluster[1].role == .leader && cluster[1].hardState.term == 1)
   }
 
-  /// A node that was cut off comes back without having raised its term, and disturbs nobody.
-  @Test func aNodeThatWasCutOffDisturbsNobody() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    group.advanceTime(.seconds(5)) { $0.from != 3 && $0.to != 3 }
-    group.drop()
-    #expect(group[3].role != .follower || group[3].leader == nil)
-    #expect(group[3].hardState.term == 1)
-    group.advanceTime(.seconds(2))
-    #expect(group[1].role == .leader && group[1].hardState.term == 1 && group[3].leader == 1)
+  @Test func partitionedNodeRejoinsWithoutDisruptingLeader() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    cluster.advanceTime(.seconds(5)) { $0.from != 3 && $0.to != 3 }
+    cluster.drop()
+    #expect(cluster[3].role != .follower || cluster[3].leader == nil)
+    #expect(cluster[3].hardState.term == 1)
+    cluster.advanceTime(.seconds(2))
+    #expect(cluster[1].role == .leader && cluster[1].hardState.term == 1 && cluster[3].leader == 1)
   }
 
-  /// A granted pre-vote comes from the term of whoever grants it, which may be an earlier one.
-  @Test func aPreVoteOfAnEarlierTermCounts() {
-    let group = CoreCluster(logs: [[1], [1]], terms: [5, 2])
-    group.fireTimer(1)
-    group.deliver()
-    #expect(group[1].role == .leader && group[1].hardState.term == 6)
+  /// A pre-vote reply is sent in the voter's own term, which may be lower than the candidate's.
+  @Test func preVoteFromLowerTermIsCounted() {
+    let cluster = CoreCluster(logs: [[1], [1]], terms: [5, 2])
+    cluster.fireTimer(1)
+    cluster.deliver()
+    #expect(cluster[1].role == .leader && cluster[1].hardState.term == 6)
   }
 
-  /// A pre-vote that is refused in a later term brings that term along: the next one can succeed.
-  @Test func aRefusedPreVoteBringsTheTerm() {
-    let group = CoreCluster(logs: [[1], [1]], terms: [2, 7])
-    group.fireTimer(1)
-    group.deliver()
-    #expect(group[1].hardState.term == 7)
-    group.fireTimer(1)
-    group.deliver()
-    #expect(group[1].role == .leader && group[1].hardState.term == 8)
+  /// The candidate must adopt the voter's higher term for its next pre-vote to succeed.
+  @Test func rejectedPreVoteUpdatesCandidateTerm() {
+    let cluster = CoreCluster(logs: [[1], [1]], terms: [2, 7])
+    cluster.fireTimer(1)
+    cluster.deliver()
+    #expect(cluster[1].hardState.term == 7)
+    cluster.fireTimer(1)
+    cluster.deliver()
+    #expect(cluster[1].role == .leader && cluster[1].hardState.term == 8)
   }
 
-  /// Nodes that ask first and nodes that do not live together (regression 29): one that has the latest term and lacks
-  /// entries, and others that ask it whether it would elect them.
-  @Test func nodesWithOtherSettingsElectALeader() throws {
-    var hasty = RaftOptions()
-    hasty.preVote = false
-    let group = CoreCluster(
-      logs: [[1], [1, 1], [1, 1]], terms: [9, 1, 1], exceptions: [1: hasty])
-    group.advanceTime(.seconds(5))
-    let leader = try #require(group.leader)
-    #expect(leader != 1 && (1...3).allSatisfy { group[$0].commit == group[leader].commit })
+  /// Node 1 has pre-vote disabled, the highest term and the shortest log. It cannot win, and must
+  /// not prevent the other nodes from winning (regression 29).
+  @Test func clusterWithMixedPreVoteSettingsElectsLeader() throws {
+    var withoutPreVote = RaftOptions()
+    withoutPreVote.preVote = false
+    let cluster = CoreCluster(
+      logs: [[1], [1, 1], [1, 1]], terms: [9, 1, 1], exceptions: [1: withoutPreVote])
+    cluster.advanceTime(.seconds(5))
+    let leader = try #require(cluster.leader)
+    #expect(leader != 1 && (1...3).allSatisfy { cluster[$0].commit == cluster[leader].commit })
   }
 
-  /// Whoever is in a later term is heard of, and the group gets there.
-  @Test func aNodeInALaterTermComesBack() throws {
-    let group = CoreCluster(logs: [[1], [1], [1]], terms: [1, 1, 9])
-    group.crash(3)
-    group.fireTimer(1)
-    group.deliver()
-    try #require(group[1].role == .leader && group[1].hardState.term == 2)
-    group.start(3)
-    group.advanceTime(.seconds(2))
-    let leader = try #require(group.leader)
-    #expect(group[leader].hardState.term > 9)
-    #expect((1...3).allSatisfy { group[$0].commit == group[leader].commit })
+  /// The node rejects the current leader, so the cluster must advance past the node's term.
+  @Test func nodeWithHigherTermRejoinsCluster() throws {
+    let cluster = CoreCluster(logs: [[1], [1], [1]], terms: [1, 1, 9])
+    cluster.crash(3)
+    cluster.fireTimer(1)
+    cluster.deliver()
+    try #require(cluster[1].role == .leader && cluster[1].hardState.term == 2)
+    cluster.start(3)
+    cluster.advanceTime(.seconds(2))
+    let leader = try #require(cluster.leader)
+    #expect(cluster[leader].hardState.term > 9)
+    #expect((1...3).allSatisfy { cluster[$0].commit == cluster[leader].commit })
   }
 
-  // MARK: Check-quorum, 6.2 and 4.2.3
+  // MARK: Check-quorum (6.2 and 4.2.3)
 
-  /// "If a server receives a RequestVote request within the minimum election timeout of hearing from a
-  /// current leader, it does not update its term or grant its vote."
-  @Test func whoHearsOfALeaderVotesForNoOther() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.vote(of: 2, term: 8, last: LogPosition(term: 7, index: 99))
-    group.say(.vote(request), from: 3, to: 2, term: 8)
-    #expect(group[2].hardState.term == 1 && group.inFlight.isEmpty)
-    group.now += group.options.electionTimeout
-    group.say(.vote(request), from: 3, to: 2, term: 8)
-    #expect(group[2].hardState == HardState(term: 8, vote: 3))
+  /// "If a server receives a RequestVote request within the minimum election timeout of hearing
+  /// from a current leader, it does not update its term or grant its vote."
+  @Test func followerWithActiveLeaderIgnoresVoteRequest() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.vote(of: 2, term: 8, last: LogPosition(term: 7, index: 99))
+    cluster.say(.vote(request), from: 3, to: 2, term: 8)
+    #expect(cluster[2].hardState.term == 1 && cluster.inFlight.isEmpty)
+    cluster.now += cluster.options.electionTimeout
+    cluster.say(.vote(request), from: 3, to: 2, term: 8)
+    #expect(cluster[2].hardState == HardState(term: 8, vote: 3))
   }
 
-  /// The leader itself does not give way to it either.
-  @Test func aLeaderWithAMajorityDoesNotGiveWay() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    let request = group.vote(of: 1, term: 8, last: LogPosition(term: 7, index: 99))
-    group.say(.vote(request), from: 3, to: 1, term: 8)
-    #expect(group[1].role == .leader && group[1].hardState.term == 1)
+  @Test func leaderWithQuorumIgnoresVoteRequest() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    let request = cluster.vote(of: 1, term: 8, last: LogPosition(term: 7, index: 99))
+    cluster.say(.vote(request), from: 3, to: 1, term: 8)
+    #expect(cluster[1].role == .leader && cluster[1].hardState.term == 1)
   }
 
-  /// "A leader in Raft steps down if an election timeout elapses without a successful round of heartbeats
-  /// to a majority of its cluster." Its vote of that term stays (regression 12).
-  @Test func aLeaderWithoutAMajorityStepsDown() throws {
-    let group = CoreCluster(voters: 5)
-    try group.elect(1)
-    group.advanceTime(.seconds(1)) { [1, 2, 3].contains($0.from) && [1, 2, 3].contains($0.to) }
-    #expect(group[1].role == .leader, "with a majority it goes on")
-    let cut = group.now
-    while group[1].role == .leader, group.now < cut + .seconds(2) { group.fireTimer(1) }
-    #expect(group[1].role == .follower && group[1].hardState == HardState(term: 1, vote: 1))
-    #expect(group.now <= cut + group.options.electionTimeout * 2)
+  /// "A leader in Raft steps down if an election timeout elapses without a successful round of
+  /// heartbeats to a majority of its cluster." It must keep its vote for that term (regression 12).
+  @Test func leaderWithoutQuorumStepsDown() throws {
+    let cluster = CoreCluster(voters: 5)
+    try cluster.elect(1)
+    cluster.advanceTime(.seconds(1)) { [1, 2, 3].contains($0.from) && [1, 2, 3].contains($0.to) }
+    #expect(cluster[1].role == .leader, "three of five nodes are still a quorum")
+    let partitionedAt = cluster.now
+    while cluster[1].role == .leader, cluster.now < partitionedAt + .seconds(2) { cluster.fireTimer(1) }
+    #expect(cluster[1].role == .follower && cluster[1].hardState == HardState(term: 1, vote: 1))
+    #expect(cluster.now <= partitionedAt + cluster.options.electionTimeout * 2)
   }
 
-  /// A disk that stalls while heartbeats go on takes the leader out of its place (regression 33), but not
-  /// one that has always been slow.
+  /// Heartbeats continue during a disk stall, so followers would never start an election
+  /// (regression 33). A disk that was already slow gets a longer timeout.
   @Test(arguments: [false, true])
-  func aLeaderWhoseDiskStallsStepsDown(_ isSlow: Bool) throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    group.autoCompletes = false
-    let timeout = group.options.electionTimeout
+  func leaderWithStalledDiskStepsDown(_ isSlow: Bool) throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    cluster.autoCompletes = false
+    let timeout = cluster.options.electionTimeout
     if isSlow {
-      _ = group.propose(1)
-      group.advanceTime(timeout * 2)
-      group.completeWrites(1)
+      _ = cluster.propose(1)
+      cluster.advanceTime(timeout * 2)
+      cluster.completeWrites(1)
     }
-    _ = group.propose(1)
-    let start = group.now
-    while group[1].role == .leader, group.now < start + timeout * 20 {
-      group.fireTimer(1)
-      group.deliver()
+    _ = cluster.propose(1)
+    let start = cluster.now
+    while cluster[1].role == .leader, cluster.now < start + timeout * 20 {
+      cluster.fireTimer(1)
+      cluster.deliver()
     }
-    let took = group.now - start
-    #expect(group[1].role == .follower)
-    let patience = timeout * (isSlow ? 8 : 4)
-    #expect(took >= patience && took < patience + timeout)
+    let elapsed = cluster.now - start
+    #expect(cluster[1].role == .follower)
+    let stallTimeout = timeout * (isSlow ? 8 : 4)
+    #expect(elapsed >= stallTimeout && elapsed < stallTimeout + timeout)
   }
 
-  /// A disk that hung for an hour is not waited for so long the next time.
-  @Test func aLeaderIsNotPatientForEver() throws {
-    let group = CoreCluster(voters: 3)
-    let timeout = group.options.electionTimeout
-    try group.elect(1)
-    group.autoCompletes = false
-    _ = group.propose(1)
-    group.now += .seconds(3600)
-    group.completeWrites(1)
-    group.autoCompletes = true
-    group.fireTimer(1)
-    try #require(group[1].role == .follower, "it has heard of nobody for an hour")
-    group.drop()
-    try group.elect(1)
-    group.autoCompletes = false
-    _ = group.propose(1)
-    let start = group.now
-    while group[1].role == .leader, group.now < start + timeout * 100 {
-      group.fireTimer(1)
-      group.deliver()
+  @Test func stallTimeoutStaysBoundedAfterLongHang() throws {
+    let cluster = CoreCluster(voters: 3)
+    let timeout = cluster.options.electionTimeout
+    try cluster.elect(1)
+    cluster.autoCompletes = false
+    _ = cluster.propose(1)
+    cluster.now += .seconds(3600)
+    cluster.completeWrites(1)
+    cluster.autoCompletes = true
+    cluster.fireTimer(1)
+    try #require(cluster[1].role == .follower, "the leader had no contact with a quorum for an hour")
+    cluster.drop()
+    try cluster.elect(1)
+    cluster.autoCompletes = false
+    _ = cluster.propose(1)
+    let start = cluster.now
+    while cluster[1].role == .leader, cluster.now < start + timeout * 100 {
+      cluster.fireTimer(1)
+      cluster.deliver()
     }
-    #expect(group[1].role == .follower && group.now - start < timeout * 20)
+    #expect(cluster[1].role == .follower && cluster.now - start < timeout * 20)
   }
 
-  /// A disk that has much to do, and does it, keeps its leader in place.
-  @Test func aLeaderWhoseDiskIsBusyStays() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
-    group.autoCompletes = false
-    for _ in 0..<500 { _ = group.propose(1) }
-    while group.node(1).hasWrites {
-      group.advanceTime(group.options.electionTimeout / 2)
-      group.completeWrites(1, 1)
+  /// A long write queue is not a stall as long as writes keep completing.
+  @Test func leaderWithBusyDiskDoesNotStepDown() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    cluster.autoCompletes = false
+    for _ in 0..<500 { _ = cluster.propose(1) }
+    while cluster.node(1).hasWrites {
+      cluster.advanceTime(cluster.options.electionTimeout / 2)
+      cluster.completeWrites(1, 1)
     }
-    #expect(group.now > group.options.electionTimeoutMax)
-    #expect(group[1].role == .leader && group[1].hardState.term == 1)
+    #expect(cluster.now > cluster.options.electionTimeoutMax)
+    #expect(cluster[1].role == .leader && cluster[1].hardState.term == 1)
   }
 
-  /// Nobody takes over from the only voter.
-  @Test func theOnlyVoterWaitsForItsDisk() throws {
-    let group = CoreCluster(voters: 1, learners: 1)
-    try group.elect(1)
-    group.autoCompletes = false
-    let request = group.propose(1)
-    group.advanceTime(group.options.electionTimeoutMax * 2)
-    #expect(group[1].role == .leader && group.outcome(1, request) == nil)
+  /// No other node could become leader.
+  @Test func soleVoterWithStalledDiskDoesNotStepDown() throws {
+    let cluster = CoreCluster(voters: 1, learners: 1)
+    try cluster.elect(1)
+    cluster.autoCompletes = false
+    let request = cluster.propose(1)
+    cluster.advanceTime(cluster.options.electionTimeoutMax * 2)
+    #expect(cluster[1].role == .leader && cluster.outcome(1, request) == nil)
   }
 
   // MARK: Timers
 
-  /// A vote that is denied changes nothing about when a follower campaigns (regression 11).
-  @Test func aDeniedVoteDoesNotRestartTheTimer() {
-    let group = CoreCluster(logs: [[1, 2], [1, 2]])
-    let deadline = group.node(1).deadline
-    group.outlivePromises()
-    group.say(
-      .vote(group.vote(of: 1, term: 6, last: LogPosition(term: 1, index: 9))), from: 2, to: 1,
+  /// Otherwise a candidate that cannot win could keep other nodes from campaigning (regression 11).
+  @Test func rejectingVoteDoesNotResetElectionTimer() {
+    let cluster = CoreCluster(logs: [[1, 2], [1, 2]])
+    let deadline = cluster.node(1).deadline
+    cluster.outlivePromises()
+    cluster.say(
+      .vote(cluster.vote(of: 1, term: 6, last: LogPosition(term: 1, index: 9))), from: 2, to: 1,
       term: 6)
-    #expect(group[1].hardState == HardState(term: 6) && group.node(1).deadline == deadline)
+    #expect(cluster[1].hardState == HardState(term: 6) && cluster.node(1).deadline == deadline)
   }
 
-  @Test func aVoteThatIsGivenRestartsTheTimer() throws {
-    let group = CoreCluster(logs: [[1], [1]])
-    let deadline = try #require(group.node(1).deadline)
-    group.now = deadline - .milliseconds(1)
-    group.say(
-      .vote(group.vote(of: 1, term: 6, last: LogPosition(term: 1, index: 9))), from: 2, to: 1,
+  @Test func grantingVoteResetsElectionTimer() throws {
+    let cluster = CoreCluster(logs: [[1], [1]])
+    let deadline = try #require(cluster.node(1).deadline)
+    cluster.now = deadline - .milliseconds(1)
+    cluster.say(
+      .vote(cluster.vote(of: 1, term: 6, last: LogPosition(term: 1, index: 9))), from: 2, to: 1,
       term: 6)
-    #expect(group.node(1).deadline! >= group.now + group.options.electionTimeout)
+    #expect(cluster.node(1).deadline! >= cluster.now + cluster.options.electionTimeout)
   }
 
-  /// An append that is rejected comes from a leader all the same.
-  @Test func aRejectedAppendRestartsTheTimer() throws {
-    let group = CoreCluster(logs: [[1], [1]])
-    let deadline = try #require(group.node(1).deadline)
-    group.now = deadline - .milliseconds(1)
-    group.say(group.append(to: 1, after: LogPosition(term: 2, index: 9)), from: 2, to: 1, term: 6)
-    #expect(group.said(from: 1).first?.rejectedPrevious == 9)
-    #expect(group.node(1).deadline! >= group.now + group.options.electionTimeout)
+  /// An append that fails the consistency check still proves that the leader is alive.
+  @Test func rejectingAppendResetsElectionTimer() throws {
+    let cluster = CoreCluster(logs: [[1], [1]])
+    let deadline = try #require(cluster.node(1).deadline)
+    cluster.now = deadline - .milliseconds(1)
+    cluster.say(cluster.append(to: 1, after: LogPosition(term: 2, index: 9)), from: 2, to: 1, term: 6)
+    #expect(cluster.said(from: 1).first?.rejectedPrevious == 9)
+    #expect(cluster.node(1).deadline! >= cluster.now + cluster.options.electionTimeout)
   }
 
-  /// A message that takes a second to arrive holds up all that comes behind it.
-  @Test func whoIsStillSpeakingIsThere() throws {
-    let group = CoreCluster(voters: 3)
-    try group.elect(1)
+  /// A large message that takes a second to arrive delays the heartbeats queued after it.
+  @Test func partialMessageCountsAsLeaderContact() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
     for _ in 0..<50 {
-      group.step(2, .receivedPartialMessage(1))
-      group.step(3, .receivedPartialMessage(1))
-      group.advanceTime(.milliseconds(20)) { $0.to == 1 }
-      group.drop()
+      cluster.step(2, .receivedPartialMessage(1))
+      cluster.step(3, .receivedPartialMessage(1))
+      cluster.advanceTime(.milliseconds(20)) { $0.to == 1 }
+      cluster.drop()
     }
-    #expect(group[1].role == .leader && group[2].leader == 1 && group[3].leader == 1)
-    #expect(group[1].hardState.term == 1 && group.violation == nil)
+    #expect(cluster[1].role == .leader && cluster[2].leader == 1 && cluster[3].leader == 1)
+    #expect(cluster[1].hardState.term == 1 && cluster.violation == nil)
   }
 }

@@ -1,25 +1,22 @@
-// ConfigurationVectorTests: the configuration that etcd-io/raft makes of a sequence of changes is made
-// here, and what it refuses is refused.
-//
-// Differences that are meant:
-//   - a change of the node 0 is ignored there, and refused here (`zero.txt`): an id of 0 is a mistake of
-//     whoever asks, and a change that does less than it says is worse than an error.
-
 import LogFormat
 import Raft
 import Testing
 
-@Suite(.enabled(if: VectorFile.areThere, "set RAFTLOG_VECTORS to the folder of the vectors"))
+/// Checks membership changes against the `confchange` test data of etcd-io/raft.
+///
+/// There is one intentional difference (`zero.txt`). etcd ignores a change to node 0, whereas
+/// raftlog rejects it, because silently skipping part of a change would hide the caller's mistake.
+@Suite(.enabled(if: VectorFile.areThere, "set RAFTLOG_VECTORS to the test vector directory"))
 struct ConfigurationVectorTests {
-  /// Files of which one block is answered otherwise, and how.
+  /// The expected error for each file with one block that etcd accepts and raftlog rejects.
   private static let differences: [String: ConfigurationError.Code] = [
     "confchange/zero.txt": .malformed
   ]
 
-  private static func change(_ word: Substring) throws -> MemberChange {
-    let id = try #require(NodeID(word.dropFirst()))
+  private static func change(_ token: Substring) throws -> MemberChange {
+    let id = try #require(NodeID(token.dropFirst()))
     let member = Member(id: id, incarnation: UID(high: 0, low: id))
-    switch word.first {
+    switch token.first {
     case "v": return .voter(member)
     case "l": return .learner(member)
     case "r": return .remove(id)
@@ -27,7 +24,7 @@ struct ConfigurationVectorTests {
     }
   }
 
-  /// The configuration in the words of the vectors.
+  /// Formats a configuration in etcd's notation.
   private static func describe(_ configuration: Configuration) -> String {
     let quorum = configuration.quorum
     func list(_ ids: [NodeID]) -> String { "(\(ids.map { "\($0)" }.joined(separator: " ")))" }
@@ -59,7 +56,7 @@ struct ConfigurationVectorTests {
   }
 
   @Test(arguments: VectorFile.names(in: "confchange"))
-  func theSameConfigurationIsMade(_ name: String) throws {
+  func configurationChangesMatchEtcd(_ name: String) throws {
     var configuration = Configuration()
     var differing = 0
     for block in try VectorFile.blocks(of: name) {
@@ -69,14 +66,14 @@ struct ConfigurationVectorTests {
         #expect(
           Self.describe(configuration) == expected, "\(name), line \(block.line)")
       } catch let error as ConfigurationError {
-        let isRefusedThere = !expected.hasPrefix("voters=")
-        if isRefusedThere { continue }
+        let isRejectedByEtcd = !expected.hasPrefix("voters=")
+        if isRejectedByEtcd { continue }
         differing += 1
         #expect(
           Self.differences[name] == error.code, "\(name), line \(block.line): \(error)")
       }
     }
     #expect(
-      differing == (Self.differences[name] == nil ? 0 : 1), "\(name): other than it is listed")
+      differing == (Self.differences[name] == nil ? 0 : 1), "\(name): unexpected difference count")
   }
 }

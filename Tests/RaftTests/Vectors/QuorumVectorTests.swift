@@ -1,69 +1,68 @@
-// QuorumVectorTests: what etcd-io/raft decides of majorities and joint quorums is decided here.
-
 import LogFormat
 import Raft
 import TestSupport
 import Testing
 
-/// A wrong RAFTLOG_VECTORS must fail instead of skipping the conformance tests.
+/// Fails if `RAFTLOG_VECTORS` is wrong, which would otherwise silently skip the conformance tests.
 @Suite(.enabled(if: !VectorFile.folder.isEmpty, "RAFTLOG_VECTORS is not set"))
 struct VectorFileTests {
-  @Test func theVectorsAreThere() { #expect(VectorFile.areThere, "not in \(VectorFile.folder)") }
+  @Test func configuredDirectoryContainsVectors() { #expect(VectorFile.areThere, "not in \(VectorFile.folder)") }
 }
 
-@Suite(.enabled(if: VectorFile.areThere, "set RAFTLOG_VECTORS to the folder of the vectors"))
+/// Checks majority and joint quorums against the `quorum` test data of etcd-io/raft.
+@Suite(.enabled(if: VectorFile.areThere, "set RAFTLOG_VECTORS to the test vector directory"))
 struct QuorumVectorTests {
   private static func ids(_ list: [String]?) -> [NodeID] {
     (list ?? []).compactMap { NodeID($0) }
   }
 
-  /// The quorum of a block, and what each of its members says, in the order in which they are named.
+  /// Parses a block's quorum and assigns the values of the list `argument` to the voters in order.
   private static func read(
-    _ block: VectorBlock, _ values: String
-  ) throws -> (quorum: Quorum, said: [NodeID: String]) {
-    let cfg = ids(block.list("cfg"))
-    let cfgj = block["cfgj"] == "zero" ? [] : ids(block.list("cfgj"))
-    var said: [NodeID: String] = [:]
-    var left = (block.list(values) ?? [])[...]
-    for id in cfg + cfgj where said[id] == nil {
-      guard let value = left.popFirst() else { break }
-      said[id] = value
+    _ block: VectorBlock, _ argument: String
+  ) throws -> (quorum: Quorum, valueByID: [NodeID: String]) {
+    let incoming = ids(block.list("cfg"))
+    let outgoing = block["cfgj"] == "zero" ? [] : ids(block.list("cfgj"))
+    var valueByID: [NodeID: String] = [:]
+    var remaining = (block.list(argument) ?? [])[...]
+    for id in incoming + outgoing where valueByID[id] == nil {
+      guard let value = remaining.popFirst() else { break }
+      valueByID[id] = value
     }
-    #expect(left.isEmpty, "line \(block.line) has more values than members")
-    return (Quorum(incoming: Majority(cfg), outgoing: Majority(cfgj)), said)
+    #expect(remaining.isEmpty, "line \(block.line) has more values than members")
+    return (Quorum(incoming: Majority(incoming), outgoing: Majority(outgoing)), valueByID)
   }
 
   @Test(arguments: VectorFile.names(in: "quorum").filter { $0.hasSuffix("commit.txt") })
-  func theSameIndexIsCommitted(_ name: String) throws {
+  func commitIndexMatchesEtcd(_ name: String) throws {
     let blocks = try VectorFile.blocks(of: name).filter { $0.directive == "committed" }
     #expect(blocks.count > 10)
     for block in blocks {
-      let (quorum, said) = try Self.read(block, "idx")
-      // Of no voters at all everything is committed, which is drawn as infinity.
+      let (quorum, valueByID) = try Self.read(block, "idx")
+      // An empty quorum commits every index, which etcd prints as infinity.
       let last = try #require(block.expected.last)
       let expected = LogIndex(last)
       #expect(expected != nil || last.hasSuffix("∞"))
       for quorum in [quorum, Quorum(incoming: quorum.outgoing, outgoing: quorum.incoming)] {
-        let agreed = quorum.agreedIndex { said[$0].flatMap { LogIndex($0) } ?? 0 }
+        let agreed = quorum.agreedIndex { valueByID[$0].flatMap { LogIndex($0) } ?? 0 }
         #expect(agreed == expected, "\(name), line \(block.line)")
       }
     }
   }
 
   @Test(arguments: VectorFile.names(in: "quorum").filter { $0.hasSuffix("vote.txt") })
-  func theSameVotesWin(_ name: String) throws {
+  func voteResultMatchesEtcd(_ name: String) throws {
     let results: [String: VoteResult] = [
       "VotePending": .pending, "VoteWon": .won, "VoteLost": .lost,
     ]
     let blocks = try VectorFile.blocks(of: name).filter { $0.directive == "vote" }
     #expect(blocks.count > 10)
     for block in blocks {
-      let (quorum, said) = try Self.read(block, "votes")
+      let (quorum, valueByID) = try Self.read(block, "votes")
       let last = try #require(block.expected.last)
       let expected = try #require(results[last])
       for quorum in [quorum, Quorum(incoming: quorum.outgoing, outgoing: quorum.incoming)] {
         let result = quorum.voteResult { id in
-          switch said[id] {
+          switch valueByID[id] {
           case "y"?: true
           case "n"?: false
           default: nil

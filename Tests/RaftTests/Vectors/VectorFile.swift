@@ -1,22 +1,18 @@
-// VectorFile: test data of another implementation, in its data-driven format.
-//
-// A block is a directive with arguments, input lines, a line "----", the expected lines, and a blank
-// line. Between blocks a line that begins with "#" is for people.
-
 import TestSupport
 import Testing
 
+/// One test case in a vector file.
 struct VectorBlock {
   var line: Int
   var directive: String
-  /// In order; the value of `name=value`, or of `name=(a,b)`.
+  /// The arguments in order, each written as `name=value` or `name=(a,b)`.
   var arguments: [(name: String, value: String)]
   var input: [String]
   var expected: [String]
 
   subscript(name: String) -> String? { arguments.first { $0.name == name }?.value }
 
-  /// The members of a list such as "(1,2,_)".
+  /// Returns the elements of a list argument such as `(1,2,_)`.
   func list(_ name: String) -> [String]? {
     self[name].map { value in
       value.filter { !"() ".contains($0) }.split(separator: ",").map(String.init)
@@ -24,6 +20,10 @@ struct VectorBlock {
   }
 }
 
+/// Reads test data in the `datadriven` format that etcd-io/raft uses.
+///
+/// Each block consists of a directive with arguments, input lines, a `----` separator, the expected
+/// output and a blank line. Lines between blocks that start with `#` are comments.
 enum VectorFile {
   /// The directory named by RAFTLOG_VECTORS; empty if the variable is not set.
   static var folder: String { EnvironmentVariable.value(of: "RAFTLOG_VECTORS") ?? "" }
@@ -32,10 +32,10 @@ enum VectorFile {
     !names(in: "quorum").isEmpty && !names(in: "confchange").isEmpty
   }
 
-  /// The files of one kind; none where the vectors are not.
-  static func names(in part: String) -> [String] {
-    let names = try? TextFile.names(below: "\(folder)/etcd-raft/\(part)", ending: ".txt")
-    return (names ?? []).map { "\(part)/\($0)" }
+  /// Returns the vector files in a subdirectory, or an empty array if it does not exist.
+  static func names(in subdirectory: String) -> [String] {
+    let names = try? TextFile.names(below: "\(folder)/etcd-raft/\(subdirectory)", ending: ".txt")
+    return (names ?? []).map { "\(subdirectory)/\($0)" }
   }
 
   static func blocks(of name: String) throws -> [VectorBlock] {
