@@ -37,8 +37,8 @@ struct BatchTests {
     #expect(try codec(Sample.text(4096), .automatic) == .lz4)
     #expect(try codec(Sample.text(4095), .lz4) == .lz4)
     // Incompressible payloads are stored uncompressed in every mode.
-    #expect(try codec(Sample.noise(10_000), .automatic) == .none)
-    #expect(try codec(Sample.noise(10_000), .lz4) == .none)
+    #expect(try codec(Sample.randomBytes(10_000), .automatic) == .none)
+    #expect(try codec(Sample.randomBytes(10_000), .lz4) == .none)
     #expect(try codec(Bytes(), .lz4) == .none)
     #expect(try codec(Bytes([1]), .lz4) == .none)
   }
@@ -47,7 +47,7 @@ struct BatchTests {
     // Increase the share of random bytes until compression saves less than one eighth.
     var codecs: Set<Codec> = []
     for noise in stride(from: 0, through: 10_000, by: 500) {
-      let payload = Bytes(Sample.noise(noise).array + Sample.text(10_000 - noise).array)
+      let payload = Bytes(Sample.randomBytes(noise).array + Sample.text(10_000 - noise).array)
       let header = try SampleBatch(
         SampleBatch.entries([payload]), compression: .automatic
       ).batch.header
@@ -73,7 +73,7 @@ struct BatchTests {
   }
 
   @Test func uncompressedPayloadsAreNotCopied() throws {
-    let sample = SampleBatch(BatchShape.noise.entries, compression: .none)
+    let sample = SampleBatch(BatchShape.random.entries, compression: .none)
     func address(_ bytes: Bytes) -> UInt {
       unsafe bytes.span.withUnsafeBytes { UInt(bitPattern: $0.baseAddress) }
     }
@@ -86,11 +86,11 @@ struct BatchTests {
 
   @Test func framedBytesPredictsEncodedSize() {
     for count in [0, 1, 3955, 3956, 3957, 8000, 100_000] {
-      let sample = SampleBatch(SampleBatch.entries([Sample.noise(count)]), compression: .none)
+      let sample = SampleBatch(SampleBatch.entries([Sample.randomBytes(count)]), compression: .none)
       #expect(BatchBuilder.framedBytes(payload: count) == sample.framed.count)
     }
     var builder = BatchBuilder(group: Sample.group, firstIndex: 1)
-    for i in 0..<50 { builder.append(Sample.noise(i * 20).span, kind: .data, term: 1) }
+    for i in 0..<50 { builder.append(Sample.randomBytes(i * 20).span, kind: .data, term: 1) }
     let predicted = builder.framedBytes
     let frame = Frame(
       kind: .batch, ordinal: 1, durableOrdinal: 0, manifestEdit: 0, previousChecksum: 0)
@@ -159,8 +159,8 @@ struct BatchTests {
   func verifyDetectsBitFlips(_ compression: Compression) throws {
     let sample = SampleBatch(BatchShape.mixed.entries, compression: compression)
     #expect(try sample.batch.header.codec == (compression == .none ? .none : .lz4))
-    let undetected = sample.body.unnoticedFlips { bytes in
-      refusal { try Batch(bytes).verify() } != nil
+    let undetected = sample.body.undetectedFlips { bytes in
+      errorCode { try Batch(bytes).verify() } != nil
     }
     #expect(undetected == [])
   }
@@ -169,7 +169,7 @@ struct BatchTests {
   @Test(arguments: [Compression.none, .lz4])
   func bitFlipsNeverYieldCorruptEntries(_ compression: Compression) {
     let sample = SampleBatch(BatchShape.mixed.entries, compression: compression)
-    let undetected = sample.body.unnoticedFlips { bytes in
+    let undetected = sample.body.undetectedFlips { bytes in
       guard let entries = try? Batch(bytes).entries() else { return true }
       return entries == sample.entries
     }
@@ -177,34 +177,34 @@ struct BatchTests {
   }
 
   @Test func headerPayloadsAndTableHaveSeparateChecksums() throws {
-    let sample = SampleBatch(BatchShape.noise.entries, compression: .none)
+    let sample = SampleBatch(BatchShape.random.entries, compression: .none)
     let header = try sample.batch.header
     let table = Layout.bodyHeader + header.storedBytes
     for offset in [0, 4, 8, 24, 63] {
-      #expect(refusal { try Batch(sample.body.flipped(at: offset)) } == .badChecksum)
+      #expect(errorCode { try Batch(sample.body.flipped(at: offset)) } == .badChecksum)
     }
     for offset in [Layout.bodyHeader, table - 1] {
       let corrupt = try Batch(sample.body.flipped(at: offset))
-      #expect(refusal { try corrupt.verifyChecksums() } == .badChecksum)
+      #expect(errorCode { try corrupt.verifyChecksums() } == .badChecksum)
       // The entry table is still readable. Repair needs it to request the entries from peers.
       #expect(try corrupt.rows() == sample.batch.rows())
     }
     for offset in [table, sample.body.count - 1] {
       let corrupt = try Batch(sample.body.flipped(at: offset))
       #expect(corrupt.header == header)
-      #expect(refusal { try corrupt.rows() } == .badChecksum)
-      #expect(refusal { try corrupt.verifyChecksums() } == .badChecksum)
+      #expect(errorCode { try corrupt.rows() } == .badChecksum)
+      #expect(errorCode { try corrupt.verifyChecksums() } == .badChecksum)
     }
   }
 
   @Test func corruptPayloadLeavesOtherEntriesReadable() throws {
-    let sample = SampleBatch(BatchShape.noise.entries, compression: .none)
+    let sample = SampleBatch(BatchShape.random.entries, compression: .none)
     // Corrupt the third payload.
     let corrupt = try Batch(sample.body.flipped(at: Layout.bodyHeader + 700 + 701 + 10))
     for entry in sample.entries {
       let read = { try corrupt.entries(in: entry.index...entry.index) }
       if entry.index == 43 {
-        #expect(refusal(read) == .badChecksum)
+        #expect(errorCode(read) == .badChecksum)
       } else {
         #expect(try read() == [entry])
       }
@@ -218,7 +218,7 @@ struct BatchTests {
   // MARK: Malformed input
 
   /// Overwrites a header field and recomputes the header checksum.
-  private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
+  private func patched<T: FixedWidthInteger & BitwiseCopyable>(
     _ body: Bytes, at offset: Int, with value: T
   ) -> Bytes {
     body.replacing(at: offset, with: value).updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader)
@@ -227,53 +227,53 @@ struct BatchTests {
   @Test func invalidCountsAndLengthsAreRejected() throws {
     let body = SampleBatch(BatchShape.text.entries, compression: .lz4).body
     for offset in [40, 44, 48] {
-      #expect(refusal { try Batch(falsified(body, at: offset, with: UInt32.max)) } == .outOfRange)
+      #expect(errorCode { try Batch(patched(body, at: offset, with: UInt32.max)) } == .outOfRange)
     }
-    #expect(refusal { try Batch(falsified(body, at: 40, with: UInt32(0))) } == .outOfRange)
+    #expect(errorCode { try Batch(patched(body, at: 40, with: UInt32(0))) } == .outOfRange)
     let tooMany = UInt32(Layout.batchEntriesMax + 1)
-    #expect(refusal { try Batch(falsified(body, at: 40, with: tooMany)) } == .outOfRange)
+    #expect(errorCode { try Batch(patched(body, at: 40, with: tooMany)) } == .outOfRange)
     let tooLarge = UInt32(Layout.entryBytesMax + 1)
-    #expect(refusal { try Batch(falsified(body, at: 44, with: tooLarge)) } == .outOfRange)
+    #expect(errorCode { try Batch(patched(body, at: 44, with: tooLarge)) } == .outOfRange)
     // This count is within the format limit, but exceeds the size of the body.
     let countMax = UInt32(Layout.batchEntriesMax)
-    #expect(refusal { try Batch(falsified(body, at: 40, with: countMax)) } == .truncated)
+    #expect(errorCode { try Batch(patched(body, at: 40, with: countMax)) } == .truncated)
   }
 
   @Test func inconsistentRawAndStoredSizesAreRejected() throws {
     let raw = SampleBatch(BatchShape.text.entries, compression: .none).body
     let count = try Batch(raw).header.rawBytes
-    #expect(refusal { try Batch(falsified(raw, at: 44, with: UInt32(count + 1))) } == .outOfRange)
+    #expect(errorCode { try Batch(patched(raw, at: 44, with: UInt32(count + 1))) } == .outOfRange)
     let compressed = SampleBatch(BatchShape.text.entries, compression: .lz4).body
-    let larger = falsified(compressed, at: 48, with: UInt32(count + 1))
-    #expect(refusal { try Batch(larger) } == .outOfRange)
+    let larger = patched(compressed, at: 48, with: UInt32(count + 1))
+    #expect(errorCode { try Batch(larger) } == .outOfRange)
   }
 
   @Test func outOfRangeFirstIndexIsRejected() {
     let body = SampleBatch(BatchShape.one.entries, compression: .none).body
-    #expect(refusal { try Batch(falsified(body, at: 24, with: UInt64(0))) } == .outOfRange)
-    #expect(refusal { try Batch(falsified(body, at: 24, with: UInt64.max)) } == .outOfRange)
+    #expect(errorCode { try Batch(patched(body, at: 24, with: UInt64(0))) } == .outOfRange)
+    #expect(errorCode { try Batch(patched(body, at: 24, with: UInt64.max)) } == .outOfRange)
     #expect(
-      refusal { try Batch(falsified(body, at: 24, with: Layout.indexMax + 1)) } == .outOfRange)
-    #expect(refusal { try Batch(falsified(body, at: 24, with: Layout.indexMax - 1)) } == nil)
+      errorCode { try Batch(patched(body, at: 24, with: Layout.indexMax + 1)) } == .outOfRange)
+    #expect(errorCode { try Batch(patched(body, at: 24, with: Layout.indexMax - 1)) } == nil)
   }
 
   @Test func unknownCodecOrReservedBitsAreUnsupported() {
     let body = SampleBatch(BatchShape.one.entries, compression: .none).body
-    #expect(refusal { try Batch(falsified(body, at: 4, with: UInt8(2))) } == .unsupported)
-    #expect(refusal { try Batch(falsified(body, at: 5, with: UInt8(1))) } == .unsupported)
-    #expect(refusal { try Batch(falsified(body, at: 6, with: UInt16(1))) } == .unsupported)
-    #expect(refusal { try Batch(falsified(body, at: 60, with: UInt32(1))) } == .unsupported)
+    #expect(errorCode { try Batch(patched(body, at: 4, with: UInt8(2))) } == .unsupported)
+    #expect(errorCode { try Batch(patched(body, at: 5, with: UInt8(1))) } == .unsupported)
+    #expect(errorCode { try Batch(patched(body, at: 6, with: UInt16(1))) } == .unsupported)
+    #expect(errorCode { try Batch(patched(body, at: 60, with: UInt32(1))) } == .unsupported)
   }
 
   @Test func truncatedBodyIsRejected() {
     let body = SampleBatch(BatchShape.someEmpty.entries, compression: .none).body
     for count in 0..<body.count {
-      #expect(refusal { try Batch(body[0..<count]) } == .truncated, "\(count) bytes")
+      #expect(errorCode { try Batch(body[0..<count]) } == .truncated, "\(count) bytes")
     }
   }
 
   /// Overwrites a field in one row of the entry table and recomputes the checksums.
-  private func falsifiedRow(
+  private func patchedRow(
     _ shape: BatchShape, _ row: Int, at offset: Int, with value: UInt32,
     compression: Compression = .none
   ) throws -> Batch {
@@ -290,23 +290,23 @@ struct BatchTests {
     let kind: UInt32 = 1
     // The first term must match the header, terms must not decrease, and the lengths must sum to
     // `rawBytes`.
-    let laterFirst = try falsifiedRow(.termChanges, 0, at: 0, with: 1 << 8 | kind)
-    #expect(refusal { try laterFirst.rows() } == .inconsistent)
-    let decreasing = try falsifiedRow(.termChanges, 3, at: 0, with: 0 << 8 | kind)
-    #expect(refusal { try decreasing.rows() } == .inconsistent)
+    let laterFirst = try patchedRow(.termChanges, 0, at: 0, with: 1 << 8 | kind)
+    #expect(errorCode { try laterFirst.rows() } == .inconsistent)
+    let decreasing = try patchedRow(.termChanges, 3, at: 0, with: 0 << 8 | kind)
+    #expect(errorCode { try decreasing.rows() } == .inconsistent)
     for length in [0, 2, UInt32.max] {
-      let wrong = try falsifiedRow(.termChanges, 1, at: 4, with: length)
-      #expect(refusal { try wrong.rows() } == .inconsistent)
-      #expect(refusal { try wrong.entries() } == .inconsistent)
+      let wrong = try patchedRow(.termChanges, 1, at: 4, with: length)
+      #expect(errorCode { try wrong.rows() } == .inconsistent)
+      #expect(errorCode { try wrong.entries() } == .inconsistent)
     }
-    let wrongChecksum = try falsifiedRow(.termChanges, 1, at: 8, with: 0)
-    #expect(refusal { try wrongChecksum.entries() } == .badChecksum)
-    #expect(refusal { try wrongChecksum.entries(in: 41...41) } == nil)
+    let wrongChecksum = try patchedRow(.termChanges, 1, at: 8, with: 0)
+    #expect(errorCode { try wrongChecksum.entries() } == .badChecksum)
+    #expect(errorCode { try wrongChecksum.entries(in: 41...41) } == nil)
   }
 
   @Test func overflowingTermIsRejected() throws {
     let sample = SampleBatch(BatchShape.termChanges.entries, compression: .none)
-    #expect(refusal { try Batch(falsified(sample.body, at: 32, with: Term.max)) } == .outOfRange)
+    #expect(errorCode { try Batch(patched(sample.body, at: 32, with: Term.max)) } == .outOfRange)
   }
 
   @Test func wrongUncompressedLengthIsRejected() throws {
@@ -323,14 +323,14 @@ struct BatchTests {
         .updatingChecksum(at: 0, covering: 4..<Layout.bodyHeader)
       let batch = try Batch(malformed)
       #expect(try batch.rows().map(\.length) == [Int(length)])
-      #expect(refusal { try batch.entries() } == .inconsistent, "\(length) bytes")
+      #expect(errorCode { try batch.entries() } == .inconsistent, "\(length) bytes")
     }
   }
 
   @Test func corruptCompressedDataNeverYieldsWrongEntries() throws {
     let sample = SampleBatch(SampleBatch.entries([Sample.text(5000)]), compression: .lz4)
     let corrupt = try Batch(sample.body.flipped(at: Layout.bodyHeader))
-    #expect(refusal { try corrupt.entries() } == .badChecksum)
+    #expect(errorCode { try corrupt.entries() } == .badChecksum)
     // With valid checksums, the corrupt bytes reach the decompressor, which must stay in bounds.
     var generator = SeededGenerator(seed: 11)
     let stored = try sample.batch.header.storedBytes

@@ -80,8 +80,8 @@ struct FrameTests {
 
   @Test func bitFlipsInFrameAreDetected() {
     for sample in Self.samples {
-      let undetected = sample.bytes.unnoticedFlips(in: 0..<Layout.frame) { bytes in
-        refusal { try decode(bytes) } != nil
+      let undetected = sample.bytes.undetectedFlips(in: 0..<Layout.frame) { bytes in
+        errorCode { try decode(bytes) } != nil
       }
       #expect(undetected == [])
     }
@@ -91,7 +91,7 @@ struct FrameTests {
   func bitFlipsInFramedBatchAreDetectedOrHarmless(_ shape: BatchShape) throws {
     let sample = SampleBatch(shape.entries, compression: .automatic)
     let end = Layout.frame + sample.frame.bodyBytes
-    let undetected = sample.framed.unnoticedFlips { bytes in
+    let undetected = sample.framed.undetectedFlips { bytes in
       guard let frame = try? decode(bytes), let batch = try? Batch(bytes[Layout.frame..<end]),
         (try? batch.verify()) != nil, let entries = try? batch.entries()
       else { return true }
@@ -114,20 +114,20 @@ struct FrameTests {
 
   @Test func frameWithWrongSaltIsRejected() {
     let sample = SampleBatch(BatchShape.one.entries, compression: .none)
-    #expect(refusal { try decode(sample.framed) } == nil)
+    #expect(errorCode { try decode(sample.framed) } == nil)
     for bit in 0..<64 {
       let other = FrameSeed(salt: Sample.salt ^ 1 << UInt64(bit))
-      #expect(refusal { try decode(sample.framed, seed: other) } == .badChecksum)
+      #expect(errorCode { try decode(sample.framed, seed: other) } == .badChecksum)
     }
-    #expect(refusal { try decode(sample.framed, seed: FrameSeed(salt: 0)) } == .badChecksum)
+    #expect(errorCode { try decode(sample.framed, seed: FrameSeed(salt: 0)) } == .badChecksum)
   }
 
   @Test func zeroSaltDiffersFromUnsaltedChecksum() throws {
     let zero = Self.frame(.marker).encoded(seed: FrameSeed(salt: 0))
     #expect(try decode(zero.bytes, seed: FrameSeed(salt: 0)) == zero.frame)
-    #expect(refusal { try decode(zero.bytes) } == .badChecksum)
+    #expect(errorCode { try decode(zero.bytes) } == .badChecksum)
     let unsalted = zero.bytes.updatingChecksum(at: 4, covering: 8..<Layout.frame)
-    #expect(refusal { try decode(unsalted, seed: FrameSeed(salt: 0)) } == .badChecksum)
+    #expect(errorCode { try decode(unsalted, seed: FrameSeed(salt: 0)) } == .badChecksum)
   }
 
   @Test func frameSeedDerivesFromSegmentSalt() {
@@ -185,7 +185,7 @@ struct FrameTests {
   // MARK: Malformed input
 
   /// Overwrites a frame field and recomputes the salted checksum.
-  private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
+  private func patched<T: FixedWidthInteger & BitwiseCopyable>(
     _ bytes: Bytes, at offset: Int, with value: T
   ) -> Bytes {
     var salt = ByteWriter(capacity: 8)
@@ -196,19 +196,19 @@ struct FrameTests {
   }
 
   @Test func truncatedFrameAndBadMagicAreRejected() {
-    #expect(refusal { try decode(Bytes()) } == .truncated)
+    #expect(errorCode { try decode(Bytes()) } == .truncated)
     let sample = SampleBatch(BatchShape.one.entries, compression: .none).framed
-    for count in [1, 4, 63] { #expect(refusal { try decode(sample[0..<count]) } == .truncated) }
-    #expect(refusal { try decode(Bytes([UInt8](repeating: 0, count: 64))) } == .badMagic)
-    #expect(refusal { try decode(falsified(sample, at: 0, with: UInt32(1))) } == .badMagic)
+    for count in [1, 4, 63] { #expect(errorCode { try decode(sample[0..<count]) } == .truncated) }
+    #expect(errorCode { try decode(Bytes([UInt8](repeating: 0, count: 64))) } == .badMagic)
+    #expect(errorCode { try decode(patched(sample, at: 0, with: UInt32(1))) } == .badMagic)
   }
 
   @Test func oversizedBodyIsRejected() {
     let sample = SampleBatch(BatchShape.one.entries, compression: .none).framed
     for bytes in [UInt32.max, UInt32(Layout.bodyBytesMax) + 1] {
-      #expect(refusal { try decode(falsified(sample, at: 12, with: bytes)) } == .inconsistent)
+      #expect(errorCode { try decode(patched(sample, at: 12, with: bytes)) } == .inconsistent)
     }
-    #expect(refusal { try decode(falsified(sample, at: 12, with: UInt32(77))) } == nil)
+    #expect(errorCode { try decode(patched(sample, at: 12, with: UInt32(77))) } == nil)
   }
 
   @Test func inconsistentFrameFieldsAreRejected() {
@@ -221,9 +221,9 @@ struct FrameTests {
     ]
     for frame in invalid {
       let bytes = frame.encoded(seed: Self.seed).bytes
-      #expect(refusal { try decode(bytes) } == .inconsistent, "\(frame)")
+      #expect(errorCode { try decode(bytes) } == .inconsistent, "\(frame)")
     }
     let marker = Self.frame(.marker).encoded(seed: Self.seed).bytes
-    #expect(refusal { try decode(falsified(marker, at: 12, with: UInt32(64))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(marker, at: 12, with: UInt32(64))) } == .inconsistent)
   }
 }

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 /// Returns the code of the `FormatError` that `body` throws, or `nil` if `body` succeeds.
-func refusal<T>(_ body: () throws -> T) -> FormatError.Code? {
+func errorCode<T>(_ body: () throws -> T) -> FormatError.Code? {
   do {
     _ = try body()
     return nil
@@ -27,7 +27,7 @@ extension Bytes {
   ///
   /// `isDetectedOrHarmless` receives the corrupted bytes. It should return `true` if decoding fails
   /// or yields the original value.
-  func unnoticedFlips(
+  func undetectedFlips(
     in range: Range<Int>? = nil, _ isDetectedOrHarmless: (Bytes) -> Bool
   ) -> [Int] {
     let range = range ?? 0..<count
@@ -51,7 +51,7 @@ enum Sample {
   }
 
   /// Bytes that do not compress.
-  static func noise(_ count: Int, seed: UInt64 = 1) -> Bytes {
+  static func randomBytes(_ count: Int, seed: UInt64 = 1) -> Bytes {
     var generator = SeededGenerator(seed: seed)
     return Bytes(generator.bytes(count))
   }
@@ -110,7 +110,7 @@ struct SampleBatch: Sendable {
 
 /// Representative batch contents for parameterized tests.
 enum BatchShape: String, Sendable, CaseIterable {
-  case one, oneEmpty, allEmpty, someEmpty, termChanges, text, noise, mixed
+  case one, oneEmpty, allEmpty, someEmpty, termChanges, text, random, mixed
 
   var entries: [Entry] {
     switch self {
@@ -122,10 +122,11 @@ enum BatchShape: String, Sendable, CaseIterable {
       SampleBatch.entries(
         [Bytes("a"), Bytes("b"), Bytes("c"), Bytes("d")], terms: [2, 2, 3, 2 + 0xFF_FFFF])
     case .text: SampleBatch.entries((0..<8).map { Sample.text(700 + $0) })
-    case .noise: SampleBatch.entries((0..<8).map { Sample.noise(700 + $0, seed: UInt64($0)) })
+    case .random:
+      SampleBatch.entries((0..<8).map { Sample.randomBytes(700 + $0, seed: UInt64($0)) })
     case .mixed:
       SampleBatch.entries(
-        [Sample.text(6000), Bytes(), Sample.noise(300), Sample.text(1)], terms: [1, 1, 1, 9])
+        [Sample.text(6000), Bytes(), Sample.randomBytes(300), Sample.text(1)], terms: [1, 1, 1, 9])
     }
   }
 }

@@ -68,9 +68,9 @@ struct ManifestFileTests {
     let edit = try decode(bytes)
     let end = 24 + Int(bytes.u32(at: 8))
     #expect(
-      bytes.unnoticedFlips(in: 0..<end) { bytes in refusal { try decode(bytes) } != nil } == [])
+      bytes.undetectedFlips(in: 0..<end) { bytes in errorCode { try decode(bytes) } != nil } == [])
     // The checksum does not cover the padding up to the sector boundary.
-    #expect(bytes.unnoticedFlips(in: end..<bytes.count) { (try? decode($0)) == edit } == [])
+    #expect(bytes.undetectedFlips(in: end..<bytes.count) { (try? decode($0)) == edit } == [])
     #expect(bytes[end..<bytes.count].array.allSatisfy { $0 == Layout.padding })
   }
 
@@ -87,7 +87,7 @@ struct ManifestFileTests {
 
   /// Encodes `change` as an edit, overwrites the field at `offset` within the change, and
   /// recomputes the checksum.
-  private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
+  private func patched<T: FixedWidthInteger & BitwiseCopyable>(
     _ change: ManifestChange, at offset: Int, with value: T
   ) -> Bytes {
     let bytes = encoded([change])
@@ -98,10 +98,10 @@ struct ManifestFileTests {
   @Test func oversizedEditIsRejected() {
     let bytes = encoded(Self.changes)
     for count in [UInt32.max, UInt32(Layout.editBytesMax) + 1] {
-      #expect(refusal { try decode(bytes.replacing(at: 8, with: count)) } == .outOfRange)
+      #expect(errorCode { try decode(bytes.replacing(at: 8, with: count)) } == .outOfRange)
     }
     let sizeMax = UInt32(Layout.editBytesMax)
-    #expect(refusal { try decode(bytes.replacing(at: 8, with: sizeMax)) } == .truncated)
+    #expect(errorCode { try decode(bytes.replacing(at: 8, with: sizeMax)) } == .truncated)
   }
 
   /// Rewriting the manifest stores the entire state in a single edit.
@@ -136,7 +136,7 @@ struct ManifestFileTests {
   @Test func truncatedEditIsRejected() {
     let bytes = encoded([Self.changes[0]])
     for count in 0..<24 + Int(bytes.u32(at: 8)) {
-      #expect(refusal { try decode(bytes[0..<count]) } == .truncated, "\(count) bytes")
+      #expect(errorCode { try decode(bytes[0..<count]) } == .truncated, "\(count) bytes")
     }
   }
 
@@ -147,7 +147,7 @@ struct ManifestFileTests {
       for shorter in 1..<count {
         let truncated = bytes.replacing(at: 8, with: UInt32(shorter))
           .updatingChecksum(at: 4, covering: 8..<24 + shorter)
-        #expect(refusal { try decode(truncated) } != nil, "\(shorter) bytes of \(change)")
+        #expect(errorCode { try decode(truncated) } != nil, "\(shorter) bytes of \(change)")
       }
     }
   }
@@ -155,16 +155,16 @@ struct ManifestFileTests {
   @Test func excessiveTermRunCountIsRejected() {
     // The count follows the kind, UID, ordinal, offset, index, term and checksum.
     let offset = 1 + 16 + 4 + 8 + 8 + 8 + 4
-    #expect(refusal { try decode(falsified(Self.changes[3], at: offset, with: UInt32.max)) } != nil)
-    #expect(refusal { try decode(falsified(Self.changes[3], at: offset, with: UInt32(2))) } == nil)
+    #expect(errorCode { try decode(patched(Self.changes[3], at: offset, with: UInt32.max)) } != nil)
+    #expect(errorCode { try decode(patched(Self.changes[3], at: offset, with: UInt32(2))) } == nil)
     #expect(
-      refusal { try decode(falsified(Self.changes[3], at: offset, with: UInt32(3))) } == .truncated)
+      errorCode { try decode(patched(Self.changes[3], at: offset, with: UInt32(3))) } == .truncated)
   }
 
   @Test func unknownChangeKindIsUnsupported() {
     for kind in [0, 12, 127, 255] as [UInt8] {
-      let bytes = falsified(Self.changes[1], at: 0, with: kind)
-      #expect(refusal { try decode(bytes) } == .unsupported)
+      let bytes = patched(Self.changes[1], at: 0, with: kind)
+      #expect(errorCode { try decode(bytes) } == .unsupported)
     }
   }
 
@@ -172,9 +172,9 @@ struct ManifestFileTests {
     let tooLarge = UInt64(Layout.segmentBytesMax) * 2 + 1
     for size in [tooLarge, UInt64.max] {
       #expect(
-        refusal { try decode(falsified(Self.changes[5], at: 17, with: size)) } == .outOfRange)
+        errorCode { try decode(patched(Self.changes[5], at: 17, with: size)) } == .outOfRange)
       #expect(
-        refusal { try decode(falsified(Self.changes[3], at: 21, with: size)) } == .outOfRange)
+        errorCode { try decode(patched(Self.changes[3], at: 21, with: size)) } == .outOfRange)
     }
   }
 
@@ -183,15 +183,15 @@ struct ManifestFileTests {
     // Field order: kind, UID, sequence, salt, first index, previous term, header checksum, purpose,
     // capacity, durable ordinal, flags.
     let (firstIndex, purpose, flags) = (33, 53, 66)
-    #expect(refusal { try decode(falsified(added, at: firstIndex, with: UInt64(1))) } == nil)
+    #expect(errorCode { try decode(patched(added, at: firstIndex, with: UInt64(1))) } == nil)
     #expect(
-      refusal { try decode(falsified(added, at: firstIndex, with: UInt64(0))) } == .inconsistent)
-    #expect(refusal { try decode(falsified(added, at: firstIndex, with: UInt64.max)) } != nil)
-    #expect(refusal { try decode(falsified(added, at: purpose, with: UInt8(3))) } == nil)
-    #expect(refusal { try decode(falsified(added, at: purpose, with: UInt8(5))) } == .inconsistent)
-    #expect(refusal { try decode(falsified(added, at: flags, with: UInt8(4))) } == nil)
-    #expect(refusal { try decode(falsified(added, at: flags, with: UInt8(8))) } == .inconsistent)
-    #expect(refusal { try decode(falsified(added, at: flags, with: UInt8(1))) } == .truncated)
+      errorCode { try decode(patched(added, at: firstIndex, with: UInt64(0))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(added, at: firstIndex, with: UInt64.max)) } != nil)
+    #expect(errorCode { try decode(patched(added, at: purpose, with: UInt8(3))) } == nil)
+    #expect(errorCode { try decode(patched(added, at: purpose, with: UInt8(5))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(added, at: flags, with: UInt8(4))) } == nil)
+    #expect(errorCode { try decode(patched(added, at: flags, with: UInt8(8))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(added, at: flags, with: UInt8(1))) } == .truncated)
   }
 
   // MARK: Header
@@ -199,7 +199,7 @@ struct ManifestFileTests {
   private static let header = ManifestHeader(
     group: Sample.group, incarnation: Sample.incarnation, firstEditNumber: 30)
 
-  private static let front: Bytes = {
+  private static let encodedHeader: Bytes = {
     let state = ManifestState(group: Sample.group, incarnation: Sample.incarnation)
     return ManifestImage(state: state, number: 30, headroom: 0).bytes[0..<Layout.manifestHeader]
   }()
@@ -208,34 +208,34 @@ struct ManifestFileTests {
     try ManifestHeader(decoding: bytes.span)
   }
 
-  private func falsifiedHeader<T: FixedWidthInteger & BitwiseCopyable>(
+  private func patchedHeader<T: FixedWidthInteger & BitwiseCopyable>(
     at offset: Int, with value: T
   ) -> Bytes {
-    Self.front.replacing(at: offset, with: value)
+    Self.encodedHeader.replacing(at: offset, with: value)
       .updatingChecksum(at: 8, covering: 12..<Layout.manifestHeader)
   }
 
   @Test func headerRoundTrips() throws {
-    #expect(try decodeHeader(Self.front) == Self.header)
-    #expect(Self.header.checksum == Self.front.u32(at: 8))
+    #expect(try decodeHeader(Self.encodedHeader) == Self.header)
+    #expect(Self.header.checksum == Self.encodedHeader.u32(at: 8))
   }
 
   @Test func bitFlipsInHeaderAreDetected() {
-    let undetected = Self.front.unnoticedFlips { bytes in
-      refusal { try decodeHeader(bytes) } != nil
+    let undetected = Self.encodedHeader.undetectedFlips { bytes in
+      errorCode { try decodeHeader(bytes) } != nil
     }
     #expect(undetected == [])
   }
 
   @Test func versionAndFeatureBitsDetermineAccess() throws {
-    #expect(refusal { try decodeHeader(falsifiedHeader(at: 12, with: UInt16(2))) } == .unsupported)
-    #expect(refusal { try decodeHeader(falsifiedHeader(at: 12, with: UInt16(0))) } == .unsupported)
+    #expect(errorCode { try decodeHeader(patchedHeader(at: 12, with: UInt16(2))) } == .unsupported)
+    #expect(errorCode { try decodeHeader(patchedHeader(at: 12, with: UInt16(0))) } == .unsupported)
     for bit in 0..<32 {
-      let incompatible = falsifiedHeader(at: 24, with: UInt32(1) << bit)
-      #expect(refusal { try decodeHeader(incompatible) } == .unsupported)
-      let readOnly = try decodeHeader(falsifiedHeader(at: 20, with: UInt32(1) << bit))
+      let incompatible = patchedHeader(at: 24, with: UInt32(1) << bit)
+      #expect(errorCode { try decodeHeader(incompatible) } == .unsupported)
+      let readOnly = try decodeHeader(patchedHeader(at: 20, with: UInt32(1) << bit))
       #expect(readOnly.features.access(major: readOnly.major) == .readOnly)
-      let compatible = try decodeHeader(falsifiedHeader(at: 16, with: UInt32(1) << bit))
+      let compatible = try decodeHeader(patchedHeader(at: 16, with: UInt32(1) << bit))
       #expect(compatible.features.access(major: compatible.major) == .readWrite)
     }
     // An incompatible bit takes precedence over the other feature bits.
@@ -246,7 +246,7 @@ struct ManifestFileTests {
 
   @Test func truncatedHeaderIsRejected() {
     for count in [0, 71, 511] {
-      #expect(refusal { try decodeHeader(Self.front[0..<count]) } == .truncated)
+      #expect(errorCode { try decodeHeader(Self.encodedHeader[0..<count]) } == .truncated)
     }
   }
 }

@@ -39,12 +39,12 @@ struct ManifestStateTests {
   }
 
   /// Expects `change` to throw `inconsistent` and leave the state unchanged.
-  private func expectRefusal(
+  private func expectRejection(
     of change: ManifestChange, by state: ManifestState,
     sourceLocation: SourceLocation = #_sourceLocation
   ) {
     var after = state
-    let code = refusal { try after.apply(change) }
+    let code = errorCode { try after.apply(change) }
     #expect(code == .inconsistent, sourceLocation: sourceLocation)
     #expect(after == state, sourceLocation: sourceLocation)
   }
@@ -116,18 +116,18 @@ struct ManifestStateTests {
     var record = Self.record(Self.c, firstIndex: 1, sequence: 3)
     record.end = Self.end(2, index: 10)
     // The replacement must be sealed, because its size is otherwise unknown.
-    expectRefusal(of: .replaced(Self.a, by: record), by: state)
+    expectRejection(of: .replaced(Self.a, by: record), by: state)
     record.seal = SegmentSeal(size: 9000, digest: 1)
     // The active segment cannot be replaced, because it has no end to match.
-    expectRefusal(of: .replaced(Self.b, by: record), by: state)
+    expectRejection(of: .replaced(Self.b, by: record), by: state)
     var shorter = record
     shorter.end = Self.end(2, index: 9)
-    expectRefusal(of: .replaced(Self.a, by: shorter), by: state)
+    expectRejection(of: .replaced(Self.a, by: shorter), by: state)
     try state.apply(.replaced(Self.a, by: record))
     #expect(state.segments.map(\.uid) == [Self.c, Self.b] && state.segments[0] == record)
     #expect(state.dropped == [SegmentName(sequence: 1, firstIndex: 1)])
     // The replacement must not already be in the manifest.
-    expectRefusal(of: .replaced(Self.c, by: record), by: state)
+    expectRejection(of: .replaced(Self.c, by: record), by: state)
   }
 
   // MARK: Invalid changes
@@ -136,36 +136,36 @@ struct ManifestStateTests {
     let identity = ManifestChange.identity(
       group: Sample.otherGroup, incarnation: Sample.incarnation)
     #expect(try state([identity]).group == Sample.otherGroup)
-    expectRefusal(of: identity, by: try twoSegments())
-    expectRefusal(of: identity, by: try state([.opened(Boot(counter: 1, random: 1))]))
+    expectRejection(of: identity, by: try twoSegments())
+    expectRejection(of: identity, by: try state([.opened(Boot(counter: 1, random: 1))]))
   }
 
   @Test func onlyLastSegmentCanBeClosed() throws {
-    expectRefusal(of: .closed(Self.a, ordinal: 1), by: try state([]))
-    expectRefusal(of: .closed(Self.a, ordinal: 1), by: try twoSegments())
-    expectRefusal(of: .closed(Self.c, ordinal: 1), by: try twoSegments())
+    expectRejection(of: .closed(Self.a, ordinal: 1), by: try state([]))
+    expectRejection(of: .closed(Self.a, ordinal: 1), by: try twoSegments())
+    expectRejection(of: .closed(Self.c, ordinal: 1), by: try twoSegments())
   }
 
   @Test func addedSegmentMustStartWherePreviousEnds() throws {
     let third = ManifestChange.added(Self.record(Self.c, firstIndex: 21, sequence: 3))
     // The last segment has not ended yet.
-    expectRefusal(of: third, by: try twoSegments())
+    expectRejection(of: third, by: try twoSegments())
     for (index, fits) in [(19, false), (20, true), (21, false)] as [(LogIndex, Bool)] {
       var state = try twoSegments()
       try state.apply(.ended(Self.b, Self.end(7, index: index), hasDiscardedTail: false))
       if fits {
-        #expect(refusal { try state.apply(third) } == nil)
+        #expect(errorCode { try state.apply(third) } == nil)
         #expect(state.active?.uid == Self.c)
       } else {
-        expectRefusal(of: third, by: state)
+        expectRejection(of: third, by: state)
       }
     }
   }
 
   @Test func segmentCannotEndBeforeItStarts() throws {
-    expectRefusal(
+    expectRejection(
       of: .ended(Self.b, Self.end(0, index: 9), hasDiscardedTail: false), by: try twoSegments())
-    expectRefusal(
+    expectRejection(
       of: .ended(Self.c, Self.end(0, index: 20), hasDiscardedTail: false), by: try twoSegments())
     var state = try twoSegments()
     try state.apply(.ended(Self.b, Self.end(0, index: 10), hasDiscardedTail: false))
@@ -174,17 +174,17 @@ struct ManifestStateTests {
 
   @Test func sealRequiresEndedSegmentWithoutDiscardedTail() throws {
     let seal = SegmentSeal(size: 8192, digest: 1)
-    expectRefusal(of: .sealed(Self.b, seal), by: try twoSegments())
-    expectRefusal(of: .sealed(Self.c, seal), by: try twoSegments())
+    expectRejection(of: .sealed(Self.b, seal), by: try twoSegments())
+    expectRejection(of: .sealed(Self.c, seal), by: try twoSegments())
     var state = try twoSegments()
-    #expect(refusal { try state.apply(.sealed(Self.a, seal)) } == nil)
+    #expect(errorCode { try state.apply(.sealed(Self.a, seal)) } == nil)
     #expect(state.segments[0].seal == seal)
     var withDiscardedTail = try twoSegments()
     try withDiscardedTail.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true))
-    expectRefusal(of: .sealed(Self.a, seal), by: withDiscardedTail)
+    expectRejection(of: .sealed(Self.a, seal), by: withDiscardedTail)
     // The reverse order is also invalid, because a rewritten manifest could not represent the
     // result.
-    expectRefusal(of: .ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true), by: state)
+    expectRejection(of: .ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true), by: state)
   }
 
   /// A generator with the same seed as in an earlier boot repeats the same UIDs.
@@ -200,9 +200,9 @@ struct ManifestStateTests {
   @Test func firstIndexNeverDecreases() throws {
     var state = try twoSegments()
     try state.apply(.logStart(8, previousTerm: 1))
-    expectRefusal(of: .logStart(7, previousTerm: 1), by: state)
-    expectRefusal(of: .logStart(0, previousTerm: 0), by: try twoSegments())
-    #expect(refusal { try state.apply(.logStart(8, previousTerm: 1)) } == nil)
+    expectRejection(of: .logStart(7, previousTerm: 1), by: state)
+    expectRejection(of: .logStart(0, previousTerm: 0), by: try twoSegments())
+    #expect(errorCode { try state.apply(.logStart(8, previousTerm: 1)) } == nil)
   }
 
   /// Changes identify segments by UID or name, so a duplicate would make them ambiguous.
@@ -242,10 +242,10 @@ struct ManifestStateTests {
   }
 
   @Test func droppingUnknownSegmentIsRejected() throws {
-    expectRefusal(of: .dropped(Self.c), by: try twoSegments())
+    expectRejection(of: .dropped(Self.c), by: try twoSegments())
     var state = try twoSegments()
     try state.apply(.dropped(Self.a))
-    expectRefusal(of: .dropped(Self.a), by: state)
+    expectRejection(of: .dropped(Self.a), by: state)
   }
 
   // MARK: Rewriting

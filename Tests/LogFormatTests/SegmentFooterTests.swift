@@ -53,7 +53,7 @@ struct SegmentFooterTests {
     let fixedEnd = 168 + 16 * 3
     let corrupt = bytes.flipped(at: fixedEnd + 20)
     #expect(try decode(corrupt, batchIndex: false) == expected)
-    #expect(refusal { try decode(corrupt) } == .badChecksum)
+    #expect(errorCode { try decode(corrupt) } == .badChecksum)
     #expect(try decode(bytes[0..<fixedEnd], batchIndex: false) == expected)
   }
 
@@ -61,7 +61,7 @@ struct SegmentFooterTests {
   func bitFlipsInFooterAreDetectedOrHarmless(_ batchIndex: Bool) throws {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     let expected = try decode(bytes, batchIndex: batchIndex)
-    let undetected = bytes.unnoticedFlips { bytes in
+    let undetected = bytes.undetectedFlips { bytes in
       guard let footer = try? decode(bytes, batchIndex: batchIndex) else { return true }
       return footer == expected
     }
@@ -71,10 +71,11 @@ struct SegmentFooterTests {
   @Test func bitFlipsOutsidePaddingAreDetected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     let checksummed = 0..<168 + 16 * 3 + 16 * 5
-    #expect(bytes.unnoticedFlips(in: checksummed) { b in refusal { try decode(b) } != nil } == [])
+    #expect(
+      bytes.undetectedFlips(in: checksummed) { b in errorCode { try decode(b) } != nil } == [])
     let trailer = bytes.count - 16..<bytes.count
     #expect(
-      bytes.unnoticedFlips(in: trailer) { b in refusal { try trailerOffset(b) } != nil } == [])
+      bytes.undetectedFlips(in: trailer) { b in errorCode { try trailerOffset(b) } != nil } == [])
     // The only bytes without a checksum are zero padding.
     #expect(bytes[checksummed.upperBound..<trailer.lowerBound].isZero)
   }
@@ -86,14 +87,14 @@ struct SegmentFooterTests {
       Sample.header(purpose: .rebuilt),
     ]
     for other in others {
-      #expect(refusal { try decode(bytes, header: other) } == .inconsistent)
+      #expect(errorCode { try decode(bytes, header: other) } == .inconsistent)
     }
   }
 
   // MARK: Malformed input
 
   /// Overwrites a field in the fixed part of the footer and recomputes that part's checksum.
-  private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
+  private func patched<T: FixedWidthInteger & BitwiseCopyable>(
     _ bytes: Bytes, at offset: Int, with value: T
   ) -> Bytes {
     bytes.replacing(at: offset, with: value).updatingChecksum(at: 8, covering: 12..<168 + 16 * 3)
@@ -101,21 +102,21 @@ struct SegmentFooterTests {
 
   @Test func excessiveCountsAreRejected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
-    #expect(refusal { try decode(bytes.replacing(at: 12, with: UInt32.max)) } == .truncated)
-    #expect(refusal { try decode(falsified(bytes, at: 16, with: UInt32.max)) } == .truncated)
+    #expect(errorCode { try decode(bytes.replacing(at: 12, with: UInt32.max)) } == .truncated)
+    #expect(errorCode { try decode(patched(bytes, at: 16, with: UInt32.max)) } == .truncated)
     // These counts are too high but fit in the buffer, so only the checksums detect them.
-    #expect(refusal { try decode(falsified(bytes, at: 16, with: UInt32(6))) } == .badChecksum)
-    #expect(refusal { try decode(falsified(bytes, at: 12, with: UInt32(4))) } == .badChecksum)
+    #expect(errorCode { try decode(patched(bytes, at: 16, with: UInt32(6))) } == .badChecksum)
+    #expect(errorCode { try decode(patched(bytes, at: 12, with: UInt32(4))) } == .badChecksum)
   }
 
   @Test func outOfRangeOffsetIsRejected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     for offset in [UInt64.max, UInt64(Layout.segmentBytesMax) + 1] {
-      #expect(refusal { try decode(falsified(bytes, at: 24, with: offset)) } == .outOfRange)
+      #expect(errorCode { try decode(patched(bytes, at: 24, with: offset)) } == .outOfRange)
       let at = bytes.count - 16
       let trailer = bytes.replacing(at: at, with: offset).updatingChecksum(
         at: at + 8, covering: at..<at + 8)
-      #expect(refusal { try trailerOffset(trailer) } == .outOfRange)
+      #expect(errorCode { try trailerOffset(trailer) } == .outOfRange)
     }
   }
 
@@ -125,17 +126,18 @@ struct SegmentFooterTests {
     let changed = bytes.replacing(at: index + 16 + 12, with: UInt32(0))
       .updatingChecksum(at: 20, covering: index..<index + 16 * 5)
     #expect(
-      refusal { try decode(changed.updatingChecksum(at: 8, covering: 12..<index)) } == .inconsistent
+      errorCode { try decode(changed.updatingChecksum(at: 8, covering: 12..<index)) }
+        == .inconsistent
     )
   }
 
   @Test func truncatedOrZeroedFooterIsRejected() {
     let bytes = Self.footer(runs: 3, batches: 5).encoded(header: Self.header)
     for count in 0..<168 + 16 * 3 + 16 * 5 {
-      #expect(refusal { try decode(bytes[0..<count]) } == .truncated, "\(count) bytes")
+      #expect(errorCode { try decode(bytes[0..<count]) } == .truncated, "\(count) bytes")
     }
-    for count in 0..<16 { #expect(refusal { try trailerOffset(bytes[0..<count]) } == .truncated) }
-    #expect(refusal { try decode(Bytes([UInt8](repeating: 0, count: 4096))) } == .badMagic)
-    #expect(refusal { try trailerOffset(Bytes([UInt8](repeating: 0, count: 16))) } == .badMagic)
+    for count in 0..<16 { #expect(errorCode { try trailerOffset(bytes[0..<count]) } == .truncated) }
+    #expect(errorCode { try decode(Bytes([UInt8](repeating: 0, count: 4096))) } == .badMagic)
+    #expect(errorCode { try trailerOffset(Bytes([UInt8](repeating: 0, count: 16))) } == .badMagic)
   }
 }

@@ -9,7 +9,7 @@ struct SegmentHeaderTests {
   }
 
   /// Overwrites a field of the sample header and recomputes the checksum.
-  private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
+  private func patched<T: FixedWidthInteger & BitwiseCopyable>(
     at offset: Int, with value: T
   ) -> Bytes {
     Sample.header().encoded().replacing(at: offset, with: value)
@@ -31,8 +31,8 @@ struct SegmentHeaderTests {
   }
 
   @Test func bitFlipsInHeaderAreDetected() {
-    let undetected = Sample.header().encoded().unnoticedFlips { bytes in
-      refusal { try decode(bytes) } != nil
+    let undetected = Sample.header().encoded().undetectedFlips { bytes in
+      errorCode { try decode(bytes) } != nil
     }
     #expect(undetected == [])
   }
@@ -40,48 +40,48 @@ struct SegmentHeaderTests {
   @Test func truncatedHeaderIsRejected() {
     let bytes = Sample.header().encoded()
     for count in [0, 8, 95, 4095] {
-      #expect(refusal { try decode(bytes[0..<count]) } == .truncated)
+      #expect(errorCode { try decode(bytes[0..<count]) } == .truncated)
     }
   }
 
   @Test func outOfRangeFieldsAreRejected() {
-    #expect(refusal { try decode(falsified(at: 28, with: UInt8(5))) } == .inconsistent)
-    #expect(refusal { try decode(falsified(at: 80, with: UInt64(0))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(at: 28, with: UInt8(5))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(at: 80, with: UInt64(0))) } == .inconsistent)
     // Later code adds counts to indices without handling overflow, so it relies on this limit.
-    #expect(refusal { try decode(falsified(at: 80, with: Layout.indexMax + 1)) } != nil)
-    #expect(refusal { try decode(falsified(at: 80, with: UInt64.max)) } != nil)
-    #expect(refusal { try decode(falsified(at: 96, with: UInt8(1))) } == .inconsistent)
-    #expect(refusal { try decode(falsified(at: 4095, with: UInt8(1))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(at: 80, with: Layout.indexMax + 1)) } != nil)
+    #expect(errorCode { try decode(patched(at: 80, with: UInt64.max)) } != nil)
+    #expect(errorCode { try decode(patched(at: 96, with: UInt8(1))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(at: 4095, with: UInt8(1))) } == .inconsistent)
   }
 
   // MARK: Versions
 
   @Test(arguments: [0, 2, UInt16.max] as [UInt16])
   func unknownMajorVersionIsUnsupported(_ major: UInt16) {
-    #expect(refusal { try decode(falsified(at: 12, with: major)) } == .unsupported)
+    #expect(errorCode { try decode(patched(at: 12, with: major)) } == .unsupported)
   }
 
   @Test(arguments: 0..<32)
   func unknownIncompatibleBitIsUnsupported(_ bit: Int) {
-    #expect(refusal { try decode(falsified(at: 24, with: UInt32(1) << bit)) } == .unsupported)
+    #expect(errorCode { try decode(patched(at: 24, with: UInt32(1) << bit)) } == .unsupported)
   }
 
   @Test(arguments: 0..<32)
   func unknownReadOnlyBitAllowsOnlyReading(_ bit: Int) throws {
-    let header = try decode(falsified(at: 20, with: UInt32(1) << bit))
+    let header = try decode(patched(at: 20, with: UInt32(1) << bit))
     #expect(header.features.access(major: header.major) == .readOnly)
   }
 
   @Test(arguments: 0..<32)
   func unknownCompatibleBitAllowsReadingAndWriting(_ bit: Int) throws {
-    let header = try decode(falsified(at: 16, with: UInt32(1) << bit))
+    let header = try decode(patched(at: 16, with: UInt32(1) << bit))
     #expect(header.features.access(major: header.major) == .readWrite)
     #expect(header.features.compatible == UInt32(1) << bit)
   }
 
   /// A later minor version may use bytes that are reserved in this version.
   @Test func laterMinorVersionIsAccepted() throws {
-    let bytes = falsified(at: 14, with: UInt16(3)).replacing(at: 200, with: UInt8(1))
+    let bytes = patched(at: 14, with: UInt16(3)).replacing(at: 200, with: UInt8(1))
       .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
     let header = try decode(bytes)
     #expect(header.minor == 3 && header.features.access(major: header.major) == .readWrite)
@@ -91,9 +91,9 @@ struct SegmentHeaderTests {
   @Test func bitFlipInVersionIsReportedAsCorruption() {
     let bytes = Sample.header().encoded()
     for offset in 12..<28 {
-      #expect(refusal { try decode(bytes.flipped(at: offset)) } == .badChecksum)
+      #expect(errorCode { try decode(bytes.flipped(at: offset)) } == .badChecksum)
     }
-    #expect(refusal { try decode(bytes.flipped(at: 0)) } == .badMagic)
+    #expect(errorCode { try decode(bytes.flipped(at: 0)) } == .badMagic)
   }
 
   // MARK: Names

@@ -17,7 +17,7 @@ struct VoteFileTests {
   private func decode(_ bytes: Bytes) throws -> VoteFile { try VoteFile(decoding: bytes.span) }
 
   /// Overwrites a field of a sample vote file and recomputes the checksum.
-  private func falsified<T: FixedWidthInteger & BitwiseCopyable>(
+  private func patched<T: FixedWidthInteger & BitwiseCopyable>(
     at offset: Int, with value: T
   ) -> Bytes {
     file(HardState(term: 7, vote: 3)).encoded().replacing(at: offset, with: value)
@@ -39,14 +39,14 @@ struct VoteFileTests {
     var vote = file(HardState(term: 7, vote: 3))
     vote.lossRecord = lossRecord
     #expect(try decode(vote.encoded()) == vote)
-    #expect(refusal { try decode(falsified(at: 80, with: UInt8(3))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(at: 80, with: UInt8(3))) } == .inconsistent)
   }
 
   @Test func clusterMemberFlagRoundTrips() throws {
     var vote = file(HardState(term: 7, vote: 3))
     vote.isClusterMember = true
     #expect(try decode(vote.encoded()) == vote)
-    #expect(refusal { try decode(falsified(at: 81, with: UInt8(2))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(at: 81, with: UInt8(2))) } == .inconsistent)
   }
 
   @Test func voteForNodeZeroDiffersFromNoVote() throws {
@@ -56,8 +56,8 @@ struct VoteFileTests {
 
   @Test(arguments: states)
   func bitFlipsInVoteFileAreDetected(_ state: HardState) {
-    let undetected = file(state).encoded().unnoticedFlips { bytes in
-      refusal { try decode(bytes) } != nil
+    let undetected = file(state).encoded().undetectedFlips { bytes in
+      errorCode { try decode(bytes) } != nil
     }
     #expect(undetected == [])
   }
@@ -65,24 +65,24 @@ struct VoteFileTests {
   @Test func wrongFileSizeIsRejected() {
     let bytes = file(HardState(term: 1)).encoded()
     for count in [0, 8, 80, 511] {
-      #expect(refusal { try decode(bytes[0..<count]) } == .truncated)
+      #expect(errorCode { try decode(bytes[0..<count]) } == .truncated)
     }
-    #expect(refusal { try decode(Bytes(bytes.array + [0])) } == .truncated)
+    #expect(errorCode { try decode(Bytes(bytes.array + [0])) } == .truncated)
   }
 
   @Test func unknownMajorVersionIsUnsupported() {
     for major in [0, 2, UInt16.max] as [UInt16] {
-      #expect(refusal { try decode(falsified(at: 12, with: major)) } == .unsupported)
+      #expect(errorCode { try decode(patched(at: 12, with: major)) } == .unsupported)
     }
-    #expect(refusal { try decode(falsified(at: 14, with: UInt16(9))) } == nil)
+    #expect(errorCode { try decode(patched(at: 14, with: UInt16(9))) } == nil)
   }
 
   @Test func invalidVoteFlagIsRejected() {
-    #expect(refusal { try decode(falsified(at: 40, with: UInt8(2))) } == .inconsistent)
-    #expect(refusal { try decode(falsified(at: 40, with: UInt8(0))) } == nil)
+    #expect(errorCode { try decode(patched(at: 40, with: UInt8(2))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(at: 40, with: UInt8(0))) } == nil)
   }
 
   @Test func zeroedFileIsRejected() {
-    #expect(refusal { try decode(Bytes([UInt8](repeating: 0, count: 512))) } == .badMagic)
+    #expect(errorCode { try decode(Bytes([UInt8](repeating: 0, count: 512))) } == .badMagic)
   }
 }

@@ -12,7 +12,9 @@ final class CountingDirectory: ForwardingDirectory, @unchecked Sendable {
 
   init(_ directory: any StorageDirectory) { self.directory = directory }
 
-  fileprivate func count(_ bytes: Int, of name: String) { bytesRead[name, default: 0] += bytes }
+  fileprivate func recordRead(_ bytes: Int, of name: String) {
+    bytesRead[name, default: 0] += bytes
+  }
 
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     CountingFile(try directory.open(name, access), name, self)
@@ -32,7 +34,7 @@ private final class CountingFile: ForwardingFile {
 
   func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
     let bytes = try file.read(count, at: offset)
-    directory.count(bytes.count, of: name)
+    directory.recordRead(bytes.count, of: name)
     return bytes
   }
 }

@@ -4,7 +4,7 @@ import Testing
 // MARK: Evidence combinations
 
 /// Every possible input to the recovery decision table.
-enum EveryEvidence {
+enum EvidenceCombinations {
   static let breaks: [BreakFacts] = BreakShape.allCases.flatMap { shape in
     LaterFrames.allCases.flatMap { later in
       BreakFacts.WatermarkPosition.allCases.flatMap { watermark in
@@ -12,7 +12,8 @@ enum EveryEvidence {
           BreakFacts.Shutdown.allCases.flatMap { shutdown in
             [false, true].map { mayHaveUnreadableProof in
               BreakFacts(
-                shape: shape, later: later, watermark: watermark, segment: segment, shutdown: shutdown,
+                shape: shape, later: later, watermark: watermark, segment: segment,
+                shutdown: shutdown,
                 mayHaveUnreadableProof: mayHaveUnreadableProof)
             }
           }
@@ -27,7 +28,8 @@ enum EveryEvidence {
         [false, true].flatMap { referencesMissingEdit in
           [false, true].map { isInitialized in
             ManifestFacts(
-              first: first, second: second, order: order, referencesMissingEdit: referencesMissingEdit,
+              first: first, second: second, order: order,
+              referencesMissingEdit: referencesMissingEdit,
               isInitialized: isInitialized)
           }
         }
@@ -52,7 +54,7 @@ enum EveryEvidence {
 
 extension BreakFacts {
   /// Whether any evidence proves that the broken frame was synced.
-  fileprivate var isVouchedFor: Bool {
+  fileprivate var isProvenDurable: Bool {
     watermark == .atOrBelow || segment == .ended || later == .proveDurable
   }
 
@@ -62,7 +64,7 @@ extension BreakFacts {
 extension ManifestFacts {
   fileprivate var copies: [Copy] { [first, second] }
   /// Whether a read error affects either copy.
-  fileprivate var isHidden: Bool {
+  fileprivate var hasReadError: Bool {
     copies.contains(.unreadable) || copies.contains(.unreadableTail)
   }
   fileprivate var verdict: Verdict { Verdict.decide(.manifest(self)) }
@@ -79,28 +81,30 @@ extension VoteFacts {
 struct DecisionTableTests {
   /// Returns the verdict for a break. By default, the break is above the durable watermark of the
   /// active segment, and the shutdown was unclean.
-  private func tail(
-    _ shape: BreakShape, _ later: LaterFrames = .none, mark: BreakFacts.WatermarkPosition = .above,
-    place: BreakFacts.SegmentState = .active, stop: BreakFacts.Shutdown = .unclean,
-    hidesLater: Bool = false
+  private func breakVerdict(
+    _ shape: BreakShape, _ later: LaterFrames = .none,
+    watermark: BreakFacts.WatermarkPosition = .above,
+    segment: BreakFacts.SegmentState = .active, shutdown: BreakFacts.Shutdown = .unclean,
+    mayHaveUnreadableProof: Bool = false
   ) -> Verdict {
     BreakFacts(
-      shape: shape, later: later, watermark: mark, segment: place, shutdown: stop,
-      mayHaveUnreadableProof: hidesLater
+      shape: shape, later: later, watermark: watermark, segment: segment, shutdown: shutdown,
+      mayHaveUnreadableProof: mayHaveUnreadableProof
     ).verdict
   }
 
-  private func manifest(
+  private func manifestVerdict(
     _ first: ManifestFacts.Copy, _ second: ManifestFacts.Copy,
-    _ order: ManifestFacts.Order = .same, isCarriedBeyond: Bool = false, isBorn: Bool = true
+    _ order: ManifestFacts.Order = .same, referencesMissingEdit: Bool = false,
+    isInitialized: Bool = true
   ) -> Verdict {
     ManifestFacts(
-      first: first, second: second, order: order, referencesMissingEdit: isCarriedBeyond,
-      isInitialized: isBorn
+      first: first, second: second, order: order, referencesMissingEdit: referencesMissingEdit,
+      isInitialized: isInitialized
     ).verdict
   }
 
-  private func votes(
+  private func voteVerdict(
     _ first: VoteFacts.Copy, _ second: VoteFacts.Copy, _ order: VoteFacts.Order = .same
   ) -> Verdict {
     VoteFacts(first: first, second: second, order: order).verdict
@@ -108,28 +112,30 @@ struct DecisionTableTests {
 
   /// Verdict A.
   @Test func zerosAfterLastBatchAreClean() {
-    for shutdown in BreakFacts.Shutdown.allCases { #expect(tail(.zeros, stop: shutdown) == .clean) }
+    for shutdown in BreakFacts.Shutdown.allCases {
+      #expect(breakVerdict(.zeros, shutdown: shutdown) == .clean)
+    }
     #expect(!Verdict.clean.preventsOpen)
     // Zeros in place of a durable batch are corruption.
-    #expect(tail(.zeros, mark: .atOrBelow) == .corruptBatch)
+    #expect(breakVerdict(.zeros, watermark: .atOrBelow) == .corruptBatch)
   }
 
   /// Verdict B: the last body is invalid and has more zero sectors than its frame recorded.
   @Test func bodyWithUnexpectedZeroSectorsIsTorn() {
-    #expect(tail(.bodyTorn) == .tornBody)
-    #expect(tail(.bodyCorrupt) != .tornBody)
+    #expect(breakVerdict(.bodyTorn) == .tornBody)
+    #expect(breakVerdict(.bodyCorrupt) != .tornBody)
   }
 
   /// Verdict C: the frame's sector is zero, and the nonzero bytes after it contain no valid frame.
   @Test func missingLastFrameIsTorn() {
-    #expect(tail(.frameMissing) == .tornFrame)
-    #expect(tail(.frameCorrupt) != .tornFrame)
+    #expect(breakVerdict(.frameMissing) == .tornFrame)
+    #expect(breakVerdict(.frameCorrupt) != .tornFrame)
   }
 
   /// Verdict D: several writes were in flight, and no later frame proves the torn write durable.
   @Test func tornWriteFollowedByInconclusiveFramesIsTorn() {
     for shape in [BreakShape.bodyTorn, .frameMissing] {
-      #expect(tail(shape, .inconclusive) == .tornMultiple)
+      #expect(breakVerdict(shape, .inconclusive) == .tornMultiple)
     }
   }
 
@@ -137,8 +143,8 @@ struct DecisionTableTests {
   /// synced.
   @Test func tailDamageThatIsNotTornIsAmbiguous() {
     for shape in [BreakShape.bodyCorrupt, .frameCorrupt, .fileTruncated] {
-      #expect(tail(shape) == .ambiguousTail)
-      #expect(tail(shape, .inconclusive) == .ambiguousTail)
+      #expect(breakVerdict(shape) == .ambiguousTail)
+      #expect(breakVerdict(shape, .inconclusive) == .ambiguousTail)
     }
     // A standalone log must recover from a power failure unattended, so it opens and reports the
     // possible loss.
@@ -149,25 +155,25 @@ struct DecisionTableTests {
   /// Verdict F: recovery must never discard a batch that was durable.
   @Test func invalidDurableBatchIsCorrupt() {
     for shape in BreakShape.allCases where shape != .outOfOrder {
-      #expect(tail(shape, mark: .atOrBelow) == .corruptBatch)
-      #expect(tail(shape, .proveDurable) == .corruptBatch)
-      #expect(tail(shape, place: .ended) == .corruptBatch)
+      #expect(breakVerdict(shape, watermark: .atOrBelow) == .corruptBatch)
+      #expect(breakVerdict(shape, .proveDurable) == .corruptBatch)
+      #expect(breakVerdict(shape, segment: .ended) == .corruptBatch)
     }
     #expect(Verdict.corruptBatch.preventsOpen)
   }
 
   /// Verdict G: for example, the indexes have a gap or decrease without a truncation.
   @Test func outOfOrderFrameIsCorrupt() {
-    for later in LaterFrames.allCases { #expect(tail(.outOfOrder, later) == .corruptOrder) }
-    #expect(tail(.outOfOrder, mark: .atOrBelow) == .corruptOrder)
+    for later in LaterFrames.allCases { #expect(breakVerdict(.outOfOrder, later) == .corruptOrder) }
+    #expect(breakVerdict(.outOfOrder, watermark: .atOrBelow) == .corruptOrder)
     #expect(Verdict.corruptOrder.preventsOpen)
   }
 
   /// Verdict H: data past the position of a clean close was never acknowledged.
   @Test func dataAfterCleanCloseIsRecoverable() {
     for shape in BreakShape.allCases where shape != .zeros {
-      #expect(tail(shape, stop: .clean) == .dataAfterClose)
-      #expect(tail(shape, mark: .atOrBelow, stop: .clean).preventsOpen)
+      #expect(breakVerdict(shape, shutdown: .clean) == .dataAfterClose)
+      #expect(breakVerdict(shape, watermark: .atOrBelow, shutdown: .clean).preventsOpen)
     }
   }
 
@@ -188,22 +194,24 @@ struct DecisionTableTests {
   /// Verdict K: a damaged or outdated vote file can be restored from the other copy.
   @Test func oneBadVoteCopyIsRecoverable() {
     for bad in [VoteFacts.Copy.missing, .unusable, .unreadable] {
-      #expect(votes(.usable, bad) == .badVoteCopy && votes(bad, .usable) == .badVoteCopy)
+      #expect(
+        voteVerdict(.usable, bad) == .badVoteCopy && voteVerdict(bad, .usable) == .badVoteCopy)
     }
-    #expect(votes(.usable, .usable, .different) == .badVoteCopy)
-    #expect(votes(.usable, .usable) == .clean)
+    #expect(voteVerdict(.usable, .usable, .different) == .badVoteCopy)
+    #expect(voteVerdict(.usable, .usable) == .clean)
   }
 
   /// Verdict L: a damaged or outdated manifest can be restored from the other copy.
   @Test func oneBadManifestCopyIsRecoverable() {
     for bad in [ManifestFacts.Copy.missing, .unusable, .unreadable, .unreadableTail] {
       #expect(
-        manifest(.clean, bad) == .badManifestCopy && manifest(bad, .clean) == .badManifestCopy)
+        manifestVerdict(.clean, bad) == .badManifestCopy
+          && manifestVerdict(bad, .clean) == .badManifestCopy)
     }
-    #expect(manifest(.clean, .clean, .firstIsLonger) == .badManifestCopy)
-    #expect(manifest(.clean, .corruptTail, .firstIsLonger) == .badManifestCopy)
-    #expect(manifest(.corruptTail, .clean, .secondIsLonger) == .badManifestCopy)
-    #expect(manifest(.clean, .clean) == .clean)
+    #expect(manifestVerdict(.clean, .clean, .firstIsLonger) == .badManifestCopy)
+    #expect(manifestVerdict(.clean, .corruptTail, .firstIsLonger) == .badManifestCopy)
+    #expect(manifestVerdict(.corruptTail, .clean, .secondIsLonger) == .badManifestCopy)
+    #expect(manifestVerdict(.clean, .clean) == .clean)
   }
 
   /// Verdict M: the writer crashed between ending a segment and sealing it.
@@ -213,26 +221,27 @@ struct DecisionTableTests {
 
   /// Verdict N: no frame depends on the invalid manifest edit, so recovery can discard it.
   @Test func unreferencedInvalidEditIsTorn() {
-    #expect(manifest(.corruptTail, .corruptTail) == .tornEdit)
-    #expect(manifest(.corruptTail, .missing) == .tornEdit)
-    #expect(manifest(.unusable, .corruptTail) == .tornEdit)
-    #expect(manifest(.corruptTail, .clean, .firstIsLonger) == .tornEdit)
+    #expect(manifestVerdict(.corruptTail, .corruptTail) == .tornEdit)
+    #expect(manifestVerdict(.corruptTail, .missing) == .tornEdit)
+    #expect(manifestVerdict(.unusable, .corruptTail) == .tornEdit)
+    #expect(manifestVerdict(.corruptTail, .clean, .firstIsLonger) == .tornEdit)
     #expect(!Verdict.tornEdit.preventsOpen)
   }
 
   /// Verdict O: a frame references an edit that neither copy has, or the copies conflict.
   @Test func missingOrConflictingEditMakesManifestCorrupt() {
-    #expect(manifest(.corruptTail, .corruptTail, isCarriedBeyond: true) == .corruptManifest)
-    #expect(manifest(.clean, .clean, isCarriedBeyond: true) == .corruptManifest)
-    #expect(manifest(.clean, .clean, .conflict) == .corruptManifest)
+    #expect(
+      manifestVerdict(.corruptTail, .corruptTail, referencesMissingEdit: true) == .corruptManifest)
+    #expect(manifestVerdict(.clean, .clean, referencesMissingEdit: true) == .corruptManifest)
+    #expect(manifestVerdict(.clean, .clean, .conflict) == .corruptManifest)
     #expect(Verdict.corruptManifest.preventsOpen)
   }
 
   /// Verdict P.
   @Test func manifestIsLostWithoutUsableCopy() {
-    #expect(manifest(.missing, .missing) == .manifestLost)
-    #expect(manifest(.unusable, .missing) == .manifestLost)
-    #expect(manifest(.unusable, .unusable, isBorn: false) == .manifestLost)
+    #expect(manifestVerdict(.missing, .missing) == .manifestLost)
+    #expect(manifestVerdict(.unusable, .missing) == .manifestLost)
+    #expect(manifestVerdict(.unusable, .unusable, isInitialized: false) == .manifestLost)
     #expect(Verdict.manifestLost.preventsOpen && Verdict.manifestLost.severity == .lost)
   }
 
@@ -240,10 +249,10 @@ struct DecisionTableTests {
   @Test func voteIsLostIfCopiesAreUnusableOrConflict() {
     for first in [VoteFacts.Copy.missing, .unusable] {
       for second in [VoteFacts.Copy.missing, .unusable] {
-        #expect(votes(first, second) == .voteLost)
+        #expect(voteVerdict(first, second) == .voteLost)
       }
     }
-    #expect(votes(.usable, .usable, .conflict) == .voteLost)
+    #expect(voteVerdict(.usable, .usable, .conflict) == .voteLost)
     #expect(!Verdict.voteLost.preventsOpen)
     // An acknowledged term and vote may be lost, so the severity is above `recoverable`.
     #expect(Verdict.voteLost.severity == .corrupt)
@@ -293,7 +302,7 @@ struct DecisionTableTests {
 
   /// Verdict V.
   @Test func directoryWithoutLogIsUninitialized() {
-    #expect(manifest(.missing, .missing, isBorn: false) == .uninitialized)
+    #expect(manifestVerdict(.missing, .missing, isInitialized: false) == .uninitialized)
     #expect(!Verdict.uninitialized.preventsOpen && Verdict.uninitialized.severity == .clean)
   }
 
@@ -302,8 +311,8 @@ struct DecisionTableTests {
     #expect(Verdict.decide(.header(.newerFormat)) == .unsupported)
     #expect(Verdict.decide(.unlisted(.newerFormat, isLive: false)) == .unsupported)
     #expect(Verdict.decide(.unknownKind) == .unsupported)
-    #expect(manifest(.newerFormat, .clean) == .unsupported)
-    #expect(votes(.usable, .newerFormat) == .unsupported)
+    #expect(manifestVerdict(.newerFormat, .clean) == .unsupported)
+    #expect(voteVerdict(.usable, .newerFormat) == .unsupported)
     #expect(Verdict.unsupported.preventsOpen && Verdict.unsupported.severity == .refused)
   }
 
@@ -318,19 +327,19 @@ struct DecisionTableTests {
   /// manifest, a reset vote, a discarded tail or a quarantined file.
   @Test func unreadableDataIsAnIOError() {
     for other in [ManifestFacts.Copy.missing, .unusable, .corruptTail, .unreadable] {
-      #expect(manifest(.unreadable, other) == .inputOutput)
-      #expect(manifest(.unreadableTail, other) == .inputOutput)
+      #expect(manifestVerdict(.unreadable, other) == .inputOutput)
+      #expect(manifestVerdict(.unreadableTail, other) == .inputOutput)
     }
-    #expect(manifest(.unreadableTail, .unreadableTail) == .inputOutput)
+    #expect(manifestVerdict(.unreadableTail, .unreadableTail) == .inputOutput)
     // The referenced edit may be in the unreadable copy.
-    #expect(manifest(.clean, .unreadable, isCarriedBeyond: true) == .inputOutput)
-    #expect(manifest(.clean, .unreadableTail, isCarriedBeyond: true) == .inputOutput)
+    #expect(manifestVerdict(.clean, .unreadable, referencesMissingEdit: true) == .inputOutput)
+    #expect(manifestVerdict(.clean, .unreadableTail, referencesMissingEdit: true) == .inputOutput)
     for other in [VoteFacts.Copy.missing, .unusable, .unreadable] {
-      #expect(votes(.unreadable, other) == .inputOutput)
+      #expect(voteVerdict(.unreadable, other) == .inputOutput)
     }
     for later in [LaterFrames.none, .inconclusive] {
-      #expect(tail(.unreadable, later) == .inputOutput)
-      #expect(tail(.unreadable, later, stop: .live) == .inputOutput)
+      #expect(breakVerdict(.unreadable, later) == .inputOutput)
+      #expect(breakVerdict(.unreadable, later, shutdown: .live) == .inputOutput)
     }
     for file in UnopenableFile.allCases {
       #expect(Verdict.decide(.unopenable(file)) == .inputOutput)
@@ -354,21 +363,21 @@ struct DecisionTableTests {
 /// decision table is implemented.
 struct DecisionPropertyTests {
   /// The verdicts for which recovery discards or ignores the data after the break.
-  private static let cuts: Set<Verdict> = [
+  private static let discardingVerdicts: Set<Verdict> = [
     .clean, .tornBody, .tornFrame, .tornMultiple, .ambiguousTail, .dataAfterClose,
   ]
 
   /// The other tests in this suite are exhaustive only if the enumeration is.
   @Test func enumerationCoversAllCombinations() {
-    #expect(EveryEvidence.breaks.count == 8 * 3 * 2 * 2 * 3 * 2)
-    #expect(EveryEvidence.manifests.count == 7 * 7 * 4 * 2 * 2)
-    #expect(EveryEvidence.votes.count == 5 * 5 * 3)
-    #expect(EveryEvidence.all.count == 576 + 784 + 75 + 6 + 3 + 1 + 2 + 18 + 1 + 4 + 1)
-    #expect(Set(EveryEvidence.all).count == EveryEvidence.all.count)
+    #expect(EvidenceCombinations.breaks.count == 8 * 3 * 2 * 2 * 3 * 2)
+    #expect(EvidenceCombinations.manifests.count == 7 * 7 * 4 * 2 * 2)
+    #expect(EvidenceCombinations.votes.count == 5 * 5 * 3)
+    #expect(EvidenceCombinations.all.count == 576 + 784 + 75 + 6 + 3 + 1 + 2 + 18 + 1 + 4 + 1)
+    #expect(Set(EvidenceCombinations.all).count == EvidenceCombinations.all.count)
   }
 
   @Test func everyVerdictIsReachable() {
-    let reached = Set(EveryEvidence.all.map(Verdict.decide))
+    let reached = Set(EvidenceCombinations.all.map(Verdict.decide))
     #expect(Set(Verdict.allCases).subtracting(reached) == [])
     #expect(Verdict.allCases.map(\.rawValue).joined() == "ABCDEFGHIJKLMNOPQRSTUVWXYZ")
   }
@@ -396,10 +405,10 @@ struct DecisionPropertyTests {
 
   /// Corruption of acknowledged data must never be mistaken for a torn tail.
   @Test func durableFramesAreNeverDiscarded() {
-    let durable = EveryEvidence.breaks.filter(\.isVouchedFor)
+    let durable = EvidenceCombinations.breaks.filter(\.isProvenDurable)
     #expect(durable.count == 576 - 8 * 2 * 3 * 2)
     for facts in durable {
-      #expect(!Self.cuts.contains(facts.verdict), "\(facts)")
+      #expect(!Self.discardingVerdicts.contains(facts.verdict), "\(facts)")
       #expect(facts.verdict.preventsOpen, "\(facts)")
     }
   }
@@ -407,8 +416,8 @@ struct DecisionPropertyTests {
   /// Read errors in a live log are the exception. A writer cannot cause them, and the unreadable
   /// bytes may prove that the tail was durable.
   @Test func unsyncedTailIsNotCorruptIfLogIsLiveOrCleanlyClosed() {
-    let tails = EveryEvidence.breaks.filter {
-      !$0.isVouchedFor && $0.shutdown != .unclean
+    let tails = EvidenceCombinations.breaks.filter {
+      !$0.isProvenDurable && $0.shutdown != .unclean
         && !($0.shutdown == .live
           && ($0.shape == .unreadable || $0.mayHaveUnreadableProof && $0.shape != .zeros))
     }
@@ -426,14 +435,14 @@ struct DecisionPropertyTests {
   }
 
   @Test func zerosAboveDurableWatermarkAreClean() {
-    let zeros = EveryEvidence.breaks.filter { $0.shape == .zeros && !$0.isVouchedFor }
+    let zeros = EvidenceCombinations.breaks.filter { $0.shape == .zeros && !$0.isProvenDurable }
     #expect(zeros.count == 2 * 3 * 2)
     for facts in zeros { #expect(facts.verdict == .clean, "\(facts)") }
   }
 
   @Test func tornAndAmbiguousVerdictsRequireUncleanShutdown() {
     let torn: Set<Verdict> = [.tornBody, .tornFrame, .tornMultiple, .ambiguousTail]
-    for facts in EveryEvidence.breaks where torn.contains(facts.verdict) {
+    for facts in EvidenceCombinations.breaks where torn.contains(facts.verdict) {
       #expect(facts.shutdown == .unclean && facts.segment == .active && facts.watermark == .above)
       #expect(facts.shape != .zeros && facts.shape != .outOfOrder)
     }
@@ -441,30 +450,32 @@ struct DecisionPropertyTests {
 
   /// Data past the position of a clean close was never acknowledged.
   @Test func unreadableFrameIsDiscardedOnlyAfterCleanClose() {
-    let unreadable = EveryEvidence.breaks.filter { $0.shape == .unreadable }
+    let unreadable = EvidenceCombinations.breaks.filter { $0.shape == .unreadable }
     #expect(unreadable.count == 3 * 2 * 2 * 3 * 2)
-    for facts in unreadable where facts.isVouchedFor || facts.shutdown != .clean {
+    for facts in unreadable where facts.isProvenDurable || facts.shutdown != .clean {
       #expect(facts.verdict.preventsOpen, "\(facts)")
     }
   }
 
   /// An unreadable later frame may prove that the tail was durable.
   @Test func tailIsNotDiscardedIfProofMayBeUnreadable() {
-    let discarded = EveryEvidence.breaks.filter {
+    let discarded = EvidenceCombinations.breaks.filter {
       !$0.mayHaveUnreadableProof && $0.shutdown == .unclean && $0.shape != .zeros
-        && Self.cuts.contains($0.verdict)
+        && Self.discardingVerdicts.contains($0.verdict)
     }
-    #expect(Set(discarded.map(\.verdict)) == [.tornBody, .tornFrame, .tornMultiple, .ambiguousTail])
+    #expect(
+      Set(discarded.map(\.verdict)) == [.tornBody, .tornFrame, .tornMultiple, .ambiguousTail])
     for facts in discarded {
       var unreadable = facts
       unreadable.mayHaveUnreadableProof = true
       #expect(unreadable.verdict == .inputOutput, "\(facts)")
     }
     // The read error does not change a verdict that is already certain.
-    for facts in EveryEvidence.breaks where facts.mayHaveUnreadableProof {
+    for facts in EvidenceCombinations.breaks where facts.mayHaveUnreadableProof {
       var readable = facts
       readable.mayHaveUnreadableProof = false
-      let isUnaffected = readable.verdict.preventsOpen || facts.shutdown == .clean || facts.shape == .zeros
+      let isUnaffected =
+        readable.verdict.preventsOpen || facts.shutdown == .clean || facts.shape == .zeros
       if isUnaffected { #expect(facts.verdict == readable.verdict, "\(facts)") }
     }
   }
@@ -472,7 +483,7 @@ struct DecisionPropertyTests {
   /// Breaks with read errors are excluded, because their findings have I/O error severity
   /// regardless of the verdict.
   @Test func proofOfDurabilityNeverLowersSeverity() {
-    for facts in EveryEvidence.breaks
+    for facts in EvidenceCombinations.breaks
     where facts.shape != .unreadable && !facts.mayHaveUnreadableProof {
       var belowWatermark = facts
       belowWatermark.watermark = .atOrBelow
@@ -489,8 +500,8 @@ struct DecisionPropertyTests {
   /// A torn write can only leave zero sectors. Any other damage must be reported as a possible
   /// loss.
   @Test func tailIsCorruptUnlessTornWriteExplainsIt() {
-    for facts in EveryEvidence.breaks
-    where facts.shutdown == .unclean && facts.later == .none && !facts.isVouchedFor
+    for facts in EvidenceCombinations.breaks
+    where facts.shutdown == .unclean && facts.later == .none && !facts.isProvenDurable
       && !facts.mayHaveUnreadableProof
     {
       let isExplained = [.zeros, .bodyTorn, .frameMissing].contains(facts.shape)
@@ -501,10 +512,10 @@ struct DecisionPropertyTests {
   // MARK: Manifest and vote copies
 
   @Test func newerFormatInAnyCopyIsUnsupported() {
-    let manifests = EveryEvidence.manifests.filter { $0.copies.contains(.newerFormat) }
+    let manifests = EvidenceCombinations.manifests.filter { $0.copies.contains(.newerFormat) }
     #expect(manifests.count == 13 * 16)
     for facts in manifests { #expect(facts.verdict == .unsupported, "\(facts)") }
-    let votes = EveryEvidence.votes.filter { $0.copies.contains(.newerFormat) }
+    let votes = EvidenceCombinations.votes.filter { $0.copies.contains(.newerFormat) }
     #expect(votes.count == 9 * 3)
     for facts in votes { #expect(facts.verdict == .unsupported, "\(facts)") }
     for evidence in [
@@ -515,13 +526,13 @@ struct DecisionPropertyTests {
   }
 
   @Test func onlyNewerFormatsAreUnsupported() {
-    let unsupported = EveryEvidence.all.count { Verdict.decide($0) == .unsupported }
+    let unsupported = EvidenceCombinations.all.count { Verdict.decide($0) == .unsupported }
     #expect(unsupported == 13 * 16 + 9 * 3 + 4)
   }
 
   @Test func referenceToMissingEditMakesUsableManifestCorrupt() {
-    let withMissingEdit = EveryEvidence.manifests.filter { facts in
-      facts.referencesMissingEdit && !facts.copies.contains(.newerFormat) && !facts.isHidden
+    let withMissingEdit = EvidenceCombinations.manifests.filter { facts in
+      facts.referencesMissingEdit && !facts.copies.contains(.newerFormat) && !facts.hasReadError
         && (facts.copies.contains(.clean) || facts.copies.contains(.corruptTail))
     }
     #expect(withMissingEdit.count == (16 - 4) * 4 * 2)
@@ -530,7 +541,7 @@ struct DecisionPropertyTests {
 
   /// A read error alone must not lead an operator to rebuild the manifest.
   @Test func unreadableCopyIsNotReportedAsLostOrCorrupt() {
-    let unreadable = EveryEvidence.manifests.filter(\.isHidden)
+    let unreadable = EvidenceCombinations.manifests.filter(\.hasReadError)
     #expect(unreadable.count == (49 - 25) * 16)
     for facts in unreadable where facts.order != .conflict {
       #expect(
@@ -539,20 +550,20 @@ struct DecisionPropertyTests {
     for facts in unreadable where facts.verdict == .badManifestCopy {
       #expect(facts.copies.contains(.clean) && !facts.referencesMissingEdit, "\(facts)")
     }
-    for facts in EveryEvidence.votes where facts.copies.contains(.unreadable) {
+    for facts in EvidenceCombinations.votes where facts.copies.contains(.unreadable) {
       #expect([.badVoteCopy, .inputOutput, .unsupported].contains(facts.verdict), "\(facts)")
     }
   }
 
   /// Otherwise recovery would create a new log over the existing data.
   @Test func existingLogIsNeverUninitialized() {
-    for facts in EveryEvidence.manifests where facts.verdict == .uninitialized {
+    for facts in EvidenceCombinations.manifests where facts.verdict == .uninitialized {
       #expect(facts.copies == [.missing, .missing] && !facts.isInitialized)
     }
   }
 
   @Test func recoverableVerdictsRequireUsableCopy() {
-    for facts in EveryEvidence.manifests
+    for facts in EvidenceCombinations.manifests
     where !facts.copies.contains(.clean) && !facts.copies.contains(.corruptTail)
       && !facts.copies.contains(.unreadableTail)
     {
@@ -560,13 +571,13 @@ struct DecisionPropertyTests {
         [.manifestLost, .uninitialized, .unsupported, .inputOutput].contains(facts.verdict),
         "\(facts)")
     }
-    for facts in EveryEvidence.votes where !facts.copies.contains(.usable) {
+    for facts in EvidenceCombinations.votes where !facts.copies.contains(.usable) {
       #expect([.voteLost, .unsupported, .inputOutput].contains(facts.verdict), "\(facts)")
     }
   }
 
   @Test func swappingCopiesDoesNotChangeVerdict() {
-    for facts in EveryEvidence.manifests {
+    for facts in EvidenceCombinations.manifests {
       var mirrored = facts
       (mirrored.first, mirrored.second) = (facts.second, facts.first)
       switch facts.order {
@@ -576,18 +587,18 @@ struct DecisionPropertyTests {
       }
       #expect(mirrored.verdict == facts.verdict, "\(facts)")
     }
-    for facts in EveryEvidence.votes {
+    for facts in EvidenceCombinations.votes {
       let mirrored = VoteFacts(first: facts.second, second: facts.first, order: facts.order)
       #expect(mirrored.verdict == facts.verdict, "\(facts)")
     }
   }
 
   @Test func cleanVerdictRequiresIdenticalValidCopies() {
-    for facts in EveryEvidence.manifests where facts.verdict == .clean {
+    for facts in EvidenceCombinations.manifests where facts.verdict == .clean {
       #expect(
         facts.copies == [.clean, .clean] && facts.order == .same && !facts.referencesMissingEdit)
     }
-    for facts in EveryEvidence.votes where facts.verdict == .clean {
+    for facts in EvidenceCombinations.votes where facts.verdict == .clean {
       #expect(facts.copies == [.usable, .usable] && facts.order == .same)
     }
   }

@@ -12,9 +12,9 @@ import Testing
 /// retried sync, this suite covers only the part that involves recovery.
 struct KnownBugTests {
   /// Creates a log of `count` single-entry batches. Each batch proves its predecessor durable.
-  private func log(_ count: Int, bytes: Int = 100) throws -> LogFixture {
+  private func makeLog(_ count: Int, bytes: Int = 100) throws -> LogFixture {
     var log = try LogFixture()
-    for i in 0..<count { try log.segment.entry(bytes, durable: UInt32(i)) }
+    for i in 0..<count { try log.segment.appendEntry(bytes, durable: UInt32(i)) }
     return log
   }
 
@@ -22,13 +22,13 @@ struct KnownBugTests {
 
   /// Ensures that the findings in the other tests come from the injected damage.
   @Test func undamagedFixtureIsValid() throws {
-    var log = try log(4)
+    var log = try makeLog(4)
     #expect(try log.diagnose().findings.isEmpty)
     #expect(try log.indices == [1, 2, 3, 4])
     try log.roll(isSealed: true)
-    try log.segment.entry()
+    try log.segment.appendEntry()
     try log.roll(isSealed: false)
-    try log.segment.entry()
+    try log.segment.appendEntry()
     try log.close()
     #expect(verdicts(try log.diagnose(.full)) == [.unsealed])
     #expect(try log.indices == [1, 2, 3, 4, 5, 6])
@@ -42,7 +42,7 @@ struct KnownBugTests {
   /// Original bug: a zero length was treated as the end of the file, and the remaining data was
   /// erased.
   @Test func zeroedFrameIsNotEndOfFile() throws {
-    let log = try log(5)
+    let log = try makeLog(5)
     let second = log.segment.frames[1]
     try log.segment.zero(second.range)
     let diagnosis = try log.diagnose()
@@ -50,15 +50,15 @@ struct KnownBugTests {
     #expect(finding.verdict == .corruptBatch && finding.offset == second.offset)
     #expect(finding.firstIndex == 2 && finding.lastIndex == 2)
     #expect(try log.indices == [1, 3, 4, 5])
-    try log.expectRefusal(.corrupt)
+    try log.expectOpenFails(.corrupt)
   }
 
   @Test func zeroedLengthFieldIsCorruption() throws {
-    let log = try log(5)
+    let log = try makeLog(5)
     let second = log.segment.frames[1]
     try log.segment.zero(second.offset + 12..<second.offset + 16)
     #expect(verdicts(try log.diagnose()) == [.corruptBatch])
-    try log.expectRefusal(.corrupt)
+    try log.expectOpenFails(.corrupt)
   }
 
   // MARK: Damage in earlier segments (raft-engine, Redpanda, memgraph#4528)
@@ -67,40 +67,40 @@ struct KnownBugTests {
   /// file.
   @Test(arguments: [true, false])
   func zeroedTailOfEarlierSegmentIsCorruption(_ isSealed: Bool) throws {
-    var log = try log(3)
+    var log = try makeLog(3)
     let ended = try log.roll(isSealed: isSealed)
-    try log.segment.entry()
-    try log.segment.marker()
+    try log.segment.appendEntry()
+    try log.segment.appendMarker()
     // In the active segment, an interrupted write could leave exactly these bytes.
     try ended.zero(ended.frames[2].range)
     let diagnosis = try log.diagnose(.full)
     let finding = try #require(diagnosis.blockingFindings.first)
     #expect(finding.verdict == .corruptBatch && finding.file == ended.name)
     #expect(finding.firstIndex == 3 && finding.lastIndex == 3)
-    let readable = try log.readable()
+    let readable = try log.readAll()
     #expect(readable.entries.map(\.index) == [1, 2, 4] && readable.damage == 1)
     // Recovery reads the batches of an ended segment only if it has to seal that segment.
-    if !isSealed { try log.expectRefusal(.corrupt) }
+    if !isSealed { try log.expectOpenFails(.corrupt) }
   }
 
   @Test(arguments: [true, false])
   func truncatedEarlierSegmentFileIsCorruption(_ isSealed: Bool) throws {
-    var log = try log(3)
+    var log = try makeLog(3)
     let ended = try log.roll(isSealed: isSealed)
-    try log.segment.entry()
-    try ended.cut(to: ended.frames[2].offset)
+    try log.segment.appendEntry()
+    try ended.truncateFile(to: ended.frames[2].offset)
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.corruptBatch])
-    try log.expectRefusal(.corrupt)
+    try log.expectOpenFails(.corrupt)
   }
 
   // MARK: Newer formats (raft-engine, raft-wal)
 
   private enum Structure: CaseIterable {
-    case header, manifest, otherManifest, vote, otherVote, unknownSegment
+    case header, manifest, otherManifest, vote, otherVote, unlistedSegment
   }
 
   /// Overwrites an integer field of `structure` and recomputes its checksum.
-  private func falsify<T: FixedWidthInteger & BitwiseCopyable>(
+  private func forgeField<T: FixedWidthInteger & BitwiseCopyable>(
     _ structure: Structure, of log: inout LogFixture, at offset: Int, with value: T
   ) throws {
     let name: String
@@ -111,41 +111,42 @@ struct KnownBugTests {
     case .otherManifest: (name, covered) = (ManifestHeader.names[1], 12..<Layout.manifestHeader)
     case .vote: (name, covered) = (VoteFile.names[0], 12..<Layout.voteFile)
     case .otherVote: (name, covered) = (VoteFile.names[1], 12..<Layout.voteFile)
-    case .unknownSegment:
-      (name, covered) = (try log.nextSegment().name, 12..<Layout.segmentHeader)
+    case .unlistedSegment:
+      (name, covered) = (try log.makeNextSegment().name, 12..<Layout.segmentHeader)
     }
     let original = try log.disk.bytes(of: name)[0..<covered.upperBound]
     try log.disk.write(
-      original.replacing(at: offset, with: value).updatingChecksum(at: 8, covering: covered), to: name,
+      original.replacing(at: offset, with: value).updatingChecksum(at: 8, covering: covered),
+      to: name,
       at: 0)
   }
 
   /// Original bug: data in a newer format was reported as corrupt or was discarded.
   @Test func newerMajorVersionIsUnsupported() throws {
     for structure in Structure.allCases {
-      var log = try log(2)
-      try falsify(structure, of: &log, at: 12, with: UInt16(2))
+      var log = try makeLog(2)
+      try forgeField(structure, of: &log, at: 12, with: UInt16(2))
       #expect(try log.diagnose().findings.map(\.verdict).contains(.unsupported), "\(structure)")
-      try log.expectRefusal(.unsupported)
+      try log.expectOpenFails(.unsupported)
     }
   }
 
   @Test func unknownIncompatibleFeatureIsUnsupported() throws {
     for structure in Structure.allCases where structure != .vote && structure != .otherVote {
-      var log = try log(2)
-      try falsify(structure, of: &log, at: 24, with: UInt32(1) << 31)
+      var log = try makeLog(2)
+      try forgeField(structure, of: &log, at: 24, with: UInt32(1) << 31)
       #expect(try log.diagnose().findings.map(\.verdict).contains(.unsupported), "\(structure)")
-      try log.expectRefusal(.unsupported)
+      try log.expectOpenFails(.unsupported)
     }
   }
 
   @Test func unknownFrameOrEditKindIsUnsupported() throws {
-    var log = try log(2)
-    try log.segment.bare(FrameKind(rawValue: 9))
+    var log = try makeLog(2)
+    try log.segment.appendControlFrame(FrameKind(rawValue: 9))
     #expect(verdicts(try log.diagnose()) == [.unsupported])
-    try log.expectRefusal(.unsupported)
+    try log.expectOpenFails(.unsupported)
 
-    let other = try self.log(2)
+    let other = try self.makeLog(2)
     let edit = ManifestEdit(
       number: other.position.number + 1, changes: [.opened(Boot(counter: 5, random: 5))]
     ).encoded(previousChecksum: other.position.checksum).bytes
@@ -155,14 +156,14 @@ struct KnownBugTests {
       try other.disk.write(newer, to: name, at: other.position.end)
     }
     #expect(verdicts(try other.diagnose()).contains(.unsupported))
-    try other.expectRefusal(.unsupported)
+    try other.expectOpenFails(.unsupported)
   }
 
   @Test func newerVoteFileWithoutManifestIsNotOverwritten() throws {
     var log = try LogFixture()
-    try falsify(.vote, of: &log, at: 12, with: UInt16(2))
+    try forgeField(.vote, of: &log, at: 12, with: UInt16(2))
     for name in ManifestHeader.names { try log.disk.remove(name) }
-    try log.expectRefusal(.unsupported)
+    try log.expectOpenFails(.unsupported)
   }
 
   /// The offsets select the minor version and the compatible feature bits. The manifest identifies
@@ -175,20 +176,20 @@ struct KnownBugTests {
     let header = try SegmentHeader(decoding: newer.span)
     var state = log.state
     state.segments[0].headerChecksum = header.checksum
-    try log.rewrite(state)
+    try log.rewriteManifests(state)
     try log.disk.write(newer, to: log.segment.name, at: 0)
     log.segment = try SegmentFixture(
       on: log.disk, header: header, capacity: log.segment.capacity, exists: true)
-    try log.segment.entry()
-    try log.segment.entry(durable: 1)
+    try log.segment.appendEntry()
+    try log.segment.appendEntry(durable: 1)
     #expect(try log.diagnose().findings.filter { $0.verdict.severity > .recoverable } == [])
     #expect(try log.indices == [1, 2])
   }
 
   @Test func readOnlyManifestFeatureAllowsReadingButNotWriting() throws {
-    var log = try log(2)
+    var log = try makeLog(2)
     for structure in [Structure.manifest, .otherManifest] {
-      try falsify(structure, of: &log, at: 20, with: UInt32(1))
+      try forgeField(structure, of: &log, at: 20, with: UInt32(1))
       // The first edit is chained to the header's checksum, so it must be encoded again.
       let name = ManifestHeader.names[structure == .manifest ? 0 : 1]
       let bytes = try log.disk.bytes(of: name)
@@ -198,7 +199,7 @@ struct KnownBugTests {
       try log.disk.write(edit.bytes, to: name, at: Layout.manifestHeader)
     }
     #expect(try log.indices == [1, 2])
-    try log.expectRefusal(.unsupported)
+    try log.expectOpenFails(.unsupported)
   }
 
   // MARK: Incomplete verification (raft-wal, raft-engine)
@@ -206,25 +207,25 @@ struct KnownBugTests {
   /// Original bug: only the last batch was verified.
   @Test(arguments: 0..<5)
   func recoveryVerifiesEveryBatchOfActiveSegment(_ position: Int) throws {
-    var log = try log(5)
-    try log.segment.marker()
+    var log = try makeLog(5)
+    try log.segment.appendMarker()
     let damaged = log.segment.frames[position]
-    try log.segment.flip(at: damaged.bodyEnd - 20)
+    try log.segment.flipBit(at: damaged.bodyEnd - 20)
     let index = LogIndex(position) + 1
     let finding = try #require(try log.diagnose().findings.first)
     #expect(finding.verdict == .corruptBatch && finding.offset == damaged.offset)
     #expect(finding.firstIndex == index && finding.lastIndex == index)
     #expect(try log.indices == [1, 2, 3, 4, 5].filter { $0 != index })
-    try log.expectRefusal(.corrupt)
+    try log.expectOpenFails(.corrupt)
   }
 
   /// Recovery trusts the footer of a sealed segment and does not read its batches.
   @Test func sealedBatchesAreVerifiedOnRead() throws {
-    var log = try log(3)
+    var log = try makeLog(3)
     let ended = try log.roll(isSealed: true)
-    try ended.flip(at: ended.frames[1].bodyEnd - 20)
+    try ended.flipBit(at: ended.frames[1].bodyEnd - 20)
     #expect(try log.diagnose().findings.isEmpty)
-    let readable = try log.readable()
+    let readable = try log.readAll()
     #expect(readable.entries.map(\.index) == [1, 3] && readable.damage == 1)
     let view = try #require(LogView(try log.diagnose(), in: log.disk))
     #expect(throws: RecoveryError.self) { try view.replay { _ in true } }
@@ -235,42 +236,42 @@ struct KnownBugTests {
 
   /// Original bug: the metadata and the segments diverged without detection.
   @Test func unlistedContinuationPreventsOpen() throws {
-    var log = try log(3)
-    var next = try log.nextSegment()
-    try next.entry()
+    var log = try makeLog(3)
+    var next = try log.makeNextSegment()
+    try next.appendEntry()
     let finding = try #require(try log.diagnose().blockingFindings.first)
     #expect(finding.verdict == .unlistedContinuation && finding.file == next.name)
     #expect(finding.firstIndex == 4 && finding.lastIndex == 4)
-    try log.expectRefusal(.corrupt)
+    try log.expectOpenFails(.corrupt)
   }
 
   @Test func missingSegmentIsReportedWithExactRange() throws {
-    var log = try log(3)
+    var log = try makeLog(3)
     let first = try log.roll(isSealed: true)
-    try log.segment.entry()
-    try log.segment.entry()
+    try log.segment.appendEntry()
+    try log.segment.appendEntry()
     let second = try log.roll(isSealed: false)
-    try log.segment.entry()
+    try log.segment.appendEntry()
     try log.disk.remove(second.name)
     let finding = try #require(try log.diagnose().blockingFindings.first)
     #expect(finding.verdict == .lostFile && finding.file == second.name)
     #expect(finding.firstIndex == 4 && finding.lastIndex == 5)
     #expect(finding.rangeDescription == "entries 4-5")
     #expect(try log.indices == [1, 2, 3, 6])
-    try log.expectRefusal(.lost)
+    try log.expectOpenFails(.lost)
 
     // A different segment with the same file name must not be accepted as the missing segment.
-    try log.disk.make(second.name, try log.disk.bytes(of: first.name))
+    try log.disk.createFile(second.name, try log.disk.bytes(of: first.name))
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.lostFile])
-    try log.expectRefusal(.lost)
+    try log.expectOpenFails(.lost)
   }
 
   @Test func orphanSegmentIsQuarantinedAndNotReplayed() throws {
-    let log = try log(3)
+    let log = try makeLog(3)
     // The unlisted segment overlaps existing entries.
     var orphan = try SegmentFixture(
       on: log.disk, header: SegmentFixture.header(firstIndex: 2, salt: 3, sequence: 9))
-    try orphan.entry()
+    try orphan.appendEntry()
     #expect(verdicts(try log.diagnose()) == [.orphan])
     let bytes = try log.disk.bytes(of: orphan.name)
     try LogFixture.open(log.disk)
@@ -280,15 +281,15 @@ struct KnownBugTests {
   }
 
   @Test func logWithoutManifestsIsNotReinitialized() throws {
-    let log = try log(3)
+    let log = try makeLog(3)
     for name in ManifestHeader.names { try log.disk.remove(name) }
     #expect(try log.diagnose().blockingFindings.map(\.verdict).contains(.manifestLost))
-    try log.expectRefusal(.lost)
+    try log.expectOpenFails(.lost)
   }
 
   // MARK: Vote integrity (cowsql, hashicorp/raft#661)
 
-  private func vote(_ generation: UInt64, _ state: HardState, _ log: LogFixture) -> Bytes {
+  private func encodedVote(_ generation: UInt64, _ state: HardState, _ log: LogFixture) -> Bytes {
     VoteFile(
       generation: generation, state: state, incarnation: log.state.incarnation,
       group: log.state.group
@@ -301,17 +302,17 @@ struct KnownBugTests {
     let older = HardState(term: 6, vote: 1)
     let newer = HardState(term: 7, vote: 2)
     for newerCopy in 0...1 {
-      let log = try log(1)
+      let log = try makeLog(1)
       let names = VoteFile.names
-      try log.disk.write(vote(3, older, log), to: names[1 - newerCopy], at: 0)
-      try log.disk.write(vote(4, newer, log), to: names[newerCopy], at: 0)
+      try log.disk.write(encodedVote(3, older, log), to: names[1 - newerCopy], at: 0)
+      try log.disk.write(encodedVote(4, newer, log), to: names[newerCopy], at: 0)
       #expect(try log.diagnose().findings.map(\.verdict) == [.badVoteCopy])
       for damaged in 0...1 {
         let image = try log.disk.contents()
         for offset in stride(from: 0, to: Layout.voteFile, by: 37) {
           let disk = SimulatedDisk()
-          for (name, bytes) in image { try disk.make(name, bytes) }
-          try disk.flip(names[damaged], at: offset, bit: offset % 8)
+          for (name, bytes) in image { try disk.createFile(name, bytes) }
+          try disk.flipBit(names[damaged], at: offset, bit: offset % 8)
           let plan = try LogFixture.open(disk)
           #expect(plan.findings.map(\.verdict) == [.badVoteCopy])
           #expect(plan.opened.hardState == (damaged == newerCopy ? older : newer))
@@ -324,9 +325,9 @@ struct KnownBugTests {
 
   @Test func lostVoteAdvancesTerm() throws {
     var log = try LogFixture()
-    try log.segment.batch([.filler(10)], term: 8)
-    try log.segment.marker()
-    for name in VoteFile.names { try log.disk.flip(name, at: 30) }
+    try log.segment.appendBatch([.filler(10)], term: 8)
+    try log.segment.appendMarker()
+    for name in VoteFile.names { try log.disk.flipBit(name, at: 30) }
     #expect(verdicts(try log.diagnose()) == [.voteLost])
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.hardState == HardState(term: 9, vote: nil))
@@ -335,9 +336,9 @@ struct KnownBugTests {
   /// Found by fuzzing: recovery incremented the generation past its limit and wrote a vote file
   /// that could not be read back.
   @Test func exhaustedVoteGenerationIsReset() throws {
-    let log = try log(1)
+    let log = try makeLog(1)
     let newest = HardState(term: 7, vote: 2)
-    try log.disk.write(vote(Layout.indexMax, newest, log), to: VoteFile.names[0], at: 0)
+    try log.disk.write(encodedVote(Layout.indexMax, newest, log), to: VoteFile.names[0], at: 0)
     #expect(try LogFixture.open(log.disk).opened.hardState == newest)
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.hardState == newest && opened.voteGeneration < 10)
@@ -348,11 +349,11 @@ struct KnownBugTests {
 
   /// Original bug: stale records in reused space were replayed.
   @Test func framesWithAnotherSaltAreNotReplayed() throws {
-    let log = try log(2)
+    let log = try makeLog(2)
     // Build a longer segment with the same frame layout but a different salt.
     var earlier = try SegmentFixture(
       header: SegmentFixture.header(salt: log.segment.header.salt ^ 1, group: log.state.group))
-    for _ in 0..<4 { try earlier.entry() }
+    for _ in 0..<4 { try earlier.appendEntry() }
     for stale in earlier.frames[2...3] {
       try log.disk.write(stale.bytes, to: log.segment.name, at: stale.offset)
     }
@@ -375,23 +376,23 @@ struct KnownBugTests {
   // MARK: Zero checksums (redpanda#4113)
 
   /// A payload whose CRC32C is 0.
-  private static let checksumZero: Bytes = [0xAB, 0x9B, 0xE0, 0x9B]
+  private static let zeroChecksumPayload: Bytes = [0xAB, 0x9B, 0xE0, 0x9B]
 
   /// Original bug: a checksum of 0 meant "no checksum" and disabled verification.
   @Test func payloadWithZeroChecksumIsVerified() throws {
-    #expect(Self.checksumZero.checksum == 0)
+    #expect(Self.zeroChecksumPayload.checksum == 0)
     var log = try LogFixture()
-    let frame = try log.segment.batch([Self.checksumZero, Bytes(), .filler(9)])
-    try log.segment.marker()
+    let frame = try log.segment.appendBatch([Self.zeroChecksumPayload, Bytes(), .filler(9)])
+    try log.segment.appendMarker()
     #expect(try log.indices == [1, 2, 3])
-    #expect(try log.readable().entries[0].checksum == 0)
+    #expect(try log.readAll().entries[0].checksum == 0)
     // A bit flip in that payload must still be detected.
-    try log.segment.flip(at: frame.offset + Layout.frame + Layout.bodyHeader)
+    try log.segment.flipBit(at: frame.offset + Layout.frame + Layout.bodyHeader)
     #expect(verdicts(try log.diagnose()) == [.corruptBatch])
   }
 
   @Test func zeroedChecksumFieldFailsVerification() throws {
-    let log = try log(3)
+    let log = try makeLog(3)
     let second = log.segment.frames[1]
     // The offsets of the frame, batch header, payload and entry table checksums.
     for offset in [4, 64, 64 + 52, 64 + 56] {
@@ -411,9 +412,9 @@ struct KnownBugTests {
   /// file.
   @Test func recoveryCopiesUnsyncedEntriesToNewSegment() throws {
     var log = try LogFixture()
-    try log.segment.entry()
-    try log.segment.entry(durable: 1)
-    try log.segment.entry(durable: 1)
+    try log.segment.appendEntry()
+    try log.segment.appendEntry(durable: 1)
+    try log.segment.appendEntry(durable: 1)
     let plan = try LogFixture.open(log.disk)
     let active = plan.opened.active
     #expect(active.record.uid != log.segment.header.uid)
@@ -431,7 +432,7 @@ struct KnownBugTests {
   }
 
   @Test func recoveryDoesNotCopySyncedEntries() throws {
-    var log = try log(3)
+    var log = try makeLog(3)
     try log.close()
     let plan = try LogFixture.open(log.disk)
     #expect(plan.opened.active.record.uid == log.segment.header.uid)
@@ -448,8 +449,8 @@ struct KnownBugTests {
   @Test func directoriesAreSyncedBeforeManifestRename() throws {
     var plans = [try LogFixture.open(SimulatedDisk())]
     var log = try LogFixture()
-    for _ in 0..<3 { try log.segment.entry() }
-    try log.segment.flip(at: log.segment.frames[2].bodyEnd - 20)
+    for _ in 0..<3 { try log.segment.appendEntry() }
+    try log.segment.flipBit(at: log.segment.frames[2].bodyEnd - 20)
     plans.append(try LogFixture.open(log.disk))
     #expect(plans[1].findings.map(\.verdict) == [.ambiguousTail])
     for plan in plans {
@@ -479,7 +480,7 @@ struct KnownBugTests {
   /// Original bug: an unchecked length field caused an attempt to allocate 13,563 TB.
   @Test func oversizedBodyLengthIsRejected() throws {
     var salt = ByteWriter(capacity: 8)
-    let log = try log(2)
+    let log = try makeLog(2)
     salt.u64(log.segment.header.salt)
     let seed = salt.finish().checksum
     let last = log.segment.frames[1]
@@ -491,12 +492,12 @@ struct KnownBugTests {
       let scan = try log.segment.scan()
       #expect(scan.end.ordinal == 1, "\(bytes) bytes")
       #expect(scan.breaks.count == 1)
-      #expect(scan.breaks.first?.row(mark: .atOrBelow) == .corruptBatch)
+      #expect(scan.breaks.first?.verdict(watermark: .atOrBelow) == .corruptBatch)
     }
   }
 
   @Test func oversizedManifestEditLengthIsRejected() throws {
-    let log = try log(2)
+    let log = try makeLog(2)
     for count in [UInt32.max, UInt32(Layout.editBytesMax)] {
       var hostile = ByteWriter(capacity: Layout.sector)
       hostile.u32(0x3145_4C52)
@@ -519,11 +520,11 @@ struct KnownBugTests {
   /// must yield either the old log or the new log.
   @Test func suffixReplacementIsAtomic() throws {
     var log = try LogFixture()
-    for _ in 0..<4 { try log.segment.entry(durable: log.segment.ordinal) }
-    let replacing = try log.segment.batch(
+    for _ in 0..<4 { try log.segment.appendEntry(durable: log.segment.ordinal) }
+    let replacing = try log.segment.appendBatch(
       [.filler(2000, 77), .filler(3000, 78)], durable: 4, truncateAfter: 2)
     #expect(try log.indices == [1, 2, 3, 4])
-    #expect(try log.readable().entries[2].payload == .filler(2000, 77))
+    #expect(try log.readAll().entries[2].payload == .filler(2000, 77))
     var generator = SeededGenerator(seed: 13)
     var seen: Set<[Int]> = []
     for _ in 0..<80 {
@@ -534,7 +535,7 @@ struct KnownBugTests {
       for sector in 0..<sectors where generator.below(16) < odds {
         try log.segment.zeroSector(sector, of: replacing)
       }
-      let entries = try log.readable().entries
+      let entries = try log.readAll().entries
       seen.insert(entries.map(\.payload.count))
     }
     #expect(seen == [[100, 100, 100, 100], [100, 100, 2000, 3000]])
@@ -545,14 +546,14 @@ struct KnownBugTests {
   /// Original bug: a validator that was never tested on a compacted log rejected every node at
   /// once.
   @Test func compactedLogIsValid() throws {
-    var log = try log(3)
+    var log = try makeLog(3)
     let first = try log.roll(isSealed: true)
-    try log.segment.entry()
-    try log.segment.entry()
+    try log.segment.appendEntry()
+    try log.segment.appendEntry()
     let second = try log.roll(isSealed: true)
-    try log.segment.entry()
+    try log.segment.appendEntry()
     // Compact the first segment and half of the second.
-    try log.edit([.logStart(5, previousTerm: 0), .dropped(first.header.uid)])
+    try log.appendEdit([.logStart(5, previousTerm: 0), .dropped(first.header.uid)])
     try log.close()
     // The log is valid both before and after the dropped file is deleted.
     #expect(verdicts(try log.diagnose(.full)) == [.leftover])
@@ -566,9 +567,9 @@ struct KnownBugTests {
   }
 
   @Test func fullyCompactedLogIsValid() throws {
-    var log = try log(3)
+    var log = try makeLog(3)
     let ended = try log.roll(isSealed: true)
-    try log.edit([.logStart(4, previousTerm: 0), .dropped(ended.header.uid)])
+    try log.appendEdit([.logStart(4, previousTerm: 0), .dropped(ended.header.uid)])
     try log.close()
     try log.disk.remove(ended.name)
     #expect(try log.diagnose(.full).findings.isEmpty)
@@ -580,13 +581,13 @@ struct KnownBugTests {
   /// Found by fuzzing: the log was compacted past the last entry of a fully synced active segment.
   /// The next append took its index from the manifest and left a gap in that segment.
   @Test func logCompactedPastLastEntryResumesAtFirstIndex() throws {
-    var log = try log(3)
-    try log.edit([.logStart(5, previousTerm: 0)])
+    var log = try makeLog(3)
+    try log.appendEdit([.logStart(5, previousTerm: 0)])
     try log.close()
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.active.end.index == 4 && opened.active.record.firstIndex == 5)
     #expect(try log.diagnose(.full).blockingFindings.isEmpty)
-    let written = try WrittenLog(log.disk)
+    let written = try EngineFixture(log.disk)
     try written.append(2)
     try written.close()
     #expect(try log.diagnose(.full).findings.isEmpty)
@@ -599,7 +600,7 @@ struct KnownBugTests {
   /// flight.
   @Test func recoveryDiscardsFromFirstOfSeveralTornWrites() throws {
     var log = try LogFixture()
-    for _ in 0..<6 { try log.segment.entry(5000, durable: min(log.segment.ordinal, 1)) }
+    for _ in 0..<6 { try log.segment.appendEntry(5000, durable: min(log.segment.ordinal, 1)) }
     // Tear the bodies of batches 2 and 4 and the frame of batch 5.
     try log.segment.zeroSector(3, of: log.segment.frames[1])
     try log.segment.zeroSector(9, of: log.segment.frames[3])
@@ -622,63 +623,65 @@ struct KnownBugTests {
   /// flip, the log must either be intact or refuse to open.
   @Test func bitFlipNeverCausesSilentLoss() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.batch([.filler(300, i), .filler(40, i)], durable: UInt32(i)) }
+    for i in 0..<3 {
+      try log.segment.appendBatch([.filler(300, i), .filler(40, i)], durable: UInt32(i))
+    }
     try log.close()
-    let entries = try log.readable().entries
+    let entries = try log.readAll().entries
     #expect(entries.count == 6)
     var seenVerdicts: Set<Verdict> = []
     for frame in log.segment.frames {
       let data = frame.offset..<frame.bodyEnd
       let padding = stride(from: frame.bodyEnd, to: frame.end, by: 97)
       for offset in Array(data) + Array(padding) {
-        try log.segment.flip(at: offset, bit: offset % 8)
+        try log.segment.flipBit(at: offset, bit: offset % 8)
         let diagnosis = try log.diagnose()
         seenVerdicts.formUnion(verdicts(diagnosis))
-        let readable = try log.readable()
+        let readable = try log.readAll()
         let isIntact = readable.entries == entries && readable.damage == 0
         #expect(isIntact || !diagnosis.blockingFindings.isEmpty, "byte \(offset)")
         #expect(isIntact == !data.contains(offset), "byte \(offset)")
         // Every entry that is still readable must be unchanged.
         #expect(readable.entries.allSatisfy { entries.contains($0) }, "byte \(offset)")
-        try log.segment.flip(at: offset, bit: offset % 8)
+        try log.segment.flipBit(at: offset, bit: offset % 8)
       }
     }
     #expect(seenVerdicts == [.corruptBatch])
-    #expect(try log.readable().entries == entries)
+    #expect(try log.readAll().entries == entries)
   }
 
   @Test func corruptLastBatchIsReportedToReaders() throws {
-    var log = try log(5)
-    try log.segment.marker()
-    try log.segment.flip(at: log.segment.frames[4].bodyEnd - 20)
-    let readable = try log.readable()
+    var log = try makeLog(5)
+    try log.segment.appendMarker()
+    try log.segment.flipBit(at: log.segment.frames[4].bodyEnd - 20)
+    let readable = try log.readAll()
     #expect(readable.entries.map(\.index) == [1, 2, 3, 4] && readable.damage == 1)
   }
 
   /// A reader that skips a corrupt batch must not return entries that a later frame replaced.
   @Test func replayAppliesTruncationsAfterCorruptBatch() throws {
-    var log = try log(2)
-    try log.segment.batch([.filler(10, 3), .filler(10, 4), .filler(10, 5)], durable: 2)
-    try log.segment.batch([.filler(20, 4), .filler(20, 5)], durable: 3, truncateAfter: 3)
-    try log.segment.marker()
-    let intact = try log.readable()
+    var log = try makeLog(2)
+    try log.segment.appendBatch([.filler(10, 3), .filler(10, 4), .filler(10, 5)], durable: 2)
+    try log.segment.appendBatch([.filler(20, 4), .filler(20, 5)], durable: 3, truncateAfter: 3)
+    try log.segment.appendMarker()
+    let intact = try log.readAll()
     #expect(intact.entries.map(\.payload.count) == [100, 100, 10, 20, 20] && intact.damage == 0)
-    try log.segment.flip(at: log.segment.frames[1].bodyEnd - 20)
-    let readable = try log.readable()
+    try log.segment.flipBit(at: log.segment.frames[1].bodyEnd - 20)
+    let readable = try log.readAll()
     #expect(readable.entries == intact.entries.filter { $0.index != 2 })
     #expect(readable.damage == 1)
   }
 
   @Test func bitFlipInFreeSpaceOfClosedLogIsRecoverable() throws {
-    var log = try log(3)
+    var log = try makeLog(3)
     try log.close()
     for offset in [log.segment.end, log.segment.end + 600, log.segment.capacity - 1] {
-      try log.segment.flip(at: offset)
+      try log.segment.flipBit(at: offset)
       #expect(verdicts(try log.diagnose()) == [.dataAfterClose])
       #expect(try log.indices == [1, 2, 3])
-      try log.segment.flip(at: offset)
+      try log.segment.flipBit(at: offset)
     }
-    try log.segment.flip(at: log.segment.end)
+    try log.segment.flipBit(at: log.segment.end)
     try LogFixture.open(log.disk)
     #expect(try log.indices == [1, 2, 3])
     #expect(try log.diagnose().findings.isEmpty)

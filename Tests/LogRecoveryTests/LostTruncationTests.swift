@@ -13,22 +13,22 @@ import Testing
 @Suite struct LostTruncationTests {
   /// Creates a log with entries 1-18 in three frames, then calls `appendFrame` to add a fourth
   /// frame.
-  private func log(
-    _ appendFrame: (inout SegmentFixture) throws -> PlacedFrame
-  ) throws -> (log: LogFixture, frame: PlacedFrame) {
+  private func makeLog(
+    _ appendFrame: (inout SegmentFixture) throws -> WrittenFrame
+  ) throws -> (log: LogFixture, frame: WrittenFrame) {
     var log = try LogFixture()
     for i in 0..<3 {
-      try log.segment.batch((0..<6).map { .filler(50, i * 6 + $0) }, durable: UInt32(i))
+      try log.segment.appendBatch((0..<6).map { .filler(50, i * 6 + $0) }, durable: UInt32(i))
     }
     let written = try appendFrame(&log.segment)
     return (log, written)
   }
 
-  private func bareTruncation() throws -> (log: LogFixture, frame: PlacedFrame) {
-    try log { try $0.bare(.truncation, durable: 3, truncateAfter: 10) }
+  private func makeTruncatedLog() throws -> (log: LogFixture, frame: WrittenFrame) {
+    try makeLog { try $0.appendControlFrame(.truncation, durable: 3, truncateAfter: 10) }
   }
 
-  private func expectUncertain(
+  private func expectPossiblyTruncated(
     _ log: LogFixture, _ range: ClosedRange<LogIndex>?,
     sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
@@ -43,36 +43,37 @@ import Testing
     let view = try #require(LogView(diagnosis, in: log.disk), sourceLocation: sourceLocation)
     var messages: [String] = []
     try view.replay(onDamage: { messages.append($0.message) }) { _ in true }
-    #expect(messages.contains { $0.contains(warning) } == (range != nil), sourceLocation: sourceLocation)
+    #expect(
+      messages.contains { $0.contains(warning) } == (range != nil), sourceLocation: sourceLocation)
   }
 
   @Test(arguments: [false, true])
   func lostTruncationFrameMakesEarlierEntriesPossiblyStale(_ withMarker: Bool) throws {
-    var (log, frame) = try bareTruncation()
-    if withMarker { try log.segment.marker() }
+    var (log, frame) = try makeTruncatedLog()
+    if withMarker { try log.segment.appendMarker() }
     try log.close()
-    try log.segment.flip(at: frame.offset + 17)
-    try expectUncertain(log, 1...18)
+    try log.segment.flipBit(at: frame.offset + 17)
+    try expectPossiblyTruncated(log, 1...18)
   }
 
   @Test func lostReplacementWarnsOnlyIfBatchHeaderIsAlsoCorrupt() throws {
-    var (log, frame) = try log {
-      try $0.batch([.filler(90, 1), .filler(90, 2)], durable: 3, truncateAfter: 10)
+    var (log, frame) = try makeLog {
+      try $0.appendBatch([.filler(90, 1), .filler(90, 2)], durable: 3, truncateAfter: 10)
     }
     try log.close()
-    try log.segment.flip(at: frame.offset + 17)
-    try log.segment.flip(at: frame.offset + Layout.frame + 9)
-    try expectUncertain(log, 1...18)
+    try log.segment.flipBit(at: frame.offset + 17)
+    try log.segment.flipBit(at: frame.offset + Layout.frame + 9)
+    try expectPossiblyTruncated(log, 1...18)
     // Restore the batch header. Its first index reveals the truncation point.
-    try log.segment.flip(at: frame.offset + Layout.frame + 9)
-    try expectUncertain(log, nil)
+    try log.segment.flipBit(at: frame.offset + Layout.frame + 9)
+    try expectPossiblyTruncated(log, nil)
   }
 
   /// The reader receives all requested entries before the error is thrown.
   @Test func replayWarnsEvenIfItStopsBeforeLostFrame() throws {
-    var (log, frame) = try bareTruncation()
+    var (log, frame) = try makeTruncatedLog()
     try log.close()
-    try log.segment.flip(at: frame.offset + 17)
+    try log.segment.flipBit(at: frame.offset + 17)
     let view = try #require(LogView(try log.diagnose(), in: log.disk))
     for to: LogIndex in [5, 18, .max] {
       var indices: [LogIndex] = []
@@ -92,27 +93,27 @@ import Testing
 
   /// A later batch or truncation shows which entries were still in the log.
   @Test func laterValidFrameRemovesWarning() throws {
-    var (withBatch, lost) = try bareTruncation()
-    try withBatch.segment.entry(durable: 4)
+    var (withBatch, lost) = try makeTruncatedLog()
+    try withBatch.segment.appendEntry(durable: 4)
     try withBatch.close()
-    try withBatch.segment.flip(at: lost.offset + 17)
-    try expectUncertain(withBatch, nil)
+    try withBatch.segment.flipBit(at: lost.offset + 17)
+    try expectPossiblyTruncated(withBatch, nil)
     #expect(try withBatch.indices == Array(1...11))
-    var (withTruncation, lostFrame) = try bareTruncation()
-    try withTruncation.segment.bare(.truncation, durable: 4, truncateAfter: 8)
+    var (withTruncation, lostFrame) = try makeTruncatedLog()
+    try withTruncation.segment.appendControlFrame(.truncation, durable: 4, truncateAfter: 8)
     try withTruncation.close()
-    try withTruncation.segment.flip(at: lostFrame.offset + 17)
-    try expectUncertain(withTruncation, nil)
+    try withTruncation.segment.flipBit(at: lostFrame.offset + 17)
+    try expectPossiblyTruncated(withTruncation, nil)
     #expect(try withTruncation.indices == Array(1...8))
   }
 
   @Test func corruptAppendInMiddleOfLogCausesNoWarning() throws {
     for offset in [20, Layout.frame + Layout.bodyHeader + 3] {
-      var (log, frame) = try log { try $0.entry(600, durable: 3) }
-      try log.segment.entry(durable: 4)
+      var (log, frame) = try makeLog { try $0.appendEntry(600, durable: 3) }
+      try log.segment.appendEntry(durable: 4)
       try log.close()
-      try log.segment.flip(at: frame.offset + offset)
-      try expectUncertain(log, nil)
+      try log.segment.flipBit(at: frame.offset + offset)
+      try expectPossiblyTruncated(log, nil)
       #expect(try log.indices == Array(1...18) + [20])
     }
   }
@@ -120,19 +121,19 @@ import Testing
   /// The last readable frame is not a truncation, but the close record shows that another frame
   /// followed it.
   @Test func zeroedFramesAfterCorruptBatchCauseWarning() throws {
-    var (log, frame) = try log { try $0.entry(600, durable: 3) }
-    let truncation = try log.segment.bare(.truncation, durable: 4, truncateAfter: 10)
+    var (log, frame) = try makeLog { try $0.appendEntry(600, durable: 3) }
+    let truncation = try log.segment.appendControlFrame(.truncation, durable: 4, truncateAfter: 10)
     try log.close()
-    try log.segment.flip(at: frame.offset + Layout.frame + Layout.bodyHeader + 3)
+    try log.segment.flipBit(at: frame.offset + Layout.frame + Layout.bodyHeader + 3)
     try log.segment.zero(truncation.range)
-    try expectUncertain(log, 1...18)
+    try expectPossiblyTruncated(log, 1...18)
   }
 
   /// Accepting the loss does not suppress the warning.
   @Test func repairPlanWarnsAboutPossiblyStaleEntries() throws {
-    var (log, frame) = try bareTruncation()
+    var (log, frame) = try makeTruncatedLog()
     try log.close()
-    try log.segment.flip(at: frame.offset + 17)
+    try log.segment.flipBit(at: frame.offset + 17)
     var generator = SeededGenerator(seed: 3)
     let plan = try RepairPlan.make(
       for: try log.diagnose(.full), in: log.disk, accepting: [Loss(first: 19)], keep: .before,

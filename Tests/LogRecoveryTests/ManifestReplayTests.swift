@@ -12,7 +12,7 @@ import Testing
   private static let group = SegmentFixture.group
   private static let incarnation = UID(high: 9, low: 9)
 
-  private func record(
+  private func makeRecord(
     _ number: UInt64, _ first: LogIndex, _ term: Term
   ) -> SegmentRecord {
     SegmentRecord(
@@ -21,7 +21,7 @@ import Testing
       capacity: 1 << 16)
   }
 
-  private func end(_ record: SegmentRecord, _ index: LogIndex, _ term: Term) -> SegmentEnd {
+  private func makeEnd(_ record: SegmentRecord, _ index: LogIndex, _ term: Term) -> SegmentEnd {
     SegmentEnd(
       ordinal: 1, offset: 8192, index: index, term: term, checksum: 1,
       termRuns: index < record.firstIndex
@@ -29,19 +29,20 @@ import Testing
   }
 
   /// Returns random changes. Most are typical of a writer, but some are invalid.
-  private func change(
+  private func randomChanges(
     _ state: ManifestState, _ number: UInt64, _ generator: inout SeededGenerator
   ) -> [ManifestChange] {
-    let segment = state.segments.isEmpty ? nil : state.segments[generator.below(state.segments.count)]
+    let segment =
+      state.segments.isEmpty ? nil : state.segments[generator.below(state.segments.count)]
     let name = state.dropped.isEmpty ? nil : state.dropped[generator.below(state.dropped.count)]
     switch generator.below(13) {
     case 0...5:
-      guard let last = state.segments.last else { return [.added(record(number, 1, 0))] }
+      guard let last = state.segments.last else { return [.added(makeRecord(number, 1, 0))] }
       let index = last.previousIndex + LogIndex(generator.below(4))
       let term = last.previousTerm + (index < last.firstIndex ? 0 : Term(generator.below(2)))
       return [
-        .ended(last.uid, end(last, index, term), hasDiscardedTail: generator.below(2) == 0),
-        .added(record(number, index + 1, term)),
+        .ended(last.uid, makeEnd(last, index, term), hasDiscardedTail: generator.below(2) == 0),
+        .added(makeRecord(number, index + 1, term)),
       ]
     case 6:
       guard let first = state.segments.first else { return [] }
@@ -55,16 +56,19 @@ import Testing
       ]
     case 9: return segment.map { [.sealed($0.uid, SegmentSeal(size: 9000, digest: 1))] } ?? []
     case 10:
-      return segment.map { [.closed($0.uid, ordinal: 3), .opened(Boot(counter: 1, random: 2))] } ?? []
+      return segment.map { [.closed($0.uid, ordinal: 3), .opened(Boot(counter: 1, random: 2))] }
+        ?? []
     case 11:
       guard let segment else { return [] }
-      var replacement = record(number, segment.firstIndex, segment.previousTerm)
+      var replacement = makeRecord(number, segment.firstIndex, segment.previousTerm)
       replacement.end = segment.end
       replacement.seal = SegmentSeal(size: 9000, digest: 1)
       if generator.below(4) == 0 { replacement.end?.index += 1 }
       return [.replaced(segment.uid, by: replacement)]
     default:
-      return segment.map { [.ended($0.uid, end($0, $0.previousIndex + 1, 2), hasDiscardedTail: true)] }
+      return segment.map {
+        [.ended($0.uid, makeEnd($0, $0.previousIndex + 1, 2), hasDiscardedTail: true)]
+      }
         ?? []
     }
   }
@@ -77,8 +81,8 @@ import Testing
     var rejected = 0
     for number in 1...300 as ClosedRange<UInt64> {
       var expected = state
-      var changes = change(expected, number, &generator)
-      if generator.below(4) == 0 { changes += change(expected, number + 7, &generator) }
+      var changes = randomChanges(expected, number, &generator)
+      if generator.below(4) == 0 { changes += randomChanges(expected, number + 7, &generator) }
       let edit = ManifestEdit(number: number, changes: changes)
       var isAccepted = true
       do {
@@ -101,7 +105,8 @@ import Testing
       guard isAccepted else { continue }
       // Recovery rewrites the manifest, so every accepted state must round-trip.
       let image = ManifestImage(state: expected, number: number, headroom: 4096)
-      #expect(try ManifestCopy.scan(image.bytes).state == expected, "edit \(number) of seed \(seed)")
+      #expect(
+        try ManifestCopy.scan(image.bytes).state == expected, "edit \(number) of seed \(seed)")
       state = expected
       edits.append(edit)
     }
@@ -111,7 +116,7 @@ import Testing
   /// The edit's first change is valid, but its second change drops an unknown segment.
   @Test func rejectedEditIsNotPartiallyApplied() throws {
     var state = ManifestState(group: Self.group, incarnation: Self.incarnation)
-    state.segments = [record(1, 1, 0)]
+    state.segments = [makeRecord(1, 1, 0)]
     let image = ManifestImage(state: state, number: 5, headroom: 4096)
     let invalidEdit = ManifestEdit(
       number: 6,

@@ -17,17 +17,17 @@ import Testing
   private static let isLink = Errno.tooManySymbolicLinkLevels.rawValue
 
   /// Creates a log with entries 1-2 in a sealed segment and entry 3 in the active segment.
-  private func twoSegments() throws -> (log: LogFixture, sealed: SegmentFixture) {
+  private func makeTwoSegmentLog() throws -> (log: LogFixture, sealed: SegmentFixture) {
     var log = try LogFixture()
-    try log.segment.batch([.filler(3000, 1)], term: 1)
-    try log.segment.entry()
+    try log.segment.appendBatch([.filler(3000, 1)], term: 1)
+    try log.segment.appendEntry()
     let sealed = try log.roll(isSealed: true)
-    try log.segment.entry()
-    try log.segment.marker()
+    try log.segment.appendEntry()
+    try log.segment.appendMarker()
     return (log, sealed)
   }
 
-  private func bad(_ file: String, at offset: Int) -> SimulatedFault {
+  private func unreadableSector(_ file: String, at offset: Int) -> SimulatedFault {
     .unreadable(file: file, sector: offset / Layout.sector)
   }
 
@@ -38,7 +38,7 @@ import Testing
   }
 
   /// Expects recovery to fail with an I/O error without modifying any file.
-  private func expectRefusal(
+  private func expectOpenFails(
     _ log: LogFixture, _ faults: [SimulatedFault],
     sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
@@ -57,7 +57,7 @@ import Testing
   }
 
   /// Expects repair planning to throw while `faults` are active.
-  private func expectNoRepair(_ log: LogFixture, _ faults: [SimulatedFault]) throws {
+  private func expectRepairFails(_ log: LogFixture, _ faults: [SimulatedFault]) throws {
     let diagnosis = try diagnose(log, faults)
     log.disk.faults = faults
     defer { log.disk.faults = [] }
@@ -73,7 +73,7 @@ import Testing
   @Test(arguments: [0, 1])
   func oneUnreadableManifestIsReportedAndRewritten(copy: Int) throws {
     for sector in 0..<4 {
-      let log = try twoSegments().log
+      let log = try makeTwoSegmentLog().log
       let name = ManifestHeader.names[copy]
       let faults = [SimulatedFault.unreadable(file: name, sector: sector)]
       let diagnosis = try diagnose(log, faults)
@@ -93,76 +93,76 @@ import Testing
   }
 
   @Test func twoUnreadableManifestsAreNotReportedAsLost() throws {
-    let log = try twoSegments().log
-    let faults = ManifestHeader.names.map { bad($0, at: 0) }
+    let log = try makeTwoSegmentLog().log
+    let faults = ManifestHeader.names.map { unreadableSector($0, at: 0) }
     let diagnosis = try diagnose(log, faults)
     #expect(diagnosis.findings.map(\.verdict) == [.inputOutput, .inputOutput])
     #expect(diagnosis.findings.map(\.file) == ManifestHeader.names)
     #expect(diagnosis.findings.map(\.unreadable) == [[0..<512], [0..<512]])
     #expect(LogView(diagnosis, in: log.disk) == nil)
-    try expectRefusal(log, faults)
-    try expectNoRepair(log, faults)
+    try expectOpenFails(log, faults)
+    try expectRepairFails(log, faults)
   }
 
   /// Using only the readable edits would roll the log back to an earlier state.
   @Test func unreadableLastEditPreventsOpen() throws {
-    let log = try twoSegments().log
+    let log = try makeTwoSegmentLog().log
     let last = (log.position.end - 1) / Layout.sector
     let faults = ManifestHeader.names.map { SimulatedFault.unreadable(file: $0, sector: last) }
     let diagnosis = try diagnose(log, faults)
     #expect(diagnosis.findings.allSatisfy { $0.verdict == .inputOutput })
     #expect(diagnosis.isManifestUnreadable)
     #expect(LogView(diagnosis, in: log.disk) == nil)
-    try expectRefusal(log, faults)
-    try expectNoRepair(log, faults)
+    try expectOpenFails(log, faults)
+    try expectRepairFails(log, faults)
   }
 
   @Test func unreadableSoleManifestIsNotReportedAsLost() throws {
-    let log = try twoSegments().log
+    let log = try makeTwoSegmentLog().log
     try log.disk.remove(ManifestHeader.names[0])
-    let faults = [bad(ManifestHeader.names[1], at: 0)]
+    let faults = [unreadableSector(ManifestHeader.names[1], at: 0)]
     let finding = try #require(try diagnose(log, faults).findings.first)
     #expect(finding.verdict == .inputOutput && finding.file == ManifestHeader.names[1])
-    try expectRefusal(log, faults)
-    try expectNoRepair(log, faults)
+    try expectOpenFails(log, faults)
+    try expectRepairFails(log, faults)
   }
 
   @Test func unreadableVotesAreNotReportedAsLost() throws {
-    let log = try twoSegments().log
-    let one = try diagnose(log, [bad(VoteFile.names[0], at: 0)])
+    let log = try makeTwoSegmentLog().log
+    let one = try diagnose(log, [unreadableSector(VoteFile.names[0], at: 0)])
     #expect(one.findings.map(\.verdict) == [.badVoteCopy])
     #expect(one.severity == .inputOutput && one.findings[0].unreadable == [0..<512])
-    let faults = VoteFile.names.map { bad($0, at: 0) }
+    let faults = VoteFile.names.map { unreadableSector($0, at: 0) }
     let both = try diagnose(log, faults)
     #expect(both.findings.map(\.verdict) == [.inputOutput, .inputOutput])
     #expect(both.findings.map(\.file) == VoteFile.names)
-    try expectRefusal(log, faults)
-    try expectNoRepair(log, faults)
+    try expectOpenFails(log, faults)
+    try expectRepairFails(log, faults)
   }
 
   // MARK: Segments
 
   @Test func unreadableHeaderAndFooterAreReportedAsIOErrors() throws {
-    let (log, sealed) = try twoSegments()
-    let header = try diagnose(log, [bad(sealed.name, at: 1024)])
+    let (log, sealed) = try makeTwoSegmentLog()
+    let header = try diagnose(log, [unreadableSector(sealed.name, at: 1024)])
     #expect(header.findings.map(\.verdict) == [.badHeader])
     #expect(header.findings[0].evidence == .header(.unreadable))
     #expect(header.findings[0].unreadable == [1024..<1536])
     #expect(header.severity == .inputOutput)
-    let footer = try diagnose(log, [bad(sealed.name, at: sealed.end)])
+    let footer = try diagnose(log, [unreadableSector(sealed.name, at: sealed.end)])
     #expect(footer.findings.map(\.verdict) == [.badFooter])
     #expect(footer.findings[0].evidence == .footer(.unreadable))
     #expect(footer.findings[0].unreadable.first?.lowerBound == sealed.end)
     #expect(footer.severity == .inputOutput)
     // Corruption of the same bytes has a lower severity than a read error.
-    try sealed.flip(at: 1024)
+    try sealed.flipBit(at: 1024)
     #expect(try log.diagnose(.full).severity == .recoverable)
   }
 
   @Test func unreadableBatchInSealedSegmentIsAnIOError() throws {
-    let (log, sealed) = try twoSegments()
+    let (log, sealed) = try makeTwoSegmentLog()
     let first = sealed.frames[0]
-    let faults = [bad(sealed.name, at: first.offset + Layout.sector)]
+    let faults = [unreadableSector(sealed.name, at: first.offset + Layout.sector)]
     let diagnosis = try diagnose(log, faults)
     let finding = try #require(diagnosis.findings.first)
     #expect(finding.verdict == .corruptBatch && finding.severity == .inputOutput)
@@ -185,22 +185,22 @@ import Testing
   /// The unreadable batch may have been acknowledged.
   @Test func unreadableTailIsNotDiscarded() throws {
     var log = try LogFixture()
-    try log.segment.batch([.filler(10)], term: 1)
-    let last = try log.segment.entry(2000)
+    try log.segment.appendBatch([.filler(10)], term: 1)
+    let last = try log.segment.appendEntry(2000)
     for offset in [last.offset, last.offset + Layout.sector] {
-      let faults = [bad(log.segment.name, at: offset)]
+      let faults = [unreadableSector(log.segment.name, at: offset)]
       let finding = try #require(try diagnose(log, faults).findings.first)
       #expect(finding.verdict == .inputOutput && finding.firstIndex == 2)
-      try expectRefusal(log, faults)
+      try expectOpenFails(log, faults)
     }
     #expect(try log.indices == [1, 2])
   }
 
   @Test func unreadablePaddingIsReportedButDoesNotPreventOpen() throws {
-    let (log, sealed) = try twoSegments()
+    let (log, sealed) = try makeTwoSegmentLog()
     let frame = sealed.frames[0]
     #expect(frame.bodyEnd <= frame.end - Layout.sector)
-    let faults = [bad(sealed.name, at: frame.end - 1)]
+    let faults = [unreadableSector(sealed.name, at: frame.end - 1)]
     let diagnosis = try diagnose(log, faults)
     #expect(diagnosis.findings.map(\.verdict) == [.unusedSpace])
     #expect(diagnosis.severity == .inputOutput && diagnosis.blockingFindings.isEmpty)
@@ -215,9 +215,11 @@ import Testing
   @Test func recoveryReplacesActiveSegmentWithUnreadableSector() throws {
     for isPadding in [true, false] {
       var log = try LogFixture()
-      let entry = try log.segment.entry(100)
-      let marker = try log.segment.marker()
-      let faults = [bad(log.segment.name, at: isPadding ? entry.end - 1 : marker.end + Layout.page)]
+      let entry = try log.segment.appendEntry(100)
+      let marker = try log.segment.appendMarker()
+      let faults = [
+        unreadableSector(log.segment.name, at: isPadding ? entry.end - 1 : marker.end + Layout.page)
+      ]
       let diagnosis = try diagnose(log, faults)
       #expect(diagnosis.findings.map(\.verdict) == [.unusedSpace])
       log.disk.faults = faults
@@ -235,20 +237,20 @@ import Testing
   /// The unreadable sector may contain a frame that proves the tail durable.
   @Test func damagedTailBeforeUnreadableSectorIsNotDiscarded() throws {
     var log = try LogFixture()
-    try log.segment.entry()
-    let last = try log.segment.entry(2000, durable: 1)
-    let faults = [bad(log.segment.name, at: last.end + Layout.page)]
+    try log.segment.appendEntry()
+    let last = try log.segment.appendEntry(2000, durable: 1)
+    let faults = [unreadableSector(log.segment.name, at: last.end + Layout.page)]
     for offset in [last.bodyEnd - 40, last.offset + 17] {
-      try log.segment.flip(at: offset)
+      try log.segment.flipBit(at: offset)
       #expect(try log.diagnose().findings.map(\.verdict) == [.ambiguousTail])
       #expect(try diagnose(log, faults).blockingFindings.map(\.verdict) == [.inputOutput])
-      try expectRefusal(log, faults)
-      try log.segment.flip(at: offset)
+      try expectOpenFails(log, faults)
+      try log.segment.flipBit(at: offset)
     }
     try log.segment.zero(last.offset..<last.offset + Layout.sector)
     #expect(try log.diagnose().findings.map(\.verdict) == [.tornFrame])
     #expect(try diagnose(log, faults).blockingFindings.map(\.verdict) == [.inputOutput])
-    try expectRefusal(log, faults)
+    try expectOpenFails(log, faults)
   }
 
   /// Recovery reads each batch a second time to copy it. If a failing device returns different
@@ -257,14 +259,16 @@ import Testing
     enum Change: CaseIterable { case bitFlip, unreadablePayload, unreadableTable, otherBatch }
     for change in Change.allCases {
       var log = try LogFixture()
-      let first = try log.segment.entry(5000)
-      let second = try log.segment.entry(5000)
+      let first = try log.segment.appendEntry(5000)
+      let second = try log.segment.appendEntry(5000)
       let diagnosis = try log.diagnose()
       #expect(diagnosis.blockingFindings.isEmpty)
       switch change {
-      case .bitFlip: try log.segment.flip(at: second.offset + 3000)
-      case .unreadablePayload: log.disk.faults = [bad(log.segment.name, at: second.offset + 3000)]
-      case .unreadableTable: log.disk.faults = [bad(log.segment.name, at: second.bodyEnd - 1)]
+      case .bitFlip: try log.segment.flipBit(at: second.offset + 3000)
+      case .unreadablePayload:
+        log.disk.faults = [unreadableSector(log.segment.name, at: second.offset + 3000)]
+      case .unreadableTable:
+        log.disk.faults = [unreadableSector(log.segment.name, at: second.bodyEnd - 1)]
       case .otherBatch: try log.disk.write(first.bytes, to: log.segment.name, at: second.offset)
       }
       var generator = SeededGenerator(seed: 2)
@@ -280,13 +284,13 @@ import Testing
   @Test(arguments: [1, 3, 9])
   func corruptFrameWithUnreadableBodyIsNotDiscarded(sector: Int) throws {
     var log = try LogFixture()
-    try log.segment.entry()
-    let last = try log.segment.entry(8000, durable: 1)
-    try log.segment.flip(at: last.offset + 17)
+    try log.segment.appendEntry()
+    let last = try log.segment.appendEntry(8000, durable: 1)
+    try log.segment.flipBit(at: last.offset + 17)
     #expect(try log.diagnose().findings.map(\.verdict) == [.ambiguousTail])
-    let faults = [bad(log.segment.name, at: last.offset + sector * Layout.sector)]
+    let faults = [unreadableSector(log.segment.name, at: last.offset + sector * Layout.sector)]
     #expect(try diagnose(log, faults).blockingFindings.map(\.verdict) == [.inputOutput])
-    try expectRefusal(log, faults)
+    try expectOpenFails(log, faults)
   }
 
   // MARK: Files that cannot be opened
@@ -298,7 +302,7 @@ import Testing
   func unopenableSegmentIsReportedOnceAsIOError(
     errno: Int32, reason: UnopenableFile
   ) throws {
-    let (log, sealed) = try twoSegments()
+    let (log, sealed) = try makeTwoSegmentLog()
     let faults = [SimulatedFault.unopenable(file: sealed.name, errno: errno)]
     let diagnosis = try diagnose(log, faults)
     let finding = try #require(diagnosis.findings.first)
@@ -308,13 +312,13 @@ import Testing
     #expect(finding.failure?.error.errorNumber == Int(errno) && finding.unreadable.isEmpty)
     // The remaining segments are still scanned.
     #expect(diagnosis.evidence.segments[1].scan?.end.index == 3)
-    try expectRefusal(log, faults)
-    try expectNoRepair(log, faults)
+    try expectOpenFails(log, faults)
+    try expectRepairFails(log, faults)
   }
 
   /// The end of the log is unknown without the active segment, so replay must report an error.
   @Test func unopenableActiveSegmentIsNotTreatedAsEmpty() throws {
-    let log = try twoSegments().log
+    let log = try makeTwoSegmentLog().log
     let faults = [SimulatedFault.unopenable(file: log.segment.name, errno: Self.isLink)]
     let diagnosis = try diagnose(log, faults)
     let finding = try #require(diagnosis.findings.first)
@@ -332,28 +336,29 @@ import Testing
   }
 
   @Test func unopenableCopiesAreTreatedAsUnreadable() throws {
-    let log = try twoSegments().log
+    let log = try makeTwoSegmentLog().log
     for names in [ManifestHeader.names, VoteFile.names] {
       let faults = names.map { SimulatedFault.unopenable(file: $0, errno: Self.denied) }
       #expect(try diagnose(log, [faults[1]]).blockingFindings.isEmpty)
       #expect(try diagnose(log, [faults[1]]).severity == .inputOutput)
       #expect(try diagnose(log, faults).findings.allSatisfy { $0.verdict == .inputOutput })
-      try expectRefusal(log, faults)
+      try expectOpenFails(log, faults)
     }
   }
 
   /// The segment may continue the log.
   @Test func unreadableUnlistedSegmentIsNotQuarantined() throws {
-    var log = try twoSegments().log
-    var next = try log.nextSegment()
-    let frame = try next.entry()
+    var log = try makeTwoSegmentLog().log
+    var next = try log.makeNextSegment()
+    let frame = try next.appendEntry()
     for fault in [
-      SimulatedFault.unopenable(file: next.name, errno: Self.denied), bad(next.name, at: 0),
-      bad(next.name, at: frame.offset),
+      SimulatedFault.unopenable(file: next.name, errno: Self.denied),
+      unreadableSector(next.name, at: 0),
+      unreadableSector(next.name, at: frame.offset),
     ] {
       let finding = try #require(try diagnose(log, [fault]).blockingFindings.first)
       #expect(finding.verdict == .inputOutput && finding.file == next.name)
-      try expectRefusal(log, [fault])
+      try expectOpenFails(log, [fault])
     }
   }
 }

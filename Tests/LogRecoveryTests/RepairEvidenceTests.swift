@@ -22,7 +22,7 @@ import Testing
     return plan
   }
 
-  private func loseManifests(_ disk: SimulatedDisk) throws {
+  private func removeManifests(_ disk: SimulatedDisk) throws {
     for name in ManifestHeader.names { try disk.remove(name) }
   }
 
@@ -34,7 +34,7 @@ import Testing
     let initialVote = VoteFile(
       generation: 0, state: HardState(), incarnation: UID(high: 1, low: 1),
       group: SegmentFixture.group)
-    for name in VoteFile.names { try disk.make(name, initialVote.encoded()) }
+    for name in VoteFile.names { try disk.createFile(name, initialVote.encoded()) }
     let header = SegmentFixture.header(firstIndex: 2001, previousTerm: 3, sequence: 4)
     _ = try SegmentFixture(on: disk, header: header)
     #expect(try LogFixture.diagnose(disk).blockingFindings.map(\.verdict) == [.manifestLost])
@@ -52,7 +52,7 @@ import Testing
     ].map(\.description)
     for name in names + [DirectoryEvidence.FileNames.reserve] {
       let disk = SimulatedDisk()
-      try disk.make(name, .zeros(8192))
+      try disk.createFile(name, .zeros(8192))
       let verdicts = try LogFixture.diagnose(disk).blockingFindings.map(\.verdict)
       #expect(verdicts == [.manifestLost], "\(name)")
     }
@@ -79,19 +79,19 @@ import Testing
   // MARK: Incomplete segments
 
   /// Creates a log with nine entries and deletes its manifests.
-  private func nine() throws -> LogFixture {
+  private func makeLogWithoutManifests() throws -> LogFixture {
     var log = try LogFixture()
-    for i in 0..<9 { try log.segment.entry(durable: UInt32(i)) }
-    try loseManifests(log.disk)
+    for i in 0..<9 { try log.segment.appendEntry(durable: UInt32(i)) }
+    try removeManifests(log.disk)
     return log
   }
 
   @Test func truncatedSegmentFileIsAnOpenEndedLoss() throws {
-    #expect(try repair(try nine().disk).losses.isEmpty)
+    #expect(try repair(try makeLogWithoutManifests().disk).losses.isEmpty)
     let sizes = [0, 1, 100]
     for extraBytes in sizes {
-      let log = try nine()
-      try log.segment.cut(to: log.segment.frames[4].end + extraBytes)
+      let log = try makeLogWithoutManifests()
+      try log.segment.truncateFile(to: log.segment.frames[4].end + extraBytes)
       let loss = Loss(first: 6)
       #expect(try repair(log.disk).losses == [loss], "\(extraBytes)")
       #expect(try repair(log.disk, accepting: [Loss(6...9)]).steps.isEmpty)
@@ -103,18 +103,18 @@ import Testing
   /// The incomplete batch has a known range, but any number of batches may have followed it.
   @Test func fileTruncatedWithinBatchIsAnOpenEndedLoss() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
-    let last = try log.segment.entry(20_000, durable: 3)
-    try log.segment.entry(durable: 4)
-    try loseManifests(log.disk)
-    try log.segment.cut(to: last.offset + 3 * Layout.page)
+    for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
+    let last = try log.segment.appendEntry(20_000, durable: 3)
+    try log.segment.appendEntry(durable: 4)
+    try removeManifests(log.disk)
+    try log.segment.truncateFile(to: last.offset + 3 * Layout.page)
     #expect(try repair(log.disk).losses == [Loss(first: 4)])
   }
 
   /// The engine fills the segment, which leaves the least free space that a valid file can have.
   @Test func fullSegmentIsNotMistakenForTruncatedFile() throws {
     let disk = SimulatedDisk()
-    let log = try WrittenLog(disk)
+    let log = try EngineFixture(disk)
     var count = 0
     while log.rolls == 0 {
       try log.append(1)
@@ -127,7 +127,7 @@ import Testing
     let end = try #require(full.end)
     try disk.open(full.fileName, .update).truncate(to: end.offset)
     try disk.open(full.fileName, .update).extendWithZeros(to: full.capacity)
-    try loseManifests(disk)
+    try removeManifests(disk)
     #expect(count > 2)
     #expect(try repair(disk).losses.isEmpty)
   }
@@ -136,9 +136,9 @@ import Testing
   /// data.
   @Test(arguments: [0, 100, 8192])
   func zeroedSegmentIsAnOpenEndedLoss(_ size: Int) throws {
-    let log = try nine()
+    let log = try makeLogWithoutManifests()
     let name = SegmentName(sequence: 2, firstIndex: 10).description
-    try log.disk.make(name, .zeros(size))
+    try log.disk.createFile(name, .zeros(size))
     #expect(try repair(log.disk).losses == [Loss(first: 10)])
     #expect(try repair(log.disk, accepting: [Loss(first: 10)]).isAccepted)
     #expect(try log.disk.bytes(of: "quarantine/\(name)").count == size)
@@ -146,21 +146,21 @@ import Testing
   }
 
   /// Creates a log with entries 1-3, a corrupt batch of entries 4-5, and no manifests.
-  private func damagedAtItsEnd() throws -> LogFixture {
+  private func makeLogWithCorruptTail() throws -> LogFixture {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
-    let corrupt = try log.segment.batch([.filler(50), .filler(50)], durable: 3)
-    try loseManifests(log.disk)
-    try log.segment.flip(at: corrupt.bodyEnd - 1)
+    for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
+    let corrupt = try log.segment.appendBatch([.filler(50), .filler(50)], durable: 3)
+    try removeManifests(log.disk)
+    try log.segment.flipBit(at: corrupt.bodyEnd - 1)
     return log
   }
 
   /// The second repair must not mistake a file left by the first repair for a lost segment.
   @Test func interruptedRepairCausesNoAdditionalLoss() throws {
-    #expect(try repair(try damagedAtItsEnd().disk).losses == [Loss(4...5)])
-    let count = try repair(try damagedAtItsEnd().disk, accepting: [Loss(4...5)]).steps.count
+    #expect(try repair(try makeLogWithCorruptTail().disk).losses == [Loss(4...5)])
+    let count = try repair(try makeLogWithCorruptTail().disk, accepting: [Loss(4...5)]).steps.count
     for completed in 0..<count {
-      let log = try damagedAtItsEnd()
+      let log = try makeLogWithCorruptTail()
       let disk = log.disk
       var generator = SeededGenerator(seed: 17)
       let plan = try RepairPlan.make(
@@ -168,7 +168,8 @@ import Testing
         accepting: [Loss(4...5)], keep: .before, using: &generator)
       var executor = DiskExecutor(directory: disk)
       try executor.run(Array(plan.steps.prefix(completed)))
-      #expect(try repair(disk, accepting: [Loss(4...5)]).isAccepted, "\(completed) of \(count) steps")
+      #expect(
+        try repair(disk, accepting: [Loss(4...5)]).isAccepted, "\(completed) of \(count) steps")
       try LogFixture.open(disk)
       #expect(try log.indices == [1, 2, 3], "\(completed) of \(count) steps")
     }
@@ -180,10 +181,10 @@ import Testing
   /// could succeed without writing the entry.
   @Test func repairRewritesEntriesAboveDurableWatermark() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
-    let last = try log.segment.entry(durable: 2)
-    try loseManifests(log.disk)
-    try log.segment.flip(at: last.bodyEnd - 1)
+    for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
+    let last = try log.segment.appendEntry(durable: 2)
+    try removeManifests(log.disk)
+    try log.segment.flipBit(at: last.bodyEnd - 1)
     let old = log.segment.name
     let plan = try repair(log.disk, accepting: [Loss(4...4)])
     #expect(plan.losses == [Loss(4...4)] && plan.isAccepted)
@@ -198,9 +199,9 @@ import Testing
   /// The sync marker proves the entries durable even though it follows the corrupt batch.
   @Test func repairKeepsDurableEntriesInPlace() throws {
     var log = try LogFixture()
-    for i in 0..<4 { try log.segment.entry(durable: UInt32(i)) }
-    try log.segment.marker()
-    try log.segment.flip(at: log.segment.frames[3].bodyEnd - 1)
+    for i in 0..<4 { try log.segment.appendEntry(durable: UInt32(i)) }
+    try log.segment.appendMarker()
+    try log.segment.flipBit(at: log.segment.frames[3].bodyEnd - 1)
     let plan = try repair(log.disk, accepting: [Loss(4...4)])
     #expect(plan.losses == [Loss(4...4)] && plan.isAccepted)
     let state = try #require(try log.diagnose().evidence.manifest).state
@@ -214,15 +215,16 @@ import Testing
   /// Recovery would discard entries 2-3 without confirmation, but repair must not.
   @Test func repairOfAmbiguousTailRequiresAcceptingLoss() throws {
     var log = try LogFixture()
-    try log.segment.entry()
-    let tail = try log.segment.batch([.filler(50, 1), .filler(50, 2)], durable: 1)
-    try log.segment.flip(at: tail.bodyEnd - 1)
+    try log.segment.appendEntry()
+    let tail = try log.segment.appendBatch([.filler(50, 1), .filler(50, 2)], durable: 1)
+    try log.segment.flipBit(at: tail.bodyEnd - 1)
     #expect(try log.diagnose().findings.map(\.verdict) == [.ambiguousTail])
     let untouched = try log.disk.contents()
     for accepted in [[], [Loss(2...2)], [Loss(3...9)], [Loss(1...1), Loss(3...9)]] {
       let plan = try repair(log.disk, accepting: accepted)
       #expect(plan.losses == [Loss(2...3)] && !plan.isAccepted && plan.steps.isEmpty)
-      #expect(plan.notes.contains { $0.contains("entries 2-3") && $0.contains("without confirmation") })
+      #expect(
+        plan.notes.contains { $0.contains("entries 2-3") && $0.contains("without confirmation") })
     }
     #expect(try log.disk.contents() == untouched)
     #expect(try repair(log.disk, accepting: [Loss(2...3)]).isAccepted)
@@ -232,11 +234,11 @@ import Testing
   /// The repair leaves the tail for the next recovery to discard, but must still report the loss.
   @Test func ambiguousTailIsListedWithOtherLosses() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
+    for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
     let ended = try log.roll(isSealed: true)
-    try log.segment.entry()
-    let tail = try log.segment.batch([.filler(50, 1), .filler(50, 2)], durable: 1)
-    try log.segment.flip(at: tail.bodyEnd - 1)
+    try log.segment.appendEntry()
+    let tail = try log.segment.appendBatch([.filler(50, 1), .filler(50, 2)], durable: 1)
+    try log.segment.flipBit(at: tail.bodyEnd - 1)
     try log.disk.remove(ended.name)
     let plan = try repair(log.disk, .after)
     #expect(plan.losses == [Loss(1...3), Loss(5...6)])
@@ -251,11 +253,11 @@ import Testing
   /// Recovery does not detect this corruption, so the verdict must direct the operator to repair.
   @Test func corruptPaddingInSealedSegmentRequiresRepair() throws {
     var log = try LogFixture()
-    try log.segment.entry()
+    try log.segment.appendEntry()
     let sealed = try log.roll(isSealed: true)
-    try log.segment.entry()
-    try log.segment.marker()
-    try sealed.flip(at: sealed.frames[0].end - 1)
+    try log.segment.appendEntry()
+    try log.segment.appendMarker()
+    try sealed.flipBit(at: sealed.frames[0].end - 1)
     try LogFixture.open(log.disk)
     let finding = try #require(
       try log.diagnose(.full).findings.first { $0.verdict == .badFooter })

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 /// A random log that ends with a clean close or a torn write, together with its expected entries.
-private struct DrawnLog {
+private struct RandomLog {
   var log: LogFixture
   /// The segments in log order, ending with the active segment.
   var segments: [SegmentFixture] = []
@@ -20,7 +20,7 @@ private struct DrawnLog {
     let count = 1 + generator.below(4)
     for i in 0..<count {
       let batches = generator.below(i + 1 == count ? 5 : 4) + (i + 1 == count ? 0 : 1)
-      for _ in 0..<batches { try Self.batch(&log.segment, &generator) }
+      for _ in 0..<batches { try Self.appendRandomFrame(&log.segment, &generator) }
       if i + 1 < count {
         segments.append(try log.roll(isSealed: generator.below(3) > 0))
       } else {
@@ -30,20 +30,20 @@ private struct DrawnLog {
     if generator.below(3) > 0 {
       try log.close()
     } else {
-      try tear(&generator)
+      try appendTornReplacement(&generator)
     }
-    let read = try log.readable()
+    let read = try log.readAll()
     #expect(read.damage == 0)
     entries = read.entries
   }
 
   /// Appends a sync marker and a torn replacement batch. Closes the log instead if the active
   /// segment has no entries.
-  private mutating func tear(_ generator: inout SeededGenerator) throws {
+  private mutating func appendTornReplacement(_ generator: inout SeededGenerator) throws {
     let (first, last) = (log.segment.header.firstIndex, log.segment.lastIndex)
     guard last >= first else { return try log.close() }
-    try log.segment.marker()
-    let torn = try log.segment.batch(
+    try log.segment.appendMarker()
+    let torn = try log.segment.appendBatch(
       [.filler(3000)], durable: log.segment.ordinal,
       truncateAfter: first - 1 + LogIndex(generator.below(Int(last - first) + 1)))
     try log.segment.zero(torn.bodyEnd - 1200..<torn.end)
@@ -51,17 +51,17 @@ private struct DrawnLog {
     isTorn = true
   }
 
-  private static func batch(
+  private static func appendRandomFrame(
     _ segment: inout SegmentFixture, _ generator: inout SeededGenerator
   ) throws {
     let synced = segment.ordinal
     if generator.below(5) == 0 {
-      try segment.bare(.marker, durable: synced)
+      try segment.appendControlFrame(.marker, durable: synced)
     } else {
       let bytes = generator.below(5) == 0 ? 5000 : 80
       let count = bytes > 80 ? 1 : 1 + generator.below(4)
       let seed = generator.below(200)
-      try segment.batch((0..<count).map { .filler(bytes, seed + $0) }, durable: synced)
+      try segment.appendBatch((0..<count).map { .filler(bytes, seed + $0) }, durable: synced)
     }
   }
 }
@@ -77,8 +77,8 @@ private enum InjectedFault: CaseIterable {
   var needsManifest: Bool { self == .zeros || self == .missing }
 
   /// Damages `segment`, or returns `false` if the fault does not apply to it.
-  func inflict(
-    on segment: SegmentFixture, _ disk: SimulatedDisk, _ generator: inout SeededGenerator
+  func inject(
+    into segment: SegmentFixture, _ disk: SimulatedDisk, _ generator: inout SeededGenerator
   ) throws -> Bool {
     guard try disk.list().contains(where: { $0.name == segment.name }) else { return false }
     if self == .missing {
@@ -86,26 +86,27 @@ private enum InjectedFault: CaseIterable {
       return true
     }
     if self == .header {
-      try segment.flip(at: 12 + generator.below(80), bit: generator.below(8))
+      try segment.flipBit(at: 12 + generator.below(80), bit: generator.below(8))
       return true
     }
     if self == .footer {
       let size = try disk.open(segment.name, .read).size()
       guard size < segment.capacity else { return false }
-      try segment.flip(at: size - 1 - generator.below(16))
+      try segment.flipBit(at: size - 1 - generator.below(16))
       return true
     }
     guard !segment.frames.isEmpty else { return false }
     let target = segment.frames[generator.below(segment.frames.count)]
     switch self {
     case .frame, .frameAndBody:
-      try segment.flip(at: target.offset + 8 + generator.below(48), bit: generator.below(8))
+      try segment.flipBit(at: target.offset + 8 + generator.below(48), bit: generator.below(8))
       if self == .frameAndBody {
-        try segment.flip(at: target.offset + Layout.frame + 4 + generator.below(56))
+        try segment.flipBit(at: target.offset + Layout.frame + 4 + generator.below(56))
       }
     case .body:
       guard target.frame.bodyBytes > 0 else { return false }
-      try segment.flip(at: target.offset + Layout.frame + generator.below(target.frame.bodyBytes))
+      try segment.flipBit(
+        at: target.offset + Layout.frame + generator.below(target.frame.bodyBytes))
     case .zeros: try segment.zero(target.range)
     case .header, .footer, .missing: break
     }
@@ -116,7 +117,7 @@ private enum InjectedFault: CaseIterable {
 /// Repairs random logs with multiple faults. Every original entry must either survive unchanged or
 /// be reported as lost.
 @Suite struct RepairLossTests {
-  private func repair(
+  private func planRepair(
     _ disk: SimulatedDisk, _ keep: RepairPlan.Keep, accepting: [Loss]
   ) throws -> RepairPlan {
     var generator = SeededGenerator(seed: 17)
@@ -126,7 +127,7 @@ private enum InjectedFault: CaseIterable {
   }
 
   /// Runs recovery and returns all entries.
-  private func opened(_ disk: SimulatedDisk, _ context: String) throws -> [Entry] {
+  private func recoverAndRead(_ disk: SimulatedDisk, _ context: String) throws -> [Entry] {
     try LogFixture.open(disk)
     let diagnosis = try LogFixture.diagnose(disk, depth: .full)
     #expect(diagnosis.blockingFindings.isEmpty, "\(context): \(diagnosis.blockingFindings)")
@@ -140,16 +141,16 @@ private enum InjectedFault: CaseIterable {
   }
 
   /// Generates and damages a log deterministically from `seed`. The summary lists the faults.
-  private func damaged(_ seed: UInt64) throws -> (original: DrawnLog, summary: String) {
+  private func makeDamagedLog(_ seed: UInt64) throws -> (original: RandomLog, summary: String) {
     var generator = SeededGenerator(seed: seed)
-    let original = try DrawnLog(using: &generator)
+    let original = try RandomLog(using: &generator)
     let hasManifest = generator.below(3) > 0
     var summary: [String] = []
     for _ in 0..<1 + generator.below(3) {
       let fault = InjectedFault.allCases[generator.below(InjectedFault.allCases.count)]
       let segment = original.segments[generator.below(original.segments.count)]
       guard hasManifest || !fault.needsManifest else { continue }
-      if try fault.inflict(on: segment, original.log.disk, &generator) {
+      if try fault.inject(into: segment, original.log.disk, &generator) {
         summary.append("\(fault) in \(segment.name)")
       }
     }
@@ -166,12 +167,12 @@ private enum InjectedFault: CaseIterable {
     var torn = 0
     var openEnded = 0
     for seed in UInt64(0)..<250 {
-      let (original, summary) = try damaged(seed)
+      let (original, summary) = try makeDamagedLog(seed)
       let disk = original.log.disk
       let context = "seed \(seed), \(summary), keep \(keep)"
       let plan: RepairPlan
       do {
-        plan = try repair(disk, keep, accepting: [Loss(first: 1)])
+        plan = try planRepair(disk, keep, accepting: [Loss(first: 1)])
       } catch let error as RecoveryError {
         // Planning may fail only if no valid segment header remains or the log never had entries.
         let isUninitialized = error.code == .noLog && original.entries.isEmpty
@@ -180,7 +181,7 @@ private enum InjectedFault: CaseIterable {
       }
       var executor = DiskExecutor(directory: disk)
       try executor.run(plan.steps)
-      let kept = try opened(disk, context)
+      let kept = try recoverAndRead(disk, context)
       let byIndex = Dictionary(kept.map { ($0.index, $0) }, uniquingKeysWith: { $1 })
       for entry in original.entries {
         let isReportedLost = plan.losses.contains { $0.contains(entry.index) }
@@ -201,13 +202,14 @@ private enum InjectedFault: CaseIterable {
     var tried = 0
     var withMultipleLosses = 0
     for seed in UInt64(1000)..<1080 {
-      let (original, summary) = try damaged(seed)
-      guard let plan = try? repair(original.log.disk, .before, accepting: []), !plan.losses.isEmpty
+      let (original, summary) = try makeDamagedLog(seed)
+      guard let plan = try? planRepair(original.log.disk, .before, accepting: []),
+        !plan.losses.isEmpty
       else { continue }
       tried += 1
       withMultipleLosses += plan.losses.count > 1 ? 1 : 0
       func isAccepted(_ accepted: [Loss]) throws -> Bool {
-        try repair(original.log.disk, .before, accepting: accepted).isAccepted
+        try planRepair(original.log.disk, .before, accepting: accepted).isAccepted
       }
       #expect(!plan.isAccepted && plan.steps.isEmpty, "\(summary)")
       #expect(try isAccepted(plan.losses), "\(summary): \(plan.losses)")
@@ -216,12 +218,15 @@ private enum InjectedFault: CaseIterable {
         otherLosses.remove(at: i)
         #expect(try !isAccepted(otherLosses), "\(summary): without \(loss)")
         #expect(
-          try !isAccepted(otherLosses + [Loss(first: loss.first + 1, last: loss.last)]), "\(summary)")
+          try !isAccepted(otherLosses + [Loss(first: loss.first + 1, last: loss.last)]),
+          "\(summary)")
         let shorter = (loss.last ?? 1000) - 1
         guard shorter >= loss.first else { continue }
         #expect(try !isAccepted(otherLosses + [Loss(loss.first...shorter)]), "\(summary): \(loss)")
       }
     }
-    #expect(tried >= 20 && withMultipleLosses >= 3, "\(tried) with a loss, \(withMultipleLosses) with several")
+    #expect(
+      tried >= 20 && withMultipleLosses >= 3,
+      "\(tried) with a loss, \(withMultipleLosses) with several")
   }
 }

@@ -8,7 +8,7 @@ import TestSupport
 import Testing
 
 /// Runs a real `LogEngine` synchronously on a simulated disk.
-final class WrittenLog {
+final class EngineFixture {
   private(set) var engine: LogEngine
   private var driver: SynchronousDriver
 
@@ -37,16 +37,16 @@ final class WrittenLog {
     for _ in 0..<count {
       let term = engine.lastTerm
       _ = try engine.append(payload.span, term: term)
-      try settle()
+      try runPendingJobs()
     }
   }
 
   func close() throws {
     _ = try engine.close()
-    try settle()
+    try runPendingJobs()
   }
 
-  private func settle() throws {
+  private func runPendingJobs() throws {
     var previous = activeName
     while try driver.runNextJob(of: &engine) {
       if activeName != previous { rolls += 1 }
@@ -58,14 +58,14 @@ final class WrittenLog {
 /// The damage that a test applies before it repairs the log.
 ///
 /// `losesManifests(_:)` depends on the `lostManifest` prefix of the case names.
-enum Wound: CaseIterable {
+enum DamageScenario: CaseIterable {
   case activeMiddle, activeEnd, marker, truncation
   case sealedMiddle, endedMiddle, endedEnd
   case missingSealed, missingEnded, missingActive
-  case otherFile
+  case overwrittenSegment
   case lostManifest, lostManifestAndFirst, lostManifestAndMiddle, lostManifestAndLast
   case lostManifestAndDamage, lostManifestAndTornTail, lostManifestAndBadFooter
-  case lostManifestAndHalfAFooter
+  case lostManifestAndPartialFooter
 }
 
 /// Tests that repair makes a damaged log usable again and discards only entries whose loss was
@@ -75,55 +75,57 @@ struct RepairTests {
 
   /// A payload that nearly fills a regular segment, so that a few appends also fill the largest
   /// segment that a repair creates.
-  private static let large = Bytes.filler(50_000)
+  private static let largePayload = Bytes.filler(50_000)
 
   /// Creates a log and damages its segments. The caller deletes the manifests if the scenario
   /// requires it.
   ///
   /// Entries 1-4 are in a sealed segment, 5-7 in an ended but unsealed segment, and 8-11 in the
   /// active segment.
-  private func wounded(_ scenario: Wound) throws -> LogFixture {
+  private func makeDamagedLog(_ scenario: DamageScenario) throws -> LogFixture {
     var log = try LogFixture()
-    for i in 0..<4 { try log.segment.entry(durable: UInt32(i)) }
+    for i in 0..<4 { try log.segment.appendEntry(durable: UInt32(i)) }
     let sealed = try log.roll(isSealed: true)
-    for i in 0..<3 { try log.segment.entry(6000, durable: UInt32(i)) }
+    for i in 0..<3 { try log.segment.appendEntry(6000, durable: UInt32(i)) }
     let ended = try log.roll(isSealed: false)
-    try log.segment.entry()
-    try log.segment.entry(durable: 1)
-    let marker = try log.segment.marker()
-    try log.segment.entry(durable: 3)
-    try log.segment.entry(durable: 4)
+    try log.segment.appendEntry()
+    try log.segment.appendEntry(durable: 1)
+    let marker = try log.segment.appendMarker()
+    try log.segment.appendEntry(durable: 3)
+    try log.segment.appendEntry(durable: 4)
     if scenario == .truncation {
-      try log.segment.batch([.filler(70, 1), .filler(70, 2)], durable: 5, truncateAfter: 9)
+      try log.segment.appendBatch([.filler(70, 1), .filler(70, 2)], durable: 5, truncateAfter: 9)
     }
-    try log.segment.marker()
+    try log.segment.appendMarker()
     switch scenario {
-    case .activeMiddle: try log.segment.flip(at: log.segment.frames[1].bodyEnd - 20)
-    case .activeEnd: try log.segment.flip(at: log.segment.frames[4].bodyEnd - 20)
-    case .marker: try log.segment.flip(at: marker.offset + 20)
-    case .truncation: try log.segment.flip(at: log.segment.frames[5].bodyEnd - 30)
-    case .sealedMiddle: try sealed.flip(at: sealed.frames[1].bodyEnd - 20)
+    case .activeMiddle: try log.segment.flipBit(at: log.segment.frames[1].bodyEnd - 20)
+    case .activeEnd: try log.segment.flipBit(at: log.segment.frames[4].bodyEnd - 20)
+    case .marker: try log.segment.flipBit(at: marker.offset + 20)
+    case .truncation: try log.segment.flipBit(at: log.segment.frames[5].bodyEnd - 30)
+    case .sealedMiddle: try sealed.flipBit(at: sealed.frames[1].bodyEnd - 20)
     case .endedMiddle: try ended.zero(ended.frames[1].range)
     case .endedEnd: try ended.zero(ended.frames[2].range)
     case .missingSealed: try log.disk.remove(sealed.name)
     case .missingEnded: try log.disk.remove(ended.name)
     case .missingActive: try log.disk.remove(log.segment.name)
-    case .otherFile:
+    case .overwrittenSegment:
       try log.disk.remove(ended.name)
-      try log.disk.make(ended.name, try log.disk.bytes(of: sealed.name))
+      try log.disk.createFile(ended.name, try log.disk.bytes(of: sealed.name))
     case .lostManifest: break
     case .lostManifestAndFirst: try log.disk.remove(sealed.name)
     case .lostManifestAndMiddle: try log.disk.remove(ended.name)
     case .lostManifestAndLast: try log.disk.remove(log.segment.name)
-    case .lostManifestAndDamage: try sealed.flip(at: sealed.frames[1].bodyEnd - 20)
+    case .lostManifestAndDamage: try sealed.flipBit(at: sealed.frames[1].bodyEnd - 20)
     case .lostManifestAndTornTail: try log.segment.zeroSector(0, of: log.segment.frames[5])
-    case .lostManifestAndBadFooter: try log.disk.flip(sealed.name, at: sealed.end + 30)
-    case .lostManifestAndHalfAFooter: try ended.flip(at: ended.end + 3)
+    case .lostManifestAndBadFooter: try log.disk.flipBit(sealed.name, at: sealed.end + 30)
+    case .lostManifestAndPartialFooter: try ended.flipBit(at: ended.end + 3)
     }
     return log
   }
 
-  private func isLost(_ scenario: Wound) -> Bool { "\(scenario)".hasPrefix("lostManifest") }
+  private func losesManifests(_ scenario: DamageScenario) -> Bool {
+    "\(scenario)".hasPrefix("lostManifest")
+  }
 
   private func repair(
     _ disk: SimulatedDisk, _ keep: RepairPlan.Keep = .before,
@@ -152,7 +154,7 @@ struct RepairTests {
   }
 
   /// Expects a valid manifest whose last segment accepts appends.
-  private func expectSoundState(
+  private func expectValidManifest(
     _ disk: SimulatedDisk, _ comment: String = "",
     sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
@@ -169,12 +171,12 @@ struct RepairTests {
   }
 
   /// Opens the log, appends across several segments, closes it and verifies it with a full scan.
-  private func expectToGoOn(
-    _ disk: SimulatedDisk, with kept: [Entry], _ comment: String = "",
+  private func expectWritable(
+    _ disk: SimulatedDisk, preserving kept: [Entry], _ comment: String = "",
     sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
-    let log = try WrittenLog(disk)
-    try log.append(26, of: Self.large)
+    let log = try EngineFixture(disk)
+    try log.append(26, of: Self.largePayload)
     let rolls = log.rolls
     #expect(rolls > 3, "\(comment)", sourceLocation: sourceLocation)
     try log.close()
@@ -187,12 +189,12 @@ struct RepairTests {
       Issue.record("gap after entry \(a.index): \(comment)", sourceLocation: sourceLocation)
     }
     // The log must also reopen after these appends.
-    let reopened = try WrittenLog(disk, seed: 11)
+    let reopened = try EngineFixture(disk, seed: 11)
     try reopened.append(1)
     #expect(try entries(disk).count == kept.count + 27, sourceLocation: sourceLocation)
   }
 
-  private func loseManifests(_ disk: SimulatedDisk) throws {
+  private func removeManifests(_ disk: SimulatedDisk) throws {
     for name in ManifestHeader.names { try disk.remove(name) }
   }
 
@@ -200,11 +202,13 @@ struct RepairTests {
 
   /// Every readable entry outside the reported losses must survive, whichever side of the damage is
   /// kept.
-  @Test(arguments: Wound.allCases, RepairPlan.Keep.allCases)
-  func repairedLogKeepsRemainingEntriesAndAcceptsAppends(_ scenario: Wound, _ keep: RepairPlan.Keep) throws {
-    let log = try wounded(scenario)
+  @Test(arguments: DamageScenario.allCases, RepairPlan.Keep.allCases)
+  func repairedLogKeepsRemainingEntriesAndAcceptsAppends(
+    _ scenario: DamageScenario, _ keep: RepairPlan.Keep
+  ) throws {
+    let log = try makeDamagedLog(scenario)
     let readable = try entries(log.disk, .full)
-    if isLost(scenario) { try loseManifests(log.disk) }
+    if losesManifests(scenario) { try removeManifests(log.disk) }
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk, keep)
     if !plan.losses.isEmpty {
@@ -213,11 +217,11 @@ struct RepairTests {
       let accepted = try repair(log.disk, keep, accepting: [Loss(first: 1)])
       #expect(accepted.isAccepted && accepted.losses == plan.losses)
     }
-    try expectSoundState(log.disk, "\(scenario), \(keep)")
+    try expectValidManifest(log.disk, "\(scenario), \(keep)")
     let kept = try entries(log.disk)
     let expected = readable.filter { entry in !plan.losses.contains { $0.contains(entry.index) } }
     #expect(kept == expected, "\(scenario), \(keep): \(kept.map(\.index)), lost \(plan.losses)")
-    try expectToGoOn(log.disk, with: kept, "\(scenario), \(keep)")
+    try expectWritable(log.disk, preserving: kept, "\(scenario), \(keep)")
   }
 
   /// Checks the exact ranges, because a plan that reports every entry as lost would pass the
@@ -225,7 +229,7 @@ struct RepairTests {
   @Test func reportedLossesAreMinimal() throws {
     func losses(_ range: ClosedRange<LogIndex>) -> [Loss] { [Loss(range)] }
     func losses(from first: LogIndex) -> [Loss] { [Loss(first: first)] }
-    let expected: [(Wound, before: [Loss], after: [Loss])] = [
+    let expected: [(DamageScenario, before: [Loss], after: [Loss])] = [
       (.activeMiddle, losses(9...11), losses(1...9)),
       (.activeEnd, losses(11...11), losses(11...11)), (.marker, [], []),
       (.truncation, losses(10...11), losses(10...11)),
@@ -236,18 +240,18 @@ struct RepairTests {
       (.missingEnded, losses(5...11), losses(1...7)),
       // Nothing records that the missing segment ended at entry 11.
       (.missingActive, losses(from: 8), losses(from: 8)),
-      (.otherFile, losses(5...11), losses(1...7)), (.lostManifest, [], []),
+      (.overwrittenSegment, losses(5...11), losses(1...7)), (.lostManifest, [], []),
       (.lostManifestAndFirst, [], []), (.lostManifestAndMiddle, losses(5...11), losses(1...7)),
       (.lostManifestAndLast, [], []), (.lostManifestAndDamage, losses(2...11), losses(1...2)),
       // The zeroed frame was a sync marker, but repair cannot rule out that it was a batch.
       (.lostManifestAndTornTail, losses(from: 12), losses(from: 12)),
-      (.lostManifestAndBadFooter, [], []), (.lostManifestAndHalfAFooter, [], []),
+      (.lostManifestAndBadFooter, [], []), (.lostManifestAndPartialFooter, [], []),
     ]
-    #expect(expected.count == Wound.allCases.count)
+    #expect(expected.count == DamageScenario.allCases.count)
     for (scenario, before, after) in expected {
       for (keep, losses) in [(RepairPlan.Keep.before, before), (.after, after)] {
-        let log = try wounded(scenario)
-        if isLost(scenario) { try loseManifests(log.disk) }
+        let log = try makeDamagedLog(scenario)
+        if losesManifests(scenario) { try removeManifests(log.disk) }
         let plan = try repair(log.disk, keep)
         #expect(plan.losses == losses, "\(scenario), \(keep)")
         // If the loss depends on which side is kept, the plan lists both choices.
@@ -260,11 +264,11 @@ struct RepairTests {
   // MARK: Open-ended losses
 
   /// Creates a closed log with ten single-entry batches, followed by one batch of entries 11-110.
-  private func batchOfAHundred(hasLossRecord: Bool = true) throws -> LogFixture {
+  private func makeLogWithLargeBatch(hasMarker: Bool = true) throws -> LogFixture {
     var log = try LogFixture()
-    for i in 0..<10 { try log.segment.entry(durable: UInt32(i)) }
-    try log.segment.batch((0..<100).map { .filler(90, $0) }, durable: 10)
-    if hasLossRecord { try log.segment.marker() }
+    for i in 0..<10 { try log.segment.appendEntry(durable: UInt32(i)) }
+    try log.segment.appendBatch((0..<100).map { .filler(90, $0) }, durable: 10)
+    if hasMarker { try log.segment.appendMarker() }
     try log.close()
     return log
   }
@@ -272,26 +276,27 @@ struct RepairTests {
   /// No later batch exists, so only the batch header shows which entries are lost.
   @Test(arguments: [true, false])
   func intactBodyBoundsLossOfCorruptFrame(_ hasMarker: Bool) throws {
-    let log = try batchOfAHundred(hasLossRecord: hasMarker)
-    try log.segment.flip(at: log.segment.frames[10].offset + 40)
+    let log = try makeLogWithLargeBatch(hasMarker: hasMarker)
+    try log.segment.flipBit(at: log.segment.frames[10].offset + 40)
     let finding = try #require(try log.diagnose().blockingFindings.first)
     #expect(finding.verdict == .corruptBatch && finding.rangeDescription == "entries 11-110")
     #expect(try repair(log.disk).losses == [Loss(11...110)])
     #expect(try !repair(log.disk, accepting: [Loss(11...109)]).isAccepted)
     #expect(try repair(log.disk, accepting: [Loss(11...110)]).isAccepted)
     #expect(try log.indices == Array(1...10))
-    try expectToGoOn(log.disk, with: try entries(log.disk))
+    try expectWritable(log.disk, preserving: try entries(log.disk))
   }
 
   /// Both the frame and the batch header are corrupt, so the number of lost entries is unknown.
   @Test(arguments: [true, false])
   func openEndedLossRequiresOpenEndedAcceptance(_ hasMarker: Bool) throws {
-    let log = try batchOfAHundred(hasLossRecord: hasMarker)
-    try log.segment.flip(at: log.segment.frames[10].offset + 40)
-    try log.segment.flip(at: log.segment.frames[10].offset + Layout.frame + 24)
+    let log = try makeLogWithLargeBatch(hasMarker: hasMarker)
+    try log.segment.flipBit(at: log.segment.frames[10].offset + 40)
+    try log.segment.flipBit(at: log.segment.frames[10].offset + Layout.frame + 24)
     let finding = try #require(try log.diagnose().blockingFindings.first)
-    #expect(finding.verdict == .corruptBatch && finding.rangeDescription == "entries from 11 onward")
-    #expect(try log.readable().damage == 1)
+    #expect(
+      finding.verdict == .corruptBatch && finding.rangeDescription == "entries from 11 onward")
+    #expect(try log.readAll().damage == 1)
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk)
     #expect(plan.losses == [Loss(first: 11)] && !plan.isAccepted)
@@ -302,14 +307,14 @@ struct RepairTests {
     #expect(try log.disk.contents() == untouched)
     #expect(try repair(log.disk, accepting: [Loss(first: 11)]).isAccepted)
     #expect(try log.indices == Array(1...10))
-    try expectToGoOn(log.disk, with: try entries(log.disk))
+    try expectWritable(log.disk, preserving: try entries(log.disk))
   }
 
   /// The body is valid, but it either starts at the wrong index or does not extend to the next
   /// frame.
   @Test(arguments: [true, false])
   func misplacedBodyDoesNotBoundLoss(_ isEarlier: Bool) throws {
-    let log = try batchOfAHundred()
+    let log = try makeLogWithLargeBatch()
     let broken = log.segment.frames[10]
     var builder = BatchBuilder(
       group: log.segment.header.group, firstIndex: isEarlier ? 3 : 11)
@@ -326,27 +331,27 @@ struct RepairTests {
   /// The batch's first index gives the truncation point, so the replaced entries must not reappear.
   @Test func intactBodyRevealsTruncationOfCorruptFrame() throws {
     var log = try LogFixture()
-    for i in 0..<6 { try log.segment.entry(durable: UInt32(i)) }
-    let replaced = try log.segment.batch(
+    for i in 0..<6 { try log.segment.appendEntry(durable: UInt32(i)) }
+    let replaced = try log.segment.appendBatch(
       [.filler(80, 1), .filler(80, 2)], durable: 6, truncateAfter: 4)
-    try log.segment.entry(durable: 7)
-    try log.segment.marker()
-    try log.segment.flip(at: replaced.offset + 40)
+    try log.segment.appendEntry(durable: 7)
+    try log.segment.appendMarker()
+    try log.segment.flipBit(at: replaced.offset + 40)
     #expect(try log.diagnose().blockingFindings.first?.rangeDescription == "entries 5-6")
     #expect(try log.indices == [1, 2, 3, 4, 7])
     #expect(try repair(log.disk).losses == [Loss(5...7)])
     #expect(try repair(log.disk, .after).losses == [Loss(1...6)])
     #expect(try repair(log.disk, accepting: [Loss(5...7)]).isAccepted)
-    try expectToGoOn(log.disk, with: try entries(log.disk))
+    try expectWritable(log.disk, preserving: try entries(log.disk))
   }
 
   /// The sync marker proves that the zeroed frame existed, but not how many entries it had.
   @Test func lossBeforeDiscardedTailIsOpenEnded() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
-    let lost = try log.segment.batch([.filler(90), .filler(90)], durable: 3)
-    try log.segment.marker()
-    try log.segment.entry(6000, durable: 5)
+    for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
+    let lost = try log.segment.appendBatch([.filler(90), .filler(90)], durable: 3)
+    try log.segment.appendMarker()
+    try log.segment.appendEntry(6000, durable: 5)
     try log.segment.zero(lost.range)
     // Tear the last frame, whose first index would otherwise bound the loss.
     try log.segment.zeroSector(0, of: log.segment.frames[5])
@@ -356,46 +361,47 @@ struct RepairTests {
 
   /// The close record in the manifest proves that the frame existed.
   @Test func zeroedDurableFrameIsAnOpenEndedLoss() throws {
-    let log = try batchOfAHundred(hasLossRecord: false)
+    let log = try makeLogWithLargeBatch(hasMarker: false)
     try log.segment.zero(log.segment.frames[10].range)
     let finding = try #require(try log.diagnose().blockingFindings.first)
-    #expect(finding.verdict == .corruptBatch && finding.rangeDescription == "entries from 11 onward")
+    #expect(
+      finding.verdict == .corruptBatch && finding.rangeDescription == "entries from 11 onward")
     #expect(try repair(log.disk).losses == [Loss(first: 11)])
     // Replay must report the damage instead of treating the zeros as the end of the log.
-    let readable = try log.readable()
+    let readable = try log.readAll()
     #expect(readable.entries.count == 10 && readable.damage == 1)
   }
 
   @Test func replayReportsMissingActiveSegment() throws {
-    let log = try wounded(.missingActive)
-    let readable = try log.readable()
+    let log = try makeDamagedLog(.missingActive)
+    let readable = try log.readAll()
     #expect(readable.entries.map(\.index) == Array(1...7) && readable.damage == 1)
   }
 
   /// The header cannot be restored without a manifest, and the file must not be treated as a
   /// leftover.
   @Test func corruptHeaderWithoutManifestIsALoss() throws {
-    let log = try wounded(.lostManifest)
-    try loseManifests(log.disk)
-    try log.segment.flip(at: 40)
+    let log = try makeDamagedLog(.lostManifest)
+    try removeManifests(log.disk)
+    try log.segment.flipBit(at: 40)
     #expect(try repair(log.disk).losses == [Loss(first: 8)])
     let first = try #require(try log.disk.list().first { SegmentName($0.name) != nil })
-    let otherLog = try wounded(.lostManifest)
-    try loseManifests(otherLog.disk)
-    try otherLog.disk.flip(first.name, at: 40)
+    let otherLog = try makeDamagedLog(.lostManifest)
+    try removeManifests(otherLog.disk)
+    try otherLog.disk.flipBit(first.name, at: 40)
     #expect(try repair(otherLog.disk).losses == [Loss(1...4)])
     #expect(try repair(otherLog.disk, accepting: [Loss(1...4)]).isAccepted)
-    try expectToGoOn(otherLog.disk, with: try entries(otherLog.disk))
+    try expectWritable(otherLog.disk, preserving: try entries(otherLog.disk))
   }
 
   /// A segment is sealed only after its successor has been created.
   @Test func sealedLastSegmentImpliesLostSuccessor() throws {
     var log = try LogFixture()
-    for i in 0..<4 { try log.segment.entry(durable: UInt32(i)) }
+    for i in 0..<4 { try log.segment.appendEntry(durable: UInt32(i)) }
     try log.roll(isSealed: true)
-    try log.segment.entry()
+    try log.segment.appendEntry()
     try log.disk.remove(log.segment.name)
-    try loseManifests(log.disk)
+    try removeManifests(log.disk)
     #expect(try repair(log.disk).losses == [Loss(first: 5)])
   }
 
@@ -406,8 +412,8 @@ struct RepairTests {
   @Test(arguments: [0, 1, 3])
   func unreadableBatchIsDiscardedOnlyIfLossIsAccepted(_ sector: Int) throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(6000, durable: UInt32(i)) }
-    try log.segment.marker()
+    for i in 0..<3 { try log.segment.appendEntry(6000, durable: UInt32(i)) }
+    try log.segment.appendMarker()
     let failed = log.segment.frames[1].offset / Layout.sector + sector
     log.disk.faults = [.unreadable(file: log.segment.name, sector: failed)]
     for accepted in [[], [Loss(1...1)], [Loss(3...9)]] {
@@ -431,9 +437,9 @@ struct RepairTests {
 
   @Test func unreadableFreeSpaceDoesNotPreventRepair() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(6000, durable: UInt32(i)) }
-    let end = try log.segment.marker().end
-    try log.segment.flip(at: log.segment.frames[1].offset + 2000)
+    for i in 0..<3 { try log.segment.appendEntry(6000, durable: UInt32(i)) }
+    let end = try log.segment.appendMarker().end
+    try log.segment.flipBit(at: log.segment.frames[1].offset + 2000)
     let free = (end + Layout.page) / Layout.sector
     log.disk.faults = [.unreadable(file: log.segment.name, sector: free)]
     let plan = try repair(log.disk, .after, accepting: [Loss(1...2)])
@@ -447,8 +453,8 @@ struct RepairTests {
   @Test(arguments: [0, 1, 7])
   func unreadableSectorAfterTornTailPreventsOpenOnlyAtPageStart(_ sector: Int) throws {
     var log = try LogFixture()
-    try log.segment.entry()
-    let last = try log.segment.entry(2000, durable: 1)
+    try log.segment.appendEntry()
+    let last = try log.segment.appendEntry(2000, durable: 1)
     try log.segment.zero(last.bodyEnd - 600..<last.end)
     let failed = (last.end + Layout.page) / Layout.sector + sector
     log.disk.faults = [.unreadable(file: log.segment.name, sector: failed)]
@@ -472,8 +478,8 @@ struct RepairTests {
 
   /// The header may still be intact, so the segment must not be treated as lost.
   @Test func unreadableHeaderWithoutManifestPreventsRepair() throws {
-    let log = try wounded(.lostManifest)
-    try loseManifests(log.disk)
+    let log = try makeDamagedLog(.lostManifest)
+    try removeManifests(log.disk)
     log.disk.faults = [.unreadable(file: log.segment.name, sector: 0)]
     do {
       _ = try repair(log.disk, accepting: [Loss(first: 1)])
@@ -487,15 +493,15 @@ struct RepairTests {
 
   /// No entries are lost, but the plan must advise the operator to restore a vote file first.
   @Test func repairPlanExplainsLostVote() throws {
-    let log = try wounded(.lostManifest)
-    for name in VoteFile.names { try log.disk.flip(name, at: 30) }
+    let log = try makeDamagedLog(.lostManifest)
+    for name in VoteFile.names { try log.disk.flipBit(name, at: 30) }
     let plan = try repair(log.disk)
     #expect(plan.losses.isEmpty && plan.isAccepted && !plan.steps.isEmpty)
     #expect(plan.notes.count == 1 && plan.notes[0].contains("vote-0 or vote-1"))
     // The note must also appear if there is no manifest to validate the vote files against.
-    let withoutManifest = try wounded(.lostManifest)
-    try loseManifests(withoutManifest.disk)
-    for name in VoteFile.names { try withoutManifest.disk.flip(name, at: 30) }
+    let withoutManifest = try makeDamagedLog(.lostManifest)
+    try removeManifests(withoutManifest.disk)
+    for name in VoteFile.names { try withoutManifest.disk.flipBit(name, at: 30) }
     #expect(try repair(withoutManifest.disk).notes.contains { $0.contains("vote-0 or vote-1") })
   }
 
@@ -504,10 +510,10 @@ struct RepairTests {
   /// Repair used to set `hasDiscardedTail` on every segment, which caused a trap when the active
   /// segment was later sealed.
   @Test func rebuiltManifestMatchesOriginal() throws {
-    let log = try wounded(.lostManifest)
+    let log = try makeDamagedLog(.lostManifest)
     let kept = try entries(log.disk)
     #expect(kept.map(\.index) == Array(1...11))
-    try loseManifests(log.disk)
+    try removeManifests(log.disk)
     let plan = try repair(log.disk)
     #expect(plan.isAccepted && plan.losses.isEmpty)
     let state = try #require(try log.diagnose().evidence.manifest).state
@@ -517,68 +523,68 @@ struct RepairTests {
     #expect(state.segments.map(\.seal) == log.state.segments.map(\.seal))
     #expect(state.segments.map(\.hasDiscardedTail) == [false, false, false])
     #expect(state.incarnation == log.state.incarnation)
-    try expectToGoOn(log.disk, with: kept)
+    try expectWritable(log.disk, preserving: kept)
   }
 
   /// Reopening the log without closing it makes recovery copy the active segment.
   @Test(arguments: [true, false])
   func rebuildDoesNotDuplicateCopiedEntries(_ isAppendedTo: Bool) throws {
     let disk = SimulatedDisk()
-    var log = try WrittenLog(disk)
+    var log = try EngineFixture(disk)
     try log.append(3)
-    log = try WrittenLog(disk, seed: 7)
+    log = try EngineFixture(disk, seed: 7)
     if isAppendedTo { try log.append(2) }
     let kept = try entries(disk)
     #expect(kept.count == (isAppendedTo ? 5 : 3))
-    try loseManifests(disk)
+    try removeManifests(disk)
     #expect(try repair(disk).losses.isEmpty)
     #expect(try entries(disk) == kept)
-    try expectToGoOn(disk, with: kept)
+    try expectWritable(disk, preserving: kept)
   }
 
   /// A later segment starts at entry 4. The old entries 4-6 must neither reappear nor be reported
   /// as lost.
   @Test func rebuildAppliesTruncationByLaterSegment() throws {
     var log = try LogFixture()
-    for i in 0..<6 { try log.segment.entry(durable: UInt32(i)) }
-    try log.segment.marker()
+    for i in 0..<6 { try log.segment.appendEntry(durable: UInt32(i)) }
+    try log.segment.appendMarker()
     let ended = try log.roll(isSealed: true)
     let header = SegmentFixture.header(
       firstIndex: 4, salt: 5, sequence: 9, group: log.state.group)
     var next = try SegmentFixture(on: log.disk, header: header)
-    try next.entry(50)
-    try next.marker()
+    try next.appendEntry(50)
+    try next.appendMarker()
     try log.disk.remove(log.segment.name)
-    try loseManifests(log.disk)
+    try removeManifests(log.disk)
     #expect(try repair(log.disk).losses.isEmpty)
     let kept = try entries(log.disk)
     #expect(kept.map(\.index) == [1, 2, 3, 4] && kept[3].payload.count == 50)
     let state = try #require(try log.diagnose().evidence.manifest).state
     #expect(state.segments[0].uid == ended.header.uid && state.segments[0].seal != nil)
-    try expectToGoOn(log.disk, with: kept)
+    try expectWritable(log.disk, preserving: kept)
   }
 
   /// The segment was created for a truncation but never received a frame.
   @Test func emptyOverlappingSegmentDoesNotTruncate() throws {
     var log = try LogFixture()
-    for i in 0..<6 { try log.segment.entry(durable: UInt32(i)) }
-    try log.segment.marker()
+    for i in 0..<6 { try log.segment.appendEntry(durable: UInt32(i)) }
+    try log.segment.appendMarker()
     _ = try SegmentFixture(
       on: log.disk,
       header: SegmentFixture.header(firstIndex: 4, salt: 5, sequence: 9, group: log.state.group))
     let kept = try entries(log.disk)
-    try loseManifests(log.disk)
+    try removeManifests(log.disk)
     #expect(try repair(log.disk).losses.isEmpty)
     #expect(try entries(log.disk) == kept && kept.count == 6)
-    try expectToGoOn(log.disk, with: kept)
+    try expectWritable(log.disk, preserving: kept)
   }
 
   @Test func rebuildRejectsSegmentsFromTwoClusters() throws {
-    let log = try wounded(.lostManifest)
+    let log = try makeDamagedLog(.lostManifest)
     var other = try SegmentFixture(
       on: log.disk, header: SegmentFixture.header(sequence: 7, group: UID(high: 1, low: 1)))
-    try other.entry()
-    try loseManifests(log.disk)
+    try other.appendEntry()
+    try removeManifests(log.disk)
     do {
       _ = try repair(log.disk)
       Issue.record("repair accepted segments from two clusters")
@@ -589,8 +595,8 @@ struct RepairTests {
 
   /// The segments must not be reported as orphans in addition to verdict P.
   @Test func lostManifestProducesOneFinding() throws {
-    let log = try wounded(.lostManifest)
-    try loseManifests(log.disk)
+    let log = try makeDamagedLog(.lostManifest)
+    try removeManifests(log.disk)
     #expect(try log.diagnose(.full).findings.map(\.verdict) == [.manifestLost])
   }
 
@@ -600,37 +606,37 @@ struct RepairTests {
   /// entries appended to it.
   @Test func unlistedCopyWithNewEntriesIsNotDeleted() throws {
     let disk = SimulatedDisk()
-    var log = try WrittenLog(disk)
+    var log = try EngineFixture(disk)
     try log.append(3)
     let older = try ManifestHeader.names.map { (name: $0, bytes: try disk.bytes(of: $0)) }
-    log = try WrittenLog(disk, seed: 7)
+    log = try EngineFixture(disk, seed: 7)
     let copy = log.activeName
     try log.append(2)
     let kept = try entries(disk)
     #expect(kept.count == 5)
     for (name, bytes) in older {
       try disk.remove(name)
-      try disk.make(name, bytes)
+      try disk.createFile(name, bytes)
     }
     let before = try disk.contents()
     #expect(before[copy] != nil)
     #expect(try LogFixture.diagnose(disk).blockingFindings.map(\.verdict) == [.corruptManifest])
     #expect(throws: LogError.self) {
-      _ = try LogOpener.open(disk, options: WrittenLog.options, seed: 5, reporter: .silent)
+      _ = try LogOpener.open(disk, options: EngineFixture.options, seed: 5, reporter: .silent)
     }
     #expect(try disk.contents() == before)
     let plan = try repair(disk)
     #expect(plan.losses.isEmpty)
     #expect(try entries(disk) == kept)
-    try expectToGoOn(disk, with: kept)
+    try expectWritable(disk, preserving: kept)
   }
 
   /// Creates a log with an unsynced entry and interrupts recovery after it copies the segment but
   /// before it replaces the manifest.
-  private func halfOpened() throws -> (log: LogFixture, copy: String) {
+  private func makePartiallyRecoveredLog() throws -> (log: LogFixture, copy: String) {
     var log = try LogFixture()
-    try log.segment.entry()
-    try log.segment.entry(durable: 1)
+    try log.segment.appendEntry()
+    try log.segment.appendEntry(durable: 1)
     var generator = SeededGenerator(seed: 4)
     let plan = try RecoveryPlan.make(
       for: try log.diagnose(), in: log.disk, options: LogFixture.options, using: &generator)
@@ -646,7 +652,7 @@ struct RepairTests {
   }
 
   @Test func redundantCopyFromInterruptedRecoveryIsDeleted() throws {
-    let (log, copy) = try halfOpened()
+    let (log, copy) = try makePartiallyRecoveredLog()
     #expect(try log.diagnose().findings.allSatisfy { $0.verdict == .leftover })
     try LogFixture.open(log.disk)
     #expect(try log.indices == [1, 2])
@@ -657,7 +663,7 @@ struct RepairTests {
   /// The source had entry 2 only in the page cache. This is indistinguishable from a lost manifest
   /// edit.
   @Test func copyWithEntryMissingFromSourceIsQuarantined() throws {
-    let (log, copy) = try halfOpened()
+    let (log, copy) = try makePartiallyRecoveredLog()
     try log.segment.zero(log.segment.frames[1].range)
     let bytes = try log.disk.bytes(of: copy)
     let finding = try #require(try log.diagnose().findings.first { $0.file == copy })
@@ -670,7 +676,7 @@ struct RepairTests {
   /// The source has a different entry of the same size. Comparing frame checksums is not enough,
   /// because the frame checksum of a single-entry batch does not depend on the payload bytes.
   @Test func copyWithDifferentPayloadIsQuarantined() throws {
-    let (log, copy) = try halfOpened()
+    let (log, copy) = try makePartiallyRecoveredLog()
     let bytes = try log.disk.bytes(of: copy)
     let old = log.segment.frames[1]
     var builder = BatchBuilder(group: log.segment.header.group, firstIndex: 2)
@@ -686,21 +692,21 @@ struct RepairTests {
 
   @Test func repairAddsUnlistedSegmentsThatContinueLog() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
-    var next = try log.nextSegment()
-    try next.entry()
-    try next.entry()
+    for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
+    var next = try log.makeNextSegment()
+    try next.appendEntry()
+    try next.appendEntry()
     var third = try SegmentFixture(
       on: log.disk,
       header: SegmentFixture.header(
         firstIndex: 6, salt: 6, sequence: next.header.sequence + 1, group: log.state.group))
-    try third.entry()
+    try third.appendEntry()
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.unlistedContinuation])
     #expect(try repair(log.disk).losses.isEmpty)
-    try expectSoundState(log.disk)
+    try expectValidManifest(log.disk)
     let kept = try entries(log.disk)
     #expect(kept.map(\.index) == [1, 2, 3, 4, 5, 6])
-    try expectToGoOn(log.disk, with: kept)
+    try expectWritable(log.disk, preserving: kept)
   }
 
   // MARK: Quarantine
@@ -708,11 +714,11 @@ struct RepairTests {
   /// Repair makes backups even for problems that recovery would fix automatically.
   @Test func repairBacksUpFilesBeforeModifyingThem() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
+    for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
     try log.roll(isSealed: false)
-    try log.segment.entry()
-    try log.segment.entry(durable: 1)
-    try log.disk.flip(VoteFile.names[0], at: 30)
+    try log.segment.appendEntry()
+    try log.segment.appendEntry(durable: 1)
+    try log.disk.flipBit(VoteFile.names[0], at: 30)
     let before = try log.disk.contents()
     let number = log.position.number
     let plan = try repair(log.disk)
@@ -740,9 +746,9 @@ struct RepairTests {
     var orphan = try SegmentFixture(
       on: log.disk,
       header: SegmentFixture.header(firstIndex: 7, salt: 3, sequence: 9, group: log.state.group))
-    try orphan.entry()
+    try orphan.appendEntry()
     let bytes = try log.disk.bytes(of: orphan.name)
-    try log.disk.make("quarantine/\(orphan.name)", Bytes("set aside before"))
+    try log.disk.createFile("quarantine/\(orphan.name)", Bytes("set aside before"))
     try LogFixture.open(log.disk)
     #expect(try log.disk.bytes(of: "quarantine/\(orphan.name)") == Bytes("set aside before"))
     #expect(try log.disk.bytes(of: "quarantine/\(orphan.name).2") == bytes)
@@ -753,11 +759,11 @@ struct RepairTests {
   /// A bit flip in padding leaves every frame valid but changes the digest of the sealed file.
   @Test func repairFixesDigestMismatch() throws {
     var log = try LogFixture()
-    for i in 0..<3 { try log.segment.entry(durable: UInt32(i)) }
+    for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
     let sealed = try log.roll(isSealed: true)
-    try log.segment.entry()
-    try log.segment.marker()
-    try sealed.flip(at: sealed.frames[1].end - 1)
+    try log.segment.appendEntry()
+    try log.segment.appendMarker()
+    try sealed.flipBit(at: sealed.frames[1].end - 1)
     #expect(try log.diagnose().findings.isEmpty)
     #expect(try log.diagnose(.full).findings.map(\.verdict) == [.badFooter])
     _ = try repair(log.disk)
@@ -767,15 +773,15 @@ struct RepairTests {
 
   @Test func filesCreatedByLiveWriterAreNotReported() throws {
     var log = try LogFixture()
-    try log.segment.entry()
-    try log.segment.marker()
-    var next = try log.nextSegment()
-    try next.batch([.filler(10)], manifestEdit: log.position.number + 1)
+    try log.segment.appendEntry()
+    try log.segment.appendMarker()
+    var next = try log.makeNextSegment()
+    try next.appendBatch([.filler(10)], manifestEdit: log.position.number + 1)
     _ = try SegmentFixture(
       on: log.disk,
       header: SegmentFixture.header(firstIndex: 3, salt: 8, sequence: 7, group: log.state.group))
-    try log.disk.make("spare-4", .zeros(100))
-    try log.disk.make(ManifestHeader.temporaryName, .zeros(100))
+    try log.disk.createFile("spare-4", .zeros(100))
+    try log.disk.createFile(ManifestHeader.temporaryName, .zeros(100))
     #expect(try LogFixture.diagnose(log.disk, isLive: true).findings.isEmpty)
     #expect(
       try log.diagnose().blockingFindings.map(\.verdict) == [
@@ -794,18 +800,18 @@ struct RepairTests {
     #expect(header.isReadOnly)
     var state = log.state
     state.segments[0].headerChecksum = header.checksum
-    try log.rewrite(state)
+    try log.rewriteManifests(state)
     try log.disk.write(newer, to: log.segment.name, at: 0)
     log.segment = try SegmentFixture(
       on: log.disk, header: header, capacity: log.segment.capacity, exists: true)
-    try log.segment.entry()
-    try log.segment.entry(durable: 1)
+    try log.segment.appendEntry()
+    try log.segment.appendEntry(durable: 1)
     if !isActive {
       try log.roll(isSealed: false)
-      try log.segment.entry()
+      try log.segment.appendEntry()
     }
     #expect(try log.indices == (isActive ? [1, 2] : [1, 2, 3]))
-    try log.expectRefusal(.unsupported)
+    try log.expectOpenFails(.unsupported)
     do {
       _ = try repair(log.disk)
     } catch let error as RecoveryError {

@@ -14,17 +14,17 @@ import Testing
 @Suite struct TornReplacementTests {
   /// Creates a log with durable entries 1-6, followed by a batch that truncates after entry 3 and
   /// appends a new entry 4.
-  private func replaced() throws -> (log: LogFixture, frame: PlacedFrame) {
+  private func makeLogWithReplacement() throws -> (log: LogFixture, frame: WrittenFrame) {
     var log = try LogFixture()
-    for _ in 1...6 { try log.segment.entry() }
-    try log.segment.marker()
-    let frame = try log.segment.batch([.filler(3000)], durable: 7, truncateAfter: 3)
+    for _ in 1...6 { try log.segment.appendEntry() }
+    try log.segment.appendMarker()
+    let frame = try log.segment.appendBatch([.filler(3000)], durable: 7, truncateAfter: 3)
     return (log, frame)
   }
 
   /// Creates the same log as `makeLogWithReplacement()`, but tears the replacement.
-  private func torn() throws -> LogFixture {
-    let (log, frame) = try replaced()
+  private func makeLogWithTornReplacement() throws -> LogFixture {
+    let (log, frame) = try makeLogWithReplacement()
     try log.segment.zero(frame.bodyEnd - 1200..<frame.end)
     return log
   }
@@ -42,7 +42,7 @@ import Testing
   }
 
   @Test func tornReplacementDoesNotTruncate() throws {
-    let log = try torn()
+    let log = try makeLogWithTornReplacement()
     #expect(try log.diagnose().findings.map(\.verdict) == [.tornBody])
     #expect(try log.indices == Array(1...6))
     try LogFixture.open(log.disk)
@@ -51,10 +51,10 @@ import Testing
 
   /// Both replay and repair read past the corrupt batch, and both must ignore the torn truncation.
   @Test func tornReplacementAfterCorruptBatchDoesNotTruncate() throws {
-    let log = try torn()
-    try log.segment.flip(at: log.segment.frames[1].offset + Layout.frame + 70)
+    let log = try makeLogWithTornReplacement()
+    try log.segment.flipBit(at: log.segment.frames[1].offset + Layout.frame + 70)
     #expect(try log.diagnose().findings.map(\.verdict) == [.corruptBatch, .tornBody])
-    let read = try log.readable()
+    let read = try log.readAll()
     #expect(read.entries.map(\.index) == [1, 3, 4, 5, 6] && read.damage == 1)
     let plan = try repair(log, .after, accepting: [Loss(1...2)])
     #expect(plan.isAccepted && plan.losses == [Loss(1...2)])
@@ -64,7 +64,7 @@ import Testing
 
   /// Without a manifest, repair cannot rule out that the replacement was synced.
   @Test func tornReplacementWithoutManifestReportsReplacedEntriesAsLost() throws {
-    let log = try torn()
+    let log = try makeLogWithTornReplacement()
     for name in ManifestHeader.names { try log.disk.remove(name) }
     let plan = try repair(log, .before)
     #expect(!plan.isAccepted && plan.losses == [Loss(4...6)])
@@ -76,8 +76,8 @@ import Testing
   /// The corrupt replacement may have been acknowledged, and discarding it restores the older
   /// entries.
   @Test func ambiguousReplacementReportsReplacedEntriesAsPossiblyStale() throws {
-    let (log, frame) = try replaced()
-    try log.segment.flip(at: frame.bodyEnd - 40)
+    let (log, frame) = try makeLogWithReplacement()
+    try log.segment.flipBit(at: frame.bodyEnd - 40)
     let finding = try #require(try log.diagnose().findings.first)
     #expect(finding.verdict == .ambiguousTail && finding.possiblyTruncated == 4...6)
     #expect(finding.firstIndex == 4 && finding.lastIndex == 6)
@@ -89,12 +89,12 @@ import Testing
   /// that they added or replaced.
   @Test func ambiguousTailIncludesEffectsOfLaterBatches() throws {
     var log = try LogFixture()
-    for _ in 1...6 { try log.segment.entry() }
-    try log.segment.marker()
-    let frame = try log.segment.entry(durable: 7)
-    try log.segment.batch([.filler(100)], durable: 7, truncateAfter: 3)
-    try log.segment.entry(durable: 7)
-    try log.segment.flip(at: frame.bodyEnd - 1)
+    for _ in 1...6 { try log.segment.appendEntry() }
+    try log.segment.appendMarker()
+    let frame = try log.segment.appendEntry(durable: 7)
+    try log.segment.appendBatch([.filler(100)], durable: 7, truncateAfter: 3)
+    try log.segment.appendEntry(durable: 7)
+    try log.segment.flipBit(at: frame.bodyEnd - 1)
     let findings = try log.diagnose().findings
     #expect(findings.map(\.verdict) == [.ambiguousTail])
     #expect(findings.first?.firstIndex == 4 && findings.first?.lastIndex == 7)
@@ -108,17 +108,17 @@ import Testing
   /// so the loss must still be accepted.
   @Test func discardedTruncationDoesNotHideEarlierLoss() throws {
     var log = try LogFixture()
-    for _ in 1...5 { try log.segment.entry() }
-    try log.segment.marker()
-    let torn = try log.segment.batch([.filler(3000)], durable: 6, truncateAfter: 2)
-    try log.segment.batch([.filler(100)], durable: 6)
+    for _ in 1...5 { try log.segment.appendEntry() }
+    try log.segment.appendMarker()
+    let torn = try log.segment.appendBatch([.filler(3000)], durable: 6, truncateAfter: 2)
+    try log.segment.appendBatch([.filler(100)], durable: 6)
     try log.segment.zero(torn.bodyEnd - 1200..<torn.end)
     try log.segment.zero(log.segment.frames[4].range)
     let findings = try log.diagnose().findings
     #expect(findings.map(\.verdict.preventsOpen) == [true, false])
     #expect(findings[0].firstIndex == 5 && findings[0].lastIndex == nil)
-    #expect(try log.readable().entries.map(\.index) == Array(1...4))
-    #expect(try log.readable().damage == 1)
+    #expect(try log.readAll().entries.map(\.index) == Array(1...4))
+    #expect(try log.readAll().damage == 1)
     let plan = try repair(log, .before)
     #expect(!plan.isAccepted && plan.losses == [Loss(first: 5)])
   }
@@ -127,11 +127,11 @@ import Testing
   /// 6.
   @Test func discardedTruncationWithinLostBatchDoesNotReduceLoss() throws {
     var log = try LogFixture()
-    for _ in 1...4 { try log.segment.entry() }
-    let lost = try log.segment.batch((5...9).map { .filler(50, $0) })
-    try log.segment.marker()
-    let torn = try log.segment.batch([.filler(3000)], durable: 6, truncateAfter: 6)
-    try log.segment.batch([.filler(100)], durable: 6)
+    for _ in 1...4 { try log.segment.appendEntry() }
+    let lost = try log.segment.appendBatch((5...9).map { .filler(50, $0) })
+    try log.segment.appendMarker()
+    let torn = try log.segment.appendBatch([.filler(3000)], durable: 6, truncateAfter: 6)
+    try log.segment.appendBatch([.filler(100)], durable: 6)
     try log.segment.zero(torn.bodyEnd - 1200..<torn.end)
     try log.segment.zero(lost.range)
     #expect(try repair(log, .before).losses == [Loss(first: 5)])
@@ -141,11 +141,11 @@ import Testing
   /// about entries 3-4.
   @Test func discardedTruncationNarrowsPossiblyStaleRange() throws {
     var log = try LogFixture()
-    for _ in 1...4 { try log.segment.entry() }
-    try log.segment.bare(.marker, durable: 4)
-    let torn = try log.segment.batch([.filler(3000)], durable: 5, truncateAfter: 2)
+    for _ in 1...4 { try log.segment.appendEntry() }
+    try log.segment.appendControlFrame(.marker, durable: 4)
+    let torn = try log.segment.appendBatch([.filler(3000)], durable: 5, truncateAfter: 2)
     try log.segment.zero(torn.bodyEnd - 1200..<torn.end)
-    try log.segment.flip(at: log.segment.frames[4].offset + 17)
+    try log.segment.flipBit(at: log.segment.frames[4].offset + 17)
     let findings = try log.diagnose().findings
     #expect(findings.map(\.verdict.preventsOpen) == [true, false])
     #expect(findings[0].possiblyTruncated == 3...4)
@@ -154,8 +154,8 @@ import Testing
   /// The intact body contains only entry 4, but the batch replaced entries 4-6.
   @Test(arguments: [true, false])
   func replacementWithCorruptFrameReportsAllReplacedEntries(_ hasManifest: Bool) throws {
-    let (log, frame) = try replaced()
-    try log.segment.flip(at: frame.offset + 17)
+    let (log, frame) = try makeLogWithReplacement()
+    try log.segment.flipBit(at: frame.offset + 17)
     if hasManifest {
       let finding = try #require(try log.diagnose().findings.first)
       #expect(finding.verdict == .ambiguousTail && finding.possiblyTruncated == 4...6)
@@ -171,8 +171,8 @@ import Testing
   /// that entry 3 should have term 3.
   @Test func lostReplacementIsDetectedFromNextSegmentsPreviousTerm() throws {
     var log = try LogFixture()
-    for _ in 1...3 { try log.segment.batch([.filler(10)], term: 2) }
-    let replacement = try log.segment.batch([.filler(10)], term: 3, truncateAfter: 2)
+    for _ in 1...3 { try log.segment.appendBatch([.filler(10)], term: 2) }
+    let replacement = try log.segment.appendBatch([.filler(10)], term: 3, truncateAfter: 2)
     try log.roll(isSealed: false)
     let first = try #require(log.state.segments.first)
     try log.disk.write(.zeros(replacement.bytes.count), to: first.fileName, at: replacement.offset)
@@ -187,10 +187,10 @@ import Testing
   /// The valid frame gives the size of the corrupt batch, and the unreadable sector is outside it.
   @Test func unreadableFreeSpaceDoesNotExtendLoss() throws {
     var log = try LogFixture()
-    for _ in 1...3 { try log.segment.entry() }
+    for _ in 1...3 { try log.segment.appendEntry() }
     try log.close()
     let last = log.segment.frames[2]
-    try log.segment.flip(at: last.bodyEnd - 3)
+    try log.segment.flipBit(at: last.bodyEnd - 3)
     let sector = (last.end + 5 * Layout.page) / Layout.sector + 2
     log.disk.faults = [.unreadable(file: log.segment.name, sector: sector)]
     let plan = try repair(log, .before)
@@ -200,7 +200,7 @@ import Testing
   /// The repaired log could not be opened, so the repair must not modify anything.
   @Test func repairFailsIfEditNumberHasNoHeadroom() throws {
     var log = try LogFixture()
-    try log.segment.batch([.filler(80)], manifestEdit: Layout.indexMax - 10)
+    try log.segment.appendBatch([.filler(80)], manifestEdit: Layout.indexMax - 10)
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.corruptManifest])
     let before = try log.disk.contents()
     let error = #expect(throws: RecoveryError.self) {
@@ -213,7 +213,7 @@ import Testing
   /// The requested entry may be among the lost entries, so the tailer could otherwise wait forever.
   @Test func tailerStartingPastOpenEndedLossThrows() throws {
     var log = try LogFixture()
-    for _ in 1...3 { try log.segment.entry() }
+    for _ in 1...3 { try log.segment.appendEntry() }
     try log.close()
     try log.segment.zero(log.segment.frames[2].range)
     #expect(try log.diagnose().blockingFindings.first?.verdict == .corruptBatch)
@@ -226,14 +226,14 @@ import Testing
   /// Frame 6 is zeroed. Only the torn frame after it shows that frame 6 existed and was durable.
   @Test func lossBeforeTornFrameIsReportedByAllReaders() throws {
     var log = try LogFixture()
-    for _ in 1...6 { try log.segment.entry() }
-    let torn = try log.segment.batch([.filler(3000)], durable: 6)
+    for _ in 1...6 { try log.segment.appendEntry() }
+    let torn = try log.segment.appendBatch([.filler(3000)], durable: 6)
     try log.segment.zero(torn.bodyEnd - 1200..<torn.end)
     try log.segment.zero(log.segment.frames[5].range)
     let findings = try log.diagnose().findings
     #expect(findings.map(\.verdict) == [.corruptBatch, .tornBody])
     #expect(findings[0].firstIndex == 6 && findings[0].lastIndex == 6)
-    let read = try log.readable()
+    let read = try log.readAll()
     #expect(read.entries.map(\.index) == Array(1...5) && read.damage == 1)
     var tailer = LogTailer(log.disk, from: 1)
     #expect(throws: RecoveryError.self) {
@@ -248,16 +248,16 @@ import Testing
   /// recognize it as the same corruption.
   @Test func corruptionIsConfirmedWhileLogGrows() throws {
     var log = try LogFixture()
-    for _ in 1...6 { try log.segment.entry() }
-    try log.segment.marker()
+    for _ in 1...6 { try log.segment.appendEntry() }
+    try log.segment.appendMarker()
     let last = log.segment.frames[5]
     let noise = Bytes([UInt8](repeating: 0xEE, count: last.bytes.count))
     try log.disk.write(noise, to: log.segment.name, at: last.offset)
-    let disk = WatchedDisk(log.disk, locked: [true])
+    let disk = InterceptingDisk(log.disk, lockStates: [true])
     let scan = try StableScan(
       disk,
       pause: {
-        do { try log.segment.entry() } catch { Issue.record(error) }
+        do { try log.segment.appendEntry() } catch { Issue.record(error) }
       })
     #expect(log.segment.lastIndex > 6)
     #expect(scan.findings.map(\.verdict) == [.corruptBatch])
@@ -293,9 +293,9 @@ import Testing
   func framesAppendedDuringScanAreNotCorruption(_ bytes: Int) throws {
     // The file is larger than the scan window, so the scan needs more than one read.
     var segment = try SegmentFixture(capacity: 4 << 20)
-    try segment.entry()
-    let first = try segment.entry(bytes, durable: 1)
-    try segment.entry(100, durable: 2)
+    try segment.appendEntry()
+    let first = try segment.appendEntry(bytes, durable: 1)
+    try segment.appendEntry(100, durable: 2)
     for hidden in [first.offset..<segment.end, first.offset + 3000..<segment.end]
     where hidden.lowerBound < first.bodyEnd {
       let file = GrowingFile(try segment.disk.open(segment.name, .read), hiding: hidden)

@@ -35,10 +35,12 @@ final class EngineFixture {
     return try engine.append(payload.span, term: 0).index
   }
 
-  func next(at now: Duration = .zero) -> [DiskStep]? { engine.nextJob(.writer, now: now)?.steps }
+  func nextWriterSteps(at now: Duration = .zero) -> [DiskStep]? {
+    engine.nextJob(.writer, now: now)?.steps
+  }
 
   /// Dequeues the next writer job, and fails the test if there is none.
-  func take() throws -> DiskJob {
+  func requireWriterJob() throws -> DiskJob {
     let job = engine.nextJob(.writer, now: .zero)
     return try #require(job)
   }
@@ -55,7 +57,7 @@ final class EngineFixture {
   }
 
   /// Executes jobs until both lanes are idle.
-  func settle(at now: Duration = .zero) throws {
+  func runUntilIdle(at now: Duration = .zero) throws {
     while try driver.runNextJob(of: &engine, now: now) {}
   }
 }

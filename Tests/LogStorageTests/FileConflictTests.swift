@@ -8,8 +8,8 @@ import Testing
 
 /// An engine on a real file system. Tests cause conflicts by creating a directory with a name that
 /// the log needs for a file.
-private final class ObstructedLog {
-  let place = TemporaryDirectory()
+private final class POSIXEngineFixture {
+  let temporary = TemporaryDirectory()
   let disk: POSIXDirectory
   var engine: LogEngine
   private var writer: DiskExecutor
@@ -20,7 +20,7 @@ private final class ObstructedLog {
     options.segmentBytes = 64 << 10
     options.initialSegmentBytes = 64 << 10
     options.reserveBytes = reserve
-    disk = try POSIXDirectory(path: place.path)
+    disk = try POSIXDirectory(path: temporary.path)
     let plan = try LogOpener.open(disk, options: options, seed: 1, reporter: .silent)
     engine = LogEngine(plan.opened, options: options, seed: 2)
     writer = DiskExecutor(directory: disk)
@@ -28,7 +28,7 @@ private final class ObstructedLog {
   }
 
   /// Executes the jobs of `lanes` until none remain, and reports each result to the engine.
-  func settle(_ lanes: [Lane] = [.writer, .background]) {
+  func runUntilIdle(_ lanes: [Lane] = [.writer, .background]) {
     var isDone = false
     while !isDone {
       isDone = true
@@ -44,14 +44,14 @@ private final class ObstructedLog {
   /// Appends an entry and returns the error if the write fails.
   func append(_ text: String, _ lanes: [Lane] = [.writer, .background]) throws -> LogError? {
     _ = try engine.append([Bytes(text)])
-    settle(lanes)
+    runUntilIdle(lanes)
     return engine.drainFailures().first?.error
   }
 
   var isClosed: Bool { engine.isClosed }
   var isPoisoned: Bool { engine.poison != nil }
-  var segments: Int { engine.manifest.segments.count }
-  var segment: SegmentRecord { engine.active.record }
+  var segmentCount: Int { engine.manifest.segments.count }
+  var activeSegment: SegmentRecord { engine.active.record }
   var lastIndices: (durable: LogIndex, accepted: LogIndex) {
     (engine.durableIndex, engine.lastIndex)
   }
@@ -63,30 +63,30 @@ private final class ObstructedLog {
 /// These failures cannot affect acknowledged data, so they must not poison the log.
 @Suite struct FileConflictTests {
   @Test func logContinuesIfReserveCannotBeCreated() throws {
-    let log = try ObstructedLog(reserve: 64 << 10)
+    let log = try POSIXEngineFixture(reserve: 64 << 10)
     try log.disk.makeDirectory("reserve")
     #expect(try log.append("kept") == nil)
     let warnings = log.drainWarnings()
     #expect(warnings.count == 1)
-    #expect(warnings.first?.path == "\(log.place.path)/reserve")
+    #expect(warnings.first?.path == "\(log.temporary.path)/reserve")
     #expect(!log.isPoisoned && log.lastIndices == (1, 1))
     // The conflicting directory is untouched.
     #expect(try log.disk.list().contains(FileInfo(name: "reserve", size: 0, kind: .directory)))
   }
 
   @Test func failedPreallocationRetriesWithNextName() throws {
-    let log = try ObstructedLog()
+    let log = try POSIXEngineFixture()
     try log.disk.makeDirectory("spare-1")
     for i in 1...40 { #expect(try log.append("entry \(i)") == nil) }
-    #expect(!log.isPoisoned && log.segments > 1 && log.lastIndices == (40, 40))
-    #expect(log.drainWarnings().map(\.path) == ["\(log.place.path)/spare-1"])
+    #expect(!log.isPoisoned && log.segmentCount > 1 && log.lastIndices == (40, 40))
+    #expect(log.drainWarnings().map(\.path) == ["\(log.temporary.path)/spare-1"])
     #expect(try log.disk.list().contains(FileInfo(name: "spare-1", size: 0, kind: .directory)))
   }
 
   /// The following append succeeds because it uses the next sequence number.
   @Test func segmentNameConflictFailsOneAppend() throws {
-    let log = try ObstructedLog()
-    let sequence = log.segment.sequence + 1
+    let log = try POSIXEngineFixture()
+    let sequence = log.activeSegment.sequence + 1
     let names = (2...40).map { SegmentName(sequence: sequence, firstIndex: $0).description }
     for name in names { try log.disk.makeDirectory(name) }
     var failure: LogError?
@@ -99,19 +99,19 @@ private final class ObstructedLog {
     let error = try #require(failure)
     let name = SegmentName(sequence: sequence, firstIndex: appended + 1).description
     #expect(error.code == .storage)
-    #expect(error.message.contains("\(log.place.path)/\(name)"))
-    #expect(!log.isPoisoned && log.segments == 1)
+    #expect(error.message.contains("\(log.temporary.path)/\(name)"))
+    #expect(!log.isPoisoned && log.segmentCount == 1)
     #expect(log.lastIndices == (appended, appended))
     #expect(try log.append("resumed") == nil)
-    #expect(!log.isPoisoned && log.segments == 2)
-    #expect(log.segment.sequence == sequence + 1)
+    #expect(!log.isPoisoned && log.segmentCount == 2)
+    #expect(log.activeSegment.sequence == sequence + 1)
     #expect(log.lastIndices == (appended + 1, appended + 1))
     // The failed attempt did not leak a preallocated segment.
     #expect(try log.disk.list().filter { $0.name.hasPrefix("spare") }.count <= 1)
   }
 
   @Test func closeSucceedsIfPreallocatedSegmentCannotBeDeleted() throws {
-    let log = try ObstructedLog()
+    let log = try POSIXEngineFixture()
     var preallocated: String?
     while preallocated == nil {
       #expect(try log.append("entry") == nil)
@@ -120,26 +120,27 @@ private final class ObstructedLog {
     try log.disk.remove(preallocated!)
     try log.disk.makeDirectory(preallocated!)
     _ = try log.engine.close()
-    log.settle()
+    log.runUntilIdle()
     #expect(log.isClosed && !log.isPoisoned)
-    #expect(log.drainWarnings().map(\.path) == ["\(log.place.path)/\(preallocated!)"])
+    #expect(log.drainWarnings().map(\.path) == ["\(log.temporary.path)/\(preallocated!)"])
     let reopened = try LogOpener.open(
       log.disk, options: log.engine.options, seed: 9, reporter: .silent)
-    #expect(reopened.findings.isEmpty && reopened.opened.active.end.index == log.lastIndices.accepted)
+    #expect(
+      reopened.findings.isEmpty && reopened.opened.active.end.index == log.lastIndices.accepted)
   }
 
   @Test func compactionContinuesIfDroppedSegmentCannotBeDeleted() throws {
-    let log = try ObstructedLog()
-    let name = log.segment.fileName
-    while log.segments < 4 { #expect(try log.append("entry") == nil) }
+    let log = try POSIXEngineFixture()
+    let name = log.activeSegment.fileName
+    while log.segmentCount < 4 { #expect(try log.append("entry") == nil) }
     let others = log.engine.manifest.segments.dropFirst().dropLast().map(\.fileName)
     let last = log.lastIndices.durable
     _ = try log.engine.compact(through: last)
-    log.settle([.writer])
+    log.runUntilIdle([.writer])
     try log.disk.remove(name)
     try log.disk.makeDirectory(name)
-    log.settle()
-    #expect(log.drainWarnings().map(\.path) == ["\(log.place.path)/\(name)"])
+    log.runUntilIdle()
+    #expect(log.drainWarnings().map(\.path) == ["\(log.temporary.path)/\(name)"])
     // The other dropped segments were still deleted.
     #expect(others.count == 2)
     #expect(try log.disk.list().allSatisfy { !others.contains($0.name) })

@@ -29,25 +29,25 @@ struct GoldenDirectory {
   }
 
   /// Returns the lines of the `.expected` file that begin with `keyword`.
-  func lines(_ keyword: String) -> [String] {
+  func expectedLines(_ keyword: String) -> [String] {
     expected.filter { $0 == keyword || $0.hasPrefix(keyword + " ") }
   }
 
   /// The expected `hardstate` line. Defaults to the initial hard state if the file has no such
   /// line.
-  var hardStateLine: String { lines("hardstate").first ?? HardState().goldenLine }
+  var hardStateLine: String { expectedLines("hardstate").first ?? HardState().goldenLine }
 
   /// The last index that the writer had acknowledged when it was killed.
-  var acknowledged: LogIndex? {
+  var acknowledgedIndex: LogIndex? {
     get throws {
-      guard let line = lines("acknowledged").first else { return nil }
+      guard let line = expectedLines("acknowledged").first else { return nil }
       let index: LogIndex = try #require(UInt64(line.dropFirst("acknowledged ".count)))
       return index
     }
   }
 
   /// Describes the actual files in the format of the `file` lines.
-  func files() throws -> [String] {
+  func actualFileLines() throws -> [String] {
     try directory.list().map { file in
       let bytes = try directory.open(file.name, .read).contents()
       return "file \(file.name) \(bytes.count) \(Hex.string(CRC32C.checksum(bytes.span)))"

@@ -23,11 +23,12 @@ import Testing
   }
 
   private static let sealed = header(.roll, uid: 0xA1, sequence: 12, firstIndex: 101, term: 5)
-  private static let cut = header(.copyForward, uid: 0xB1, sequence: 13, firstIndex: 151, term: 6)
+  private static let copiedForward = header(
+    .copyForward, uid: 0xB1, sequence: 13, firstIndex: 151, term: 6)
   private static let active = header(.roll, uid: 0xC1, sequence: 14, firstIndex: 151, term: 6)
 
   /// Parses whitespace-separated hex. The token `00..4096` repeats `00` up to offset 4096.
-  private func bytes(_ text: String) throws -> Bytes {
+  private func parseHex(_ text: String) throws -> Bytes {
     var bytes: [UInt8] = []
     for token in text.split(whereSeparator: \.isWhitespace) {
       if let dots = token.firstIndex(of: ".") {
@@ -46,7 +47,7 @@ import Testing
   }
 
   /// Formats 16 bytes per row, so that a failed comparison shows the offset of the difference.
-  private func rows(_ bytes: Bytes) -> [String] {
+  private func hexDump(_ bytes: Bytes) -> [String] {
     stride(from: 0, to: bytes.count, by: 16).map { start in
       let row = bytes[start..<min(start + 16, bytes.count)].array
       return "\(start): " + row.map { Hex.string($0) }.joined(separator: " ")
@@ -56,14 +57,14 @@ import Testing
   // MARK: Segments
 
   @Test func segmentHeaderMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c5345 474d5401 6bf76128 01000000 00000000 00000000 00000000 01000000 efcdab89
       67452301 10325476 98badcfe b1000000 00000000 b2000000 00000000 02000000 175a175a
       0d000000 00000000 97000000 00000000 06 00..4096
       """)
-    #expect(rows(Self.cut.encoded()) == rows(golden))
-    #expect(try SegmentHeader(decoding: golden.span) == Self.cut)
+    #expect(hexDump(Self.copiedForward.encoded()) == hexDump(golden))
+    #expect(try SegmentHeader(decoding: golden.span) == Self.copiedForward)
   }
 
   private static let entries = [
@@ -77,7 +78,7 @@ import Testing
 
   /// Covers an uncompressed batch whose frame has a nonzero value in every non-reserved field.
   @Test func batchMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c4631 5e35acf1 01010000 60040000 03000000 02000000 09000000 00000000 01efcdab
       97663349 01000000 01000000 29000000 00000000 00000000 00000000 97663349 00000000
@@ -94,7 +95,7 @@ import Testing
       kind: .batch, ordinal: 3, durableOrdinal: 2, manifestEdit: 9, previousChecksum: 0xABCD_EF01,
       skip: 1, truncateAfter: 41)
     let written = builder.finish(.none).framed(frame, seed: Self.seed)
-    #expect(rows(written.bytes) == rows(golden))
+    #expect(hexDump(written.bytes) == hexDump(golden))
 
     let decoded = try Frame(decoding: golden.span, seed: Self.seed)
     #expect(decoded == written.frame)
@@ -105,7 +106,7 @@ import Testing
   }
 
   @Test func syncMarkerMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c4631 c553e9db 02000000 00000000 04000000 03000000 09000000 00000000 02efcdab
       00..64 a5..4096
@@ -113,12 +114,12 @@ import Testing
     let frame = Frame(
       kind: .marker, ordinal: 4, durableOrdinal: 3, manifestEdit: 9, previousChecksum: 0xABCD_EF02)
     let written = frame.encoded(seed: Self.seed)
-    #expect(rows(written.bytes) == rows(golden))
+    #expect(hexDump(written.bytes) == hexDump(golden))
     #expect(try Frame(decoding: golden.span, seed: Self.seed) == written.frame)
   }
 
   @Test func truncationFrameMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c4631 f69a2e99 03010000 00000000 05000000 03000000 0a000000 00000000 03efcdab
       00000000 00000000 00000000 2a000000 00000000 00000000 00000000 a5..4096
@@ -127,13 +128,13 @@ import Testing
       kind: .truncation, ordinal: 5, durableOrdinal: 3, manifestEdit: 10,
       previousChecksum: 0xABCD_EF03, truncateAfter: 42)
     let written = frame.encoded(seed: Self.seed)
-    #expect(rows(written.bytes) == rows(golden))
+    #expect(hexDump(written.bytes) == hexDump(golden))
     #expect(try Frame(decoding: golden.span, seed: Self.seed) == written.frame)
   }
 
   /// Encoding is not tested because the compressed bytes may differ between liblz4 versions.
   @Test func compressedBatchDecodesFromGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       239ef827 01000000 efcdab89 67452301 10325476 98badcfe 32000000 00000000 09000000
       00000000 02000000 19000000 0d000000 b9a6e01f 10aee2fe 00000000 4c616263 64040050
@@ -150,7 +151,7 @@ import Testing
   }
 
   @Test func segmentFooterMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c464f 4f545201 1ceeef15 02000000 02000000 37ab939b 00400000 00000000 03000000
       03eeffc0 96000000 00000000 06000000 00000000 01576ed1 00000000 92f0cb60 01000000
@@ -167,7 +168,7 @@ import Testing
         BatchLocation(offset: 4096, ordinal: 1, firstIndex: 101, lastIndex: 129),
         BatchLocation(offset: 12_288, ordinal: 3, firstIndex: 130, lastIndex: 150),
       ])
-    #expect(rows(footer.encoded(header: Self.sealed)) == rows(golden))
+    #expect(hexDump(footer.encoded(header: Self.sealed)) == hexDump(golden))
     #expect(try SegmentFooter.offset(trailer: golden.span) == 16_384)
     #expect(try SegmentFooter(decoding: golden.span, header: Self.sealed) == footer)
   }
@@ -178,7 +179,7 @@ import Testing
     ordinal: 3, offset: 16_384, index: 150, term: 6, checksum: 0xC0FF_EE03,
     termRuns: [TermRun(firstIndex: 101, term: 5), TermRun(firstIndex: 130, term: 6)])
   private static let emptyEnd = SegmentEnd(
-    ordinal: 0, offset: 4096, index: 150, term: 6, checksum: cut.checksum, termRuns: [])
+    ordinal: 0, offset: 4096, index: 150, term: 6, checksum: copiedForward.checksum, termRuns: [])
   private static let seal = SegmentSeal(size: 20_480, digest: 0xD16E_5701)
 
   /// A manifest with a sealed segment, a segment with a discarded tail, and an active segment.
@@ -190,7 +191,7 @@ import Testing
     var first = SegmentRecord(header: sealed, capacity: 1 << 20, durableThrough: 3)
     first.end = end
     first.seal = seal
-    var second = SegmentRecord(header: cut, capacity: 28_672, durableThrough: 1)
+    var second = SegmentRecord(header: copiedForward, capacity: 28_672, durableThrough: 1)
     second.end = emptyEnd
     second.hasDiscardedTail = true
     state.segments = [first, second]
@@ -201,7 +202,7 @@ import Testing
   }
 
   @Test func manifestMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c4d41 4e494601 6e86f5f8 01000000 00000000 00000000 00000000 00000000 efcdab89
       67452301 10325476 98badcfe 78695a4b 3c2d1e0f f0e1d2c3 b4a59687 1e 00..512
@@ -221,7 +222,7 @@ import Testing
       00..4096
       """)
     let image = ManifestImage(state: Self.state, number: 30, headroom: 0)
-    #expect(rows(image.bytes) == rows(golden))
+    #expect(hexDump(image.bytes) == hexDump(golden))
     let scan = try ManifestCopy.scan(golden)
     #expect(scan.state == Self.state)
     #expect(scan.lastEditNumber == 30 && scan.isClean && scan.isWritable)
@@ -229,7 +230,7 @@ import Testing
 
   /// Covers the kinds of change that do not occur in the first edit of a rewritten manifest.
   @Test func manifestEditMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c4531 9daf0769 cb000000 0df0feca 1f000000 00000000 05a10000 00000000 00a20000
       00000000 00030000 00004000 00000000 00960000 00000000 00060000 00000000 0003eeff
@@ -243,12 +244,12 @@ import Testing
       number: 31,
       changes: [
         .ended(Self.sealed.uid, Self.end, hasDiscardedTail: false),
-        .ended(Self.cut.uid, Self.emptyEnd, hasDiscardedTail: true),
+        .ended(Self.copiedForward.uid, Self.emptyEnd, hasDiscardedTail: true),
         .sealed(Self.sealed.uid, Self.seal),
         .dropped(Self.sealed.uid),
         .deleted(SegmentName(sequence: 11, firstIndex: 90)),
       ])
-    #expect(rows(edit.encoded(previousChecksum: 0xCAFE_F00D).bytes) == rows(golden))
+    #expect(hexDump(edit.encoded(previousChecksum: 0xCAFE_F00D).bytes) == hexDump(golden))
     let decoded = try ManifestEdit.decode(golden.span)
     #expect(decoded.edit == edit)
     #expect(decoded.previousChecksum == 0xCAFE_F00D)
@@ -257,7 +258,7 @@ import Testing
   // MARK: Hard state
 
   @Test func voteFileMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c564f 54450001 827a3b20 01000000 0c000000 00000000 07000000 00000000 03000000
       00000000 01000000 00000000 78695a4b 3c2d1e0f f0e1d2c3 b4a59687 efcdab89 67452301
@@ -266,12 +267,12 @@ import Testing
     let file = VoteFile(
       generation: 12, state: HardState(term: 7, vote: 3), incarnation: Self.incarnation,
       group: Self.group)
-    #expect(rows(file.encoded()) == rows(golden))
+    #expect(hexDump(file.encoded()) == hexDump(golden))
     #expect(try VoteFile(decoding: golden.span) == file)
   }
 
   @Test func voteFileWithoutVoteMatchesGoldenBytes() throws {
-    let golden = try bytes(
+    let golden = try parseHex(
       """
       524c564f 54450001 67ba8360 01000000 0d000000 00000000 08000000 00000000 00000000
       00000000 00000000 00000000 78695a4b 3c2d1e0f f0e1d2c3 b4a59687 efcdab89 67452301
@@ -279,7 +280,7 @@ import Testing
       """)
     let file = VoteFile(
       generation: 13, state: HardState(term: 8), incarnation: Self.incarnation, group: Self.group)
-    #expect(rows(file.encoded()) == rows(golden))
+    #expect(hexDump(file.encoded()) == hexDump(golden))
     #expect(try VoteFile(decoding: golden.span) == file)
   }
 }

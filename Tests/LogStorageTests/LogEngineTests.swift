@@ -12,13 +12,13 @@ import Testing
   @Test func appendsDuringSyncShareNextSync() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("first")
-    let first = try fixture.take()
+    let first = try fixture.requireWriterJob()
     for i in 1...50 { _ = try fixture.append("entry \(i)") }
-    #expect(fixture.next() == nil)
+    #expect(fixture.nextWriterSteps() == nil)
     #expect(fixture.engine.durableIndex == 0)
     fixture.engine.completed(first.id, nil, now: .zero)
     #expect(fixture.engine.durableIndex == 1)
-    let second = try fixture.take()
+    let second = try fixture.requireWriterJob()
     #expect(second.steps.count == 2)
     fixture.engine.completed(second.id, nil, now: .zero)
     #expect(fixture.engine.durableIndex == 51)
@@ -27,10 +27,10 @@ import Testing
   @Test func suffixReplacementUsesOneWriteAndOneSync() throws {
     let fixture = try EngineFixture()
     for i in 1...5 { _ = try fixture.append("entry \(i)") }
-    try fixture.settle()
+    try fixture.runUntilIdle()
     _ = try fixture.engine.truncate(after: 3)
     #expect(try fixture.append("new 4") == 4)
-    let job = try fixture.take()
+    let job = try fixture.requireWriterJob()
     guard job.steps.count == 2, case .write = job.steps[0], case .sync = job.steps[1] else {
       Issue.record("\(job.steps)")
       return
@@ -43,7 +43,7 @@ import Testing
   @Test func hardStateTakesEffectOnlyAfterSync() throws {
     let fixture = try EngineFixture()
     let ticket = try fixture.engine.save(HardState(term: 3, vote: 1))
-    let job = try fixture.take()
+    let job = try fixture.requireWriterJob()
     #expect(fixture.engine.hardState == HardState())
     #expect(fixture.engine.writtenTicket < ticket)
     // The first copy must be synced before the second is written.
@@ -62,11 +62,11 @@ import Testing
   @Test func failedSyncPoisonsLogWithoutRetry() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("doubtful")
-    let job = try fixture.take()
+    let job = try fixture.requireWriterJob()
     let error = StorageError(.sync, path: "wal", errno: .ioError)
     fixture.engine.completed(job.id, StepFailure(step: job.steps[1], error: error), now: .zero)
     #expect(fixture.engine.poison?.code == .poisoned)
-    #expect(fixture.next() == nil)
+    #expect(fixture.nextWriterSteps() == nil)
     #expect(fixture.engine.durableIndex == 0)
     #expect(fixture.engine.drainFailures().count == 1)
     #expect(throws: LogError.self) { try fixture.append("later") }
@@ -76,7 +76,7 @@ import Testing
   @Test func diskFullDuringSyncPoisonsLog() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("doubtful")
-    let job = try fixture.take()
+    let job = try fixture.requireWriterJob()
     let error = StorageError(.sync, path: "wal", errno: .noSpace)
     fixture.engine.completed(job.id, StepFailure(step: job.steps[1], error: error), now: .zero)
     #expect(fixture.engine.poison?.code == .poisoned)
@@ -87,10 +87,10 @@ import Testing
   func failedStepDecidesWhetherAFullDiskPoisonsTheLog(failsInManifest: Bool) throws {
     let fixture = try EngineFixture()
     _ = try fixture.engine.reset(after: 10, term: 1)
-    #expect(fixture.next() == nil)
+    #expect(fixture.nextWriterSteps() == nil)
     let preallocation = fixture.engine.nextJob(.background, now: .zero)
     try fixture.execute(#require(preallocation), .background)
-    let job = try fixture.take()
+    let job = try fixture.requireWriterJob()
     let file = failsInManifest ? ManifestHeader.names[0] : "spare-1"
     let step = try #require(job.steps.first { $0.fileName == file })
     let misleadingPath = failsInManifest ? "/log/spare-1" : "unrelated"
@@ -103,11 +103,11 @@ import Testing
   @Test func idleLogWritesSyncMarker() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("last")
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let due = fixture.engine.deadline
     let deadline = try #require(due)
-    #expect(fixture.next(at: deadline - .nanoseconds(1)) == nil)
-    try fixture.settle(at: deadline)
+    #expect(fixture.nextWriterSteps(at: deadline - .nanoseconds(1)) == nil)
+    try fixture.runUntilIdle(at: deadline)
     // The marker proves the batch durable, so recovery continues in the same segment.
     let plan = try LogOpener.open(
       fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
@@ -119,10 +119,10 @@ import Testing
     let fixture = try EngineFixture { $0.syncMode = .never }
     _ = try fixture.append("last")
     _ = try fixture.engine.sync()
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let due = fixture.engine.deadline
     let deadline = try #require(due)
-    try fixture.settle(at: deadline)
+    try fixture.runUntilIdle(at: deadline)
     #expect(fixture.engine.deadline == nil)
     let plan = try LogOpener.open(
       fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
@@ -160,7 +160,7 @@ import Testing
   @Test func recoveryCopiesForwardBatchWithoutSyncMarker() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("last")
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let plan = try LogOpener.open(
       fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.manifest.segments.count == 2)
@@ -174,7 +174,7 @@ import Testing
     }
     for i in 1...20 {
       _ = try fixture.append("entry \(i)")
-      try fixture.settle()
+      try fixture.runUntilIdle()
     }
     let segments = fixture.engine.manifest.segments
     #expect(segments.count > 5)
@@ -187,7 +187,7 @@ import Testing
 
   // MARK: Regressions and edge cases
 
-  private func fail(_ fixture: EngineFixture, _ job: DiskJob, _ name: String = "wal") {
+  private func failWithDiskFull(_ fixture: EngineFixture, _ job: DiskJob, _ name: String = "wal") {
     let error = StorageError(.write, path: name, errno: .noSpace)
     fixture.engine.completed(job.id, StepFailure(step: job.steps[0], error: error), now: .zero)
   }
@@ -198,24 +198,24 @@ import Testing
   @Test func failedCompactionDoesNotAffectOtherPendingCompactions() throws {
     let fixture = try EngineFixture()
     for i in 1...10 { _ = try fixture.append("entry \(i)") }
-    try fixture.settle()
+    try fixture.runUntilIdle()
     _ = try fixture.engine.truncate(after: 5)
-    let truncation = try fixture.take()
+    let truncation = try fixture.requireWriterJob()
     for i in 6...10 { _ = try fixture.append("new \(i)") }
     _ = try fixture.engine.compact(through: 8)
     _ = try fixture.engine.compact(through: 4)
     fixture.engine.completed(truncation.id, nil, now: .zero)
-    fail(fixture, try fixture.take())
-    let erasure = try fixture.take()
+    failWithDiskFull(fixture, try fixture.requireWriterJob())
+    let erasure = try fixture.requireWriterJob()
     fixture.engine.completed(erasure.id, nil, now: .zero)
     // The compaction through 8 has failed. The compaction through 4 is still valid and starts now.
-    let compaction = try fixture.take()
+    let compaction = try fixture.requireWriterJob()
     #expect(throws: LogError.self) { try fixture.engine.truncate(after: 2) }
     fixture.engine.completed(compaction.id, nil, now: .zero)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.firstIndex == 5 && fixture.engine.manifest.firstIndex == 5)
     #expect(try fixture.append("next") == 6)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.durableIndex == 6)
   }
 
@@ -224,19 +224,19 @@ import Testing
   @Test func repeatedTruncationReportsItsActualOutcome() throws {
     let fixture = try EngineFixture()
     for i in 1...5 { _ = try fixture.append("entry \(i)") }
-    try fixture.settle()
+    try fixture.runUntilIdle()
     _ = try fixture.append("on its way")
-    let frame = try fixture.take()
+    let frame = try fixture.requireWriterJob()
     _ = try fixture.engine.truncate(after: 3)
     let second = try fixture.engine.truncate(after: 3)
-    fail(fixture, frame)
-    try fixture.settle()
+    failWithDiskFull(fixture, frame)
+    try fixture.runUntilIdle()
     let failed = fixture.engine.drainFailures().flatMap(\.tickets).contains { $0.contains(second) }
     let last = fixture.engine.lastIndex
     #expect(failed == (last == 5), "the log ends at \(last)")
     // With no pending requests, truncating at the last index is equivalent to a sync.
     _ = try fixture.engine.truncate(after: last)
-    #expect(try fixture.take().steps.isEmpty)
+    #expect(try fixture.requireWriterJob().steps.isEmpty)
   }
 
   /// Preallocation starts once 1/16 of the active segment is used, so that a roll need not wait.
@@ -247,7 +247,7 @@ import Testing
     }
     func write() throws {
       _ = try fixture.append("entry")
-      let job = try fixture.take()
+      let job = try fixture.requireWriterJob()
       fixture.engine.completed(job.id, nil, now: .zero)
     }
     for _ in 1...4 {
@@ -273,7 +273,7 @@ import Testing
     func zeroFill(after sizes: [Int]) throws -> [Int] {
       try sizes.map { size in
         _ = try fixture.append(String(repeating: "a", count: size))
-        let job = try fixture.take()
+        let job = try fixture.requireWriterJob()
         fixture.engine.completed(job.id, nil, now: .zero)
         guard case .write(_, _, _, let zeros)? = job.steps.first else { return -1 }
         return zeros
@@ -292,14 +292,14 @@ import Testing
   @Test func reopenedLogDoesNotRepeatZeroFill() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("before")
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let markerDeadline = fixture.engine.deadline
-    try fixture.settle(at: try #require(markerDeadline))
+    try fixture.runUntilIdle(at: try #require(markerDeadline))
     let reopened = try EngineFixture(on: fixture.disk.afterProcessCrash(), seed: 3)
     let segments = [fixture.engine.active.record.uid, reopened.engine.active.record.uid]
     #expect(segments[0] == segments[1], "recovery should reuse the active segment")
     _ = try reopened.append("behind")
-    guard case .write(_, _, _, let zeros)? = try reopened.take().steps.first else {
+    guard case .write(_, _, _, let zeros)? = try reopened.requireWriterJob().steps.first else {
       Issue.record("expected the job to start with a write")
       return
     }
@@ -320,22 +320,22 @@ import Testing
     // The second append requests a preallocated segment that fits within the quota.
     for _ in 1...2 {
       _ = try fixture.append("small")
-      try fixture.execute(fixture.take(), .writer)
+      try fixture.execute(fixture.requireWriterJob(), .writer)
     }
     let large = Bytes([UInt8](repeating: 7, count: 250_000))
     _ = try fixture.engine.append(large.span, term: 0)
-    #expect(fixture.next() == nil)
+    #expect(fixture.nextWriterSteps() == nil)
     fixture.engine.completed(reserveJob.id, nil, now: .zero)
-    #expect(fixture.next() == nil)
+    #expect(fixture.nextWriterSteps() == nil)
     #expect(fixture.engine.drainFailures().map(\.error.code) == [.quotaExceeded])
     let preallocation = fixture.engine.nextJob(.background, now: .zero)
     #expect(preallocation == nil)
     #expect(try fixture.append("a") == 3)
-    let frame = try fixture.take()
-    if let preallocation { fail(fixture, preallocation, "spare-1") }
+    let frame = try fixture.requireWriterJob()
+    if let preallocation { failWithDiskFull(fixture, preallocation, "spare-1") }
     #expect(try fixture.append("b") == 4)
     try fixture.execute(frame, .writer)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.durableIndex == 4)
   }
 
@@ -349,9 +349,9 @@ import Testing
     let payload = Bytes([UInt8](repeating: 7, count: bytes))
     for _ in 1...12 {
       _ = try fixture.engine.append(payload.span, term: 0)
-      try fixture.settle()
+      try fixture.runUntilIdle()
       let due = fixture.engine.deadline
-      try fixture.settle(at: try #require(due))
+      try fixture.runUntilIdle(at: try #require(due))
       let plan = try LogOpener.open(
         copy(fixture.disk), options: fixture.engine.options, seed: 3, reporter: .silent)
       // Recovery keeps the active segment only if every batch is proven durable.
@@ -370,9 +370,9 @@ import Testing
         _ = try fixture.engine.append(Bytes("x").span, term: term)
         term += 1
       }
-      try fixture.settle()
+      try fixture.runUntilIdle()
       let due = fixture.engine.deadline
-      try fixture.settle(at: try #require(due))
+      try fixture.runUntilIdle(at: try #require(due))
       let plan = try LogOpener.open(
         copy(fixture.disk), options: fixture.engine.options, seed: 3, reporter: .silent)
       #expect(plan.opened.active.record.uid == fixture.engine.active.record.uid)
@@ -391,15 +391,15 @@ import Testing
     let reserve = fixture.engine.nextJob(.background, now: .zero)
     let reserveJob = try #require(reserve)
     _ = try fixture.append("last")
-    try fixture.execute(try fixture.take(), .writer)
+    try fixture.execute(try fixture.requireWriterJob(), .writer)
     let due = fixture.engine.deadline
     #expect(due != nil)
     _ = try fixture.engine.close()
-    #expect(fixture.next(at: .seconds(1)) == nil)
+    #expect(fixture.nextWriterSteps(at: .seconds(1)) == nil)
     let later = fixture.engine.deadline
     #expect(later == nil)
     try fixture.execute(reserveJob, .background)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let isClosed = fixture.engine.isClosed
     #expect(isClosed)
   }
@@ -409,12 +409,12 @@ import Testing
     let large = Bytes([UInt8](repeating: 7, count: 30_000))
     for _ in 1...5 { _ = try fixture.append("small") }
     _ = try fixture.engine.append(large.span, term: 0)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let before = fixture.engine.manifest.segments
     #expect(before.count == 1)
     let receipt = try fixture.engine.replace(after: 3, with: [large])
     #expect(receipt.indices == 4...4)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.durableIndex == 4 && fixture.engine.lastIndex == 4)
     let after = fixture.engine.manifest.segments
     #expect(after.count == 2 && after[1].sequence == before[0].sequence + 1)
@@ -427,7 +427,7 @@ import Testing
     let fixture = try EngineFixture { $0.entryBytesMax = 100 }
     for i in 1...5 { _ = try fixture.append("entry \(i)") }
     _ = try fixture.engine.append([Bytes("of term 3")], term: 3)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let large = Bytes([UInt8](repeating: 7, count: 101))
     #expect(throws: LogError.self) { try fixture.engine.replace(after: 2, with: [large]) }
     #expect(throws: LogError.self) { try fixture.engine.replace(after: 2, with: []) }
@@ -435,11 +435,11 @@ import Testing
     #expect(throws: LogError.self) {
       try fixture.engine.replace(after: 6, with: [Bytes("a")], term: 2)
     }
-    #expect(fixture.engine.lastIndex == 6 && fixture.next() == nil)
+    #expect(fixture.engine.lastIndex == 6 && fixture.nextWriterSteps() == nil)
     // The new entries inherit the term of entry 2, not the term of the old last entry.
     let syncs = fixture.engine.syncCount
     #expect(try fixture.engine.replace(after: 2, with: [Bytes("a"), Bytes("b")]).indices == 3...4)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.lastTerm == 0 && fixture.engine.durableIndex == 4)
     #expect(fixture.engine.syncCount == syncs + 1)
   }
@@ -454,13 +454,13 @@ import Testing
     let first = try EngineFixture(configure)
     let payload = Bytes([UInt8](repeating: 7, count: 5000))
     _ = try first.engine.append(payload.span, term: 0)
-    try first.settle()
+    try first.runUntilIdle()
     let fixture = try EngineFixture(on: first.disk, seed: 3, configure)
     #expect(fixture.engine.manifest.segments.count == 2)
     var appended = 1
     while appended < 100 {
       _ = try fixture.engine.append(payload.span, term: 0)
-      try fixture.settle()
+      try fixture.runUntilIdle()
       if let failure = fixture.engine.drainFailures().first {
         #expect(failure.error.code == .quotaExceeded)
         break
@@ -496,7 +496,7 @@ import Testing
       accepted += 1
     }
     #expect(accepted < 1000)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let hasCapacity = fixture.engine.hasQueueCapacity
     #expect(hasCapacity)
   }

@@ -10,7 +10,7 @@ import Testing
 /// Checks that extreme values never trap, wrap around, or produce files that cannot be read back.
 @Suite struct OverflowTests {
   /// Returns an engine whose next entry has index `next`.
-  private func engine(next: LogIndex, term: Term = 0) throws -> LogEngine {
+  private func makeEngine(next: LogIndex, term: Term = 0) throws -> LogEngine {
     let fixture = try EngineFixture()
     let plan = try LogOpener.open(
       fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
@@ -31,7 +31,7 @@ import Testing
     return LogEngine(opened, options: fixture.engine.options, seed: 2)
   }
 
-  private func code<T>(_ body: () throws -> T) -> LogError.Code? {
+  private func errorCode<T>(_ body: () throws -> T) -> LogError.Code? {
     do {
       _ = try body()
       return nil
@@ -42,16 +42,16 @@ import Testing
 
   /// The highest valid index is `Layout.indexMax - 1`.
   @Test func appendBeyondMaximumIndexIsRejected() throws {
-    var engine = try engine(next: Layout.indexMax - 2)
+    var engine = try makeEngine(next: Layout.indexMax - 2)
     let payload = Bytes("last")
-    let tooMany = code { try engine.append([payload, payload, payload]) }
+    let tooMany = errorCode { try engine.append([payload, payload, payload]) }
     #expect(tooMany == .outOfRange)
     let untouched = engine.lastIndex
     #expect(untouched == Layout.indexMax - 3)
     let two = try engine.append([payload, payload])
     #expect(two.indices == Layout.indexMax - 2...Layout.indexMax - 1)
-    let one = code { try engine.append(payload.span, term: 0) }
-    let several = code { try engine.append([payload]) }
+    let one = errorCode { try engine.append(payload.span, term: 0) }
+    let several = errorCode { try engine.append([payload]) }
     #expect(one == .outOfRange && several == .outOfRange)
     let last = engine.lastIndex
     #expect(last == Layout.indexMax - 1)
@@ -59,15 +59,15 @@ import Testing
 
   /// A term above `Layout.indexMax` would be rejected when it is decoded.
   @Test func termAboveMaximumIsRejected() throws {
-    var engine = try engine(next: 10, term: Layout.indexMax - 1)
+    var engine = try makeEngine(next: 10, term: Layout.indexMax - 1)
     let payload = Bytes("term")
-    let above = code { try engine.append(payload.span, term: Layout.indexMax + 1) }
+    let above = errorCode { try engine.append(payload.span, term: Layout.indexMax + 1) }
     #expect(above == .outOfRange)
-    let highest = code { try engine.append(payload.span, term: Layout.indexMax) }
+    let highest = errorCode { try engine.append(payload.span, term: Layout.indexMax) }
     #expect(highest == nil)
-    let vote = code { try engine.save(HardState(term: Layout.indexMax + 1, vote: 1)) }
+    let vote = errorCode { try engine.save(HardState(term: Layout.indexMax + 1, vote: 1)) }
     #expect(vote == .outOfRange)
-    let highestVote = code { try engine.save(HardState(term: Layout.indexMax, vote: 1)) }
+    let highestVote = errorCode { try engine.save(HardState(term: Layout.indexMax, vote: 1)) }
     #expect(highestVote == nil)
   }
 
@@ -78,9 +78,9 @@ import Testing
   func voteGenerationRestartsBeforeReachingLimit(_ generation: UInt64) throws {
     let fixture = try EngineFixture()
     _ = try fixture.engine.save(HardState(term: 6, vote: 1))
-    try fixture.settle()
+    try fixture.runUntilIdle()
     _ = try fixture.engine.close()
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let vote = VoteFile(
       generation: generation, state: HardState(term: 7, vote: 2),
       incarnation: fixture.engine.manifest.incarnation, group: fixture.engine.group)
@@ -92,7 +92,7 @@ import Testing
     #expect(recovered == HardState(term: 7, vote: 2))
     for term in Term(8)...11 {
       _ = try reopened.engine.save(HardState(term: term, vote: 3))
-      try reopened.settle()
+      try reopened.runUntilIdle()
       let evidence = try DirectoryEvidence.collect(fixture.disk)
       let saved = HardState(term: term, vote: 3)
       #expect(evidence.votes.map(\.file?.state) == [saved, saved])
@@ -116,7 +116,7 @@ import Testing
     for (i, change) in changes.enumerated() {
       var options = EngineOptions()
       change(&options)
-      #expect(code { try options.validate() } == .invalidOptions, "change \(i)")
+      #expect(errorCode { try options.validate() } == .invalidOptions, "change \(i)")
     }
     // The minimum quota depends on `segmentBytes`, even if `initialSegmentBytes` is larger.
     var options = EngineOptions()
@@ -131,7 +131,7 @@ import Testing
       $0.manifestHeadroomBytes = EngineOptions.manifestHeadroomBytesMax
     }
     _ = try fixture.append("kept")
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let plan = try LogOpener.open(
       fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.active.end.index == 1)
@@ -157,14 +157,15 @@ import Testing
     var options = LogOptions()
     options.engine.entryBytesMax = 0
     #expect(
-      code { try SegmentedLog.open("\(temporary.path)/new", options: options) } == .invalidOptions)
+      errorCode { try SegmentedLog.open("\(temporary.path)/new", options: options) }
+        == .invalidOptions)
     #expect(try POSIXDirectory(path: temporary.path).list().isEmpty)
   }
 
   @Test func segmentedLogRejectsIndexZeroAndTermAboveMaximum() async throws {
     let log = try SegmentedLog.open(SharedDisk(), options: LogOptions(), seed: 1)
     try await log.append(Bytes("one"))
-    #expect(code { try log.read(0) } == .outOfRange)
+    #expect(errorCode { try log.read(0) } == .outOfRange)
     let error = await #expect(throws: LogError.self) {
       try await log.append(Bytes("two"), term: Layout.indexMax + 1)
     }

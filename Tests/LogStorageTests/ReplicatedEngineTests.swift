@@ -23,7 +23,7 @@ import Testing
     let fixture = try EngineFixture()
     let batch = try batch(fixture, 1...3)
     _ = try fixture.engine.append(batch, from: 1)
-    let job = try fixture.take()
+    let job = try fixture.requireWriterJob()
     guard case .write(_, let bytes, _, _)? = job.steps.first else {
       Issue.record("\(job.steps)")
       return
@@ -38,13 +38,13 @@ import Testing
   @Test func queuedBatchesShareOneSync() throws {
     let fixture = try EngineFixture()
     _ = try fixture.engine.append(try batch(fixture, 1...2), from: 1)
-    let first = try fixture.take()
+    let first = try fixture.requireWriterJob()
     for i in stride(from: 3, to: 37, by: 3) as StrideTo<LogIndex> {
       // Each batch overlaps the previous batch by one entry.
       _ = try fixture.engine.append(try batch(fixture, i - 1...i + 2, term: i), from: i)
     }
     try fixture.execute(first, .writer)
-    let job = try fixture.take()
+    let job = try fixture.requireWriterJob()
     #expect(job.steps.count == 2)
     try fixture.execute(job, .writer)
     #expect(fixture.engine.durableIndex == 38 && fixture.engine.lastIndex == 38)
@@ -54,14 +54,14 @@ import Testing
       #expect(
         try stored.batch.entries(in: index...index).map(\.payload) == [Bytes("entry \(index)")])
     }
-    try fixture.settle()
+    try fixture.runUntilIdle()
   }
 
   @Test func overlappingEntriesAreSkipped() throws {
     let fixture = try EngineFixture()
     _ = try fixture.engine.append(try batch(fixture, 1...3), from: 1)
     _ = try fixture.engine.append(try batch(fixture, 2...6), from: 4)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.lastIndex == 6)
     let found = fixture.engine.readRequest(from: 4)
     let request = try #require(found)
@@ -90,10 +90,10 @@ import Testing
   @Test func resetToConflictingSnapshotDiscardsAllEntries() throws {
     let fixture = try EngineFixture()
     for i in 1...5 { _ = try fixture.append("entry \(i)") }
-    try fixture.settle()
+    try fixture.runUntilIdle()
     _ = try fixture.engine.reset(after: 4, term: 7)
     #expect(throws: LogError.self) { _ = try fixture.append("too early") }
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.firstIndex == 5)
     #expect(fixture.engine.lastIndex == 4)
     #expect(fixture.engine.lastTerm == 7)
@@ -103,9 +103,9 @@ import Testing
   @Test func resetToMatchingSnapshotKeepsLaterEntries() throws {
     let fixture = try EngineFixture()
     for i in 1...5 { _ = try fixture.append("entry \(i)") }
-    try fixture.settle()
+    try fixture.runUntilIdle()
     _ = try fixture.engine.reset(after: 4, term: fixture.engine.terms.term(at: 4)!)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.firstIndex == 5)
     #expect(fixture.engine.lastIndex == 5)
   }
@@ -116,11 +116,11 @@ import Testing
     let lossRecord = LossRecord(term: 3, upperBound: LogPosition(term: 3, index: 9))
     _ = try fixture.engine.save(lossRecord: lossRecord)
     _ = try fixture.engine.save(HardState(term: 4))
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.lossRecord == lossRecord)
     #expect(fixture.engine.hardState == HardState(term: 4))
     _ = try fixture.engine.save(lossRecord: nil)
-    try fixture.settle()
+    try fixture.runUntilIdle()
     #expect(fixture.engine.lossRecord == nil)
     #expect(fixture.engine.hardState == HardState(term: 4))
   }

@@ -10,7 +10,7 @@ import Testing
 
 private func payloads(_ range: ClosedRange<Int>) -> [Bytes] { range.map { Bytes("entry \($0)") } }
 
-private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> LogOptions {
+private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }) -> LogOptions {
   var options = LogOptions()
   options.engine.segmentBytes = 32 << 10
   options.engine.initialSegmentBytes = 16 << 10
@@ -26,7 +26,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   let directory = TemporaryDirectory()
 
   @Test func appendedEntriesSurviveReopen() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     #expect(log.firstIndex == 1)
     #expect(log.appendedIndex == 0)
     #expect(try await log.append(Bytes("one")) == 1)
@@ -34,7 +34,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
     #expect(log.durableIndex == 500)
     try await log.close()
 
-    let reopened = try SegmentedLog.open(directory.path, options: small())
+    let reopened = try SegmentedLog.open(directory.path, options: smallSegments())
     #expect(reopened.findings.isEmpty)
     #expect(reopened.durableIndex == 500)
     #expect(try reopened.read(1).payload.text == "one")
@@ -47,7 +47,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func rangeReadSpansSegmentsAndRespectsByteLimit() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     for i in 1...300 { try await log.append(Bytes("entry \(i)")) }
     #expect(log.status.segmentCount > 3)
     let all = try log.read(1...300, bytesMax: .max)
@@ -63,7 +63,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   /// the segments impossible to open, so any disk access fails.
   @Test func boundedTailReadIsServedFromCache() async throws {
     let disk = SharedDisk()
-    let log = try SegmentedLog.open(disk, options: small(), seed: 1)
+    let log = try SegmentedLog.open(disk, options: smallSegments(), seed: 1)
     try await log.append(contentsOf: payloads(1...20))
     disk.withDisk { disk in
       disk.faults = try! disk.list().filter { $0.name.hasSuffix(".wal") }
@@ -77,13 +77,15 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func concurrentAppendersShareSyncsAndKeepTheirOrder() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     let appendsPerWriter = 40
     try await withThrowingTaskGroup(of: [LogIndex].self) { group in
       for writer in 0..<32 {
         group.addTask {
           var indices: [LogIndex] = []
-          for i in 0..<appendsPerWriter { indices.append(try await log.append(Bytes("\(writer) \(i)"))) }
+          for i in 0..<appendsPerWriter {
+            indices.append(try await log.append(Bytes("\(writer) \(i)")))
+          }
           return indices
         }
       }
@@ -106,7 +108,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func blockingAndAsyncAppendsRunConcurrently() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await withThrowingTaskGroup(of: Void.self) { group in
       group.addTask { for i in 1...100 { try await log.append(Bytes("a\(i)")) } }
       group.addTask { for i in 1...100 { try log.appendBlocking(contentsOf: [Bytes("b\(i)")]) } }
@@ -117,7 +119,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func entryStreamDeliversNewEntriesUntilClose() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.append(contentsOf: payloads(1...3))
     var reader = log.entries(from: 2).makeAsyncIterator()
     for i in 2...3 { #expect(try await reader.next()?.index == LogIndex(i)) }
@@ -133,7 +135,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func cancelledEntryStreamThrowsCancelled() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     let reading = Task {
       for try await _ in log.entries(from: 1) {}
     }
@@ -144,28 +146,28 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func truncateAndAppendReplaceSuffix() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.append(contentsOf: payloads(1...5))
     try await log.truncate(after: 3)
     try await log.append(Bytes("new 4"))
     #expect(try log.read(4).payload.text == "new 4")
     #expect(throws: LogError.self) { try log.read(5) }
     try await log.close()
-    let reopened = try SegmentedLog.open(directory.path, options: small())
+    let reopened = try SegmentedLog.open(directory.path, options: smallSegments())
     #expect(
       try reopened.read(1...4).map(\.payload.text) == ["entry 1", "entry 2", "entry 3", "new 4"])
     try await reopened.close()
   }
 
   @Test func truncationIntoEarlierSegmentSurvivesReopen() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     for i in 1...60 { try await log.append(Bytes("entry \(i)")) }
     #expect(log.status.segmentCount > 4)
     try await log.truncate(after: 4)
     #expect(log.appendedIndex == 4)
     try await log.append(Bytes("five"))
     try await log.close()
-    let reopened = try SegmentedLog.open(directory.path, options: small())
+    let reopened = try SegmentedLog.open(directory.path, options: smallSegments())
     #expect(reopened.appendedIndex == 5)
     #expect(try reopened.read(4).payload.text == "entry 4")
     #expect(try reopened.read(5).payload.text == "five")
@@ -173,7 +175,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func compactionAdvancesFirstIndexAndDeletesSegments() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     for i in 1...60 { try await log.append(Bytes("entry \(i)")) }
     let before = log.status
     try await log.compact(through: 50)
@@ -186,25 +188,25 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
     try await log.close()
     let files = try POSIXDirectory(path: directory.path).list().filter { $0.name.hasSuffix(".wal") }
     #expect(files.count < before.segmentCount)
-    let reopened = try SegmentedLog.open(directory.path, options: small())
+    let reopened = try SegmentedLog.open(directory.path, options: smallSegments())
     #expect(reopened.firstIndex == 51)
     try await reopened.close()
   }
 
   @Test func hardStateSurvivesReopenAndRejectsLowerTerm() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.save(HardState(term: 7, vote: 3))
     let error = await #expect(throws: LogError.self) { try await log.save(HardState(term: 6)) }
     #expect(error?.code == .termRegressed)
     try await log.close()
-    let reopened = try SegmentedLog.open(directory.path, options: small())
+    let reopened = try SegmentedLog.open(directory.path, options: smallSegments())
     #expect(reopened.hardState == HardState(term: 7, vote: 3))
     try await reopened.close()
   }
 
   @Test(arguments: [SyncMode.interval(.milliseconds(5)), .never])
   func relaxedSyncModesReportDurabilityOnlyAfterSync(mode: SyncMode) async throws {
-    let log = try SegmentedLog.open(directory.path, options: small { $0.syncMode = mode })
+    let log = try SegmentedLog.open(directory.path, options: smallSegments { $0.syncMode = mode })
     let receipt = try await log.enqueue(payloads(1...3))
     try await log.wait(for: receipt)
     #expect(try log.read(3).payload.text == "entry 3")
@@ -221,7 +223,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   @Test(arguments: Compression.allCases)
   func entriesRoundTripInEveryCompressionMode(compression: Compression) async throws {
     let log = try SegmentedLog.open(
-      directory.path, options: small { $0.compression = compression })
+      directory.path, options: smallSegments { $0.compression = compression })
     let large = Bytes(String(repeating: "abcdefgh", count: 1500))
     try await log.append(large)
     try await log.append(Bytes())
@@ -235,32 +237,33 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   let directory = TemporaryDirectory()
 
   @Test func secondOpenThrowsLocked() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     let error = #expect(throws: LogError.self) {
-      try SegmentedLog.open(directory.path, options: small())
+      try SegmentedLog.open(directory.path, options: smallSegments())
     }
     #expect(error?.code == .locked)
     try await log.close()
-    try await SegmentedLog.open(directory.path, options: small()).close()
+    try await SegmentedLog.open(directory.path, options: smallSegments()).close()
   }
 
   /// An operator may delete `LOCK` while the log is open. Recovery by a second writer would then
   /// discard entries that the first writer acknowledges.
   @Test func logStaysLockedAfterLockFileIsDeleted() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.append(Bytes("first"))
     try POSIXDirectory(path: directory.path).remove("LOCK")
     for _ in 1...2 {
       // The first attempt recreates the lock file, so the second attempt finds an unlocked file.
       let error = #expect(throws: LogError.self) {
-        try SegmentedLog.open(directory.path, options: small())
+        try SegmentedLog.open(directory.path, options: smallSegments())
       }
       #expect(error?.code == .locked)
     }
     try await log.append(Bytes("second"))
     try await log.close()
-    let reopened = try SegmentedLog.open(directory.path, options: small())
-    #expect(try reopened.read(1).payload.text == "first" && reopened.read(2).payload.text == "second")
+    let reopened = try SegmentedLog.open(directory.path, options: smallSegments())
+    #expect(
+      try reopened.read(1).payload.text == "first" && reopened.read(2).payload.text == "second")
     try await reopened.close()
   }
 
@@ -268,7 +271,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
     let other = try POSIXDirectory(path: directory.path)
     try other.open("thesis.txt", .create).write(Bytes("years of work"), at: 0)
     let error = #expect(throws: LogError.self) {
-      try SegmentedLog.open(directory.path, options: small())
+      try SegmentedLog.open(directory.path, options: smallSegments())
     }
     #expect(error?.code == .notALogDirectory)
     #expect(try other.open("thesis.txt", .read).read(100, at: 0).text == "years of work")
@@ -277,7 +280,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func missingLogIsNotCreatedIfCreationIsDisabled() throws {
-    var options = small()
+    var options = smallSegments()
     options.createsIfMissing = false
     let error = #expect(throws: LogError.self) {
       try SegmentedLog.open(directory.path + "/nowhere", options: options)
@@ -291,8 +294,8 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func openRejectsMismatchedGroupID() async throws {
-    try await SegmentedLog.open(directory.path, options: small()).close()
-    var options = small()
+    try await SegmentedLog.open(directory.path, options: smallSegments()).close()
+    var options = smallSegments()
     options.group = UID(high: 1, low: 2)
     let error = #expect(throws: LogError.self) {
       try SegmentedLog.open(directory.path, options: options)
@@ -307,7 +310,8 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func oversizedEntryFailsEntireAppend() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small { $0.entryBytesMax = 10 })
+    let log = try SegmentedLog.open(
+      directory.path, options: smallSegments { $0.entryBytesMax = 10 })
     let error = await #expect(throws: LogError.self) {
       try await log.append(contentsOf: [Bytes("fits"), Bytes("does not fit")])
     }
@@ -317,7 +321,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func outOfRangeIndicesAndAppendAfterCloseAreRejected() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.append(contentsOf: payloads(1...3))
     #expect(throws: LogError.self) { try log.read(4) }
     #expect(throws: LogError.self) { try log.read(0) }
@@ -328,7 +332,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 
   @Test func appendWithLowerTermIsRejected() async throws {
-    let log = try SegmentedLog.open(directory.path, options: small())
+    let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.append(Bytes("a"), term: 5)
     let error = await #expect(throws: LogError.self) { try await log.append(Bytes("b"), term: 4) }
     #expect(error?.code == .termRegressed)
@@ -336,11 +340,11 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   }
 }
 
-@Suite struct FullDiskTests {
+@Suite struct DiskFullAppendTests {
   @Test func appendsFailOnFullDiskAndResumeAfterCompaction() async throws {
     let disk = SharedDisk()
     disk.withDisk { $0.capacity = 256 << 10 }
-    let log = try SegmentedLog.open(disk, options: small(), seed: 1)
+    let log = try SegmentedLog.open(disk, options: smallSegments(), seed: 1)
     var acknowledged: LogIndex = 0
     var failure: LogError?
     for i in 1...2_000 {
@@ -360,14 +364,14 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
     try await log.compact(through: acknowledged - 1)
     #expect(try await log.append(Bytes("resumed")) == acknowledged + 1)
     try await log.close()
-    let reopened = try SegmentedLog.open(disk, options: small(), seed: 2)
+    let reopened = try SegmentedLog.open(disk, options: smallSegments(), seed: 2)
     #expect(try reopened.read(acknowledged + 1).payload.text == "resumed")
     try await reopened.close()
   }
 
   @Test func appendsFailAtQuotaAndResumeAfterCompaction() async throws {
     let disk = SharedDisk()
-    let options = small { $0.bytesMax = 200 << 10 }
+    let options = smallSegments { $0.bytesMax = 200 << 10 }
     let log = try SegmentedLog.open(disk, options: options, seed: 1)
     var failure: LogError?
     while failure == nil {
@@ -386,7 +390,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   /// ATC '20).
   @Test func failedSyncPoisonsLog() async throws {
     let disk = SharedDisk()
-    let log = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: 1)
+    let log = try SegmentedLog.open(disk, options: smallSegments { $0.reserveBytes = 0 }, seed: 1)
     try await log.append(Bytes("kept"))
     disk.withDisk { $0.failNextSync() }
     let error = await #expect(throws: LogError.self) { try await log.append(Bytes("doubtful")) }
@@ -398,7 +402,8 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
     // `close()` throws the same error, but still releases the directory lock.
     let last = await #expect(throws: LogError.self) { try await log.close() }
     #expect(last?.code == .poisoned)
-    let reopened = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: 2)
+    let reopened = try SegmentedLog.open(
+      disk, options: smallSegments { $0.reserveBytes = 0 }, seed: 2)
     #expect(try reopened.read(1).payload.text == "kept")
     try await reopened.close()
   }
@@ -406,7 +411,8 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   @Test func concurrentClosesAllSucceed() async throws {
     for seed in 1...50 as ClosedRange<UInt64> {
       let disk = SharedDisk()
-      let log = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: seed)
+      let log = try SegmentedLog.open(
+        disk, options: smallSegments { $0.reserveBytes = 0 }, seed: seed)
       try await log.append(Bytes("kept"))
       let receipt = try await log.enqueue([Bytes("last")])
       try await withThrowingTaskGroup(of: Void.self) { group in
@@ -415,7 +421,8 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
       }
       // The receipt still reports success after the log is closed.
       try await log.wait(for: receipt)
-      let reopened = try SegmentedLog.open(disk, options: small { $0.reserveBytes = 0 }, seed: 99)
+      let reopened = try SegmentedLog.open(
+        disk, options: smallSegments { $0.reserveBytes = 0 }, seed: 99)
       #expect(reopened.durableIndex == 2)
       try await reopened.close()
     }
@@ -426,7 +433,7 @@ private func small(_ configure: (inout EngineOptions) -> Void = { _ in }) -> Log
   /// Leaving one segment per crash would waste space and slow down recovery.
   @Test func repeatedCrashesDoNotAccumulateSegments() async throws {
     let disk = SharedDisk()
-    let options = small {
+    let options = smallSegments {
       $0.initialSegmentBytes = 64 << 10; $0.segmentBytes = 64 << 10
     }
     for i in 1...300 {

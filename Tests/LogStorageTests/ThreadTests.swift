@@ -8,29 +8,29 @@ import Testing
 
 /// A value protected only by the primitive under test, so that Thread Sanitizer detects missing
 /// memory ordering.
-private final class Plain: @unchecked Sendable {
+private final class UnsynchronizedBox: @unchecked Sendable {
   var value = 0
 }
 
-private final class Tally: Sendable {
-  private let number = Atomic(0)
+private final class AtomicCounter: Sendable {
+  private let storage = Atomic(0)
 
-  var value: Int { number.load(ordering: .acquiring) }
+  var value: Int { storage.load(ordering: .acquiring) }
 
   /// Increments the counter and returns the new value.
   @discardableResult
-  func add() -> Int { number.add(1, ordering: .acquiringAndReleasing).newValue }
+  func increment() -> Int { storage.add(1, ordering: .acquiringAndReleasing).newValue }
 }
 
 /// Runs each closure on its own thread and waits for all of them without blocking the cooperative
 /// thread pool.
-private func onThreads(_ bodies: [@Sendable () -> Void]) async {
-  let done = Tally()
+private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
+  let done = AtomicCounter()
   await withCheckedContinuation { continuation in
     for body in bodies {
       let isStarted = BlockingThread.start {
         body()
-        if done.add() == bodies.count { continuation.resume() }
+        if done.increment() == bodies.count { continuation.resume() }
       }
       precondition(isStarted, "cannot start a thread")
     }
@@ -41,40 +41,40 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
   @Test func lockProvidesMutualExclusion() async {
     // `up == -down` holds except in the middle of the critical section.
     let mutex = BargingMutex((up: 0, down: 0))
-    let torn = Tally()
+    let torn = AtomicCounter()
     let (threads, rounds) = (4, 100_000)
     let body: @Sendable () -> Void = {
       for _ in 0..<rounds {
         mutex.withLock { value in
-          if value.up != -value.down { torn.add() }
+          if value.up != -value.down { torn.increment() }
           value.up += 1
           value.down -= 1
         }
       }
     }
-    await onThreads(Array(repeating: body, count: threads))
+    await runOnThreads(Array(repeating: body, count: threads))
     let (up, down) = mutex.withLock { ($0.up, $0.down) }
     #expect(up == threads * rounds && down == -up)
     #expect(torn.value == 0)
   }
 
-  private struct Refusal: Error {}
+  private struct TestError: Error {}
 
   @Test func throwingReleasesLock() {
     let mutex = BargingMutex(1)
-    #expect(throws: Refusal.self) {
+    #expect(throws: TestError.self) {
       try mutex.withLock { value in
         value = 2
-        throw Refusal()
+        throw TestError()
       }
     }
     #expect(mutex.withLock { $0 } == 2)
   }
 
   @Test func deinitReleasesProtectedValue() {
-    weak var value: Plain?
+    weak var value: UnsynchronizedBox?
     do {
-      let box = Plain()
+      let box = UnsynchronizedBox()
       value = box
       let mutex = BargingMutex(box)
       mutex.withLock { $0.value = 1 }
@@ -89,12 +89,12 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
   /// arrives before, during or after the transition to sleep.
   @Test(arguments: [nil, Duration.seconds(1 << 20)])
   func wakeUpsAreNeverLost(timeout: Duration?) async {
-    let (ping, pong, turn, violations) = (Parker(), Parker(), Plain(), Tally())
+    let (ping, pong, turn, violations) = (Parker(), Parker(), UnsynchronizedBox(), AtomicCounter())
     let rounds = 100_000
-    await onThreads([
+    await runOnThreads([
       {
         for i in 0..<rounds {
-          if turn.value != 2 * i { violations.add() }
+          if turn.value != 2 * i { violations.increment() }
           turn.value += 1
           ping.wake()
           pong.park(timeout: timeout)
@@ -103,7 +103,7 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
       {
         for i in 0..<rounds {
           ping.park(timeout: timeout)
-          if turn.value != 2 * i + 1 { violations.add() }
+          if turn.value != 2 * i + 1 { violations.increment() }
           turn.value += 1
           pong.wake()
         }
@@ -115,25 +115,25 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
 
   /// Wake-ups may coalesce, but the consumer hangs if it misses the last increment.
   @Test func parkedThreadSeesWritesOfAllWakers() async {
-    let (parker, produced) = (Parker(), Tally())
+    let (parker, produced) = (Parker(), AtomicCounter())
     let (threads, rounds) = (3, 50_000)
     let producer: @Sendable () -> Void = {
       for _ in 0..<rounds {
-        produced.add()
+        produced.increment()
         parker.wake()
       }
     }
     let consumer: @Sendable () -> Void = {
       while produced.value < threads * rounds { parker.park() }
     }
-    await onThreads(Array(repeating: producer, count: threads) + [consumer])
+    await runOnThreads(Array(repeating: producer, count: threads) + [consumer])
     #expect(produced.value == threads * rounds)
   }
 
   /// The parker must also remain usable after a timeout.
   @Test func parkReturnsOnZeroOrNegativeTimeout() async {
     let parker = Parker()
-    await onThreads([
+    await runOnThreads([
       {
         parker.park(timeout: .zero)
         parker.park(timeout: .nanoseconds(-1))
@@ -144,12 +144,12 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
   }
 }
 
-@Suite struct GateTests {
+@Suite struct LatchTests {
   @Test(arguments: [Latch.Reason.done, .recheck])
   func openLatchReleasesCurrentAndFutureWaiters(_ reason: Latch.Reason) async {
-    let (latch, released) = (Latch(), Tally())
-    let body: @Sendable () -> Void = { if latch.wait() == reason { released.add() } }
-    await onThreads(Array(repeating: body, count: 4) + [{ latch.open(reason) }])
+    let (latch, released) = (Latch(), AtomicCounter())
+    let body: @Sendable () -> Void = { if latch.wait() == reason { released.increment() } }
+    await runOnThreads(Array(repeating: body, count: 4) + [{ latch.open(reason) }])
     #expect(released.value == 4)
     // Later waiters return immediately.
     #expect(latch.wait() == reason)
@@ -162,26 +162,26 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
     let rounds = 50_000
     let ping = (0..<rounds).map { _ in Latch() }
     let pong = (0..<rounds).map { _ in Latch() }
-    let (turn, violations) = (Plain(), Tally())
+    let (turn, violations) = (UnsynchronizedBox(), AtomicCounter())
     let watcher: @Sendable () -> Void = {
       for (ping, pong) in zip(ping, pong) {
-        if ping.wait() != .done { violations.add() }
-        if pong.wait() != .recheck { violations.add() }
+        if ping.wait() != .done { violations.increment() }
+        if pong.wait() != .recheck { violations.increment() }
       }
     }
-    await onThreads([
+    await runOnThreads([
       {
         for i in 0..<rounds {
-          if turn.value != 2 * i { violations.add() }
+          if turn.value != 2 * i { violations.increment() }
           turn.value += 1
           ping[i].open(.done)
-          if pong[i].wait() != .recheck { violations.add() }
+          if pong[i].wait() != .recheck { violations.increment() }
         }
       },
       {
         for i in 0..<rounds {
-          if ping[i].wait() != .done { violations.add() }
-          if turn.value != 2 * i + 1 { violations.add() }
+          if ping[i].wait() != .done { violations.increment() }
+          if turn.value != 2 * i + 1 { violations.increment() }
           turn.value += 1
           pong[i].open(.recheck)
         }
@@ -262,8 +262,8 @@ private func onThreads(_ bodies: [@Sendable () -> Void]) async {
 }
 
 /// The state shared by the appenders and the writer of a log that performs no I/O.
-private struct Hall {
-  var house = LatchQueue()
+private struct SharedLogState {
+  var latchQueue = LatchQueue()
   /// The last ticket issued. `written` and `failed` are the last tickets that finished and failed.
   var last: Ticket = 0
   var written: Ticket = 0
@@ -274,26 +274,28 @@ private struct Hall {
 ///
 /// Each appender takes a ticket and waits on its latch. The writer completes tickets in batches,
 /// fails every 16th batch, and opens the latches.
-@Suite struct HandOverTests {
+@Suite struct AppenderWakeUpTests {
   @Test func everyAppenderWakesOnlyAfterItsTicketFinishes() async {
-    let state = BargingMutex(Hall())
-    let (parker, finished, earlyWakeUps, failures) = (Parker(), Tally(), Tally(), Tally())
+    let state = BargingMutex(SharedLogState())
+    let (parker, finished, earlyWakeUps, failures) = (
+      Parker(), AtomicCounter(), AtomicCounter(), AtomicCounter()
+    )
     let (threads, rounds) = (4, 30_000)
     let appender: @Sendable () -> Void = {
       for _ in 0..<rounds {
         let (ticket, latch) = state.withLock { state in
           state.last += 1
-          return (state.last, state.house.join(state.last))
+          return (state.last, state.latchQueue.join(state.last))
         }
         parker.wake()
         switch latch.wait() {
-        case .done: if state.withLock({ $0.written }) < ticket { earlyWakeUps.add() }
+        case .done: if state.withLock({ $0.written }) < ticket { earlyWakeUps.increment() }
         case .recheck:
-          failures.add()
-          if state.withLock({ $0.failed }) < ticket { earlyWakeUps.add() }
+          failures.increment()
+          if state.withLock({ $0.failed }) < ticket { earlyWakeUps.increment() }
         }
       }
-      finished.add()
+      finished.increment()
       parker.wake()
     }
     let writer: @Sendable () -> Void = {
@@ -302,7 +304,7 @@ private struct Hall {
         // Appenders that join after this point wait for the next job.
         let job = state.withLock { state -> Ticket? in
           guard state.last > state.written else { return nil }
-          state.house.endBatch()
+          state.latchQueue.endBatch()
           return state.last
         }
         guard let job else {
@@ -313,17 +315,17 @@ private struct Hall {
         let fails = jobs % 16 == 0
         let latches = state.withLock { state in
           state.written = fails ? state.last : job
-          guard fails else { return state.house.removeCompleted(through: job).latches }
+          guard fails else { return state.latchQueue.removeCompleted(through: job).latches }
           state.failed = state.last
-          return state.house.removeAll()
+          return state.latchQueue.removeAll()
         }
         for latch in latches { latch.open(fails ? .recheck : .done) }
       }
     }
-    await onThreads(Array(repeating: appender, count: threads) + [writer])
+    await runOnThreads(Array(repeating: appender, count: threads) + [writer])
     #expect(earlyWakeUps.value == 0)
     #expect(failures.value > 0)
-    let (last, isEmpty) = state.withLock { ($0.last, $0.house.isEmpty) }
+    let (last, isEmpty) = state.withLock { ($0.last, $0.latchQueue.isEmpty) }
     #expect(last == Ticket(threads * rounds) && isEmpty)
   }
 }

@@ -5,7 +5,7 @@ import Testing
 @Suite struct RequestParserTests {
   /// Feeds `text` to a parser in chunks of `size` bytes and returns the parsed requests.
   private func requests(
-    in text: String, piecesOf size: Int = .max, limits: RequestParser.Limits = .init()
+    in text: String, chunkSize size: Int = .max, limits: RequestParser.Limits = .init()
   ) throws(ProtocolError) -> [[String]] {
     var parser = RequestParser(limits: limits)
     var remaining = Array(text.utf8)[...]
@@ -25,7 +25,7 @@ import Testing
     return parsed
   }
 
-  private func fault(_ text: String, limits: RequestParser.Limits = .init()) -> String? {
+  private func parseError(_ text: String, limits: RequestParser.Limits = .init()) -> String? {
     do throws(ProtocolError) {
       _ = try requests(in: text, limits: limits)
       return nil
@@ -39,7 +39,7 @@ import Testing
     let text =
       "*2\r\n$3\r\nGET\r\n$1\r\na\r\n*1\r\n$4\r\nPING\r\nset a \"b c\"\r\n*3\r\n$3\r\nSET\r\n$0\r\n\r\n"
       + "$4\r\n\r\n\r\n\r\n\n*0\r\n*-1\r\nping\n"
-    let parsed = try requests(in: text, piecesOf: size)
+    let parsed = try requests(in: text, chunkSize: size)
     #expect(
       parsed == [
         ["GET", "a"], ["PING"], ["set", "a", "b c"], ["SET", "", "\r\n\r\n"], ["ping"],
@@ -62,19 +62,19 @@ import Testing
   }
 
   @Test func malformedRequestsThrowProtocolErrors() {
-    #expect(fault("*a\r\n") == "invalid multibulk length")
-    #expect(fault("*01\r\n") == "invalid multibulk length")
-    #expect(fault("*2147483648\r\n") == "invalid multibulk length")
-    #expect(fault("*1\r\n:1\r\n") == "expected '$', got ':'")
-    #expect(fault("*1\r\n\r\n") == "expected '$', got ' '")
-    #expect(fault("*1\r\n$-1\r\n") == "invalid bulk length")
-    #expect(fault("*1\r\n$536870913\r\n") == "invalid bulk length")
-    #expect(fault("a \"b\n") == "unbalanced quotes in request")
-    #expect(fault("\"a\"b\n") == "unbalanced quotes in request")
-    #expect(fault("*" + String(repeating: "1", count: 70_000)) == "too big mbulk count string")
+    #expect(parseError("*a\r\n") == "invalid multibulk length")
+    #expect(parseError("*01\r\n") == "invalid multibulk length")
+    #expect(parseError("*2147483648\r\n") == "invalid multibulk length")
+    #expect(parseError("*1\r\n:1\r\n") == "expected '$', got ':'")
+    #expect(parseError("*1\r\n\r\n") == "expected '$', got ' '")
+    #expect(parseError("*1\r\n$-1\r\n") == "invalid bulk length")
+    #expect(parseError("*1\r\n$536870913\r\n") == "invalid bulk length")
+    #expect(parseError("a \"b\n") == "unbalanced quotes in request")
+    #expect(parseError("\"a\"b\n") == "unbalanced quotes in request")
+    #expect(parseError("*" + String(repeating: "1", count: 70_000)) == "too big mbulk count string")
     #expect(
-      fault("*1\r\n$" + String(repeating: "1", count: 70_000)) == "too big bulk count string")
-    #expect(fault(String(repeating: "a", count: 70_000)) == "too big inline request")
+      parseError("*1\r\n$" + String(repeating: "1", count: 70_000)) == "too big bulk count string")
+    #expect(parseError(String(repeating: "a", count: 70_000)) == "too big inline request")
   }
 
   @Test func configuredLimitsAreEnforced() throws {
@@ -82,10 +82,10 @@ import Testing
     limits.argumentBytesMax = 4
     limits.requestBytesMax = 6
     limits.argumentsMax = 3
-    #expect(fault("*1\r\n$5\r\n", limits: limits) == "invalid bulk length")
-    #expect(fault("*4\r\n", limits: limits) == "invalid multibulk length")
+    #expect(parseError("*1\r\n$5\r\n", limits: limits) == "invalid bulk length")
+    #expect(parseError("*4\r\n", limits: limits) == "invalid multibulk length")
     #expect(
-      fault("*3\r\n$4\r\naaaa\r\n$3\r\n", limits: limits) == "too big request")
+      parseError("*3\r\n$4\r\naaaa\r\n$3\r\n", limits: limits) == "too big request")
     // The byte limit applies to each request separately.
     let twoRequests = "*1\r\n$4\r\naaaa\r\n*1\r\n$4\r\nbbbb\r\n"
     #expect(try requests(in: twoRequests, limits: limits) == [["aaaa"], ["bbbb"]])

@@ -4,7 +4,7 @@ import RESPKeyspace
 import Testing
 
 @Suite struct KeyspaceTests {
-  private static func filled() -> Shell {
+  private static func makePopulatedShell() -> Shell {
     var shell = Shell()
     for i in 0..<500 { _ = shell.run("SET key\(i) value\(i)") }
     for i in 1...3000 { _ = shell.run("XADD stream\(i % 3) \(i) n \(i) empty ''") }
@@ -14,7 +14,7 @@ import Testing
 
   /// A snapshot is written from a copy while the original keeps changing.
   @Test func copyIsUnaffectedByLaterWrites() {
-    var shell = Self.filled()
+    var shell = Self.makePopulatedShell()
     let copy = shell
     _ = shell.run("SET key1 other")
     _ = shell.run("XADD stream1 * n m")
@@ -25,7 +25,7 @@ import Testing
   }
 
   @Test func snapshotRoundTrips() throws {
-    var shell = Self.filled()
+    var shell = Self.makePopulatedShell()
     var records: [Bytes] = []
     shell.keyspace.encode { records.append($0) }
     #expect(records.count > 1)
@@ -42,7 +42,7 @@ import Testing
   /// A truncated or bit-flipped record must either be rejected or decode to different contents.
   @Test func corruptSnapshotRecordsDoNotTrap() {
     var records: [[UInt8]] = []
-    Self.filled().keyspace.encode { records.append($0.array) }
+    Self.makePopulatedShell().keyspace.encode { records.append($0.array) }
     var random = SplitMix64(seed: 3)
     var rejected = 0
     for _ in 0..<300 {

@@ -77,11 +77,11 @@ import Testing
   /// The higher version keeps a release without session support from misinterpreting the entry.
   @Test func sessionEntriesUseFormatVersion2() throws {
     for (line, version) in [("RAFT SESSION", 2), ("INCR n", 1)] as [(String, UInt8)] {
-      let transaction = Transaction(time: 1, requests: [.command(Shell.words(line))])
+      let transaction = Transaction(time: 1, requests: [.command(Shell.arguments(line))])
       #expect(transaction.encoded.array[4] == version)
     }
     let append = Transaction(
-      time: 1, requests: [.command(Shell.words("RAFT SESSION 1 1 XADD s * n m"))])
+      time: 1, requests: [.command(Shell.arguments("RAFT SESSION 1 1 XADD s * n m"))])
     #expect(try append.committed().appendedStreams == [Array("s".utf8)])
   }
 

@@ -132,7 +132,8 @@ import Testing
   @Test mutating func blockedReadKeepsItsResolvedPositions() throws {
     _ = shell.run("XADD s 5 f v")
     guard
-      case .read(.streamRead(let read)) = try Command(Shell.words("XREAD BLOCK 0 STREAMS s t $ $"))
+      case .read(.streamRead(let read)) = try Command(
+        Shell.arguments("XREAD BLOCK 0 STREAMS s t $ $"))
     else { return }
     let resolved = shell.keyspace.resolvePositions(read)
     #expect(shell.keyspace.execute(.streamRead(resolved)) == .nullArray)
@@ -160,7 +161,8 @@ import Testing
         let limit = Int(random.next() % 300)
         let expected = model.filter { range.contains($0.id) }
         #expect(
-          stream.entries(in: range, limit: limit, isReversed: false) == Array(expected.prefix(limit)))
+          stream.entries(in: range, limit: limit, isReversed: false)
+            == Array(expected.prefix(limit)))
         #expect(
           stream.entries(in: range, limit: limit, isReversed: true)
             == Array(expected.reversed().prefix(limit)))

@@ -152,7 +152,7 @@ import Testing
   /// As in Redis, a failed command neither rolls back nor aborts the transaction.
   @Test mutating func transactionContinuesAfterFailedCommand() throws {
     let lines = ["SET a x", "INCR a", "SET b 1", "GET a"]
-    let transaction = Transaction(time: 5, requests: [.exec(lines.map(Shell.words))])
+    let transaction = Transaction(time: 5, requests: [.exec(lines.map(Shell.arguments))])
     #expect(try transaction.committed().time == 5)
     let text = Shell.text(try shell.keyspace.apply(transaction)[0].reply)
     #expect(text == "*4 +OK -ERR value is not an integer or out of range +OK $1 x")
@@ -164,7 +164,8 @@ import Testing
   mutating func committedUnsupportedCommandThrows(_ line: String) {
     let error = #expect(throws: FormatError.self) {
       try shell.keyspace.apply(
-        Transaction(time: 5, requests: [.exec([Shell.words("SET b 1"), Shell.words(line)])]))
+        Transaction(
+          time: 5, requests: [.exec([Shell.arguments("SET b 1"), Shell.arguments(line)])]))
     }
     #expect(error?.code == .unsupported)
   }
@@ -174,11 +175,11 @@ import Testing
   @Test mutating func replyBytesAreBounded() throws {
     let value = String(repeating: "v", count: 1 << 20)
     #expect(shell.run("SET long \(value)") == "+OK")
-    let get = Request.command(Shell.words("GET long"))
+    let get = Request.command(Shell.arguments("GET long"))
     let requests = Array(repeating: get, count: 10)
     #expect(shell.keyspace.replies(to: requests, bytesMax: 3 << 20).count == 3)
     // An `EXEC` has a single reply that cannot be split, so reads past the limit fail instead.
-    let exec = Request.exec(Array(repeating: Shell.words("GET long"), count: 70))
+    let exec = Request.exec(Array(repeating: Shell.arguments("GET long"), count: 70))
     guard case .array(let items)? = shell.keyspace.replies(to: [exec]).first
     else {
       Issue.record("EXEC did not return an array")
@@ -192,7 +193,7 @@ import Testing
   @Test mutating func getsetRepliesAreExemptFromByteLimit() throws {
     let value = String(repeating: "v", count: 1 << 20)
     #expect(shell.run("SET long \(value)") == "+OK")
-    let getset = Request.command(Shell.words("GETSET long \(value)"))
+    let getset = Request.command(Shell.arguments("GETSET long \(value)"))
     let transaction = Transaction(time: 5, requests: Array(repeating: getset, count: 70))
     let replies = try shell.keyspace.apply(transaction).map(\.reply)
     #expect(replies.count == 70 && replies.allSatisfy { $0 == .bulk(Array(value.utf8)) })
@@ -201,7 +202,7 @@ import Testing
   /// The replies are evaluated only after a later write, which must not affect them.
   @Test mutating func readsSeeStateAtTheirPositionInTransaction() throws {
     let lines = ["SET a 1", "GET a", "SET a 2", "GET a", "DEL a", "GET a"]
-    let requests = lines.map { Request.command(Shell.words($0)) }
+    let requests = lines.map { Request.command(Shell.arguments($0)) }
     let pending = try shell.keyspace.apply(Transaction(time: 5, requests: requests))
     #expect(shell.run("SET a 3") == "+OK")
     #expect(pending.map { Shell.text($0.reply) } == ["+OK", "$1 1", "+OK", "$1 2", ":1", "$-1"])
@@ -212,7 +213,7 @@ import Testing
   @Test mutating func readsBetweenWritesAreNotDeferred() throws {
     #expect(shell.run("SET long \(String(repeating: "v", count: 1 << 20))") == "+OK")
     let lines = Array(repeating: ["STRLEN long", "APPEND long x"], count: 500).flatMap { $0 }
-    let requests = (lines + ["STRLEN long"]).map { Request.command(Shell.words($0)) }
+    let requests = (lines + ["STRLEN long"]).map { Request.command(Shell.arguments($0)) }
     let transaction = Transaction(time: 5, requests: requests)
     var replica = shell.keyspace
     let pending = try shell.keyspace.apply(transaction)
@@ -228,7 +229,7 @@ import Testing
   mutating func oversizedRangeExhaustsReplyBudget() throws {
     let value = String(repeating: "v", count: 1 << 20)
     for _ in 0..<70 { _ = shell.run("XADD s * f \(value)") }
-    let range = Shell.words("XRANGE s - +")
+    let range = Shell.arguments("XRANGE s - +")
     let reply = shell.keyspace.replies(to: [.exec([range, range])])[0]
     guard case .array(let items) = reply else {
       Issue.record("EXEC did not return an array")

@@ -31,7 +31,7 @@ struct Shell {
 
   /// Runs `line` and returns its RESP2 reply, with each CRLF replaced by a space.
   mutating func run(_ line: String) -> String {
-    let arguments = Self.words(line)
+    let arguments = Self.arguments(line)
     do throws(CommandError) {
       _ = try Command(arguments)
     } catch {
@@ -42,7 +42,7 @@ struct Shell {
     return replies.map { Self.text($0[0].reply) } ?? "failed to apply"
   }
 
-  static func words(_ line: String) -> [[UInt8]] {
+  static func arguments(_ line: String) -> [[UInt8]] {
     var parser = RequestParser()
     var consumed = 0
     let input = Array((line + "\n").utf8)

@@ -8,7 +8,7 @@ import Testing
 /// read.
 @Suite struct TransactionTests {
   /// Encodes `SET k v`, then an `EXEC` of two `INCR n` commands, with a timestamp of 258 ms.
-  private static let first: [UInt8] =
+  private static let version1Entry: [UInt8] =
     Array("\nKV:".utf8) + [1, 2, 1, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0]
     + [0, 3, 0, 0, 0, 3, 0, 0, 0] + Array("SET".utf8) + [1, 0, 0, 0] + Array("k".utf8)
     + [1, 0, 0, 0] + Array("v".utf8)
@@ -16,41 +16,43 @@ import Testing
   private static let increment: [UInt8] =
     [2, 0, 0, 0, 4, 0, 0, 0] + Array("INCR".utf8) + [1, 0, 0, 0] + Array("n".utf8)
   /// Encodes `RAFT SESSION`, which requires format version 2.
-  private static let second: [UInt8] =
+  private static let version2Entry: [UInt8] =
     Array("\nKV:".utf8) + [2, 2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]
     + [0, 2, 0, 0, 0, 4, 0, 0, 0] + Array("RAFT".utf8) + [7, 0, 0, 0] + Array("SESSION".utf8)
 
-  private func read(_ bytes: [UInt8]) throws -> CommittedTransaction? {
+  private func decode(_ bytes: [UInt8]) throws -> CommittedTransaction? {
     try CommittedTransaction(decoding: Bytes(bytes).span)
   }
 
   @Test func entryEncodingIsStable() throws {
     let requests: [Request] = [
-      .command(Shell.words("SET k v")), .exec([Shell.words("INCR n"), Shell.words("INCR n")]),
+      .command(Shell.arguments("SET k v")),
+      .exec([Shell.arguments("INCR n"), Shell.arguments("INCR n")]),
     ]
-    #expect(Transaction(time: 258, requests: requests).encoded.array == Self.first)
-    let session = Transaction(time: 258, requests: [.command(Shell.words("RAFT SESSION"))])
-    #expect(session.encoded.array == Self.second)
+    #expect(Transaction(time: 258, requests: requests).encoded.array == Self.version1Entry)
+    let session = Transaction(time: 258, requests: [.command(Shell.arguments("RAFT SESSION"))])
+    #expect(session.encoded.array == Self.version2Entry)
     var keyspace = Keyspace()
-    let replies = keyspace.apply(try #require(try read(Self.first))).map(\.reply)
+    let replies = keyspace.apply(try #require(try decode(Self.version1Entry))).map(\.reply)
     #expect(replies == [.ok, .array([.integer(1), .integer(2)])])
-    #expect(keyspace.apply(try #require(try read(Self.second))).map(\.reply) == [.integer(1)])
+    #expect(
+      keyspace.apply(try #require(try decode(Self.version2Entry))).map(\.reply) == [.integer(1)])
   }
 
   /// The log's checksum does not guarantee a well-formed payload, so the decoder must handle
   /// arbitrary bytes.
   @Test func malformedEntriesDoNotTrap() throws {
-    for entry in [Self.first, Self.second] {
+    for entry in [Self.version1Entry, Self.version2Entry] {
       for end in 5..<entry.count {
-        #expect(throws: FormatError.self, "length \(end)") { try read(Array(entry[..<end])) }
+        #expect(throws: FormatError.self, "length \(end)") { try decode(Array(entry[..<end])) }
       }
-      #expect(throws: FormatError.self) { try read(entry + [0]) }
+      #expect(throws: FormatError.self) { try decode(entry + [0]) }
       for i in 4..<entry.count {
         for value in [0, 1, 0x7F, 0x80, 0xFF] as [UInt8] {
           var corrupt = entry
           corrupt[i] = value
           // The modified bytes may still encode a valid transaction.
-          guard let transaction = try? read(corrupt) else { continue }
+          guard let transaction = try? decode(corrupt) else { continue }
           var keyspace = Keyspace()
           _ = keyspace.apply(transaction)
         }

@@ -13,9 +13,9 @@ import Testing
         ("RAFT LEADER", ":1\r\n"), ("WAIT 5 0", ":0\r\n"),
         ("SET a 1\r\nWAIT 5 0\r\nGET a", "+OK\r\n:0\r\n$1\r\n1\r\n"),
       ] {
-        try await Client.with(port) { client in
+        try await Client.withConnection(port) { client in
           try await client.send("\(request)\r\n")
-          try await client.finish()
+          try await client.closeOutput()
           #expect(try await client.receiveAll() == expected)
         }
       }
@@ -27,7 +27,7 @@ import Testing
     try await withServer { port in
       let value = String(repeating: "v", count: 300_000)
       let reply = "$300000\r\n\(value)\r\n"
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.send("*3\r\n$3\r\nSET\r\n$4\r\nlong\r\n\(reply)")
         #expect(try await client.receive(5) == "+OK\r\n")
         try await client.send(
@@ -44,7 +44,7 @@ import Testing
   /// Each read must observe the writes that precede it in the pipeline.
   @Test func pipelinedRequestsExecuteInOrder() async throws {
     try await withServer { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         var sent = ""
         var expected = ""
         for i in 1...5000 {
@@ -64,7 +64,7 @@ import Testing
   /// A client that loses its connection retries the request on a new connection.
   @Test func sessionDeduplicatesAcrossConnections() async throws {
     try await withServer { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.expect(
           """
           RAFT SESSION 1 1 INCR n
@@ -75,7 +75,7 @@ import Testing
           :1
           """)
       }
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.expect(
           """
           RAFT SESSION 1 1 INCR n
@@ -89,9 +89,9 @@ import Testing
 
   @Test func halfCloseDiscardsOnlyTheIncompleteRequest() async throws {
     try await withServer { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.send("SET a 1\r\nGET a\r\nGE")
-        try await client.finish()
+        try await client.closeOutput()
         #expect(try await client.receiveAll() == "+OK\r\n$1\r\n1\r\n")
       }
     }
@@ -104,9 +104,9 @@ import Testing
         ("SET a 1\r\nXREAD BLOCK 0 STREAMS s $\r\nGET a\r\n", "+OK\r\n*-1\r\n$1\r\n1\r\n"),
         ("WAIT 9 0\r\nGET a\r\n", ":0\r\n$1\r\n1\r\n"),
       ] {
-        try await Client.with(port) { client in
+        try await Client.withConnection(port) { client in
           try await client.send(requests)
-          try await client.finish()
+          try await client.closeOutput()
           #expect(try await client.receiveAll() == expected)
         }
       }
@@ -116,7 +116,7 @@ import Testing
   /// A request of a few hundred bytes can demand an 800 MB reply.
   @Test func oversizedReplyAndTransactionAreRejected() async throws {
     try await withServer { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         let count = 4_000_000
         try await client.send(
           "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$\(count)\r\n" + String(repeating: "x", count: count)
@@ -141,7 +141,7 @@ import Testing
   /// The log may also contain raw entries that were appended without going through the server.
   @Test func nonTransactionEntriesAreIgnored() async throws {
     try await withNode { port, node in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.expect("SET a 1\n+OK")
         for line in ["\tline", "\u{1}", "", "\nKV", "line"] { try await node.append([Bytes(line)]) }
         try await client.expect("GET a\n$1 ~ 1\nDBSIZE\n:1")
@@ -153,7 +153,7 @@ import Testing
   @Test func unsupportedTransactionVersionHaltsNode() async throws {
     let error = await #expect(throws: NodeError.self) {
       try await withNode { port, node in
-        try await Client.with(port) { try await $0.expect("SET a 1\n+OK") }
+        try await Client.withConnection(port) { try await $0.expect("SET a 1\n+OK") }
         _ = try? await node.append([Bytes("\nKV:\u{3}")])
         while (try? await node.read { $0.keyspace.count }) != nil {}
       }
@@ -164,7 +164,7 @@ import Testing
   /// The 1 ms timeout can expire before the initial read completes.
   @Test func blockingReadReturnsExistingEntriesDespiteShortTimeout() async throws {
     try await withServer { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.expect("XADD s 1-1 f v\n$3 ~ 1-1")
         for _ in 0..<50 {
           try await client.expect(
@@ -177,12 +177,12 @@ import Testing
 
   @Test func blockingReadEndsOnAppendTimeoutOrUnblock() async throws {
     try await withServer { port in
-      try await Client.with(port) { reader in
-        try await Client.with(port) { writer in
+      try await Client.withConnection(port) { reader in
+        try await Client.withConnection(port) { writer in
           try await writer.expect("XADD s 1-1 f old\n$3 ~ 1-1")
           try await reader.send("XREAD BLOCK 0 STREAMS s $\r\nPING\r\n")
           // Wait until the reader is blocked, so that `$` is resolved before the writes below.
-          while try await waiting(writer: &writer) == 0 {}
+          while try await blockedClientCount(using: &writer) == 0 {}
           try await writer.expect(
             """
             SET other 1
@@ -202,7 +202,7 @@ import Testing
           #expect(try await reader.receive(7) == "+PONG\r\n")
           try await reader.expect("XREAD BLOCK 1 STREAMS s $\n*-1")
           try await reader.send("XREAD BLOCK 0 STREAMS s $\r\n")
-          while try await waiting(writer: &writer) == 0 {}
+          while try await blockedClientCount(using: &writer) == 0 {}
           try await writer.expect("CLIENT UNBLOCK 1 ERROR\n:1")
           let error = "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"
           #expect(try await reader.receive(error.utf8.count) == error)
@@ -212,11 +212,11 @@ import Testing
   }
 
   /// Returns the `blocked_clients` field of `INFO`.
-  private func waiting(writer: inout Client) async throws -> Int {
-    try await writer.send("INFO clients\r\n")
-    let head = try await writer.receive(5)
+  private func blockedClientCount(using: inout Client) async throws -> Int {
+    try await using.send("INFO clients\r\n")
+    let head = try await using.receive(5)
     let count = Int(head.dropFirst().prefix { $0.isNumber })!
-    let text = try await writer.receive(count + 2)
+    let text = try await using.receive(count + 2)
     return Int(text.split(separator: "blocked_clients:")[1].prefix { $0.isNumber })!
   }
 
@@ -228,12 +228,12 @@ import Testing
         ("*1\r\n$99999999\r\n", "-ERR Protocol error: invalid bulk length\r\n"),
         ("POST / HTTP/1.1\r\nHost: x\r\n\r\nSET a 2\r\n", ""),
       ] {
-        try await Client.with(port) { client in
+        try await Client.withConnection(port) { client in
           try await client.send(input)
           #expect(try await client.receiveAll() == expected, "\(input)")
         }
       }
-      try await Client.with(port) { try await $0.expect("GET a\n$1 ~ 1") }
+      try await Client.withConnection(port) { try await $0.expect("GET a\n$1 ~ 1") }
     }
   }
 
@@ -241,9 +241,9 @@ import Testing
     try await withServer {
       $0.clientsMax = 1
     } _: { port in
-      try await Client.with(port) { first in
+      try await Client.withConnection(port) { first in
         try await first.expect("PING\n+PONG")
-        try await Client.with(port) { second in
+        try await Client.withConnection(port) { second in
           let received = try await second.receiveAll()
           #expect(received == "-ERR max number of clients reached\r\n")
         }
@@ -257,9 +257,9 @@ import Testing
     try await withServer {
       $0.memoryBytesMax = 2 << 20
     } _: { port in
-      try await Client.with(port) { quiet in
+      try await Client.withConnection(port) { quiet in
         try await quiet.expect("PING\n+PONG")
-        try await Client.with(port) { greedy in
+        try await Client.withConnection(port) { greedy in
           try await greedy.send("*2\r\n$3\r\nGET\r\n$4000000\r\n")
           // The server may close the connection during this write.
           _ = try? await greedy.send(String(repeating: "x", count: 3_900_000))
@@ -273,9 +273,9 @@ import Testing
 
   @Test func adminCommandsKillClientsAndValidateArguments() async throws {
     try await withServer { port in
-      try await Client.with(port) { first in
+      try await Client.withConnection(port) { first in
         try await first.expect("CLIENT SETNAME one\n+OK")
-        try await Client.with(port) { second in
+        try await Client.withConnection(port) { second in
           try await second.expect(
             """
             CLIENT KILL ID 1

@@ -51,10 +51,11 @@ func withNode(
 struct Client {
   private let connection: NIOAsyncChannel<ByteBuffer, ByteBuffer>
   private let writer: NIOAsyncChannelOutboundWriter<ByteBuffer>
-  private var arrived: NIOAsyncChannelInboundStream<ByteBuffer>.AsyncIterator
-  private var rest = ByteBuffer()
+  private var inbound: NIOAsyncChannelInboundStream<ByteBuffer>.AsyncIterator
+  private var buffer = ByteBuffer()
 
-  static func with(_ port: Int, _ body: (inout Client) async throws -> Void) async throws {
+  static func withConnection(_ port: Int, _ body: (inout Client) async throws -> Void) async throws
+  {
     let connection = try await ClientBootstrap(group: MultiThreadedEventLoopGroup.singleton)
       .channelOption(.allowRemoteHalfClosure, value: true)
       .connect(host: "127.0.0.1", port: port) { channel in
@@ -64,7 +65,7 @@ struct Client {
       }
     try await connection.executeThenClose { inbound, outbound in
       var client = Client(
-        connection: connection, writer: outbound, arrived: inbound.makeAsyncIterator())
+        connection: connection, writer: outbound, inbound: inbound.makeAsyncIterator())
       try await body(&client)
     }
   }
@@ -72,14 +73,14 @@ struct Client {
   func send(_ text: String) async throws { try await writer.write(ByteBuffer(string: text)) }
 
   /// Half-closes the connection.
-  func finish() async throws { try await connection.channel.close(mode: .output) }
+  func closeOutput() async throws { try await connection.channel.close(mode: .output) }
 
   /// Reads `count` bytes, or fewer if the server closes the connection first.
   mutating func receive(_ count: Int) async throws -> String {
-    while rest.readableBytes < count, var chunk = try await arrived.next(isolation: #isolation) {
-      rest.writeBuffer(&chunk)
+    while buffer.readableBytes < count, var chunk = try await inbound.next(isolation: #isolation) {
+      buffer.writeBuffer(&chunk)
     }
-    return rest.readString(length: min(count, rest.readableBytes))!
+    return buffer.readString(length: min(count, buffer.readableBytes))!
   }
 
   /// Reads until the server closes the connection.

@@ -10,13 +10,13 @@ import Testing
 
 /// Runs the production node code with a simulated clock, network and disks.
 @Suite struct TestClusterTests {
-  private func group(_ nodes: Int = 3, seed: UInt64 = 1) throws -> TestCluster<Sum> {
+  private func makeCluster(_ nodes: Int = 3, seed: UInt64 = 1) throws -> TestCluster<Sum> {
     try TestCluster(nodes: nodes, seed: seed) { _ in Sum() }
   }
 
   @Test(arguments: [1, 2, 3, 5])
   func allNodesReachTheSameState(_ nodes: Int) throws {
-    let cluster = try group(nodes)
+    let cluster = try makeCluster(nodes)
     for (i, node) in cluster.nodes.enumerated() {
       _ = try cluster.leader()
       #expect(try cluster.perform(Bytes("2"), on: node) == 2 * (i + 1))
@@ -26,7 +26,7 @@ import Testing
 
   @Test(arguments: 1...20 as ClosedRange<UInt64>)
   func acknowledgedWritesSurviveLeaderCrashes(_ seed: UInt64) throws {
-    let cluster = try group(seed: seed)
+    let cluster = try makeCluster(seed: seed)
     for i in 1...10 {
       #expect(try cluster.perform(Bytes("1")) == i)
       let leader = try cluster.leader()
@@ -39,7 +39,7 @@ import Testing
   /// The isolated leader reports an unknown outcome. Its entry is overwritten once the partition
   /// heals.
   @Test func writeToIsolatedLeaderIsNotCommitted() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     _ = try cluster.perform(Bytes("1"))
     let leader = try cluster.leader()
     cluster.isolate(leader)
@@ -107,7 +107,7 @@ import Testing
 
   @Test(arguments: 1...10 as ClosedRange<UInt64>)
   func allInitialMembersCanBeReplaced(_ seed: UInt64) async throws {
-    let cluster = try group(seed: seed)
+    let cluster = try makeCluster(seed: seed)
     for old in 1...3 as ClosedRange<NodeID> {
       #expect(try cluster.perform(Bytes("1")) == Int(old))
       try cluster.join(old + 3)
@@ -125,7 +125,7 @@ import Testing
   /// Each `tick` cuts the power at a different point of the join.
   @Test(arguments: 0..<30)
   func joiningNodeSurvivesPowerLoss(_ tick: Int) async throws {
-    let cluster = try group(seed: UInt64(tick))
+    let cluster = try makeCluster(seed: UInt64(tick))
     #expect(try cluster.perform(Bytes("1")) == 1)
     try cluster.join(4)
     cluster.advance(by: .microseconds(100 * tick))
@@ -137,7 +137,7 @@ import Testing
 
   /// If the node accepted the proposal, the caller would have to wait until the node had caught up.
   @Test func joiningNodeRejectsProposals() async throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     #expect(try cluster.perform(Bytes("1")) == 1)
     try cluster.join(4)
     let (leader, address) = (cluster[try cluster.leader()], cluster.address(of: 4))
@@ -161,7 +161,7 @@ import Testing
   }
 
   @Test func unreachableNodeIsNotAdded() async throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let leader = cluster[try cluster.leader()]
     let address = cluster.address(of: 4)
     let error = await #expect(throws: ReplicatedLogError.self) {
@@ -173,7 +173,7 @@ import Testing
 
   @Test func sameSeedProducesSameHistory() throws {
     func times(_ seed: UInt64) throws -> [Duration] {
-      let cluster = try group(seed: seed)
+      let cluster = try makeCluster(seed: seed)
       return try (0..<5).map { _ in
         _ = try cluster.perform(Bytes("1"))
         cluster.kill(try cluster.leader())
@@ -189,7 +189,7 @@ import Testing
   /// Concurrent reads share one ReadIndex request. A read that arrives while that request is in
   /// flight must not join it, because the caller may already have observed a later write.
   @Test func followerReadSeesAllCompletedWrites() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     _ = try cluster.perform(Bytes("1"))
     let leader = try cluster.leader()
     let follower = try #require(cluster.nodes.first { $0 != leader })
@@ -205,17 +205,17 @@ import Testing
 
   /// A state machine with its own storage must persist the index that a restored snapshot covers.
   @Test func persistentStateMachineReceivesSnapshotIndex() async throws {
-    let store = Shelf()
-    let cluster = try TestCluster(nodes: 1) { _ in KeptSum(store) }
+    let store = StateStore()
+    let cluster = try TestCluster(nodes: 1) { _ in PersistentSum(store) }
     for i in 1...5 { #expect(try cluster.perform(Bytes("1")) == i) }
     let node = cluster[1]
     let index = try await cluster.run { try await node.takeSnapshot() }
     cluster.kill(1)
     // Wipe the state machine's storage but keep the log.
-    store.kept.withLock { $0 = [] }
+    store.states.withLock { $0 = [] }
     try cluster.restart(1)
     #expect(try cluster.read { $0.value } == 5)
-    #expect(store.kept.withLock { $0.first } == .init(value: 5, index: index))
+    #expect(store.states.withLock { $0.first } == .init(value: 5, index: index))
     // Another restart must not apply any entry twice.
     cluster.kill(1)
     try cluster.restart(1)
@@ -248,7 +248,7 @@ import Testing
   }
 
   @Test func requestToKilledNodeFailsAsStopped() async throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let node = cluster[try cluster.leader()]
     #expect(try cluster.perform(Bytes("1")) == 1)
     cluster.kill(try cluster.leader())
@@ -260,7 +260,7 @@ import Testing
   }
 
   @Test func cancellingOneWaiterDoesNotAffectOthers() async throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let append = cluster[try cluster.leader()].enqueue([Bytes("1")])
     let cancelled = Task { try await append.committed() }
     let remaining = Task { try await append.committed() }
@@ -277,7 +277,7 @@ import Testing
   /// test hang.
   @Test(arguments: 0..<40)
   func pendingRequestsCompleteWhenNodeIsKilled(_ tick: Int) async throws {
-    let cluster = try group(seed: UInt64(tick))
+    let cluster = try makeCluster(seed: UInt64(tick))
     let leader = try cluster.leader()
     let node = cluster[leader]
     let write = Task { try await node.perform(Bytes("1")) }
@@ -293,7 +293,7 @@ import Testing
 
   /// The error must name the state machine failure rather than only a timeout.
   @Test func stateMachineErrorIsReported() throws {
-    let cluster = try TestCluster(nodes: 1) { _ in Broken() }
+    let cluster = try TestCluster(nodes: 1) { _ in FailingStateMachine() }
     #expect(throws: ReplicatedLogError.self) { try cluster.perform(Bytes("1")) }
     #expect(!cluster.isUp(1))
     let error = #expect(throws: ReplicatedLogError.self) { try cluster.leader() }
@@ -305,7 +305,7 @@ import Testing
 
   /// Code under test may call `run()` even though the test cluster has already started the node.
   @Test func runIsAllowedOnNodeStartedByCluster() async throws {
-    let cluster = try group(1)
+    let cluster = try makeCluster(1)
     let node = cluster[try cluster.leader()]
     let value = try await cluster.run {
       async let nodeTask: Void = node.run()
@@ -320,7 +320,7 @@ import Testing
   }
 
   @Test func pipelinedAppendsCommitInOrder() async throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let node = cluster[try cluster.leader()]
     let (positions, value) = try await cluster.run {
       let pending = (0..<50).map { _ in node.enqueue([Bytes("1"), Bytes("1")]) }
@@ -334,7 +334,7 @@ import Testing
   }
 
   @Test func runAdvancesSimulatedTimeForAsyncCode() async throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let leader = try cluster.leader()
     let node = cluster[leader]
     let values = try await cluster.run {
@@ -364,32 +364,32 @@ private struct Sum: StateMachine {
   }
 }
 
-private struct Broken: StateMachine {
-  private struct Refusal: Error, CustomStringConvertible { var description: String { "no" } }
+private struct FailingStateMachine: StateMachine {
+  private struct ApplyError: Error, CustomStringConvertible { var description: String { "no" } }
 
-  func apply(_ entry: CommittedEntry) throws { throw Refusal() }
+  func apply(_ entry: CommittedEntry) throws { throw ApplyError() }
   func capture() -> StateCapture { { _ in } }
   func restore(_ state: inout StateReader) {}
 }
 
 /// Stands in for a state machine's own durable storage. States are listed oldest first.
-private final class Shelf: Sendable {
+private final class StateStore: Sendable {
   struct State: Equatable {
     var value: Int
     var index: LogIndex
   }
 
-  let kept = Mutex<[State]>([])
+  let states = Mutex<[State]>([])
 }
 
-private struct KeptSum: StateMachine {
-  private let shelf: Shelf
+private struct PersistentSum: StateMachine {
+  private let store: StateStore
   private(set) var value: Int
   let appliedIndex: LogIndex
 
-  init(_ shelf: Shelf) {
-    self.shelf = shelf
-    let last = shelf.kept.withLock { $0.last }
+  init(_ shelf: StateStore) {
+    self.store = shelf
+    let last = shelf.states.withLock { $0.last }
     (value, appliedIndex) = (last?.value ?? 0, last?.index ?? 0)
   }
 
@@ -399,7 +399,7 @@ private struct KeptSum: StateMachine {
   }
 
   func didApplyBatch(at index: LogIndex) {
-    shelf.kept.withLock { $0.append(.init(value: value, index: index)) }
+    store.states.withLock { $0.append(.init(value: value, index: index)) }
   }
 
   func capture() -> StateCapture {

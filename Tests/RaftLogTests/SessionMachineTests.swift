@@ -41,7 +41,7 @@ import Testing
     writer.u64(session)
     writer.u64(number)
     writer.bytes(Bytes(command).span)
-    guard case .done(let value) = try apply(writer.finish()) else { return nil }
+    guard case .applied(let value) = try apply(writer.finish()) else { return nil }
     return value
   }
 
@@ -64,7 +64,7 @@ import Testing
     Bytes("5"), Bytes(), Bytes([0]), Bytes([0xff] + Array("sessio".utf8) + [1, 2]),
   ])
   mutating func nonSessionEntryIsPassedToBaseStateMachine(_ entry: Bytes) throws {
-    guard case .done(let value) = try apply(entry) else {
+    guard case .applied(let value) = try apply(entry) else {
       Issue.record("the entry was not applied as a plain command")
       return
     }

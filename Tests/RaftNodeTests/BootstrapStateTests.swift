@@ -13,14 +13,14 @@ import Testing
   private var random = SplitMix64(seed: 1)
   private let options = NodeOptions()
 
-  private func founders(_ file: BootstrapFile) throws -> Configuration {
+  private func initialConfiguration(_ file: BootstrapFile) throws -> Configuration {
     try Configuration([
       Member(id: 1, incarnation: file.incarnation),
       Member(id: 2, incarnation: UID(high: 1, low: 2)),
     ])
   }
 
-  private mutating func formingFile(in disk: SimulatedDisk) throws -> BootstrapFile {
+  private mutating func bootstrapFile(in disk: SimulatedDisk) throws -> BootstrapFile {
     guard case .bootstrapping(let file) = try NodeOpener.bootstrapState(of: disk, using: &random)
     else {
       throw LogError(.unexpectedIndex, "expected the directory to be bootstrapping")
@@ -28,19 +28,19 @@ import Testing
     return file
   }
 
-  private func code(_ body: () throws -> Void) -> LogError.Code? {
+  private func errorCode(_ body: () throws -> Void) -> LogError.Code? {
     do { try body() } catch let error as LogError { return error.code } catch {}
     return nil
   }
 
   @Test mutating func bootstrapFilePersistsAcrossOpens() throws {
     let disk = SimulatedDisk()
-    let file = try formingFile(in: disk)
-    #expect(try formingFile(in: disk) == file)
+    let file = try bootstrapFile(in: disk)
+    #expect(try bootstrapFile(in: disk) == file)
     let agreed = BootstrapFile(
-      incarnation: file.incarnation, initialConfiguration: try founders(file))
+      incarnation: file.incarnation, initialConfiguration: try initialConfiguration(file))
     try agreed.write(in: disk)
-    #expect(try formingFile(in: disk) == agreed)
+    #expect(try bootstrapFile(in: disk) == agreed)
   }
 
   /// Simulates a process crash or power loss at each disk operation. The node must keep its
@@ -50,8 +50,8 @@ import Testing
     var call = 1
     while true {
       var disk = SimulatedDisk()
-      let file = try formingFile(in: disk)
-      let configuration = try founders(file)
+      let file = try bootstrapFile(in: disk)
+      let configuration = try initialConfiguration(file)
       let group = UID(initialConfiguration: configuration)
       try BootstrapFile(incarnation: file.incarnation, initialConfiguration: configuration).write(
         in: disk)
@@ -87,7 +87,7 @@ import Testing
     var call = 1
     while true {
       var disk = SimulatedDisk()
-      let file = try formingFile(in: disk)
+      let file = try bootstrapFile(in: disk)
       disk.failPersistently(after: call)
       let isDone =
         (try? NodeOpener.join(group, file, in: disk, options: options, seed: 3, reporter: .silent))
@@ -114,11 +114,15 @@ import Testing
   @Test mutating func bootstrapRejectsStandaloneLogAndUnrecognizedFiles() throws {
     let standalone = SimulatedDisk()
     _ = try LogOpener.open(standalone, options: options.engine, seed: 1, reporter: .silent)
-    let standaloneCode = code { _ = try NodeOpener.bootstrapState(of: standalone, using: &random) }
+    let standaloneCode = errorCode {
+      _ = try NodeOpener.bootstrapState(of: standalone, using: &random)
+    }
     #expect(standaloneCode == .foreign)
     let unrelated = SimulatedDisk()
     _ = try unrelated.open("letters.txt", .create)
-    let unrelatedCode = code { _ = try NodeOpener.bootstrapState(of: unrelated, using: &random) }
+    let unrelatedCode = errorCode {
+      _ = try NodeOpener.bootstrapState(of: unrelated, using: &random)
+    }
     #expect(unrelatedCode == .notALogDirectory)
     #expect(try unrelated.list().map(\.name) == ["letters.txt"])
   }
@@ -131,17 +135,17 @@ import Testing
       call += 1
       let disk = SimulatedDisk()
       disk.failPersistently(after: call)
-      isDone = (try? formingFile(in: disk)) != nil
+      isDone = (try? bootstrapFile(in: disk)) != nil
       disk.clearFaults()
-      let found = try formingFile(in: disk)
-      #expect(try formingFile(in: disk.afterPowerLoss()) == found)
+      let found = try bootstrapFile(in: disk)
+      #expect(try bootstrapFile(in: disk.afterPowerLoss()) == found)
     }
     #expect(call > 4, "the disk never failed")
   }
 
   @Test mutating func bootstrapFileFromNewerVersionIsUnsupported() throws {
     let disk = SimulatedDisk()
-    _ = try formingFile(in: disk)
+    _ = try bootstrapFile(in: disk)
     let file = try disk.open("forming", .update)
     var bytes = ByteWriter(capacity: 64)
     let written = try file.read(100, at: 0)
@@ -150,7 +154,7 @@ import Testing
     bytes.u64(0x6E65_7765_7221)
     bytes.replace(at: 8, with: bytes.crc32c(12..<bytes.count))
     try file.write(bytes.finish(), at: 0)
-    let found = code { _ = try formingFile(in: disk) }
+    let found = errorCode { _ = try bootstrapFile(in: disk) }
     #expect(found == .unsupported)
   }
 
@@ -158,34 +162,35 @@ import Testing
   /// them.
   @Test mutating func bootstrapFileSurvivesPowerLoss() throws {
     let disk = SimulatedDisk()
-    let file = try formingFile(in: disk)
-    #expect(try formingFile(in: disk.afterPowerLoss()) == file)
+    let file = try bootstrapFile(in: disk)
+    #expect(try bootstrapFile(in: disk.afterPowerLoss()) == file)
     let agreed = BootstrapFile(
-      incarnation: file.incarnation, initialConfiguration: try founders(file))
+      incarnation: file.incarnation, initialConfiguration: try initialConfiguration(file))
     try agreed.write(in: disk)
-    #expect(try formingFile(in: disk.afterPowerLoss()) == agreed)
+    #expect(try bootstrapFile(in: disk.afterPowerLoss()) == agreed)
   }
 
   /// Appending without going through Raft would make the log diverge from the other replicas.
   @Test mutating func memberDirectoryCannotBeOpenedAsStandaloneLog() throws {
-    let (disk, _) = try member()
-    let code = code {
+    let (disk, _) = try makeMember()
+    let code = errorCode {
       _ = try LogOpener.open(disk, options: options.engine, seed: 1, reporter: .silent)
     }
     #expect(code == .foreign)
     let bootstrapping = SimulatedDisk()
-    _ = try formingFile(in: bootstrapping)
-    let bootstrappingCode = self.code {
+    _ = try bootstrapFile(in: bootstrapping)
+    let bootstrappingCode = self.errorCode {
       _ = try LogOpener.open(bootstrapping, options: options.engine, seed: 1, reporter: .silent)
     }
     #expect(bootstrappingCode == .foreign)
   }
 
-  private mutating func member() throws -> (disk: SimulatedDisk, group: UID) {
+  private mutating func makeMember() throws -> (disk: SimulatedDisk, group: UID) {
     let disk = SimulatedDisk()
-    let file = try formingFile(in: disk)
-    let configuration = try founders(file)
-    try NodeOpener.bootstrap(configuration, file, in: disk, options: options, seed: 3, reporter: .silent)
+    let file = try bootstrapFile(in: disk)
+    let configuration = try initialConfiguration(file)
+    try NodeOpener.bootstrap(
+      configuration, file, in: disk, options: options, seed: 3, reporter: .silent)
     return (disk, UID(initialConfiguration: configuration))
   }
 
@@ -201,10 +206,10 @@ import Testing
 
   /// The snapshot holds the only record of the cluster's membership.
   @Test mutating func openFailsWithoutValidSnapshot() throws {
-    let (disk, group) = try member()
+    let (disk, group) = try makeMember()
     let file = try disk.open("snapshot-0-0", .update)
     try file.write(Bytes([0xFF]), at: 20)
-    let code = code {
+    let code = errorCode {
       _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5, reporter: .silent)
         .incarnation
     }
@@ -213,7 +218,7 @@ import Testing
   }
 
   @Test mutating func snapshotFromNewerVersionIsUnsupported() throws {
-    let (disk, group) = try member()
+    let (disk, group) = try makeMember()
     let file = try disk.open("snapshot-0-0", .update)
     let bytes = try file.read(try file.size(), at: 0)
     var writer = ByteWriter(capacity: bytes.count)
@@ -222,7 +227,7 @@ import Testing
     let checksum = writer.crc32c(12..<bytes.count - SnapshotFooter.bytes)
     writer.replace(at: 8, with: checksum)
     try file.write(writer.finish(), at: 0)
-    let code = code {
+    let code = errorCode {
       _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5, reporter: .silent)
         .incarnation
     }
@@ -232,7 +237,7 @@ import Testing
   /// An offline repair may discard acknowledged entries, so the node must restrict its votes
   /// afterward.
   @Test mutating func repairedMemberHasLossRecord() throws {
-    let (disk, group) = try member()
+    let (disk, group) = try makeMember()
     try append(to: disk)
     for name in ["MANIFEST-0", "MANIFEST-1"] { try disk.remove(name) }
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk))

@@ -8,17 +8,20 @@ import Testing
   private let group = UID(high: 5, low: 6)
 
   private func hello(
-    _ id: NodeID = 2, group: UID? = nil, isFormed: Bool = true, boots: ClosedRange<UInt64> = 1...3,
-    copy: UInt64 = 0
+    _ id: NodeID = 2, group: UID? = nil, isBootstrapped: Bool = true,
+    boots: ClosedRange<UInt64> = 1...3,
+    lastBootVariant: UInt64 = 0
   ) -> Hello {
     Hello(
       PeerIdentity(
         id: id, incarnation: UID(high: 9, low: id), group: group ?? self.group,
-        isBootstrapped: isFormed),
-      boots: boots.map { Boot(counter: $0, random: $0 * 7 + ($0 == boots.upperBound ? copy : 0)) })
+        isBootstrapped: isBootstrapped),
+      boots: boots.map {
+        Boot(counter: $0, random: $0 * 7 + ($0 == boots.upperBound ? lastBootVariant : 0))
+      })
   }
 
-  private var own: PeerIdentity {
+  private var localIdentity: PeerIdentity {
     PeerIdentity(id: 1, incarnation: UID(high: 9, low: 1), group: group, isBootstrapped: true)
   }
 
@@ -28,7 +31,9 @@ import Testing
     let withoutGroup = Hello(PeerIdentity(id: 4, incarnation: UID(high: 1, low: 2)))
     var withTerm = hello()
     withTerm.observedTerm = 12
-    for hello in [hello(), hello(isFormed: false, boots: 1...16), withoutGroup, withTerm, withAddress] {
+    for hello in [
+      hello(), hello(isBootstrapped: false, boots: 1...16), withoutGroup, withTerm, withAddress,
+    ] {
       let bytes = hello.encoded
       #expect(try Hello(decoding: bytes.span) == hello)
       #expect(bytes.count <= Hello.bytesMax)
@@ -45,46 +50,51 @@ import Testing
 
   @Test func handshakeRejectsIncompatiblePeers() throws {
     var registry = PeerRegistry()
-    try registry.meet(hello(), own: own)
-    #expect(throws: HandshakeError.duplicateID(1)) { try registry.meet(hello(1), own: own) }
+    try registry.admit(hello(), local: localIdentity)
+    #expect(throws: HandshakeError.duplicateID(1)) {
+      try registry.admit(hello(1), local: localIdentity)
+    }
     let foreign = hello(3, group: UID(high: 0, low: 1))
     #expect(throws: HandshakeError.groupMismatch(peer: UID(high: 0, low: 1), local: group)) {
-      try registry.meet(foreign, own: own)
+      try registry.admit(foreign, local: localIdentity)
     }
-    try registry.meet(hello(3, group: UID(high: 0, low: 1), isFormed: false), own: own)
+    try registry.admit(
+      hello(3, group: UID(high: 0, low: 1), isBootstrapped: false), local: localIdentity)
     var newer = hello()
     newer.versions = 2...3
-    #expect(throws: HandshakeError.unsupportedVersions(2...3)) { try registry.meet(newer, own: own) }
+    #expect(throws: HandshakeError.unsupportedVersions(2...3)) {
+      try registry.admit(newer, local: localIdentity)
+    }
   }
 
   /// A data directory that was copied or restored from a backup is missing the last boot seen by
   /// its peers.
   @Test func handshakeRejectsDivergedBootHistory() throws {
     var registry = PeerRegistry()
-    try registry.meet(hello(boots: 1...5), own: own)
-    try registry.meet(hello(boots: 1...5), own: own)
-    try registry.meet(hello(boots: 1...6), own: own)
+    try registry.admit(hello(boots: 1...5), local: localIdentity)
+    try registry.admit(hello(boots: 1...5), local: localIdentity)
+    try registry.admit(hello(boots: 1...6), local: localIdentity)
     let lastSeen = try #require(hello(boots: 1...6).boots.last)
     #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
-      try registry.meet(hello(boots: 1...5), own: own)
+      try registry.admit(hello(boots: 1...5), local: localIdentity)
     }
     #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
-      try registry.meet(hello(boots: 1...6, copy: 1), own: own)
+      try registry.admit(hello(boots: 1...6, lastBootVariant: 1), local: localIdentity)
     }
     // The peer has restarted so often that its history no longer reaches back to that boot.
-    try registry.meet(hello(boots: 8...23), own: own)
+    try registry.admit(hello(boots: 8...23), local: localIdentity)
   }
 
   /// The handshake reports this term to the peer, so that the peer can detect a stale hard state.
   @Test func registryTracksHighestTermPerIncarnation() throws {
     var registry = PeerRegistry()
     let incarnation = hello().identity.incarnation
-    #expect(registry.heard(from: incarnation) == 0)
-    try registry.meet(hello(), own: own)
-    registry.hear(7, from: incarnation)
-    registry.hear(5, from: incarnation)
-    try registry.meet(hello(boots: 1...4), own: own)
-    #expect(registry.heard(from: incarnation) == 7)
-    #expect(registry.heard(from: UID(high: 8, low: 8)) == 0)
+    #expect(registry.observedTerm(from: incarnation) == 0)
+    try registry.admit(hello(), local: localIdentity)
+    registry.recordTerm(7, from: incarnation)
+    registry.recordTerm(5, from: incarnation)
+    try registry.admit(hello(boots: 1...4), local: localIdentity)
+    #expect(registry.observedTerm(from: incarnation) == 7)
+    #expect(registry.observedTerm(from: UID(high: 8, low: 8)) == 0)
   }
 }

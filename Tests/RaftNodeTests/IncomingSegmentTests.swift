@@ -11,27 +11,27 @@ import Testing
 /// Tests that a follower either adopts a transferred segment byte for byte or rejects all of it.
 @Suite struct IncomingSegmentTests {
   private let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
-  private let lone: SingleNodeFixture
-  private let session: ReplicationEpoch
+  private let fixture: SingleNodeFixture
+  private let epoch: ReplicationEpoch
 
   init() throws { try self.init(NodeOptions()) }
 
   private init(_ options: NodeOptions) throws {
-    lone = try SingleNodeFixture(options, peers: [leader])
-    session = ReplicationEpoch(boot: lone.node.boot)
+    fixture = try SingleNodeFixture(options, peers: [leader])
+    epoch = ReplicationEpoch(boot: fixture.node.boot)
   }
 
   /// Builds a sealed segment file and its metadata, as the leader would send them.
-  private func segment(
-    _ indices: ClosedRange<LogIndex>, behind term: Term = 1, number: UInt64 = 7,
+  private func makeSegment(
+    _ indices: ClosedRange<LogIndex>, previousTerm term: Term = 1, sequence: UInt64 = 7,
     members: Configuration? = nil
   ) throws -> (info: SegmentInfo, file: Bytes) {
     let header = SegmentHeader(
-      purpose: .roll, group: lone.node.group, uid: UID(high: 5, low: indices.lowerBound),
-      salt: 3, sequence: number, firstIndex: indices.lowerBound, previousTerm: term)
+      purpose: .roll, group: fixture.node.group, uid: UID(high: 5, low: indices.lowerBound),
+      salt: 3, sequence: sequence, firstIndex: indices.lowerBound, previousTerm: term)
     var copy = SegmentCopy(header: header)
     for index in indices {
-      var builder = BatchBuilder(group: lone.node.group, firstIndex: index)
+      var builder = BatchBuilder(group: fixture.node.group, firstIndex: index)
       if let members, index == indices.upperBound {
         builder.append(members.encoded.span, kind: .configuration, term: 1)
       } else {
@@ -54,98 +54,98 @@ import Testing
     for start in stride(from: 0, to: file.count, by: 10_000) {
       let range = start..<min(start + 10_000, file.count)
       let chunk = FileChunk(
-        file: .segment(info), offset: range.lowerBound, bytes: range.count, epoch: session,
+        file: .segment(info), offset: range.lowerBound, bytes: range.count, epoch: epoch,
         firstContactIndex: 10)
-      lone.hear(.chunk(chunk), from: leader, term: 1, chunk: file[range])
+      fixture.deliver(.chunk(chunk), from: leader, term: 1, chunk: file[range])
     }
   }
 
   /// Returns the name of the file in the data directory that has exactly these contents.
   private func name(of file: Bytes) throws -> String? {
-    try lone.disk.list().map(\.name).first {
-      try lone.disk.open($0, .read).read(file.count + 1, at: 0) == file
+    try fixture.disk.list().map(\.name).first {
+      try fixture.disk.open($0, .read).read(file.count + 1, at: 0) == file
     }
   }
 
-  private func expectWhole(through last: LogIndex) throws {
+  private func expectIntact(through last: LogIndex) throws {
     for index in 1...last {
-      let found = try lone.batches(from: index, through: index)
+      let found = try fixture.batches(from: index, through: index)
       let entries = try found.flatMap { try $0.batch.entries(in: index...index) }
       #expect(entries.map(\.index) == [index])
     }
-    let diagnosis = Diagnosis(try DirectoryEvidence.collect(lone.disk, depth: .full))
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(fixture.disk, depth: .full))
     #expect(diagnosis.blockingFindings.isEmpty)
     // Unused preallocated files are reported as leftovers.
     #expect(diagnosis.findings.allSatisfy { $0.verdict == .leftover })
   }
 
-  private var last: Message? { lone.sent.last }
+  private var lastSent: Message? { fixture.sent.last }
 
   @Test func segmentIsAdoptedUnmodified() throws {
-    let members = lone.node.status.configuration.configuration
-    let first = try segment(1...5, behind: 0, number: 1)
+    let members = fixture.node.status.configuration.configuration
+    let first = try makeSegment(1...5, previousTerm: 0, sequence: 1)
     // The leader's sequence numbers collide with the numbers that this log assigns.
-    let second = try segment(6...9, number: 3, members: members)
+    let second = try makeSegment(6...9, sequence: 3, members: members)
     send(first.info, first.file)
-    #expect(last == .appendReply(AppendReply(.matched(5), epoch: session)))
+    #expect(lastSent == .appendReply(AppendReply(.matched(5), epoch: epoch)))
     send(second.info, second.file)
-    #expect(last == .appendReply(AppendReply(.matched(9), epoch: session)))
-    #expect(lone.node.applied == 9 && lone.node.status.configuration.index == 9)
+    #expect(lastSent == .appendReply(AppendReply(.matched(9), epoch: epoch)))
+    #expect(fixture.node.applied == 9 && fixture.node.status.configuration.index == 9)
     for file in [first.file, second.file] {
       let name = try #require(try name(of: file))
       let header = try SegmentHeader(decoding: file.span)
       #expect(SegmentName(name)?.firstIndex == header.firstIndex && name != header.fileName)
     }
-    try expectWhole(through: 9)
+    try expectIntact(through: 9)
     // Regular appends still work, and all entries survive a restart.
-    var builder = BatchBuilder(group: lone.node.group, firstIndex: 10)
+    var builder = BatchBuilder(group: fixture.node.group, firstIndex: 10)
     builder.append(Bytes("entry 10").span, kind: .data, term: 1)
     let batch = try Batch(builder.finish(.none).body)
     let request = AppendRequest(
       previous: second.info.last, entries: LogSlice(10...10, term: 1, bytes: batch.bytes.count),
-      commit: 10, epoch: session, firstContactIndex: 10)
-    lone.hear(.append(request), from: leader, term: 1, batches: [batch])
-    #expect(lone.node.applied == 10)
-    try lone.reopen()
-    #expect(lone.node.lastPosition.index == 10)
-    try expectWhole(through: 10)
+      commit: 10, epoch: epoch, firstContactIndex: 10)
+    fixture.deliver(.append(request), from: leader, term: 1, batches: [batch])
+    #expect(fixture.node.applied == 10)
+    try fixture.reopen()
+    #expect(fixture.node.lastPosition.index == 10)
+    try expectIntact(through: 10)
   }
 
   /// The leader's sequence numbers decrease here, so the repair must use the order of adoption.
   @Test func adoptedSegmentsAreRecoverableWithoutManifest() throws {
-    let first = try segment(1...5, behind: 0, number: 40)
-    let second = try segment(6...9, number: 20)
+    let first = try makeSegment(1...5, previousTerm: 0, sequence: 40)
+    let second = try makeSegment(6...9, sequence: 20)
     send(first.info, first.file)
     send(second.info, second.file)
-    lone.step(.close)
-    for name in ManifestHeader.names { try lone.disk.remove(name) }
-    let diagnosis = Diagnosis(try DirectoryEvidence.collect(lone.disk, depth: .full))
+    fixture.step(.close)
+    for name in ManifestHeader.names { try fixture.disk.remove(name) }
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(fixture.disk, depth: .full))
     var random = SplitMix64(seed: 1)
     let plan = try RepairPlan.make(
-      for: diagnosis, in: lone.disk, accepting: [], keep: .before, using: &random)
+      for: diagnosis, in: fixture.disk, accepting: [], keep: .before, using: &random)
     #expect(plan.losses.allSatisfy { $0.first > 9 })
   }
 
   /// The offsets cover the segment header, a frame header, a payload, the padding and the footer.
   @Test(arguments: [20, 100, 4096 + 10, 4096 + 130, 8000, -10, -4000])
   func corruptSegmentIsDeclined(_ offset: Int) throws {
-    let (info, file) = try segment(1...5, behind: 0)
+    let (info, file) = try makeSegment(1...5, previousTerm: 0)
     var bytes = file.array
     bytes[offset < 0 ? bytes.count + offset : offset] ^= 4
     send(info, Bytes(bytes))
-    #expect(last == .chunkReply(FileChunkReply(uid: info.uid, received: nil, epoch: session)))
-    #expect(lone.node.lastPosition.index == 0 && lone.halt == nil)
-    #expect(try !lone.disk.list().contains { $0.name.hasSuffix(".tmp") })
+    #expect(lastSent == .chunkReply(FileChunkReply(uid: info.uid, received: nil, epoch: epoch)))
+    #expect(fixture.node.lastPosition.index == 0 && fixture.halt == nil)
+    #expect(try !fixture.disk.list().contains { $0.name.hasSuffix(".tmp") })
     send(info, file)
-    #expect(lone.node.applied == 5)
+    #expect(fixture.node.applied == 5)
   }
 
   /// The extra entries may have been truncated from the leader's log.
   @Test func segmentWithExtraEntriesIsRejected() throws {
-    var (info, file) = try segment(1...5, behind: 0)
+    var (info, file) = try makeSegment(1...5, previousTerm: 0)
     info.last.index = 4
     send(info, file)
-    #expect(lone.node.lastPosition.index == 0 && lone.halt == nil)
+    #expect(fixture.node.lastPosition.index == 0 && fixture.halt == nil)
   }
 
   /// The segment might never fit within the follower's quota, so the leader must send entries
@@ -156,37 +156,37 @@ import Testing
     options.engine.reserveBytes = 0
     options.engine.bytesMax = 400 << 10
     let small = try IncomingSegmentTests(options)
-    var (info, file) = try small.segment(1...5, behind: 0)
+    var (info, file) = try small.makeSegment(1...5, previousTerm: 0)
     small.send(info, file)
-    #expect(small.lone.node.applied == 5)
+    #expect(small.fixture.node.applied == 5)
     info.previous = info.last
     info.last.index = 9
     info.uid = UID(high: 9, low: 9)
     info.bytes = 101 << 10
     small.send(info, file)
-    let decline = FileChunkReply(uid: info.uid, received: nil, epoch: small.session)
-    #expect(small.last == .chunkReply(decline))
+    let decline = FileChunkReply(uid: info.uid, received: nil, epoch: small.epoch)
+    #expect(small.lastSent == .chunkReply(decline))
   }
 
   /// The disk fills up after the file is received but before the log has adopted it.
   @Test func adoptionIsRetriedAfterDiskFull() throws {
-    let (info, file) = try segment(1...5, behind: 0)
-    lone.isPrompt = false
+    let (info, file) = try makeSegment(1...5, previousTerm: 0)
+    fixture.autoCompletes = false
     send(info, file)
-    for _ in 0..<3 { lone.work() }
-    lone.disk.capacity = 0
-    for _ in 0..<5 { lone.work() }
-    try #require(lone.isFull && lone.node.applied == 0)
+    for _ in 0..<3 { fixture.runPendingJobs() }
+    fixture.disk.capacity = 0
+    for _ in 0..<5 { fixture.runPendingJobs() }
+    try #require(fixture.didReportDiskFull && fixture.node.applied == 0)
     // A different segment with the same first index must not replace the pending segment.
-    let other = try segment(1...7, behind: 0, number: 8)
+    let other = try makeSegment(1...7, previousTerm: 0, sequence: 8)
     send(other.info, other.file)
-    #expect(last == .appendReply(AppendReply(.matched(0), epoch: session)))
-    lone.disk.capacity = nil
-    for _ in 0..<40 where lone.node.applied < 5 {
-      lone.pass(.milliseconds(300))
-      lone.work()
+    #expect(lastSent == .appendReply(AppendReply(.matched(0), epoch: epoch)))
+    fixture.disk.capacity = nil
+    for _ in 0..<40 where fixture.node.applied < 5 {
+      fixture.advanceTime(.milliseconds(300))
+      fixture.runPendingJobs()
     }
-    #expect(lone.node.applied == 5)
+    #expect(fixture.node.applied == 5)
     #expect(try name(of: file) != nil)
   }
 }

@@ -50,14 +50,14 @@ import Testing
     let fixture = try SingleNodeFixture()
     _ = fixture.propose([Bytes("an entry")])
     fixture.disk.failNextSync()
-    fixture.capture(Bytes("a state"), at: 2)
+    fixture.takeSnapshot(Bytes("a state"), at: 2)
     guard case .storage? = fixture.halt else {
       Issue.record("expected a storage halt, got \(String(describing: fixture.halt))")
       return
     }
-    let jobs = fixture.jobs
+    let jobs = fixture.jobCount
     fixture.step(.close)
-    #expect(fixture.isClosed && fixture.jobs == jobs)
+    #expect(fixture.isClosed && fixture.jobCount == jobs)
     let evidence = try DirectoryEvidence.collect(fixture.disk)
     #expect(evidence.manifest?.state.isClosed == false)
   }
@@ -87,7 +87,7 @@ import Testing
     let fixture = try SingleNodeFixture()
     _ = fixture.propose([Bytes("an entry")])
     fixture.step(.close)
-    for name in VoteFile.names { try fixture.flip(name, at: 20) }
+    for name in VoteFile.names { try fixture.flipBit(name, at: 20) }
     let error = #expect(throws: LogError.self) { try fixture.reopen() }
     #expect(error?.message.contains("recover-quorum") ?? false)
     // Quorum recovery can still use the entire log for a new cluster.
@@ -127,7 +127,7 @@ import Testing
   }
 
   /// Returns a fixture with 1 MiB segments, and a payload that fits into a segment five times.
-  private static func smallSegments() throws -> (SingleNodeFixture, payload: Bytes) {
+  private static func makeFixtureWithSmallSegments() throws -> (SingleNodeFixture, payload: Bytes) {
     var options = NodeOptions()
     options.engine.compression = .none
     options.engine.segmentBytes = 1 << 20
@@ -137,29 +137,30 @@ import Testing
 
   /// These entries are normally retained for lagging followers, but new writes take priority.
   @Test func fullDiskCompactsEntriesCoveredBySnapshot() throws {
-    let (fixture, payload) = try Self.smallSegments()
+    let (fixture, payload) = try Self.makeFixtureWithSmallSegments()
     for _ in 0..<20 { _ = fixture.propose([payload]) }
-    fixture.capture(Bytes("a state"), at: fixture.node.commitIndex)
+    fixture.takeSnapshot(Bytes("a state"), at: fixture.node.commitIndex)
     #expect(fixture.node.firstIndex == 1, "entries must be retained while there is space")
     fixture.disk.capacity = 6 << 20
     var blocked = 0
     for _ in 0..<40 {
       if fixture.propose([payload]) != nil { continue }
       blocked += 1
-      fixture.pass(.seconds(1))
+      fixture.advanceTime(.seconds(1))
     }
-    try #require(fixture.isFull && blocked > 0, "the disk was never full")
+    try #require(fixture.didReportDiskFull && blocked > 0, "the disk was never full")
     #expect(fixture.halt == nil && fixture.node.firstIndex > 1)
   }
 
   /// The leader must still replicate these entries. The cluster simulation found that an empty read
   /// stalled followers permanently.
   @Test func unwrittenEntriesAreReadFromMemoryWhenDiskIsFull() throws {
-    let (fixture, payload) = try Self.smallSegments()
+    let (fixture, payload) = try Self.makeFixtureWithSmallSegments()
     fixture.disk.capacity = 4 << 20
-    for _ in 0..<40 where !fixture.isFull { _ = fixture.propose([payload]) }
+    for _ in 0..<40 where !fixture.didReportDiskFull { _ = fixture.propose([payload]) }
     let last = fixture.node.lastPosition.index
-    try #require(fixture.isFull && fixture.node.durableIndex < last, "the disk was never full")
+    try #require(
+      fixture.didReportDiskFull && fixture.node.durableIndex < last, "the disk was never full")
     #expect(try fixture.batches(from: last, through: last).map(\.indices) == [last...last])
   }
 
@@ -171,7 +172,7 @@ import Testing
     let fixture = try SingleNodeFixture(peers: [leader])
     let epoch = ReplicationEpoch(boot: fixture.node.boot)
     let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, epoch: epoch)
-    fixture.hear(.append(heartbeat), from: leader, term: 1)
+    fixture.deliver(.append(heartbeat), from: leader, term: 1)
     #expect(fixture.propose([Bytes("an entry")]) == nil)
     guard case .propose(let request)? = fixture.sent.last else {
       Issue.record("the proposal was not forwarded")
@@ -180,7 +181,7 @@ import Testing
     func deliverReply(_ outcome: RequestOutcome, from member: Member) -> RequestOutcome? {
       let id = request.proposal.id
       let reply = ProposeReply(id: id, boot: request.boot, outcome: outcome)
-      fixture.hear(.proposeReply(reply), from: member, term: 1)
+      fixture.deliver(.proposeReply(reply), from: member, term: 1)
       return fixture.outcomes[id]
     }
     let wiped = Member(id: 2, incarnation: UID(high: 1, low: 3))
@@ -198,7 +199,7 @@ import Testing
     let fixture = try SingleNodeFixture(options)
     for index in 2...4 as ClosedRange<LogIndex> {
       _ = fixture.propose([Bytes("entry \(index)")])
-      fixture.capture(Bytes("a state"), at: index)
+      fixture.takeSnapshot(Bytes("a state"), at: index)
     }
     let names = try fixture.disk.list().map(\.name).filter { $0.hasPrefix("snapshot-") }
     #expect(names.sorted() == ["snapshot-3-1", "snapshot-4-1"])
@@ -225,26 +226,26 @@ import Testing
     let payload = Bytes([UInt8](repeating: 7, count: 100 << 10))
     func grow(_ count: Int) { for _ in 0..<count { _ = fixture.propose([payload]) } }
     grow(9)
-    #expect(fixture.captures == 0)
+    #expect(fixture.snapshotRequestCount == 0)
     grow(9)
-    #expect(fixture.captures == 1)
+    #expect(fixture.snapshotRequestCount == 1)
     // The request produced no snapshot, so the node repeats it after the retry interval.
-    fixture.pass(.seconds(11))
+    fixture.advanceTime(.seconds(11))
     grow(1)
-    #expect(fixture.captures == 2)
+    #expect(fixture.snapshotRequestCount == 2)
     var random = SplitMix64(seed: 1)
     let state = (0..<3 << 20 / 8).map { _ in random.next() }
-    fixture.capture(
+    fixture.takeSnapshot(
       Bytes(
         state.flatMap { number in (0..<8).map { UInt8(truncatingIfNeeded: number >> ($0 * 8)) } }),
       at: fixture.node.commitIndex)
     grow(20)
-    #expect(fixture.captures == 2)
+    #expect(fixture.snapshotRequestCount == 2)
     grow(20)
-    #expect(fixture.captures == 3)
+    #expect(fixture.snapshotRequestCount == 3)
   }
 
-  private func capped() -> NodeOptions {
+  private func optionsWithQuota() -> NodeOptions {
     var options = NodeOptions()
     options.engine.segmentBytes = 64 << 10
     options.engine.initialSegmentBytes = 16 << 10
@@ -256,29 +257,31 @@ import Testing
 
   /// Every write occupies at least one page, which the snapshot schedule must account for.
   @Test func smallWritesTriggerSnapshotsBeforeQuotaIsReached() throws {
-    let fixture = try SingleNodeFixture(capped())
+    let fixture = try SingleNodeFixture(optionsWithQuota())
     for i in 0..<2000 {
-      let captures = fixture.captures
+      let captures = fixture.snapshotRequestCount
       let outcome = fixture.propose([Bytes("small")])
       guard case .done? = outcome else {
         Issue.record("write \(i) was not committed: \(String(describing: outcome))")
         return
       }
-      if fixture.captures > captures { fixture.capture(Bytes("state"), at: fixture.node.commitIndex) }
+      if fixture.snapshotRequestCount > captures {
+        fixture.takeSnapshot(Bytes("state"), at: fixture.node.commitIndex)
+      }
     }
-    #expect(fixture.captures > 1 && !fixture.isFull)
+    #expect(fixture.snapshotRequestCount > 1 && !fixture.didReportDiskFull)
   }
 
   /// A log at its quota cannot grow, so snapshot requests must not depend on further appends.
   @Test func logAtQuotaKeepsRequestingSnapshots() throws {
-    let fixture = try SingleNodeFixture(capped())
-    for _ in 0..<2000 where !fixture.isFull { _ = fixture.propose([Bytes("small")]) }
-    try #require(fixture.isFull, "the log never reached its quota")
-    let captures = fixture.captures
-    for _ in 0..<4 { fixture.pass(.seconds(6)) }
-    try #require(fixture.captures > captures)
-    fixture.capture(Bytes("state"), at: fixture.node.commitIndex)
-    fixture.pass(.seconds(1))
+    let fixture = try SingleNodeFixture(optionsWithQuota())
+    for _ in 0..<2000 where !fixture.didReportDiskFull { _ = fixture.propose([Bytes("small")]) }
+    try #require(fixture.didReportDiskFull, "the log never reached its quota")
+    let captures = fixture.snapshotRequestCount
+    for _ in 0..<4 { fixture.advanceTime(.seconds(6)) }
+    try #require(fixture.snapshotRequestCount > captures)
+    fixture.takeSnapshot(Bytes("state"), at: fixture.node.commitIndex)
+    fixture.advanceTime(.seconds(1))
     guard case .done? = fixture.propose([Bytes("small")]) else {
       Issue.record("writes did not resume after the snapshot")
       return

@@ -33,7 +33,7 @@ import Testing
     return batch
   }
 
-  private let session = ReplicationEpoch(addedAt: 7, boot: Boot(counter: 3, random: .max))
+  private let epoch = ReplicationEpoch(addedAt: 7, boot: Boot(counter: 3, random: .max))
   private let position = LogPosition(term: 4, index: 9)
 
   /// Returns packets that cover every message kind, with their attachments.
@@ -55,27 +55,27 @@ import Testing
       bytes: batches.reduce(0) { $0 + $1.bytes.count },
       configurations: [ConfigurationEntry(index: 13, configuration: configuration)])
     let request = AppendRequest(
-      previous: position, entries: entries, commit: 8, epoch: session, firstContactIndex: 6,
+      previous: position, entries: entries, commit: 8, epoch: epoch, firstContactIndex: 6,
       acknowledged: LogPosition(term: 2, index: 3), round: 11)
     let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, epoch: ReplicationEpoch())
     let chunk = FileChunk(
-      file: .snapshot(snapshot), offset: 99, bytes: 5, epoch: session, firstContactIndex: 1)
+      file: .snapshot(snapshot), offset: 99, bytes: 5, epoch: epoch, firstContactIndex: 1)
     let segment = SegmentInfo(
       uid: UID(high: 6, low: 6), previous: position, last: LogPosition(term: 5, index: 20),
       bytes: 64 << 20, digest: 0xD16E_5701)
     let segmentChunk = FileChunk(
-      file: .segment(segment), offset: 99, bytes: 5, epoch: session, firstContactIndex: 1)
+      file: .segment(segment), offset: 99, bytes: 5, epoch: epoch, firstContactIndex: 1)
     let id = RequestID(rawValue: .max)
     let plain: [Message] = [
       .preVote(vote), .vote(vote), .preVoteReply(VoteReply(term: 5, isGranted: false)),
       .voteReply(VoteReply(term: 5, isGranted: true)), .append(heartbeat),
-      .appendReply(AppendReply(.matched(12), epoch: session, round: 4)),
-      .appendReply(AppendReply(.rejected(previous: 12, hint: position), epoch: session)),
+      .appendReply(AppendReply(.matched(12), epoch: epoch, round: 4)),
+      .appendReply(AppendReply(.rejected(previous: 12, hint: position), epoch: epoch)),
       .appendReply(AppendReply(.bootMismatch, epoch: ReplicationEpoch(boot: boot))),
-      .appendReply(AppendReply(.staleTerm, epoch: session)),
-      .appendReply(AppendReply(.busy, epoch: session)),
-      .appendReply(AppendReply(.entryLost(7), epoch: session)),
-      .chunkReply(FileChunkReply(uid: snapshot.uid, received: 77, epoch: session)),
+      .appendReply(AppendReply(.staleTerm, epoch: epoch)),
+      .appendReply(AppendReply(.busy, epoch: epoch)),
+      .appendReply(AppendReply(.entryLost(7), epoch: epoch)),
+      .chunkReply(FileChunkReply(uid: snapshot.uid, received: 77, epoch: epoch)),
       .timeoutNow, .read(ReadRequest(id: id, boot: boot)),
       .repair(RepairRequest(first: 3, last: 1 << 40)),
       .repairReply(RepairReply(first: 3, compacted: 70)),
@@ -113,7 +113,8 @@ import Testing
       let decoded = try Packet(decoding: packet.encoded, group: group)
       #expect(decoded.envelope == packet.envelope)
       #expect(
-        decoded.chunk == packet.chunk && decoded.batches.map(\.bytes) == packet.batches.map(\.bytes))
+        decoded.chunk == packet.chunk && decoded.batches.map(\.bytes) == packet.batches.map(\.bytes)
+      )
       #expect(decoded.encoded == packet.encoded)
     }
   }
@@ -122,19 +123,19 @@ import Testing
   @Test func truncatedExtendedOrCorruptPacketsAreRejected() throws {
     for packet in try packets() {
       let bytes = packet.encoded.array
-      for length in 0..<bytes.count { expectRefusal(Array(bytes.prefix(length))) }
-      expectRefusal(bytes + [0])
+      for length in 0..<bytes.count { expectDecodingFails(Array(bytes.prefix(length))) }
+      expectDecodingFails(bytes + [0])
       for i in bytes.indices {
         for bit in 0..<8 as Range<UInt8> {
           var flipped = bytes
           flipped[i] ^= 1 << bit
-          expectRefusal(flipped)
+          expectDecodingFails(flipped)
         }
       }
     }
   }
 
-  private func expectRefusal(
+  private func expectDecodingFails(
     _ bytes: [UInt8], sourceLocation: SourceLocation = #_sourceLocation
   ) {
     let isDecoded = (try? Packet(decoding: Bytes(bytes), group: group)) != nil
@@ -146,7 +147,7 @@ import Testing
     func code(_ batches: [Batch], through last: LogIndex, group: UID? = nil) -> FormatError.Code? {
       let entries = LogSlice(10...last, term: 4, bytes: 0)
       let request = AppendRequest(
-        previous: position, entries: entries, commit: 8, epoch: session)
+        previous: position, entries: entries, commit: 8, epoch: epoch)
       let packet = Packet(Envelope(from: 1, to: 2, term: 5, .append(request)), batches: batches)
       do {
         _ = try Packet(decoding: packet.encoded, group: group ?? self.group)

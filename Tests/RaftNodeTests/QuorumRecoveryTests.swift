@@ -10,20 +10,21 @@ import Testing
 /// Tests creating a single-node cluster from a surviving member after permanent quorum loss.
 @Suite struct QuorumRecoveryTests {
   /// Returns a closed node with nine entries and, optionally, a snapshot at `index`.
-  private func member(snapshotAt index: LogIndex?) throws -> SingleNodeFixture {
+  private func makeMember(snapshotAt index: LogIndex?) throws -> SingleNodeFixture {
     let fixture = try SingleNodeFixture()
     for i in 2...9 { _ = fixture.propose([Bytes("entry \(i)")]) }
-    if let index { fixture.capture(Bytes("state"), at: index) }
+    if let index { fixture.takeSnapshot(Bytes("state"), at: index) }
     fixture.step(.close)
     return fixture
   }
 
   @Test(arguments: [nil, 5, 8] as [LogIndex?])
   func newClusterKeepsSnapshotAndEntries(_ snapshot: LogIndex?) throws {
-    let fixture = try member(snapshotAt: snapshot)
+    let fixture = try makeMember(snapshotAt: snapshot)
     let files = try fixture.disk.list()
     let recovery = try QuorumRecovery(from: fixture.disk)
-    #expect(recovery.last == LogPosition(term: 1, index: 9) && recovery.members.members.map(\.id) == [1])
+    #expect(
+      recovery.last == LogPosition(term: 1, index: 9) && recovery.members.members.map(\.id) == [1])
     #expect(recovery.snapshot.index == snapshot ?? 0)
     let disk = SimulatedDisk()
     let group = try recovery.createCluster(
@@ -47,7 +48,7 @@ import Testing
 
   /// Nodes that join later receive this snapshot and must not see the old membership.
   @Test func copiedSnapshotContainsNewConfiguration() throws {
-    let recovery = try QuorumRecovery(from: try member(snapshotAt: 5).disk)
+    let recovery = try QuorumRecovery(from: try makeMember(snapshotAt: 5).disk)
     let disk = SimulatedDisk()
     let group = try recovery.createCluster(
       7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)

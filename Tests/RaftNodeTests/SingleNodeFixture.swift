@@ -18,27 +18,27 @@ final class SingleNodeFixture {
   private(set) var halt: HaltReason?
   private(set) var isClosed = false
   /// Whether the node has ever reported a full disk.
-  private(set) var isFull = false
+  private(set) var didReportDiskFull = false
   /// The messages that the node has sent, oldest first.
   private(set) var sent: [Message] = []
   /// The number of times the node has requested a snapshot of the state machine.
-  private(set) var captures = 0
+  private(set) var snapshotRequestCount = 0
   /// The file name and description of each reported corruption.
-  private(set) var damages: [String] = []
-  private(set) var healed: [String] = []
+  private(set) var corruptionReports: [String] = []
+  private(set) var repairedFiles: [String] = []
   /// The number of disk jobs executed.
-  private(set) var jobs = 0
+  private(set) var jobCount = 0
   /// Called before each segment scrub, so that a test can inject corruption.
-  var beforeLook: () throws -> Void = {}
+  var beforeScrub: () throws -> Void = {}
   /// Set to `false` to simulate a stalled state machine.
-  var applies = true
+  var appliesEntries = true
   /// Set to `false` to queue disk jobs until `runPendingJobs()` is called.
-  var isPrompt = true
-  private var waiting: [DiskJob] = []
-  private var captured = Bytes()
+  var autoCompletes = true
+  private var pendingJobs: [DiskJob] = []
+  private var capturedState = Bytes()
   private let options: NodeOptions
   private var now = Duration.zero
-  private var requests: UInt64 = 0
+  private var lastRequestID: UInt64 = 0
 
   /// Bootstraps a cluster of node 1 and `peers`. Without peers, runs until node 1 is leader.
   init(_ options: NodeOptions = NodeOptions(), peers: [Member] = []) throws {
@@ -49,35 +49,36 @@ final class SingleNodeFixture {
       preconditionFailure("expected an empty directory to be bootstrapping")
     }
     let configuration = try Configuration([Member(id: 1, incarnation: file.incarnation)] + peers)
-    try NodeOpener.bootstrap(configuration, file, in: disk, options: options, seed: 2, reporter: .silent)
+    try NodeOpener.bootstrap(
+      configuration, file, in: disk, options: options, seed: 2, reporter: .silent)
     node = try NodeOpener.open(
       1, disk, group: UID(initialConfiguration: configuration), options: options, seed: 3,
       reporter: .silent
     ).start(applied: 0, seed: 4, at: now)
-    while peers.isEmpty, node.roleKind != .leader { wait() }
+    while peers.isEmpty, node.roleKind != .leader { fireTimer() }
   }
 
   /// Advances the clock to the node's next deadline and fires the timer.
-  func wait() {
+  func fireTimer() {
     now = max(now, node.deadline!)
     step(.deadline)
   }
 
   /// Flips one bit in a file. A negative `offset` is relative to the end of the file.
-  func flip(_ name: String, at offset: Int) throws {
+  func flipBit(_ name: String, at offset: Int) throws {
     let file = try disk.open(name, .update)
     let offset = offset < 0 ? try file.size() + offset : offset
     let byte = try file.read(1, at: offset).array[0]
     try file.write(Bytes([byte ^ 4]), at: offset)
   }
 
-  func pass(_ time: Duration) {
+  func advanceTime(_ time: Duration) {
     now += time
     step(.deadline)
   }
 
   /// Delivers a message from `peer` to the node.
-  func hear(
+  func deliver(
     _ message: Message, from peer: Member, term: Term, batches: [Batch] = [], chunk: Bytes = Bytes()
   ) {
     let envelope = Envelope(from: peer.id, to: 1, term: term, message)
@@ -85,9 +86,9 @@ final class SingleNodeFixture {
   }
 
   /// Runs the queued disk jobs. Any jobs that they trigger wait for the next call.
-  func work() {
-    let jobs = waiting
-    waiting = []
+  func runPendingJobs() {
+    let jobs = pendingJobs
+    pendingJobs = []
     for job in jobs { step(execute(job)) }
   }
 
@@ -100,8 +101,8 @@ final class SingleNodeFixture {
   }
 
   func propose(_ payloads: [Bytes], fence: Term? = nil) -> RequestOutcome? {
-    requests += 1
-    let id = RequestID(rawValue: requests)
+    lastRequestID += 1
+    let id = RequestID(rawValue: lastRequestID)
     step(.propose(id, payloads, fence: fence))
     return outcomes[id]
   }
@@ -114,7 +115,7 @@ final class SingleNodeFixture {
   }
 
   /// Builds a snapshot file and its metadata, as a peer would send them.
-  func snapshot(at name: SnapshotName, _ state: Bytes) throws -> (SnapshotInfo, Bytes) {
+  func makeSnapshotFile(at name: SnapshotName, _ state: Bytes) throws -> (SnapshotInfo, Bytes) {
     let header = SnapshotHeader(
       group: node.group, uid: UID(high: 8, low: 8), name: name, configurationIndex: 0,
       configuration: node.status.configuration.configuration.encoded)
@@ -128,8 +129,8 @@ final class SingleNodeFixture {
   }
 
   /// Makes the node save `state` as its snapshot at `index`.
-  func capture(_ state: Bytes, at index: LogIndex) {
-    captured = state
+  func takeSnapshot(_ state: Bytes, at index: LogIndex) {
+    capturedState = state
     step(.snapshotCaptured(index))
   }
 
@@ -146,13 +147,13 @@ final class SingleNodeFixture {
   private func execute(_ effect: NodeEffect) -> NodeEvent? {
     switch effect {
     case .execute(_, let job):
-      if isPrompt { return execute(job) }
-      waiting.append(job)
+      if autoCompletes { return execute(job) }
+      pendingJobs.append(job)
     case .send(let packet): sent.append(packet.envelope.message)
     case .sendChunk(let envelope, _): sent.append(envelope.message)
     case .restoreSnapshot(_, let uid): return .snapshotRestored(uid)
-    case .apply(let index): return applies ? .applied(index) : nil
-    case .captureSnapshot: captures += 1
+    case .apply(let index): return appliesEntries ? .applied(index) : nil
+    case .captureSnapshot: snapshotRequestCount += 1
     case .saveSnapshot(let header): return .snapshotSaved(header.uid, Result { try save(header) })
     case .verifySnapshot(let file, let info):
       let isValid = SnapshotFile.isValid(info, file, group: node.group, in: disk)
@@ -161,18 +162,18 @@ final class SingleNodeFixture {
       return .fetched(
         fetch, Result { () throws(LogError) in try source.read(bytesMax: bytesMax, in: disk) })
     case .scrubSegment(let uid, let scrub):
-      do { try beforeLook() } catch { preconditionFailure("fault injection failed: \(error)") }
+      do { try beforeScrub() } catch { preconditionFailure("fault injection failed: \(error)") }
       return .segmentScrubbed(
         uid, Result { () throws(LogError) in try scrub.run(in: disk) })
     case .verifySegment(let segment):
       return .segmentVerified(
         segment.info.uid, Result { () throws(LogError) in try segment.run(in: disk) })
-    case .report(.corrupt(let file, let fault, _)): damages.append("\(file): \(fault)")
-    case .report(.repaired(let file)): healed.append(file)
+    case .report(.corrupt(let file, let fault, _)): corruptionReports.append("\(file): \(fault)")
+    case .report(.repaired(let file)): repairedFiles.append(file)
     case .resolve(let id, let outcome): outcomes[id] = outcome
     case .halt(let reason): halt = reason
     case .closed: isClosed = true
-    case .report(.diskFull): isFull = true
+    case .report(.diskFull): didReportDiskFull = true
     default: break
     }
     return nil
@@ -183,16 +184,16 @@ final class SingleNodeFixture {
     var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: disk)
     try executor.run(writer.begin(header))
-    for start in stride(from: 0, to: captured.count, by: SnapshotEncoder.blockBytes) {
-      let end = min(start + SnapshotEncoder.blockBytes, captured.count)
-      try executor.run(writer.add(captured[start..<end]))
+    for start in stride(from: 0, to: capturedState.count, by: SnapshotEncoder.blockBytes) {
+      let end = min(start + SnapshotEncoder.blockBytes, capturedState.count)
+      try executor.run(writer.add(capturedState[start..<end]))
     }
     try executor.run(writer.finish())
     return writer.bytes
   }
 
   private func execute(_ job: DiskJob) -> NodeEvent {
-    jobs += 1
+    jobCount += 1
     var executor = DiskExecutor(directory: disk)
     return .jobCompleted(job.id, executor.execute(job.steps))
   }

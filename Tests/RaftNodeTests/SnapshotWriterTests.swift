@@ -18,7 +18,7 @@ import Testing
   }
 
   /// Returns incompressible bytes.
-  private static func noise(_ count: Int) -> Bytes {
+  private static func randomBytes(_ count: Int) -> Bytes {
     var random = SplitMix64(seed: 9)
     var writer = ByteWriter(capacity: count)
     while writer.count < count { writer.u8(UInt8(truncatingIfNeeded: random.next())) }
@@ -29,7 +29,7 @@ import Testing
   /// syncs.
   @Test(arguments: [0, 100, 5000, 700_000, 1_048_576])
   func snapshotIsWrittenInPageAlignedChunks(_ bytes: Int) throws {
-    let state = Self.noise(bytes)
+    let state = Self.randomBytes(bytes)
     var writer = SnapshotWriter()
     var steps = writer.begin(try Self.header())
     for start in stride(from: 0, to: bytes, by: SnapshotEncoder.blockBytes) {

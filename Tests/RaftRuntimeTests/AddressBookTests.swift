@@ -11,16 +11,19 @@ import Testing
   private func incarnation(_ id: NodeID) -> UID { UID(high: 1, low: id) }
 
   private func entry(
-    _ index: LogIndex, _ members: [NodeID: String], named: [NodeID: UID] = [:]
+    _ index: LogIndex, _ members: [NodeID: String], incarnations: [NodeID: UID] = [:]
   ) throws -> ConfigurationEntry {
     let members = members.sorted { $0.key < $1.key }.map {
-      Member(id: $0.key, incarnation: named[$0.key] ?? incarnation($0.key), address: $0.value)
+      Member(
+        id: $0.key, incarnation: incarnations[$0.key] ?? incarnation($0.key), address: $0.value)
     }
     return ConfigurationEntry(index: index, configuration: try Configuration(members))
   }
 
-  private mutating func call(from id: NodeID, at address: String, as claimed: UID? = nil) {
-    book.call(
+  private mutating func receiveHandshake(
+    from id: NodeID, at address: String, as claimed: UID? = nil
+  ) {
+    book.recordHandshake(
       from: PeerIdentity(id: id, incarnation: claimed ?? incarnation(id), isBootstrapped: true),
       at: address
     )
@@ -29,79 +32,79 @@ import Testing
   /// Returns the pending connection changes as text: `-ID` to disconnect, and `ID=address|address`
   /// to connect.
   private mutating func changes() -> String {
-    let changes = book.changes()
+    let changes = book.takeChanges()
     let connects = changes.connect.map { addresses in
       "\(addresses[0].id)=" + addresses.map(\.address).joined(separator: "|")
     }
     return (changes.disconnect.map { "-\($0)" } + connects).joined(separator: " ")
   }
 
-  private static let founders: [NodeID: String] = [1: "a:1", 2: "b:1", 3: "c:1"]
+  private static let initialMembers: [NodeID: String] = [1: "a:1", 2: "b:1", 3: "c:1"]
 
   /// Both the log and the startup options can be stale, so no single source is trusted.
   @Test mutating func addressesFromLogHandshakeAndHintsAreMerged() throws {
     #expect(changes() == "2=hint2:7 3=hint3:7")
-    book.learn(try entry(0, Self.founders), commit: 0)
+    book.update(try entry(0, Self.initialMembers), commit: 0)
     #expect(changes() == "2=b:1|hint2:7 3=c:1|hint3:7")
-    var moved = Self.founders
+    var moved = Self.initialMembers
     moved[3] = "d:1"
     moved[4] = "e:1"
-    book.learn(try entry(5, moved), commit: 5)
+    book.update(try entry(5, moved), commit: 5)
     #expect(changes() == "3=d:1|hint3:7 4=e:1")
-    #expect(book.knows(5, commit: 9) && !book.knows(6, commit: 9))
-    call(from: 2, at: "f:1")
+    #expect(book.isUpToDate(5, commit: 9) && !book.isUpToDate(6, commit: 9))
+    receiveHandshake(from: 2, at: "f:1")
     #expect(changes() == "2=b:1|f:1|hint2:7")
     // A member's last advertised address is kept after it disconnects.
-    book.hangUp(incarnation(2))
+    book.recordDisconnect(incarnation(2))
     #expect(changes() == "")
     // When the member reconnects, it is dialed immediately because it is waiting for a reply.
-    call(from: 2, at: "f:1")
+    receiveHandshake(from: 2, at: "f:1")
     #expect(changes() == "2=b:1|f:1|hint2:7")
     #expect(changes() == "")
   }
 
   /// A leader that removes itself needs acknowledgements until the removal is committed.
   @Test mutating func removedMemberStaysConnectedUntilRemovalCommits() throws {
-    book.learn(try entry(0, Self.founders), commit: 0)
+    book.update(try entry(0, Self.initialMembers), commit: 0)
     _ = changes()
-    var remaining = Self.founders
+    var remaining = Self.initialMembers
     remaining[3] = nil
-    book.learn(try entry(5, remaining), commit: 4)
-    #expect(changes() == "" && book.knows(5, commit: 4) && !book.knows(5, commit: 5))
-    book.learn(try entry(5, remaining), commit: 5)
-    #expect(changes() == "-3" && book.knows(5, commit: 6))
+    book.update(try entry(5, remaining), commit: 4)
+    #expect(changes() == "" && book.isUpToDate(5, commit: 4) && !book.isUpToDate(5, commit: 5))
+    book.update(try entry(5, remaining), commit: 5)
+    #expect(changes() == "-3" && book.isUpToDate(5, commit: 6))
   }
 
   /// A node that is catching up may see an old configuration that omits the current leader.
   @Test mutating func nonMemberIsDialedWhileItHasInboundConnection() throws {
-    book.learn(try entry(0, Self.founders), commit: 0)
-    call(from: 3, at: "c:1")
+    book.update(try entry(0, Self.initialMembers), commit: 0)
+    receiveHandshake(from: 3, at: "c:1")
     _ = changes()
-    var remaining = Self.founders
+    var remaining = Self.initialMembers
     remaining[3] = nil
-    book.learn(try entry(5, remaining), commit: 5)
+    book.update(try entry(5, remaining), commit: 5)
     #expect(changes() == "")
-    book.hangUp(incarnation(3))
+    book.recordDisconnect(incarnation(3))
     #expect(changes() == "-3")
-    call(from: 9, at: "z:1")
-    call(from: 8, at: "nowhere")
+    receiveHandshake(from: 9, at: "z:1")
+    receiveHandshake(from: 8, at: "nowhere")
     #expect(changes() == "9=z:1")
-    book.hangUp(incarnation(9))
+    book.recordDisconnect(incarnation(9))
     #expect(changes() == "-9")
   }
 
   /// The ID of a removed node is reused while that node is still connected.
   @Test mutating func newIncarnationGetsNewConnection() throws {
     let other = UID(high: 2, low: 3)
-    book.learn(try entry(0, Self.founders), commit: 0)
-    call(from: 3, at: "c:1")
+    book.update(try entry(0, Self.initialMembers), commit: 0)
+    receiveHandshake(from: 3, at: "c:1")
     _ = changes()
-    var members = Self.founders
+    var members = Self.initialMembers
     members[3] = nil
-    book.learn(try entry(5, members), commit: 5)
+    book.update(try entry(5, members), commit: 5)
     #expect(changes() == "")
     members[3] = "d:1"
-    book.learn(try entry(6, members, named: [3: other]), commit: 6)
+    book.update(try entry(6, members, incarnations: [3: other]), commit: 6)
     #expect(changes() == "-3 3=d:1|hint3:7")
     func validate(_ incarnation: UID) throws {
       try book.validateIncarnation(
@@ -114,15 +117,15 @@ import Testing
   /// Two non-members alternately claim the same ID. The connection must not flap between them.
   @Test mutating func newestClaimantOfNonMemberIDWins() throws {
     let other = UID(high: 2, low: 9)
-    book.learn(try entry(0, Self.founders), commit: 0)
+    book.update(try entry(0, Self.initialMembers), commit: 0)
     _ = changes()
-    call(from: 9, at: "x:1")
-    call(from: 9, at: "y:1", as: other)
+    receiveHandshake(from: 9, at: "x:1")
+    receiveHandshake(from: 9, at: "y:1", as: other)
     #expect(changes() == "9=y:1")
     for _ in 0..<3 {
-      call(from: 9, at: "x:1")
+      receiveHandshake(from: 9, at: "x:1")
       #expect(changes() == "")
-      call(from: 9, at: "y:1", as: other)
+      receiveHandshake(from: 9, at: "y:1", as: other)
       #expect(changes() == "9=y:1")
     }
   }
@@ -131,38 +134,38 @@ import Testing
   /// replies to the leader.
   @Test mutating func leaderIncarnationOverridesStaleConfiguration() throws {
     let other = UID(high: 2, low: 3)
-    book.learn(try entry(0, Self.founders), commit: 0)
+    book.update(try entry(0, Self.initialMembers), commit: 0)
     _ = changes()
-    call(from: 3, at: "d:1", as: other)
+    receiveHandshake(from: 3, at: "d:1", as: other)
     #expect(changes() == "")
-    book.follow(3)
+    book.setLeader(3)
     #expect(changes() == "-3 3=c:1|d:1|hint3:7")
   }
 
   /// A handshake reply can halt this node, so it is trusted only from an address in the log or the
   /// startup options.
   @Test mutating func advertisedAddressIsNotTrusted() throws {
-    book.learn(try entry(0, Self.founders), commit: 0)
-    call(from: 3, at: "evil:1")
-    let addresses = book.changes().connect.last
-    let isConfigured = addresses?.map { book.names($0) }
+    book.update(try entry(0, Self.initialMembers), commit: 0)
+    receiveHandshake(from: 3, at: "evil:1")
+    let addresses = book.takeChanges().connect.last
+    let isConfigured = addresses?.map { book.isConfigured($0) }
     #expect(isConfigured == [true, false, true])
   }
 
   /// Forged handshakes must not make the node dial an unbounded number of peers.
   @Test mutating func trackedNonMembersAreLimited() throws {
-    book.learn(try entry(0, Self.founders), commit: 0)
+    book.update(try entry(0, Self.initialMembers), commit: 0)
     _ = changes()
-    for id in 10..<100 as Range<NodeID> { call(from: id, at: "z:1") }
-    #expect(book.changes().connect.count == 64)
-    for id in 10..<100 as Range<NodeID> { book.hangUp(incarnation(id)) }
+    for id in 10..<100 as Range<NodeID> { receiveHandshake(from: id, at: "z:1") }
+    #expect(book.takeChanges().connect.count == 64)
+    for id in 10..<100 as Range<NodeID> { book.recordDisconnect(incarnation(id)) }
     // Disconnected peers that claimed a member's ID must not use up the limit.
     for i in 10..<100 as Range<UInt64> {
       let forged = UID(high: 2, low: i)
-      call(from: 3, at: "z:1", as: forged)
-      book.hangUp(forged)
+      receiveHandshake(from: 3, at: "z:1", as: forged)
+      book.recordDisconnect(forged)
     }
-    call(from: 2, at: "f:1")
+    receiveHandshake(from: 2, at: "f:1")
     let changed = changes()
     #expect(changed.contains("2=b:1|f:1|hint2:7"))
   }

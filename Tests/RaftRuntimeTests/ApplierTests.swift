@@ -24,8 +24,8 @@ import Testing
     mutating func restore(_ state: inout StateReader) {}
   }
 
-  private let runner = Applier(Sum())
-  private let told = Told()
+  private let applier = Applier(Sum())
+  private let results = ResultRecorder()
 
   private func batch(_ first: LogIndex, _ numbers: [Int]) throws -> StoredBatch {
     var builder = BatchBuilder(group: UID(high: 1, low: 1), firstIndex: first)
@@ -37,80 +37,80 @@ import Testing
     return StoredBatch(batch, batch.header.indices)
   }
 
-  private func expect(_ index: LogIndex, since time: Duration = .zero) {
-    unsafe runner.expect([proposer(index)], since: time)
+  private func awaitOutput(_ index: LogIndex, since time: Duration = .zero) {
+    unsafe applier.register([makeWaiter(index)], since: time)
   }
 
-  private func proposer(_ index: LogIndex) -> AnyProposalWaiter {
-    let proposer = ProposalWaiter<Int> { [told] in
-      told.add((try? $0.get()).map { "\(index): \($0)" } ?? "\(index): unknown")
+  private func makeWaiter(_ index: LogIndex) -> AnyProposalWaiter {
+    let proposer = ProposalWaiter<Int> { [results] in
+      results.add((try? $0.get()).map { "\(index): \($0)" } ?? "\(index): unknown")
     }
     proposer.index = index
     return proposer
   }
 
   private func read(at index: LogIndex, since time: Duration = .zero) {
-    let reader = ReadWaiter<Sum> { [told] in
-      told.add((try? $0.get()).map { "read \($0.value)" } ?? "not read")
+    let reader = ReadWaiter<Sum> { [results] in
+      results.add((try? $0.get()).map { "read \($0.value)" } ?? "not read")
     }
-    unsafe runner.read([reader], at: index, since: time)
+    unsafe applier.read([reader], at: index, since: time)
   }
 
   @Test func waitersCompleteWhenTheirIndexIsApplied() throws {
-    expect(2)
+    awaitOutput(2)
     read(at: 3)
-    #expect(try runner.apply([try batch(1, [1, 2])]) == 2)
-    #expect(told.all == ["2: 3"])
+    #expect(try applier.apply([try batch(1, [1, 2])]) == 2)
+    #expect(results.all == ["2: 3"])
     // Entries 1 and 2 are delivered again and must not be reapplied.
-    #expect(try runner.apply([try batch(1, [1, 2, 3])]) == 3)
-    expect(3)
-    #expect(told.all == ["2: 3", "read 6", "3: unknown"])
+    #expect(try applier.apply([try batch(1, [1, 2, 3])]) == 3)
+    awaitOutput(3)
+    #expect(results.all == ["2: 3", "read 6", "3: unknown"])
   }
 
   /// Waiters are registered in batches. The output of an entry that is already applied is no longer
   /// available.
   @Test func lateWaiterFailsWithoutAffectingItsBatch() throws {
-    _ = try runner.apply([try batch(1, [1])])
-    unsafe runner.expect([proposer(2), proposer(1), proposer(4)], since: .zero)
-    #expect(told.all == ["1: unknown"])
-    _ = try runner.apply([try batch(2, [1, 1, 1])])
-    #expect(told.all == ["1: unknown", "2: 2", "4: 4"])
+    _ = try applier.apply([try batch(1, [1])])
+    unsafe applier.register([makeWaiter(2), makeWaiter(1), makeWaiter(4)], since: .zero)
+    #expect(results.all == ["1: unknown"])
+    _ = try applier.apply([try batch(2, [1, 1, 1])])
+    #expect(results.all == ["1: unknown", "2: 2", "4: 4"])
   }
 
   /// An automatic snapshot would allow compaction of data that exists only in the log.
   @Test func disablingAutomaticSnapshotsStillAllowsRequestedOnes() throws {
-    _ = try runner.apply([try batch(1, [1])])
-    #expect(try runner.capture(isAsked: false)?.0 == 1)
-    _ = try runner.apply([try batch(2, [-1])])
-    #expect(try runner.capture(isAsked: false) == nil)
-    #expect(try runner.capture(isAsked: true)?.0 == 2)
+    _ = try applier.apply([try batch(1, [1])])
+    #expect(try applier.capture(isRequested: false)?.0 == 1)
+    _ = try applier.apply([try batch(2, [-1])])
+    #expect(try applier.capture(isRequested: false) == nil)
+    #expect(try applier.capture(isRequested: true)?.0 == 2)
   }
 
   /// A state machine that throws may be partially updated.
   @Test func failedStateMachineIsNeverUsedAgain() throws {
-    expect(2)
-    #expect(throws: CancellationError.self) { try runner.apply([try batch(1, [5, 0])]) }
+    awaitOutput(2)
+    #expect(throws: CancellationError.self) { try applier.apply([try batch(1, [5, 0])]) }
     read(at: 1)
-    #expect(throws: (any Error).self) { _ = try runner.capture(isAsked: true) }
-    #expect(throws: (any Error).self) { try runner.apply([try batch(2, [1])]) }
-    runner.end()
-    #expect(told.all == ["not read", "2: unknown"])
+    #expect(throws: (any Error).self) { _ = try applier.capture(isRequested: true) }
+    #expect(throws: (any Error).self) { try applier.apply([try batch(2, [1])]) }
+    applier.shutdown()
+    #expect(results.all == ["not read", "2: unknown"])
   }
 
   /// A removed member may wait for an entry that it will never receive.
   @Test func waitersForMissingEntriesExpire() {
-    expect(9, since: .seconds(1))
+    awaitOutput(9, since: .seconds(1))
     read(at: 9, since: .seconds(2))
-    runner.giveUp(behind: 0, since: .zero)
-    #expect(told.all.isEmpty)
-    runner.giveUp(behind: 0, since: .seconds(1))
-    #expect(told.all == ["9: unknown"])
-    runner.giveUp(behind: 0, since: .seconds(2))
-    #expect(told.all == ["9: unknown", "not read"])
+    applier.expireWaiters(after: 0, since: .zero)
+    #expect(results.all.isEmpty)
+    applier.expireWaiters(after: 0, since: .seconds(1))
+    #expect(results.all == ["9: unknown"])
+    applier.expireWaiters(after: 0, since: .seconds(2))
+    #expect(results.all == ["9: unknown", "not read"])
   }
 }
 
-private final class Told: Sendable {
+private final class ResultRecorder: Sendable {
   private let list = Mutex<[String]>([])
   var all: [String] { list.withLock { $0 } }
   func add(_ text: String) { list.withLock { $0.append(text) } }

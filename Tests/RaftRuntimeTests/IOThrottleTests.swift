@@ -7,13 +7,13 @@ import Testing
 
 @Suite struct IOThrottleTests {
   /// A manually advanced clock that records the total requested sleep time.
-  private final class Clock: Sendable {
+  private final class ManualClock: Sendable {
     private let times = Mutex((now: Duration.seconds(100), slept: Duration.zero))
 
     var now: Duration { times.withLock { $0.now } }
-    func pass(_ time: Duration) { times.withLock { $0.now += time } }
-    func rest(_ time: Duration) { times.withLock { $0.slept += time } }
-    func takeRested() -> Duration {
+    func advance(_ time: Duration) { times.withLock { $0.now += time } }
+    func sleep(_ time: Duration) { times.withLock { $0.slept += time } }
+    func takeSleepTime() -> Duration {
       times.withLock { times in
         defer { times.slept = .zero }
         return times.slept
@@ -21,39 +21,39 @@ import Testing
     }
   }
 
-  private let clock = Clock()
-  private let pace: IOThrottle
+  private let clock = ManualClock()
+  private let throttle: IOThrottle
 
   init() {
     let clock = clock
-    pace = IOThrottle(now: { clock.now }, rest: { clock.rest($0) })
+    throttle = IOThrottle(now: { clock.now }, sleep: { clock.sleep($0) })
   }
 
-  private func rest(after work: Duration) -> Duration {
-    pace.keep { clock.pass(work) }
-    return clock.takeRested()
+  private func sleepTime(after work: Duration) -> Duration {
+    throttle.run { clock.advance(work) }
+    return clock.takeSleepTime()
   }
 
   @Test func backgroundIOIsThrottledWhileLogIsWritten() {
-    #expect(rest(after: .milliseconds(5)) == .zero)
-    pace.wrote()
-    #expect(rest(after: .milliseconds(5)) == .milliseconds(20))
+    #expect(sleepTime(after: .milliseconds(5)) == .zero)
+    throttle.recordLogWrite()
+    #expect(sleepTime(after: .milliseconds(5)) == .milliseconds(20))
     // The sleep is capped, so that a disk stall does not cause an even longer pause.
-    #expect(rest(after: .seconds(5)) == .milliseconds(250))
-    #expect(rest(after: .milliseconds(5)) == .zero)
+    #expect(sleepTime(after: .seconds(5)) == .milliseconds(250))
+    #expect(sleepTime(after: .milliseconds(5)) == .zero)
   }
 
   @Test func bypassDisablesThrottling() {
-    pace.wrote()
-    pace.hurry(true)
-    #expect(rest(after: .milliseconds(5)) == .zero)
-    pace.hurry(false)
-    #expect(rest(after: .milliseconds(5)) == .milliseconds(20))
+    throttle.recordLogWrite()
+    throttle.setBypassed(true)
+    #expect(sleepTime(after: .milliseconds(5)) == .zero)
+    throttle.setBypassed(false)
+    #expect(sleepTime(after: .milliseconds(5)) == .milliseconds(20))
   }
 
   @Test func throttledDirectoryForwardsOperations() throws {
     let base = SimulatedDisk()
-    let directory = ThrottledDirectory(base, pace)
+    let directory = ThrottledDirectory(base, throttle)
     let file = try directory.open("a", .create)
     try file.write(Bytes("text"), at: 0)
     try file.sync()

@@ -11,7 +11,7 @@ import Testing
     let byPayload = Mutex<[String: RequestOutcome]>([:])
   }
 
-  private let queue = ProposalQueue(ProposalCounts(1, NOOPMetricsHandler.instance))
+  private let queue = ProposalQueue(ProposalMetrics(1, NOOPMetricsHandler.instance))
   private lazy var wait = LeaderWait(queue, timeout: .seconds(10))
   private let outcomes = Outcomes()
   private let noLeader = RequestOutcome.rejected(.notLeader(hint: nil))
@@ -26,7 +26,7 @@ import Testing
   }
 
   private func nextBatch() -> ProposalQueue.ProposalBatch? {
-    if case .group(let batch) = queue.next() { batch } else { nil }
+    if case .batch(let batch) = queue.dequeue() { batch } else { nil }
   }
 
   private func propose(_ text: String) throws -> ProposalQueue.ProposalBatch {
@@ -35,7 +35,7 @@ import Testing
   }
 
   private func retries(_ batch: ProposalQueue.ProposalBatch, _ outcome: RequestOutcome) -> Bool {
-    wait.retries(batch, after: outcome)
+    wait.requeueIfRetryable(batch, after: outcome)
   }
 
   private func drain() -> [String] { AnyIterator(nextBatch).flatMap { $0.payloads.map(\.text) } }

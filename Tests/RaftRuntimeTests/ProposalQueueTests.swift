@@ -7,27 +7,27 @@ import Synchronization
 import Testing
 
 @Suite struct ProposalQueueTests {
-  private let intake = ProposalQueue(ProposalCounts(1, NOOPMetricsHandler.instance))
-  private let answers = Answers()
+  private let queue = ProposalQueue(ProposalMetrics(1, NOOPMetricsHandler.instance))
+  private let outcomes = OutcomeRecorder()
 
   private func add(_ name: String, count: Int = 1, bytes: Int = 1, fence: Term? = nil) -> Bool {
     let payloads = (0..<count).map { _ in Bytes([UInt8](repeating: 0, count: bytes)) }
-    return intake.add(
-      ProposalQueue.Item(payloads: payloads, fence: fence) { [answers] in answers.add(name, $0) })
+    return queue.add(
+      ProposalQueue.Item(payloads: payloads, fence: fence) { [outcomes] in outcomes.add(name, $0) })
   }
 
   private func next() -> ProposalQueue.ProposalBatch? {
-    if case .group(let batch) = intake.next() { batch } else { nil }
+    if case .batch(let batch) = queue.dequeue() { batch } else { nil }
   }
 
   @Test func eachProposalReceivesItsOwnPosition() {
     #expect(add("a", count: 2) && !add("b") && !add("c", count: 3), "expected only one wake-up")
-    intake.isHeard()
+    queue.rearm()
     #expect(add("d", fence: 7), "expected another wake-up after rearming")
     let batch = next()
     #expect(batch?.payloads.count == 6 && batch?.fence == nil)
     batch?.resolve(.done(LogPosition(term: 3, index: 16)))
-    #expect(answers.all == ["a 12", "b 13", "c 16"])
+    #expect(outcomes.all == ["a 12", "b 13", "c 16"])
     #expect(next()?.fence == 7 && next() == nil)
   }
 
@@ -41,7 +41,7 @@ import Testing
   /// While other batches are in flight, the next batch is held back to collect more proposals.
   @Test func batchIsHeldOnlyWhileItCanGrow() {
     func isHeld() -> Bool {
-      if case .gathering = intake.next(least: .max) { true } else { false }
+      if case .accumulating = queue.dequeue(countMin: .max) { true } else { false }
     }
     for name in ["a", "b"] { #expect(add(name) == (name == "a") && isHeld()) }
     _ = add("c", fence: 7)
@@ -54,9 +54,9 @@ import Testing
 
   /// The node loop is woken once a batch is ready, rather than for each proposal.
   @Test func wakeUpIsDeferredUntilThreshold() {
-    intake.isHeard(callAt: 3)
+    queue.rearm(threshold: 3)
     #expect(!add("a") && !add("b") && add("c") && !add("d"))
-    intake.isHeard(callAt: .max)
+    queue.rearm(threshold: .max)
     #expect(!add("e") && add("f", fence: 7), "a different fence ends the batch")
   }
 
@@ -64,30 +64,32 @@ import Testing
   @Test func proposalsOverByteLimitAreRejected() {
     for i in 0..<100 { _ = add("\(i)", bytes: 1 << 20) }
     #expect(
-      (30...40).contains(answers.all.count) && answers.all.allSatisfy { $0.hasSuffix("rejected") })
+      (30...40).contains(outcomes.all.count) && outcomes.all.allSatisfy { $0.hasSuffix("rejected") }
+    )
   }
 
   @Test func shutdownRejectsQueuedAndLaterProposals() {
     _ = add("early")
-    intake.end()
+    queue.shutdown()
     #expect(!add("late") && next() == nil)
-    #expect(answers.all == ["early rejected", "late rejected"])
+    #expect(outcomes.all == ["early rejected", "late rejected"])
   }
 
   /// Clients need the reason, because retrying on another node helps after a disk failure but not
   /// after a software bug.
   @Test func rejectionAfterShutdownIncludesHaltReason() {
-    intake.end(.storage("no such device"))
-    let item = ProposalQueue.Item(payloads: [Bytes("late")]) { [answers] in answers.add("\($0)", $0)
+    queue.shutdown(.storage("no such device"))
+    let item = ProposalQueue.Item(payloads: [Bytes("late")]) { [outcomes] in
+      outcomes.add("\($0)", $0)
     }
-    let needsWakeUp = intake.add(item)
+    let needsWakeUp = queue.add(item)
     #expect(!needsWakeUp)
-    #expect(answers.all.count == 1 && answers.all[0].contains("no such device"))
+    #expect(outcomes.all.count == 1 && outcomes.all[0].contains("no such device"))
   }
 }
 
 /// Records proposal outcomes in completion order.
-private final class Answers: Sendable {
+private final class OutcomeRecorder: Sendable {
   private let list = Mutex<[String]>([])
   var all: [String] { list.withLock { $0 } }
 

@@ -11,21 +11,21 @@ import Testing
 @Suite struct CrashedDirectoryTests {
   /// Collects the first few crash images of each origin.
   private final class Collector: CrashVisitor {
-    static let each = 8
-    private(set) var crashed: [CrashedDirectory] = []
+    static let imagesPerOrigin = 8
+    private(set) var images: [CrashedDirectory] = []
 
     var isFull: Bool { !CrashOrigin.allCases.contains(where: wants) }
 
     func wants(_ origin: CrashOrigin) -> Bool {
-      crashed.count { $0.origin == origin } < Self.each
+      images.count { $0.origin == origin } < Self.imagesPerOrigin
     }
-    func visit(_ directory: CrashedDirectory) { crashed.append(directory) }
+    func visit(_ directory: CrashedDirectory) { images.append(directory) }
   }
 
   /// The result of scanning a directory and replaying its log.
-  private struct Reading: Equatable {
+  private struct ScanResult: Equatable {
     var files: [FileInfo]
-    var strangers: [FileInfo]
+    var unrecognizedFiles: [FileInfo]
     var findings: [Finding]
     var isUninitialized: Bool
     var manifest: ManifestState?
@@ -36,7 +36,7 @@ import Testing
       let evidence = try DirectoryEvidence.collect(directory, depth: depth)
       let diagnosis = Diagnosis(evidence)
       files = evidence.files
-      strangers = evidence.unrecognizedFiles
+      unrecognizedFiles = evidence.unrecognizedFiles
       findings = diagnosis.findings
       isUninitialized = diagnosis.isUninitialized
       manifest = evidence.manifest?.state
@@ -64,10 +64,10 @@ import Testing
       for _ in 0..<2 { explorer.explore(explorer.randomSequence()) }
       #expect(explorer.report.failures.isEmpty, "\(explorer.report.failures)")
     }
-    #expect(collector.crashed.count == Collector.each * CrashOrigin.allCases.count)
-    #expect(collector.crashed.contains { $0.entries.count > 1 })
+    #expect(collector.images.count == Collector.imagesPerOrigin * CrashOrigin.allCases.count)
+    #expect(collector.images.contains { $0.entries.count > 1 })
     let temporary = TemporaryDirectory()
-    for (number, crashed) in collector.crashed.enumerated() {
+    for (number, crashed) in collector.images.enumerated() {
       let real = try POSIXDirectory(path: "\(temporary.path)/\(number)", create: true)
       try crashed.write(to: real)
       let simulated = crashed.disk
@@ -79,7 +79,9 @@ import Testing
           try a.read(size, at: 0) == b.read(size, at: 0), "\(name), \(crashed.history)")
       }
       for depth in [ScanDepth.recovery, .full] {
-        let (realScan, simulatedScan) = (try Reading(real, depth), try Reading(simulated, depth))
+        let (realScan, simulatedScan) = (
+          try ScanResult(real, depth), try ScanResult(simulated, depth)
+        )
         #expect(realScan == simulatedScan, "\(crashed.history)")
         #expect(realScan.entries == crashed.entries, "\(crashed.history)")
       }
@@ -101,7 +103,7 @@ import Testing
       let file = try directory.open(name, .read)
       let lines = try file.read(file.size(), at: 0).text.split(separator: "\n")
       let image = try POSIXDirectory(path: "\(path)/\(name.prefix(5))")
-      let scan = try Reading(image, .full)
+      let scan = try ScanResult(image, .full)
       let status = scan.isUninitialized ? CrashedDirectory.noLogStatus : severity(scan)
       #expect(lines[0] == "verify \(status)")
       #expect(lines.count == 4 + scan.entries.count)
@@ -113,7 +115,7 @@ import Testing
     #expect(second.count == 0)
   }
 
-  private func severity(_ scan: Reading) -> Int {
+  private func severity(_ scan: ScanResult) -> Int {
     scan.findings.map(\.verdict.severity.rawValue).max() ?? 0
   }
 }

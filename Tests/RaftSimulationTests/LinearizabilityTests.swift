@@ -106,8 +106,8 @@ import Testing
       var history: [Step] = []
       let model = RegisterModel()
       for moment in 1...60 as ClosedRange<UInt64> {
-        let input = draw(&random)
-        let output = answer(input, state)
+        let input = randomInput(&random)
+        let output = expectedOutput(input, state)
         state = model.state(after: input, on: state, output)!
         let begin = moment * 10 - random.next() % 30 % (moment * 10)
         let isKnown = random.next() % 8 != 0
@@ -127,14 +127,14 @@ import Testing
       var random = SplitMix64(seed: seed)
       var history: [Step] = []
       for _ in 0..<1 + random.next() % 5 {
-        let (input, begin) = (draw(&random), random.next() % 12)
-        let output = answer(input, random.next() % 3 == 0 ? nil : random.next() % 3)
+        let (input, begin) = (randomInput(&random), random.next() % 12)
+        let output = expectedOutput(input, random.next() % 3 == 0 ? nil : random.next() % 3)
         history.append(
           random.next() % 6 == 0
             ? Step(input, from: begin)
             : Step(input, from: begin, to: begin + random.next() % 8, output))
       }
-      let expected = hasOrder(history, from: nil)
+      let expected = hasLinearization(history, from: nil)
       if expected { validCount += 1 }
       #expect(isLinearizable(history) == expected, "seed \(seed)")
     }
@@ -142,7 +142,7 @@ import Testing
     #expect(validCount > 1000 && validCount < seeds.count - 1000)
   }
 
-  private func draw(_ random: inout SplitMix64) -> RegisterModel.Input {
+  private func randomInput(_ random: inout SplitMix64) -> RegisterModel.Input {
     switch random.next() % 6 {
     case 0: .write(random.next() % 3)
     case 1: .compareAndSet(random.next() % 3, random.next() % 3)
@@ -152,7 +152,9 @@ import Testing
     }
   }
 
-  private func answer(_ input: RegisterModel.Input, _ state: UInt64?) -> RegisterModel.Output {
+  private func expectedOutput(_ input: RegisterModel.Input, _ state: UInt64?)
+    -> RegisterModel.Output
+  {
     switch input {
     case .read: .value(state)
     case .write: .written
@@ -164,7 +166,7 @@ import Testing
 
   /// Searches for a linearization by trying each operation that could come first and recursing on
   /// the rest.
-  private func hasOrder(_ history: [Step], from state: UInt64?) -> Bool {
+  private func hasLinearization(_ history: [Step], from state: UInt64?) -> Bool {
     if history.allSatisfy({ $0.output == nil }) { return true }
     let earliestEnd = history.filter { $0.output != nil }.map(\.end).min()!
     for (i, step) in history.enumerated() where step.begin <= earliestEnd {
@@ -173,7 +175,7 @@ import Testing
       }
       var rest = history
       rest.remove(at: i)
-      if hasOrder(rest, from: next) { return true }
+      if hasLinearization(rest, from: next) { return true }
     }
     return false
   }

@@ -146,7 +146,7 @@ import Testing
 }
 
 /// Replays the seeds with which the simulator found bugs.
-@Suite struct FoundBySimulationTests {
+@Suite struct SimulationRegressionTests {
   /// The process died while the manifest edit that ended a segment was only in the page cache.
   /// Recovery sealed the segment without syncing that edit. After a subsequent power loss, the
   /// segment had a footer but no recorded end, which was misdiagnosed as corruption.
@@ -174,7 +174,7 @@ import Testing
   }
 }
 
-@Suite struct FlipTests {
+@Suite struct FlipExplorationTests {
   /// Flips one bit in each byte of a data directory of at most 64 KiB, and truncates the last
   /// segment to every possible length.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: StopKind.allCases)
@@ -223,7 +223,7 @@ import Testing
   }
 }
 
-@Suite struct SectorTests {
+@Suite struct SectorExplorationTests {
   /// Makes each sector unreadable in turn, then each pair of sectors in the manifests and vote
   /// files. Also fails the open of each file, and each read during recovery once.
   @Test(arguments: StopKind.allCases)
@@ -251,7 +251,7 @@ import Testing
   }
 }
 
-@Suite struct IrregularFileTests {
+@Suite struct NonRegularFileTests {
   /// A directory, symbolic link or FIFO must not be mistaken for a missing file.
   @Test func openRejectsNonRegularFiles() throws {
     let temporary = TemporaryDirectory()

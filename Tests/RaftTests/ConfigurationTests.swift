@@ -9,11 +9,11 @@ import Testing
     Member(id: id, incarnation: UID(high: incarnation, low: id), address: "node-\(id)")
   }
 
-  private func stable(_ ids: ClosedRange<NodeID>) throws -> Configuration {
+  private func makeConfiguration(_ ids: ClosedRange<NodeID>) throws -> Configuration {
     try Configuration(ids.map { member($0) })
   }
 
-  private func refusal(
+  private func errorCode(
     _ body: () throws -> Configuration
   ) -> ConfigurationError.Code? {
     do {
@@ -25,12 +25,12 @@ import Testing
   }
 
   @Test func changingIncarnationRequiresRemovingMemberFirst() throws {
-    let three = try stable(1...3)
+    let three = try makeConfiguration(1...3)
     let wiped = member(3, incarnation: 2)
-    #expect(refusal { try three.applying([.voter(wiped)]) } == .incarnationMismatch)
-    #expect(refusal { try three.applying([.learner(wiped)]) } == .incarnationMismatch)
+    #expect(errorCode { try three.applying([.voter(wiped)]) } == .incarnationMismatch)
+    #expect(errorCode { try three.applying([.learner(wiped)]) } == .incarnationMismatch)
     #expect(
-      refusal { try three.enteringJoint([.voter(wiped)], transition: .automatic) }
+      errorCode { try three.enteringJoint([.voter(wiped)], transition: .automatic) }
         == .incarnationMismatch)
     let replaced = try three.applying([.remove(3)]).applying([.voter(wiped)])
     #expect(replaced[3]?.incarnation == wiped.incarnation)
@@ -39,16 +39,16 @@ import Testing
   /// Otherwise one node ID could vote twice in the joint configuration, once per incarnation.
   @Test func jointChangeCannotReplaceIncarnation() throws {
     let wiped = member(3, incarnation: 2)
-    let three = try stable(1...3)
+    let three = try makeConfiguration(1...3)
     #expect(
-      refusal { try three.enteringJoint([.remove(3), .voter(wiped)], transition: .automatic) }
+      errorCode { try three.enteringJoint([.remove(3), .voter(wiped)], transition: .automatic) }
         == .incarnationMismatch)
   }
 
   /// Adding an existing voter as `joining` has no effect. Removing a member cancels its pending
   /// replacement, which could otherwise remove a later member with the same ID.
   @Test func joiningMemberDoesNotAffectQuorum() throws {
-    let three = try stable(1...3)
+    let three = try makeConfiguration(1...3)
     #expect(try three.applying([.joining(member(3))]) == three)
     var joining = member(4)
     joining.replaced = 3
@@ -60,11 +60,11 @@ import Testing
     #expect(try joint.leavingJoint().members.map(\.id) == [1, 2, 4])
     var selfReplacing = member(4)
     selfReplacing.replaced = 4
-    #expect(refusal { try three.applying([.joining(selfReplacing)]) } == .malformed)
+    #expect(errorCode { try three.applying([.joining(selfReplacing)]) } == .malformed)
   }
 
   @Test func addressChangePreservesQuorumAndMembers() throws {
-    let three = try stable(1...3)
+    let three = try makeConfiguration(1...3)
     let moved = try three.applying([.address(2, "elsewhere"), .address(9, "nowhere")])
     #expect(moved[2]?.address == "elsewhere" && moved.quorum == three.quorum)
     #expect(moved.members.count == 3)
@@ -72,16 +72,16 @@ import Testing
 
   @Test func invalidMemberListsAreRejected() {
     let joint = Member(id: 2, incarnation: UID(high: 1, low: 2), suffrage: .incoming)
-    #expect(refusal { try Configuration([member(1), joint]) } == .malformed)
-    #expect(refusal { try Configuration([member(2), member(1)]) } == .malformed)
-    #expect(refusal { try Configuration([member(1), member(1)]) } == .malformed)
-    #expect(refusal { try Configuration([member(0)]) } == .malformed)
-    #expect(refusal { try Configuration([]) } == .noVoters)
-    #expect(refusal { try Configuration([joint], joint: .automatic) } == .noVoters)
+    #expect(errorCode { try Configuration([member(1), joint]) } == .malformed)
+    #expect(errorCode { try Configuration([member(2), member(1)]) } == .malformed)
+    #expect(errorCode { try Configuration([member(1), member(1)]) } == .malformed)
+    #expect(errorCode { try Configuration([member(0)]) } == .malformed)
+    #expect(errorCode { try Configuration([]) } == .noVoters)
+    #expect(errorCode { try Configuration([joint], joint: .automatic) } == .noVoters)
   }
 
   /// Returns whether two disjoint sets of nodes can satisfy `a` and `b`.
-  private func canDecideApart(_ a: Quorum, _ b: Quorum) -> Bool {
+  private func haveDisjointQuorums(_ a: Quorum, _ b: Quorum) -> Bool {
     let ids = Array(Set([a, b].flatMap { $0.incoming.voters + $0.outgoing.voters })).sorted()
     return (0..<1 << ids.count).contains { subset in
       func wins(_ quorum: Quorum, _ isIn: (Int) -> Bool) -> Bool {
@@ -94,7 +94,7 @@ import Testing
   @Test(arguments: 0..<40 as Range<UInt64>)
   func consecutiveConfigurationsHaveIntersectingQuorums(_ seed: UInt64) throws {
     var generator = SeededGenerator(seed: seed)
-    var configuration = try stable(1...NodeID(1 + seed % 5))
+    var configuration = try makeConfiguration(1...NodeID(1 + seed % 5))
     var changeCounts = (simple: 0, joint: 0)
     for _ in 0..<60 {
       let changes: [MemberChange] = (0..<1 + generator.below(3)).map { _ in
@@ -120,7 +120,7 @@ import Testing
       } catch {
         continue
       }
-      #expect(!canDecideApart(configuration.quorum, next.quorum), "seed \(seed): \(next)")
+      #expect(!haveDisjointQuorums(configuration.quorum, next.quorum), "seed \(seed): \(next)")
       #expect(try Configuration(next.members, joint: next.joint) == next)
       #expect(next.members.allSatisfy { next.isVoter($0.id) == next.quorum.contains($0.id) })
       configuration = next

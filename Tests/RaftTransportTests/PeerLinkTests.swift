@@ -11,10 +11,10 @@ import Testing
 /// Tests outbound peer connections: handshake, reconnection and backpressure.
 @Suite struct PeerLinkTests {
   /// Owns the link under test, and acts as both its delegate and the network.
-  private final class Node: SilentPeer, @unchecked Sendable {
+  private final class Node: StubPeerDelegate, @unchecked Sendable {
     let loop = EmbeddedEventLoop()
-    var refusal: HandshakeError?
-    private(set) var losses = 0
+    var handshakeError: HandshakeError?
+    private(set) var disconnectCount = 0
     /// All established connections, oldest first.
     private(set) var channels: [EmbeddedChannel] = []
     private(set) var attempts = 0
@@ -22,15 +22,15 @@ import Testing
     private(set) var ports: [Int] = []
     var isReachable = true
     /// The only port that accepts connections, or `nil` if all ports do.
-    var open: Int?
+    var listeningPort: Int?
     /// If not `nil`, connection attempts stay pending and their promises are collected here.
-    var pending: [EventLoopPromise<any Channel>]?
+    var pendingConnects: [EventLoopPromise<any Channel>]?
     private var link: PeerLink?
 
-    init(at ports: [Int] = [1], open: Int? = nil) {
-      self.open = open
+    init(at ports: [Int] = [1], listeningPort: Int? = nil) {
+      self.listeningPort = listeningPort
       super.init()
-      let link = PeerLink(Self.places(ports), loop: loop, logger: silent, delegate: self) {
+      let link = PeerLink(Self.addresses(ports), loop: loop, logger: silentLogger, delegate: self) {
         [unowned self] in
         dial($0, $1)
       }
@@ -38,9 +38,9 @@ import Testing
       link.connect()
     }
 
-    var speaking: PeerLink { link! }
+    var peerLink: PeerLink { link! }
 
-    static func places(_ ports: [Int]) -> [PeerAddress] {
+    static func addresses(_ ports: [Int]) -> [PeerAddress] {
       ports.map { PeerAddress(id: 2, host: "peer", port: $0) }
     }
 
@@ -49,12 +49,12 @@ import Testing
     ) -> EventLoopFuture<any Channel> {
       attempts += 1
       ports.append(peer.port)
-      if pending != nil {
+      if pendingConnects != nil {
         let promise = loop.makePromise(of: (any Channel).self)
-        pending?.append(promise)
+        pendingConnects?.append(promise)
         return promise.futureResult
       }
-      guard isReachable, open == nil || open == peer.port else {
+      guard isReachable, listeningPort == nil || listeningPort == peer.port else {
         return loop.makeFailedFuture(ChannelError.eof)
       }
       let channel = EmbeddedChannel(loop: loop)
@@ -64,9 +64,9 @@ import Testing
     }
 
     override func validateHandshake(_ hello: Hello, at peer: PeerAddress) throws(HandshakeError) {
-      if let refusal { throw refusal }
+      if let handshakeError { throw handshakeError }
     }
-    override func lost(_ peer: NodeID) { losses += 1 }
+    override func connectionLost(_ peer: NodeID) { disconnectCount += 1 }
   }
 
   private let heartbeat = Packet(
@@ -77,10 +77,10 @@ import Testing
   @Test func linkOpensAfterHandshakeReply() throws {
     let node = Node()
     #expect(try node.channels[0].hellos() == [node.hello])
-    #expect(!node.speaking.send(heartbeat), "the handshake is not complete yet")
-    try node.channels[0].hear(.hello(hello(2).encoded))
-    #expect(node.speaking.send(heartbeat))
-    node.speaking.flush()
+    #expect(!node.peerLink.send(heartbeat), "the handshake is not complete yet")
+    try node.channels[0].receive(.hello(hello(2).encoded))
+    #expect(node.peerLink.send(heartbeat))
+    node.peerLink.flush()
     guard case .packet(heartbeat.encoded)? = try node.channels[0].frames().first else {
       Issue.record("the heartbeat was not sent")
       return
@@ -94,7 +94,7 @@ import Testing
     _ = try node.channels[0].hellos()
     node.hello = Hello(
       PeerIdentity(id: 1, incarnation: UID(high: 1, low: 1), group: UID(high: 3, low: 3)))
-    node.speaking.announce()
+    node.peerLink.announce()
     #expect(try node.channels[0].hellos() == [node.hello])
   }
 
@@ -103,13 +103,13 @@ import Testing
     node.loop.advanceTime(by: .seconds(4))
     #expect(node.channels[0].isActive)
     node.loop.advanceTime(by: .seconds(2))
-    #expect(!node.channels[0].isActive && node.losses == 1)
+    #expect(!node.channels[0].isActive && node.disconnectCount == 1)
     #expect(node.channels.count == 2)
   }
 
   @Test func establishedLinkOutlivesHandshakeTimeout() throws {
     let node = Node()
-    try node.channels[0].hear(.hello(hello(2).encoded))
+    try node.channels[0].receive(.hello(hello(2).encoded))
     node.loop.advanceTime(by: .seconds(60))
     #expect(node.channels[0].isActive && node.channels.count == 1)
   }
@@ -117,7 +117,7 @@ import Testing
   /// The first retry follows the disconnect almost immediately. The delay then grows to one second.
   @Test func linkReconnectsWithBackoff() throws {
     let node = Node()
-    try node.channels[0].hear(.hello(hello(2).encoded))
+    try node.channels[0].receive(.hello(hello(2).encoded))
     node.isReachable = false
     node.channels[0].close(promise: nil)
     node.loop.run()
@@ -135,76 +135,76 @@ import Testing
 
   /// Any address from the log or the startup options may be stale.
   @Test func addressesAreTriedInRotation() throws {
-    let node = Node(at: [1, 2, 3], open: 3)
+    let node = Node(at: [1, 2, 3], listeningPort: 3)
     node.loop.advanceTime(by: .milliseconds(40))
     #expect(node.ports == [1, 2, 3])
-    try node.channels[0].hear(.hello(hello(2).encoded))
+    try node.channels[0].receive(.hello(hello(2).encoded))
     // The last working address is tried first.
     node.channels[0].close(promise: nil)
     node.loop.run()
     node.loop.advanceTime(by: .milliseconds(20))
     #expect(node.ports == [1, 2, 3, 3])
     // A different node now listens at that address, so the link moves on.
-    try node.channels[1].hear(.hello(hello(3).encoded))
+    try node.channels[1].receive(.hello(hello(3).encoded))
     node.loop.run()
     node.loop.advanceTime(by: .milliseconds(20))
     #expect(node.ports.suffix(2) == [3, 1])
   }
 
   @Test func changedAddressIsDialedImmediately() throws {
-    let node = Node(at: [1], open: 2)
+    let node = Node(at: [1], listeningPort: 2)
     node.loop.advanceTime(by: .seconds(60))
     let attempts = node.attempts
-    node.speaking.move(to: Node.places([2, 1]))
+    node.peerLink.updateAddresses(Node.addresses([2, 1]))
     #expect(node.attempts == attempts + 1 && node.ports.last == 2)
-    try node.channels[0].hear(.hello(hello(2).encoded))
+    try node.channels[0].receive(.hello(hello(2).encoded))
     // An established connection is kept while its address is still listed.
-    node.speaking.move(to: Node.places([1, 2]))
+    node.peerLink.updateAddresses(Node.addresses([1, 2]))
     node.loop.advanceTime(by: .seconds(60))
     #expect(node.channels[0].isActive && node.attempts == attempts + 1)
-    let losses = node.losses
-    node.open = 3
-    node.speaking.move(to: Node.places([3, 1]))
+    let losses = node.disconnectCount
+    node.listeningPort = 3
+    node.peerLink.updateAddresses(Node.addresses([3, 1]))
     #expect(!node.channels[0].isActive && node.ports.last == 3)
     // The address changes again before the handshake completes.
-    node.speaking.move(to: Node.places([4, 1]))
+    node.peerLink.updateAddresses(Node.addresses([4, 1]))
     #expect(!node.channels[1].isActive && node.ports.last == 4)
     node.loop.run()
-    #expect(node.losses == losses + 2)
+    #expect(node.disconnectCount == losses + 2)
   }
 
   /// A flood of forged address changes must not cause a flood of connection attempts.
   @Test func onlyOneConnectionAttemptIsInFlight() throws {
-    let node = Node(at: [1], open: 2)
-    node.pending = []
+    let node = Node(at: [1], listeningPort: 2)
+    node.pendingConnects = []
     node.loop.advanceTime(by: .seconds(1))
     let attempts = node.attempts
-    for port in 3..<1000 { node.speaking.move(to: Node.places([port])) }
+    for port in 3..<1000 { node.peerLink.updateAddresses(Node.addresses([port])) }
     #expect(node.attempts == attempts)
-    let pending = try #require(node.pending)
-    node.pending = nil
-    node.open = 999
+    let pending = try #require(node.pendingConnects)
+    node.pendingConnects = nil
+    node.listeningPort = 999
     pending.last?.fail(ChannelError.eof)
     #expect(node.attempts == attempts + 1 && node.ports.last == 999)
-    try node.channels[0].hear(.hello(hello(2).encoded))
-    #expect(node.speaking.send(heartbeat))
+    try node.channels[0].receive(.hello(hello(2).encoded))
+    #expect(node.peerLink.send(heartbeat))
   }
 
   @Test func linkRejectsPeerWithWrongIDOrIncarnation() throws {
     let node = Node()
-    try node.channels[0].hear(.hello(hello(3).encoded))
+    try node.channels[0].receive(.hello(hello(3).encoded))
     #expect(!node.channels[0].isActive)
-    node.refusal = .incarnationMismatch(2)
+    node.handshakeError = .incarnationMismatch(2)
     node.loop.advanceTime(by: .seconds(1))
-    try node.channels[1].hear(.hello(hello(2).encoded))
-    #expect(!node.channels[1].isActive && !node.speaking.send(heartbeat))
+    try node.channels[1].receive(.hello(hello(2).encoded))
+    #expect(!node.channels[1].isActive && !node.peerLink.send(heartbeat))
   }
 
   /// The limit bounds the memory used for a peer that does not read. Rejected packets count as
   /// lost.
   @Test func sendFailsWhileOutboundBufferIsFull() throws {
     let node = Node()
-    try node.channels[0].hear(.hello(hello(2).encoded))
+    try node.channels[0].receive(.hello(hello(2).encoded))
     let info = SnapshotInfo(
       position: LogPosition(term: 1, index: 1),
       configuration: ConfigurationEntry(index: 0, configuration: Configuration()),
@@ -216,15 +216,15 @@ import Testing
     let packet = Packet(
       Envelope(from: 1, to: 2, term: 1, .chunk(chunk)),
       chunk: Bytes([UInt8](repeating: 1, count: 16 << 20)))
-    let accepted = (0..<10).prefix { _ in node.speaking.send(packet) }.count
+    let accepted = (0..<10).prefix { _ in node.peerLink.send(packet) }.count
     #expect(accepted == 3)
-    node.speaking.flush()
-    #expect(node.speaking.send(packet))
+    node.peerLink.flush()
+    #expect(node.peerLink.send(packet))
   }
 
   @Test func closedLinkDoesNotReconnect() {
     let node = Node()
-    node.speaking.close()
+    node.peerLink.close()
     node.loop.advanceTime(by: .seconds(60))
     #expect(!node.channels[0].isActive && node.attempts == 1)
   }

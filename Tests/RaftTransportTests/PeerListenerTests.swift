@@ -10,43 +10,43 @@ import Testing
 
 /// Tests inbound peer connections: handshake, sender validation and resource limits.
 @Suite struct PeerListenerTests {
-  private final class Node: SilentPeer, @unchecked Sendable {
+  private final class Node: StubPeerDelegate, @unchecked Sendable {
     let loop = EmbeddedEventLoop()
-    var refusal: HandshakeError?
-    var fault: ProtocolViolation?
+    var handshakeError: HandshakeError?
+    var violation: ProtocolViolation?
     var members: Set<NodeID> = [2]
     private(set) var packets: [Packet] = []
-    private(set) var losses: [NodeID] = []
-    private(set) var arriving: [NodeID] = []
+    private(set) var disconnectedPeers: [NodeID] = []
+    private(set) var partialFrameSenders: [NodeID] = []
     private var listener: PeerListener?
 
-    init(guestsMax: Int = 10) {
+    init(connectionsMax: Int = 10) {
       super.init()
-      listener = PeerListener(logger: silent, delegate: self, guestsMax: guestsMax)
+      listener = PeerListener(logger: silentLogger, delegate: self, connectionsMax: connectionsMax)
     }
 
     /// Simulates a new inbound connection.
-    func guest() throws -> EmbeddedChannel {
+    func accept() throws -> EmbeddedChannel {
       let channel = EmbeddedChannel(loop: loop)
-      try listener!.receive(channel)
+      try listener!.accept(channel)
       try channel.connect(to: SocketAddress(ipAddress: "127.0.0.1", port: 1)).wait()
       return channel
     }
 
-    private(set) var greetings = 0
-    override func validateHandshake(by hello: Hello) throws(HandshakeError) {
-      greetings += 1
-      if let refusal { throw refusal }
+    private(set) var handshakeCount = 0
+    override func validateHandshake(inbound hello: Hello) throws(HandshakeError) {
+      handshakeCount += 1
+      if let handshakeError { throw handshakeError }
     }
     override func isMember(_ peer: PeerIdentity) -> Bool { members.contains(peer.id) }
     override func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {
       packets.append(packet)
-      if let fault { throw fault }
+      if let violation { throw violation }
     }
     override func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {
-      arriving.append(peer)
+      partialFrameSenders.append(peer)
     }
-    override func inboundClosed(_ peer: PeerIdentity) { losses.append(peer.id) }
+    override func inboundClosed(_ peer: PeerIdentity) { disconnectedPeers.append(peer.id) }
   }
 
   private func packet(from id: NodeID) -> PeerFrame {
@@ -55,161 +55,161 @@ import Testing
 
   @Test func packetsAreDeliveredAfterHandshake() throws {
     let node = Node()
-    let channel = try node.guest()
-    try channel.hear(.hello(hello(2).encoded))
+    let channel = try node.accept()
+    try channel.receive(.hello(hello(2).encoded))
     #expect(try channel.hellos() == [node.hello])
-    try channel.hear(packet(from: 2))
+    try channel.receive(packet(from: 2))
     #expect(node.packets.map(\.envelope.from) == [2])
     node.loop.advanceTime(by: .seconds(60))
     #expect(channel.isActive)
     channel.close(promise: nil)
     node.loop.run()
-    #expect(node.losses == [2])
+    #expect(node.disconnectedPeers == [2])
   }
 
   /// A large frame delays the heartbeats that follow it, so partial data must count as evidence
   /// that the peer is alive.
   @Test func partialFrameIsReportedToDelegate() throws {
     let node = Node()
-    let channel = try node.guest()
-    try channel.hear(.hello(hello(2).encoded))
-    try channel.hear(packet(from: 2))
-    #expect(node.arriving.isEmpty)
+    let channel = try node.accept()
+    try channel.receive(.hello(hello(2).encoded))
+    try channel.receive(packet(from: 2))
+    #expect(node.partialFrameSenders.isEmpty)
     var frame = ByteBuffer()
     frame.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 100_000))))
     try channel.writeInbound(frame.readSlice(length: 50_000)!)
-    #expect(node.arriving == [2] && channel.isActive)
+    #expect(node.partialFrameSenders == [2] && channel.isActive)
   }
 
   /// Otherwise, an impostor could occupy every connection slot and lock out the real member.
   @Test func peerIsLimitedToTwoConnections() throws {
     let node = Node()
-    let channels = try (0..<5).map { _ in try node.guest() }
-    for channel in channels { try channel.hear(.hello(hello(2).encoded)) }
+    let channels = try (0..<5).map { _ in try node.accept() }
+    for channel in channels { try channel.receive(.hello(hello(2).encoded)) }
     node.loop.run()
     #expect(channels.map(\.isActive) == [false, false, false, true, true])
-    #expect(node.losses.isEmpty)
+    #expect(node.disconnectedPeers.isEmpty)
   }
 
   /// A broken connection may be detected only after the peer has reconnected.
   @Test func disconnectIsReportedOnlyForLastConnection() throws {
     let node = Node()
-    let (old, new) = (try node.guest(), try node.guest())
-    for channel in [old, new, new] { try channel.hear(.hello(hello(2).encoded)) }
+    let (old, new) = (try node.accept(), try node.accept())
+    for channel in [old, new, new] { try channel.receive(.hello(hello(2).encoded)) }
     old.close(promise: nil)
     node.loop.run()
-    #expect(node.losses.isEmpty)
+    #expect(node.disconnectedPeers.isEmpty)
     new.close(promise: nil)
     node.loop.run()
-    #expect(node.losses == [2])
+    #expect(node.disconnectedPeers == [2])
   }
 
   @Test func connectionWithoutHandshakeTimesOut() throws {
     let node = Node()
-    let channel = try node.guest()
+    let channel = try node.accept()
     node.loop.advanceTime(by: .seconds(4))
     #expect(channel.isActive)
     node.loop.advanceTime(by: .seconds(2))
-    #expect(!channel.isActive && node.losses.isEmpty)
+    #expect(!channel.isActive && node.disconnectedPeers.isEmpty)
   }
 
   @Test func packetBeforeHandshakeIsRejected() throws {
     let node = Node()
-    let channel = try node.guest()
-    try channel.hear(packet(from: 2))
+    let channel = try node.accept()
+    try channel.receive(packet(from: 2))
     #expect(!channel.isActive && node.packets.isEmpty)
-    #expect(try channel.refusal() == "received a packet before the handshake")
+    #expect(try channel.rejectionReason() == "received a packet before the handshake")
   }
 
   @Test func rejectedPeerReceivesReason() throws {
     let node = Node()
-    node.refusal = .notInitialMember(9)
-    let channel = try node.guest()
-    try channel.hear(.hello(hello(9).encoded))
+    node.handshakeError = .notInitialMember(9)
+    let channel = try node.accept()
+    try channel.receive(.hello(hello(9).encoded))
     #expect(!channel.isActive)
-    #expect(try channel.refusal() == HandshakeError.notInitialMember(9).description)
+    #expect(try channel.rejectionReason() == HandshakeError.notInitialMember(9).description)
   }
 
   @Test func senderMustMatchHandshakeIdentity() throws {
     let node = Node()
-    let channel = try node.guest()
-    try channel.hear(.hello(hello(2).encoded))
-    try channel.hear(packet(from: 3))
+    let channel = try node.accept()
+    try channel.receive(.hello(hello(2).encoded))
+    try channel.receive(packet(from: 3))
     #expect(!channel.isActive && node.packets.isEmpty)
-    let other = try node.guest()
-    try other.hear(.hello(hello(2).encoded))
-    try other.hear(.hello(hello(3).encoded))
-    #expect(try other.refusal() == "the peer changed its identity after the handshake")
+    let other = try node.accept()
+    try other.receive(.hello(hello(2).encoded))
+    try other.receive(.hello(hello(3).encoded))
+    #expect(try other.rejectionReason() == "the peer changed its identity after the handshake")
   }
 
   @Test func protocolViolationIsReportedToPeer() throws {
     let node = Node()
-    node.fault = ProtocolViolation(.invalidTerm, "a term that cannot be")
-    let channel = try node.guest()
-    try channel.hear(.hello(hello(2).encoded))
-    try channel.hear(packet(from: 2))
-    #expect(try channel.refusal() == "a term that cannot be")
+    node.violation = ProtocolViolation(.invalidTerm, "a term that cannot be")
+    let channel = try node.accept()
+    try channel.receive(.hello(hello(2).encoded))
+    try channel.receive(packet(from: 2))
+    #expect(try channel.rejectionReason() == "a term that cannot be")
   }
 
   /// Both frames arrive in one read, so the second is already buffered when the first is rejected.
   @Test func framesAfterRejectionAreIgnored() throws {
     let node = Node()
-    node.refusal = .notInitialMember(2)
-    let channel = try node.guest()
+    node.handshakeError = .notInitialMember(2)
+    let channel = try node.accept()
     var both = ByteBuffer()
     both.writeFrame(.hello(hello(2).encoded))
     both.writeFrame(.hello(hello(2).encoded))
     try channel.writeInbound(both)
-    #expect(node.greetings == 1)
-    node.refusal = nil
-    let other = try node.guest()
-    try other.hear(.hello(hello(2).encoded))
+    #expect(node.handshakeCount == 1)
+    node.handshakeError = nil
+    let other = try node.accept()
+    try other.receive(.hello(hello(2).encoded))
     other.close(promise: nil)
     node.loop.run()
-    #expect(node.losses == [2])
+    #expect(node.disconnectedPeers == [2])
   }
 
   /// The length field alone triggers the rejection, so an unidentified peer cannot make the node
   /// buffer a large frame.
   @Test func largeFrameBeforeHandshakeIsRejected() throws {
     let node = Node()
-    let channel = try node.guest()
+    let channel = try node.accept()
     var buffer = ByteBuffer()
-    buffer.writeInteger(UInt32(PeerFrame.strangerBytesMax + 1), endianness: .little)
+    buffer.writeInteger(UInt32(PeerFrame.handshakeBytesMax + 1), endianness: .little)
     buffer.writeRepeatingByte(1, count: 4)
     try channel.writeInbound(buffer)
     #expect(!channel.isActive)
-    #expect(try channel.refusal() == "frame too large: 1025 bytes (limit 1024)")
+    #expect(try channel.rejectionReason() == "frame too large: 1025 bytes (limit 1024)")
   }
 
   /// A non-member may be a leader that this node does not know yet, so it must be able to send
   /// large frames. Receiving them one at a time bounds memory use.
   @Test func nonMembersSendLargeFramesOneAtATime() throws {
     let node = Node()
-    let channels = try (0..<4).map { _ in try node.guest() }
+    let channels = try (0..<4).map { _ in try node.accept() }
     for (i, channel) in channels.enumerated() {
-      try channel.hear(.hello(hello(i == 3 ? 2 : 8).encoded(i)))
+      try channel.receive(.hello(hello(i == 3 ? 2 : 8).encoded(i)))
     }
     var largeFrame = ByteBuffer()
     largeFrame.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 100_000))))
     let (head, tail) = (largeFrame.readSlice(length: 5000)!, largeFrame)
     for channel in channels { try channel.writeInbound(head) }
     // The last connection belongs to a member and is not paused.
-    #expect(channels.map(\.isRead) == [true, false, false, true])
+    #expect(channels.map(\.isReading) == [true, false, false, true])
     // A read that is already in progress can complete the frame on a paused connection.
-    let quick = try node.guest()
-    try quick.hear(.hello(hello(8).encoded(4)))
+    let quick = try node.accept()
+    try quick.receive(.hello(hello(8).encoded(4)))
     try quick.writeInbound(head)
-    #expect(!quick.isRead)
+    #expect(!quick.isReading)
     try quick.writeInbound(tail)
-    #expect(quick.isRead)
+    #expect(quick.isReading)
     // The frame is not a valid packet and closes the connection, but completing it still resumes
     // the next sender.
     try channels[0].writeInbound(tail)
-    #expect(channels.map(\.isRead) == [true, true, false, true])
+    #expect(channels.map(\.isReading) == [true, true, false, true])
     // A stalled sender is disconnected if another sender is waiting.
     node.loop.advanceTime(by: .seconds(3))
-    #expect(!channels[1].isActive && channels[2].isActive && channels[2].isRead)
+    #expect(!channels[1].isActive && channels[2].isActive && channels[2].isReading)
     node.loop.advanceTime(by: .seconds(60))
     #expect(channels[2].isActive, "no other sender is waiting")
   }
@@ -217,25 +217,25 @@ import Testing
   /// Sending a few bytes at a time must not extend the deadline for a large frame.
   @Test func tricklingSenderIsDisconnectedWhenAnotherWaits() throws {
     let node = Node()
-    let (slow, other) = (try node.guest(), try node.guest())
+    let (slow, other) = (try node.accept(), try node.accept())
     var largeFrame = ByteBuffer()
     largeFrame.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 100_000))))
     for (i, channel) in [slow, other].enumerated() {
-      try channel.hear(.hello(hello(8).encoded(i)))
+      try channel.receive(.hello(hello(8).encoded(i)))
       try channel.writeInbound(largeFrame.getSlice(at: 0, length: 5000)!)
     }
     for _ in 0..<5 {
       node.loop.advanceTime(by: .milliseconds(500))
       try slow.writeInbound(ByteBuffer(repeating: 0, count: 10))
     }
-    #expect(slow.isActive && !other.isRead)
+    #expect(slow.isActive && !other.isReading)
     node.loop.advanceTime(by: .milliseconds(600))
-    #expect(!slow.isActive && other.isRead)
+    #expect(!slow.isActive && other.isReading)
   }
 
   /// An idle connection must not retain the memory of its largest frame.
   @Test func bufferShrinksAfterLargeFrame() throws {
-    var decoder = FrameDecoder(isGreeted: { true })
+    var decoder = FrameDecoder(isHandshakeComplete: { true })
     var buffer = ByteBuffer()
     buffer.writeFrame(.packet(Bytes([UInt8](repeating: 0, count: 2 << 20))))
     buffer.writeInteger(UInt8(0))
@@ -244,19 +244,19 @@ import Testing
   }
 
   @Test func connectionLimitEvictsOnlyNonMembers() throws {
-    let node = Node(guestsMax: 2)
+    let node = Node(connectionsMax: 2)
     node.members = [2, 3]
-    let (member, nonMember) = (try node.guest(), try node.guest())
-    try member.hear(.hello(hello(2).encoded))
-    try nonMember.hear(.hello(hello(9).encoded))
-    let other = try node.guest()
+    let (member, nonMember) = (try node.accept(), try node.accept())
+    try member.receive(.hello(hello(2).encoded))
+    try nonMember.receive(.hello(hello(9).encoded))
+    let other = try node.accept()
     node.loop.run()
     #expect([member, nonMember, other].map(\.isActive) == [true, false, true])
-    try other.hear(.hello(hello(3).encoded))
-    #expect(throws: FrameError.self) { _ = try node.guest() }
+    try other.receive(.hello(hello(3).encoded))
+    #expect(throws: FrameError.self) { _ = try node.accept() }
     member.close(promise: nil)
     node.loop.run()
-    _ = try node.guest()
+    _ = try node.accept()
   }
 }
 
@@ -271,7 +271,7 @@ extension Hello {
 
 extension EmbeddedChannel {
   /// Whether `autoRead` is enabled.
-  fileprivate var isRead: Bool {
+  fileprivate var isReading: Bool {
     options.last { $0.option is ChannelOptions.Types.AutoReadOption }?.value as? Bool ?? true
   }
 }

@@ -53,35 +53,35 @@ import Testing
     try await node.append([Bytes(text)])
   }
 
-  private static func node(_ options: ReplicatedLogOptions) throws -> Node {
+  private static func makeNode(_ options: ReplicatedLogOptions) throws -> Node {
     try ReplicatedLog(options, machine: Counter())
   }
 
   /// Bootstraps a single-node cluster, then reopens the node with a peer list that includes
   /// non-members.
-  private static func founder(
+  private static func makeSoleMember(
     in directory: TemporaryDirectory, _ peers: [PeerAddress]
   ) async throws -> Node {
-    let first = try Self.node(Self.settings(1, directory, [peers[0]]))
+    let first = try Self.makeNode(Self.makeOptions(1, directory, [peers[0]]))
     async let bootstrapTask: Void = first.run()
     _ = try await Self.append("first", to: first)
     first.stop()
     try await bootstrapTask
-    return try Self.node(Self.settings(1, directory, peers))
+    return try Self.makeNode(Self.makeOptions(1, directory, peers))
   }
 
-  private static func settings(
+  private static func makeOptions(
     _ id: NodeID, _ directory: TemporaryDirectory, _ peers: [PeerAddress]
   ) -> ReplicatedLogOptions {
-    ReplicatedLogOptions.forTests(id: id, path: directory.path, peers: peers, logger: silent)
+    ReplicatedLogOptions.forTests(id: id, path: directory.path, peers: peers, logger: silentLogger)
   }
 
   @Test func initializerRejectsInvalidElectionTimeout() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    var options = Self.settings(1, directory, try await Self.addresses(1))
+    var options = Self.makeOptions(1, directory, try await Self.addresses(1))
     options.node.raft.electionTimeout = .milliseconds(50)
-    let error = #expect(throws: NodeError.self) { _ = try Self.node(options) }
+    let error = #expect(throws: NodeError.self) { _ = try Self.makeNode(options) }
     #expect(error?.code == .invalidOptions)
   }
 
@@ -89,7 +89,7 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
-    let node = try Self.node(Self.settings(1, directory, peers))
+    let node = try Self.makeNode(Self.makeOptions(1, directory, peers))
     async let nodeTask: Void = node.run()
     // Index 1 holds the entry that the leader appends when it is elected.
     let position = try await Self.append("first", to: node)
@@ -110,7 +110,7 @@ import Testing
     let directories = peers.map { _ in TemporaryDirectory() }
     defer { withExtendedLifetime(directories) {} }
     let nodes = try zip(peers, directories).map {
-      try Self.node(Self.settings($0.id, $1, peers))
+      try Self.makeNode(Self.makeOptions($0.id, $1, peers))
     }
     try await withThrowingTaskGroup { group in
       for node in nodes { group.addTask { try await node.run() } }
@@ -128,15 +128,15 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
-    let first = try Self.node(Self.settings(1, directory, peers))
+    let first = try Self.makeNode(Self.makeOptions(1, directory, peers))
     async let nodeTask: Void = first.run()
     _ = try await Self.append("first", to: first)
     first.stop()
     try await nodeTask
-    try forgetTerm(in: directory)
-    let second = try Self.node(Self.settings(1, directory, peers))
+    try resetHardState(in: directory)
+    let second = try Self.makeNode(Self.makeOptions(1, directory, peers))
     let error = await #expect(throws: NodeError.self) { try await second.run() }
-    #expect(error?.code == .unsound)
+    #expect(error?.code == .inconsistent)
     #expect(error?.message.contains("entries of term 1") == true, "\(String(describing: error))")
     let late = await #expect(throws: ReplicatedLogError.self) {
       try await second.append([Bytes("late")])
@@ -145,7 +145,7 @@ import Testing
   }
 
   /// Rewrites both vote files with term 0, which is lower than the term of the log's entries.
-  private func forgetTerm(in directory: TemporaryDirectory) throws {
+  private func resetHardState(in directory: TemporaryDirectory) throws {
     let disk = try POSIXDirectory(path: directory.path)
     for name in VoteFile.names {
       let file = try disk.open(name, .update)
@@ -163,15 +163,15 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
-    let node = try Self.node(Self.settings(1, directory, peers))
+    let node = try Self.makeNode(Self.makeOptions(1, directory, peers))
     async let nodeTask: Void = node.run()
     _ = try await Self.append("first", to: node)
     let foreignHello = Hello(
       PeerIdentity(
         id: 9, incarnation: UID(high: 1, low: 9), group: UID(high: 1, low: 1), isBootstrapped: true)
     )
-    let reply = try await greet(peers[0], with: foreignHello)
-    guard case .refusal(let reason)? = reply else {
+    let reply = try await handshake(peers[0], with: foreignHello)
+    guard case .rejection(let reason)? = reply else {
       Issue.record("expected a rejection, got \(String(describing: reply))")
       return
     }
@@ -186,12 +186,12 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(2)
-    let node = try await Self.founder(in: directory, peers)
+    let node = try await Self.makeSoleMember(in: directory, peers)
     async let nodeTask: Void = node.run()
     _ = try await Self.append("second", to: node)
     var forged = hello(2)
     forged.observedTerm = 1 << 40
-    let reply = try await greet(peers[0], with: forged)
+    let reply = try await handshake(peers[0], with: forged)
     guard case .hello? = reply else {
       Issue.record("expected a handshake reply, got \(String(describing: reply))")
       return
@@ -207,16 +207,16 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(2)
-    let node = try await Self.founder(in: directory, peers)
+    let node = try await Self.makeSoleMember(in: directory, peers)
     async let nodeTask: Void = node.run()
     _ = try await Self.append("second", to: node)
     let forged = hello(2, boots: [Boot(counter: 1, random: 1)])
     let term = Term(1) << 40
     for receiver in [3, 2] as [NodeID] {
       let forgedPacket = Packet(Envelope(from: 2, to: receiver, term: term, .timeoutNow))
-      _ = try await greet(peers[0], with: forged, saying: forgedPacket)
+      _ = try await handshake(peers[0], with: forged, thenSend: forgedPacket)
     }
-    guard case .hello(let bytes)? = try await greet(peers[0], with: forged) else {
+    guard case .hello(let bytes)? = try await handshake(peers[0], with: forged) else {
       Issue.record("expected a handshake reply")
       return
     }
@@ -228,8 +228,8 @@ import Testing
 
   /// Sends `hello` and an optional packet on a new connection, and returns the first frame of the
   /// reply.
-  private func greet(
-    _ address: PeerAddress, with hello: Hello, saying packet: Packet? = nil
+  private func handshake(
+    _ address: PeerAddress, with hello: Hello, thenSend packet: Packet? = nil
   ) async throws -> PeerFrame? {
     let channel = try await ClientBootstrap(group: MultiThreadedEventLoopGroup.singleton)
       .connect(host: address.host, port: address.port) { channel in
@@ -247,7 +247,7 @@ import Testing
         var received = ByteBuffer()
         for try await chunk in inbound {
           received.writeImmutableBuffer(chunk)
-          var decoder = FrameDecoder(isGreeted: { false })
+          var decoder = FrameDecoder(isHandshakeComplete: { false })
           reply = try decoder.decode(buffer: &received)
           if reply != nil { return }
         }

@@ -8,7 +8,7 @@ import RaftLog
 import RaftNode
 import RaftTransport
 
-let silent = Logger(label: "test") { _ in SwiftLogNoOpLogHandler() }
+let silentLogger = Logger(label: "test") { _ in SwiftLogNoOpLogHandler() }
 
 func hello(_ id: NodeID, boots: [Boot] = []) -> Hello {
   Hello(PeerIdentity(id: id, incarnation: UID(high: 1, low: id)), boots: boots)
@@ -20,7 +20,7 @@ extension EmbeddedChannel {
     var all = ByteBuffer()
     while var written = try readOutbound(as: ByteBuffer.self) { all.writeBuffer(&written) }
     var frames: [PeerFrame] = []
-    var decoder = FrameDecoder(isGreeted: { true })
+    var decoder = FrameDecoder(isHandshakeComplete: { true })
     while let frame = try decoder.decode(buffer: &all) { frames.append(frame) }
     return frames
   }
@@ -31,11 +31,11 @@ extension EmbeddedChannel {
     }
   }
 
-  func refusal() throws -> String? {
-    if case .refusal(let reason)? = try frames().last { reason } else { nil }
+  func rejectionReason() throws -> String? {
+    if case .rejection(let reason)? = try frames().last { reason } else { nil }
   }
 
-  func hear(_ frame: PeerFrame) throws {
+  func receive(_ frame: PeerFrame) throws {
     var buffer = ByteBuffer()
     buffer.writeFrame(frame)
     try writeInbound(buffer)
@@ -43,19 +43,19 @@ extension EmbeddedChannel {
 }
 
 /// A delegate that identifies itself as node 1, accepts every peer and ignores all events.
-class SilentPeer: PeerDelegate, @unchecked Sendable {
+class StubPeerDelegate: PeerDelegate, @unchecked Sendable {
   var hello = RaftTransportTests.hello(1)
   let acceptedGroup: UID? = UID(high: 5, low: 5)
 
-  func answer(to hello: Hello) -> Hello { self.hello }
+  func handshakeReply(to hello: Hello) -> Hello { self.hello }
   func isMember(_ peer: PeerIdentity) -> Bool { true }
-  func validateHandshake(by hello: Hello) throws(HandshakeError) {}
+  func validateHandshake(inbound hello: Hello) throws(HandshakeError) {}
   func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError) {}
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {}
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {}
-  func lost(_ peer: NodeID) {}
+  func connectionLost(_ peer: NodeID) {}
   func inboundClosed(_ peer: PeerIdentity) {}
-  func cannotListen(_ reason: String) {}
+  func listenFailed(_ reason: String) {}
 }
 
 extension ReplicatedLogOptions {

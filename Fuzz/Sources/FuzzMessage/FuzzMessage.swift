@@ -95,7 +95,7 @@ private func checkHello(_ bytes: Bytes) {
   let identity = PeerIdentity(
     id: 1, incarnation: UID(high: 1, low: 1), group: MessageSamples.group, isBootstrapped: true)
   func rejection() -> HandshakeError? {
-    do { try registry.meet(hello, own: identity) } catch { return error }
+    do { try registry.admit(hello, local: identity) } catch { return error }
     return nil
   }
   let first = rejection()

@@ -35,7 +35,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   private let runtime: NodeRuntime
   private let lock: any DirectoryLock
   private let termination = Promise<Void, any Error>()
-  private let hasBegun = Atomic(false)
+  private let hasStarted = Atomic(false)
   private let hasRun = Atomic(false)
 
   /// Creates a node that connects to its peers over TCP, and locks its data directory.
@@ -104,7 +104,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
         code: .invalidOptions,
         message: "run() was already called; run a node once, directly or in a service group")
     }
-    begin()
+    start()
     let result = await withTaskCancellationOrGracefulShutdownHandler {
       await termination.result()
     } onCancelOrGracefulShutdown: { [self] in
@@ -122,8 +122,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func stop() { runtime.stop() }
 
   /// Starts the node without waiting for it to stop. Only the first call has an effect.
-  package func begin() {
-    guard !hasBegun.exchange(true, ordering: .relaxed) else { return }
+  package func start() {
+    guard !hasStarted.exchange(true, ordering: .relaxed) else { return }
     runtime.start()
   }
 
@@ -133,7 +133,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   package var leaderTimeout: Duration { runtime.leaderTimeout }
 
   /// The result with which the node stopped, or nil if it has not stopped.
-  package var outcome: Result<Void, any Error>? { termination.answer }
+  package var outcome: Result<Void, any Error>? { termination.currentResult }
 
   // MARK: Appending
 
@@ -182,7 +182,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func perform(
     _ command: Bytes, fence: Term? = nil
   ) async throws(ReplicatedLogError) -> Machine.Output {
-    try await Promise.to { reply in perform(command, fence: fence) { reply.complete($0) } }
+    try await Promise.awaiting { reply in perform(command, fence: fence) { reply.complete($0) } }
   }
 
   /// Performs a command and calls `reply` once, on an unspecified thread.
@@ -242,7 +242,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func readLocally<Value: Sendable>(
     _ body: @escaping @Sendable (Machine) -> Value
   ) async throws(ReplicatedLogError) -> Value {
-    try await Promise.to { reply in readLocally { reply.complete($0.map(body)) } }
+    try await Promise.awaiting { reply in readLocally { reply.complete($0.map(body)) } }
   }
 
   /// Calls `body` once with this node's state, which may be stale.
@@ -270,7 +270,9 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   public func status() async throws(ReplicatedLogError) -> Status? { try await runtime.status() }
 
   /// Calls `body` with the Raft status, or with nil if the node is starting or has stopped.
-  package func look(_ body: @escaping @Sendable (Status?) -> Void) { runtime.withStatus(body) }
+  package func withStatus(_ body: @escaping @Sendable (Status?) -> Void) {
+    runtime.withStatus(body)
+  }
 
   /// Returns the log's disk usage, or `nil` while the node is bootstrapping, joining or recovering.
   public func storage() async throws(ReplicatedLogError) -> StorageStatus? {

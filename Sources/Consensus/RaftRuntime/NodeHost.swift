@@ -15,7 +15,7 @@ package enum HostLane: Hashable, Sendable, CaseIterable {
   /// Reads entries and snapshots.
   case reader
   /// Runs the state machine.
-  case machine
+  case stateMachine
 }
 
 /// The environment of a node: an event loop, clocks, lanes for blocking work and the network.
@@ -29,7 +29,7 @@ package protocol NodeHost: AnyObject, Sendable {
   /// The current time of a monotonic clock.
   var now: Duration { get }
   /// Milliseconds since the Unix epoch, for timestamps in entries. Raft does not depend on it.
-  var timeOfDay: UInt64 { get }
+  var wallClockMilliseconds: UInt64 { get }
   var isOnLoop: Bool { get }
   /// Returns a random number. The host supplies randomness so that simulations are reproducible.
   func nextRandom() -> UInt64
@@ -76,9 +76,9 @@ package protocol PeerDelegate: AnyObject, Sendable {
   /// The handshake that this node sends on each outbound connection.
   var hello: Hello { get }
   /// Returns this node's reply to the handshake on an inbound connection.
-  func answer(to hello: Hello) -> Hello
+  func handshakeReply(to hello: Hello) -> Hello
   /// Validates the handshake on an inbound connection.
-  func validateHandshake(by hello: Hello) throws(HandshakeError)
+  func validateHandshake(inbound hello: Hello) throws(HandshakeError)
   /// Validates the reply to this node's handshake on an outbound connection.
   ///
   /// The ID of `address` is 0 if any node may reply at that address.
@@ -92,9 +92,9 @@ package protocol PeerDelegate: AnyObject, Sendable {
   /// Called periodically while a large frame is arriving, to show that its sender is alive.
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID)
   /// Called when the outbound connection to a peer is lost.
-  func lost(_ peer: NodeID)
+  func connectionLost(_ peer: NodeID)
   /// Called when the last inbound connection from the peer's incarnation has closed.
   func inboundClosed(_ peer: PeerIdentity)
   /// Called if the listening socket cannot be bound.
-  func cannotListen(_ reason: String)
+  func listenFailed(_ reason: String)
 }

@@ -42,7 +42,7 @@ package final class NodeRuntime: Sendable {
   /// Fails all pending requests after a simulated crash. Nothing may be running on the host.
   package func abandon() {
     loop.finish(nil)
-    applier.end()
+    applier.shutdown()
   }
 
   // MARK: Proposals
@@ -148,7 +148,7 @@ package final class NodeRuntime: Sendable {
     let start = host.now
     while true {
       do throws(ReplicatedLogError) {
-        return try await Promise.to(attempt)
+        return try await Promise.awaiting(attempt)
       } catch {
         guard error.code == .notLeader,
           isForwarded || error.leader == nil || error.isDuringTransfer,
@@ -163,7 +163,7 @@ package final class NodeRuntime: Sendable {
   private func onLoop<Value: Sendable>(
     _ request: @escaping @Sendable (NodeLoop, Reply<Value>) -> Void
   ) async throws(ReplicatedLogError) -> Value {
-    try await Promise.to { reply in
+    try await Promise.awaiting { reply in
       if !host.execute({ [loop] in request(loop, reply) }) { reply.fail(.stopped) }
     }
   }

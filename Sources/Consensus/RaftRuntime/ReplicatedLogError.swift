@@ -84,11 +84,11 @@ extension ReplicatedLogError {
     )
   }
 
-  static let behind = ReplicatedLogError(
+  static let notReplicating = ReplicatedLogError(
     .notLeader,
     "this node is not receiving committed entries; it may be partitioned or no longer a member")
 
-  static func notTaken(by target: NodeID) -> ReplicatedLogError {
+  static func transferTimedOut(to target: NodeID) -> ReplicatedLogError {
     ReplicatedLogError(
       .unknownOutcome,
       "leadership transfer to node \(target) timed out and this node is still the leader; "

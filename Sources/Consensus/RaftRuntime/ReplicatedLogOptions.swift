@@ -68,7 +68,7 @@ public struct ReplicatedLogOptions: Sendable {
   }
 
   /// The address on which this node listens, or nil if `peers` does not include this node.
-  var own: PeerAddress? { peers.first { $0.id == id } }
+  var localAddress: PeerAddress? { peers.first { $0.id == id } }
 }
 
 /// A fatal error that prevented a node from starting or forced it to stop.
@@ -80,18 +80,18 @@ public struct NodeError: Error, Sendable, CustomStringConvertible {
     /// Also reported if the node is run twice.
     public static let invalidOptions = Code(name: "invalidOptions")
     /// The node cannot listen on its address, for example because the port is in use.
-    public static let address = Code(name: "listenFailed")
+    public static let listenFailed = Code(name: "listenFailed")
     /// The initial members cannot agree on a new cluster.
-    public static let forming = Code(name: "bootstrapFailed")
+    public static let bootstrapFailed = Code(name: "bootstrapFailed")
     /// The node halted after a storage or state machine error. It is safe to restart.
     public static let halted = Code(name: "halted")
     /// The node halted because its data is corrupt or inconsistent with the cluster. Do not restart
     /// it until an operator has investigated.
-    public static let unsound = Code(name: "inconsistent")
+    public static let inconsistent = Code(name: "inconsistent")
     /// The state machine could not restore its snapshot during startup.
     public static let stateMachine = Code(name: "stateMachine")
     /// The operating system could not create a thread.
-    public static let threads = Code(name: "threadCreationFailed")
+    public static let threadCreationFailed = Code(name: "threadCreationFailed")
   }
 
   /// The category of the failure.
@@ -107,7 +107,7 @@ public struct NodeError: Error, Sendable, CustomStringConvertible {
   /// Creates the error for a halted node. `path`, the data directory, prefixes the message.
   init(_ reason: HaltReason, in path: String? = nil) {
     self.init(
-      code: reason.isRestartable ? .halted : .unsound,
+      code: reason.isRestartable ? .halted : .inconsistent,
       message: (path.map { "\($0): " } ?? "") + "\(reason)")
   }
 

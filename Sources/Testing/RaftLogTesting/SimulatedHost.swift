@@ -13,13 +13,13 @@ package final class SimulatedHost: NodeHost {
   private struct State {
     var isUp = true
     /// The time at which each lane finishes its queued work, in nanoseconds.
-    var lanes: [HostLane: UInt64] = [:]
+    var laneBusyUntil: [HostLane: UInt64] = [:]
     var links: [NodeID: Link] = [:]
     var delegate: (any PeerDelegate)?
     /// The incarnation that the node sent in its latest handshake.
     var incarnation = UID(high: 0, low: 0)
     /// True once `closeAll` has been called.
-    var hasParted = false
+    var isNetworkClosed = false
   }
 
   /// An outbound connection.
@@ -29,7 +29,7 @@ package final class SimulatedHost: NodeHost {
     /// The remote host, or nil while disconnected.
     var host: SimulatedHost?
 
-    mutating func tryNext() {
+    mutating func rotateTargets() {
       host = nil
       targets.append(targets.removeFirst())
     }
@@ -41,9 +41,9 @@ package final class SimulatedHost: NodeHost {
 
   private static let microsecond: UInt64 = 1000
   /// The delay between connection attempts, in nanoseconds.
-  private static let patience: UInt64 = 20_000_000
+  private static let reconnectDelay: UInt64 = 20_000_000
   /// The one-way network delay, in nanoseconds.
-  private static let messageTime: UInt64 = 100_000
+  private static let messageLatency: UInt64 = 100_000
 
   package init(_ id: NodeID, in world: SimulatedWorld) {
     self.id = id
@@ -66,13 +66,13 @@ package final class SimulatedHost: NodeHost {
 
   package var now: Duration { .nanoseconds(Int64(world.now)) }
   /// The simulated wall clock starts at an arbitrary date in November 2023.
-  package var timeOfDay: UInt64 { 1_700_000_000_000 + world.now / 1_000_000 }
-  package var isOnLoop: Bool { world.isWorking(self) }
-  package func nextRandom() -> UInt64 { world.draw() }
+  package var wallClockMilliseconds: UInt64 { 1_700_000_000_000 + world.now / 1_000_000 }
+  package var isOnLoop: Bool { world.isRunning(self) }
+  package func nextRandom() -> UInt64 { world.nextRandom() }
 
   package func execute(_ work: @escaping @Sendable () -> Void) -> Bool {
     guard isUp else { return false }
-    world.add(self, at: world.now, as: .handOff, work)
+    world.schedule(self, at: world.now, as: .handOff, work)
     return true
   }
 
@@ -80,21 +80,21 @@ package final class SimulatedHost: NodeHost {
     let (seconds, attoseconds) = time.components
     // Round up. A timer that fired early would be rescheduled forever without the clock advancing.
     let nanoseconds = (attoseconds + 999_999_999) / 1_000_000_000
-    world.add(
+    world.schedule(
       self, at: UInt64(seconds) * 1_000_000_000 + UInt64(nanoseconds), as: .timer, work)
   }
 
   package func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
     guard isUp else { return false }
     let jitterMax = lane == .writer ? 1000 : 50 as UInt64
-    let duration = (10 + world.draw() % jitterMax) * Self.microsecond
+    let duration = (10 + world.nextRandom() % jitterMax) * Self.microsecond
     let now = world.now
     let end = state.withLock { state in
-      let end = max(state.lanes[lane] ?? 0, now) + duration
-      state.lanes[lane] = end
+      let end = max(state.laneBusyUntil[lane] ?? 0, now) + duration
+      state.laneBusyUntil[lane] = end
       return end
     }
-    world.add(self, at: end, as: .handOff, work)
+    world.schedule(self, at: end, as: .handOff, work)
     return true
   }
 
@@ -117,43 +117,45 @@ package final class SimulatedHost: NodeHost {
     }
     guard !isKnown else { return }
     state.withLock { $0.links[peer] = Link(targets: targets) }
-    look(for: peer)
+    dial(peer)
   }
 
   package func disconnect(_ peer: NodeID) { state.withLock { $0.links[peer] = nil } }
 
   /// Connects to a peer, retrying until the link is connected or removed.
-  private func look(for peer: NodeID) {
+  private func dial(_ peer: NodeID) {
     guard let link = state.withLock({ $0.links[peer] }), link.host == nil else { return }
-    guard let other = world.reach(link.targets[0], from: id), greet(other, as: peer) else {
-      return lookElsewhere(for: peer)
+    guard let other = world.reachableHost(link.targets[0], from: id),
+      startHandshake(other, expecting: peer)
+    else {
+      return scheduleRedial(of: peer)
     }
     state.withLock { $0.links[peer]?.host = other }
   }
 
-  private func lookElsewhere(for peer: NodeID) {
-    state.withLock { $0.links[peer]?.tryNext() }
-    world.add(self, at: world.now + Self.patience) { [self] in look(for: peer) }
+  private func scheduleRedial(of peer: NodeID) {
+    state.withLock { $0.links[peer]?.rotateTargets() }
+    world.schedule(self, at: world.now + Self.reconnectDelay) { [self] in dial(peer) }
   }
 
   /// Starts a handshake with `other`, which should be node `peer`. An ID of 0 matches any node.
   ///
   /// - Returns: False if either node is not listening.
-  private func greet(_ other: SimulatedHost, as peer: NodeID) -> Bool {
+  private func startHandshake(_ other: SimulatedHost, expecting peer: NodeID) -> Bool {
     guard let localDelegate = state.withLock({ $0.delegate }),
       let remoteDelegate = other.state.withLock({ $0.delegate })
     else { return false }
     let hello = localDelegate.hello
     state.withLock { $0.incarnation = hello.identity.incarnation }
     // Each node handles its half of the handshake on its own event loop.
-    world.add(other, at: world.now + Self.messageTime) { [self] in
-      let isAccepted = (try? remoteDelegate.validateHandshake(by: hello)) != nil
-      let reply = isAccepted ? remoteDelegate.answer(to: hello) : nil
-      world.add(self, at: world.now + Self.messageTime) { [self] in
+    world.schedule(other, at: world.now + Self.messageLatency) { [self] in
+      let isAccepted = (try? remoteDelegate.validateHandshake(inbound: hello)) != nil
+      let reply = isAccepted ? remoteDelegate.handshakeReply(to: hello) : nil
+      world.schedule(self, at: world.now + Self.messageLatency) { [self] in
         var address = SimulatedWorld.address(of: other.id)
         address.id = peer
         if let reply, (try? localDelegate.validateHandshake(reply, at: address)) != nil { return }
-        if state.withLock({ $0.links[peer]?.host === other }) { lookElsewhere(for: peer) }
+        if state.withLock({ $0.links[peer]?.host === other }) { scheduleRedial(of: peer) }
       }
     }
     return true
@@ -162,25 +164,25 @@ package final class SimulatedHost: NodeHost {
   package func send(_ packet: Packet) -> Bool {
     let peer = packet.envelope.to
     guard let other = state.withLock({ $0.links[peer]?.host }) else { return false }
-    guard world.reach(peer, from: id) === other else {
-      lose(peer)
+    guard world.reachableHost(peer, from: id) === other else {
+      dropConnection(peer)
       return false
     }
     let incarnation = state.withLock { $0.incarnation }
-    world.add(other, at: world.now + Self.messageTime, as: .message) { [self] in
+    world.schedule(other, at: world.now + Self.messageLatency, as: .message) { [self] in
       // The network may have been partitioned while the packet was in flight.
-      guard world.reach(other.id, from: id) === other else { return }
+      guard world.reachableHost(other.id, from: id) === other else { return }
       let delegate = other.state.withLock { $0.delegate }
       if delegate?.acceptedGroup != nil { try? delegate?.received(packet, from: incarnation) }
     }
     return true
   }
 
-  private func lose(_ peer: NodeID) {
+  private func dropConnection(_ peer: NodeID) {
     state.withLock { $0.links[peer]?.host = nil }
-    world.add(self, at: world.now) { [self] in
-      state.withLock { $0.delegate }?.lost(peer)
-      look(for: peer)
+    world.schedule(self, at: world.now) { [self] in
+      state.withLock { $0.delegate }?.connectionLost(peer)
+      dial(peer)
     }
   }
 
@@ -189,13 +191,13 @@ package final class SimulatedHost: NodeHost {
   package func announce() {
     let links = state.withLock { $0.links }
     for (peer, link) in links.sorted(by: { $0.key < $1.key }) {
-      if let other = link.host { _ = greet(other, as: peer) }
+      if let other = link.host { _ = startHandshake(other, expecting: peer) }
     }
   }
 
   package func closeAll() {
     state.withLock { state in
-      state.hasParted = true
+      state.isNetworkClosed = true
       state.delegate = nil
       state.links = [:]
     }

@@ -25,11 +25,11 @@ package final class SimulatedWorld: Sendable {
   private struct State {
     var events = EventQueue<Event>()
     /// The number of operations so far, indexed by `CostKind.rawValue`.
-    var errands = [Int](repeating: 0, count: CostKind.allCases.count)
+    var costCounts = [Int](repeating: 0, count: CostKind.allCases.count)
     var now: UInt64 = 0
     var random: SplitMix64
     /// The host whose event is running.
-    var loop: ObjectIdentifier?
+    var runningHost: ObjectIdentifier?
     /// The nodes that are partitioned from all other nodes.
     var isolated: Set<NodeID> = []
     var hosts: [NodeID: SimulatedHost] = [:]
@@ -42,10 +42,10 @@ package final class SimulatedWorld: Sendable {
   /// The simulated time in nanoseconds.
   package var now: UInt64 { state.withLock { $0.now } }
   /// Returns the number of operations of this kind that have been scheduled.
-  package func count(of kind: CostKind) -> Int { state.withLock { $0.errands[kind.rawValue] } }
-  func draw() -> UInt64 { state.withLock { $0.random.next() } }
-  func isWorking(_ host: SimulatedHost) -> Bool {
-    state.withLock { $0.loop == ObjectIdentifier(host) }
+  package func count(of kind: CostKind) -> Int { state.withLock { $0.costCounts[kind.rawValue] } }
+  func nextRandom() -> UInt64 { state.withLock { $0.random.next() } }
+  func isRunning(_ host: SimulatedHost) -> Bool {
+    state.withLock { $0.runningHost == ObjectIdentifier(host) }
   }
 
   // MARK: Nodes
@@ -67,7 +67,7 @@ package final class SimulatedWorld: Sendable {
   func heal() { state.withLock { $0.isolated = [] } }
 
   /// Returns the host of node `id`, or nil if it is down or partitioned from `other`.
-  func reach(_ id: NodeID, from other: NodeID) -> SimulatedHost? {
+  func reachableHost(_ id: NodeID, from other: NodeID) -> SimulatedHost? {
     state.withLock { state in
       guard state.isolated.isDisjoint(with: [id, other]), let host = state.hosts[id], host.isUp
       else { return nil }
@@ -78,31 +78,35 @@ package final class SimulatedWorld: Sendable {
   // MARK: Events
 
   /// Schedules work on a host's event loop.
-  func add(
+  func schedule(
     _ host: SimulatedHost, at time: UInt64, as kind: CostKind? = nil,
     _ work: @escaping @Sendable () -> Void
   ) {
     state.withLock { state in
-      if let kind { state.errands[kind.rawValue] += 1 }
+      if let kind { state.costCounts[kind.rawValue] += 1 }
       state.events.add(Event(host: host, work: work), at: max(time, state.now))
     }
   }
 
   /// Immediately runs all remaining events of a stopped host, so that its pending requests
   /// complete.
-  func finish(_ host: SimulatedHost) {
+  func drain(_ host: SimulatedHost) {
     while true {
       let hostEvents = state.withLock { state in
         var (hostEvents, otherEvents): ([Event], [(UInt64, Event)]) = ([], [])
         while let (time, event) = state.events.removeFirst() {
-          if event.host === host { hostEvents.append(event) } else { otherEvents.append((time, event)) }
+          if event.host === host {
+            hostEvents.append(event)
+          } else {
+            otherEvents.append((time, event))
+          }
         }
         for (time, event) in otherEvents { state.events.add(event, at: time) }
-        state.loop = ObjectIdentifier(host)
+        state.runningHost = ObjectIdentifier(host)
         return hostEvents
       }
       for event in hostEvents { event.work() }
-      state.withLock { $0.loop = nil }
+      state.withLock { $0.runningHost = nil }
       if hostEvents.isEmpty { return }
     }
   }
@@ -119,12 +123,12 @@ package final class SimulatedWorld: Sendable {
         return nil
       }
       state.now = time
-      state.loop = ObjectIdentifier(event.host)
+      state.runningHost = ObjectIdentifier(event.host)
       return event
     }
     guard let event else { return false }
     if event.host.isUp { event.work() }
-    state.withLock { $0.loop = nil }
+    state.withLock { $0.runningHost = nil }
     return true
   }
 }

@@ -29,16 +29,16 @@ public final class TestCluster<Machine: StateMachine> {
   }
 
   private let world: SimulatedWorld
-  private let founders: [PeerAddress]
+  private let initialMembers: [PeerAddress]
   private let options: NodeOptions
   private let leaderTimeout: Duration
   private let makeMachine: (NodeID) throws -> sending Machine
   private var members: [NodeID: Member] = [:]
 
   /// The simulated time after which an operation fails.
-  private static var patience: Duration { .seconds(60) }
+  private static var timeout: Duration { .seconds(60) }
   /// The most that `run` advances the clock before it yields, in nanoseconds.
-  private static var moment: UInt64 { 1_000_000 }
+  private static var stepNanoseconds: UInt64 { 1_000_000 }
 
   /// Creates a cluster and starts its nodes with empty disks.
   ///
@@ -56,17 +56,18 @@ public final class TestCluster<Machine: StateMachine> {
     machine: @escaping (NodeID) throws -> sending Machine
   ) throws {
     world = SimulatedWorld(seed: seed)
-    founders = (1...NodeID(nodes)).map(SimulatedWorld.address)
+    initialMembers = (1...NodeID(nodes)).map(SimulatedWorld.address)
     self.options = options
     self.leaderTimeout = leaderTimeout
     makeMachine = machine
-    for peer in founders { try start(peer.id, on: SimulatedDisk()) }
+    for peer in initialMembers { try start(peer.id, on: SimulatedDisk()) }
   }
 
   private func start(_ id: NodeID, on disk: SimulatedDisk) throws {
-    let isInitialMember = founders.contains { $0.id == id }
+    let isInitialMember = initialMembers.contains { $0.id == id }
     var options = ReplicatedLogOptions(
-      id: id, path: "node\(id)", peers: isInitialMember ? founders : [SimulatedWorld.address(of: id)],
+      id: id, path: "node\(id)",
+      peers: isInitialMember ? initialMembers : [SimulatedWorld.address(of: id)],
       logger: Logger(label: "raftlog") { _ in SwiftLogNoOpLogHandler() })
     if !isInitialMember { options.join = nodes.filter { $0 != id }.map(SimulatedWorld.address) }
     options.node = self.options
@@ -74,7 +75,7 @@ public final class TestCluster<Machine: StateMachine> {
     let host = SimulatedHost(id, in: world)
     let log = try ReplicatedLog(options, machine: try makeMachine(id), in: disk) { host }
     members[id] = Member(disk: disk, host: host, log: log)
-    log.begin()
+    log.start()
   }
 
   /// The log of a node. Await its methods inside `run`, because they need simulated time to pass.
@@ -113,19 +114,19 @@ public final class TestCluster<Machine: StateMachine> {
   private func wait<Value: Sendable>(
     _ request: (@escaping @Sendable (Result<Value, ReplicatedLogError>) -> Void) -> Void
   ) throws(ReplicatedLogError) -> Value {
-    let box = Answer<Value, ReplicatedLogError>()
-    request { box.give($0) }
-    let deadline = world.now + UInt64(Self.patience / .nanoseconds(1))
+    let box = ResultBox<Value, ReplicatedLogError>()
+    request { box.complete($0) }
+    let deadline = world.now + UInt64(Self.timeout / .nanoseconds(1))
     while box.result == nil, world.step(until: deadline) {}
     // A request without a reply is still pending, and may take effect later.
     guard let result = box.result else {
-      throw ReplicatedLogError(.unknownOutcome, late.message)
+      throw ReplicatedLogError(.unknownOutcome, timeoutError.message)
     }
     return try result.get()
   }
 
   /// The error for a timeout. It lists the failed nodes, because they are the usual cause.
-  private var late: ReplicatedLogError {
+  private var timeoutError: ReplicatedLogError {
     let failures = members.sorted { $0.key < $1.key }.compactMap { id, member -> String? in
       guard case .failure(let error)? = member.log.outcome else { return nil }
       return "node \(id) failed: \(error)"
@@ -153,7 +154,7 @@ public final class TestCluster<Machine: StateMachine> {
   public func perform(
     _ command: Bytes, on node: NodeID? = nil
   ) throws(ReplicatedLogError) -> Machine.Output {
-    try patiently(node) { log, reply in log.perform(command, reply) }
+    try withRetries(node) { log, reply in log.perform(command, reply) }
   }
 
   /// Performs a linearizable read, with the same retries as `perform`.
@@ -167,15 +168,17 @@ public final class TestCluster<Machine: StateMachine> {
   public func read<Value: Sendable>(
     on node: NodeID? = nil, _ body: @escaping @Sendable (Machine) -> Value
   ) throws(ReplicatedLogError) -> Value {
-    try patiently(node) { log, reply in log.read { reply($0.map(body)) } }
+    try withRetries(node) { log, reply in log.read { reply($0.map(body)) } }
   }
 
-  private func patiently<Value: Sendable>(
+  private func withRetries<Value: Sendable>(
     _ node: NodeID?,
-    _ request: (ReplicatedLog<Machine>, @escaping @Sendable (Result<Value, ReplicatedLogError>) -> Void)
+    _ request: (
+      ReplicatedLog<Machine>, @escaping @Sendable (Result<Value, ReplicatedLogError>) -> Void
+    )
       -> Void
   ) throws(ReplicatedLogError) -> Value {
-    let deadline = now + Self.patience
+    let deadline = now + Self.timeout
     while true {
       let log = try log(of: node)
       do {
@@ -196,22 +199,22 @@ public final class TestCluster<Machine: StateMachine> {
   /// - Returns: The ID of the leader.
   /// - Throws: `notLeader` if there is no such leader after 60 seconds of simulated time.
   public func leader() throws(ReplicatedLogError) -> NodeID {
-    let deadline = now + Self.patience
+    let deadline = now + Self.timeout
     while now < deadline {
       for id in nodes where isUp(id) {
         let log = member(id).log
         let isLeader: Bool? = try? wait { reply in
-          log.look { reply(.success($0?.role == .leader && $0?.commit == $0?.last.index)) }
+          log.withStatus { reply(.success($0?.role == .leader && $0?.commit == $0?.last.index)) }
         }
-        if isLeader == true, isFollowed(log) { return id }
+        if isLeader == true, canConfirmRead(log) { return id }
       }
       advance(by: .milliseconds(10))
     }
-    throw late
+    throw timeoutError
   }
 
   /// Detects a deposed leader, which cannot confirm a linearizable read with a majority.
-  private func isFollowed(_ log: ReplicatedLog<Machine>) -> Bool {
+  private func canConfirmRead(_ log: ReplicatedLog<Machine>) -> Bool {
     let result: Bool? = try? wait { reply in log.read { reply($0.map { _ in true }) } }
     return result != nil
   }
@@ -230,13 +233,13 @@ public final class TestCluster<Machine: StateMachine> {
   public func run<Value: Sendable>(
     _ body: @escaping @Sendable () async throws -> Value
   ) async throws -> Value {
-    let box = Answer<Value, any Error>()
+    let box = ResultBox<Value, any Error>()
     Task {
-      do { box.give(.success(try await body())) } catch { box.give(.failure(error)) }
+      do { box.complete(.success(try await body())) } catch { box.complete(.failure(error)) }
     }
     while true {
       if let result = box.result { return try result.get() }
-      _ = world.step(until: world.now + Self.moment)
+      _ = world.step(until: world.now + Self.stepNanoseconds)
       await Task.yield()
     }
   }
@@ -261,7 +264,7 @@ public final class TestCluster<Machine: StateMachine> {
     // Copy the disk first, so that writes still in flight do not reach the copy.
     members[node]!.disk = member.disk.afterProcessCrash()
     member.log.abandon()
-    world.finish(member.host)
+    world.drain(member.host)
     member.host.kill()
   }
 

@@ -51,7 +51,7 @@ package final class RESPClient: Sendable {
         .channelOption(.socketOption(.so_keepalive), value: 1)
         .channelInitializer { channel in
           channel.eventLoop.makeCompletedFuture {
-            try tls?.make(channel, to: host)
+            try tls?.addClientHandler(channel, host: host)
             try channel.pipeline.syncOperations.addHandler(handler)
           }
         }
@@ -163,7 +163,7 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
-    tlsError = tlsError ?? ServerTLS.refusal(error).map { ClientError($0) }
+    tlsError = tlsError ?? ServerTLS.describeFailure(error).map { ClientError($0) }
     context.close(promise: nil)
   }
 }

@@ -63,8 +63,8 @@ private func advice(for error: LogError) -> String {
 private func exitStatus(for code: NodeError.Code) -> ExitStatus {
   switch code {
   case .invalidOptions: .usage
-  case .forming: .refused
-  case .unsound: .corrupt
+  case .bootstrapFailed: .refused
+  case .inconsistent: .corrupt
   default: .ioError
   }
 }

@@ -6,7 +6,7 @@ import Testing
 /// Tests the core's log bookkeeping, mostly by comparison with array-based models.
 @Suite struct LogTests {
   /// Returns a random log as both a term table and an array whose first element is entry 1.
-  private func log(
+  private func makeRandomLog(
     _ random: inout SplitMix64, compacted: Int = 0
   ) -> (table: TermTable, terms: [Term]) {
     var terms: [Term] = []
@@ -35,8 +35,8 @@ import Testing
     var random = SplitMix64(seed: 1)
     for _ in 0..<20_000 {
       let compacted = Int(random.next() % 5)
-      let (table, ours) = log(&random, compacted: compacted)
-      let (_, theirs) = log(&random)
+      let (table, ours) = makeRandomLog(&random, compacted: compacted)
+      let (_, theirs) = makeRandomLog(&random)
       let from = max(Int(table.firstIndex) - 1, Int(random.next() % 6))
       guard from < theirs.count, let slice = slice(of: theirs[from...]) else { continue }
       let expected = (from..<theirs.count).first { $0 >= ours.count || ours[$0] != theirs[$0] }
@@ -47,7 +47,7 @@ import Testing
   @Test func lastPositionMatchesArrayModel() {
     var random = SplitMix64(seed: 2)
     for _ in 0..<20_000 {
-      let (table, terms) = log(&random, compacted: Int(random.next() % 5))
+      let (table, terms) = makeRandomLog(&random, compacted: Int(random.next() % 5))
       let index = LogIndex(random.next() % 25)
       let term = random.next() % 8
       let found = table.lastPosition(upTo: index, termAtMost: term)
@@ -63,7 +63,7 @@ import Testing
   @Test func termRunsMatchArrayModel() {
     var random = SplitMix64(seed: 3)
     for _ in 0..<5000 {
-      let (table, terms) = log(&random)
+      let (table, terms) = makeRandomLog(&random)
       guard !terms.isEmpty else { continue }
       let first = LogIndex(random.next() % UInt64(terms.count)) + 1
       let last = first + random.next() % (LogIndex(terms.count) - first + 1)
@@ -97,7 +97,9 @@ import Testing
         let newLast = last - min(random.next() % 6, last - 10)
         tail.truncate(after: newLast)
         while let batch = batches.last, batch.first > newLast { batches.removeLast() }
-        if let batch = batches.last, batch.last > newLast { batches[batches.count - 1].last = newLast }
+        if let batch = batches.last, batch.last > newLast {
+          batches[batches.count - 1].last = newLast
+        }
         last = min(last, newLast)
       case 1:
         let through = seed % 2 == 0 ? .max : last - min(random.next() % 20, last - 10)

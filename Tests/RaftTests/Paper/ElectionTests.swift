@@ -30,31 +30,33 @@ import Testing
     case .follower, .halted: break
     }
     try #require(cluster[1].role == role)
-    cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 7)
-    #expect(cluster[1].role == .follower && cluster[1].hardState.term == 7 && cluster[1].leader == 2)
+    cluster.inject(cluster.makeAppend(to: 1), from: 2, to: 1, term: 7)
+    #expect(
+      cluster[1].role == .follower && cluster[1].hardState.term == 7 && cluster[1].leader == 2)
     #expect(cluster.violation == nil)
   }
 
   /// "If a server receives a request with a stale term number, it rejects the request."
   @Test func appendWithStaleTermIsRejected() throws {
     let cluster = CoreCluster(logs: [[1, 2], [1, 2], [1, 2]])
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 2, index: 2), terms: [2]), from: 2, to: 1,
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 2, index: 2), terms: [2]), from: 2, to: 1,
       term: 2)
     try #require(cluster.node(1).terms == [1, 2, 2])
-    cluster.say(
-      .vote(cluster.vote(of: 1, term: 5, last: LogPosition(term: 4, index: 9))), from: 3, to: 1,
+    cluster.inject(
+      .vote(cluster.makeVoteRequest(to: 1, term: 5, last: LogPosition(term: 4, index: 9))), from: 3,
+      to: 1,
       term: 5)
     cluster.drop()
     // The node ignored the vote request because it has an active leader, so it is still in term 2.
     // Advance its term with an append from a new leader.
-    cluster.say(cluster.append(to: 1), from: 3, to: 1, term: 5)
+    cluster.inject(cluster.makeAppend(to: 1), from: 3, to: 1, term: 5)
     cluster.drop()
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 2, index: 3), terms: [4]), from: 2, to: 1,
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 2, index: 3), terms: [4]), from: 2, to: 1,
       term: 4)
     #expect(cluster.node(1).terms == [1, 2, 2] && cluster[1].leader == 3)
-    let reply = try #require(cluster.said(from: 1, to: 2).first)
+    let reply = try #require(cluster.messages(from: 1, to: 2).first)
     #expect(reply.term == 5, "the reply must carry the current term")
   }
 
@@ -74,7 +76,7 @@ import Testing
     cluster.fireTimer(1)
     #expect(cluster[1].role == .candidate)
     #expect(cluster[1].hardState == HardState(term: 1, vote: 1))
-    let requests = cluster.said(from: 1)
+    let requests = cluster.messages(from: 1)
     #expect(requests.map(\.to) == [2, 3, 4, 5] && requests.allSatisfy { $0.vote?.term == 1 })
   }
 
@@ -86,7 +88,7 @@ import Testing
     cluster.fireTimer(1)
     for i in 0..<needed {
       #expect(cluster[1].role == .candidate, "elected with \(i + 1) of \(voters) votes")
-      cluster.say(
+      cluster.inject(
         .voteReply(VoteReply(term: 1, isGranted: true)), from: NodeID(i) + 2, to: 1, term: 1)
     }
     #expect(cluster[1].role == .leader)
@@ -98,8 +100,8 @@ import Testing
     cluster.fireTimer(1)
     try? #require(cluster[1].hardState.term == 2)
     for _ in 0..<3 {
-      cluster.say(.voteReply(VoteReply(term: 2, isGranted: true)), from: 2, to: 1, term: 2)
-      cluster.say(.voteReply(VoteReply(term: 1, isGranted: true)), from: 3, to: 1, term: 1)
+      cluster.inject(.voteReply(VoteReply(term: 2, isGranted: true)), from: 2, to: 1, term: 2)
+      cluster.inject(.voteReply(VoteReply(term: 1, isGranted: true)), from: 3, to: 1, term: 1)
     }
     #expect(cluster[1].role == .candidate)
   }
@@ -108,12 +110,13 @@ import Testing
   /// basis." A repeated request from that candidate is granted again.
   @Test func nodeVotesForOneCandidatePerTerm() {
     let cluster = CoreCluster(voters: 3)
-    cluster.outlivePromises()
+    cluster.expireVoteLeases()
     let last = LogPosition()
     for candidate in [2, 3, 2] as [NodeID] {
-      cluster.say(.vote(cluster.vote(of: 1, term: 4, last: last)), from: candidate, to: 1, term: 4)
+      cluster.inject(
+        .vote(cluster.makeVoteRequest(to: 1, term: 4, last: last)), from: candidate, to: 1, term: 4)
     }
-    let replies = cluster.said(from: 1).map { ($0.to, $0.voteReply?.isGranted) }
+    let replies = cluster.messages(from: 1).map { ($0.to, $0.voteReply?.isGranted) }
     #expect(replies.map(\.0) == [2, 3, 2] && replies.map(\.1) == [true, false, true])
     #expect(cluster[1].hardState == HardState(term: 4, vote: 2))
   }
@@ -122,8 +125,9 @@ import Testing
   @Test func preCandidateCanGrantVote() {
     let cluster = CoreCluster(logs: [[1], [1, 1], [1]], terms: [3, 3, 3])
     cluster.fireTimer(1)
-    cluster.say(
-      .vote(cluster.vote(of: 1, term: 3, last: LogPosition(term: 1, index: 2))), from: 2, to: 1,
+    cluster.inject(
+      .vote(cluster.makeVoteRequest(to: 1, term: 3, last: LogPosition(term: 1, index: 2))), from: 2,
+      to: 1,
       term: 3)
     #expect(cluster[1].role == .follower && cluster[1].hardState == HardState(term: 3, vote: 2))
   }
@@ -137,8 +141,8 @@ import Testing
       let before = cluster.now
       cluster.advanceTime(cluster.options.heartbeatInterval, where: { _ in false })
       #expect(cluster.now == before + cluster.options.heartbeatInterval)
-      #expect(cluster.said(from: 1, to: 2).contains { $0.append?.entries == nil })
-      #expect(cluster.said(from: 1, to: 3).contains { $0.append?.entries == nil })
+      #expect(cluster.messages(from: 1, to: 2).contains { $0.append?.entries == nil })
+      #expect(cluster.messages(from: 1, to: 3).contains { $0.append?.entries == nil })
       cluster.deliver()
     }
     cluster.advanceTime(.seconds(3))
@@ -153,7 +157,7 @@ import Testing
   func candidateFollowsLeaderUnlessTermIsStale(_ term: Term, _ role: RoleKind) throws {
     let cluster = CoreCluster(voters: 3, options: withoutPreVote)
     cluster.fireTimer(1)
-    cluster.say(cluster.append(to: 1), from: 2, to: 1, term: term)
+    cluster.inject(cluster.makeAppend(to: 1), from: 2, to: 1, term: term)
     #expect(cluster[1].role == role)
     #expect(cluster[1].hardState.term == max(1, term))
   }
@@ -199,7 +203,7 @@ import Testing
       last = wait
     }
     #expect(last >= cluster.options.electionTimeoutMax)
-    cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 50)
+    cluster.inject(cluster.makeAppend(to: 1), from: 2, to: 1, term: 50)
     #expect(cluster.node(1).deadline! - cluster.now < cluster.options.electionTimeout * 2)
   }
 
@@ -212,7 +216,7 @@ import Testing
     #expect(cluster.inFlight.isEmpty, "requested votes before its own vote was durable")
     cluster.now += .seconds(60)
     cluster.completeWrites(1)
-    #expect(cluster.said(from: 1).count == 2)
+    #expect(cluster.messages(from: 1).count == 2)
     let deadline = try #require(cluster.node(1).deadline)
     #expect(deadline >= cluster.now + cluster.options.electionTimeout)
   }
@@ -230,7 +234,7 @@ import Testing
     cluster.deliver { $0.preVote != nil || $0.preVoteReply != nil }
     cluster.drop()
     #expect(cluster[1].role == .candidate)
-    cluster.say(.voteReply(VoteReply(term: 1, isGranted: false)), from: 2, to: 1, term: 7)
+    cluster.inject(.voteReply(VoteReply(term: 1, isGranted: false)), from: 2, to: 1, term: 7)
     #expect(cluster[1].role == .follower && cluster[1].hardState == HardState(term: 7))
   }
 }

@@ -37,7 +37,7 @@ import Testing
     cluster.deliver()
     #expect(cluster[1].commit == 1)
     cluster.completeWrites(1)
-    let messages = cluster.said(from: 1, to: 2)
+    let messages = cluster.messages(from: 1, to: 2)
     #expect(cluster[1].commit == 4 && messages.prefix { isReply($0) }.count == 3)
     #expect(messages.dropFirst(3).first?.append?.commit == 4)
   }
@@ -80,7 +80,9 @@ import Testing
     cluster.step(2, .unreachable(1))
     #expect(cluster.outcome(2, broken) == .unknown)
     let early = cluster.propose(2)
-    #expect(cluster.outcome(2, early) == .rejected(.notLeader(hint: nil)), "the leader is still unreachable")
+    #expect(
+      cluster.outcome(2, early) == .rejected(.notLeader(hint: nil)),
+      "the leader is still unreachable")
     cluster.advanceTime(.milliseconds(50))
     let lost = cluster.propose(2)
     cluster.drop()
@@ -150,7 +152,7 @@ import Testing
     cluster.drop()
     let reply = ProposeReply(
       id: request, boot: cluster.node(2).boot, outcome: .done(LogPosition(term: 1, index: 2)))
-    cluster.say(.proposeReply(reply), from: 1, to: 2, term: 1)
+    cluster.inject(.proposeReply(reply), from: 1, to: 2, term: 1)
     #expect(cluster.outcome(2, request) == .unknown)
     guard case .protocolViolation(1, _)? = cluster.node(2).violations.first else {
       Issue.record("expected a protocol violation by node 1")
@@ -170,10 +172,10 @@ import Testing
     let before = cluster[1].last.index
     for i in 0..<1000 {
       request.boot = Boot(counter: 100 + UInt64(i), random: 1)
-      cluster.say(.propose(request), from: 2, to: 1, term: cluster[1].hardState.term)
+      cluster.inject(.propose(request), from: 2, to: 1, term: cluster[1].hardState.term)
     }
     #expect((1..<500).contains(cluster[1].last.index - before))
-    guard case .proposeReply(let last)? = cluster.said(from: 1).last?.message else {
+    guard case .proposeReply(let last)? = cluster.messages(from: 1).last?.message else {
       Issue.record("expected a proposal reply")
       return
     }
@@ -193,7 +195,7 @@ import Testing
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
     cluster.autoCompletes = false
-    cluster.say(cluster.append(to: 2), from: 3, to: 2, term: 5)
+    cluster.inject(cluster.makeAppend(to: 2), from: 3, to: 2, term: 5)
     let early = cluster.propose(2)
     #expect(cluster[2].leader == 3 && cluster.outcome(2, early) == .rejected(.notLeader(hint: 3)))
     cluster.completeWrites(2)
@@ -211,7 +213,8 @@ import Testing
     let forwarded = cluster.propose(2)
     cluster.deliver { isProposal($0) || isReply($0) }
     #expect(
-      cluster.outcome(2, forwarded) == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))
+      cluster.outcome(2, forwarded)
+        == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))
     let (first, second) = (cluster.propose(3), cluster.propose(3))
     #expect(
       cluster.outcome(3, second) == .rejected(.overloaded(waiting: 100, limit: 150, unit: .bytes)))

@@ -7,7 +7,7 @@ import Testing
 ///
 /// A leader serves reads without contacting its followers while no other leader can be elected.
 @Suite struct LeaseTests {
-  private func group(drift: Int? = 0) throws -> CoreCluster {
+  private func makeCluster(drift: Int? = 0) throws -> CoreCluster {
     var options = RaftOptions()
     options.clockDriftMax = drift
     let cluster = CoreCluster(voters: 3, options: options)
@@ -17,17 +17,17 @@ import Testing
   }
 
   @Test func leaderWithLeaseServesReadImmediately() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let read = cluster.read(1)
     #expect(cluster.readOutcome(1, read) == .ready(1))
-    let withoutLeases = try self.group(drift: nil)
+    let withoutLeases = try self.makeCluster(drift: nil)
     let pending = withoutLeases.read(1)
     #expect(withoutLeases.readOutcome(1, pending) == nil)
   }
 
   @Test(arguments: [0, 1000])
   func leaseExpiresEarlierWithClockDrift(_ drift: Int) throws {
-    let cluster = try group(drift: drift)
+    let cluster = try makeCluster(drift: drift)
     // Followers grant a 150 ms lease, which the leader shortens to allow for clock drift.
     for (time, isHeld) in [(40, true), (drift == 0 ? 90 : 30, drift == 0), (90, false)] {
       cluster.advanceTime(.milliseconds(time)) { _ in false }
@@ -39,7 +39,7 @@ import Testing
 
   /// The target of a transfer can be elected at any time, regardless of the lease.
   @Test func leadershipTransferRevokesLease() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     _ = cluster.transferLeadership(1, to: 2)
     cluster.drop()
     let read = cluster.read(1)
@@ -52,7 +52,7 @@ import Testing
 
   /// The node may have granted a lease before it restarted.
   @Test func restartedNodeWithholdsVoteUntilLeaseExpires() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.drop()
     cluster.crash(3)
     cluster.start(3)
@@ -61,7 +61,7 @@ import Testing
       voterIncarnation: CoreCluster.member(3).incarnation)
     cluster.deliver(CorePacket(scripted: Envelope(from: 2, to: 3, term: 2, .vote(request))))
     #expect(cluster[3].hardState == HardState(term: 1, vote: 1))
-    cluster.outlivePromises()
+    cluster.expireVoteLeases()
     cluster.deliver(CorePacket(scripted: Envelope(from: 2, to: 3, term: 2, .vote(request))))
     #expect(cluster[3].hardState.vote == 2)
   }
@@ -88,7 +88,7 @@ import Testing
   }
 
   @Test func voteLeaseSurvivesTermChange() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.drop()
     cluster.deliver(
       CorePacket(

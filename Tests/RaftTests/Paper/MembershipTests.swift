@@ -9,13 +9,13 @@ import Testing
 @Suite struct MembershipTests {
   private func member(_ id: NodeID) -> Member { CoreCluster.member(id) }
 
-  private func group(voters: Int, spares: Int) throws -> CoreCluster {
+  private func makeCluster(voters: Int, spares: Int) throws -> CoreCluster {
     let cluster = CoreCluster(voters: voters, spares: spares)
     try cluster.elect(1)
     return cluster
   }
 
-  private func suffrages(_ cluster: CoreCluster, by id: NodeID = 1) -> [NodeID: Suffrage] {
+  private func suffrages(_ cluster: CoreCluster, on id: NodeID = 1) -> [NodeID: Suffrage] {
     let members = cluster[id].configuration.configuration.members
     return Dictionary(uniqueKeysWithValues: members.map { ($0.id, $0.suffrage) })
   }
@@ -24,24 +24,24 @@ import Testing
   /// for all future decisions (a server always uses the latest configuration in its log, regardless
   /// of whether the entry is committed)."
   @Test func configurationTakesEffectWhenAppended() throws {
-    let cluster = try group(voters: 1, spares: 1)
+    let cluster = try makeCluster(voters: 1, spares: 1)
     let change = cluster.changeMembers(1, .change([.voter(member(2))]))
     #expect(suffrages(cluster) == [1: .voter, 2: .voter])
     #expect(cluster.outcome(1, change) == nil && cluster[1].commit == 1, "the quorum is now two")
     cluster.deliver()
     cluster.advanceTime(.milliseconds(100))
     #expect(cluster.outcome(1, change) == .done(LogPosition(term: 1, index: 2)))
-    #expect(suffrages(cluster, by: 2) == [1: .voter, 2: .voter] && cluster[2].commit == 2)
+    #expect(suffrages(cluster, on: 2) == [1: .voter, 2: .voter] && cluster[2].commit == 2)
   }
 
   /// Covers regression 23.
   @Test func truncatedConfigurationIsRolledBack() throws {
-    let cluster = try group(voters: 3, spares: 1)
+    let cluster = try makeCluster(voters: 3, spares: 1)
     _ = cluster.changeMembers(1, .change([.voter(member(4))]))
     cluster.drop()
     #expect(suffrages(cluster).count == 4)
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [2]), from: 2, to: 1,
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 1, index: 1), terms: [2]), from: 2, to: 1,
       term: 2)
     #expect(suffrages(cluster).count == 3)
   }
@@ -65,7 +65,7 @@ import Testing
   /// With node 3 down, removing node 2 would leave one of two voters available. The cluster could
   /// then commit nothing, not even a change that undoes the removal.
   @Test func changeIsRejectedIfNewQuorumIsUnreachable() throws {
-    let cluster = try group(voters: 3, spares: 1)
+    let cluster = try makeCluster(voters: 3, spares: 1)
     let isUp = { (e: Envelope) in e.from != 3 && e.to != 3 }
     cluster.advanceTime(.seconds(3), where: isUp)
     let change = cluster.changeMembers(1, .change([.remove(2)]))
@@ -83,7 +83,7 @@ import Testing
 
   /// A change to more than one voter uses joint consensus.
   @Test func jointConfigurationIsLeftAutomatically() throws {
-    let cluster = try group(voters: 3, spares: 2)
+    let cluster = try makeCluster(voters: 3, spares: 2)
     let change = cluster.changeMembers(
       1, .change([.voter(member(4)), .voter(member(5)), .remove(2), .remove(3)]))
     #expect(
@@ -99,7 +99,7 @@ import Testing
   /// A majority of only one voter set, or of their union, is not enough (regression 25).
   @Test(arguments: [[2, 3], [4, 5], [2, 4], [3, 4, 5]] as [[NodeID]])
   func jointConfigurationRequiresBothMajorities(_ up: [NodeID]) throws {
-    let cluster = try group(voters: 3, spares: 3)
+    let cluster = try makeCluster(voters: 3, spares: 3)
     // The old voters are 1, 2 and 3. The new voters are 4, 5 and 6.
     let change = cluster.changeMembers(
       1,
@@ -117,7 +117,7 @@ import Testing
   }
 
   @Test func explicitJointConfigurationRemainsUntilLeaveJoint() throws {
-    let cluster = try group(voters: 3, spares: 1)
+    let cluster = try makeCluster(voters: 3, spares: 1)
     _ = cluster.changeMembers(1, .joint([.voter(member(4)), .remove(3)], .explicit))
     cluster.advanceTime(.seconds(1))
     #expect(suffrages(cluster) == [1: .voter, 2: .voter, 3: .outgoing, 4: .incoming])
@@ -135,7 +135,7 @@ import Testing
 
   /// The leader that started the transition crashes before completing it (regression 26).
   @Test func newLeaderCompletesJointTransition() throws {
-    let cluster = try group(voters: 3, spares: 2)
+    let cluster = try makeCluster(voters: 3, spares: 2)
     _ = cluster.changeMembers(
       1, .change([.voter(member(4)), .voter(member(5)), .remove(2), .remove(3)]))
     // Replicate the joint entry, but withhold the acknowledgements from node 1.
@@ -157,7 +157,7 @@ import Testing
   /// count itself toward that quorum (dissertation 4.2.2, regression 27). It then transfers
   /// leadership to a remaining voter.
   @Test func removedLeaderStepsDownOnceRemovalCommits() throws {
-    let cluster = try group(voters: 3, spares: 0)
+    let cluster = try makeCluster(voters: 3, spares: 0)
     let change = cluster.changeMembers(1, .change([.remove(1)]))
     #expect(cluster[1].role == .leader)
     cluster.deliverOne { $0.to == 2 }
@@ -169,13 +169,13 @@ import Testing
     cluster.advanceTime(.milliseconds(20))
     let leader = try #require(cluster.leader)
     #expect(leader != 1 && cluster[leader].hardState.term == 2, "expected an immediate transfer")
-    #expect(suffrages(cluster, by: leader) == [2: .voter, 3: .voter] && cluster.violation == nil)
+    #expect(suffrages(cluster, on: leader) == [2: .voter, 3: .voter] && cluster.violation == nil)
   }
 
   /// A removed node may be the only node that can commit its removal (dissertation 4.2.2, figure
   /// 4.6).
   @Test func removedNodeCampaignsUntilRemovalCommits() throws {
-    let cluster = try group(voters: 2, spares: 0)
+    let cluster = try makeCluster(voters: 2, spares: 0)
     _ = cluster.changeMembers(1, .change([.remove(1)]))
     cluster.drop()
     cluster.crash(1)
@@ -184,7 +184,7 @@ import Testing
     // Node 1 rejects node 2's shorter log, so node 1 must be elected first and replicate the
     // removal.
     let leader = try #require(cluster.leader)
-    #expect(leader == 2 && suffrages(cluster, by: 2) == [2: .voter])
+    #expect(leader == 2 && suffrages(cluster, on: 2) == [2: .voter])
     #expect(cluster.violation == nil)
   }
 
@@ -203,7 +203,7 @@ import Testing
   /// The leader catches up a new member in rounds (dissertation 4.2.1) and promotes it once a round
   /// takes less than an election timeout. The same change removes the member that it replaces.
   @Test func joiningMemberIsPromotedOnceCaughtUp() throws {
-    let cluster = try group(voters: 3, spares: 1)
+    let cluster = try makeCluster(voters: 3, spares: 1)
     var joining = member(4)
     joining.replaced = 2
     let change = cluster.changeMembers(1, .change([.joining(joining)]))
@@ -216,14 +216,14 @@ import Testing
 
   /// The pending promotion is recorded in the log, so it survives a change of leader.
   @Test func newLeaderPromotesJoiningMember() throws {
-    let cluster = try group(voters: 3, spares: 1)
+    let cluster = try makeCluster(voters: 3, spares: 1)
     _ = cluster.changeMembers(1, .change([.joining(member(4))]))
     cluster.advanceTime(.milliseconds(100)) { $0.to != 4 && $0.from != 4 }
     cluster.crash(1)
     cluster.drop()
     cluster.advanceTime(.seconds(3))
     let leader = try #require(cluster.leader)
-    #expect(suffrages(cluster, by: leader) == [1: .voter, 2: .voter, 3: .voter, 4: .voter])
+    #expect(suffrages(cluster, on: leader) == [1: .voter, 2: .voter, 3: .voter, 4: .voter])
     #expect(cluster.violation == nil)
   }
 
@@ -234,30 +234,31 @@ import Testing
     try cluster.elect(1)
     let change = cluster.changeMembers(1, .change([.voter(member(3))]))
     cluster.deliver { $0.to != 3 && $0.from != 3 }
-    #expect(cluster.outcome(1, change) != nil && suffrages(cluster, by: 3)[3] == .learner)
+    #expect(cluster.outcome(1, change) != nil && suffrages(cluster, on: 3)[3] == .learner)
     cluster.drop()
     cluster.crash(2)
     cluster.crash(1)
     cluster.start(1)
     cluster.advanceTime(.seconds(3))
-    #expect(cluster[1].role == .leader && suffrages(cluster, by: 3)[3] == .voter)
+    #expect(cluster[1].role == .leader && suffrages(cluster, on: 3)[3] == .voter)
   }
 
   /// A node with the same ID but a different data directory is not the same voter.
   @Test func voteRequestForOtherIncarnationIsRejected() {
     let cluster = CoreCluster(voters: 3)
-    cluster.outlivePromises()
-    var request = cluster.vote(of: 1, term: 3, last: LogPosition(term: 2, index: 9))
+    cluster.expireVoteLeases()
+    var request = cluster.makeVoteRequest(to: 1, term: 3, last: LogPosition(term: 2, index: 9))
     request.voterIncarnation = UID(high: 9, low: 9)
-    cluster.say(.vote(request), from: 2, to: 1, term: 3)
+    cluster.inject(.vote(request), from: 2, to: 1, term: 3)
     #expect(
-      cluster.said(from: 1).first?.voteReply?.isGranted == false && cluster[1].hardState.vote == nil)
+      cluster.messages(from: 1).first?.voteReply?.isGranted == false
+        && cluster[1].hardState.vote == nil)
   }
 
   /// The member is removed and added again within one term, so the term does not identify the
   /// acknowledgement as stale (regression 20).
   @Test func acknowledgementFromBeforeRemovalIsIgnored() throws {
-    let cluster = try group(voters: 3, spares: 0)
+    let cluster = try makeCluster(voters: 3, spares: 0)
     _ = cluster.propose(1)
     cluster.deliver { $0.from == 1 || $0.from == 2 }
     let late = cluster.inFlight.filter { $0.envelope.from == 3 && $0.envelope.matched != nil }
@@ -276,10 +277,12 @@ import Testing
   /// (dissertation 4.1), because that configuration may be out of date.
   @Test func voteIsGrantedToCandidateOutsideConfiguration() {
     let cluster = CoreCluster(voters: 3, spares: 1)
-    cluster.outlivePromises()
-    let request = cluster.vote(of: 2, term: 5, last: LogPosition(term: 4, index: 9))
-    cluster.say(.vote(request), from: 4, to: 2, term: 5)
+    cluster.expireVoteLeases()
+    let request = cluster.makeVoteRequest(to: 2, term: 5, last: LogPosition(term: 4, index: 9))
+    cluster.inject(.vote(request), from: 4, to: 2, term: 5)
     #expect(
-      cluster.said(from: 2, to: 4).compactMap(\.voteReply) == [VoteReply(term: 5, isGranted: true)])
+      cluster.messages(from: 2, to: 4).compactMap(\.voteReply) == [
+        VoteReply(term: 5, isGranted: true)
+      ])
   }
 }

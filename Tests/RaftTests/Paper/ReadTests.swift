@@ -51,7 +51,7 @@ import Testing
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
     let reads = (0..<100).map { _ in cluster.read(1) }
-    #expect(cluster.said(from: 1, to: 2).count == 1)
+    #expect(cluster.messages(from: 1, to: 2).count == 1)
     cluster.deliver()
     #expect(reads.allSatisfy { cluster.readOutcome(1, $0) == .ready(1) })
   }
@@ -87,7 +87,7 @@ import Testing
     let read = cluster.read(3)
     cluster.inFlight += cluster.inFlight + cluster.inFlight
     cluster.deliver { $0.to != 3 || $0.append != nil }
-    #expect(cluster.said(from: 1, to: 3).count { $0.append == nil } == 1, "expected one reply")
+    #expect(cluster.messages(from: 1, to: 3).count { $0.append == nil } == 1, "expected one reply")
     cluster.deliver()
     #expect(cluster.readOutcome(3, read) == .ready(1) && cluster.violation == nil)
   }
@@ -104,7 +104,7 @@ import Testing
     #expect(cluster.readOutcome(2, lost) == .failed(.timedOut))
     let orphan = cluster.read(3)
     cluster.drop()
-    cluster.say(cluster.append(to: 3), from: 2, to: 3, term: 9)
+    cluster.inject(cluster.makeAppend(to: 3), from: 2, to: 3, term: 9)
     #expect(cluster.readOutcome(3, orphan) == .failed(.notLeader(hint: nil)))
   }
 
@@ -137,11 +137,13 @@ import Testing
     try cluster.elect(1)
     for i in 0..<20 as Range<UInt64> {
       let request = ReadRequest(id: RequestID(rawValue: i), boot: cluster.node(3).boot)
-      cluster.say(.read(request), from: 3, to: 1, term: 1)
+      cluster.inject(.read(request), from: 3, to: 1, term: 1)
     }
     // The leader queues five reads and immediately rejects the rest.
     #expect(
-      cluster.said(from: 1, to: 3).count { if case .readReply = $0.message { true } else { false } }
+      cluster.messages(from: 1, to: 3).count {
+        if case .readReply = $0.message { true } else { false }
+      }
         == 15)
     let localRead = cluster.read(1)
     cluster.deliver()

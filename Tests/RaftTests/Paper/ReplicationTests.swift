@@ -18,7 +18,7 @@ import Testing
     // The leader sends the entries before they are durable on its own disk.
     #expect(cluster[1].durable == 1 && cluster[1].last.index == 4)
     for peer in [2, 3] as [NodeID] {
-      #expect(cluster.said(from: 1, to: peer).first?.append?.entries?.indices == 2...4)
+      #expect(cluster.messages(from: 1, to: peer).first?.append?.entries?.indices == 2...4)
     }
   }
 
@@ -93,8 +93,8 @@ import Testing
     ])
   func appendRequiresMatchingPreviousEntry(_ previous: LogPosition, _ isAccepted: Bool) {
     let cluster = CoreCluster(logs: [[1, 2], [1, 2]])
-    cluster.say(cluster.append(to: 1, after: previous, terms: [3]), from: 2, to: 1, term: 3)
-    let reply = cluster.said(from: 1, to: 2).first
+    cluster.inject(cluster.makeAppend(to: 1, after: previous, terms: [3]), from: 2, to: 1, term: 3)
+    let reply = cluster.messages(from: 1, to: 2).first
     #expect(reply?.matched == (isAccepted ? previous.index + 1 : nil))
     #expect(reply?.rejectedPrevious == (isAccepted ? nil : previous.index))
     #expect((cluster.node(1).terms.last == 3) == isAccepted)
@@ -112,11 +112,12 @@ import Testing
     _ index: LogIndex, _ term: Term, _ terms: [Term], _ result: [Term]
   ) {
     let cluster = CoreCluster(logs: [[1, 2, 2], [1]])
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: term, index: index), terms: terms), from: 2,
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: term, index: index), terms: terms),
+      from: 2,
       to: 1, term: 4)
     #expect(cluster.node(1).terms == result)
-    #expect(cluster.said(from: 1, to: 2).first?.matched == index + LogIndex(terms.count))
+    #expect(cluster.messages(from: 1, to: 2).first?.matched == index + LogIndex(terms.count))
   }
 
   /// Uses the follower logs from figure 7, and an empty log.
@@ -180,7 +181,8 @@ import Testing
     cluster.advanceTime(.seconds(2))
     cluster.start(3)
     cluster.advanceTime(.seconds(1))
-    #expect(cluster[3].commit == cluster[1].commit && cluster[3].commit >= 7 && cluster.violation == nil)
+    #expect(
+      cluster[3].commit == cluster[1].commit && cluster[3].commit >= 7 && cluster.violation == nil)
   }
 
   @Test func reorderedAcknowledgementDoesNotLowerMatchIndex() throws {
@@ -206,7 +208,7 @@ import Testing
     let cluster = CoreCluster(voters: 3, options: options)
     try cluster.elect(1)
     for _ in 0..<20 { _ = cluster.propose(1, bytes: 100) }
-    let sent = cluster.said(from: 1, to: 2).filter { $0.append?.entries != nil }
+    let sent = cluster.messages(from: 1, to: 2).filter { $0.append?.entries != nil }
     #expect(sent.count == window)
     let peer = try #require(cluster[1].peers.first { $0.id == 2 })
     #expect(peer.inflightMessages == window && peer.inflightBytes == window * 100)
@@ -237,7 +239,8 @@ import Testing
     let large = cluster.propose(1, bytes: 5000)
     let rejected = cluster.propose(1, bytes: 1)
     #expect(
-      cluster.outcome(1, rejected) == .rejected(.overloaded(waiting: 5000, limit: 1000, unit: .bytes)))
+      cluster.outcome(1, rejected)
+        == .rejected(.overloaded(waiting: 5000, limit: 1000, unit: .bytes)))
     cluster.deliver()
     #expect(cluster.outcome(1, large) == .done(LogPosition(term: 1, index: 2)))
     let next = cluster.propose(1, bytes: 1000)
@@ -260,7 +263,8 @@ import Testing
     try #require(cluster.outcome(1, first) == .done(LogPosition(term: 1, index: 2)))
     let rejected = cluster.propose(1, bytes: 1)
     #expect(
-      cluster.outcome(1, rejected) == .rejected(.overloaded(waiting: 1000, limit: 1000, unit: .bytes)))
+      cluster.outcome(1, rejected)
+        == .rejected(.overloaded(waiting: 1000, limit: 1000, unit: .bytes)))
     cluster.completeWrites(1)
     let next = cluster.propose(1, bytes: 1)
     #expect(cluster.outcome(1, next) == nil)
@@ -318,15 +322,15 @@ import Testing
     let cluster = CoreCluster(voters: 3)
     cluster.autoCompletes = false
     // Make the term durable first, so that replies are not held for the hard state write.
-    cluster.say(cluster.append(to: 2), from: 1, to: 2, term: 1)
+    cluster.inject(cluster.makeAppend(to: 2), from: 1, to: 2, term: 1)
     cluster.completeWrites(2)
-    let append = cluster.append(to: 2, terms: [1, 1])
-    for _ in 0..<2 { cluster.say(append, from: 1, to: 2, term: 1) }
+    let append = cluster.makeAppend(to: 2, terms: [1, 1])
+    for _ in 0..<2 { cluster.inject(append, from: 1, to: 2, term: 1) }
     let last = LogPosition(term: 1, index: 2)
-    cluster.say(cluster.append(to: 2, after: last, commit: 2), from: 1, to: 2, term: 1)
-    let replies = cluster.said(from: 2).compactMap(\.matched)
+    cluster.inject(cluster.makeAppend(to: 2, after: last, commit: 2), from: 1, to: 2, term: 1)
+    let replies = cluster.messages(from: 2).compactMap(\.matched)
     #expect(!replies.isEmpty && replies.allSatisfy { $0 == 0 })
     cluster.completeWrites(2)
-    #expect(cluster.said(from: 2).compactMap(\.matched).max() == 2 && cluster.violation == nil)
+    #expect(cluster.messages(from: 2).compactMap(\.matched).max() == 2 && cluster.violation == nil)
   }
 }

@@ -46,10 +46,10 @@ import Testing
     #expect(cluster[1].peers.first { $0.id == 2 }?.match == 0, "match before restart: \(before)")
   }
 
-  private func group(mark: LossRecord) -> CoreCluster {
+  private func makeCluster(lossRecord: LossRecord) -> CoreCluster {
     let cluster = CoreCluster(logs: [[1, 2], [1, 2], [1, 2, 2]], terms: [2, 2, 2])
     cluster.crash(1)
-    cluster.node(1).replaceState(terms: [1], hardState: HardState(term: 2), lossRecord: mark)
+    cluster.node(1).replaceState(terms: [1], hardState: HardState(term: 2), lossRecord: lossRecord)
     cluster.start(1)
     return cluster
   }
@@ -66,19 +66,21 @@ import Testing
   func lossRecordRestrictsVotingAndCampaigning(
     _ upperBound: LogPosition?, _ last: LogPosition, _ isGranted: Bool
   ) {
-    let cluster = group(mark: LossRecord(term: 2, upperBound: upperBound))
+    let cluster = makeCluster(lossRecord: LossRecord(term: 2, upperBound: upperBound))
     cluster.fireTimer(1)
     #expect(cluster[1].role == .follower && cluster.inFlight.isEmpty)
-    cluster.say(.preVote(cluster.vote(of: 1, term: 5, last: last)), from: 2, to: 1, term: 4)
-    cluster.say(.vote(cluster.vote(of: 1, term: 5, last: last)), from: 2, to: 1, term: 5)
-    #expect(cluster.said(from: 1).compactMap(\.preVoteReply?.isGranted) == [isGranted])
-    #expect(cluster.said(from: 1).compactMap(\.voteReply?.isGranted) == [isGranted])
+    cluster.inject(
+      .preVote(cluster.makeVoteRequest(to: 1, term: 5, last: last)), from: 2, to: 1, term: 4)
+    cluster.inject(
+      .vote(cluster.makeVoteRequest(to: 1, term: 5, last: last)), from: 2, to: 1, term: 5)
+    #expect(cluster.messages(from: 1).compactMap(\.preVoteReply?.isGranted) == [isGranted])
+    #expect(cluster.messages(from: 1).compactMap(\.voteReply?.isGranted) == [isGranted])
   }
 
   /// The node must durably store the leader's log through `firstContactIndex`, and an entry from
   /// the leader's term.
   @Test func lossRecordIsClearedOnceCaughtUpDurably() throws {
-    let cluster = group(mark: LossRecord(term: 2, upperBound: nil))
+    let cluster = makeCluster(lossRecord: LossRecord(term: 2, upperBound: nil))
     cluster.crash(1)
     cluster.fireTimer(3)
     cluster.deliver()
@@ -93,7 +95,8 @@ import Testing
       cluster.completeFetch(3)
     }
     cluster.deliver()
-    #expect(cluster[1].lossRecord != nil && cluster[1].last.index == 4, "entries are not durable yet")
+    #expect(
+      cluster[1].lossRecord != nil && cluster[1].last.index == 4, "entries are not durable yet")
     cluster.completeWrites(1)
     #expect(cluster[1].lossRecord == nil)
     #expect(cluster.violation == nil)
@@ -138,12 +141,14 @@ import Testing
     try #require(cluster.node(1).hasInstall)
     cluster.fireTimer(1)
     let heartbeatEpoch = isCurrentBoot ? epoch : ReplicationEpoch(boot: Boot(counter: 9, random: 9))
-    cluster.say(
-      .append(AppendRequest(previous: LogPosition(), commit: 2, epoch: heartbeatEpoch, firstContactIndex: 4)),
+    cluster.inject(
+      .append(
+        AppendRequest(
+          previous: LogPosition(), commit: 2, epoch: heartbeatEpoch, firstContactIndex: 4)),
       from: 2, to: 1, term: 2)
     cluster.completeInstall(1)
     #expect(cluster[1].commit == 2 && cluster[1].lossRecord != nil)
-    cluster.say(
+    cluster.inject(
       .append(
         AppendRequest(
           previous: LogPosition(term: 2, index: 2), entries: LogSlice(3...4, term: 2, bytes: 1),
@@ -234,9 +239,9 @@ import Testing
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
     let read = cluster.read(1)
-    let round = try #require(cluster.said(from: 1, to: 2).last?.append?.round)
+    let round = try #require(cluster.messages(from: 1, to: 2).last?.append?.round)
     let epoch = ReplicationEpoch(boot: Boot(counter: 1, random: 99))
-    cluster.say(
+    cluster.inject(
       .appendReply(AppendReply(.matched(1), epoch: epoch, round: round)), from: 2, to: 1,
       term: 1)
     #expect(round == 1 && cluster.readOutcome(1, read) == nil)
@@ -249,18 +254,18 @@ import Testing
   @Test func invalidMessagesAreReportedAndIgnored() {
     let cluster = CoreCluster(logs: [[1, 2], [1, 2]])
     let bad: [(Message, Term)] = [
-      (cluster.append(to: 1, after: LogPosition(term: 5, index: 1)), 3),
-      (cluster.append(to: 1, after: LogPosition(term: 2, index: 2), terms: [1]), 3),
-      (cluster.append(to: 1, after: LogPosition(term: 2, index: 2), terms: [4]), 3),
-      (cluster.append(to: 1, after: LogPosition(term: 1, index: 0)), 3),
-      (.vote(cluster.vote(of: 1, term: 4, last: LogPosition())), 3),
-      (.vote(cluster.vote(of: 1, term: 3, last: LogPosition(term: 4, index: 1))), 3),
-      (.preVote(cluster.vote(of: 1, term: 3, last: LogPosition())), 3),
-      (cluster.append(to: 1), .max),
+      (cluster.makeAppend(to: 1, after: LogPosition(term: 5, index: 1)), 3),
+      (cluster.makeAppend(to: 1, after: LogPosition(term: 2, index: 2), terms: [1]), 3),
+      (cluster.makeAppend(to: 1, after: LogPosition(term: 2, index: 2), terms: [4]), 3),
+      (cluster.makeAppend(to: 1, after: LogPosition(term: 1, index: 0)), 3),
+      (.vote(cluster.makeVoteRequest(to: 1, term: 4, last: LogPosition())), 3),
+      (.vote(cluster.makeVoteRequest(to: 1, term: 3, last: LogPosition(term: 4, index: 1))), 3),
+      (.preVote(cluster.makeVoteRequest(to: 1, term: 3, last: LogPosition())), 3),
+      (cluster.makeAppend(to: 1), .max),
     ]
     for (message, term) in bad {
       let before = cluster.node(1).violations.count
-      cluster.say(message, from: 2, to: 1, term: term)
+      cluster.inject(message, from: 2, to: 1, term: term)
       #expect(cluster.node(1).violations.count == before + 1, "\(message)")
       guard case .protocolViolation(2, _)? = cluster.node(1).violations.last else {
         Issue.record("\(cluster.node(1).violations)")

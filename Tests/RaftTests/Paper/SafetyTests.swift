@@ -22,9 +22,10 @@ import Testing
     _ log: [Term], _ last: LogPosition, _ isGranted: Bool
   ) throws {
     let cluster = CoreCluster(logs: [log, log])
-    cluster.outlivePromises()
-    cluster.say(.vote(cluster.vote(of: 1, term: 9, last: last)), from: 2, to: 1, term: 9)
-    #expect(cluster.said(from: 1).first?.voteReply?.isGranted == isGranted)
+    cluster.expireVoteLeases()
+    cluster.inject(
+      .vote(cluster.makeVoteRequest(to: 1, term: 9, last: last)), from: 2, to: 1, term: 9)
+    #expect(cluster.messages(from: 1).first?.voteReply?.isGranted == isGranted)
     #expect(cluster[1].hardState == HardState(term: 9, vote: isGranted ? 2 : nil))
   }
 
@@ -78,12 +79,14 @@ import Testing
   /// Entries after the appended range may still differ from the leader's (regression 14).
   @Test func followerCommitsOnlyEntriesKnownToMatchLeader() {
     let cluster = CoreCluster(logs: [[1, 2, 2, 2], [1, 2]])
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [2], commit: 9), from: 2,
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 1, index: 1), terms: [2], commit: 9),
+      from: 2,
       to: 1, term: 3)
     #expect(cluster[1].commit == 2)
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 2, index: 2), terms: [3, 3], commit: 3), from: 2,
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 2, index: 2), terms: [3, 3], commit: 3),
+      from: 2,
       to: 1, term: 3)
     #expect(cluster[1].commit == 3 && cluster.node(1).terms == [1, 2, 3, 3])
   }
@@ -100,11 +103,13 @@ import Testing
     _ previous: LogPosition, _ terms: [Term], _ conflict: LogIndex?
   ) {
     let cluster = CoreCluster(logs: [[1, 1, 1], [1]])
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 1, index: 3), commit: 3), from: 2, to: 1, term: 2
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 1, index: 3), commit: 3), from: 2, to: 1,
+      term: 2
     )
     #expect(cluster[1].commit == 3)
-    cluster.say(cluster.append(to: 1, after: previous, terms: terms), from: 2, to: 1, term: 3)
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: previous, terms: terms), from: 2, to: 1, term: 3)
     #expect(cluster[1].halt == conflict.map { .conflictBelowCommit($0, commit: 3) })
     #expect(cluster.node(1).terms.prefix(3) == [1, 1, 1])
   }
@@ -113,11 +118,13 @@ import Testing
   /// FuzzStep.
   @Test func appendWithTermBelowCommittedEntryHaltsNode() {
     let cluster = CoreCluster(logs: [[1, 2], [1]])
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 2, index: 2), commit: 2), from: 2, to: 1, term: 2
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 2, index: 2), commit: 2), from: 2, to: 1,
+      term: 2
     )
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [1, 1]), from: 2, to: 1,
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 1, index: 1), terms: [1, 1]), from: 2,
+      to: 1,
       term: 2)
     #expect(cluster[1].halt == .conflictBelowCommit(2, commit: 2))
   }
@@ -128,11 +135,11 @@ import Testing
     let cluster = CoreCluster(voters: 3)
     if isLeader {
       try cluster.elect(1)
-      cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 1)
+      cluster.inject(cluster.makeAppend(to: 1), from: 2, to: 1, term: 1)
       #expect(cluster[1].halt == .twoLeaders(1, 1, 2))
     } else {
-      cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 1)
-      cluster.say(cluster.append(to: 1), from: 3, to: 1, term: 1)
+      cluster.inject(cluster.makeAppend(to: 1), from: 2, to: 1, term: 1)
+      cluster.inject(cluster.makeAppend(to: 1), from: 3, to: 1, term: 1)
       #expect(cluster[1].halt == .twoLeaders(1, 2, 3))
     }
     let proposal = cluster.propose(1)
@@ -150,7 +157,7 @@ import Testing
     try cluster.elect(1)
     let proposals = (0..<3).map { _ in cluster.propose(1) }
     cluster.drop()
-    cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 5)
+    cluster.inject(cluster.makeAppend(to: 1), from: 2, to: 1, term: 5)
     #expect(proposals.allSatisfy { cluster.outcome(1, $0) == .unknown })
     cluster.advanceTime(.seconds(2))
     #expect(cluster.violation == nil, "a proposal was resolved twice")
@@ -161,8 +168,10 @@ import Testing
     let cluster = CoreCluster(logs: [[1], [1], [1]])
     cluster.autoCompletes = false
     let previous = LogPosition(term: 1, index: 1)
-    cluster.say(cluster.append(to: 1, after: previous, terms: [2, 2, 2]), from: 2, to: 1, term: 2)
-    cluster.say(cluster.append(to: 1, after: previous, terms: [3, 3]), from: 3, to: 1, term: 3)
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: previous, terms: [2, 2, 2]), from: 2, to: 1, term: 2)
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: previous, terms: [3, 3]), from: 3, to: 1, term: 3)
     #expect(cluster.node(1).terms == [1, 3, 3])
     // Complete only the hard state and entry writes from term 2.
     cluster.completeWrites(1, 2)
@@ -179,8 +188,9 @@ import Testing
     cluster.step(1, .storageFailed("write: Input/output error"))
     #expect(cluster[1].halt == .storage("write: Input/output error"))
     #expect(cluster.outcome(1, proposal) == .unknown)
-    cluster.say(
-      .vote(cluster.vote(of: 1, term: 9, last: LogPosition(term: 8, index: 9))), from: 2, to: 1,
+    cluster.inject(
+      .vote(cluster.makeVoteRequest(to: 1, term: 9, last: LogPosition(term: 8, index: 9))), from: 2,
+      to: 1,
       term: 9)
     #expect(cluster.inFlight.isEmpty)
   }

@@ -15,7 +15,7 @@ import Testing
   }
 
   /// Returns a cluster whose leader has compacted its entire log while node 3 is down.
-  private func group(chunkBytes: Int = 100) throws -> CoreCluster {
+  private func makeCluster(chunkBytes: Int = 100) throws -> CoreCluster {
     var options = smallChunks
     options.chunkBytes = chunkBytes
     let cluster = CoreCluster(voters: 3, options: options)
@@ -32,7 +32,7 @@ import Testing
   /// "The leader must occasionally send snapshots to followers that lag behind", when "the leader
   /// has already discarded the next log entry that it needs to send".
   @Test func laggingFollowerReceivesSnapshot() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.start(3)
     cluster.advanceTime(.seconds(1))
     #expect(cluster[3].applied == 21 && cluster[3].compacted == 21 && cluster[3].last.index == 21)
@@ -42,7 +42,7 @@ import Testing
   }
 
   @Test func snapshotTransferResumesAfterChunkLoss() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.start(3)
     var arrived: [Int: Int] = [:]
     var sent = 0
@@ -66,7 +66,7 @@ import Testing
 
   /// The retry backoff that builds up during a partition must not delay the transfer afterward.
   @Test func snapshotTransferResumesPromptlyAfterPartition() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.start(3)
     cluster.deliver { $0.to != 3 || $0.append != nil }
     for _ in 0..<20 {
@@ -80,7 +80,7 @@ import Testing
 
   /// Returns a cluster in which entries 2 to 11 are committed, but only node 1 has applied and
   /// compacted them.
-  private func groupBeforeApplying() throws -> CoreCluster {
+  private func makeClusterWithUnappliedEntries() throws -> CoreCluster {
     let cluster = CoreCluster(voters: 3, options: smallChunks)
     cluster.entriesKept = 0
     try cluster.elect(1)
@@ -101,7 +101,7 @@ import Testing
   /// The follower loses a committed entry before applying it, and the leader has compacted that
   /// entry. The follower needs a snapshot even though it has acknowledged the entire log.
   @Test func followerThatLostCommittedEntryReceivesSnapshot() throws {
-    let cluster = try groupBeforeApplying()
+    let cluster = try makeClusterWithUnappliedEntries()
     cluster.step(3, .entryLost(5))
     cluster.advanceTime(.seconds(1))
     try #require(cluster.node(3).hasInstall)
@@ -115,7 +115,7 @@ import Testing
 
   /// Only a follower can receive a snapshot.
   @Test func leaderThatLostCommittedEntryStepsDown() throws {
-    let cluster = try groupBeforeApplying()
+    let cluster = try makeClusterWithUnappliedEntries()
     cluster.step(1, .transferLeadership(RequestID(rawValue: 99), to: 2))
     for _ in 1...10 where cluster.leader != 2 {
       cluster.advanceTime(.milliseconds(20))
@@ -143,7 +143,7 @@ import Testing
 
   /// The first transfer runs on an idle cluster. Throttling under load must not block the retry.
   @Test func failedInstallIsRetriedUnderWriteLoad() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.advanceTime(.seconds(1))
     cluster.start(3)
     try failToInstall(cluster)
@@ -162,8 +162,10 @@ import Testing
   ///   - dutyCycle: The expected percentage of 10 ms ticks in which chunks are in flight.
   @Test(
     arguments: [(nil, 90...100), (1, 12...20), (50_000, 90...100)] as [(Int?, ClosedRange<Int>)])
-  func snapshotTransferIsThrottledUnderWriteLoad(_ bytes: Int?, _ dutyCycle: ClosedRange<Int>) throws {
-    let cluster = try group(chunkBytes: 20_000)
+  func snapshotTransferIsThrottledUnderWriteLoad(_ bytes: Int?, _ dutyCycle: ClosedRange<Int>)
+    throws
+  {
+    let cluster = try makeCluster(chunkBytes: 20_000)
     _ = cluster.propose(1)
     cluster.deliver()
     cluster.takeSnapshot(1, bytes: 4_000_000)
@@ -184,7 +186,7 @@ import Testing
   }
 
   @Test func failedInstallIsRetried() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.start(3)
     try failToInstall(cluster)
     cluster.advanceTime(.seconds(1))
@@ -193,16 +195,16 @@ import Testing
 
   /// The next append needs that term for its consistency check (regressions 6 and 9).
   @Test func compactionKeepsTermOfLastCompactedEntry() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.deliver()
     let proposal = cluster.propose(1)
-    let request = cluster.said(from: 1, to: 2).first?.append
+    let request = cluster.messages(from: 1, to: 2).first?.append
     #expect(request?.previous == LogPosition(term: 1, index: 21))
     cluster.deliver()
     #expect(cluster.outcome(1, proposal) == .done(LogPosition(term: 1, index: 22)))
   }
 
-  private func chunk(
+  private func makeChunk(
     _ cluster: CoreCluster, to id: NodeID, at position: LogPosition, members: [NodeID],
     uid: UInt64 = 5
   ) throws -> CorePacket {
@@ -232,37 +234,39 @@ import Testing
     _ position: LogPosition, _ remainingTerms: [Term]
   ) throws {
     let cluster = CoreCluster(logs: [[1, 2, 3, 3], [1]])
-    cluster.deliver(try chunk(cluster, to: 1, at: position, members: [1, 2, 3]))
+    cluster.deliver(try makeChunk(cluster, to: 1, at: position, members: [1, 2, 3]))
     #expect(cluster.node(1).terms == remainingTerms)
     #expect(cluster[1].compacted == 2 && cluster[1].commit == 2 && cluster[1].applied == 2)
     #expect(cluster[1].last.index == 2 + LogIndex(remainingTerms.count))
     let members = cluster[1].configuration.configuration.members.map(\.id)
     #expect(members == (remainingTerms.isEmpty ? [1, 2, 3] : [1, 2]))
-    #expect(cluster.said(from: 1, to: 2).contains { $0.matched == 2 })
+    #expect(cluster.messages(from: 1, to: 2).contains { $0.matched == 2 })
   }
 
   /// The follower has already committed past the snapshot, and replies with its commit index.
   @Test func staleSnapshotIsIgnored() throws {
     let cluster = CoreCluster(logs: [[1, 2, 3, 3], [1]])
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 3, index: 3), commit: 3), from: 2, to: 1, term: 9
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 3, index: 3), commit: 3), from: 2, to: 1,
+      term: 9
     )
     cluster.drop()
-    cluster.deliver(try chunk(cluster, to: 1, at: LogPosition(term: 2, index: 2), members: [1]))
+    cluster.deliver(try makeChunk(cluster, to: 1, at: LogPosition(term: 2, index: 2), members: [1]))
     #expect(cluster[1].compacted == 0 && cluster[1].configuration.configuration.members.count == 2)
-    #expect(cluster.said(from: 1).first?.matched == 3)
+    #expect(cluster.messages(from: 1).first?.matched == 3)
   }
 
   @Test func followerDoesNotAppendOrCampaignDuringInstall() throws {
     let cluster = CoreCluster(logs: [[1], [1]])
     cluster.autoCompletes = false
-    cluster.deliver(try chunk(cluster, to: 1, at: LogPosition(term: 2, index: 5), members: [1, 2]))
+    cluster.deliver(
+      try makeChunk(cluster, to: 1, at: LogPosition(term: 2, index: 5), members: [1, 2]))
     cluster.completeWrites(1)
     cluster.drop()
-    cluster.say(
-      cluster.append(to: 1, after: LogPosition(term: 1, index: 1), terms: [9]), from: 2, to: 1,
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 1, index: 1), terms: [9]), from: 2, to: 1,
       term: 9)
-    #expect(cluster.said(from: 1).first?.appendReply?.result == .busy)
+    #expect(cluster.messages(from: 1).first?.appendReply?.result == .busy)
     #expect(cluster.node(1).terms == [1])
     cluster.fireTimer(1)
     #expect(cluster[1].role == .follower)
@@ -272,7 +276,7 @@ import Testing
 
   /// Entries covered by the snapshot must not be applied again (regression 35).
   @Test func restartResumesApplyingAfterSnapshot() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     _ = cluster.propose(1, count: 5)
     cluster.deliver()
     cluster.crash(1)

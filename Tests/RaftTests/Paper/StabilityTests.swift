@@ -61,7 +61,7 @@ import Testing
     var withoutPreVote = RaftOptions()
     withoutPreVote.preVote = false
     let cluster = CoreCluster(
-      logs: [[1], [1, 1], [1, 1]], terms: [9, 1, 1], exceptions: [1: withoutPreVote])
+      logs: [[1], [1, 1], [1, 1]], terms: [9, 1, 1], optionOverrides: [1: withoutPreVote])
     cluster.advanceTime(.seconds(5))
     let leader = try #require(cluster.leader)
     #expect(leader != 1 && (1...3).allSatisfy { cluster[$0].commit == cluster[leader].commit })
@@ -88,19 +88,19 @@ import Testing
   @Test func followerWithActiveLeaderIgnoresVoteRequest() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
-    let request = cluster.vote(of: 2, term: 8, last: LogPosition(term: 7, index: 99))
-    cluster.say(.vote(request), from: 3, to: 2, term: 8)
+    let request = cluster.makeVoteRequest(to: 2, term: 8, last: LogPosition(term: 7, index: 99))
+    cluster.inject(.vote(request), from: 3, to: 2, term: 8)
     #expect(cluster[2].hardState.term == 1 && cluster.inFlight.isEmpty)
     cluster.now += cluster.options.electionTimeout
-    cluster.say(.vote(request), from: 3, to: 2, term: 8)
+    cluster.inject(.vote(request), from: 3, to: 2, term: 8)
     #expect(cluster[2].hardState == HardState(term: 8, vote: 3))
   }
 
   @Test func leaderWithQuorumIgnoresVoteRequest() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
-    let request = cluster.vote(of: 1, term: 8, last: LogPosition(term: 7, index: 99))
-    cluster.say(.vote(request), from: 3, to: 1, term: 8)
+    let request = cluster.makeVoteRequest(to: 1, term: 8, last: LogPosition(term: 7, index: 99))
+    cluster.inject(.vote(request), from: 3, to: 1, term: 8)
     #expect(cluster[1].role == .leader && cluster[1].hardState.term == 1)
   }
 
@@ -112,7 +112,9 @@ import Testing
     cluster.advanceTime(.seconds(1)) { [1, 2, 3].contains($0.from) && [1, 2, 3].contains($0.to) }
     #expect(cluster[1].role == .leader, "three of five nodes are still a quorum")
     let partitionedAt = cluster.now
-    while cluster[1].role == .leader, cluster.now < partitionedAt + .seconds(2) { cluster.fireTimer(1) }
+    while cluster[1].role == .leader, cluster.now < partitionedAt + .seconds(2) {
+      cluster.fireTimer(1)
+    }
     #expect(cluster[1].role == .follower && cluster[1].hardState == HardState(term: 1, vote: 1))
     #expect(cluster.now <= partitionedAt + cluster.options.electionTimeout * 2)
   }
@@ -152,7 +154,8 @@ import Testing
     cluster.completeWrites(1)
     cluster.autoCompletes = true
     cluster.fireTimer(1)
-    try #require(cluster[1].role == .follower, "the leader had no contact with a quorum for an hour")
+    try #require(
+      cluster[1].role == .follower, "the leader had no contact with a quorum for an hour")
     cluster.drop()
     try cluster.elect(1)
     cluster.autoCompletes = false
@@ -195,9 +198,10 @@ import Testing
   @Test func rejectingVoteDoesNotResetElectionTimer() {
     let cluster = CoreCluster(logs: [[1, 2], [1, 2]])
     let deadline = cluster.node(1).deadline
-    cluster.outlivePromises()
-    cluster.say(
-      .vote(cluster.vote(of: 1, term: 6, last: LogPosition(term: 1, index: 9))), from: 2, to: 1,
+    cluster.expireVoteLeases()
+    cluster.inject(
+      .vote(cluster.makeVoteRequest(to: 1, term: 6, last: LogPosition(term: 1, index: 9))), from: 2,
+      to: 1,
       term: 6)
     #expect(cluster[1].hardState == HardState(term: 6) && cluster.node(1).deadline == deadline)
   }
@@ -206,8 +210,9 @@ import Testing
     let cluster = CoreCluster(logs: [[1], [1]])
     let deadline = try #require(cluster.node(1).deadline)
     cluster.now = deadline - .milliseconds(1)
-    cluster.say(
-      .vote(cluster.vote(of: 1, term: 6, last: LogPosition(term: 1, index: 9))), from: 2, to: 1,
+    cluster.inject(
+      .vote(cluster.makeVoteRequest(to: 1, term: 6, last: LogPosition(term: 1, index: 9))), from: 2,
+      to: 1,
       term: 6)
     #expect(cluster.node(1).deadline! >= cluster.now + cluster.options.electionTimeout)
   }
@@ -217,8 +222,9 @@ import Testing
     let cluster = CoreCluster(logs: [[1], [1]])
     let deadline = try #require(cluster.node(1).deadline)
     cluster.now = deadline - .milliseconds(1)
-    cluster.say(cluster.append(to: 1, after: LogPosition(term: 2, index: 9)), from: 2, to: 1, term: 6)
-    #expect(cluster.said(from: 1).first?.rejectedPrevious == 9)
+    cluster.inject(
+      cluster.makeAppend(to: 1, after: LogPosition(term: 2, index: 9)), from: 2, to: 1, term: 6)
+    #expect(cluster.messages(from: 1).first?.rejectedPrevious == 9)
     #expect(cluster.node(1).deadline! >= cluster.now + cluster.options.electionTimeout)
   }
 

@@ -6,14 +6,14 @@ import Testing
 ///
 /// There is one intentional difference (`zero.txt`). etcd ignores a change to node 0, whereas
 /// raftlog rejects it, because silently skipping part of a change would hide the caller's mistake.
-@Suite(.enabled(if: VectorFile.areThere, "set RAFTLOG_VECTORS to the test vector directory"))
+@Suite(.enabled(if: VectorFile.isAvailable, "set RAFTLOG_VECTORS to the test vector directory"))
 struct ConfigurationVectorTests {
   /// The expected error for each file with one block that etcd accepts and raftlog rejects.
-  private static let differences: [String: ConfigurationError.Code] = [
+  private static let knownDifferences: [String: ConfigurationError.Code] = [
     "confchange/zero.txt": .malformed
   ]
 
-  private static func change(_ token: Substring) throws -> MemberChange {
+  private static func parseChange(_ token: Substring) throws -> MemberChange {
     let id = try #require(NodeID(token.dropFirst()))
     let member = Member(id: id, incarnation: UID(high: 0, low: id))
     switch token.first {
@@ -39,10 +39,10 @@ struct ConfigurationVectorTests {
     return text
   }
 
-  private static func next(
+  private static func nextConfiguration(
     _ configuration: Configuration, _ block: VectorBlock
   ) throws -> Configuration {
-    let changes = try block.input.flatMap { try $0.split(separator: " ").map(change) }
+    let changes = try block.input.flatMap { try $0.split(separator: " ").map(parseChange) }
     switch block.directive {
     case "simple": return try configuration.applying(changes)
     case "enter-joint":
@@ -62,7 +62,7 @@ struct ConfigurationVectorTests {
     for block in try VectorFile.blocks(of: name) {
       let expected = try #require(block.expected.first)
       do {
-        configuration = try Self.next(configuration, block)
+        configuration = try Self.nextConfiguration(configuration, block)
         #expect(
           Self.describe(configuration) == expected, "\(name), line \(block.line)")
       } catch let error as ConfigurationError {
@@ -70,10 +70,11 @@ struct ConfigurationVectorTests {
         if isRejectedByEtcd { continue }
         differing += 1
         #expect(
-          Self.differences[name] == error.code, "\(name), line \(block.line): \(error)")
+          Self.knownDifferences[name] == error.code, "\(name), line \(block.line): \(error)")
       }
     }
     #expect(
-      differing == (Self.differences[name] == nil ? 0 : 1), "\(name): unexpected difference count")
+      differing == (Self.knownDifferences[name] == nil ? 0 : 1),
+      "\(name): unexpected difference count")
   }
 }

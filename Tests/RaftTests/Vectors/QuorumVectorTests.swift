@@ -6,18 +6,20 @@ import Testing
 /// Fails if `RAFTLOG_VECTORS` is wrong, which would otherwise silently skip the conformance tests.
 @Suite(.enabled(if: !VectorFile.folder.isEmpty, "RAFTLOG_VECTORS is not set"))
 struct VectorFileTests {
-  @Test func configuredDirectoryContainsVectors() { #expect(VectorFile.areThere, "not in \(VectorFile.folder)") }
+  @Test func configuredDirectoryContainsVectors() {
+    #expect(VectorFile.isAvailable, "not in \(VectorFile.folder)")
+  }
 }
 
 /// Checks majority and joint quorums against the `quorum` test data of etcd-io/raft.
-@Suite(.enabled(if: VectorFile.areThere, "set RAFTLOG_VECTORS to the test vector directory"))
+@Suite(.enabled(if: VectorFile.isAvailable, "set RAFTLOG_VECTORS to the test vector directory"))
 struct QuorumVectorTests {
   private static func ids(_ list: [String]?) -> [NodeID] {
     (list ?? []).compactMap { NodeID($0) }
   }
 
   /// Parses a block's quorum and assigns the values of the list `argument` to the voters in order.
-  private static func read(
+  private static func parse(
     _ block: VectorBlock, _ argument: String
   ) throws -> (quorum: Quorum, valueByID: [NodeID: String]) {
     let incoming = ids(block.list("cfg"))
@@ -37,7 +39,7 @@ struct QuorumVectorTests {
     let blocks = try VectorFile.blocks(of: name).filter { $0.directive == "committed" }
     #expect(blocks.count > 10)
     for block in blocks {
-      let (quorum, valueByID) = try Self.read(block, "idx")
+      let (quorum, valueByID) = try Self.parse(block, "idx")
       // An empty quorum commits every index, which etcd prints as infinity.
       let last = try #require(block.expected.last)
       let expected = LogIndex(last)
@@ -57,7 +59,7 @@ struct QuorumVectorTests {
     let blocks = try VectorFile.blocks(of: name).filter { $0.directive == "vote" }
     #expect(blocks.count > 10)
     for block in blocks {
-      let (quorum, valueByID) = try Self.read(block, "votes")
+      let (quorum, valueByID) = try Self.parse(block, "votes")
       let last = try #require(block.expected.last)
       let expected = try #require(results[last])
       for quorum in [quorum, Quorum(incoming: quorum.outgoing, outgoing: quorum.incoming)] {

@@ -28,7 +28,7 @@ enum VectorFile {
   /// The directory named by RAFTLOG_VECTORS; empty if the variable is not set.
   static var folder: String { EnvironmentVariable.value(of: "RAFTLOG_VECTORS") ?? "" }
 
-  static var areThere: Bool {
+  static var isAvailable: Bool {
     !names(in: "quorum").isEmpty && !names(in: "confchange").isEmpty
   }
 

@@ -11,8 +11,8 @@ where Base.Output: StorableOutput {
   private let log: ReplicatedLog<SessionMachine<Base>>
   /// The session's ID, which is unique within the cluster.
   public let id: UInt64
-  private var number: UInt64 = 0
-  private var command = Bytes()
+  private var requestNumber: UInt64 = 0
+  private var lastCommand = Bytes()
 
   fileprivate init(_ log: ReplicatedLog<SessionMachine<Base>>, id: UInt64) {
     self.log = log
@@ -29,11 +29,11 @@ where Base.Output: StorableOutput {
   /// - Throws: `sessionExpired` if the session was evicted. `unknownOutcome` if the timeout expired
   ///   and the command may have been applied; call `repeat` to obtain its output.
   public mutating func perform(
-    _ command: Bytes, patience: Duration = .seconds(30)
+    _ command: Bytes, timeout: Duration = .seconds(30)
   ) async throws(ReplicatedLogError) -> Base.Output {
-    number += 1
-    self.command = command
-    return try await `repeat`(timeout: patience)
+    requestNumber += 1
+    self.lastCommand = command
+    return try await `repeat`(timeout: timeout)
   }
 
   /// Sends the last command again. It is applied only if it has not been applied before.
@@ -45,9 +45,9 @@ where Base.Output: StorableOutput {
   public func `repeat`(
     timeout: Duration = .seconds(30)
   ) async throws(ReplicatedLogError) -> Base.Output {
-    precondition(number > 0, "the session has no command to repeat")
-    let entry = SessionEntry.request(session: id, number: number, command)
-    guard case .done(let output) = try await log.performWithRetries(entry, timeout) else {
+    precondition(requestNumber > 0, "the session has no command to repeat")
+    let entry = SessionEntry.request(session: id, number: requestNumber, lastCommand)
+    guard case .applied(let output) = try await log.performWithRetries(entry, timeout) else {
       throw .sessionExpired(id)
     }
     return output
@@ -64,10 +64,10 @@ extension ReplicatedLog {
   /// - Throws: `unknownOutcome`, `notLeader` or `overloaded` if the timeout expires. It is safe to
   ///   call this method again.
   public func openSession<Base>(
-    patience: Duration = .seconds(30)
+    timeout: Duration = .seconds(30)
   ) async throws(ReplicatedLogError) -> ClientSession<Base> where Machine == SessionMachine<Base> {
     // A retry may open a second session. The unused one is harmless.
-    guard case .opened(let id) = try await performWithRetries(.open, patience) else {
+    guard case .opened(let id) = try await performWithRetries(.open, timeout) else {
       preconditionFailure("opening a session produced an unexpected output")
     }
     return ClientSession(self, id: id)

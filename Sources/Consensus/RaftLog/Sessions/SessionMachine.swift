@@ -31,9 +31,9 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
     /// A session was opened with this ID.
     case opened(UInt64)
     /// The wrapped state machine's output. A duplicate request receives the original output.
-    case done(Base.Output)
+    case applied(Base.Output)
     /// The outcome is no longer known, because the session has expired or has made later requests.
-    case forgotten
+    case expired
   }
 
   /// The wrapped state machine.
@@ -52,7 +52,7 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
   /// Opens a session, or passes a command to the wrapped state machine unless it is a duplicate.
   public mutating func apply(_ entry: CommittedEntry) throws -> Output {
     switch SessionEntry(entry.payload) {
-    case nil: return .done(try base.apply(entry))
+    case nil: return .applied(try base.apply(entry))
     case .open: return .opened(sessions.open())
     case .request(let session, let number, let command):
       switch sessions.status(of: number, in: session) {
@@ -63,9 +63,9 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
         inner.isAwaited = true
         let output = try base.apply(inner)
         sessions.record(number, in: session, reply: output)
-        return .done(output)
-      case .duplicate(let output): return .done(output)
-      case .superseded, .expired: return .forgotten
+        return .applied(output)
+      case .duplicate(let output): return .applied(output)
+      case .superseded, .expired: return .expired
       }
     }
   }
@@ -93,7 +93,7 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
   public mutating func restore(_ state: inout StateReader) throws {
     var restored = SessionTable<Base.Output>()
     // An empty record terminates the session table.
-    while let chunk = try state.record(), !chunk.isEmpty {
+    while let chunk = try state.readRecord(), !chunk.isEmpty {
       try restored.load(chunk.span) { bytes throws(FormatError) in
         do {
           return try Base.Output(stored: Bytes(copying: bytes))

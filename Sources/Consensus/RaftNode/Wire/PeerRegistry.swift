@@ -14,50 +14,52 @@ package struct PeerRegistry: Sendable {
   }
 
   /// One record per incarnation, ordered from the oldest handshake to the newest.
-  private var met: [KnownPeer] = []
+  private var peers: [KnownPeer] = []
   /// Bounds memory, because any peer that can connect can invent incarnations.
-  private static let metMax = 1024
+  private static let peersMax = 1024
 
   package init() {}
 
   /// Validates a peer's handshake against this node's identity, and records the peer's boot.
-  package mutating func meet(_ hello: Hello, own: PeerIdentity) throws(HandshakeError) {
+  package mutating func admit(_ hello: Hello, local: PeerIdentity) throws(HandshakeError) {
     let peer = hello.identity
     guard hello.versions.overlaps(Hello.supportedVersions) else {
       throw .unsupportedVersions(hello.versions)
     }
-    guard peer.id != own.id else { throw .duplicateID(peer.id) }
-    if own.isBootstrapped, peer.isBootstrapped, own.group != peer.group {
-      throw .groupMismatch(peer: peer.group!, local: own.group!)
+    guard peer.id != local.id else { throw .duplicateID(peer.id) }
+    if local.isBootstrapped, peer.isBootstrapped, local.group != peer.group {
+      throw .groupMismatch(peer: peer.group!, local: local.group!)
     }
-    try meet(hello.boots, of: peer)
+    try checkBootHistory(hello.boots, of: peer)
   }
 
-  private mutating func meet(_ boots: [Boot], of peer: PeerIdentity) throws(HandshakeError) {
+  private mutating func checkBootHistory(_ boots: [Boot], of peer: PeerIdentity)
+    throws(HandshakeError)
+  {
     guard let boot = boots.last else { return }
-    guard let i = met.firstIndex(where: { $0.incarnation == peer.incarnation }) else {
-      met.append(KnownPeer(id: peer.id, incarnation: peer.incarnation, boot: boot))
-      if met.count > Self.metMax { met.removeFirst() }
+    guard let i = peers.firstIndex(where: { $0.incarnation == peer.incarnation }) else {
+      peers.append(KnownPeer(id: peer.id, incarnation: peer.incarnation, boot: boot))
+      if peers.count > Self.peersMax { peers.removeFirst() }
       return
     }
-    let lastSeen = met[i].boot
+    let lastSeen = peers[i].boot
     // A handshake lists only recent boots, so a boot that predates them cannot be checked.
     guard boots.contains(lastSeen) || lastSeen.counter < boots[0].counter else {
       throw .divergedBootHistory(lastSeen: lastSeen)
     }
-    var record = met.remove(at: i)
+    var record = peers.remove(at: i)
     record.boot = boot
-    met.append(record)
+    peers.append(record)
   }
 
   /// Records a term that a peer has sent, and must therefore have persisted.
-  package mutating func hear(_ term: Term, from incarnation: UID) {
-    guard let i = met.lastIndex(where: { $0.incarnation == incarnation }) else { return }
-    met[i].term = max(met[i].term, term)
+  package mutating func recordTerm(_ term: Term, from incarnation: UID) {
+    guard let i = peers.lastIndex(where: { $0.incarnation == incarnation }) else { return }
+    peers[i].term = max(peers[i].term, term)
   }
 
   /// Returns the highest term received from an incarnation, or 0 if none is recorded.
-  package func heard(from incarnation: UID) -> Term {
-    met.last { $0.incarnation == incarnation }?.term ?? 0
+  package func observedTerm(from incarnation: UID) -> Term {
+    peers.last { $0.incarnation == incarnation }?.term ?? 0
   }
 }

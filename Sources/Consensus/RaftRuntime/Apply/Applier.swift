@@ -16,7 +16,7 @@ package protocol AnyApplier: AnyObject, Sendable {
   /// Registers proposers whose entries are committed, to receive the state machine's output.
   ///
   /// - Parameter proposers: Each must be a `ProposalWaiter<Machine.Output>`. This is not checked.
-  @unsafe func expect(_ proposers: [AnyProposalWaiter], since time: Duration)
+  @unsafe func register(_ proposers: [AnyProposalWaiter], since time: Duration)
   /// Completes the readers once the entry at `index` has been applied.
   ///
   /// - Parameter readers: Each must be a `ReadWaiter<Machine>`. This is not checked.
@@ -25,11 +25,11 @@ package protocol AnyApplier: AnyObject, Sendable {
   ///
   /// - Parameter isRequested: True for an explicit request, which the state machine cannot decline.
   /// - Returns: Nil if the state machine declines an automatic snapshot.
-  func capture(isAsked: Bool) throws -> (LogIndex, StateCapture)?
+  func capture(isRequested: Bool) throws -> (LogIndex, StateCapture)?
   /// Fails the requests that have waited since `time` or longer for an entry after `index`.
-  func giveUp(behind index: LogIndex, since time: Duration)
+  func expireWaiters(after index: LogIndex, since time: Duration)
   /// Fails all pending and future requests.
-  func end()
+  func shutdown()
 }
 
 /// Owns a state machine, applies committed entries and completes the requests that wait for them.
@@ -44,9 +44,9 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   private var applied: LogIndex = 0
   private var proposers: [LogIndex: AnyProposalWaiter] = [:]
   /// The highest index of any registered proposer. Later entries skip the lookup in `proposers`.
-  private var lastExpected: LogIndex = 0
+  private var lastAwaitedIndex: LogIndex = 0
   private var readers: [AnyReadWaiter] = []
-  private var isOver = false
+  private var isShutDown = false
 
   package init(_ machine: sending Machine) { self.machine = machine }
 
@@ -57,7 +57,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   }
 
   package func apply(_ batches: [StoredBatch]) throws -> LogIndex {
-    try change { machine in
+    try mutate { machine in
       let previouslyApplied = applied
       for stored in batches {
         var reader = try stored.batch.reader(in: stored.indices)
@@ -71,13 +71,13 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
       }
       if applied > previouslyApplied { try machine.didApplyBatch(at: applied) }
     }
-    answerReaders()
+    completeReadyReaders()
     return applied
   }
 
   private func apply(_ entry: consuming Entry, to machine: inout Machine) throws {
     guard entry.kind == .data else { return }
-    if entry.index <= lastExpected, try applyAwaited(entry, to: &machine) { return }
+    if entry.index <= lastAwaitedIndex, try applyAwaited(entry, to: &machine) { return }
     _ = try machine.apply(entry.committed(isAwaited: false))
   }
 
@@ -106,42 +106,42 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     let index = snapshot.info.position.index
     // The snapshot may have been sent to replace an unreadable entry that has since been applied.
     guard index > applied else { return }
-    try change { machine in
+    try mutate { machine in
       var state = StateReader(snapshot.stateReader)
       try machine.restore(&state)
       try machine.didApplyBatch(at: index)
     }
     applied = index
     // This node skipped the entries in the snapshot, so it never computed their outputs.
-    giveUpProposers { $0.index <= applied }
-    answerReaders()
+    failProposers { $0.index <= applied }
+    completeReadyReaders()
   }
 
-  package func capture(isAsked: Bool) throws -> (LogIndex, StateCapture)? {
-    guard let machine else { throw MachineFailed() }
-    guard isAsked || machine.allowsAutomaticSnapshots else { return nil }
+  package func capture(isRequested: Bool) throws -> (LogIndex, StateCapture)? {
+    guard let machine else { throw StateMachineUnavailable() }
+    guard isRequested || machine.allowsAutomaticSnapshots else { return nil }
     return (applied, try machine.capture())
   }
 
   /// Mutates the state machine, and discards it if `body` throws.
-  private func change(_ body: (inout Machine) throws -> Void) throws {
-    guard var current = machine.take() else { throw MachineFailed() }
+  private func mutate(_ body: (inout Machine) throws -> Void) throws {
+    guard var current = machine.take() else { throw StateMachineUnavailable() }
     try body(&current)
     machine = current
   }
 
   // MARK: Waiters
 
-  @unsafe package func expect(_ waiters: [AnyProposalWaiter], since time: Duration) {
+  @unsafe package func register(_ waiters: [AnyProposalWaiter], since time: Duration) {
     for proposer in waiters {
       let index = proposer.index
       // The commit notification may arrive after the entry was applied or the node stopped.
-      guard index > applied, !isOver else {
+      guard index > applied, !isShutDown else {
         proposer.fail(.outputUnknown(at: index))
         continue
       }
-      proposer.since = time
-      lastExpected = max(lastExpected, index)
+      proposer.waitingSince = time
+      lastAwaitedIndex = max(lastAwaitedIndex, index)
       proposers[index] = proposer
     }
   }
@@ -149,29 +149,29 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   @unsafe package func read(
     _ waiters: [AnyReadWaiter], at index: LogIndex, since time: Duration
   ) {
-    guard !isOver, let machine else {
+    guard !isShutDown, let machine else {
       for reader in waiters { reader.fail(.stopped) }
       return
     }
-    guard index > applied else { return answer(waiters, machine) }
-    for reader in waiters { (reader.index, reader.since) = (index, time) }
+    guard index > applied else { return completeReaders(waiters, machine) }
+    for reader in waiters { (reader.index, reader.waitingSince) = (index, time) }
     readers += waiters
   }
 
-  private func answer(_ ready: [AnyReadWaiter], _ machine: Machine) {
+  private func completeReaders(_ ready: [AnyReadWaiter], _ machine: Machine) {
     for reader in ready {
       unsafe unsafeDowncast(reader, to: ReadWaiter<Machine>.self).succeed(machine)
     }
   }
 
-  private func answerReaders() {
+  private func completeReadyReaders() {
     guard !readers.isEmpty, let machine else { return }
     let ready = readers.filter { $0.index <= applied }
     readers.removeAll { $0.index <= applied }
-    answer(ready, machine)
+    completeReaders(ready, machine)
   }
 
-  private func refuseReaders(
+  private func failReaders(
     _ error: ReplicatedLogError, where shouldFail: (AnyReadWaiter) -> Bool
   ) {
     let failed = readers.filter(shouldFail)
@@ -179,19 +179,20 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     for reader in failed { reader.fail(error) }
   }
 
-  package func giveUp(behind index: LogIndex, since time: Duration) {
-    let shouldFail = { (waiter: EntryWaiter) in waiter.index > index && waiter.since <= time }
-    giveUpProposers(where: shouldFail)
-    refuseReaders(.behind, where: shouldFail)
+  package func expireWaiters(after index: LogIndex, since time: Duration) {
+    let shouldFail = { (waiter: EntryWaiter) in waiter.index > index && waiter.waitingSince <= time
+    }
+    failProposers(where: shouldFail)
+    failReaders(.notReplicating, where: shouldFail)
   }
 
-  package func end() {
-    isOver = true
-    giveUpProposers { _ in true }
-    refuseReaders(.stopped) { _ in true }
+  package func shutdown() {
+    isShutDown = true
+    failProposers { _ in true }
+    failReaders(.stopped) { _ in true }
   }
 
-  private func giveUpProposers(where shouldFail: (AnyProposalWaiter) -> Bool) {
+  private func failProposers(where shouldFail: (AnyProposalWaiter) -> Bool) {
     for (index, proposer) in proposers where shouldFail(proposer) {
       proposers[index] = nil
       proposer.fail(.outputUnknown(at: index))
@@ -205,6 +206,6 @@ extension Entry {
   }
 }
 
-private struct MachineFailed: Error, CustomStringConvertible {
+private struct StateMachineUnavailable: Error, CustomStringConvertible {
   var description: String { "the state machine is unavailable after an earlier failure" }
 }

@@ -70,7 +70,7 @@ final class ApplyScheduler: @unchecked Sendable {
     else { return }
     state = .applying
     // `NodeIO.run` would allocate two more closures for every batch.
-    host.execute(on: .machine) { [self] in
+    host.execute(on: .stateMachine) { [self] in
       let start = host.now
       let result = Result { try applier.apply(try read(source)) }
       reporter.recordApply(host.now - start)
@@ -125,7 +125,7 @@ final class ApplyScheduler: @unchecked Sendable {
 
   /// Replaces the state machine's state with a snapshot.
   func restore(_ name: SnapshotName, uid: UID, group: UID) {
-    io.run(on: .machine) { [applier] directory in
+    io.run(on: .stateMachine) { [applier] directory in
       Result {
         try applier.restore(try SnapshotFile(name.description, group: group, in: directory))
       }
@@ -144,6 +144,8 @@ final class ApplyScheduler: @unchecked Sendable {
   /// A partitioned or removed node may never receive such an entry. Entries up to `target` will be
   /// applied eventually, so their waiters do not expire.
   func expireWaiters(waitingSince time: Duration) {
-    host.execute(on: .machine) { [applier, target] in applier.giveUp(behind: target, since: time) }
+    host.execute(on: .stateMachine) { [applier, target] in
+      applier.expireWaiters(after: target, since: time)
+    }
   }
 }

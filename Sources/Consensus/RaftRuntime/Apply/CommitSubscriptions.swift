@@ -54,7 +54,7 @@ final class CommitSubscriptions: @unchecked Sendable {
   func resumeSubscribers(of member: MemberNode, context: some NodeContext) {
     guard !awaitingCommit.isEmpty else { return }
     let last = member.applyScheduler.target
-    let requests = awaitingCommit.filter { $0.reply.isOpen }
+    let requests = awaitingCommit.filter { $0.reply.isPending }
     awaitingCommit = requests.filter { $0.index > last }
     for (index, reply) in requests where index <= last {
       requestPage(from: index, reply, context: context)
@@ -72,7 +72,7 @@ final class CommitSubscriptions: @unchecked Sendable {
     awaitingRetry.append(request)
     guard awaitingRetry.count == 1 else { return }
     host.execute(at: host.now + Self.retryDelay) { [self] in
-      for (index, reply) in exchange(&awaitingRetry, with: []) where reply.isOpen {
+      for (index, reply) in exchange(&awaitingRetry, with: []) where reply.isPending {
         requestPage(from: index, reply, context: context)
       }
     }

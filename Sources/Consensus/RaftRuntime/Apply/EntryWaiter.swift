@@ -11,7 +11,7 @@ package class EntryWaiter: @unchecked Sendable {
   /// The index of the awaited entry.
   package final var index: LogIndex = 0
   /// The time at which the wait began.
-  final var since = Duration.zero
+  final var waitingSince = Duration.zero
 
   fileprivate init() {}
 

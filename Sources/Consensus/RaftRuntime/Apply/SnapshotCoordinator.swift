@@ -50,8 +50,8 @@ final class SnapshotCoordinator: @unchecked Sendable {
   private func start() {
     let isRequested = !queued.isEmpty
     current = Attempt(replies: exchange(&queued, with: []))
-    io.run(on: .machine) { [applier] _ in
-      Result { try applier.capture(isAsked: isRequested) }
+    io.run(on: .stateMachine) { [applier] _ in
+      Result { try applier.capture(isRequested: isRequested) }
     } then: { [self] in
       captureCompleted($0)
     }

@@ -42,8 +42,8 @@ final class StateMachineDispatcher: Sendable {
     proposer.index = index
     loop.stage.member?.applyScheduler.expedite(through: index)
     guard proposers.add(proposer) else { return }
-    let isScheduled = host.execute(on: .machine) { [self] in
-      unsafe applier.expect(proposers.takeAll(), since: host.now)
+    let isScheduled = host.execute(on: .stateMachine) { [self] in
+      unsafe applier.register(proposers.takeAll(), since: host.now)
     }
     guard !isScheduled else { return }
     for proposer in proposers.takeAll() { proposer.fail(.outputUnknown(at: proposer.index)) }
@@ -62,7 +62,7 @@ final class StateMachineDispatcher: Sendable {
       switch result {
       case .success(let index):
         loop.stage.member?.applyScheduler.expedite(through: index)
-        let isScheduled = host.execute(on: .machine) { [self] in
+        let isScheduled = host.execute(on: .stateMachine) { [self] in
           unsafe applier.read(batch, at: index, since: host.now)
         }
         if !isScheduled { Self.fail(batch, .stopped) }
@@ -73,7 +73,7 @@ final class StateMachineDispatcher: Sendable {
 
   /// Completes `reader` with the current state, which may be stale.
   func readLocally(_ reader: AnyReadWaiter) {
-    let isScheduled = host.execute(on: .machine) { [applier] in
+    let isScheduled = host.execute(on: .stateMachine) { [applier] in
       unsafe applier.read([reader], at: 0, since: .zero)
     }
     if !isScheduled { reader.fail(.stopped) }

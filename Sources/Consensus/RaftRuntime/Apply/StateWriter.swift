@@ -14,10 +14,10 @@ import RaftNode
 ///     }
 public struct StateWriter: ~Copyable {
   private var block = ByteWriter(capacity: SnapshotEncoder.blockBytes)
-  private let take: (Bytes) throws -> Void
+  private let sink: (Bytes) throws -> Void
 
   /// Creates a writer that passes each completed block to `sink`.
-  init(_ sink: @escaping (Bytes) throws -> Void) { self.take = sink }
+  init(_ sink: @escaping (Bytes) throws -> Void) { self.sink = sink }
 
   /// Appends bytes to the snapshot, without recording their length.
   ///
@@ -49,7 +49,7 @@ public struct StateWriter: ~Copyable {
     guard block.count > 0 else { return }
     var full = ByteWriter(capacity: SnapshotEncoder.blockBytes)
     swap(&full, &block)
-    try take(full.finish())
+    try sink(full.finish())
   }
 
   /// Runs a capture and returns its output in memory, for tests or for small states.
@@ -57,14 +57,14 @@ public struct StateWriter: ~Copyable {
   ///     var reader = StateReader(try StateWriter.bytes(of: original.capture()))
   ///     try copy.restore(&reader)
   public static func bytes(of capture: StateCapture) throws -> Bytes {
-    let output = Collected()
+    let output = OutputBuffer()
     var writer = StateWriter { output.writer.bytes($0.span) }
     try capture(&writer)
     try writer.flush()
     return Bytes(copying: output.writer.span)
   }
 
-  private final class Collected {
+  private final class OutputBuffer {
     var writer = ByteWriter(capacity: 1 << 10)
   }
 }
@@ -79,7 +79,7 @@ public struct StateWriter: ~Copyable {
 ///       while let item = try state.readRecord() { items.append(item) }
 ///     }
 public struct StateReader {
-  private var next: () throws -> Bytes?
+  private var nextBlock: () throws -> Bytes?
   /// The unread part of the current block.
   private var block = Bytes()
   /// The number of bytes that have not been read yet.
@@ -89,13 +89,13 @@ public struct StateReader {
   public init(_ state: Bytes) {
     block = state
     remaining = state.count
-    next = { nil }
+    nextBlock = { nil }
   }
 
   init(_ state: SnapshotStateReader) {
     var state = state
     remaining = state.remaining
-    next = { try state.next() }
+    nextBlock = { try state.next() }
   }
 
   /// Reads exactly `count` bytes.
@@ -108,23 +108,23 @@ public struct StateReader {
         description: "cannot read \(count) bytes of snapshot state: \(remaining) bytes remain")
     }
     remaining -= count
-    if count <= block.count { return taken(count) }
+    if count <= block.count { return consumeBuffered(count) }
     // Grow the buffer as data arrives, so that a corrupt length cannot cause a huge allocation.
     var writer = ByteWriter(capacity: block.count)
     while writer.count < count {
       if block.isEmpty {
-        guard let next = try next() else {
+        guard let next = try nextBlock() else {
           throw StateError(
             description: "the snapshot state is truncated: \(count - writer.count) bytes missing")
         }
         block = next
       }
-      writer.bytes(taken(min(count - writer.count, block.count)).span)
+      writer.bytes(consumeBuffered(min(count - writer.count, block.count)).span)
     }
     return writer.finish()
   }
 
-  private mutating func taken(_ count: Int) -> Bytes {
+  private mutating func consumeBuffered(_ count: Int) -> Bytes {
     defer { block = block[count..<block.count] }
     return block[0..<count]
   }
@@ -134,7 +134,7 @@ public struct StateReader {
   /// - Returns: The contents of the record, or `nil` at the end of the state.
   /// - Throws: `StateError` if the record is incomplete. Another error if the snapshot is
   ///   unreadable or corrupt.
-  public mutating func record() throws -> Bytes? {
+  public mutating func readRecord() throws -> Bytes? {
     guard remaining > 0 else { return nil }
     let lengthPrefix = try read(4)
     var reader = ByteReader(lengthPrefix.span)

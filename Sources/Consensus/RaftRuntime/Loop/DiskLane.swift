@@ -8,24 +8,24 @@ import Synchronization
 /// The executor and its open files are confined to that lane.
 final class DiskLane: @unchecked Sendable {
   private var executor: DiskExecutor
-  private let isOver = Atomic(false)
+  private let isCancelled = Atomic(false)
 
   init(_ directory: any StorageDirectory) { executor = DiskExecutor(directory: directory) }
 
   func execute(_ job: DiskJob) -> StepFailure? { executor.execute(job.steps) }
 
   /// Aborts current and future snapshot writes at their next block. Thread-safe.
-  func end() { isOver.store(true, ordering: .relaxed) }
+  func cancelSnapshotWrites() { isCancelled.store(true, ordering: .relaxed) }
 
   /// Writes a captured state to a snapshot file and syncs it.
   ///
   /// - Returns: The size of the file in bytes.
-  func write(_ capture: StateCapture, behind header: SnapshotHeader) throws -> Int {
+  func writeSnapshot(_ capture: StateCapture, header: SnapshotHeader) throws -> Int {
     var snapshot = SnapshotWriter()
     do {
       try executor.run(snapshot.begin(header))
       var writer = StateWriter { [self] in
-        if isOver.load(ordering: .relaxed) { throw ReplicatedLogError.stopped }
+        if isCancelled.load(ordering: .relaxed) { throw ReplicatedLogError.stopped }
         try executor.run(snapshot.add($0))
       }
       try capture(&writer)

@@ -6,49 +6,49 @@ import Synchronization
 /// at about 20%. There are no pauses while the log is idle or the throttle is bypassed.
 package final class IOThrottle: Sendable {
   private let now: @Sendable () -> Duration
-  private let rest: @Sendable (Duration) -> Void
+  private let sleep: @Sendable (Duration) -> Void
   /// The time of the latest log write, in nanoseconds.
   private let lastWrite = Atomic(Int64.min)
-  private let isHurried = Atomic(false)
+  private let isBypassed = Atomic(false)
 
   /// The length of a pause as a multiple of the duration of the preceding operation.
-  private static let share = 4
+  private static let pauseFactor = 4
   /// Limits the pause after an operation that was slow because the disk stalled.
-  private static let restMax = Duration.milliseconds(250)
+  private static let pauseMax = Duration.milliseconds(250)
   /// How long the log counts as active after a write.
-  private static let memory = Duration.milliseconds(100)
+  private static let activityWindow = Duration.milliseconds(100)
 
   /// - Parameters:
   ///   - now: Reads a monotonic clock.
   ///   - sleep: Blocks the calling thread.
   package init(
-    now: @escaping @Sendable () -> Duration, rest: @escaping @Sendable (Duration) -> Void
+    now: @escaping @Sendable () -> Duration, sleep: @escaping @Sendable (Duration) -> Void
   ) {
     self.now = now
-    self.rest = rest
+    self.sleep = sleep
   }
 
-  package func wrote() { lastWrite.store(now().wholeNanoseconds, ordering: .relaxed) }
+  package func recordLogWrite() { lastWrite.store(now().totalNanoseconds, ordering: .relaxed) }
 
   /// Turns throttling off or on. Bypass it when the log or a shutdown waits for background I/O.
-  package func hurry(_ bypassed: Bool) { isHurried.store(bypassed, ordering: .relaxed) }
+  package func setBypassed(_ bypassed: Bool) { isBypassed.store(bypassed, ordering: .relaxed) }
 
   /// Runs an I/O operation, and then pauses the calling thread if the log is active.
-  package func keep<T, E: Error>(_ work: () throws(E) -> T) throws(E) -> T {
+  package func run<T, E: Error>(_ work: () throws(E) -> T) throws(E) -> T {
     let start = now()
     let result = try work()
     let end = now()
-    if !isHurried.load(ordering: .relaxed),
-      lastWrite.load(ordering: .relaxed) > (start - Self.memory).wholeNanoseconds
+    if !isBypassed.load(ordering: .relaxed),
+      lastWrite.load(ordering: .relaxed) > (start - Self.activityWindow).totalNanoseconds
     {
-      rest(min((end - start) * Self.share, Self.restMax))
+      sleep(min((end - start) * Self.pauseFactor, Self.pauseMax))
     }
     return result
   }
 }
 
 extension Duration {
-  fileprivate var wholeNanoseconds: Int64 {
+  fileprivate var totalNanoseconds: Int64 {
     let (seconds, attoseconds) = components
     return seconds * 1_000_000_000 + attoseconds / 1_000_000_000
   }

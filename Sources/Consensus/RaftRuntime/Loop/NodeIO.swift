@@ -26,7 +26,7 @@ final class NodeIO: Sendable {
     self.host = host
     self.reporter = reporter
     self.directory = directory
-    throttle = IOThrottle(now: { host.now }, rest: { host.sleep($0) })
+    throttle = IOThrottle(now: { host.now }, sleep: { host.sleep($0) })
     let throttled = ThrottledDirectory(directory, throttle)
     throttledDirectory = throttled
     diskLanes = NodeLane.allCases.map { DiskLane($0 == .capture ? throttled : directory) }
@@ -43,12 +43,12 @@ final class NodeIO: Sendable {
     }
   }
 
-  func setThrottling(_ isEnabled: Bool) { throttle.hurry(!isEnabled) }
+  func setThrottling(_ isEnabled: Bool) { throttle.setBypassed(!isEnabled) }
 
   /// Stops throttling and aborts any snapshot write, so that neither delays the shutdown.
   func shutdown() {
     setThrottling(false)
-    diskLanes[NodeLane.capture.rawValue].end()
+    diskLanes[NodeLane.capture.rawValue].cancelSnapshotWrites()
   }
 
   // MARK: Effects
@@ -57,7 +57,7 @@ final class NodeIO: Sendable {
     // `run` would allocate two more closures for every append.
     host.execute(on: HostLane(lane)) { [self] in
       let start = host.now
-      if lane == .writer { throttle.wrote() }
+      if lane == .writer { throttle.recordLogWrite() }
       let failure = diskLanes[lane.rawValue].execute(job)
       if lane == .writer { reporter.recordWrite(host.now - start) }
       host.execute { [id = job.id] in context.step(.jobCompleted(id, failure)) }
@@ -105,7 +105,7 @@ final class NodeIO: Sendable {
     _ capture: @escaping StateCapture, header: SnapshotHeader, context: some NodeContext
   ) {
     run(on: .capture) { [self] _ in
-      Result { try diskLanes[NodeLane.capture.rawValue].write(capture, behind: header) }
+      Result { try diskLanes[NodeLane.capture.rawValue].writeSnapshot(capture, header: header) }
     } then: {
       context.step(.snapshotSaved(header.uid, $0))
     }

@@ -80,7 +80,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 
   private func run(_ member: MemberNode) {
     stage = .member(member)
-    reporter.started(member.node, at: options.own)
+    reporter.started(member.node, at: options.localAddress)
     peers.becameMember(member)
     runPeriodicTasks()
     step(.deadline)
@@ -119,8 +119,8 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     member.applyScheduler.applyPendingEntries(of: member)
     member.snapshots.update(
       newestIndex: member.node.snapshotIndex, isSaving: member.node.isTakingSnapshot)
-    if member.scrubs.areAwaited, !member.node.isScrubbingOrRepairing {
-      member.scrubs.finish(segments: member.node.storage.segments.count)
+    if member.scrubs.hasWaiters, !member.node.isScrubbingOrRepairing {
+      member.scrubs.finish(segmentCount: member.node.storage.segments.count)
     }
     subscriptions.resumeSubscribers(of: member, context: self)
     proposals.proposeReadyBatches(context: self)
@@ -170,10 +170,10 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   private func handle(_ report: NodeReport, _ member: MemberNode) {
     switch report {
     case .corrupt(let file, let fault, let unreadable):
-      member.scrubs.found(file, fault)
+      member.scrubs.recordCorruption(file, fault)
       reporter.fileCorrupt(file, fault: fault, unreadable: unreadable)
     case .repaired(let file):
-      member.scrubs.healed(file)
+      member.scrubs.recordRepair(file)
       reporter.fileRepaired(file)
     case .snapshotFailed(let reason): member.snapshots.recordFailure(reason)
     case .incarnationMismatch(let peer, let incarnation):
@@ -251,10 +251,10 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     subscriptions.shutdown()
     if let member = previous.member {
       member.snapshots.shutdown()
-      member.scrubs.end()
+      member.scrubs.shutdown()
       member.membership.shutdown()
     }
-    host.execute(on: .machine) { [applier] in applier.end() }
+    host.execute(on: .stateMachine) { [applier] in applier.shutdown() }
     io.shutdown()
     onStop(error)
   }

@@ -11,32 +11,32 @@ struct NodeMetrics {
   private let indices: [(gauge: Gauge, value: (Status) -> LogIndex)]
   private let diskBytes: Gauge
   private let segments: Gauge
-  private let terms: Counter
+  private let leaderChanges: Counter
   /// The number of segments and snapshots that were found to be corrupt.
-  let damages: Counter
-  let heals: Counter
-  let scrubs: Counter
+  let corruptFiles: Counter
+  let repairedFiles: Counter
+  let scrubbedBytes: Counter
   /// A follower's lag in entries and the progress of its file transfer. Only the leader has these.
-  private struct Peer {
+  private struct PeerGauges {
     var lag: Gauge
-    var arrived: Gauge
-    var whole: Gauge
+    var receivedBytes: Gauge
+    var totalBytes: Gauge
   }
 
-  private var peers: [NodeID: Peer] = [:]
+  private var peers: [NodeID: PeerGauges] = [:]
   private let factory: any MetricsFactory
-  private let node: (String, String)
+  private let nodeDimension: (String, String)
   /// The duration of each writer job, including its sync.
-  let writes: Timer
+  let writeDuration: Timer
   /// The time taken to read and apply each batch of entries.
-  let applies: Timer
+  let applyDuration: Timer
 
   init(_ id: NodeID, _ factory: any MetricsFactory) {
     let node = ("node", "\(id)")
     func gauge(_ label: String, _ dimensions: [(String, String)] = []) -> Gauge {
       Gauge(label: "raftlog.\(label)", dimensions: [node] + dimensions, factory: factory)
     }
-    self.node = node
+    self.nodeDimension = node
     self.factory = factory
     term = gauge("term")
     isLeader = gauge("is_leader")
@@ -50,15 +50,15 @@ struct NodeMetrics {
     ]
     diskBytes = gauge("disk_bytes")
     segments = gauge("segments")
-    terms = Counter(label: "raftlog.leader_changes", dimensions: [node], factory: factory)
-    damages = Counter(label: "raftlog.corrupt_files", dimensions: [node], factory: factory)
-    heals = Counter(label: "raftlog.repaired_files", dimensions: [node], factory: factory)
-    scrubs = Counter(label: "raftlog.scrubbed_bytes", dimensions: [node], factory: factory)
-    writes = Timer(label: "raftlog.write", dimensions: [node], factory: factory)
-    applies = Timer(label: "raftlog.apply", dimensions: [node], factory: factory)
+    leaderChanges = Counter(label: "raftlog.leader_changes", dimensions: [node], factory: factory)
+    corruptFiles = Counter(label: "raftlog.corrupt_files", dimensions: [node], factory: factory)
+    repairedFiles = Counter(label: "raftlog.repaired_files", dimensions: [node], factory: factory)
+    scrubbedBytes = Counter(label: "raftlog.scrubbed_bytes", dimensions: [node], factory: factory)
+    writeDuration = Timer(label: "raftlog.write", dimensions: [node], factory: factory)
+    applyDuration = Timer(label: "raftlog.apply", dimensions: [node], factory: factory)
   }
 
-  func leaderChanged() { terms.increment() }
+  func leaderChanged() { leaderChanges.increment() }
 
   mutating func record(_ status: Status, _ storage: StorageStatus) {
     term.record(status.hardState.term)
@@ -68,33 +68,34 @@ struct NodeMetrics {
     diskBytes.record(storage.bytes)
     segments.record(storage.segments.count)
     for (id, peer) in peers where !status.peers.contains(where: { $0.id == id }) {
-      for gauge in [peer.lag, peer.arrived, peer.whole] { gauge.destroy() }
+      for gauge in [peer.lag, peer.receivedBytes, peer.totalBytes] { gauge.destroy() }
       peers[id] = nil
     }
     for peer in status.peers {
       let gauges = peers[peer.id] ?? gauges(for: peer.id)
       peers[peer.id] = gauges
       gauges.lag.record(status.last.index - min(peer.match, status.last.index))
-      gauges.arrived.record(peer.transfer?.received ?? 0)
-      gauges.whole.record(peer.transfer?.bytes ?? 0)
+      gauges.receivedBytes.record(peer.transfer?.received ?? 0)
+      gauges.totalBytes.record(peer.transfer?.bytes ?? 0)
     }
   }
 
-  private func gauges(for peer: NodeID) -> Peer {
+  private func gauges(for peer: NodeID) -> PeerGauges {
     func gauge(_ label: String, _ dimensions: [(String, String)] = []) -> Gauge {
       Gauge(
-        label: "raftlog.\(label)", dimensions: [node, ("peer", "\(peer)")] + dimensions, factory: factory)
+        label: "raftlog.\(label)", dimensions: [nodeDimension, ("peer", "\(peer)")] + dimensions,
+        factory: factory)
     }
-    return Peer(
-      lag: gauge("peer_lag"), arrived: gauge("peer_file_bytes", [("kind", "received")]),
-      whole: gauge("peer_file_bytes", [("kind", "total")]))
+    return PeerGauges(
+      lag: gauge("peer_lag"), receivedBytes: gauge("peer_file_bytes", [("kind", "received")]),
+      totalBytes: gauge("peer_file_bytes", [("kind", "total")]))
   }
 }
 
 /// Counts the entries that were proposed through this node, by outcome. Thread-safe.
-package struct ProposalCounts: Sendable {
+package struct ProposalMetrics: Sendable {
   private let proposals: Counter
-  private let refusals: Counter
+  private let rejections: Counter
   private let unknownOutcomes: Counter
 
   package init(_ id: NodeID, _ factory: any MetricsFactory) {
@@ -102,15 +103,15 @@ package struct ProposalCounts: Sendable {
       Counter(label: "raftlog.\(label)", dimensions: [("node", "\(id)")], factory: factory)
     }
     proposals = counter("proposals")
-    refusals = counter("proposals_rejected")
+    rejections = counter("proposals_rejected")
     unknownOutcomes = counter("unknown_outcomes")
   }
 
-  func count(_ outcome: RequestOutcome, of entries: Int) {
+  func record(_ outcome: RequestOutcome, entries: Int) {
     proposals.increment(by: entries)
     switch outcome {
     case .done: break
-    case .rejected: refusals.increment(by: entries)
+    case .rejected: rejections.increment(by: entries)
     case .unknown: unknownOutcomes.increment(by: entries)
     }
   }

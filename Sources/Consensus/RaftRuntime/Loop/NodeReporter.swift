@@ -27,8 +27,8 @@ final class NodeReporter: @unchecked Sendable {
     self.logger = logger
     storage = StorageReporter(logger)
     metrics = NodeMetrics(options.id, options.metrics)
-    writeTimer = metrics.writes
-    applyTimer = metrics.applies
+    writeTimer = metrics.writeDuration
+    applyTimer = metrics.applyDuration
   }
 
   // MARK: Measurements
@@ -41,7 +41,7 @@ final class NodeReporter: @unchecked Sendable {
   /// Records the time taken to read and apply a batch. Thread-safe.
   func recordApply(_ duration: Duration) { applyTimer.record(duration) }
 
-  func scrubbed(bytes: Int) { metrics.scrubs.increment(by: bytes) }
+  func scrubbed(bytes: Int) { metrics.scrubbedBytes.increment(by: bytes) }
 
   // MARK: Startup
 
@@ -63,9 +63,9 @@ final class NodeReporter: @unchecked Sendable {
   }
 
   func snapshotQuarantined(_ snapshot: CorruptSnapshot) {
-    metrics.damages.increment()
+    metrics.corruptFiles.increment()
     // Falling back to the previous snapshot counts as a repair.
-    metrics.heals.increment()
+    metrics.repairedFiles.increment()
     logger.warning(
       "corrupt snapshot skipped and kept in quarantine/",
       metadata: ["snapshot": "\(snapshot.name)", "reason": "\(snapshot.reason)"])
@@ -125,7 +125,7 @@ final class NodeReporter: @unchecked Sendable {
   }
 
   func fileCorrupt(_ file: String, fault: String, unreadable: [ClosedRange<LogIndex>]) {
-    metrics.damages.increment()
+    metrics.corruptFiles.increment()
     let entries = unreadable.map { "\($0.lowerBound)-\($0.upperBound)" }.joined(separator: ", ")
     logger.error(
       "corrupt file detected",
@@ -136,7 +136,7 @@ final class NodeReporter: @unchecked Sendable {
   }
 
   func fileRepaired(_ file: String) {
-    metrics.heals.increment()
+    metrics.repairedFiles.increment()
     logger.notice("corrupt file repaired", metadata: ["file": "\(file)"])
   }
 

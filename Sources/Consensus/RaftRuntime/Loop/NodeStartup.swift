@@ -153,7 +153,7 @@ final class NodeStartup: @unchecked Sendable {
         } then: { [self] in
           open(group)
         }
-      case .fail(let error): fail(.forming, error.message)
+      case .fail(let error): fail(.bootstrapFailed, error.message)
       }
     }
   }
@@ -195,7 +195,7 @@ final class NodeStartup: @unchecked Sendable {
   private func open(_ group: UID) {
     let (seed, now) = (host.nextRandom(), host.now)
     // The state machine must be restored on its own lane, before it receives any entries.
-    withDirectory(on: .machine) { [self] directory in
+    withDirectory(on: .stateMachine) { [self] directory in
       let opened = try NodeOpener.open(
         options.id, directory, group: group, options: options.node, seed: seed,
         reporter: reporter.storage)

@@ -5,20 +5,20 @@ import Synchronization
 ///
 /// Only the first completion has an effect. All current and future waiters receive that result.
 package final class Promise<Value: Sendable, Failure: Error>: Sendable {
-  package typealias Answer = Result<Value, Failure>
+  package typealias Outcome = Result<Value, Failure>
 
   @safe private struct Waiter {
     /// Identifies the waiter for cancellation. It is 0 if the wait cannot be cancelled.
-    var number: UInt64
+    var id: UInt64
     /// Receives nil on cancellation. Only the thread that removes the waiter from the list resumes
     /// it, so it is resumed exactly once. A checked continuation would add an allocation per entry.
-    var task: UnsafeContinuation<Answer?, Never>
+    var continuation: UnsafeContinuation<Outcome?, Never>
   }
 
   private struct State {
-    var answer: Answer?
-    var waiting: [Waiter] = []
-    var lastNumber: UInt64 = 0
+    var outcome: Outcome?
+    var waiters: [Waiter] = []
+    var lastWaiterID: UInt64 = 0
   }
 
   private let state = Mutex(State())
@@ -28,18 +28,18 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   func succeed(_ value: Value) { complete(.success(value)) }
   func fail(_ error: Failure) { complete(.failure(error)) }
 
-  package func complete(_ outcome: Answer) {
+  package func complete(_ outcome: Outcome) {
     let waiters = state.withLock { state -> [Waiter] in
-      guard state.answer == nil else { return [] }
-      state.answer = outcome
-      defer { state.waiting = [] }
-      return state.waiting
+      guard state.outcome == nil else { return [] }
+      state.outcome = outcome
+      defer { state.waiters = [] }
+      return state.waiters
     }
-    for waiter in waiters { unsafe waiter.task.resume(returning: outcome) }
+    for waiter in waiters { unsafe waiter.continuation.resume(returning: outcome) }
   }
 
   /// Waits for the result, ignoring cancellation.
-  package func result() async -> Answer {
+  package func result() async -> Outcome {
     guard let outcome = await wait(as: 0) else {
       preconditionFailure("a non-cancellable wait was cancelled")
     }
@@ -47,41 +47,43 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   }
 
   /// Waits for the result, or returns nil if the task is cancelled. Other waiters are not affected.
-  func takeUnlessCancelled() async -> Answer? {
+  func resultUnlessCancelled() async -> Outcome? {
     let id = state.withLock { state in
-      state.lastNumber += 1
-      return state.lastNumber
+      state.lastWaiterID += 1
+      return state.lastWaiterID
     }
     return await withTaskCancellationHandler {
       await wait(as: id)
     } onCancel: {
-      leave(id)
+      cancelWaiter(id)
     }
   }
 
-  private func wait(as id: UInt64) async -> Answer? {
+  private func wait(as id: UInt64) async -> Outcome? {
     await unsafe withUnsafeContinuation { continuation in
       let outcome = state.withLock { state in
-        if state.answer == nil { unsafe state.waiting.append(Waiter(number: id, task: continuation)) }
-        return state.answer
+        if state.outcome == nil {
+          unsafe state.waiters.append(Waiter(id: id, continuation: continuation))
+        }
+        return state.outcome
       }
       if let outcome { return unsafe continuation.resume(returning: outcome) }
       // The cancellation handler may have run before the waiter was added to the list.
-      if id > 0, Task.isCancelled { leave(id) }
+      if id > 0, Task.isCancelled { cancelWaiter(id) }
     }
   }
 
-  private func leave(_ id: UInt64) {
+  private func cancelWaiter(_ id: UInt64) {
     let waiter = state.withLock { state in
-      state.waiting.firstIndex { $0.number == id }.map { state.waiting.remove(at: $0) }
+      state.waiters.firstIndex { $0.id == id }.map { state.waiters.remove(at: $0) }
     }
-    unsafe waiter?.task.resume(returning: nil)
+    unsafe waiter?.continuation.resume(returning: nil)
   }
 
   /// The result, or nil while the promise is pending.
-  package var answer: Answer? { state.withLock(\.answer) }
+  package var currentResult: Outcome? { state.withLock(\.outcome) }
 
-  var isOpen: Bool { answer == nil }
+  var isPending: Bool { currentResult == nil }
 }
 
 /// The pending result of a request to a node.
@@ -89,7 +91,9 @@ typealias Reply<Value: Sendable> = Promise<Value, ReplicatedLogError>
 
 extension Promise where Failure == ReplicatedLogError {
   /// Passes a new promise to `request` and waits for its result.
-  package static func to(_ request: (Promise) -> Void) async throws(ReplicatedLogError) -> Value {
+  package static func awaiting(_ request: (Promise) -> Void) async throws(ReplicatedLogError)
+    -> Value
+  {
     let reply = Reply<Value>()
     request(reply)
     return try await reply.value()
@@ -110,7 +114,7 @@ extension Promise where Failure == ReplicatedLogError {
 extension Promise<LogPosition, ReplicatedLogError> {
   /// Waits for the result. Cancelling the task does not affect other waiters.
   package func sharedValue() async throws(ReplicatedLogError) -> LogPosition {
-    guard let outcome = await takeUnlessCancelled() else { throw .cancelled }
+    guard let outcome = await resultUnlessCancelled() else { throw .cancelled }
     return try outcome.get()
   }
 }

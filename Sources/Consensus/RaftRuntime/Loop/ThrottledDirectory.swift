@@ -6,17 +6,17 @@ package import LogIO
 /// Only the timing of the operations changes.
 package final class ThrottledDirectory: StorageDirectory {
   private let base: any StorageDirectory
-  private let pace: IOThrottle
+  private let throttle: IOThrottle
 
   package init(_ base: any StorageDirectory, _ throttle: IOThrottle) {
     self.base = base
-    self.pace = throttle
+    self.throttle = throttle
   }
 
   package var path: String { base.path }
 
   package func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
-    ThrottledFile(try base.open(name, access), pace)
+    ThrottledFile(try base.open(name, access), throttle)
   }
 
   package func list() throws(StorageError) -> [FileInfo] { try base.list() }
@@ -32,23 +32,23 @@ package final class ThrottledDirectory: StorageDirectory {
 
 private final class ThrottledFile: StorageFile {
   private let base: any StorageFile
-  private let pace: IOThrottle
+  private let throttle: IOThrottle
 
   init(_ base: any StorageFile, _ throttle: IOThrottle) {
     self.base = base
-    self.pace = throttle
+    self.throttle = throttle
   }
 
   func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
-    try pace.keep { () throws(StorageError) in try base.read(count, at: offset) }
+    try throttle.run { () throws(StorageError) in try base.read(count, at: offset) }
   }
 
   func write(_ bytes: Bytes, at offset: Int) throws(StorageError) {
-    try pace.keep { () throws(StorageError) in try base.write(bytes, at: offset) }
+    try throttle.run { () throws(StorageError) in try base.write(bytes, at: offset) }
   }
 
   func sync() throws(StorageError) {
-    try pace.keep { () throws(StorageError) in try base.sync() }
+    try throttle.run { () throws(StorageError) in try base.sync() }
   }
 
   func dropPageCache() { base.dropPageCache() }

@@ -45,7 +45,7 @@ final class MembershipCoordinator: @unchecked Sendable {
     context: any NodeContext
   ) {
     localID = options.id
-    localAddress = options.own
+    localAddress = options.localAddress
     self.host = host
     self.proposals = proposals
     self.context = context
@@ -69,7 +69,8 @@ final class MembershipCoordinator: @unchecked Sendable {
       case .transferLeadership(let target):
         transferLeadership(to: target) { outcome in
           reply.complete(
-            outcome == .rejected(.timedOut) ? .failure(.notTaken(by: target)) : outcome.result)
+            outcome == .rejected(.timedOut)
+              ? .failure(.transferTimedOut(to: target)) : outcome.result)
         }
       }
     } catch {
@@ -117,7 +118,7 @@ final class MembershipCoordinator: @unchecked Sendable {
   /// Repeats the handshake, because the new node may not have learned its group ID yet.
   private func repeatHandshake(for reply: Reply<LogPosition>, until deadline: Duration) {
     guard let pending, pending.reply === reply else { return }
-    guard host.now < deadline, reply.isOpen else {
+    guard host.now < deadline, reply.isPending else {
       let peer = pending.address
       return rejectPendingMember(
         "node \(peer.id) did not reply at \(peer.address) as part of this cluster; start it there "

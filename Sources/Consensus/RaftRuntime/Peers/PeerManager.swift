@@ -22,7 +22,7 @@ final class PeerManager: @unchecked Sendable {
 
   init(_ options: ReplicatedLogOptions, host: any NodeHost) {
     self.host = host
-    localAddress = options.own
+    localAddress = options.localAddress
     identity = PeerIdentity(id: options.id, incarnation: UID(high: 0, low: 0))
     addresses = AddressBook(of: options.id, hints: options.peers)
   }
@@ -60,13 +60,13 @@ final class PeerManager: @unchecked Sendable {
   /// Updates the connections if the configuration has changed or has been committed.
   func updateMembers(from member: MemberNode) {
     let (index, commit) = (member.node.configurationIndex, member.node.commitIndex)
-    guard !addresses.knows(index, commit: commit) else { return }
-    addresses.learn(member.node.status.configuration, commit: commit)
+    guard !addresses.isUpToDate(index, commit: commit) else { return }
+    addresses.update(member.node.status.configuration, commit: commit)
     updateConnections()
   }
 
   func leaderChanged(to leader: NodeID?) {
-    addresses.follow(leader)
+    addresses.setLeader(leader)
     updateConnections()
   }
 
@@ -81,7 +81,7 @@ final class PeerManager: @unchecked Sendable {
 
   private func updateConnections() {
     guard isListening else { return }
-    let changes = addresses.changes()
+    let changes = addresses.takeChanges()
     for peer in changes.disconnect { host.disconnect(peer) }
     for candidates in changes.connect { host.connect(candidates) }
   }
@@ -94,16 +94,16 @@ extension PeerManager: PeerDelegate {
     return hello
   }
 
-  func answer(to hello: Hello) -> Hello {
+  func handshakeReply(to hello: Hello) -> Hello {
     var reply = self.hello
-    reply.observedTerm = registry.heard(from: hello.identity.incarnation)
+    reply.observedTerm = registry.observedTerm(from: hello.identity.incarnation)
     return reply
   }
 
-  func validateHandshake(by hello: Hello) throws(HandshakeError) {
+  func validateHandshake(inbound hello: Hello) throws(HandshakeError) {
     try admit(hello)
     if identity.isBootstrapped, hello.identity.isBootstrapped {
-      addresses.call(from: hello.identity, at: hello.address)
+      addresses.recordHandshake(from: hello.identity, at: hello.address)
       updateConnections()
     }
   }
@@ -115,7 +115,7 @@ extension PeerManager: PeerDelegate {
     // The term in which the peer last saw this node can halt the node. Trust it only from a member
     // at a configured address, not from an address that an inbound connection advertised.
     if hello.observedTerm > 0, let member, member.node.incarnation(of: address.id) != nil,
-      addresses.names(address)
+      addresses.isConfigured(address)
     {
       context?.step(.peerObservedTerm(hello.observedTerm))
     }
@@ -137,7 +137,7 @@ extension PeerManager: PeerDelegate {
   /// A member admits any node of its cluster, because its configuration may be out of date.
   private func admit(_ hello: Hello) throws(HandshakeError) {
     try startup?.validate(hello.identity)
-    try registry.meet(hello, own: identity)
+    try registry.admit(hello, local: identity)
     startup?.acceptedHandshake(from: hello.identity)
   }
 
@@ -154,7 +154,7 @@ extension PeerManager: PeerDelegate {
     if packet.envelope.to == identity.id, let member = context.stage.member {
       // Record only terms that this node has adopted. The term is reported back in handshakes, and
       // a peer that has no record of it can no longer be a member.
-      registry.hear(min(packet.envelope.term, member.node.term), from: incarnation)
+      registry.recordTerm(min(packet.envelope.term, member.node.term), from: incarnation)
     }
   }
 
@@ -162,18 +162,18 @@ extension PeerManager: PeerDelegate {
     context?.step(.receivedPartialMessage(peer, from: incarnation))
   }
 
-  func lost(_ peer: NodeID) { context?.step(.unreachable(peer)) }
+  func connectionLost(_ peer: NodeID) { context?.step(.unreachable(peer)) }
 
   func inboundClosed(_ peer: PeerIdentity) {
-    addresses.hangUp(peer.incarnation)
+    addresses.recordDisconnect(peer.incarnation)
     updateConnections()
-    lost(peer.id)
+    connectionLost(peer.id)
   }
 
-  func cannotListen(_ reason: String) {
+  func listenFailed(_ reason: String) {
     context?.finish(
       NodeError(
-        code: .address,
+        code: .listenFailed,
         message: "cannot listen on \(localAddress?.address ?? "the peer address"): \(reason); "
           + "check that the port is free and that the address belongs to this host"))
   }

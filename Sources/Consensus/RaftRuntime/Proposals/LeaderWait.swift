@@ -26,7 +26,9 @@ package struct LeaderWait {
   /// Records the outcome of a batch.
   ///
   /// - Returns: True if the batch was requeued. Otherwise the caller reports the outcome.
-  package mutating func retries(_ batch: ProposalQueue.ProposalBatch, after outcome: RequestOutcome)
+  package mutating func requeueIfRetryable(
+    _ batch: ProposalQueue.ProposalBatch, after outcome: RequestOutcome
+  )
     -> Bool
   {
     guard case .rejected(let reason) = outcome else {

@@ -8,53 +8,53 @@ struct PendingRequests {
   typealias OutcomeReply = @Sendable (RequestOutcome) -> Void
   typealias IndexReply = @Sendable (Result<LogIndex, ReplicatedLogError>) -> Void
 
-  private var last: UInt64 = 0
-  private var groups: [RequestID: (batch: ProposalQueue.ProposalBatch, proposedAt: Duration)] = [:]
+  private var lastID: UInt64 = 0
+  private var batches: [RequestID: (batch: ProposalQueue.ProposalBatch, proposedAt: Duration)] = [:]
   private var changes: [RequestID: OutcomeReply] = [:]
   private var reads: [RequestID: IndexReply] = [:]
 
-  var hasBatchesInFlight: Bool { !groups.isEmpty }
+  var hasBatchesInFlight: Bool { !batches.isEmpty }
 
   private mutating func newID() -> RequestID {
-    last += 1
-    return RequestID(rawValue: last)
+    lastID += 1
+    return RequestID(rawValue: lastID)
   }
 
-  mutating func begin(_ batch: ProposalQueue.ProposalBatch, at now: Duration) -> RequestID {
+  mutating func register(_ batch: ProposalQueue.ProposalBatch, at now: Duration) -> RequestID {
     let id = newID()
-    groups[id] = (batch, now)
+    batches[id] = (batch, now)
     return id
   }
 
   /// Registers a membership change or a leadership transfer.
-  mutating func begin(change reply: @escaping OutcomeReply) -> RequestID {
+  mutating func register(change reply: @escaping OutcomeReply) -> RequestID {
     let id = newID()
     changes[id] = reply
     return id
   }
 
-  mutating func begin(read reply: @escaping IndexReply) -> RequestID {
+  mutating func register(read reply: @escaping IndexReply) -> RequestID {
     let id = newID()
     reads[id] = reply
     return id
   }
 
-  mutating func take(
-    group id: RequestID
+  mutating func removeBatch(
+    _ id: RequestID
   ) -> (batch: ProposalQueue.ProposalBatch, proposedAt: Duration)? {
-    groups.removeValue(forKey: id)
+    batches.removeValue(forKey: id)
   }
 
-  mutating func take(_ id: RequestID) -> OutcomeReply? {
+  mutating func removeChange(_ id: RequestID) -> OutcomeReply? {
     return changes.removeValue(forKey: id)
   }
 
-  mutating func take(read id: RequestID) -> IndexReply? { reads.removeValue(forKey: id) }
+  mutating func removeRead(_ id: RequestID) -> IndexReply? { reads.removeValue(forKey: id) }
 
   /// Removes all requests and returns closures that fail them. Writes have an unknown outcome.
-  mutating func takeAll() -> [() -> Void] {
+  mutating func removeAll() -> [() -> Void] {
     defer { self = PendingRequests() }
-    return groups.values.map { item in { item.batch.resolve(.unknown) } }
+    return batches.values.map { item in { item.batch.resolve(.unknown) } }
       + changes.values.map { reply in { reply(.unknown) } }
       + reads.values.map { reply in { reply(.failure(.stopped)) } }
   }

@@ -31,7 +31,7 @@ final class ProposalPipeline: @unchecked Sendable {
   init(_ options: ReplicatedLogOptions, host: any NodeHost) {
     self.host = host
     entryBytesMax = options.node.engine.entryBytesMax
-    queue = ProposalQueue(ProposalCounts(options.id, options.metrics))
+    queue = ProposalQueue(ProposalMetrics(options.id, options.metrics))
     leaderWait = LeaderWait(queue, timeout: options.leaderTimeout)
   }
 
@@ -45,7 +45,7 @@ final class ProposalPipeline: @unchecked Sendable {
     }
     guard queue.add(item) else { return }
     let isScheduled = host.execute { [self] in proposeReadyBatches(context: context) }
-    if !isScheduled { queue.end() }
+    if !isScheduled { queue.shutdown() }
   }
 
   /// Proposes as many queued batches as the batching policy allows.
@@ -56,14 +56,14 @@ final class ProposalPipeline: @unchecked Sendable {
     while !leaderWait.isPaused {
       let (countMin, deadline): (Int, Duration?)
       switch batching.wait(at: host.now) {
-      case .nothing: (countMin, deadline) = (1, nil)
-      case .company(let count, let end): (countMin, deadline) = (count, end)
-      case .turn(let end): (countMin, deadline) = (.max, end)
+      case .ready: (countMin, deadline) = (1, nil)
+      case .requests(let count, let end): (countMin, deadline) = (count, end)
+      case .pacing(let end): (countMin, deadline) = (.max, end)
       // The queue is not rearmed, so it wakes the loop at most once until a batch completes.
-      case .room: return
+      case .capacity: return
       }
-      queue.isHeard(callAt: countMin)
-      guard case .group(let batch) = queue.next(least: countMin) else {
+      queue.rearm(threshold: countMin)
+      guard case .batch(let batch) = queue.dequeue(countMin: countMin) else {
         if let deadline { scheduleBatch(at: deadline, context: context) }
         return
       }
@@ -83,22 +83,23 @@ final class ProposalPipeline: @unchecked Sendable {
     guard context.stage.isActiveMember else {
       return resolve(batch, .rejected(context.stage.rejection), context: context)
     }
-    batching.left(batch.count, at: host.now)
-    let id = requests.begin(batch, at: host.now)
+    batching.batchProposed(batch.count, at: host.now)
+    let id = requests.register(batch, at: host.now)
     context.step(.propose(id, batch.payloads, fence: batch.fence))
   }
 
   /// Returns the ID for a membership change or a leadership transfer that the caller submits.
   func registerChange(_ reply: @escaping PendingRequests.OutcomeReply) -> RequestID {
-    requests.begin(change: reply)
+    requests.register(change: reply)
   }
 
   /// Reports the outcome of a proposal, a membership change or a leadership transfer.
   func resolve(_ id: RequestID, _ outcome: RequestOutcome, context: some NodeContext) {
-    if let (batch, proposedAt) = requests.take(group: id) {
-      batching.arrived(batch.count, since: proposedAt, waiting: queue.count, at: host.now)
+    if let (batch, proposedAt) = requests.removeBatch(id) {
+      batching.batchCompleted(
+        batch.count, proposedAt: proposedAt, queued: queue.count, at: host.now)
       resolve(batch, outcome, context: context)
-    } else if let reply = requests.take(id) {
+    } else if let reply = requests.removeChange(id) {
       if case .rejected = outcome { delayRejection { reply(outcome) } } else { reply(outcome) }
     }
   }
@@ -106,7 +107,9 @@ final class ProposalPipeline: @unchecked Sendable {
   private func resolve(
     _ batch: ProposalQueue.ProposalBatch, _ outcome: RequestOutcome, context: some NodeContext
   ) {
-    if leaderWait.retries(batch, after: outcome) { return scheduleRetry(context: context) }
+    if leaderWait.requeueIfRetryable(batch, after: outcome) {
+      return scheduleRetry(context: context)
+    }
     if case .rejected = outcome {
       delayRejection { batch.resolve(outcome) }
     } else {
@@ -122,17 +125,17 @@ final class ProposalPipeline: @unchecked Sendable {
       let reason = context.stage.rejection
       return delayRejection { reply(.failure(ReplicatedLogError(reason))) }
     }
-    let id = requests.begin(read: reply)
+    let id = requests.register(read: reply)
     context.step(.read(id))
   }
 
   func completeRead(_ id: RequestID, at index: LogIndex) {
-    guard let reply = requests.take(read: id) else { return }
+    guard let reply = requests.removeRead(id) else { return }
     reply(.success(index))
   }
 
   func rejectRead(_ id: RequestID, _ reason: RejectionReason) {
-    guard let reply = requests.take(read: id) else { return }
+    guard let reply = requests.removeRead(id) else { return }
     delayRejection { reply(.failure(ReplicatedLogError(reason))) }
   }
 
@@ -179,8 +182,8 @@ final class ProposalPipeline: @unchecked Sendable {
   func shutdown(_ reason: HaltReason) {
     isShutDown = true
     deliverRejections()
-    for fail in requests.takeAll() { fail() }
+    for fail in requests.removeAll() { fail() }
     for reply in exchange(&retryWaiters, with: []) { reply.fail(.stopped) }
-    queue.end(reason)
+    queue.shutdown(reason)
   }
 }

@@ -33,7 +33,7 @@ package final class ProposalQueue: Sendable {
 
   /// The callback and entry count of one proposal in a batch.
   private struct Completion: Sendable {
-    let entries: Int
+    let entryCount: Int
     let reply: @Sendable (RequestOutcome) -> Void
   }
 
@@ -43,27 +43,27 @@ package final class ProposalQueue: Sendable {
   package struct ProposalBatch: Sendable {
     package let fence: Term?
     package private(set) var payloads: [Bytes] = []
-    private var askers: [Completion] = []
+    private var completions: [Completion] = []
     private(set) var bytes = 0
-    private let counts: ProposalCounts
+    private let metrics: ProposalMetrics
     /// The position of this batch in submission order, from 1.
     package let sequence: UInt64
     /// When this batch stops waiting for a leader; nil if it has not had to wait.
     fileprivate var deadline: Duration?
 
-    fileprivate init(_ first: consuming Item, sequence: UInt64, _ metrics: ProposalCounts) {
-      (fence, self.sequence, self.counts) = (first.fence, sequence, metrics)
+    fileprivate init(_ first: consuming Item, sequence: UInt64, _ metrics: ProposalMetrics) {
+      (fence, self.sequence, self.metrics) = (first.fence, sequence, metrics)
       add(first)
     }
 
     /// The number of proposals.
-    package var count: Int { askers.count }
+    package var count: Int { completions.count }
 
     /// Moves `item` into the batch if it fits and has the same fence. Otherwise leaves it
     /// unchanged.
-    fileprivate mutating func take(_ item: inout Item?) {
+    fileprivate mutating func addIfFits(_ item: inout Item?) {
       guard let new = item.take() else { return }
-      if new.fence == fence, bytes + new.bytes <= ProposalQueue.groupBytesMax,
+      if new.fence == fence, bytes + new.bytes <= ProposalQueue.batchBytesMax,
         payloads.count + new.payloads.count <= Layout.batchEntriesMax
       {
         add(new)
@@ -76,67 +76,67 @@ package final class ProposalQueue: Sendable {
       let entries = item.payloads.count
       bytes += item.bytes
       payloads += item.payloads
-      askers.append(Completion(entries: entries, reply: item.reply))
+      completions.append(Completion(entryCount: entries, reply: item.reply))
     }
 
     /// Reports the outcome to every proposer, each with the position of its own last entry.
     package func resolve(_ outcome: RequestOutcome) {
-      counts.count(outcome, of: payloads.count)
+      metrics.record(outcome, entries: payloads.count)
       guard case .done(let last) = outcome else {
-        for completion in askers { completion.reply(outcome) }
+        for completion in completions { completion.reply(outcome) }
         return
       }
       var index = last.index - LogIndex(payloads.count)
-      for completion in askers {
-        index += LogIndex(completion.entries)
+      for completion in completions {
+        index += LogIndex(completion.entryCount)
         completion.reply(.done(LogPosition(term: last.term, index: index)))
       }
     }
   }
 
-  package enum Next {
-    case group(ProposalBatch)
+  package enum DequeueResult {
+    case batch(ProposalBatch)
     /// The only batch is smaller than requested and can still grow.
-    case gathering
-    case nothing
+    case accumulating
+    case empty
   }
 
-  private struct Queue {
+  private struct State {
     /// The batches that accept no more proposals. They precede `openBatch`.
-    var full: Deque<ProposalBatch> = []
-    var last: ProposalBatch?
+    var closedBatches: Deque<ProposalBatch> = []
+    var openBatch: ProposalBatch?
     var lastSequence: UInt64 = 0
     /// The number of proposals in all batches.
     var count = 0
     var entries = 0
     var bytes = 0
     /// True if a wake-up of the event loop has been requested since the last `rearm`.
-    var isCalled = false
+    var isWakeupPending = false
     /// The number of queued proposals at which to wake the event loop.
-    var callsAt = 1
+    var wakeupThreshold = 1
     /// The reason for rejecting all proposals, once the queue has shut down.
-    var end: HaltReason?
+    var haltReason: HaltReason?
 
     /// True if the next batch to be dequeued can accept more proposals.
-    var mayGrow: Bool {
-      full.isEmpty && count > 0 && bytes < ProposalQueue.groupBytesMax
+    var canGrow: Bool {
+      closedBatches.isEmpty && count > 0 && bytes < ProposalQueue.batchBytesMax
         && entries < Layout.batchEntriesMax
     }
 
-    mutating func add(_ new: consuming Item, _ metrics: ProposalCounts) {
+    mutating func add(_ new: consuming Item, _ metrics: ProposalMetrics) {
       count += 1
       entries += new.payloads.count
       bytes += new.bytes
       var item = Optional(new)
-      last?.take(&item)
+      openBatch?.addIfFits(&item)
       guard let item else { return }
-      if let closed = last.take() { full.append(closed) }
+      if let closed = openBatch.take() { closedBatches.append(closed) }
       lastSequence += 1
-      last = ProposalBatch(item, sequence: lastSequence, metrics)
+      openBatch = ProposalBatch(item, sequence: lastSequence, metrics)
     }
 
-    mutating func next() -> ProposalBatch? {
-      guard let batch = full.popFirst() ?? last.take() else { return nil }
+    mutating func popFirst() -> ProposalBatch? {
+      guard let batch = closedBatches.popFirst() ?? openBatch.take() else { return nil }
       count -= batch.count
       entries -= batch.payloads.count
       bytes -= batch.bytes
@@ -147,12 +147,12 @@ package final class ProposalQueue: Sendable {
   /// The queue size in bytes above which proposals are rejected as `overloaded`.
   private static let bytesMax = 64 << 20
   /// The size limit for merging proposals. Larger batches do not amortize a sync any further.
-  private static let groupBytesMax = 1 << 20
+  private static let batchBytesMax = 1 << 20
 
-  private let queue = Mutex(Queue())
-  private let counts: ProposalCounts
+  private let queue = Mutex(State())
+  private let metrics: ProposalMetrics
 
-  package init(_ metrics: ProposalCounts) { self.counts = metrics }
+  package init(_ metrics: ProposalMetrics) { self.metrics = metrics }
 
   /// Queues or rejects a proposal, and returns true if the caller must wake the event loop.
   package func add(_ item: consuming Item) -> Bool {
@@ -160,21 +160,22 @@ package final class ProposalQueue: Sendable {
     // A closure cannot consume a captured value, but it can move the value out of an optional.
     var item = Optional(item)
     let (rejection, needsWakeup) = queue.withLock { queue -> (RejectionReason?, Bool) in
-      if let reason = queue.end { return (.halted(reason), false) }
+      if let reason = queue.haltReason { return (.halted(reason), false) }
       if queue.bytes > 0, queue.bytes + bytes > Self.bytesMax {
         return (.overloaded(waiting: queue.bytes, limit: Self.bytesMax, unit: .bytes), false)
       }
-      queue.add(item.take()!, counts)
-      let needsWakeup = !queue.isCalled && (queue.count >= queue.callsAt || !queue.mayGrow)
-      if needsWakeup { queue.isCalled = true }
+      queue.add(item.take()!, metrics)
+      let needsWakeup =
+        !queue.isWakeupPending && (queue.count >= queue.wakeupThreshold || !queue.canGrow)
+      if needsWakeup { queue.isWakeupPending = true }
       return (nil, needsWakeup)
     }
-    if let rejection, let item { refuse(item, rejection) }
+    if let rejection, let item { reject(item, rejection) }
     return needsWakeup
   }
 
-  private func refuse(_ item: consuming Item, _ rejection: RejectionReason) {
-    counts.count(.rejected(rejection), of: item.payloads.count)
+  private func reject(_ item: consuming Item, _ rejection: RejectionReason) {
+    metrics.record(.rejected(rejection), entries: item.payloads.count)
     item.reply(.rejected(rejection))
   }
 
@@ -182,10 +183,10 @@ package final class ProposalQueue: Sendable {
   /// full.
   ///
   /// The event loop must set a timer in case fewer proposals arrive.
-  package func isHeard(callAt count: Int = 1) {
+  package func rearm(threshold count: Int = 1) {
     queue.withLock { queue in
-      queue.isCalled = false
-      queue.callsAt = count
+      queue.isWakeupPending = false
+      queue.wakeupThreshold = count
     }
   }
 
@@ -193,10 +194,10 @@ package final class ProposalQueue: Sendable {
   package var count: Int { queue.withLock { $0.count } }
 
   /// Removes the oldest batch, unless it has fewer than `countMin` proposals and can still grow.
-  package func next(least: Int = 1) -> Next {
+  package func dequeue(countMin: Int = 1) -> DequeueResult {
     queue.withLock { queue in
-      if queue.count < least, queue.mayGrow { return .gathering }
-      return queue.next().map { .group($0) } ?? .nothing
+      if queue.count < countMin, queue.canGrow { return .accumulating }
+      return queue.popFirst().map { .batch($0) } ?? .empty
     }
   }
 
@@ -205,8 +206,8 @@ package final class ProposalQueue: Sendable {
   /// The queue may then exceed its limit by the size of the batches that were in flight.
   package func requeue(_ batch: ProposalBatch) {
     queue.withLock { queue in
-      let position = queue.full.firstIndex { $0.sequence > batch.sequence }
-      queue.full.insert(batch, at: position ?? queue.full.endIndex)
+      let position = queue.closedBatches.firstIndex { $0.sequence > batch.sequence }
+      queue.closedBatches.insert(batch, at: position ?? queue.closedBatches.endIndex)
       queue.count += batch.count
       queue.entries += batch.payloads.count
       queue.bytes += batch.bytes
@@ -224,24 +225,25 @@ package final class ProposalQueue: Sendable {
   ) -> [ProposalBatch] {
     queue.withLock { queue in
       // Close the open batch, so that later requests get deadlines of their own.
-      if let open = queue.last.take() { queue.full.append(open) }
+      if let open = queue.openBatch.take() { queue.closedBatches.append(open) }
       var limit = now + timeout
-      for i in queue.full.indices.reversed() {
+      for i in queue.closedBatches.indices.reversed() {
         // A batch that was requeued late must not delay the expiry of the batches after it.
-        limit = min(limit, queue.full[i].deadline ?? limit)
-        queue.full[i].deadline = limit
+        limit = min(limit, queue.closedBatches[i].deadline ?? limit)
+        queue.closedBatches[i].deadline = limit
       }
-      let expired = queue.full.prefix { $0.sequence < sequence || $0.deadline! <= now }.count
-      return (0..<expired).compactMap { _ in queue.next() }
+      let expired = queue.closedBatches.prefix { $0.sequence < sequence || $0.deadline! <= now }
+        .count
+      return (0..<expired).compactMap { _ in queue.popFirst() }
     }
   }
 
   /// Rejects all queued and future proposals.
-  package func end(_ reason: HaltReason = .closed) {
+  package func shutdown(_ reason: HaltReason = .closed) {
     var waiting = queue.withLock { queue in
-      defer { queue = Queue(end: reason) }
+      defer { queue = State(haltReason: reason) }
       return queue
     }
-    while let batch = waiting.next() { batch.resolve(.rejected(.halted(reason))) }
+    while let batch = waiting.popFirst() { batch.resolve(.rejected(.halted(reason))) }
   }
 }

@@ -23,7 +23,7 @@ public struct Certificates: Hashable, Sendable {
     self.authority = authority
   }
 
-  func encryption() throws(NodeError) -> ServerTLS {
+  func loadTLS() throws(NodeError) -> ServerTLS {
     do throws(ServerTLS.Failure) {
       return try ServerTLS(certificate: certificate, key: key, authority: authority)
     } catch {

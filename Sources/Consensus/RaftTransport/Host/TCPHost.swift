@@ -20,21 +20,21 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   private let workers: [HostLane: Worker]
   private let logger: Logger
   /// Nil if connections are not encrypted.
-  package let encryption: ServerTLS?
+  package let tls: ServerTLS?
   /// True once the event loop accepts no more work.
-  private let isOver = Mutex(false)
+  private let isShutDown = Mutex(false)
   /// Work that the event loop runs as one NIO task. It has its own lock, because `isShutDown` is
   /// held while waking the loop, which would immediately contend for that lock.
-  private let calls = Mutex<[Call]>([])
+  private let pendingWork = Mutex<[WorkItem]>([])
 
   // These properties are confined to the event loop.
   private var links: [PeerLink] = []
   private weak var delegate: (any PeerDelegate)?
   private var listener: (any Channel)?
-  private var hasParted = false
+  private var isNetworkClosed = false
 
   /// Avoids the reabstraction thunks that Swift allocates for closures stored directly in an array.
-  private struct Call { let work: @Sendable () -> Void }
+  private struct WorkItem { let work: @Sendable () -> Void }
 
   /// Starts one thread for the event loop and one for each lane.
   ///
@@ -43,13 +43,13 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   ///   - certificates: The certificates for TLS with peers and clients, or nil for plaintext.
   /// - Throws: `NodeError` if the certificates are invalid or a lane's thread cannot be started.
   package init(logger: Logger, certificates: Certificates? = nil) throws {
-    encryption = try certificates.map { try $0.encryption() }
+    tls = try certificates.map { try $0.loadTLS() }
     var workers: [HostLane: Worker] = [:]
     do throws(Errno) {
       for lane in HostLane.allCases { workers[lane] = try Worker() }
     } catch {
-      for worker in workers.values { worker.end() }
-      throw NodeError(code: .threads, message: "cannot start a thread: \(error)")
+      for worker in workers.values { worker.stop() }
+      throw NodeError(code: .threadCreationFailed, message: "cannot start a thread: \(error)")
     }
     self.workers = workers
     self.logger = logger
@@ -59,25 +59,25 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   }
 
   package var now: Duration { BootClock.now }
-  package var timeOfDay: UInt64 { WallClock.milliseconds }
+  package var wallClockMilliseconds: UInt64 { WallClock.milliseconds }
   package var isOnLoop: Bool { loop.inEventLoop }
   package func nextRandom() -> UInt64 { UInt64.random(in: 0 ... .max) }
 
   @discardableResult
   package func execute(_ work: @escaping @Sendable () -> Void) -> Bool {
-    isOver.withLock { isShutDown in
+    isShutDown.withLock { isShutDown in
       guard !isShutDown else { return false }
-      let isFirst = calls.withLock { items in
-        items.append(Call(work: work))
+      let isFirst = pendingWork.withLock { items in
+        items.append(WorkItem(work: work))
         return items.count == 1
       }
-      if isFirst { loop.execute { [self] in answerCalls() } }
+      if isFirst { loop.execute { [self] in runPendingWork() } }
       return true
     }
   }
 
-  private func answerCalls() {
-    let batch = calls.withLock { items in
+  private func runPendingWork() {
+    let batch = pendingWork.withLock { items in
       defer { items = [] }
       return items
     }
@@ -98,10 +98,10 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package func sleep(_ time: Duration) { BlockingThread.sleep(for: time) }
 
   package func shutdown() async {
-    isOver.withLock { $0 = true }
+    isShutDown.withLock { $0 = true }
     // Drain the event loop first, because its remaining tasks may submit work to the lanes.
     try? await loop.submit {}.get()
-    for lane in HostLane.allCases { await workers[lane]!.finish() }
+    for lane in HostLane.allCases { await workers[lane]!.shutdown() }
     try? await group.shutdownGracefully()
   }
 
@@ -109,26 +109,26 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   package func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
-    PeerListener(logger: logger, delegate: delegate, encryption: encryption).listen(
+    PeerListener(logger: logger, delegate: delegate, tls: tls).listen(
       on: localAddress, loop: loop
     )
     .whenComplete { [self] result in
       switch result {
       case .success(let channel):
-        if hasParted { return channel.close(promise: nil) }
+        if isNetworkClosed { return channel.close(promise: nil) }
         listener = channel
         for link in links { link.connect() }
-      case .failure(let error): delegate.cannotListen(SocketError.reason(of: error))
+      case .failure(let error): delegate.listenFailed(SocketError.reason(of: error))
       }
     }
   }
 
   package func connect(_ addresses: [PeerAddress]) {
-    guard !hasParted, let delegate, let peer = addresses.first?.id else { return }
-    if let link = links.first(where: { $0.peer == peer }) { return link.move(to: addresses) }
+    guard !isNetworkClosed, let delegate, let peer = addresses.first?.id else { return }
+    if let link = links.first(where: { $0.peer == peer }) { return link.updateAddresses(addresses) }
     let link = PeerLink(addresses, loop: loop, logger: logger, delegate: delegate) {
-      [loop, encryption] address, initializer in
-      address.dial(on: loop, encryption, initializer)
+      [loop, tls] address, initializer in
+      address.dial(on: loop, tls, initializer)
     }
     links.append(link)
     if listener != nil { link.connect() }
@@ -147,7 +147,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package func announce() { for link in links { link.announce() } }
 
   package func closeAll() {
-    hasParted = true
+    isNetworkClosed = true
     for link in links { link.close() }
     listener?.close(promise: nil)
   }

@@ -30,12 +30,12 @@ final class Worker: Sendable {
   }
 
   /// Stops accepting work and waits for the queued work to finish.
-  func finish() async {
-    await withCheckedContinuation { continuation in end { continuation.resume() } }
+  func shutdown() async {
+    await withCheckedContinuation { continuation in stop { continuation.resume() } }
   }
 
   /// Stops accepting work. The thread finishes the queued work, calls `completion` and exits.
-  func end(with completion: @escaping @Sendable () -> Void = {}) {
+  func stop(completion: @escaping @Sendable () -> Void = {}) {
     queue.withLock { queue in
       queue.work.append(completion)
       queue.isStopped = true

@@ -8,19 +8,19 @@ final class InboundConnection {
   /// The peer's latest valid handshake, or nil before the first.
   var hello: Hello?
   /// When a partial frame was last reported to the node.
-  private var told = NIODeadline.uptimeNanoseconds(0)
+  private var lastReportTime = NIODeadline.uptimeNanoseconds(0)
   /// Close to the heartbeat interval, because the reports stand in for heartbeats.
-  private static let pause = TimeAmount.milliseconds(20)
+  private static let reportInterval = TimeAmount.milliseconds(20)
 
   init(_ channel: any Channel) { self.channel = channel }
 
   var incarnation: UID? { hello?.identity.incarnation }
 
   /// Returns the peer for which to report a partial frame, at most once per `reportInterval`.
-  func peerToHear() -> PeerIdentity? {
+  func peerIfReportIsDue() -> PeerIdentity? {
     let now = NIODeadline.now()
-    guard let hello, now - told >= Self.pause else { return nil }
-    told = now
+    guard let hello, now - lastReportTime >= Self.reportInterval else { return nil }
+    lastReportTime = now
     return hello.identity
   }
 }

@@ -12,11 +12,11 @@ extension PeerAddress {
       .connectTimeout(.seconds(1))
       .channelOption(.tcpOption(.tcp_nodelay), value: 1)
       .channelOption(.socketOption(.so_keepalive), value: 1)
-      .channelOption(TCPKeepalive.option, value: TCPKeepalive.limit)
-      .channelOption(TCPKeepalive.idle, value: TCPKeepalive.seconds)
-      .channelOption(TCPKeepalive.interval, value: TCPKeepalive.seconds)
+      .channelOption(TCPKeepalive.userTimeout, value: TCPKeepalive.userTimeoutValue)
+      .channelOption(TCPKeepalive.idle, value: TCPKeepalive.probeSeconds)
+      .channelOption(TCPKeepalive.interval, value: TCPKeepalive.probeSeconds)
       .channelInitializer { channel in
-        channel.eventLoop.makeCompletedFuture { try tls?.make(channel, to: host) }
+        channel.eventLoop.makeCompletedFuture { try tls?.addClientHandler(channel, host: host) }
           .flatMap { initializer(channel) }
       }
       .connect(host: host, port: port)

@@ -15,19 +15,19 @@ package import NIOCore
 package enum PeerFrame {
   case hello(Bytes)
   /// The reason that the sender is closing the connection.
-  case refusal(String)
+  case rejection(String)
   case packet(Bytes)
 
   package static let headerBytes = 8
   /// The payload size limit until the handshake has completed.
-  package static let strangerBytesMax = 1024
+  package static let handshakeBytesMax = 1024
   /// The payload size limit after the handshake. It fits a packet's fields and a batch with the
   /// largest possible entry. Packets with several batches are smaller.
   static let bytesMax = (4 << 20) + Layout.entryBytesMax
 
   fileprivate enum Kind: UInt8 {
     case hello = 1
-    case refusal = 2
+    case rejection = 2
     case packet = 3
   }
 }
@@ -36,8 +36,8 @@ extension ByteBuffer {
   package mutating func writeFrame(_ frame: PeerFrame) {
     switch frame {
     case .hello(let bytes): writeFrame(.hello, bytes)
-    case .refusal(let reason):
-      writeFrame(.refusal, Bytes(Array(reason.utf8.prefix(PeerFrame.strangerBytesMax))))
+    case .rejection(let reason):
+      writeFrame(.rejection, Bytes(Array(reason.utf8.prefix(PeerFrame.handshakeBytesMax))))
     case .packet(let bytes): writeFrame(.packet, bytes)
     }
   }
@@ -55,16 +55,17 @@ extension ByteBuffer {
 package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
   package typealias InboundOut = PeerFrame
 
-  private static let keptBytes = 1 << 20
+  private static let retainedBytesMax = 1 << 20
 
   /// Returns true once the peer may send large frames.
-  let isGreeted: () -> Bool
+  let isHandshakeComplete: () -> Bool
   /// Called each time data arrives for a large frame that is still incomplete.
-  let isArriving: () -> Void
+  let onPartialFrame: () -> Void
 
-  package init(isGreeted: @escaping () -> Bool, isArriving: @escaping () -> Void = {}) {
-    self.isGreeted = isGreeted
-    self.isArriving = isArriving
+  package init(isHandshakeComplete: @escaping () -> Bool, onPartialFrame: @escaping () -> Void = {})
+  {
+    self.isHandshakeComplete = isHandshakeComplete
+    self.onPartialFrame = onPartialFrame
   }
 
   package mutating func decode(buffer: inout ByteBuffer) throws -> PeerFrame? {
@@ -72,7 +73,7 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
       let count = buffer.getInteger(at: buffer.readerIndex, endianness: .little, as: UInt32.self),
       let raw = buffer.getInteger(at: buffer.readerIndex + 4, as: UInt8.self)
     else { return nil }
-    let limit = isGreeted() ? PeerFrame.bytesMax : PeerFrame.strangerBytesMax
+    let limit = isHandshakeComplete() ? PeerFrame.bytesMax : PeerFrame.handshakeBytesMax
     guard count <= limit else {
       throw FrameError(reason: "frame too large: \(count) bytes (limit \(limit))")
     }
@@ -80,7 +81,7 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
       throw FrameError(reason: "unknown frame kind \(raw)")
     }
     guard buffer.readableBytes >= PeerFrame.headerBytes + Int(count) else {
-      if count > PeerFrame.strangerBytesMax { isArriving() }
+      if count > PeerFrame.handshakeBytesMax { onPartialFrame() }
       return nil
     }
     buffer.moveReaderIndex(forwardBy: PeerFrame.headerBytes)
@@ -88,12 +89,12 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
       unsafe Bytes(copying: $0.bytes)
     }
     // Release the capacity that a large frame needed by copying the rest to a new buffer.
-    if count > Self.keptBytes, buffer.readableBytes < Self.keptBytes {
+    if count > Self.retainedBytesMax, buffer.readableBytes < Self.retainedBytesMax {
       buffer = ByteBuffer(buffer: buffer)
     }
     return switch kind {
     case .hello: .hello(payload)
-    case .refusal: .refusal(payload.text)
+    case .rejection: .rejection(payload.text)
     case .packet: .packet(payload)
     }
   }

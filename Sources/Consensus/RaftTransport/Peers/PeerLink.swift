@@ -20,9 +20,9 @@ package typealias Dial = (
 package final class PeerLink: @unchecked Sendable {
   private enum State {
     /// There is no connection, although an attempt may be in progress.
-    case apart
+    case disconnected
     /// The link is connected and waiting for the reply to its handshake.
-    case greeting(any Channel)
+    case handshaking(any Channel)
     case open(any Channel)
     case closed
   }
@@ -33,33 +33,33 @@ package final class PeerLink: @unchecked Sendable {
   private let dial: Dial
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
-  private var state = State.apart
+  private var state = State.disconnected
   /// The candidate addresses. The first is the one in use, or the next to try.
-  private var places: [PeerAddress]
+  private var addresses: [PeerAddress]
   /// The number of failed attempts since the last successful handshake.
   private var failures = 0
   /// Allows only one attempt at a time, even if the peer keeps advertising new addresses.
   private var isDialing = false
   /// The number of the latest attempt. Retry timers from earlier attempts are ignored.
   private var attempt = 0
-  private var delay = PeerLink.delayMin
+  private var backoff = PeerLink.backoffMin
   /// The number of packet bytes that have not been written to the socket yet.
   private var pendingBytes = 0
   /// The last failure logged for each address, so that retries do not repeat the message.
-  private var troubles: [PeerAddress: String] = [:]
+  private var loggedFailures: [PeerAddress: String] = [:]
 
-  private static let delayMin = TimeAmount.milliseconds(20)
-  private static let delayMax = TimeAmount.seconds(1)
-  private static let patience = TimeAmount.seconds(5)
+  private static let backoffMin = TimeAmount.milliseconds(20)
+  private static let backoffMax = TimeAmount.seconds(1)
+  private static let handshakeTimeout = TimeAmount.seconds(5)
   /// Bounds the memory used for a peer that does not read. A single larger packet is allowed.
-  private static let bytesMax = 64 << 20
+  private static let pendingBytesMax = 64 << 20
 
   /// Creates a disconnected link. `addresses` must not be empty, and all must have the peer's ID.
   package init(
     _ addresses: [PeerAddress], loop: any EventLoop, logger: Logger, delegate: any PeerDelegate,
     dial: @escaping Dial
   ) {
-    self.places = addresses
+    self.addresses = addresses
     peer = addresses[0].id
     self.loop = loop
     self.dial = dial
@@ -75,7 +75,9 @@ package final class PeerLink: @unchecked Sendable {
   package func send(_ packet: Packet) -> Bool {
     guard case .open(let channel) = state else { return false }
     let bytes = packet.encoded
-    guard pendingBytes + bytes.count <= Self.bytesMax || pendingBytes == 0 else { return false }
+    guard pendingBytes + bytes.count <= Self.pendingBytesMax || pendingBytes == 0 else {
+      return false
+    }
     pendingBytes += bytes.count
     let written = loop.makePromise(of: Void.self)
     written.futureResult.whenComplete { [self] _ in pendingBytes -= bytes.count }
@@ -88,10 +90,10 @@ package final class PeerLink: @unchecked Sendable {
     guard let delegate else { return }
     switch state {
     // The identity can change while the first handshake is still waiting for its reply.
-    case .greeting(let channel), .open(let channel):
+    case .handshaking(let channel), .open(let channel):
       write(.hello(delegate.hello.encoded), to: channel, nil)
       channel.flush()
-    case .apart, .closed: break
+    case .disconnected, .closed: break
     }
   }
 
@@ -108,15 +110,15 @@ package final class PeerLink: @unchecked Sendable {
   // MARK: Connecting
 
   /// Replaces the candidate addresses. An existing connection to any of them is kept.
-  package func move(to addresses: [PeerAddress]) {
-    let current = self.places[0]
-    self.places = addresses
-    troubles = troubles.filter { addresses.contains($0.key) }
+  package func updateAddresses(_ addresses: [PeerAddress]) {
+    let current = self.addresses[0]
+    self.addresses = addresses
+    loggedFailures = loggedFailures.filter { addresses.contains($0.key) }
     switch state {
-    case .greeting(let channel), .open(let channel):
-      if !turn(to: current) { leave(channel) }
-    case .apart:
-      delay = Self.delayMin
+    case .handshaking(let channel), .open(let channel):
+      if !rotateAddresses(to: current) { closeAndReconnect(channel) }
+    case .disconnected:
+      backoff = Self.backoffMin
       // The host makes the first attempt, once it is listening.
       if attempt > 0 { connect() }
     case .closed: break
@@ -124,46 +126,46 @@ package final class PeerLink: @unchecked Sendable {
   }
 
   /// Rotates `address` to the start of the list. Returns false if it is no longer a candidate.
-  private func turn(to address: PeerAddress) -> Bool {
-    guard let i = places.firstIndex(of: address) else { return false }
-    places = Array(places[i...] + places[..<i])
+  private func rotateAddresses(to address: PeerAddress) -> Bool {
+    guard let i = addresses.firstIndex(of: address) else { return false }
+    addresses = Array(addresses[i...] + addresses[..<i])
     return true
   }
 
   /// Closes a connection to an obsolete address and reconnects immediately.
-  private func leave(_ channel: any Channel) {
-    state = .apart
+  private func closeAndReconnect(_ channel: any Channel) {
+    state = .disconnected
     channel.close(promise: nil)
     pendingBytes = 0
-    delay = Self.delayMin
+    backoff = Self.backoffMin
     // Defer the callback to avoid reentering the delegate while it is updating the addresses.
-    loop.execute { [weak delegate, peer] in delegate?.lost(peer) }
+    loop.execute { [weak delegate, peer] in delegate?.connectionLost(peer) }
     connect()
   }
 
   package func connect() {
-    guard case .apart = state, !isDialing else { return }
+    guard case .disconnected = state, !isDialing else { return }
     isDialing = true
     attempt += 1
-    let address = places[0]
+    let address = addresses[0]
     dial(address) { [self] channel in
       channel.eventLoop.makeCompletedFuture {
-        let decoder = FrameDecoder(isGreeted: { false })
+        let decoder = FrameDecoder(isHandshakeComplete: { false })
         try channel.pipeline.syncOperations.addHandlers(
           ByteToMessageHandler(decoder), PeerLinkHandler(self))
       }
-    }.whenComplete { [self] in dialed($0, at: address) }
+    }.whenComplete { [self] in dialCompleted($0, at: address) }
   }
 
-  private func dialed(_ result: Result<any Channel, any Error>, at address: PeerAddress) {
+  private func dialCompleted(_ result: Result<any Channel, any Error>, at address: PeerAddress) {
     isDialing = false
     // The candidate addresses may have changed during the attempt.
-    let isCandidate = turn(to: address)
+    let isCandidate = rotateAddresses(to: address)
     switch result {
-    case .success(let channel) where isCandidate: greet(channel)
+    case .success(let channel) where isCandidate: startHandshake(channel)
     case .failure(let error) where isCandidate:
-      tell("peer unreachable", SocketError.reason(of: error), .info)
-      retry(elsewhere: true)
+      logFailure("peer unreachable", SocketError.reason(of: error), .info)
+      scheduleRetry(useNextAddress: true)
     case .success(let channel):
       channel.close(promise: nil)
       connect()
@@ -171,41 +173,41 @@ package final class PeerLink: @unchecked Sendable {
     }
   }
 
-  private func greet(_ channel: any Channel) {
-    guard case .apart = state, let delegate else {
+  private func startHandshake(_ channel: any Channel) {
+    guard case .disconnected = state, let delegate else {
       channel.close(promise: nil)
       return
     }
-    state = .greeting(channel)
+    state = .handshaking(channel)
     write(.hello(delegate.hello.encoded), to: channel, nil)
     channel.flush()
-    loop.scheduleTask(in: Self.patience) { [weak self] in
-      guard let self, case .greeting(let current) = state, current === channel else { return }
-      end(because: "the handshake timed out")
+    loop.scheduleTask(in: Self.handshakeTimeout) { [weak self] in
+      guard let self, case .handshaking(let current) = state, current === channel else { return }
+      closeConnection(reason: "the handshake timed out")
     }
   }
 
   /// Schedules the next attempt, at the next candidate address if `useNextAddress` is true.
-  private func retry(elsewhere: Bool) {
-    guard case .apart = state else { return }
-    if elsewhere {
-      places.append(places.removeFirst())
+  private func scheduleRetry(useNextAddress: Bool) {
+    guard case .disconnected = state else { return }
+    if useNextAddress {
+      addresses.append(addresses.removeFirst())
       failures += 1
     }
     // Increase the backoff only after all addresses have been tried.
-    let triedAllAddresses = failures % places.count == 0
-    let pause = triedAllAddresses ? delay : Self.delayMin
-    if triedAllAddresses { delay = min(delay * 2, Self.delayMax) }
+    let triedAllAddresses = failures % addresses.count == 0
+    let pause = triedAllAddresses ? backoff : Self.backoffMin
+    if triedAllAddresses { backoff = min(backoff * 2, Self.backoffMax) }
     let attempt = attempt
     loop.scheduleTask(in: pause) { [weak self] in
       if let self, attempt == self.attempt { connect() }
     }
   }
 
-  private func tell(_ message: Logger.Message, _ reason: String, _ level: Logger.Level) {
-    let address = places[0]
-    guard troubles[address] != reason else { return }
-    troubles[address] = reason
+  private func logFailure(_ message: Logger.Message, _ reason: String, _ level: Logger.Level) {
+    let address = addresses[0]
+    guard loggedFailures[address] != reason else { return }
+    loggedFailures[address] = reason
     logger.log(
       level: level, message,
       metadata: ["peer": "\(peer)", "address": "\(address.address)", "reason": "\(reason)"])
@@ -216,8 +218,8 @@ package final class PeerLink: @unchecked Sendable {
     let previous = state
     state = .closed
     switch previous {
-    case .greeting(let channel), .open(let channel): channel.close(promise: nil)
-    case .apart, .closed: break
+    case .handshaking(let channel), .open(let channel): channel.close(promise: nil)
+    case .disconnected, .closed: break
     }
   }
 
@@ -227,62 +229,64 @@ package final class PeerLink: @unchecked Sendable {
     switch frame {
     case .hello(let bytes):
       do throws(FormatError) {
-        answered(try Hello(decoding: bytes.span))
+        handleHandshakeReply(try Hello(decoding: bytes.span))
       } catch {
-        end(because: error.message)
+        closeConnection(reason: error.message)
       }
-    case .refusal(let reason): end(because: "rejected by the peer: \(reason)")
-    case .packet: end(because: "unexpected packet on an outbound connection")
+    case .rejection(let reason): closeConnection(reason: "rejected by the peer: \(reason)")
+    case .packet: closeConnection(reason: "unexpected packet on an outbound connection")
     }
   }
 
-  private func answered(_ hello: Hello) {
+  private func handleHandshakeReply(_ hello: Hello) {
     guard peer == 0 || hello.identity.id == peer else {
-      return end(
-        because: "expected node \(peer), found node \(hello.identity.id); check the peer addresses")
+      return closeConnection(
+        reason: "expected node \(peer), found node \(hello.identity.id); check the peer addresses")
     }
     do {
-      try delegate?.validateHandshake(hello, at: places[0])
+      try delegate?.validateHandshake(hello, at: addresses[0])
     } catch {
-      return end(because: error.description)
+      return closeConnection(reason: error.description)
     }
-    guard case .greeting(let channel) = state else { return }
+    guard case .handshaking(let channel) = state else { return }
     state = .open(channel)
-    delay = Self.delayMin
+    backoff = Self.backoffMin
     failures = 0
-    troubles = [:]
+    loggedFailures = [:]
     logger.debug("peer connected", metadata: ["peer": "\(peer)"])
   }
 
-  private func end(because reason: String) {
-    tell("peer connection closed", reason, .warning)
+  private func closeConnection(reason: String) {
+    logFailure("peer connection closed", reason, .warning)
     switch state {
-    case .greeting(let channel), .open(let channel): channel.close(promise: nil)
-    case .apart, .closed: break
+    case .handshaking(let channel), .open(let channel): channel.close(promise: nil)
+    case .disconnected, .closed: break
     }
   }
 
   /// Filters out the extra channels that Happy Eyeballs opens and closes when a host name resolves
   /// to several addresses.
-  private func isOurs(_ channel: any Channel) -> Bool {
+  private func isCurrent(_ channel: any Channel) -> Bool {
     switch state {
-    case .greeting(let current), .open(let current): current === channel
-    case .apart, .closed: false
+    case .handshaking(let current), .open(let current): current === channel
+    case .disconnected, .closed: false
     }
   }
 
   fileprivate func disconnected(_ channel: any Channel) {
-    guard isOurs(channel) else { return }
+    guard isCurrent(channel) else { return }
     let wasOpen = if case .open = state { true } else { false }
-    state = .apart
+    state = .disconnected
     pendingBytes = 0
-    delegate?.lost(peer)
-    if troubles[places[0]] == nil { tell("peer unreachable", "connection lost", .info) }
-    retry(elsewhere: !wasOpen)
+    delegate?.connectionLost(peer)
+    if loggedFailures[addresses[0]] == nil {
+      logFailure("peer unreachable", "connection lost", .info)
+    }
+    scheduleRetry(useNextAddress: !wasOpen)
   }
 
   fileprivate func failed(_ channel: any Channel, _ error: any Error) {
-    if isOurs(channel) { end(because: SocketError.reason(of: error)) }
+    if isCurrent(channel) { closeConnection(reason: SocketError.reason(of: error)) }
   }
 }
 

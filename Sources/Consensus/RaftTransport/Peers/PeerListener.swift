@@ -20,27 +20,27 @@ package final class PeerListener: @unchecked Sendable {
 
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
-  private let encryption: ServerTLS?
-  private let guestsMax: Int
+  private let tls: ServerTLS?
+  private let connectionsMax: Int
   /// The open connections, oldest first.
-  private var guests: [InboundConnection] = []
-  private lazy var line = LargeFrameLimiter { [weak self] in self?.isMember($0) ?? false }
+  private var connections: [InboundConnection] = []
+  private lazy var largeFrames = LargeFrameLimiter { [weak self] in self?.isMember($0) ?? false }
   /// The time at which each recent rejection was logged.
-  private var told: [String: NIODeadline] = [:]
-  private static let toldMax = 100
+  private var loggedRejections: [String: NIODeadline] = [:]
+  private static let loggedRejectionsMax = 100
   /// Allows a peer to reconnect before its old connection is known to be dead. The limit is low
   /// because each connection can buffer a large frame.
-  private static let connectionsMax = 2
+  private static let connectionsPerPeerMax = 2
 
   /// The default for `connectionsMax` exceeds the size of any cluster, but leaves half of the usual
   /// 1,024 file descriptors for the log.
   package init(
-    logger: Logger, delegate: any PeerDelegate, encryption: ServerTLS? = nil, guestsMax: Int = 512
+    logger: Logger, delegate: any PeerDelegate, tls: ServerTLS? = nil, connectionsMax: Int = 512
   ) {
     self.logger = logger
     self.delegate = delegate
-    self.encryption = encryption
-    self.guestsMax = guestsMax
+    self.tls = tls
+    self.connectionsMax = connectionsMax
   }
 
   func listen(on address: PeerAddress, loop: any EventLoop) -> EventLoopFuture<any Channel> {
@@ -58,11 +58,11 @@ package final class PeerListener: @unchecked Sendable {
         .recvAllocator,
         value: AdaptiveRecvByteBufferAllocator(minimum: 1024, initial: 2048, maximum: 1 << 20)
       )
-      .childChannelOption(TCPKeepalive.option, value: TCPKeepalive.limit)
-      .childChannelOption(TCPKeepalive.idle, value: TCPKeepalive.seconds)
-      .childChannelOption(TCPKeepalive.interval, value: TCPKeepalive.seconds)
+      .childChannelOption(TCPKeepalive.userTimeout, value: TCPKeepalive.userTimeoutValue)
+      .childChannelOption(TCPKeepalive.idle, value: TCPKeepalive.probeSeconds)
+      .childChannelOption(TCPKeepalive.interval, value: TCPKeepalive.probeSeconds)
       .childChannelInitializer { channel in
-        channel.eventLoop.makeCompletedFuture { try self.receive(channel) }
+        channel.eventLoop.makeCompletedFuture { try self.accept(channel) }
       }
       .bind(host: address.host, port: address.port)
   }
@@ -71,14 +71,14 @@ package final class PeerListener: @unchecked Sendable {
   ///
   /// - Throws: `FrameError` if the connection limit is reached and all connections belong to
   ///   members.
-  package func receive(_ channel: any Channel) throws {
-    guard let delegate, makesRoom() else { throw FrameError(reason: "too many connections") }
+  package func accept(_ channel: any Channel) throws {
+    guard let delegate, ensureCapacity() else { throw FrameError(reason: "too many connections") }
     let connection = InboundConnection(channel)
-    guests.append(connection)
-    channel.closeFuture.assumeIsolated().whenComplete { [self] _ in left(connection) }
-    try encryption?.take(channel, from: .peers)
-    let decoder = FrameDecoder(isGreeted: { connection.hello != nil }) { [weak self] in
-      self?.isArriving(from: connection)
+    connections.append(connection)
+    channel.closeFuture.assumeIsolated().whenComplete { [self] _ in remove(connection) }
+    try tls?.addServerHandler(channel, authentication: .certificateRequired)
+    let decoder = FrameDecoder(isHandshakeComplete: { connection.hello != nil }) { [weak self] in
+      self?.receivedPartialFrame(on: connection)
     }
     try channel.pipeline.syncOperations.addHandlers(
       ByteToMessageHandler(decoder), PeerHandler(connection, self, delegate, logger))
@@ -86,10 +86,10 @@ package final class PeerListener: @unchecked Sendable {
 
   /// Evicts the oldest non-member if the connection limit is reached. Returns false if the limit is
   /// reached and there is no non-member.
-  private func makesRoom() -> Bool {
-    if guests.count < guestsMax { return true }
-    guard let nonMember = guests.first(where: { !isMember($0) }) else { return false }
-    guests.removeAll { $0 === nonMember }
+  private func ensureCapacity() -> Bool {
+    if connections.count < connectionsMax { return true }
+    guard let nonMember = connections.first(where: { !isMember($0) }) else { return false }
+    connections.removeAll { $0 === nonMember }
     nonMember.channel.close(promise: nil)
     return true
   }
@@ -101,39 +101,42 @@ package final class PeerListener: @unchecked Sendable {
 
   /// Handles progress on a large frame. Non-members are limited rather than rejected, because a
   /// lagging node's configuration may not include the current leader.
-  private func isArriving(from connection: InboundConnection) {
-    line.wait(connection)
-    if let peer = connection.peerToHear() {
+  private func receivedPartialFrame(on connection: InboundConnection) {
+    largeFrames.receivedPartialFrame(connection)
+    if let peer = connection.peerIfReportIsDue() {
       delegate?.receivedPartialFrame(peer.id, from: peer.incarnation)
     }
   }
 
-  fileprivate func hasArrived(from connection: InboundConnection) { line.leave(connection) }
+  fileprivate func receivedFrame(on connection: InboundConnection) {
+    largeFrames.remove(connection)
+  }
 
   /// Limits each distinct rejection to one log message per minute, because peers keep retrying.
-  fileprivate func isNews(_ rejection: String) -> Bool {
+  fileprivate func shouldLog(_ rejection: String) -> Bool {
     let now = NIODeadline.now()
-    told = told.filter { now - $0.value < .minutes(1) }
+    loggedRejections = loggedRejections.filter { now - $0.value < .minutes(1) }
     // Bound the table, because a peer can provoke any number of distinct reasons.
-    guard told[rejection] == nil, told.count < Self.toldMax else { return false }
-    told[rejection] = now
+    guard loggedRejections[rejection] == nil, loggedRejections.count < Self.loggedRejectionsMax
+    else { return false }
+    loggedRejections[rejection] = now
     return true
   }
 
   /// Closes the oldest connections from the same incarnation if it has too many.
-  fileprivate func speaks(_ connection: InboundConnection) {
-    let duplicates = guests.filter { $0.incarnation == connection.incarnation }
-    for old in duplicates.dropLast(Self.connectionsMax) { old.channel.close(promise: nil) }
+  fileprivate func handshakeCompleted(_ connection: InboundConnection) {
+    let duplicates = connections.filter { $0.incarnation == connection.incarnation }
+    for old in duplicates.dropLast(Self.connectionsPerPeerMax) { old.channel.close(promise: nil) }
   }
 
   /// Unregisters a closed connection.
   ///
   /// - Returns: True if no other connection from the same incarnation remains.
   @discardableResult
-  fileprivate func left(_ connection: InboundConnection) -> Bool {
-    guests.removeAll { $0 === connection }
-    line.leave(connection)
-    return !guests.contains { $0.incarnation == connection.incarnation }
+  fileprivate func remove(_ connection: InboundConnection) -> Bool {
+    connections.removeAll { $0 === connection }
+    largeFrames.remove(connection)
+    return !connections.contains { $0.incarnation == connection.incarnation }
   }
 }
 
@@ -142,21 +145,21 @@ private final class PeerHandler: ChannelInboundHandler {
   typealias InboundIn = PeerFrame
   typealias OutboundOut = ByteBuffer
 
-  private let guest: InboundConnection
+  private let connection: InboundConnection
   private let listener: PeerListener
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
-  private var patience: Scheduled<Void>?
+  private var handshakeTimer: Scheduled<Void>?
   /// Set to ignore frames that the decoder still delivers after a rejection or a close.
-  private var isOver = false
+  private var isClosed = false
 
-  private static let patienceTime = TimeAmount.seconds(5)
+  private static let handshakeTimeout = TimeAmount.seconds(5)
 
   init(
     _ connection: InboundConnection, _ listener: PeerListener, _ delegate: any PeerDelegate,
     _ logger: Logger
   ) {
-    self.guest = connection
+    self.connection = connection
     self.listener = listener
     self.delegate = delegate
     self.logger = logger
@@ -164,61 +167,63 @@ private final class PeerHandler: ChannelInboundHandler {
 
   func channelActive(context: ChannelHandlerContext) {
     let channel = context.channel
-    patience = context.eventLoop.scheduleTask(in: Self.patienceTime) { channel.close(promise: nil) }
+    handshakeTimer = context.eventLoop.scheduleTask(in: Self.handshakeTimeout) {
+      channel.close(promise: nil)
+    }
   }
 
   func channelInactive(context: ChannelHandlerContext) {
-    isOver = true
-    patience?.cancel()
-    guard listener.left(guest), let peer = guest.hello?.identity else { return }
+    isClosed = true
+    handshakeTimer?.cancel()
+    guard listener.remove(connection), let peer = connection.hello?.identity else { return }
     delegate?.inboundClosed(peer)
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
-    listener.hasArrived(from: guest)
-    guard !isOver else { return }
+    listener.receivedFrame(on: connection)
+    guard !isClosed else { return }
     do throws(FormatError) {
       switch unwrapInboundIn(data) {
-      case .hello(let bytes): greet(try Hello(decoding: bytes.span), context)
-      case .packet(let bytes): try hear(bytes)
-      case .refusal(let reason):
+      case .hello(let bytes): handleHandshake(try Hello(decoding: bytes.span), context)
+      case .packet(let bytes): try handlePacket(bytes)
+      case .rejection(let reason):
         throw FormatError(.inconsistent, "unexpected rejection on an inbound connection: \(reason)")
       }
     } catch {
-      refuse(error.message, context)
+      reject(error.message, context)
     }
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
     // Report only framing and TLS errors. An ordinary network error is not the peer's fault.
-    if let reason = (error as? FrameError)?.reason ?? ServerTLS.refusal(error) {
-      refuse(reason, context)
+    if let reason = (error as? FrameError)?.reason ?? ServerTLS.describeFailure(error) {
+      reject(reason, context)
     } else {
       context.close(promise: nil)
     }
   }
 
-  private func greet(_ hello: Hello, _ context: ChannelHandlerContext) {
+  private func handleHandshake(_ hello: Hello, _ context: ChannelHandlerContext) {
     guard let delegate else { return context.close(promise: nil) }
-    if let known = guest.hello?.identity,
+    if let known = connection.hello?.identity,
       known.id != hello.identity.id || known.incarnation != hello.identity.incarnation
     {
-      return refuse("the peer changed its identity after the handshake", context)
+      return reject("the peer changed its identity after the handshake", context)
     }
     do {
-      try delegate.validateHandshake(by: hello)
+      try delegate.validateHandshake(inbound: hello)
     } catch {
-      return refuse(error.description, context)
+      return reject(error.description, context)
     }
-    patience?.cancel()
-    let isNew = guest.hello == nil
-    guest.hello = hello
-    if isNew { listener.speaks(guest) }
-    write(.hello(delegate.answer(to: hello).encoded), context)
+    handshakeTimer?.cancel()
+    let isNew = connection.hello == nil
+    connection.hello = hello
+    if isNew { listener.handshakeCompleted(connection) }
+    write(.hello(delegate.handshakeReply(to: hello).encoded), context)
   }
 
-  private func hear(_ bytes: Bytes) throws(FormatError) {
-    guard let peer = guest.hello?.identity else {
+  private func handlePacket(_ bytes: Bytes) throws(FormatError) {
+    guard let peer = connection.hello?.identity else {
       throw FormatError(.inconsistent, "received a packet before the handshake")
     }
     // Drop packets until the node has opened its log. Raft tolerates message loss.
@@ -235,16 +240,16 @@ private final class PeerHandler: ChannelInboundHandler {
     }
   }
 
-  private func refuse(_ reason: String, _ context: ChannelHandlerContext) {
-    let peer = guest.hello.map { "\($0.identity.id)" } ?? "unknown"
+  private func reject(_ reason: String, _ context: ChannelHandlerContext) {
+    let peer = connection.hello.map { "\($0.identity.id)" } ?? "unknown"
     let address = context.remoteAddress?.ipAddress ?? "unknown"
-    if listener.isNews("\(peer) \(address) \(reason)") {
+    if listener.shouldLog("\(peer) \(address) \(reason)") {
       logger.warning(
         "peer rejected",
         metadata: ["peer": "\(peer)", "address": "\(address)", "reason": "\(reason)"])
     }
-    write(.refusal(reason), context)
-    isOver = true
+    write(.rejection(reason), context)
+    isClosed = true
     context.close(promise: nil)
   }
 

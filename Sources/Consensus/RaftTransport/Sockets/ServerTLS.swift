@@ -13,29 +13,29 @@ package struct ServerTLS: Sendable {
   package struct Failure: Error, CustomStringConvertible {
     package let description: String
 
-    fileprivate static let notBuilt = Failure(
+    fileprivate static let unsupported = Failure(
       description: "this program was built without TLS; rebuild it with the TLS package trait")
   }
 
   /// The client certificate policy for an inbound connection.
   package enum ClientAuthentication: Sendable {
     /// Requires a certificate that the authority has signed. Used for peers.
-    case peers
+    case certificateRequired
     /// Requests no certificate. Used for clients, which may authenticate by other means.
-    case anybody
+    case anonymous
   }
 
   #if TLS
-    private let peers: NIOSSLContext
-    private let anybody: NIOSSLContext
-    private let own: ClientTLS
+    private let peerContext: NIOSSLContext
+    private let anonymousContext: NIOSSLContext
+    private let outbound: ClientTLS
 
     /// Loads the PEM files that `Certificates` describes. This blocks, so do not call it on an
     /// event loop.
     package init(certificate: String, key: String, authority: String) throws(Failure) {
-      let chain = try Self.read(certificate) { try NIOSSLCertificate.fromPEMFile($0) }
-      let privateKey = try Self.read(key) { try NIOSSLPrivateKey(file: $0, format: .pem) }
-      let roots = try Self.read(authority) { try NIOSSLCertificate.fromPEMFile($0) }
+      let chain = try Self.loadPEM(certificate) { try NIOSSLCertificate.fromPEMFile($0) }
+      let privateKey = try Self.loadPEM(key) { try NIOSSLPrivateKey(file: $0, format: .pem) }
+      let roots = try Self.loadPEM(authority) { try NIOSSLCertificate.fromPEMFile($0) }
       do {
         let sources = chain.map { NIOSSLCertificateSource.certificate($0) }
         var inboundPeer = TLSConfiguration.makeServerConfigurationWithMTLS(
@@ -50,15 +50,16 @@ package struct ServerTLS: Sendable {
         outbound.trustRoots = .certificates(roots)
         outbound.certificateChain = sources
         outbound.privateKey = .privateKey(privateKey)
-        self.peers = try NIOSSLContext(configuration: inboundPeer)
-        self.anybody = try NIOSSLContext(configuration: inboundClient)
-        self.own = ClientTLS(context: try NIOSSLContext(configuration: outbound))
+        self.peerContext = try NIOSSLContext(configuration: inboundPeer)
+        self.anonymousContext = try NIOSSLContext(configuration: inboundClient)
+        self.outbound = ClientTLS(context: try NIOSSLContext(configuration: outbound))
       } catch {
-        throw Failure(description: "cannot use certificate \(certificate) with key \(key): \(error)")
+        throw Failure(
+          description: "cannot use certificate \(certificate) with key \(key): \(error)")
       }
     }
 
-    fileprivate static func read<T>(
+    fileprivate static func loadPEM<T>(
       _ path: String, _ body: (String) throws -> T
     ) throws(Failure) -> T {
       do {
@@ -69,18 +70,20 @@ package struct ServerTLS: Sendable {
     }
 
     /// Adds TLS to an inbound connection. Call this before adding any other handler.
-    package func take(_ channel: any Channel, from authentication: ClientAuthentication) throws {
+    package func addServerHandler(_ channel: any Channel, authentication: ClientAuthentication)
+      throws
+    {
       let context =
         switch authentication {
-        case .peers: peers
-        case .anybody: anybody
+        case .certificateRequired: peerContext
+        case .anonymous: anonymousContext
         }
       try channel.pipeline.syncOperations.addHandler(NIOSSLServerHandler(context: context))
     }
 
     /// Adds TLS to an outbound connection; see `ClientTLS.addClientHandler`.
-    package func make(_ channel: any Channel, to host: String) throws {
-      try own.make(channel, to: host)
+    package func addClientHandler(_ channel: any Channel, host: String) throws {
+      try outbound.addClientHandler(channel, host: host)
     }
   #else
     package init(certificate: String, key: String, authority: String) throws(Failure) {
@@ -94,11 +97,12 @@ package struct ServerTLS: Sendable {
   #endif
 
   /// Describes a TLS failure. Returns nil for other errors, including an unclean shutdown.
-  package static func refusal(_ error: any Error) -> String? {
+  package static func describeFailure(_ error: any Error) -> String? {
     #if TLS
       switch error {
       case NIOSSLError.uncleanShutdown: return nil
-      case is NIOSSLError, is BoringSSLError, is NIOSSLExtraError: return words("\(error)")
+      case is NIOSSLError, is BoringSSLError, is NIOSSLExtraError:
+        return explainBoringSSLError("\(error)")
       default: return nil
       }
     #else
@@ -107,7 +111,7 @@ package struct ServerTLS: Sendable {
   }
 
   /// Extracts the reason code from a verbose BoringSSL error, and explains the common codes.
-  private static func words(_ text: String) -> String {
+  private static func explainBoringSSLError(_ text: String) -> String {
     for (code, explanation) in [
       (
         "CERTIFICATE_VERIFY_FAILED",
@@ -135,7 +139,7 @@ package struct ClientTLS: Sendable {
     /// Creates a context without a client certificate that trusts the CA in the PEM file
     /// `authority`.
     package init(authority: String) throws(ServerTLS.Failure) {
-      let roots = try ServerTLS.read(authority) { try NIOSSLCertificate.fromPEMFile($0) }
+      let roots = try ServerTLS.loadPEM(authority) { try NIOSSLCertificate.fromPEMFile($0) }
       var configuration = TLSConfiguration.makeClientConfiguration()
       configuration.trustRoots = .certificates(roots)
       do {
@@ -146,7 +150,7 @@ package struct ClientTLS: Sendable {
     }
 
     /// Adds TLS to a connection to `host`. Call this before adding any other handler.
-    package func make(_ channel: any Channel, to host: String) throws {
+    package func addClientHandler(_ channel: any Channel, host: String) throws {
       // SNI does not allow IP addresses. The handler checks the remote IP against the certificate.
       let isIPAddress = (try? SocketAddress(ipAddress: host, port: 0)) != nil
       try channel.pipeline.syncOperations.addHandler(

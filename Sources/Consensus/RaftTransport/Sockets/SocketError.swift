@@ -6,7 +6,7 @@ import SystemPackage
 package enum SocketError {
   /// Returns the underlying TLS, DNS or `errno` failure, without NIO's wrapping.
   package static func reason(of error: any Error) -> String {
-    if let tlsFailure = ServerTLS.refusal(error) { return tlsFailure }
+    if let tlsFailure = ServerTLS.describeFailure(error) { return tlsFailure }
     return switch error {
     case let error as NIOConnectionError:
       error.connectionErrors.first.map { reason(of: $0.error) }

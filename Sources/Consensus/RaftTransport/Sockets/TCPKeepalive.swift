@@ -14,15 +14,15 @@ package enum TCPKeepalive {
     package static let interval = tcp(0x101)
   #else
     /// TCP_USER_TIMEOUT, in milliseconds.
-    package static let option = tcp(18)
-    package static let limit: SocketOptionValue = 5000
+    package static let userTimeout = tcp(18)
+    package static let userTimeoutValue: SocketOptionValue = 5000
     /// TCP_KEEPIDLE and TCP_KEEPINTVL.
     package static let idle = tcp(4)
     package static let interval = tcp(5)
   #endif
 
   /// The idle time before the first keepalive probe, and the interval between probes, in seconds.
-  package static let seconds: SocketOptionValue = 5
+  package static let probeSeconds: SocketOptionValue = 5
 
   private static func tcp(_ option: CInt) -> ChannelOptions.Types.SocketOption {
     ChannelOptions.Types.SocketOption(level: .tcp, name: NIOBSDSocket.Option(rawValue: option))

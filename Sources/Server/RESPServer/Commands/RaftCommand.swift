@@ -137,12 +137,12 @@ extension Status {
 extension ScrubReport {
   /// The number of segments and of repaired files, or an error if any file is still corrupt.
   fileprivate var reply: Reply {
-    guard damages.isEmpty else {
+    guard corruptFiles.isEmpty else {
       return .error(
         "MISCONF corrupt files could not be repaired because no peer can supply the data now: "
-          + damages.joined(separator: "; "))
+          + corruptFiles.joined(separator: "; "))
     }
-    return .array([.integer(Int64(segments)), .integer(Int64(healed))])
+    return .array([.integer(Int64(segmentCount)), .integer(Int64(repairedFileCount))])
   }
 }
 

@@ -48,7 +48,7 @@ package struct KeyspaceMachine: StateMachine {
 
   package mutating func restore(_ state: inout StateReader) throws {
     var restored = Keyspace()
-    while let record = try state.record() { try restored.restoreRecord(record.span) }
+    while let record = try state.readRecord() { try restored.restoreRecord(record.span) }
     keyspace = restored
     blockedReaders.retryAllReads(in: keyspace)
   }

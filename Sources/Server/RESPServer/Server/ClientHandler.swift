@@ -177,7 +177,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       let work =
         batch.isWrite
         ? ClientOperation.Work.write(
-          batch.encodeEntry(at: service.host.timeOfDay), count: batch.requests.count)
+          batch.encodeEntry(at: service.host.wallClockMilliseconds), count: batch.requests.count)
         : .read(batch)
       ClientOperation(work, for: self, ticket, transaction, service).start()
     case .evaluateReplies(let pending, let ticket):

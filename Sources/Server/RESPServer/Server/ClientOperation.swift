@@ -89,7 +89,7 @@ final class ClientOperation: @unchecked Sendable {
         service.log.read { [self] in executeRead(on: $0) }
       }
     case .evaluateReplies(let pending):
-      service.host.execute(on: .machine) { [self] in
+      service.host.execute(on: .stateMachine) { [self] in
         finishAttempt(with: .success(makeOutput(pending)))
       }
     }

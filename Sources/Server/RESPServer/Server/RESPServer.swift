@@ -65,7 +65,7 @@ package final class RESPServer: Service, @unchecked Sendable {
       channel = try await bootstrap.bind(host: options.host, port: options.port).get()
     } catch {
       throw NodeError(
-        code: .address,
+        code: .listenFailed,
         message: "cannot listen for clients on \(options.host):\(options.port): "
           + "\(SocketError.reason(of: error)); check whether another process uses the address")
     }
@@ -132,7 +132,7 @@ package final class RESPServer: Service, @unchecked Sendable {
   }
 
   private func configurePipeline(_ channel: any Channel) throws {
-    try host.encryption?.take(channel, from: .anybody)
+    try host.tls?.addServerHandler(channel, authentication: .anonymous)
     try channel.pipeline.syncOperations.addHandler(service.makeHandler())
   }
 }

@@ -60,8 +60,7 @@ final class SegmentedLogReader: Sendable {
       entries += chunk.entries
       bytes += chunk.entries.reduce(0) { $0 + $1.payload.count }
       if let (lastRetained, count) = driver.state.withLock({ _ in history.lowest(since: truncations)
-        })
-      {
+      }) {
         truncations = count
         if let end = entries.firstIndex(where: { $0.index > lastRetained }) {
           entries.removeSubrange(end...)

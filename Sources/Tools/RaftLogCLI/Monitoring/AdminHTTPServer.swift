@@ -70,7 +70,7 @@ package final class AdminHTTPServer: Sendable {
       return channel.localAddress?.port ?? port
     } catch {
       throw NodeError(
-        code: .address,
+        code: .listenFailed,
         message:
           "cannot listen for HTTP on \(address):\(port): \(SocketError.reason(of: error)); "
           + "check whether another process uses the address")

@@ -27,7 +27,7 @@ final class DeterministicCluster<Machine: StateMachine> {
         logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
       return (try Node(options, machine: machine()) { host }, host)
     }
-    for (node, _) in nodes { node.begin() }
+    for (node, _) in nodes { node.start() }
   }
 
   /// Runs the simulation until all requests have completed, calling `betweenSteps` before each
@@ -56,7 +56,7 @@ final class DeterministicCluster<Machine: StateMachine> {
     let found = Mutex<Int?>(nil)
     while world.now < Self.timeLimit {
       for (i, member) in nodes.enumerated() {
-        member.node.look { status in
+        member.node.withStatus { status in
           if status?.role == .leader { found.withLock { $0 = i } }
         }
       }

@@ -4,9 +4,9 @@ import RaftSimulation
 import Testing
 
 /// Tests catching up a follower by transferring sealed segment files instead of entries.
-@Suite struct SegmentTests {
+@Suite struct SegmentTransferTests {
   /// Returns a cluster in which node 3 is missing entries that the leader has evicted from memory.
-  private func group() throws -> CoreCluster {
+  private func makeCluster() throws -> CoreCluster {
     var options = RaftOptions()
     options.chunkBytes = 100
     options.chunksMax = 4
@@ -23,8 +23,8 @@ import Testing
 
   /// Runs until node 3 catches up or `time` elapses, and returns the offsets of the delivered
   /// chunks.
-  private func pass(
-    _ cluster: CoreCluster, _ time: Duration, losing isLost: (FileChunk) -> Bool = { _ in false }
+  private func catchUp(
+    _ cluster: CoreCluster, _ time: Duration, dropping isLost: (FileChunk) -> Bool = { _ in false }
   ) -> [Int] {
     var offsets: [Int] = []
     let end = cluster.now + time
@@ -43,8 +43,8 @@ import Testing
   }
 
   @Test func laggingFollowerReceivesSegments() throws {
-    let cluster = try group()
-    let offsets = pass(cluster, .seconds(2))
+    let cluster = try makeCluster()
+    let offsets = catchUp(cluster, .seconds(2))
     #expect(offsets.count > 10 && cluster[3].applied == 21 && cluster.violation == nil)
     #expect(cluster.node(3).terms == cluster.node(1).terms && cluster[3].compacted == 0)
     _ = cluster.propose(1)
@@ -53,9 +53,9 @@ import Testing
   }
 
   @Test func segmentTransferResumesAfterChunkLoss() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     var sent = 0
-    let offsets = pass(cluster, .seconds(60)) { _ in
+    let offsets = catchUp(cluster, .seconds(60)) { _ in
       sent += 1
       return sent % 5 == 0
     }
@@ -66,7 +66,7 @@ import Testing
 
   /// The leader's copy may be corrupt, so resending the file would not help.
   @Test func failedSegmentTransferFallsBackToEntries() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.autoCompletes = false
     var failures = 0
     for _ in 0..<300 where cluster[3].applied < 21 {
@@ -88,7 +88,7 @@ import Testing
   /// A follower adopts a segment as a unit, so the segment must not contain entries that could be
   /// overwritten.
   @Test func segmentWithUncommittedEntriesIsNotTransferred() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     cluster.autoCompletes = false
     cluster.crash(2)
     _ = cluster.propose(1)
@@ -110,11 +110,13 @@ import Testing
       }
       cluster.fireTimer(1)
     }
-    #expect(transferred.allSatisfy { $0 <= 21 } && cluster[3].last.index == 22 && cluster.violation == nil)
+    #expect(
+      transferred.allSatisfy { $0 <= 21 } && cluster[3].last.index == 22 && cluster.violation == nil
+    )
   }
 
-  private func chunk(
-    _ cluster: CoreCluster, behind previous: LogPosition, through last: LogPosition, offset: Int = 0
+  private func makeChunk(
+    _ cluster: CoreCluster, after previous: LogPosition, through last: LogPosition, offset: Int = 0
   ) -> CorePacket {
     let info = SegmentInfo(
       uid: UID(high: 1, low: 1), previous: previous, last: last, bytes: 20, digest: 0)
@@ -131,15 +133,18 @@ import Testing
     cluster.node(1).replaceState(terms: [1, 1, 2, 2, 2], hardState: HardState(term: 2))
     cluster.start(1)
     cluster.deliver(
-      chunk(cluster, behind: LogPosition(term: 4, index: 2), through: LogPosition(term: 5, index: 4)))
-    guard case .appendReply(let rejection)? = cluster.said(from: 1, to: 2).last?.message else {
+      makeChunk(
+        cluster, after: LogPosition(term: 4, index: 2), through: LogPosition(term: 5, index: 4)))
+    guard case .appendReply(let rejection)? = cluster.messages(from: 1, to: 2).last?.message else {
       Issue.record("expected an append reply")
       return
     }
     #expect(
       rejection.result == .rejected(previous: 2, hint: LogPosition(term: 1, index: 2)))
     cluster.deliver(
-      chunk(cluster, behind: LogPosition(term: 1, index: 2), through: LogPosition(term: 5, index: 4)))
-    #expect(cluster.node(1).terms == [1, 1, 1, 5] && cluster[1].commit == 4 && cluster.violation == nil)
+      makeChunk(
+        cluster, after: LogPosition(term: 1, index: 2), through: LogPosition(term: 5, index: 4)))
+    #expect(
+      cluster.node(1).terms == [1, 1, 1, 5] && cluster[1].commit == 4 && cluster.violation == nil)
   }
 }

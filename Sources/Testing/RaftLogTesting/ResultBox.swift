@@ -1,11 +1,11 @@
 import Synchronization
 
 /// A thread-safe container for a result that is set once and polled.
-final class Answer<Value: Sendable, Failure: Error>: Sendable {
+final class ResultBox<Value: Sendable, Failure: Error>: Sendable {
   private let state = Mutex<Result<Value, Failure>?>(nil)
 
   /// Stores the result. Only the first call has an effect.
-  func give(_ result: Result<Value, Failure>) {
+  func complete(_ result: Result<Value, Failure>) {
     state.withLock { state in
       if state == nil { state = result }
     }

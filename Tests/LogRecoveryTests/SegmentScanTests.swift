@@ -8,7 +8,7 @@ import Testing
 
 /// Tests that `SegmentScan` finds the valid frames of a segment, and locates and classifies each
 /// break.
-struct ScanTests {
+struct SegmentScanTests {
   // MARK: Clean tails
 
   @Test func emptySegmentIsClean() throws {
@@ -16,7 +16,7 @@ struct ScanTests {
     let scan = try segment.scan()
     #expect(scan.breaks.map(\.shape) == [.zeros])
     #expect(scan.breaks[0].offset == Layout.segmentHeader && scan.breaks[0].ordinal == 1)
-    #expect(scan.breaks[0].row() == .clean)
+    #expect(scan.breaks[0].verdict() == .clean)
     #expect(scan.end.ordinal == 0 && scan.end.index == 0)
     #expect(scan.end.checksum == segment.header.checksum)
     #expect(scan.batches == [] && scan.indices.isEmpty)
@@ -25,9 +25,9 @@ struct ScanTests {
 
   @Test func cleanSegmentIsScannedToItsEnd() throws {
     var segment = try SegmentFixture()
-    try segment.batch([.filler(10), Bytes(), .filler(3000)], term: 2)
-    try segment.batch([.filler(6000)], term: 5, durable: 1)
-    let marker = try segment.marker()
+    try segment.appendBatch([.filler(10), Bytes(), .filler(3000)], term: 2)
+    try segment.appendBatch([.filler(6000)], term: 5, durable: 1)
+    let marker = try segment.appendMarker()
     let scan = try segment.scan()
     #expect(
       scan.batches == [
@@ -49,8 +49,8 @@ struct ScanTests {
 
   @Test func completelyFullSegmentIsClean() throws {
     var segment = try SegmentFixture(capacity: 3 * Layout.page)
-    try segment.entry()
-    try segment.entry()
+    try segment.appendEntry()
+    try segment.appendEntry()
     #expect(segment.end == segment.capacity)
     let scan = try segment.scan()
     #expect(scan.end.ordinal == 2)
@@ -59,8 +59,8 @@ struct ScanTests {
 
   @Test func footerBuiltFromScanMatchesSegment() throws {
     var segment = try SegmentFixture(header: SegmentFixture.header(firstIndex: 50, previousTerm: 3))
-    try segment.batch([.filler(10), .filler(10)], term: 3)
-    try segment.batch([.filler(10)], term: 4)
+    try segment.appendBatch([.filler(10), .filler(10)], term: 3)
+    try segment.appendBatch([.filler(10)], term: 4)
     let scan = try segment.scan()
     let bytes = scan.footer.encoded(header: segment.header)
     let footer = try SegmentFooter(decoding: bytes.span, header: segment.header)
@@ -72,10 +72,10 @@ struct ScanTests {
 
   @Test func scanStopsAtLimit() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let second = try segment.entry()
-    let third = try segment.entry()
-    try segment.flip(at: third.offset + 70)
+    try segment.appendEntry()
+    let second = try segment.appendEntry()
+    let third = try segment.appendEntry()
+    try segment.flipBit(at: third.offset + 70)
     let scan = try segment.scan(limit: second.end)
     #expect(scan.end.ordinal == 2 && scan.end.offset == second.end)
     #expect(scan.breaks.isEmpty)
@@ -84,18 +84,18 @@ struct ScanTests {
 
   @Test func extendedScanMatchesFreshScan() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
+    try segment.appendEntry()
     var scan = try segment.scan()
     let file = try segment.disk.open(segment.name, .read)
     var hasNewFrames = try scan.extend(file)
     #expect(!hasNewFrames)
     // Simulate a write in progress, then complete it.
-    let second = try segment.entry(6000)
+    let second = try segment.appendEntry(6000)
     try segment.zeroSector(0, of: second)
     hasNewFrames = try scan.extend(file)
     #expect(!hasNewFrames && scan.end.ordinal == 1)
     try segment.restore(second)
-    try segment.bare(.truncation, truncateAfter: 1)
+    try segment.appendControlFrame(.truncation, truncateAfter: 1)
     hasNewFrames = try scan.extend(file)
     #expect(hasNewFrames)
     let fresh = try segment.scan()
@@ -111,8 +111,8 @@ struct ScanTests {
   func tornLastBatchIsNeverReportedAsCorrupt(_ seed: UInt64) throws {
     var generator = SeededGenerator(seed: seed)
     var segment = try SegmentFixture()
-    try segment.entry()
-    let last = try segment.entry(6000)
+    try segment.appendEntry()
+    let last = try segment.appendEntry(6000)
     let dataSectors = (last.bodyEnd - last.offset + Layout.sector - 1) / Layout.sector
     let sectors = last.bytes.count / Layout.sector
     #expect(dataSectors == 12 && sectors == 16)
@@ -124,7 +124,7 @@ struct ScanTests {
       let lost = (0..<sectors).filter { _ in generator.below(16) < odds }
       for sector in lost { try segment.zeroSector(sector, of: last) }
       let scan = try segment.scan()
-      let verdict = try #require(scan.breaks.first).row()
+      let verdict = try #require(scan.breaks.first).verdict()
       verdicts.insert(verdict)
       let isIntact = lost.allSatisfy { $0 >= dataSectors }
       #expect(scan.end.ordinal == (isIntact ? 2 : 1), "lost \(lost)")
@@ -141,23 +141,23 @@ struct ScanTests {
 
   @Test func tornBatchHasKnownRangeIfItsHeaderSurvives() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let last = try segment.batch([.filler(2000), .filler(2000), .filler(2000)])
+    try segment.appendEntry()
+    let last = try segment.appendBatch([.filler(2000), .filler(2000), .filler(2000)])
     try segment.zeroSector(5, of: last)
     let segmentBreak = try #require(try segment.scan().breaks.first)
-    #expect(segmentBreak.shape == .bodyTorn && segmentBreak.row() == .tornBody)
+    #expect(segmentBreak.shape == .bodyTorn && segmentBreak.verdict() == .tornBody)
     // The batch header is in the first sector and contains the entry count.
     #expect(segmentBreak.firstIndex == 2 && segmentBreak.lastIndex == 4)
     try segment.zeroSector(0, of: last)
     let frameless = try #require(try segment.scan().breaks.first)
-    #expect(frameless.shape == .frameMissing && frameless.row() == .tornFrame)
+    #expect(frameless.shape == .frameMissing && frameless.verdict() == .tornFrame)
     #expect(frameless.firstIndex == 2 && frameless.lastIndex == nil)
   }
 
   /// Zero sectors in a payload must neither look like a torn write nor hide a real torn write.
   @Test func zeroPayloadDoesNotAffectTornWriteDetection() throws {
     var segment = try SegmentFixture()
-    let last = try segment.batch([.zeros(6000)])
+    let last = try segment.appendBatch([.zeros(6000)])
     #expect(last.frame.blankSectors > 5)
     #expect(try segment.scan().end.ordinal == 1)
     // Losing a sector that was already zero changes nothing.
@@ -168,7 +168,7 @@ struct ScanTests {
     #expect(try segment.scan().breaks.first?.shape == .bodyTorn)
     // A bit flip is corruption, regardless of the number of zero sectors.
     try segment.restore(last)
-    try segment.flip(at: last.offset + 3000)
+    try segment.flipBit(at: last.offset + 3000)
     #expect(try segment.scan().breaks.first?.shape == .bodyCorrupt)
   }
 
@@ -181,65 +181,65 @@ struct ScanTests {
     let sector = firstSectorPayloadBytes + 2 * Layout.sector
     for i in sector..<sector + Layout.sector { payload[i] = 0 }
     payload[sector + 9] = 0x10
-    let last = try segment.batch([Bytes(payload)])
+    let last = try segment.appendBatch([Bytes(payload)])
     #expect(last.frame.blankSectors == 1)
-    try segment.flip(at: last.offset + 3 * Layout.sector + 9, bit: 4)
+    try segment.flipBit(at: last.offset + 3 * Layout.sector + 9, bit: 4)
     let segmentBreak = try #require(try segment.scan().breaks.first)
-    #expect(segmentBreak.shape == .bodyCorrupt && segmentBreak.row() == .ambiguousTail)
+    #expect(segmentBreak.shape == .bodyCorrupt && segmentBreak.verdict() == .ambiguousTail)
   }
 
   // MARK: Corruption
 
   @Test func bitFlipInLastFrameIsAmbiguous() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let last = try segment.entry()
+    try segment.appendEntry()
+    let last = try segment.appendEntry()
     for offset in last.offset..<last.offset + Layout.frame {
       let bit = offset % 8
-      try segment.flip(at: offset, bit: bit)
+      try segment.flipBit(at: offset, bit: bit)
       let scan = try segment.scan()
       #expect(scan.end.ordinal == 1, "byte \(offset)")
       #expect(scan.breaks.map(\.shape) == [.frameCorrupt], "byte \(offset)")
-      #expect(scan.breaks.first?.row() == .ambiguousTail)
-      try segment.flip(at: offset, bit: bit)
+      #expect(scan.breaks.first?.verdict() == .ambiguousTail)
+      try segment.flipBit(at: offset, bit: bit)
     }
     #expect(try segment.scan().end.ordinal == 2)
   }
 
   @Test func bitFlipInLastBodyIsAmbiguous() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let last = try segment.entry()
+    try segment.appendEntry()
+    let last = try segment.appendEntry()
     #expect(last.bodyEnd - last.offset > 200)
     for offset in last.offset + Layout.frame..<last.bodyEnd {
       let bit = offset % 8
-      try segment.flip(at: offset, bit: bit)
+      try segment.flipBit(at: offset, bit: bit)
       let scan = try segment.scan()
       #expect(scan.end.ordinal == 1, "byte \(offset)")
       #expect(scan.breaks.map(\.shape) == [.bodyCorrupt], "byte \(offset)")
-      #expect(scan.breaks.first?.row() == .ambiguousTail)
-      try segment.flip(at: offset, bit: bit)
+      #expect(scan.breaks.first?.verdict() == .ambiguousTail)
+      try segment.flipBit(at: offset, bit: bit)
     }
     #expect(try segment.scan().end.ordinal == 2)
   }
 
   @Test func bitFlipInPaddingIsReportedButHarmless() throws {
     var segment = try SegmentFixture()
-    let first = try segment.entry()
-    try segment.entry()
+    let first = try segment.appendEntry()
+    try segment.appendEntry()
     for offset in stride(from: first.bodyEnd, to: first.end, by: 13) {
-      try segment.flip(at: offset, bit: offset % 8)
+      try segment.flipBit(at: offset, bit: offset % 8)
       let scan = try segment.scan()
       #expect(scan.end.ordinal == 2 && scan.corruptPaddingOffsets == [first.offset])
       #expect(scan.breaks.map(\.shape) == [.zeros])
-      try segment.flip(at: offset, bit: offset % 8)
+      try segment.flipBit(at: offset, bit: offset % 8)
     }
     #expect(try segment.scan().corruptPaddingOffsets == [])
   }
 
   @Test func nonzeroBytesAfterLastFrameAreDetected() throws {
     var segment = try SegmentFixture()
-    let last = try segment.entry()
+    let last = try segment.appendEntry()
     // A torn write can explain the nonzero byte only if the next frame's sector is still zero.
     for (offset, shape, verdict) in [
       (last.end, BreakShape.frameCorrupt, Verdict.ambiguousTail),
@@ -247,12 +247,12 @@ struct ScanTests {
       (last.end + 512, .frameMissing, .tornFrame),
       (segment.capacity - 1, .frameMissing, .tornFrame),
     ] {
-      try segment.flip(at: offset)
+      try segment.flipBit(at: offset)
       let scan = try segment.scan()
       #expect(scan.end.ordinal == 1)
       #expect(scan.breaks.map(\.shape) == [shape], "byte \(offset)")
-      #expect(scan.breaks.first?.row() == verdict, "byte \(offset)")
-      try segment.flip(at: offset)
+      #expect(scan.breaks.first?.verdict() == verdict, "byte \(offset)")
+      try segment.flipBit(at: offset)
     }
   }
 
@@ -260,17 +260,19 @@ struct ScanTests {
 
   @Test func scanFindsValidBatchesAfterTornWrite() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let second = try segment.entry(6000, durable: 1)
-    let third = try segment.entry(durable: 1)
-    try segment.entry(durable: 1)
+    try segment.appendEntry()
+    let second = try segment.appendEntry(6000, durable: 1)
+    let third = try segment.appendEntry(durable: 1)
+    try segment.appendEntry(durable: 1)
     try segment.zeroSector(4, of: second)
     let scan = try segment.scan()
     #expect(scan.end.ordinal == 1 && scan.end.index == 1)
     let segmentBreak = try #require(scan.breaks.first)
     #expect(segmentBreak.shape == .bodyTorn && segmentBreak.later == .inconclusive)
-    #expect(segmentBreak.row() == .tornMultiple)
-    #expect(segmentBreak.firstIndex == 2 && segmentBreak.lastIndex == 2 && segmentBreak.resumesAt == third.offset)
+    #expect(segmentBreak.verdict() == .tornMultiple)
+    #expect(
+      segmentBreak.firstIndex == 2 && segmentBreak.lastIndex == 2
+        && segmentBreak.resumesAt == third.offset)
     #expect(scan.batchesAfterBreak.map(\.ordinal) == [3, 4])
     #expect(scan.batchesAfterBreak.map(\.firstIndex) == [3, 4])
     #expect(scan.breaks.dropFirst().map(\.shape) == [.zeros])
@@ -279,9 +281,9 @@ struct ScanTests {
 
   @Test func scanResumesAtNextValidFrameAfterLostFrame() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let second = try segment.entry(20_000, durable: 1)
-    let third = try segment.entry(durable: 1)
+    try segment.appendEntry()
+    let second = try segment.appendEntry(20_000, durable: 1)
+    let third = try segment.appendEntry(durable: 1)
     // The body length is lost with the frame, so the next frame could start on any page.
     try segment.zero(second.range)
     let segmentBreak = try #require(try segment.scan().breaks.first)
@@ -293,29 +295,31 @@ struct ScanTests {
   @Test(arguments: [true, false])
   func laterFrameProvesBrokenFrameDurable(_ byMarker: Bool) throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let second = try segment.entry(6000, durable: 1)
-    try segment.entry(durable: 1)
+    try segment.appendEntry()
+    let second = try segment.appendEntry(6000, durable: 1)
+    try segment.appendEntry(durable: 1)
     // Only frame 4 records that frame 2 was synced, so the scan must continue past frame 3.
-    if byMarker { try segment.marker() } else { try segment.entry(durable: 2) }
+    if byMarker { try segment.appendMarker() } else { try segment.appendEntry(durable: 2) }
     try segment.zeroSector(4, of: second)
     let scan = try segment.scan()
     let segmentBreak = try #require(scan.breaks.first)
     #expect(segmentBreak.later == .proveDurable)
-    for shutdown in BreakFacts.Shutdown.allCases { #expect(segmentBreak.row(shutdown) == .corruptBatch) }
+    for shutdown in BreakFacts.Shutdown.allCases {
+      #expect(segmentBreak.verdict(shutdown) == .corruptBatch)
+    }
     #expect(scan.highestDurableOrdinal >= 2 && scan.durableOrdinal == 0)
     #expect(segmentBreak.firstIndex == 2 && segmentBreak.lastIndex == 2)
   }
 
   @Test func durabilityIsDeterminedForEachBreak() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let second = try segment.entry(durable: 1)
-    let third = try segment.entry(durable: 1)
-    try segment.entry(durable: 2)
+    try segment.appendEntry()
+    let second = try segment.appendEntry(durable: 1)
+    let third = try segment.appendEntry(durable: 1)
+    try segment.appendEntry(durable: 2)
     // Corrupt only the payloads, so that the batch headers still give the index ranges.
-    try segment.flip(at: second.offset + 150)
-    try segment.flip(at: third.offset + 150)
+    try segment.flipBit(at: second.offset + 150)
+    try segment.flipBit(at: third.offset + 150)
     let scan = try segment.scan()
     #expect(scan.breaks.map(\.shape) == [.bodyCorrupt, .bodyCorrupt, .zeros])
     #expect(scan.breaks.map(\.ordinal) == [2, 3, 5])
@@ -334,7 +338,7 @@ struct ScanTests {
       if generator.below(3) == 0 {
         durable += UInt32(generator.below(Int(segment.ordinal - durable) + 1))
       }
-      try segment.entry(generator.below(4) == 0 ? 6000 : 100, durable: durable)
+      try segment.appendEntry(generator.below(4) == 0 ? 6000 : 100, durable: durable)
     }
     // Keep the last frame intact, because zeroing it would be undetectable.
     let isIntact = segment.frames.map { _ in generator.below(2) == 0 }
@@ -360,16 +364,18 @@ struct ScanTests {
     var multiFaultRuns = 0
     for _ in 0..<80 {
       var segment = try SegmentFixture()
-      for i in 0..<6 { try segment.batch([.filler(60, i), .filler(60, i)], durable: UInt32(i)) }
-      try segment.marker()
+      for i in 0..<6 {
+        try segment.appendBatch([.filler(60, i), .filler(60, i)], durable: UInt32(i))
+      }
+      try segment.appendMarker()
       // Zero the entire write, corrupt only the frame, or corrupt only the payload.
       var damaged = 0
       for written in segment.frames.dropLast() where generator.below(2) == 0 {
         damaged += 1
         switch generator.below(3) {
         case 0: try segment.zero(written.range)
-        case 1: try segment.flip(at: written.offset + 20)
-        default: try segment.flip(at: written.offset + 150)
+        case 1: try segment.flipBit(at: written.offset + 20)
+        default: try segment.flipBit(at: written.offset + 150)
         }
       }
       let scan = try segment.scan()
@@ -380,7 +386,8 @@ struct ScanTests {
         segmentBreak.firstIndex..<max(segmentBreak.firstIndex, (segmentBreak.lastIndex ?? 12) + 1)
       }
       #expect(readable.count == 12 - 2 * damaged)
-      #expect(Set(readable).union(reported) == Set(1...12), "readable \(readable), damaged \(reported)")
+      #expect(
+        Set(readable).union(reported) == Set(1...12), "readable \(readable), damaged \(reported)")
       #expect(Set(readable).isDisjoint(with: reported), "readable \(readable), damaged \(reported)")
       multiFaultRuns += damaged > 1 ? 1 : 0
     }
@@ -389,115 +396,120 @@ struct ScanTests {
 
   @Test func corruptSyncMarkerLosesNoEntries() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    try segment.entry()
-    let marker = try segment.marker()
-    try segment.entry(durable: 3)
-    try segment.entry(durable: 4)
-    try segment.flip(at: marker.offset + 20)
+    try segment.appendEntry()
+    try segment.appendEntry()
+    let marker = try segment.appendMarker()
+    try segment.appendEntry(durable: 3)
+    try segment.appendEntry(durable: 4)
+    try segment.flipBit(at: marker.offset + 20)
     let scan = try segment.scan()
     #expect(scan.batchesAfterBreak.map(\.firstIndex) == [3, 4])
     let segmentBreak = try #require(scan.breaks.first)
-    #expect(segmentBreak.ordinal == 3 && segmentBreak.later == .proveDurable && segmentBreak.firstIndex == 3)
+    #expect(
+      segmentBreak.ordinal == 3 && segmentBreak.later == .proveDurable
+        && segmentBreak.firstIndex == 3)
     #expect(segmentBreak.lastIndex == 2, "entry 3 is readable and must not be reported as damaged")
   }
 
   // MARK: Frame order
 
   /// Expects the valid prefix to end at ordinal `after` and the last frame to be out of order.
-  private func expectDisorder(
+  private func expectOutOfOrder(
     _ segment: SegmentFixture, after: UInt32, sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
     let scan = try segment.scan()
     #expect(scan.end.ordinal == after, sourceLocation: sourceLocation)
     let segmentBreak = try #require(scan.breaks.first, sourceLocation: sourceLocation)
-    #expect(segmentBreak.shape == .outOfOrder, "\(segmentBreak.detail)", sourceLocation: sourceLocation)
+    #expect(
+      segmentBreak.shape == .outOfOrder, "\(segmentBreak.detail)", sourceLocation: sourceLocation)
     #expect(segmentBreak.offset == segment.frames.last?.offset, sourceLocation: sourceLocation)
-    #expect(segmentBreak.row() == .corruptOrder, sourceLocation: sourceLocation)
-    #expect(segmentBreak.row(.clean) == .dataAfterClose, sourceLocation: sourceLocation)
-    #expect(segmentBreak.row(mark: .atOrBelow) == .corruptOrder, sourceLocation: sourceLocation)
+    #expect(segmentBreak.verdict() == .corruptOrder, sourceLocation: sourceLocation)
+    #expect(segmentBreak.verdict(.clean) == .dataAfterClose, sourceLocation: sourceLocation)
+    #expect(
+      segmentBreak.verdict(watermark: .atOrBelow) == .corruptOrder, sourceLocation: sourceLocation)
   }
 
-  private func twoEntries() throws -> SegmentFixture {
+  private func makeTwoEntrySegment() throws -> SegmentFixture {
     var segment = try SegmentFixture(header: SegmentFixture.header(firstIndex: 11, previousTerm: 2))
-    try segment.batch([.filler(10), .filler(10)], term: 4)
+    try segment.appendBatch([.filler(10), .filler(10)], term: 4)
     return segment
   }
 
   @Test func nonconsecutiveOrdinalIsOutOfOrder() throws {
     for ordinal in [1, 3, UInt32.max - 1] {
-      var segment = try twoEntries()
-      try segment.batch([.filler(10)], ordinal: ordinal)
-      try expectDisorder(segment, after: 1)
+      var segment = try makeTwoEntrySegment()
+      try segment.appendBatch([.filler(10)], ordinal: ordinal)
+      try expectOutOfOrder(segment, after: 1)
     }
   }
 
   @Test func brokenChecksumChainIsOutOfOrder() throws {
-    var segment = try twoEntries()
-    try segment.batch([.filler(10)], previous: 0)
-    try expectDisorder(segment, after: 1)
+    var segment = try makeTwoEntrySegment()
+    try segment.appendBatch([.filler(10)], previous: 0)
+    try expectOutOfOrder(segment, after: 1)
     var first = try SegmentFixture()
-    try first.batch([.filler(10)], previous: 0)
-    try expectDisorder(first, after: 0)
+    try first.appendBatch([.filler(10)], previous: 0)
+    try expectOutOfOrder(first, after: 0)
   }
 
   @Test func indexGapOrOverlapIsOutOfOrder() throws {
     for index in [1, 10, 11, 12, 14, 100] as [LogIndex] {
-      var segment = try twoEntries()
-      try segment.batch([.filler(10)], firstIndex: index)
-      try expectDisorder(segment, after: 1)
+      var segment = try makeTwoEntrySegment()
+      try segment.appendBatch([.filler(10)], firstIndex: index)
+      try expectOutOfOrder(segment, after: 1)
     }
-    var segment = try twoEntries()
-    try segment.batch([.filler(10)], firstIndex: 13)
+    var segment = try makeTwoEntrySegment()
+    try segment.appendBatch([.filler(10)], firstIndex: 13)
     #expect(try segment.scan().end.ordinal == 2)
   }
 
   @Test func decreasingTermIsOutOfOrder() throws {
-    var segment = try twoEntries()
-    try segment.batch([.filler(10)], term: 3)
-    try expectDisorder(segment, after: 1)
+    var segment = try makeTwoEntrySegment()
+    try segment.appendBatch([.filler(10)], term: 3)
+    try expectOutOfOrder(segment, after: 1)
     // After a truncation, the term is compared with that of the last remaining entry.
-    var truncated = try twoEntries()
-    try truncated.batch([.filler(10)], term: 3, truncateAfter: 10)
+    var truncated = try makeTwoEntrySegment()
+    try truncated.appendBatch([.filler(10)], term: 3, truncateAfter: 10)
     #expect(try truncated.scan().end.term == 3)
-    var early = try twoEntries()
-    try early.batch([.filler(10)], term: 1, truncateAfter: 10)
-    try expectDisorder(early, after: 1)
+    var early = try makeTwoEntrySegment()
+    try early.appendBatch([.filler(10)], term: 1, truncateAfter: 10)
+    try expectOutOfOrder(early, after: 1)
   }
 
   @Test func truncationOutsideSegmentIsOutOfOrder() throws {
     for index in [0, 9, 13, Layout.indexMax] {
-      var segment = try twoEntries()
-      try segment.bare(.truncation, truncateAfter: index)
-      try expectDisorder(segment, after: 1)
+      var segment = try makeTwoEntrySegment()
+      try segment.appendControlFrame(.truncation, truncateAfter: index)
+      try expectOutOfOrder(segment, after: 1)
     }
     for index in [10, 11, 12] as [LogIndex] {
-      var segment = try twoEntries()
-      try segment.bare(.truncation, truncateAfter: index)
+      var segment = try makeTwoEntrySegment()
+      try segment.appendControlFrame(.truncation, truncateAfter: index)
       #expect(try segment.scan().end.index == index)
     }
   }
 
   @Test func batchWithOtherGroupIDIsOutOfOrder() throws {
-    var segment = try twoEntries()
-    try segment.batch([.filler(10)], group: UID(high: 1, low: 1))
-    try expectDisorder(segment, after: 1)
+    var segment = try makeTwoEntrySegment()
+    try segment.appendBatch([.filler(10)], group: UID(high: 1, low: 1))
+    try expectOutOfOrder(segment, after: 1)
   }
 
   @Test func fullySkippedBatchIsOutOfOrder() throws {
-    var segment = try twoEntries()
-    try segment.batch([.filler(10), .filler(10)], firstIndex: 11, skip: 2)
-    try expectDisorder(segment, after: 1)
+    var segment = try makeTwoEntrySegment()
+    try segment.appendBatch([.filler(10), .filler(10)], firstIndex: 11, skip: 2)
+    try expectOutOfOrder(segment, after: 1)
   }
 
   // MARK: Skip and truncation
 
   @Test func skipAndTruncationClampBatches() throws {
     var segment = try SegmentFixture()
-    try segment.batch([.filler(10), .filler(10), .filler(10)], term: 1)
-    try segment.batch([.filler(10), .filler(10)], term: 2)
+    try segment.appendBatch([.filler(10), .filler(10), .filler(10)], term: 1)
+    try segment.appendBatch([.filler(10), .filler(10)], term: 2)
     // The body contains entries 4-6. The frame skips entry 4 and replaces the existing entry 5.
-    try segment.batch([.filler(10, 4), .filler(10, 5), .filler(10, 6)], skip: 1, truncateAfter: 4)
+    try segment.appendBatch(
+      [.filler(10, 4), .filler(10, 5), .filler(10, 6)], skip: 1, truncateAfter: 4)
     var scan = try segment.scan()
     #expect(
       scan.batches == [
@@ -510,7 +522,7 @@ struct ScanTests {
     #expect(entries.map(\.index) == Array(1...6))
     #expect(entries[4].payload == .filler(10, 5) && entries[5].payload == .filler(10, 6))
 
-    try segment.bare(.truncation, truncateAfter: 2)
+    try segment.appendControlFrame(.truncation, truncateAfter: 2)
     scan = try segment.scan()
     #expect(scan.batches.map(\.lastIndex) == [2])
     #expect(scan.end.index == 2 && scan.end.term == 1 && scan.end.ordinal == 4)
@@ -519,7 +531,7 @@ struct ScanTests {
     #expect(scan.end(at: 3).index == 2 && scan.end(at: 3).offset == 16384)
     #expect(scan.end(at: 0).index == 0 && scan.end(at: 0).checksum == segment.header.checksum)
 
-    try segment.bare(.truncation, truncateAfter: 0)
+    try segment.appendControlFrame(.truncation, truncateAfter: 0)
     scan = try segment.scan()
     #expect(scan.batches == [] && scan.termRuns == [])
     #expect(scan.end.index == 0 && scan.end.term == 0 && scan.end.ordinal == 5)
@@ -534,7 +546,7 @@ struct ScanTests {
     for step in 0..<60 {
       let kind = generator.below(6)
       if kind == 0 {
-        try segment.marker()
+        try segment.appendMarker()
         continue
       }
       var truncation: LogIndex?
@@ -545,23 +557,23 @@ struct ScanTests {
         truncation = LogIndex(count)
       }
       if kind == 1 {
-        try segment.bare(.truncation, truncateAfter: truncation)
+        try segment.appendControlFrame(.truncation, truncateAfter: truncation)
         continue
       }
       let term = max(1, (model.last?.term ?? 0) + Term(generator.below(2)))
       let skip = generator.below(min(model.count, 3) + 1)
       let appended = (0...generator.below(4)).map { Bytes.filler(1 + $0 * 50, step) }
-      try segment.batch(
+      try segment.appendBatch(
         [Bytes](repeating: Bytes("skipped"), count: skip) + appended, term: term, skip: skip,
         truncateAfter: truncation)
       model += appended.map { (term, $0) }
-      try expectSame(try segment.scan(), segment, model)
+      try expectMatchesModel(try segment.scan(), segment, model)
     }
     #expect(truncations > 3)
     #expect(try segment.scan().end.ordinal == 60)
   }
 
-  private func expectSame(
+  private func expectMatchesModel(
     _ scan: SegmentScan, _ segment: SegmentFixture, _ model: [(term: Term, payload: Bytes)]
   ) throws {
     #expect(scan.breaks.map(\.shape) == [.zeros])
@@ -583,16 +595,16 @@ struct ScanTests {
   /// A crash cannot shrink a preallocated file, so the missing data may have been acknowledged.
   @Test func truncatedFileIsDetectedAtAnySize() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let last = try segment.entry(5000)
+    try segment.appendEntry()
+    let last = try segment.appendEntry(5000)
     var shapes: Set<BreakShape> = []
     for size in stride(from: last.end, through: Layout.segmentHeader, by: -61) {
-      try segment.cut(to: size)
+      try segment.truncateFile(to: size)
       let scan = try segment.scan()
       let segmentBreak = try #require(scan.breaks.first, "truncated to \(size)")
       shapes.insert(segmentBreak.shape)
-      #expect(segmentBreak.row() == .ambiguousTail, "truncated to \(size)")
-      #expect(segmentBreak.row(mark: .atOrBelow) == .corruptBatch, "truncated to \(size)")
+      #expect(segmentBreak.verdict() == .ambiguousTail, "truncated to \(size)")
+      #expect(segmentBreak.verdict(watermark: .atOrBelow) == .corruptBatch, "truncated to \(size)")
       // A frame with a complete body is valid even if its padding is missing.
       let completeFrames = segment.frames.count { $0.bodyEnd <= size }
       #expect(scan.end.ordinal == UInt32(completeFrames), "truncated to \(size)")
@@ -602,8 +614,8 @@ struct ScanTests {
 
   @Test func fileTruncatedAtFrameBoundaryIsDetectedIfCapacityIsKnown() throws {
     var segment = try SegmentFixture()
-    let last = try segment.entry()
-    try segment.cut(to: last.end)
+    let last = try segment.appendEntry()
+    try segment.truncateFile(to: last.end)
     #expect(try segment.scan().breaks.map(\.shape) == [.fileTruncated])
     // Without the capacity, the same file looks like a full segment.
     let file = try segment.disk.open(segment.name, .read)
@@ -622,9 +634,9 @@ struct ScanTests {
 
   @Test func unreadableSectorAffectsOnlyItsBatch() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let second = try segment.entry(6000, durable: 1)
-    try segment.entry(durable: 2)
+    try segment.appendEntry()
+    let second = try segment.appendEntry(6000, durable: 1)
+    try segment.appendEntry(durable: 2)
     // The read error is in the sector that contains the frame.
     let frame = try scan(segment, unreadable: second.offset)
     #expect(frame.breaks.first?.shape == .unreadable && frame.breaks.first?.later == .proveDurable)
@@ -635,7 +647,7 @@ struct ScanTests {
       #expect(body.breaks.first?.shape == .unreadable, "sector \(sector)")
       let start = second.offset + sector * Layout.sector
       #expect(body.unreadable == [start..<start + Layout.sector])
-      #expect(body.breaks.first?.row() == .corruptBatch)
+      #expect(body.breaks.first?.verdict() == .corruptBatch)
       #expect(body.end.ordinal == 1 && body.batchesAfterBreak.count == 1)
     }
     // A read error in the padding is reported but loses no entries.
@@ -645,31 +657,31 @@ struct ScanTests {
 
   @Test func unreadableTailIsNotMistakenForFreeSpace() throws {
     var segment = try SegmentFixture()
-    let last = try segment.entry()
+    let last = try segment.appendEntry()
     let next = try scan(segment, unreadable: last.end)
     #expect(next.breaks.map(\.shape) == [.unreadable])
-    #expect(next.breaks.first?.row() == .inputOutput)
+    #expect(next.breaks.first?.verdict() == .inputOutput)
     let further = try scan(segment, unreadable: last.end + Layout.page)
     // The next frame's page is zero, so an unreadable page after it counts as free space.
     #expect(further.breaks.map(\.shape) == [.zeros] && further.failure != nil)
     // Nonzero bytes after the unreadable sector are still detected.
-    try segment.flip(at: segment.capacity - 1)
+    try segment.flipBit(at: segment.capacity - 1)
     let bytes = try scan(segment, unreadable: last.end + Layout.page)
     #expect(bytes.breaks.map(\.shape) == [.frameMissing])
-    try segment.flip(at: segment.capacity - 1)
+    try segment.flipBit(at: segment.capacity - 1)
     // The last batch is unreadable, and no frame follows it.
     let body = try scan(segment, unreadable: last.offset)
     #expect(body.breaks.first?.shape == .unreadable)
-    #expect(body.breaks.first?.row() == .inputOutput)
+    #expect(body.breaks.first?.verdict() == .inputOutput)
   }
 
   // MARK: Newer frame formats
 
   @Test func unknownFrameKindStopsScan() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    let newer = try segment.bare(FrameKind(rawValue: 9))
-    try segment.entry()
+    try segment.appendEntry()
+    let newer = try segment.appendControlFrame(FrameKind(rawValue: 9))
+    try segment.appendEntry()
     let scan = try segment.scan()
     #expect(scan.unsupported?.code == .unsupported && scan.unsupported?.offset == newer.offset)
     #expect(scan.end.ordinal == 1 && scan.breaks.isEmpty)
@@ -677,7 +689,7 @@ struct ScanTests {
 
   /// Applies `change` to the bytes of a frame and recomputes the frame checksum.
   private func forged(
-    _ written: PlacedFrame, of segment: SegmentFixture, _ change: (Bytes) -> Bytes
+    _ written: WrittenFrame, of segment: SegmentFixture, _ change: (Bytes) -> Bytes
   ) -> Bytes {
     var salt = ByteWriter(capacity: 8)
     salt.u64(segment.header.salt)
@@ -691,11 +703,11 @@ struct ScanTests {
   func frameWithUnknownFieldsIsUnsupported(_ isAfterBreak: Bool) throws {
     for offset in [9, 10, 11, 56, 63] {
       var segment = try SegmentFixture()
-      let first = try segment.entry()
-      let last = try segment.entry()
+      let first = try segment.appendEntry()
+      let last = try segment.appendEntry()
       let newer = forged(last, of: segment) { $0.replacing(at: offset, with: UInt8(0x40)) }
       try segment.disk.write(newer, to: segment.name, at: last.offset)
-      if isAfterBreak { try segment.flip(at: first.bodyEnd - 20) }
+      if isAfterBreak { try segment.flipBit(at: first.bodyEnd - 20) }
       let scan = try segment.scan()
       #expect(scan.unsupported?.offset == last.offset, "byte \(offset)")
       #expect(scan.breaks.count == (isAfterBreak ? 1 : 0))
@@ -710,8 +722,8 @@ struct ScanTests {
     // The offsets of the codec and the reserved bytes in the batch header.
     for offset in [4, 5, 7, 60] {
       var segment = try SegmentFixture()
-      try segment.entry()
-      let last = try segment.entry()
+      try segment.appendEntry()
+      let last = try segment.appendEntry()
       let body = Layout.frame + 4..<Layout.frame + Layout.bodyHeader
       let changed = last.bytes.replacing(at: Layout.frame + offset, with: UInt8(7))
         .updatingChecksum(at: Layout.frame, covering: body)
@@ -732,14 +744,16 @@ struct ScanTests {
   /// The frame is valid, so its truncation applies even though the new entries are corrupt.
   @Test func corruptReplacementStillHidesReplacedEntries() throws {
     var segment = try SegmentFixture()
-    for i in 0..<4 { try segment.entry(durable: UInt32(i)) }
-    let last = try segment.batch(
+    for i in 0..<4 { try segment.appendEntry(durable: UInt32(i)) }
+    let last = try segment.appendBatch(
       [.filler(90, 1), .filler(90, 2)], durable: 4, truncateAfter: 2)
-    try segment.marker()
-    try segment.flip(at: last.bodyEnd - 30)
+    try segment.appendMarker()
+    try segment.flipBit(at: last.bodyEnd - 30)
     let scan = try segment.scan()
     let segmentBreak = try #require(scan.breaks.first)
-    #expect(segmentBreak.later == .proveDurable && segmentBreak.firstIndex == 3 && segmentBreak.lastIndex == 4)
+    #expect(
+      segmentBreak.later == .proveDurable && segmentBreak.firstIndex == 3
+        && segmentBreak.lastIndex == 4)
     #expect(scan.readableBatches.map(\.lastIndex) == [1, 2])
     // The valid prefix ignores the truncation, because in general the write may not have been
     // durable.
@@ -749,10 +763,10 @@ struct ScanTests {
   /// The truncating frame is lost, so the batches after it repeat indexes from the valid prefix.
   @Test func readableBatchesNeverOverlap() throws {
     var segment = try SegmentFixture()
-    for i in 0..<5 { try segment.entry(durable: UInt32(i)) }
-    let lost = try segment.batch([.filler(90, 1)], durable: 5, truncateAfter: 2)
-    try segment.entry(durable: 6)
-    try segment.entry(durable: 7)
+    for i in 0..<5 { try segment.appendEntry(durable: UInt32(i)) }
+    let lost = try segment.appendBatch([.filler(90, 1)], durable: 5, truncateAfter: 2)
+    try segment.appendEntry(durable: 6)
+    try segment.appendEntry(durable: 7)
     try segment.zero(lost.range)
     let readable = try segment.scan().readableBatches
     for (a, b) in zip(readable, readable.dropFirst()) { #expect(a.lastIndex < b.firstIndex) }
@@ -761,9 +775,9 @@ struct ScanTests {
 
   @Test func ignorableUnknownFrameKindIsSkipped() throws {
     var segment = try SegmentFixture()
-    try segment.entry()
-    try segment.bare(FrameKind(rawValue: 0x85), durable: 1)
-    try segment.entry()
+    try segment.appendEntry()
+    try segment.appendControlFrame(FrameKind(rawValue: 0x85), durable: 1)
+    try segment.appendEntry()
     let scan = try segment.scan()
     #expect(scan.unsupported == nil && scan.breaks.map(\.shape) == [.zeros])
     #expect(scan.end.ordinal == 3 && scan.end.index == 2 && scan.durableOrdinal == 1)

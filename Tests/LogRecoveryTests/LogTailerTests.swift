@@ -7,15 +7,15 @@ import SimulatedIO
 import Testing
 
 /// The entries and truncations that a tailer delivered in one poll.
-private struct Taken: Equatable {
+private struct PollResult: Equatable {
   var indices: [LogIndex] = []
   var payloads: [Bytes] = []
   var truncations: [LogIndex] = []
 }
 
 extension LogTailer {
-  fileprivate mutating func take() throws -> Taken {
-    var result = Taken()
+  fileprivate mutating func pollOnce() throws -> PollResult {
+    var result = PollResult()
     _ = try poll(
       onTruncation: { result.truncations.append($0) },
       into: { entries in
@@ -27,7 +27,7 @@ extension LogTailer {
   }
 }
 
-private func small() -> LogOptions {
+private func smallSegmentOptions() -> LogOptions {
   var options = LogOptions()
   options.engine.segmentBytes = 32 << 10
   options.engine.initialSegmentBytes = 16 << 10
@@ -38,108 +38,108 @@ private func small() -> LogOptions {
 }
 
 /// Tests that `LogTailer` delivers each entry once and in order, and reports every truncation.
-@Suite struct FollowerTests {
-  private let old = (1...8).map { Bytes.filler(60, $0) }
+@Suite struct LogTailerTests {
+  private let oldPayloads = (1...8).map { Bytes.filler(60, $0) }
   /// The payloads of the replacement entries 6-10. Entries 7 and 8 have the same payloads as
   /// before.
-  private let new = [6, 7, 8, 9, 10].map { Bytes.filler(60, $0 == 6 ? 66 : $0) }
+  private let newPayloads = [6, 7, 8, 9, 10].map { Bytes.filler(60, $0 == 6 ? 66 : $0) }
 
   /// Creates a log with entries 1-8 in batches of `size`, and a tailer that has delivered all of
   /// them.
-  private func followed(_ size: Int) throws -> (log: LogFixture, tailer: LogTailer) {
+  private func makeTailedLog(_ size: Int) throws -> (log: LogFixture, tailer: LogTailer) {
     var log = try LogFixture()
-    for start in stride(from: 0, to: old.count, by: size) {
-      try log.segment.batch(Array(old[start..<start + size]))
+    for start in stride(from: 0, to: oldPayloads.count, by: size) {
+      try log.segment.appendBatch(Array(oldPayloads[start..<start + size]))
     }
     var tailer = LogTailer(log.disk, from: 1)
-    #expect(try tailer.take().payloads == old)
+    #expect(try tailer.pollOnce().payloads == oldPayloads)
     return (log, tailer)
   }
 
-  private let replaced = Taken(
+  private let replacementResult = PollResult(
     indices: [6, 7, 8, 9, 10], payloads: [6, 7, 8, 9, 10].map { .filler(60, $0 == 6 ? 66 : $0) },
     truncations: [5])
 
   @Test(arguments: [1, 2, 8])
   func truncationIsReportedAfterLogGrowsPastOldEnd(batch size: Int) throws {
-    var (log, tailer) = try followed(size)
-    try log.segment.batch(new, truncateAfter: 5)
-    #expect(try tailer.take() == replaced)
-    #expect(try tailer.take() == Taken())
-    try log.segment.batch([.filler(9)])
-    #expect(try tailer.take() == Taken(indices: [11], payloads: [.filler(9)]))
+    var (log, tailer) = try makeTailedLog(size)
+    try log.segment.appendBatch(newPayloads, truncateAfter: 5)
+    #expect(try tailer.pollOnce() == replacementResult)
+    #expect(try tailer.pollOnce() == PollResult())
+    try log.segment.appendBatch([.filler(9)])
+    #expect(try tailer.pollOnce() == PollResult(indices: [11], payloads: [.filler(9)]))
   }
 
   /// The tailer starts at entry 7 but must rewind to the new end of the log.
   @Test func truncationBeforeStartIndexIsReportedOnce() throws {
     var log = try LogFixture()
-    for payload in old { try log.segment.batch([payload]) }
+    for payload in oldPayloads { try log.segment.appendBatch([payload]) }
     var tailer = LogTailer(log.disk, from: 7)
-    #expect(try tailer.take().indices == [7, 8])
-    try log.segment.bare(.truncation, truncateAfter: 4)
-    #expect(try tailer.take() == Taken(truncations: [4]))
-    #expect(try tailer.take() == Taken())
-    try log.segment.batch([.filler(9)])
-    #expect(try tailer.take() == Taken(indices: [5], payloads: [.filler(9)]))
+    #expect(try tailer.pollOnce().indices == [7, 8])
+    try log.segment.appendControlFrame(.truncation, truncateAfter: 4)
+    #expect(try tailer.pollOnce() == PollResult(truncations: [4]))
+    #expect(try tailer.pollOnce() == PollResult())
+    try log.segment.appendBatch([.filler(9)])
+    #expect(try tailer.pollOnce() == PollResult(indices: [5], payloads: [.filler(9)]))
   }
 
   @Test(arguments: [true, false])
   func truncationIsReportedAfterSegmentRolls(isSealed: Bool) throws {
-    var (log, tailer) = try followed(2)
-    try log.segment.bare(.truncation, truncateAfter: 5)
-    try log.segment.batch(Array(new[..<3]))
+    var (log, tailer) = try makeTailedLog(2)
+    try log.segment.appendControlFrame(.truncation, truncateAfter: 5)
+    try log.segment.appendBatch(Array(newPayloads[..<3]))
     try log.roll(isSealed: isSealed)
-    try log.segment.batch(Array(new[3...]))
-    #expect(try tailer.take() == replaced)
-    #expect(try tailer.take() == Taken())
+    try log.segment.appendBatch(Array(newPayloads[3...]))
+    #expect(try tailer.pollOnce() == replacementResult)
+    #expect(try tailer.pollOnce() == PollResult())
   }
 
   @Test func truncationWithoutNewEntriesIsReportedOnce() throws {
-    var (log, tailer) = try followed(1)
-    try log.segment.bare(.truncation, truncateAfter: 5)
-    #expect(try tailer.take() == Taken(truncations: [5]))
-    try log.segment.batch(new)
-    var expected = replaced
+    var (log, tailer) = try makeTailedLog(1)
+    try log.segment.appendControlFrame(.truncation, truncateAfter: 5)
+    #expect(try tailer.pollOnce() == PollResult(truncations: [5]))
+    try log.segment.appendBatch(newPayloads)
+    var expected = replacementResult
     expected.truncations = []
-    #expect(try tailer.take() == expected)
+    #expect(try tailer.pollOnce() == expected)
   }
 
   @Test func markersRollsAndSealsAreNotReportedAsTruncations() throws {
-    var (log, tailer) = try followed(2)
-    try log.segment.marker()
-    #expect(try tailer.take() == Taken())
+    var (log, tailer) = try makeTailedLog(2)
+    try log.segment.appendMarker()
+    #expect(try tailer.pollOnce() == PollResult())
     try log.roll(isSealed: false)
-    #expect(try tailer.take() == Taken())
-    try log.segment.batch([.filler(9)])
-    #expect(try tailer.take() == Taken(indices: [9], payloads: [.filler(9)]))
+    #expect(try tailer.pollOnce() == PollResult())
+    try log.segment.appendBatch([.filler(9)])
+    #expect(try tailer.pollOnce() == PollResult(indices: [9], payloads: [.filler(9)]))
     try log.roll(isSealed: true)
-    #expect(try tailer.take() == Taken())
+    #expect(try tailer.pollOnce() == PollResult())
   }
 
   /// Recovery copies entries that may be unsynced to a new segment.
   @Test func copyForwardIsNotReportedAsTruncation() throws {
-    let fixture = try followed(2)
+    let fixture = try makeTailedLog(2)
     var tailer = fixture.tailer
     let log = fixture.log
     let uid = log.segment.header.uid
     let opened = try LogFixture.open(log.disk).opened
     #expect(opened.active.record.uid != uid)
-    #expect(try tailer.take() == Taken())
+    #expect(try tailer.pollOnce() == PollResult())
     #expect(tailer.nextIndex == 9)
     // The tailer must still recognize the copy in later polls.
-    #expect(try tailer.take() == Taken())
+    #expect(try tailer.pollOnce() == PollResult())
   }
 
   @Test func truncationBeforeActiveSegmentIsReported() async throws {
     let disk = SharedDisk()
-    let log = try SegmentedLog.open(disk, options: small(), seed: 1)
+    let log = try SegmentedLog.open(disk, options: smallSegmentOptions(), seed: 1)
     for i in 1...40 { try await log.append(Bytes("entry \(i)")) }
     #expect(log.status.segmentCount > 2)
     var tailer = LogTailer(disk, from: 1)
-    #expect(try tailer.take().indices == Array(1...40))
+    #expect(try tailer.pollOnce().indices == Array(1...40))
     try await log.truncate(after: 4)
     for i in 5...60 { try await log.append(Bytes("new \(i)")) }
-    let result = try tailer.take()
+    let result = try tailer.pollOnce()
     #expect(result.truncations == [4])
     #expect(result.indices == Array(5...60))
     #expect(result.payloads.map(\.text) == (5...60).map { "new \($0)" })
@@ -148,15 +148,15 @@ private func small() -> LogOptions {
 
   @Test func pollThrowsIfRequiredSegmentIsMissing() throws {
     var log = try LogFixture()
-    try log.segment.entry()
+    try log.segment.appendEntry()
     let first = try log.roll(isSealed: true)
-    try log.segment.entry()
+    try log.segment.appendEntry()
     try log.disk.remove(first.name)
     var tailer = LogTailer(log.disk, from: 1)
-    let error = #expect(throws: RecoveryError.self) { try tailer.take() }
+    let error = #expect(throws: RecoveryError.self) { try tailer.pollOnce() }
     #expect(error?.code == .lost)
     // A tailer that starts after the missing segment is unaffected.
     var later = LogTailer(log.disk, from: 2)
-    #expect(try later.take().indices == [2])
+    #expect(try later.pollOnce().indices == [2])
   }
 }

@@ -12,11 +12,11 @@ import TestSupport
 import Testing
 
 /// Tests the public `ReplicatedLog` API on clusters with real threads, sockets and disks.
-@Suite struct GroupTests {
+@Suite struct ClusterTests {
   private typealias Node = ReplicatedLog<Counter>
 
   /// Runs a three-node cluster for the duration of `body`.
-  private static func withGroup(
+  private static func withCluster(
     _ body: @escaping @Sendable ([Node]) async throws -> Void
   ) async throws {
     let peers = try await ReplicatedLogTests.addresses(3)
@@ -25,7 +25,7 @@ import Testing
     let nodes = try zip(peers, directories).map { peer, directory in
       try Node(
         ReplicatedLogOptions.forTests(
-          id: peer.id, path: directory.path, peers: peers, logger: silent),
+          id: peer.id, path: directory.path, peers: peers, logger: silentLogger),
         machine: Counter())
     }
     try await withThrowingTaskGroup { group in
@@ -49,7 +49,7 @@ import Testing
   }
 
   @Test func everyNodeAcceptsCommands() async throws {
-    try await Self.withGroup { nodes in
+    try await Self.withCluster { nodes in
       for round in 0..<10 {
         for (i, node) in nodes.enumerated() {
           let value = try await node.perform(Bytes("\(round) \(i)"))
@@ -65,7 +65,7 @@ import Testing
 
   /// Concurrent commands are batched, so each output must be routed back to its caller.
   @Test func concurrentCommandsReceiveTheirOwnOutputs() async throws {
-    try await Self.withGroup { nodes in
+    try await Self.withCluster { nodes in
       _ = try await nodes[0].perform(Bytes("first"))
       let values = try await withThrowingTaskGroup { group in
         for i in 0..<300 {
@@ -82,7 +82,7 @@ import Testing
   }
 
   @Test func subscriberReceivesCommittedEntriesInOrder() async throws {
-    try await Self.withGroup { nodes in
+    try await Self.withCluster { nodes in
       async let received = {
         var texts: [String] = []
         for try await entry in nodes[2].committed() {
@@ -100,7 +100,7 @@ import Testing
 
   /// The transfer saves the remaining nodes from waiting for an election timeout.
   @Test func stoppingLeaderTransfersLeadership() async throws {
-    try await Self.withGroup { nodes in
+    try await Self.withCluster { nodes in
       _ = try await nodes[0].perform(Bytes("first"))
       let leader = try await Self.leader(of: nodes)
       let term = try await leader.status()?.hardState.term ?? 0
@@ -120,16 +120,18 @@ import Testing
 
   // MARK: One node
 
-  private static func settings(_ directory: TemporaryDirectory) async throws -> ReplicatedLogOptions
+  private static func makeOptions(_ directory: TemporaryDirectory) async throws
+    -> ReplicatedLogOptions
   {
     ReplicatedLogOptions.forTests(
-      id: 1, path: directory.path, peers: try await ReplicatedLogTests.addresses(1), logger: silent)
+      id: 1, path: directory.path, peers: try await ReplicatedLogTests.addresses(1),
+      logger: silentLogger)
   }
 
   @Test func restartRestoresStateFromSnapshotAndLog() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    let first = try Node(try await Self.settings(directory), machine: Counter())
+    let first = try Node(try await Self.makeOptions(directory), machine: Counter())
     async let firstTask: Void = first.run()
     for text in ["a", "b"] {
       _ = try await first.perform(Bytes(text))
@@ -138,7 +140,7 @@ import Testing
     _ = try await first.perform(Bytes("c"))
     first.stop()
     try await firstTask
-    let second = try Node(try await Self.settings(directory), machine: Counter())
+    let second = try Node(try await Self.makeOptions(directory), machine: Counter())
     async let secondTask: Void = second.run()
     let texts = try await second.read { $0.texts }
     #expect(texts == ["a", "b", "c"])
@@ -150,7 +152,7 @@ import Testing
   @Test func concurrentSnapshotRequestsAllComplete() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    let node = try Node(try await Self.settings(directory), machine: Counter())
+    let node = try Node(try await Self.makeOptions(directory), machine: Counter())
     async let nodeTask: Void = node.run()
     _ = try await node.perform(Bytes("first"))
     try await withThrowingTaskGroup { group in
@@ -169,7 +171,7 @@ import Testing
   @Test func invalidAppendsDoNotAffectConcurrentAppends() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    var options = try await Self.settings(directory)
+    var options = try await Self.makeOptions(directory)
     options.node.engine.entryBytesMax = 100
     let node = try Node(options, machine: Counter())
     async let nodeTask: Void = node.run()
@@ -199,7 +201,7 @@ import Testing
   {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    let node = try Node(try await Self.settings(directory), machine: Counter())
+    let node = try Node(try await Self.makeOptions(directory), machine: Counter())
     if isStarted {
       async let nodeTask: Void = node.run()
       _ = try await node.perform(Bytes("first"))
@@ -226,7 +228,7 @@ import Testing
   @Test func stateMachineErrorHaltsNodeAndFailsCommand() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    let node = try Node(try await Self.settings(directory), machine: Counter())
+    let node = try Node(try await Self.makeOptions(directory), machine: Counter())
     let nodeTask = Task { try await node.run() }
     let error = await #expect(throws: ReplicatedLogError.self) {
       try await node.perform(Bytes("fail"))
@@ -242,7 +244,8 @@ import Testing
     defer { withExtendedLifetime(directory) {} }
     // Node 2 never starts, so nothing is committed.
     let node = try Node(
-      ReplicatedLogOptions.forTests(id: 1, path: directory.path, peers: peers, logger: silent),
+      ReplicatedLogOptions.forTests(
+        id: 1, path: directory.path, peers: peers, logger: silentLogger),
       machine: Counter())
     let service = Task { try await node.run() }
     let subscriber = Task {

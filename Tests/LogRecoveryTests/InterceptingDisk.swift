@@ -3,16 +3,16 @@ import SimulatedIO
 import TestSupport
 
 /// A disk wrapper that lets a test act as a concurrent writer during a scan.
-final class WatchedDisk: ForwardingDirectory, @unchecked Sendable {
+final class InterceptingDisk: ForwardingDirectory, @unchecked Sendable {
   let disk: SimulatedDisk
   /// Called with the file name before each file is opened.
   var onOpen: (String) -> Void = { _ in }
   /// The results of successive calls to `isLocked()`. The last result repeats.
-  var locked: [Bool]
+  var lockStates: [Bool]
 
-  init(_ disk: SimulatedDisk, locked: [Bool]) {
+  init(_ disk: SimulatedDisk, lockStates: [Bool]) {
     self.disk = disk
-    self.locked = locked
+    self.lockStates = lockStates
   }
 
   var directory: any StorageDirectory { disk }
@@ -23,6 +23,6 @@ final class WatchedDisk: ForwardingDirectory, @unchecked Sendable {
   }
 
   func isLocked() throws(StorageError) -> Bool {
-    locked.count > 1 ? locked.removeFirst() : locked[0]
+    lockStates.count > 1 ? lockStates.removeFirst() : lockStates[0]
   }
 }

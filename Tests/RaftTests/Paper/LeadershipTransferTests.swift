@@ -6,15 +6,15 @@ import Testing
 /// Tests leadership transfer (Raft dissertation 3.10).
 ///
 /// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
-@Suite struct TransferTests {
-  private func group(_ voters: Int = 3) throws -> CoreCluster {
+@Suite struct LeadershipTransferTests {
+  private func makeCluster(_ voters: Int = 3) throws -> CoreCluster {
     let cluster = CoreCluster(voters: voters)
     try cluster.elect(1)
     return cluster
   }
 
   @Test func transferMakesTargetLeader() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let transfer = cluster.transferLeadership(1, to: 3)
     cluster.deliver()
     #expect(cluster[3].role == .leader && cluster[3].hardState.term == 2)
@@ -24,7 +24,7 @@ import Testing
 
   /// The leader rejects new proposals during the transfer, so that the target can catch up.
   @Test func targetCatchesUpBeforeTimeoutNow() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     for _ in 0..<5 { _ = cluster.propose(1) }
     cluster.drop { $0.to == 3 }
     _ = cluster.transferLeadership(1, to: 3)
@@ -38,7 +38,7 @@ import Testing
   /// "If leadership transfer does not complete after about an election timeout, the prior leader
   /// aborts the transfer and resumes accepting client requests."
   @Test func transferIsAbortedAfterTimeout() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let transfer = cluster.transferLeadership(1, to: 3)
     cluster.advanceTime(.milliseconds(300)) { $0.to != 3 && $0.from != 3 }
     #expect(cluster[1].role == .leader && cluster.outcome(1, transfer) == .rejected(.timedOut))
@@ -49,7 +49,7 @@ import Testing
 
   @Test(arguments: [1, 7] as [NodeID])
   func transferMustBeFromLeaderToAnotherVoter(_ target: NodeID) throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let transfer = cluster.transferLeadership(1, to: target)
     #expect(cluster.outcome(1, transfer) == .rejected(.noSuchVoter(target)))
     let follower = cluster.transferLeadership(2, to: 3)
@@ -57,7 +57,7 @@ import Testing
   }
 
   @Test func concurrentTransferIsRejected() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     _ = cluster.transferLeadership(1, to: 2)
     let second = cluster.transferLeadership(1, to: 3)
     #expect(cluster.outcome(1, second) == .rejected(.transferring(to: 2)))
@@ -65,20 +65,20 @@ import Testing
 
   /// TimeoutNow is valid only from the current leader in the current term (regression 30).
   @Test func staleTimeoutNowIsIgnored() throws {
-    let cluster = try group()
-    cluster.say(.timeoutNow, from: 2, to: 3, term: 1)
-    cluster.say(.timeoutNow, from: 1, to: 3, term: 0)
+    let cluster = try makeCluster()
+    cluster.inject(.timeoutNow, from: 2, to: 3, term: 1)
+    cluster.inject(.timeoutNow, from: 1, to: 3, term: 0)
     #expect(cluster[3].role == .follower && cluster[3].hardState.term == 1)
-    cluster.say(.timeoutNow, from: 1, to: 3, term: 1)
+    cluster.inject(.timeoutNow, from: 1, to: 3, term: 1)
     #expect(cluster[3].role == .candidate && cluster[3].hardState.term == 2)
   }
 
   /// Leftover transfer state would block proposals if the node became leader again (regression 30).
   @Test func transferEndsWhenLeaderStepsDown() throws {
-    let cluster = try group()
+    let cluster = try makeCluster()
     let transfer = cluster.transferLeadership(1, to: 3)
     cluster.drop()
-    cluster.say(cluster.append(to: 1), from: 2, to: 1, term: 4)
+    cluster.inject(cluster.makeAppend(to: 1), from: 2, to: 1, term: 4)
     #expect(cluster.outcome(1, transfer) == .done(LogPosition(term: 1, index: 1)))
     cluster.now += .seconds(1)
     cluster.advanceTime(.seconds(3))

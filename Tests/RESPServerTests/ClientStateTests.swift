@@ -2,10 +2,10 @@ import RESPServer
 import Testing
 
 /// Tests per-connection state: protocol version, authentication, `MULTI` and reply mode.
-@Suite struct SessionTests {
+@Suite struct ClientStateTests {
   @Test func handshakeAndIntrospectionCommandsMatchRedis() async throws {
     try await withServer { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.expect(
           """
           PING
@@ -74,7 +74,7 @@ import Testing
     try await withServer {
       $0.password = Array("secret".utf8)
     } _: { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.expect(
           """
           GET a
@@ -110,7 +110,7 @@ import Testing
           """)
       }
       // An unauthenticated client has a much lower request size limit.
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.send("*2\r\n$4\r\nAUTH\r\n$20000\r\n")
         #expect(
           try await client.receiveAll() == "-ERR Protocol error: invalid bulk length\r\n")
@@ -120,7 +120,7 @@ import Testing
 
   @Test func multiQueuesCommandsUntilExecOrDiscard() async throws {
     try await withServer { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.expect(
           """
           EXEC
@@ -184,7 +184,7 @@ import Testing
 
   @Test func clientReplyOffAndSkipSuppressReplies() async throws {
     try await withServer { port in
-      try await Client.with(port) { client in
+      try await Client.withConnection(port) { client in
         try await client.send("CLIENT REPLY OFF\r\nSET a 1\r\nNOPE\r\nCLIENT REPLY ON\r\n")
         #expect(try await client.receive(5) == "+OK\r\n")
         try await client.send("CLIENT REPLY SKIP\r\nGET a\r\nGET a\r\nINCR a\r\n")

@@ -8,11 +8,11 @@ extension CoreCluster {
   /// Creates a cluster with one node per log. Each log lists the terms of its entries.
   convenience init(
     logs: [[Term]], terms: [Term]? = nil, learners: Int = 0, options: RaftOptions = RaftOptions(),
-    exceptions: [NodeID: RaftOptions] = [:]
+    optionOverrides: [NodeID: RaftOptions] = [:]
   ) {
     self.init(
       voters: logs.count - learners, learners: learners, options: options,
-      optionOverrides: exceptions)
+      optionOverrides: optionOverrides)
     for (i, log) in logs.enumerated() {
       let id = NodeID(i) + 1
       crash(id)
@@ -24,7 +24,7 @@ extension CoreCluster {
 
   /// Advances the clock past the vote lease during which a newly started node rejects vote
   /// requests.
-  func outlivePromises() { now += options.electionTimeout }
+  func expireVoteLeases() { now += options.electionTimeout }
 
   /// Fires the node's election timer, delivers all messages and requires that the node becomes
   /// leader.
@@ -36,20 +36,20 @@ extension CoreCluster {
   }
 
   /// Delivers a message constructed by the test, as if node `from` had sent it.
-  func say(
+  func inject(
     _ message: Message, from: NodeID, to: NodeID, term: Term
   ) {
     deliver(CorePacket(scripted: Envelope(from: from, to: to, term: term, message)))
   }
 
   /// Returns a node's undelivered messages, optionally filtered by recipient.
-  func said(from: NodeID, to: NodeID? = nil) -> [Envelope] {
+  func messages(from: NodeID, to: NodeID? = nil) -> [Envelope] {
     inFlight.map(\.envelope).filter { $0.from == from && (to ?? $0.to) == $0.to }
   }
 
   /// Builds an AppendEntries message for the node's current boot, with one entry per element of
   /// `terms`.
-  func append(
+  func makeAppend(
     to id: NodeID, after previous: LogPosition = LogPosition(), terms: [Term] = [],
     commit: LogIndex = 0
   ) -> Message {
@@ -69,8 +69,8 @@ extension CoreCluster {
   }
 
   /// Builds a vote request addressed to the incarnation of node `id`.
-  func vote(
-    of id: NodeID, term: Term, last: LogPosition, isTransfer: Bool = false
+  func makeVoteRequest(
+    to id: NodeID, term: Term, last: LogPosition, isTransfer: Bool = false
   ) -> VoteRequest {
     VoteRequest(
       term: term, last: last, voterIncarnation: Self.member(id).incarnation, isTransfer: isTransfer)

@@ -8,17 +8,17 @@ import Testing
 
 /// Tests implausible field values that have valid checksums. Such values must not cause an overflow
 /// or a large allocation.
-@Suite struct ForgedNumbersTests {
+@Suite struct ForgedFieldTests {
   /// A corrupt frame with a valid body follows the forged frame. Counting on from the forged
   /// ordinal could overflow.
   @Test(arguments: [.max - 1, .max - 2, 1 << 31, 1000] as [UInt32])
   func ordinalBeyondFileCapacityIsOutOfOrder(_ ordinal: UInt32) throws {
     var segment = try SegmentFixture()
-    let first = try segment.entry()
-    let forged = try segment.batch([.filler(90, 1)], ordinal: ordinal)
-    let lost = try segment.batch([.filler(90, 2)], ordinal: 3)
-    try segment.flip(at: first.offset + 17)
-    try segment.flip(at: lost.offset + 17)
+    let first = try segment.appendEntry()
+    let forged = try segment.appendBatch([.filler(90, 1)], ordinal: ordinal)
+    let lost = try segment.appendBatch([.filler(90, 2)], ordinal: 3)
+    try segment.flipBit(at: first.offset + 17)
+    try segment.flipBit(at: lost.offset + 17)
     let scan = try segment.scan()
     #expect(scan.breaks.contains { $0.offset == first.offset })
     #expect(
@@ -66,13 +66,13 @@ import Testing
 
   @Test func footerLargerThanOnePageRoundTrips() throws {
     var segment = try SegmentFixture(capacity: 1 << 20)
-    for term in 1...200 { try segment.batch([.filler(1)], term: Term(term)) }
+    for term in 1...200 { try segment.appendBatch([.filler(1)], term: Term(term)) }
     let scan = try segment.scan()
     let footer = scan.footer.encoded(header: segment.header)
     let size = scan.end.offset + footer.count
     #expect(footer.count > Layout.page)
     try segment.disk.write(footer, to: segment.name, at: scan.end.offset)
-    try segment.cut(to: size)
+    try segment.truncateFile(to: size)
     let read = try SegmentFooter.read(
       try segment.disk.open(segment.name, .read), size: size, header: segment.header)
     #expect(read == scan.footer)

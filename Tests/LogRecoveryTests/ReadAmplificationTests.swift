@@ -7,7 +7,7 @@ import Testing
 
 /// Tests that the bytes read by recovery do not grow with the number of breaks or the size of
 /// sealed segments.
-@Suite struct ReadCountTests {
+@Suite struct ReadAmplificationTests {
   enum Damage: CaseIterable {
     case zeroedFrame, flippedFrame, flippedBody
   }
@@ -19,12 +19,12 @@ import Testing
     var segment = try SegmentFixture(capacity: 2 << 20)
     // An odd count keeps the last frame intact. A zeroed last frame would look like free space.
     let count = 301
-    for _ in 0..<count { try segment.entry() }
+    for _ in 0..<count { try segment.appendEntry() }
     for frame in segment.frames where frame.frame.ordinal % 2 == 0 {
       switch damage {
       case .zeroedFrame: try segment.zero(frame.range)
-      case .flippedFrame: try segment.flip(at: frame.offset + 30)
-      case .flippedBody: try segment.flip(at: frame.bodyEnd - 20)
+      case .flippedFrame: try segment.flipBit(at: frame.offset + 30)
+      case .flippedBody: try segment.flipBit(at: frame.bodyEnd - 20)
       }
     }
     let counting = CountingDirectory(segment.disk)
@@ -44,19 +44,19 @@ import Testing
   }
 
   /// Creates a log with a sealed segment of `count` batches.
-  private func log(_ count: Int) throws -> (log: LogFixture, sealed: SegmentFixture) {
+  private func makeLog(_ count: Int) throws -> (log: LogFixture, sealed: SegmentFixture) {
     var log = try LogFixture()
-    for _ in 0..<count { try log.segment.entry() }
-    try log.segment.marker()
+    for _ in 0..<count { try log.segment.appendEntry() }
+    try log.segment.appendMarker()
     let sealed = try log.roll(isSealed: true)
-    try log.segment.entry()
-    try log.segment.marker()
+    try log.segment.appendEntry()
+    try log.segment.appendMarker()
     return (log, sealed)
   }
 
   @Test(arguments: [1, 400])
   func recoveryReadsTwoPagesPerSealedSegment(_ count: Int) throws {
-    let (log, sealed) = try log(count)
+    let (log, sealed) = try makeLog(count)
     let counting = CountingDirectory(log.disk)
     let evidence = try DirectoryEvidence.collect(counting)
     #expect(Diagnosis(evidence).findings.isEmpty)
@@ -73,8 +73,8 @@ import Testing
   /// Each entry has a new term, so the term runs occupy more than one page of the footer.
   @Test func recoveryReadsAllTermRunsOfLargeFooter() throws {
     var log = try LogFixture()
-    for i in 0..<300 { try log.segment.batch([.filler(10, i)], term: Term(i + 1)) }
-    try log.segment.marker()
+    for i in 0..<300 { try log.segment.appendBatch([.filler(10, i)], term: Term(i + 1)) }
+    try log.segment.appendMarker()
     try log.roll(isSealed: true)
     let footer = try #require(try log.diagnose().evidence.segments.first?.footer)
     #expect(footer.termRuns.count == 300 && footer.batches.isEmpty)
@@ -83,13 +83,13 @@ import Testing
 
   /// Recovery does not read the footer's batch index. The entries remain readable without it.
   @Test func corruptBatchIndexIsDetectedOnlyByDeeperScans() throws {
-    let (log, sealed) = try log(5)
+    let (log, sealed) = try makeLog(5)
     // The batch index follows the fixed fields (168 bytes) and one term run (16 bytes).
-    try sealed.flip(at: sealed.end + 168 + 16 + 5)
+    try sealed.flipBit(at: sealed.end + 168 + 16 + 5)
     #expect(try log.diagnose().findings.isEmpty)
     #expect(try log.diagnose(.batchIndexes).findings.map(\.verdict) == [.badFooter])
     #expect(try log.diagnose(.full).findings.map(\.verdict) == [.badFooter])
-    let readable = try log.readable()
+    let readable = try log.readAll()
     #expect(readable.entries.map(\.index) == [1, 2, 3, 4, 5, 6] && readable.damage == 0)
   }
 }

@@ -9,7 +9,7 @@ import SystemPackage
 import TestSupport
 import Testing
 
-private func small() -> LogOptions {
+private func smallSegments() -> LogOptions {
   var options = LogOptions()
   options.engine.segmentBytes = 32 << 10
   options.engine.initialSegmentBytes = 16 << 10
@@ -21,67 +21,67 @@ private func small() -> LogOptions {
 }
 
 /// Blocks the opening of one file until the test resumes it, and then fails with `ENOENT`.
-private final class HeldDisk: ForwardingDirectory {
+private final class OpenPausingDisk: ForwardingDirectory {
   let disk = SharedDisk()
-  private let held = Mutex<String?>(nil)
-  private let release = DispatchSemaphore(value: 0)
-  private let reached: AsyncStream<Void>.Continuation
-  private let arrivals: AsyncStream<Void>
+  private let fileToPause = Mutex<String?>(nil)
+  private let resumeSignal = DispatchSemaphore(value: 0)
+  private let pauseContinuation: AsyncStream<Void>.Continuation
+  private let pauses: AsyncStream<Void>
 
-  init() { (arrivals, reached) = AsyncStream.makeStream() }
+  init() { (pauses, pauseContinuation) = AsyncStream.makeStream() }
 
   /// Blocks the next attempt to open `name` for reading.
-  func hold(_ name: String) { held.withLock { $0 = name } }
+  func pauseNextAccess(_ name: String) { fileToPause.withLock { $0 = name } }
 
-  func waitUntilReached() async {
-    for await _ in arrivals { return }
+  func waitUntilPaused() async {
+    for await _ in pauses { return }
   }
 
-  func letGo() { release.signal() }
+  func resume() { resumeSignal.signal() }
 
   var directory: any StorageDirectory { disk }
 
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
-    let shouldPause = held.withLock { held in
+    let shouldPause = fileToPause.withLock { held in
       guard held == name, case .read = access else { return false }
       held = nil
       return true
     }
     guard shouldPause else { return try disk.open(name, access) }
-    reached.yield()
-    release.wait()
+    pauseContinuation.yield()
+    resumeSignal.wait()
     throw StorageError(.open, path: name, errno: .noSuchFileOrDirectory)
   }
 }
 
 /// Blocks one read, after it has fetched its bytes, until the test resumes it.
-private final class PausedDisk: ForwardingDirectory {
+private final class ReadPausingDisk: ForwardingDirectory {
   let disk = SharedDisk()
-  private let held = Mutex<String?>(nil)
-  private let release = DispatchSemaphore(value: 0)
-  private let reached: AsyncStream<Void>.Continuation
-  private let arrivals: AsyncStream<Void>
+  private let fileToPause = Mutex<String?>(nil)
+  private let resumeSignal = DispatchSemaphore(value: 0)
+  private let pauseContinuation: AsyncStream<Void>.Continuation
+  private let pauses: AsyncStream<Void>
 
-  init() { (arrivals, reached) = AsyncStream.makeStream() }
+  init() { (pauses, pauseContinuation) = AsyncStream.makeStream() }
 
   /// Blocks the next read from `name`.
-  func hold(_ name: String) { held.withLock { $0 = name } }
+  func pauseNextAccess(_ name: String) { fileToPause.withLock { $0 = name } }
 
-  func waitUntilReached() async {
-    for await _ in arrivals { return }
+  func waitUntilPaused() async {
+    for await _ in pauses { return }
   }
 
-  func letGo() { release.signal() }
+  func resume() { resumeSignal.signal() }
 
-  fileprivate func wait(at name: String) {
-    let shouldPause = held.withLock { held in
+  fileprivate func pauseIfRequested(for name: String) {
+    let shouldPause = fileToPause.withLock { held in
       guard held == name else { return false }
       held = nil
       return true
     }
     guard shouldPause else { return }
-    reached.yield()
-    release.wait()
+    pauseContinuation.yield()
+    resumeSignal.wait()
   }
 
   var directory: any StorageDirectory { disk }
@@ -89,16 +89,16 @@ private final class PausedDisk: ForwardingDirectory {
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     let file = try disk.open(name, access)
     guard case .read = access else { return file }
-    return PausedFile(self, name, file)
+    return ReadPausingFile(self, name, file)
   }
 }
 
-private final class PausedFile: ForwardingFile {
-  private let disk: PausedDisk
+private final class ReadPausingFile: ForwardingFile {
+  private let disk: ReadPausingDisk
   private let name: String
   let file: any StorageFile
 
-  init(_ disk: PausedDisk, _ name: String, _ file: any StorageFile) {
+  init(_ disk: ReadPausingDisk, _ name: String, _ file: any StorageFile) {
     self.disk = disk
     self.name = name
     self.file = file
@@ -106,14 +106,14 @@ private final class PausedFile: ForwardingFile {
 
   func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
     let bytes = try file.read(count, at: offset)
-    disk.wait(at: name)
+    disk.pauseIfRequested(for: name)
     return bytes
   }
 }
 
 /// Checks that a read concurrent with a truncation returns the replacement entries instead of the
 /// truncated entries.
-@Suite struct TruncatedReadingTests {
+@Suite struct ConcurrentTruncationTests {
   /// Reads from a new log, and truncates the log while the read is blocked in the first segment.
   ///
   /// - Parameters:
@@ -123,19 +123,19 @@ private final class PausedFile: ForwardingFile {
   ///   - kept: The last index that the truncation keeps.
   ///   - last: The last index after the replacement entries are appended.
   /// - Returns: The result of the read, and the original last index of the first segment.
-  private func read(
+  private func readDuringTruncation(
     _ range: ClosedRange<LogIndex>, of count: LogIndex, size: Int, kept: LogIndex,
     last: LogIndex
   ) async throws -> (texts: Result<[String], any Error>, firstSegmentEnd: LogIndex) {
-    let disk = PausedDisk()
-    var options = small()
+    let disk = ReadPausingDisk()
+    var options = smallSegments()
     options.engine.segmentBytes = size
     options.engine.initialSegmentBytes = size
     let log = try SegmentedLog.open(disk, options: options, seed: 1)
     for i in 1...count { try await log.append(Bytes("entry \(i)")) }
     let names = try disk.list().map(\.name).filter { $0.hasSuffix(".wal") }
     let second = names.dropFirst().first.flatMap { SegmentName($0)?.firstIndex }
-    disk.hold(names[0])
+    disk.pauseNextAccess(names[0])
     async let reading = withCheckedContinuation { continuation in
       // The read blocks, so keep it off the cooperative thread pool.
       DispatchQueue.global().async {
@@ -143,17 +143,18 @@ private final class PausedFile: ForwardingFile {
           returning: Result { try log.read(range, bytesMax: .max).map(\.payload.text) })
       }
     }
-    await disk.waitUntilReached()
+    await disk.waitUntilPaused()
     try await log.truncate(after: kept)
     if last > kept { for i in kept + 1...last { try await log.append(Bytes("new \(i)")) } }
-    disk.letGo()
+    disk.resume()
     let texts = await reading
     try await log.close()
     return (texts, (second ?? count + 1) - 1)
   }
 
   @Test func multiSegmentReadNeverMixesTruncatedAndNewEntries() async throws {
-    let (texts, firstSegmentEnd) = try await read(1...60, of: 60, size: 64 << 10, kept: 4, last: 60)
+    let (texts, firstSegmentEnd) = try await readDuringTruncation(
+      1...60, of: 60, size: 64 << 10, kept: 4, last: 60)
     // The first segment must contain some, but not all, of the truncated entries.
     try #require(firstSegmentEnd > 4 && firstSegmentEnd < 60)
     let expected = (1...4).map { "entry \($0)" } + (5...60).map { "new \($0)" }
@@ -161,14 +162,16 @@ private final class PausedFile: ForwardingFile {
   }
 
   @Test func entriesTruncatedDuringReadAreNotReturned() async throws {
-    let (texts, firstSegmentEnd) = try await read(1...40, of: 40, size: 4 << 20, kept: 20, last: 25)
+    let (texts, firstSegmentEnd) = try await readDuringTruncation(
+      1...40, of: 40, size: 4 << 20, kept: 20, last: 25)
     try #require(firstSegmentEnd == 40)
     #expect(
       try texts.get() == (1...20).map { "entry \($0)" } + (21...25).map { "new \($0)" })
   }
 
   @Test func readOfConcurrentlyTruncatedEntryThrowsOutOfRange() async throws {
-    let (texts, firstSegmentEnd) = try await read(30...30, of: 40, size: 4 << 20, kept: 20, last: 20)
+    let (texts, firstSegmentEnd) = try await readDuringTruncation(
+      30...30, of: 40, size: 4 << 20, kept: 20, last: 20)
     try #require(firstSegmentEnd == 40)
     let error = #expect(throws: LogError.self) { try texts.get() }
     #expect(error?.code == .outOfRange)
@@ -177,8 +180,8 @@ private final class PausedFile: ForwardingFile {
   /// The truncation deletes the segment after the reader locates the entry but before it opens the
   /// file.
   @Test func readRetriesIfTruncationDeletesItsSegment() async throws {
-    let disk = HeldDisk()
-    let log = try SegmentedLog.open(disk, options: small(), seed: 1)
+    let disk = OpenPausingDisk()
+    let log = try SegmentedLog.open(disk, options: smallSegments(), seed: 1)
     for i in 1...40 { try await log.append(Bytes("entry \(i)")) }
     let names = try disk.list().map(\.name).filter { $0.hasSuffix(".wal") }
     let firstIndices = names.compactMap { name in
@@ -188,17 +191,17 @@ private final class PausedFile: ForwardingFile {
     let position = try #require(firstIndices.firstIndex { $0 > 4 })
     let index = firstIndices[position]
     try #require(position < firstIndices.count - 1)
-    disk.hold(names[position])
+    disk.pauseNextAccess(names[position])
     async let reading = withCheckedContinuation { continuation in
       // The read blocks, so keep it off the cooperative thread pool.
       DispatchQueue.global().async {
         continuation.resume(returning: Result { try log.read(index) })
       }
     }
-    await disk.waitUntilReached()
+    await disk.waitUntilPaused()
     try await log.truncate(after: 4)
     for i in 5...40 { try await log.append(Bytes("new \(i)")) }
-    disk.letGo()
+    disk.resume()
     let entry = try await reading.get()
     #expect(entry.index == index)
     #expect(entry.payload.text == "new \(index)")
@@ -207,7 +210,7 @@ private final class PausedFile: ForwardingFile {
 
   /// The segment has more batches than one internal read request can list.
   @Test func segmentWithManyBatchesIsReadCompletely() async throws {
-    var options = small()
+    var options = smallSegments()
     options.engine.segmentBytes = 16 << 20
     options.engine.initialSegmentBytes = 16 << 20
     options.engine.syncMode = .never
@@ -222,7 +225,7 @@ private final class PausedFile: ForwardingFile {
   }
 
   @Test func entryStreamDiscardsTruncatedReadAhead() async throws {
-    let log = try SegmentedLog.open(SharedDisk(), options: small(), seed: 1)
+    let log = try SegmentedLog.open(SharedDisk(), options: smallSegments(), seed: 1)
     for i in 1...10 { try await log.append(Bytes("entry \(i)")) }
     var entries = log.entries(from: 1).makeAsyncIterator()
     var texts: [String] = []
@@ -236,7 +239,7 @@ private final class PausedFile: ForwardingFile {
 
   @Test(arguments: [LogIndex(1), 8])
   func entryStreamRewindsAfterTruncation(from first: LogIndex) async throws {
-    let log = try SegmentedLog.open(SharedDisk(), options: small(), seed: 1)
+    let log = try SegmentedLog.open(SharedDisk(), options: smallSegments(), seed: 1)
     for i in 1...10 { try await log.append(Bytes("entry \(i)")) }
     let (delivered, continuation) = AsyncStream<Void>.makeStream()
     // The reader may or may not be waiting for entry 11 when the truncation happens.

@@ -7,13 +7,13 @@ import TestSupport
 import Testing
 
 /// Tests footer validation and incremental scans, which are used to read a log without opening it.
-@Suite struct ReadingTests {
+@Suite struct SegmentReadingTests {
   /// The footer is valid and has the right size, but its digest differs from the manifest's.
   /// `SegmentIndex.load` used to trust such a footer and miss the last batch.
   @Test func footerThatDoesNotMatchSealIsIgnored() throws {
     var log = try LogFixture()
-    for _ in 0..<5 { try log.segment.entry() }
-    try log.segment.marker()
+    for _ in 0..<5 { try log.segment.appendEntry() }
+    try log.segment.appendMarker()
     let sealed = try log.roll(isSealed: true)
     let record = log.state.segments[0]
     let file = try log.disk.open(sealed.name, .read)
@@ -30,7 +30,7 @@ import Testing
   }
 
   /// A mostly empty segment that gains one entry before each incremental scan.
-  private struct Polled {
+  private struct PolledSegment {
     var segment: SegmentFixture
     var scan: SegmentScan
     let counting: CountingDirectory
@@ -38,14 +38,14 @@ import Testing
 
     init() throws {
       segment = try SegmentFixture(capacity: 4 << 20)
-      try segment.entry()
+      try segment.appendEntry()
       scan = try segment.scan()
       counting = CountingDirectory(segment.disk)
       file = try counting.open(segment.name, .read)
     }
 
-    mutating func poll() throws {
-      try segment.entry()
+    mutating func appendAndExtendScan() throws {
+      try segment.appendEntry()
       let hasNewFrames = try scan.extend(file)
       #expect(hasNewFrames)
     }
@@ -54,9 +54,9 @@ import Testing
   /// `SegmentScan.extend` used to read all preallocated space on each call to check that it was
   /// zero.
   @Test func extendDoesNotReadAllPreallocatedSpace() throws {
-    var polled = try Polled()
+    var polled = try PolledSegment()
     let count = 100
-    for _ in 0..<count { try polled.poll() }
+    for _ in 0..<count { try polled.appendAndExtendScan() }
     let read = try #require(polled.counting.bytesRead[polled.segment.name])
     #expect(read <= count * (128 << 10), "\(read) bytes for \(count) entries")
     // A poll that finds no new frames is also cheap.
@@ -70,11 +70,11 @@ import Testing
   /// `SegmentScan.extend` used to copy the batch array on each call. An array that is mutated in
   /// place changes its address only when its capacity doubles.
   @Test func extendDoesNotCopyBatchArray() throws {
-    var polled = try Polled()
+    var polled = try PolledSegment()
     var reallocations = 0
     var previous = address(of: polled.scan.batches)
     for _ in 0..<500 {
-      try polled.poll()
+      try polled.appendAndExtendScan()
       let current = address(of: polled.scan.batches)
       if current != previous { reallocations += 1 }
       previous = current
@@ -89,7 +89,7 @@ import Testing
 
   @Test func tailerMissesNoEntriesAfterTransientReadError() throws {
     var log = try LogFixture()
-    try log.segment.entry()
+    try log.segment.appendEntry()
     var tailer = LogTailer(log.disk, from: 1)
     var seen: [LogIndex] = []
     func poll(_ tailer: inout LogTailer) throws {
@@ -101,8 +101,8 @@ import Testing
         })
     }
     try poll(&tailer)
-    let second = try log.segment.entry()
-    let third = try log.segment.entry()
+    let second = try log.segment.appendEntry()
+    let third = try log.segment.appendEntry()
     log.disk.faults = [
       .unreadable(file: log.segment.name, sector: third.offset / Layout.sector)
     ]

@@ -25,13 +25,13 @@ extension SimulatedDisk {
     return try file.read(try file.size(), at: 0)
   }
 
-  func flip(_ name: String, at offset: Int, bit: Int = 0) throws {
+  func flipBit(_ name: String, at offset: Int, bit: Int = 0) throws {
     let byte = try open(name, .read).read(1, at: offset).array[0]
     try write([byte ^ 1 << UInt8(bit)], to: name, at: offset)
   }
 
   /// Creates a file with the given contents.
-  func make(_ name: String, _ bytes: Bytes) throws {
+  func createFile(_ name: String, _ bytes: Bytes) throws {
     try open(name, .create).write(bytes, at: 0)
   }
 
@@ -46,7 +46,7 @@ extension SimulatedDisk {
 // MARK: Segment fixture
 
 /// A frame and its location in a segment file.
-struct PlacedFrame {
+struct WrittenFrame {
   let frame: Frame
   let offset: Int
   /// The encoded frame, body and padding.
@@ -68,7 +68,7 @@ struct SegmentFixture {
   let disk: SimulatedDisk
   let header: SegmentHeader
   let capacity: Int
-  private(set) var frames: [PlacedFrame] = []
+  private(set) var frames: [WrittenFrame] = []
   /// The file offset of the next frame.
   private(set) var end = Layout.segmentHeader
   private(set) var lastIndex: LogIndex
@@ -107,11 +107,11 @@ struct SegmentFixture {
 
   /// Appends a batch. Omitted arguments default to values that continue the segment correctly.
   @discardableResult
-  mutating func batch(
+  mutating func appendBatch(
     _ payloads: [Bytes], term: Term? = nil, firstIndex: LogIndex? = nil, durable: UInt32 = 0,
     skip: Int = 0, truncateAfter: LogIndex? = nil, ordinal: UInt32? = nil, previous: UInt32? = nil,
     group: UID? = nil, manifestEdit: UInt64 = 1
-  ) throws -> PlacedFrame {
+  ) throws -> WrittenFrame {
     let first = firstIndex ?? (truncateAfter ?? lastIndex) + 1 - LogIndex(skip)
     let term = term ?? lastTerm
     var builder = BatchBuilder(group: group ?? header.group, firstIndex: first)
@@ -123,36 +123,38 @@ struct SegmentFixture {
     let written = builder.finish(.none).framed(frame, seed: header.seed)
     lastIndex = first + LogIndex(payloads.count) - 1
     lastTerm = term
-    return try place(written.frame, written.bytes)
+    return try appendEncoded(written.frame, written.bytes)
   }
 
   /// Appends a batch with one entry whose payload size is `bytes`.
   @discardableResult
-  mutating func entry(_ bytes: Int = 100, durable: UInt32 = 0) throws -> PlacedFrame {
-    try batch([.filler(bytes, Int(lastIndex) + 1)], durable: durable)
+  mutating func appendEntry(_ bytes: Int = 100, durable: UInt32 = 0) throws -> WrittenFrame {
+    try appendBatch([.filler(bytes, Int(lastIndex) + 1)], durable: durable)
   }
 
   /// Appends a frame that has no body.
   @discardableResult
-  mutating func bare(
+  mutating func appendControlFrame(
     _ kind: FrameKind, durable: UInt32 = 0, truncateAfter: LogIndex? = nil
-  ) throws -> PlacedFrame {
+  ) throws -> WrittenFrame {
     let frame = Frame(
       kind: kind, ordinal: ordinal + 1, durableOrdinal: durable, manifestEdit: 1,
       previousChecksum: checksum, truncateAfter: truncateAfter)
     let written = frame.encoded(seed: header.seed)
     if let truncateAfter { lastIndex = truncateAfter }
-    return try place(written.frame, written.bytes)
+    return try appendEncoded(written.frame, written.bytes)
   }
 
   /// Appends a sync marker, which proves all earlier frames durable.
   @discardableResult
-  mutating func marker() throws -> PlacedFrame { try bare(.marker, durable: ordinal) }
+  mutating func appendMarker() throws -> WrittenFrame {
+    try appendControlFrame(.marker, durable: ordinal)
+  }
 
   /// Appends a frame that is already encoded.
   @discardableResult
-  mutating func place(_ frame: Frame, _ bytes: Bytes) throws -> PlacedFrame {
-    let written = PlacedFrame(frame: frame, offset: end, bytes: bytes)
+  mutating func appendEncoded(_ frame: Frame, _ bytes: Bytes) throws -> WrittenFrame {
+    let written = WrittenFrame(frame: frame, offset: end, bytes: bytes)
     try disk.write(bytes, to: name, at: end)
     frames.append(written)
     end = written.end
@@ -166,19 +168,19 @@ struct SegmentFixture {
     try disk.write(.zeros(range.count), to: name, at: range.lowerBound)
   }
 
-  func zeroSector(_ sector: Int, of written: PlacedFrame) throws {
+  func zeroSector(_ sector: Int, of written: WrittenFrame) throws {
     let start = written.offset + sector * Layout.sector
     try zero(start..<start + Layout.sector)
   }
 
   /// Restores the original bytes of a frame.
-  func restore(_ written: PlacedFrame) throws {
+  func restore(_ written: WrittenFrame) throws {
     try disk.write(written.bytes, to: name, at: written.offset)
   }
 
-  func flip(at offset: Int, bit: Int = 0) throws { try disk.flip(name, at: offset, bit: bit) }
+  func flipBit(at offset: Int, bit: Int = 0) throws { try disk.flipBit(name, at: offset, bit: bit) }
 
-  func cut(to size: Int) throws { try disk.open(name, .update).truncate(to: size) }
+  func truncateFile(to size: Int) throws { try disk.open(name, .update).truncate(to: size) }
 
   // MARK: Reading
 
@@ -199,13 +201,14 @@ struct SegmentFixture {
 extension SegmentBreak {
   /// Returns the verdict for this break. By default, the break is above the durable watermark of
   /// the active segment.
-  func row(
-    _ shutdown: BreakFacts.Shutdown = .unclean, mark: BreakFacts.WatermarkPosition = .above,
-    place: BreakFacts.SegmentState = .active
+  func verdict(
+    _ shutdown: BreakFacts.Shutdown = .unclean, watermark: BreakFacts.WatermarkPosition = .above,
+    segment: BreakFacts.SegmentState = .active
   ) -> Verdict {
     Verdict.decide(
       .segmentBreak(
-        BreakFacts(shape: shape, later: later, watermark: mark, segment: place, shutdown: shutdown)))
+        BreakFacts(
+          shape: shape, later: later, watermark: watermark, segment: segment, shutdown: shutdown)))
   }
 }
 
@@ -257,7 +260,7 @@ struct LogFixture {
   }
 
   /// Returns all readable entries and the number of damage reports, without running recovery.
-  func readable() throws -> (entries: [Entry], damage: Int) {
+  func readAll() throws -> (entries: [Entry], damage: Int) {
     guard let view = LogView(try diagnose(), in: disk) else { return ([], 0) }
     var entries: [Entry] = []
     var damage = 0
@@ -268,10 +271,10 @@ struct LogFixture {
     return (entries, damage)
   }
 
-  var indices: [LogIndex] { get throws { try readable().entries.map(\.index) } }
+  var indices: [LogIndex] { get throws { try readAll().entries.map(\.index) } }
 
   /// Appends an edit to the given manifest copies.
-  mutating func edit(
+  mutating func appendEdit(
     _ changes: [ManifestChange], copies: [String] = ManifestHeader.names
   ) throws {
     for change in changes { try state.apply(change) }
@@ -285,13 +288,13 @@ struct LogFixture {
 
   /// Replaces both manifest copies with a single edit that describes `state`. `number` defaults to
   /// the next edit number.
-  mutating func rewrite(_ state: ManifestState, number: UInt64? = nil) throws {
+  mutating func rewriteManifests(_ state: ManifestState, number: UInt64? = nil) throws {
     self.state = state
     let number = number ?? position.number + 1
     let image = ManifestImage(state: state, number: number, headroom: 8 << 10)
     for name in ManifestHeader.names {
       try disk.remove(name)
-      try disk.make(name, image.bytes)
+      try disk.createFile(name, image.bytes)
     }
     position = ManifestPosition(
       number: number, checksum: image.checksum, end: image.end, fileBytes: image.bytes.count)
@@ -299,11 +302,11 @@ struct LogFixture {
 
   /// Records a clean close, which proves all frames durable.
   mutating func close() throws {
-    try edit([.closed(segment.header.uid, ordinal: segment.ordinal)])
+    try appendEdit([.closed(segment.header.uid, ordinal: segment.ordinal)])
   }
 
   /// Creates the successor of the active segment without adding it to the manifest.
-  mutating func nextSegment() throws -> SegmentFixture {
+  mutating func makeNextSegment() throws -> SegmentFixture {
     let header = SegmentHeader(
       purpose: .roll, group: state.group, uid: UID(using: &generator), salt: generator.next(),
       sequence: segment.header.sequence + 1, firstIndex: segment.lastIndex + 1,
@@ -318,8 +321,8 @@ struct LogFixture {
   mutating func roll(isSealed: Bool) throws -> SegmentFixture {
     let ended = segment
     let scan = try ended.scan()
-    let next = try nextSegment()
-    try edit([
+    let next = try makeNextSegment()
+    try appendEdit([
       .ended(ended.header.uid, scan.end(at: scan.end.ordinal), hasDiscardedTail: false),
       .added(SegmentRecord(header: next.header, capacity: next.capacity)),
     ])
@@ -328,13 +331,13 @@ struct LogFixture {
     let footer = scan.footer.encoded(header: ended.header)
     let size = scan.end.offset + footer.count
     try disk.write(footer, to: ended.name, at: scan.end.offset)
-    try ended.cut(to: size)
-    try edit([.sealed(ended.header.uid, SegmentSeal(size: size, digest: scan.digest))])
+    try ended.truncateFile(to: size)
+    try appendEdit([.sealed(ended.header.uid, SegmentSeal(size: size, digest: scan.digest))])
     return ended
   }
 
   /// Expects recovery to fail with `code` without modifying any file.
-  func expectRefusal(
+  func expectOpenFails(
     _ code: RecoveryError.Code, sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
     let before = try disk.contents()

@@ -4,13 +4,13 @@ import RaftNode
 import Testing
 
 /// A set of bootstrapping nodes whose messages, writes and crashes the test controls.
-private struct Nursery {
+private struct BootstrapFixture {
   struct Node {
     var file: BootstrapFile
-    var forming: ClusterBootstrap
+    var bootstrap: ClusterBootstrap
     /// The configuration of a `save` effect that is not durable yet.
     var unsaved: Configuration?
-    var formed: Configuration?
+    var finalConfiguration: Configuration?
     var failure: BootstrapError?
   }
 
@@ -21,126 +21,131 @@ private struct Nursery {
   init(_ count: Int, seed: UInt64) throws {
     peers = (1...NodeID(count)).map { ($0, "host-\($0):1") }
     random = SplitMix64(seed: seed)
-    for peer in peers { nodes.append(try Self.node(peer.id, peers, named(&random))) }
+    for peer in peers {
+      nodes.append(try Self.makeNode(peer.id, peers, makeBootstrapFile(&random)))
+    }
     for i in nodes.indices { start(i) }
   }
 
-  private func named(_ random: inout SplitMix64) -> BootstrapFile {
+  private func makeBootstrapFile(_ random: inout SplitMix64) -> BootstrapFile {
     BootstrapFile(incarnation: UID(using: &random))
   }
 
-  private static func node(
+  private static func makeNode(
     _ id: NodeID, _ peers: [(id: NodeID, address: String)], _ file: BootstrapFile
   ) throws -> Node {
-    Node(file: file, forming: try ClusterBootstrap(id, peers: peers, file: file))
+    Node(file: file, bootstrap: try ClusterBootstrap(id, peers: peers, file: file))
   }
 
   private mutating func start(_ i: Int) {
-    let effects = nodes[i].forming.start()
-    take(effects, i)
+    let effects = nodes[i].bootstrap.start()
+    execute(effects, i)
   }
 
-  mutating func take(_ effects: [ClusterBootstrap.Effect], _ i: Int) {
+  mutating func execute(_ effects: [ClusterBootstrap.Effect], _ i: Int) {
     for effect in effects {
       switch effect {
       case .save(let configuration): nodes[i].unsaved = configuration
       case .announce: break
-      case .complete(let configuration): nodes[i].formed = configuration
+      case .complete(let configuration): nodes[i].finalConfiguration = configuration
       case .fail(let error): nodes[i].failure = error
       }
     }
   }
 
   /// Returns the identity that the node currently sends in handshakes.
-  func announcement(_ i: Int) -> PeerIdentity {
-    var identity = nodes[i].forming.identity
-    identity.isBootstrapped = nodes[i].formed != nil
+  func identity(_ i: Int) -> PeerIdentity {
+    var identity = nodes[i].bootstrap.identity
+    identity.isBootstrapped = nodes[i].finalConfiguration != nil
     return identity
   }
 
-  mutating func tell(_ from: Int, _ to: Int) {
-    let sender = announcement(from)
-    take(nodes[to].forming.receive(sender), to)
+  mutating func sendHandshake(_ from: Int, _ to: Int) {
+    let sender = identity(from)
+    execute(nodes[to].bootstrap.receive(sender), to)
   }
 
   mutating func save(_ i: Int) {
     guard let configuration = nodes[i].unsaved else { return }
     nodes[i].file.initialConfiguration = configuration
     nodes[i].unsaved = nil
-    take(nodes[i].forming.didSave(), i)
+    execute(nodes[i].bootstrap.didSave(), i)
   }
 
   /// Restarts a node from its saved file. Does nothing if the node has completed the bootstrap.
   mutating func restart(_ i: Int) throws {
-    guard nodes[i].formed == nil else { return }
-    nodes[i] = try Self.node(peers[i].id, peers, nodes[i].file)
+    guard nodes[i].finalConfiguration == nil else { return }
+    nodes[i] = try Self.makeNode(peers[i].id, peers, nodes[i].file)
     start(i)
   }
 
   mutating func wipe(_ i: Int) throws {
-    nodes[i] = try Self.node(peers[i].id, peers, named(&random))
+    nodes[i] = try Self.makeNode(peers[i].id, peers, makeBootstrapFile(&random))
     start(i)
   }
 }
 
 /// Tests that nodes with empty data directories either form one cluster or report an error.
-@Suite struct FormingTests {
+@Suite struct ClusterBootstrapTests {
   /// Interleaves handshakes, writes, restarts and disk wipes. Without wipes, every node must
   /// succeed.
   @Test func randomInterleavingsFormAtMostOneCluster() throws {
     for seed in 1...2000 as ClosedRange<UInt64> {
-      var fixture = try Nursery(1 + Int(seed % 5), seed: seed)
+      var fixture = try BootstrapFixture(1 + Int(seed % 5), seed: seed)
       var random = SplitMix64(seed: ~seed)
       let wipes = seed % 3 == 0
       for _ in 0..<40 {
-        let (a, b) = (pick(&random, fixture), pick(&random, fixture))
+        let (a, b) = (randomNodeIndex(&random, fixture), randomNodeIndex(&random, fixture))
         switch random.next() % 12 {
         case 0: try fixture.restart(a)
         case 1 where wipes: try fixture.wipe(a)
         case 1...4: fixture.save(a)
-        default: if a != b { fixture.tell(a, b) }
+        default: if a != b { fixture.sendHandshake(a, b) }
         }
       }
       for _ in 0..<4 {
         for a in fixture.nodes.indices {
           fixture.save(a)
-          for b in fixture.nodes.indices where a != b { fixture.tell(a, b) }
+          for b in fixture.nodes.indices where a != b { fixture.sendHandshake(a, b) }
         }
       }
-      let groups = Set(fixture.nodes.compactMap(\.formed).map(UID.init(initialConfiguration:)))
+      let groups = Set(
+        fixture.nodes.compactMap(\.finalConfiguration).map(UID.init(initialConfiguration:)))
       #expect(groups.count <= 1, "seed \(seed)")
       guard !wipes else { continue }
-      #expect(fixture.nodes.allSatisfy { $0.formed != nil && $0.failure == nil }, "seed \(seed)")
+      #expect(
+        fixture.nodes.allSatisfy { $0.finalConfiguration != nil && $0.failure == nil },
+        "seed \(seed)")
     }
   }
 
-  private func pick(_ random: inout SplitMix64, _ fixture: Nursery) -> Int {
+  private func randomNodeIndex(_ random: inout SplitMix64, _ fixture: BootstrapFixture) -> Int {
     Int(random.next() % UInt64(fixture.nodes.count))
   }
 
   @Test func singleNodeBootstrapsWithoutHandshake() throws {
-    var fixture = try Nursery(1, seed: 1)
+    var fixture = try BootstrapFixture(1, seed: 1)
     fixture.save(0)
-    #expect(fixture.nodes[0].formed?.members.map(\.id) == [1])
+    #expect(fixture.nodes[0].finalConfiguration?.members.map(\.id) == [1])
   }
 
   @Test func missingPeersListsNodesWithoutHandshake() throws {
-    var fixture = try Nursery(3, seed: 1)
-    #expect(fixture.nodes[0].forming.missingPeers == [2, 3])
-    fixture.tell(2, 0)
-    #expect(fixture.nodes[0].forming.missingPeers == [2])
+    var fixture = try BootstrapFixture(3, seed: 1)
+    #expect(fixture.nodes[0].bootstrap.missingPeers == [2, 3])
+    fixture.sendHandshake(2, 0)
+    #expect(fixture.nodes[0].bootstrap.missingPeers == [2])
   }
 
   /// Node 2 is wiped after node 1 has saved a configuration with node 2's old incarnation.
   @Test func wipeDuringBootstrapReportsDisagreement() throws {
-    var fixture = try Nursery(2, seed: 1)
-    fixture.tell(1, 0)
+    var fixture = try BootstrapFixture(2, seed: 1)
+    fixture.sendHandshake(1, 0)
     fixture.save(0)
     try fixture.wipe(1)
-    fixture.tell(0, 1)
-    fixture.tell(1, 0)
+    fixture.sendHandshake(0, 1)
+    fixture.sendHandshake(1, 0)
     fixture.save(1)
-    fixture.tell(1, 0)
+    fixture.sendHandshake(1, 0)
     let error = try #require(fixture.nodes[0].failure ?? fixture.nodes[1].failure)
     #expect(error.code == .disagreement)
     #expect(error.message.contains("delete the data directories of nodes 1, 2"))
@@ -148,14 +153,14 @@ private struct Nursery {
 
   /// The wiped node has a new incarnation. It must neither rejoin nor bootstrap a second cluster.
   @Test func wipeAfterBootstrapReportsForeignCluster() throws {
-    var fixture = try Nursery(2, seed: 1)
-    fixture.tell(1, 0)
-    fixture.tell(0, 1)
+    var fixture = try BootstrapFixture(2, seed: 1)
+    fixture.sendHandshake(1, 0)
+    fixture.sendHandshake(0, 1)
     for i in [0, 1] { fixture.save(i) }
-    fixture.tell(1, 0)
-    #expect(fixture.nodes[0].formed != nil)
+    fixture.sendHandshake(1, 0)
+    #expect(fixture.nodes[0].finalConfiguration != nil)
     try fixture.wipe(1)
-    fixture.tell(0, 1)
+    fixture.sendHandshake(0, 1)
     let error = try #require(fixture.nodes[1].failure)
     #expect(error.code == .foreignCluster && error.message.contains("to replace it"))
   }

@@ -15,23 +15,23 @@ import Testing
 #endif
 
 /// A directory wrapper that simulates non-regular files, such as symbolic links and subdirectories.
-private final class OddDirectory: ForwardingDirectory {
+private final class NonRegularFileDirectory: ForwardingDirectory {
   let directory: any StorageDirectory
-  private let odd: [FileInfo]
+  private let nonRegularFiles: [FileInfo]
 
   init(_ directory: any StorageDirectory, _ files: [FileInfo]) {
     self.directory = directory
-    self.odd = files
+    self.nonRegularFiles = files
   }
 
   func list() throws(StorageError) -> [FileInfo] {
-    let names = Set(odd.map(\.name))
-    return (try directory.list().filter { !names.contains($0.name) } + odd)
+    let names = Set(nonRegularFiles.map(\.name))
+    return (try directory.list().filter { !names.contains($0.name) } + nonRegularFiles)
       .sorted { $0.name < $1.name }
   }
 
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
-    if let file = odd.first(where: { $0.name == name }) {
+    if let file = nonRegularFiles.first(where: { $0.name == name }) {
       throw StorageError(opening: file, in: path)
     }
     return try directory.open(name, access)
@@ -40,17 +40,18 @@ private final class OddDirectory: ForwardingDirectory {
 
 /// Tests recovery with unrecognized files, and with non-regular files that use the log's file
 /// names.
-@Suite struct OddNamesTests {
-  private static let segment = "0000000014-00000000000000003001.wal"
+@Suite struct UnexpectedFileTests {
+  private static let segmentName = "0000000014-00000000000000003001.wal"
 
   private func diagnose(
     _ directory: any StorageDirectory, _ nonRegularFiles: [FileInfo]
   ) throws -> (directory: any StorageDirectory, diagnosis: Diagnosis) {
-    let directory = OddDirectory(directory, nonRegularFiles)
+    let directory = NonRegularFileDirectory(directory, nonRegularFiles)
     return (directory, Diagnosis(try DirectoryEvidence.collect(directory)))
   }
 
-  private func refusal(_ directory: any StorageDirectory, _ diagnosis: Diagnosis) -> RecoveryError?
+  private func expectRecoveryError(_ directory: any StorageDirectory, _ diagnosis: Diagnosis)
+    -> RecoveryError?
   {
     var generator = SeededGenerator(seed: 3)
     return #expect(throws: RecoveryError.self) {
@@ -64,22 +65,22 @@ private final class OddDirectory: ForwardingDirectory {
   @Test(arguments: ["thesis.tmp", "manifest.tmp", "spare-", "spare-wheel", "spare-01", "spare--1"])
   func similarlyNamedFileIsUnrecognizedAndPreserved(_ name: String) throws {
     let disk = SimulatedDisk()
-    try disk.make(name, Bytes("years of work"))
+    try disk.createFile(name, Bytes("years of work"))
     let (directory, diagnosis) = try diagnose(disk, [])
     #expect(diagnosis.evidence.unrecognizedFiles.map(\.name) == [name])
     #expect(diagnosis.evidence.unlistedFiles.isEmpty)
-    #expect(refusal(directory, diagnosis)?.code == .notALogDirectory)
+    #expect(expectRecoveryError(directory, diagnosis)?.code == .notALogDirectory)
     // In an existing log directory, recovery ignores the file.
     let log = try LogFixture()
-    try log.disk.make(name, Bytes("years of work"))
+    try log.disk.createFile(name, Bytes("years of work"))
     try LogFixture.open(log.disk)
     #expect(try log.disk.bytes(of: name).text == "years of work")
   }
 
-  @Test(arguments: ["MANIFEST.tmp", "spare-1", "spare-18446744073709551615", segment + ".tmp"])
+  @Test(arguments: ["MANIFEST.tmp", "spare-1", "spare-18446744073709551615", segmentName + ".tmp"])
   func recoveryRemovesLeftoverFiles(_ name: String) throws {
     let log = try LogFixture()
-    try log.disk.make(name, .zeros(10))
+    try log.disk.createFile(name, .zeros(10))
     try LogFixture.open(log.disk)
     #expect(try log.disk.list().allSatisfy { $0.name != name })
   }
@@ -89,7 +90,7 @@ private final class OddDirectory: ForwardingDirectory {
   /// A segment name prevents opening even if it is unlisted, because the path may lead to a segment
   /// that is missing from the manifest.
   @Test(
-    arguments: [segment, "LOCK", "MANIFEST.tmp"],
+    arguments: [segmentName, "LOCK", "MANIFEST.tmp"],
     [
       FileInfo.Kind.directory, .symbolicLink, .other,
     ])
@@ -102,12 +103,12 @@ private final class OddDirectory: ForwardingDirectory {
     let error = try #require(diagnosis.findings.first?.failure?.error)
     #expect(error.errno == StorageError(opening: file, in: log.disk.path).errno)
     #expect(error.isInvalidLockFile == (name == "LOCK"))
-    let openError = refusal(directory, diagnosis)?.storageError
+    let openError = expectRecoveryError(directory, diagnosis)?.storageError
     #expect(openError?.isNotRegularFile == true || openError?.isInvalidLockFile == true)
   }
 
   @Test(
-    arguments: ["reserve", "spare-1", segment + ".tmp"],
+    arguments: ["reserve", "spare-1", segmentName + ".tmp"],
     [
       FileInfo.Kind.directory, .symbolicLink, .other,
     ])
@@ -180,9 +181,9 @@ private final class OddDirectory: ForwardingDirectory {
   /// The link may point to entries that would be missing from the rebuilt log.
   @Test func nonRegularSegmentPreventsManifestRebuild() throws {
     var log = try LogFixture()
-    try log.segment.entry()
+    try log.segment.appendEntry()
     for name in ManifestHeader.names { try log.disk.remove(name) }
-    let file = FileInfo(name: Self.segment, size: 0, kind: .symbolicLink)
+    let file = FileInfo(name: Self.segmentName, size: 0, kind: .symbolicLink)
     let (directory, diagnosis) = try diagnose(log.disk, [file])
     #expect(Set(diagnosis.findings.map(\.verdict)) == [.manifestLost, .inputOutput])
     var generator = SeededGenerator(seed: 1)
@@ -190,7 +191,7 @@ private final class OddDirectory: ForwardingDirectory {
       try RepairPlan.make(
         for: diagnosis, in: directory, accepting: [], keep: .before, using: &generator)
     }
-    #expect(error?.message.contains(Self.segment) == true)
+    #expect(error?.message.contains(Self.segmentName) == true)
   }
 
   // MARK: Directories without a log
@@ -199,7 +200,7 @@ private final class OddDirectory: ForwardingDirectory {
   func logIsNotCreatedInNonEmptyDirectory(_ kind: FileInfo.Kind) throws {
     let file = FileInfo(name: "photos", size: 0, kind: kind)
     let (directory, diagnosis) = try diagnose(SimulatedDisk(), [file])
-    #expect(refusal(directory, diagnosis)?.code == .notALogDirectory)
+    #expect(expectRecoveryError(directory, diagnosis)?.code == .notALogDirectory)
   }
 
   /// The root of a new file system contains `lost+found`, and the log itself creates `quarantine`.

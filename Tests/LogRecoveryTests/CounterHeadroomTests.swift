@@ -10,72 +10,72 @@ import Testing
 ///
 /// `RecoveryPlan.requireValid` must fail before recovery writes anything that could not be read
 /// back.
-@Suite struct HeadroomTests {
+@Suite struct CounterHeadroomTests {
   /// The minimum distance that recovery requires between a counter and its limit.
   private static let headroom: UInt64 = 1 << 32
 
   /// Creates a log with one durable entry, so that recovery keeps the active segment.
-  private func log() throws -> LogFixture {
+  private func makeLog() throws -> LogFixture {
     var log = try LogFixture()
-    try log.segment.entry()
-    try log.segment.marker()
+    try log.segment.appendEntry()
+    try log.segment.appendMarker()
     return log
   }
 
-  private enum Number: CaseIterable {
+  private enum CounterKind: CaseIterable {
     case sequence, edit, boot
   }
 
   /// Creates a log in which `counter` equals `value` after recovery.
-  private func log(_ counter: Number, reaching value: UInt64) throws -> LogFixture {
-    var log = try log()
+  private func makeLog(_ counter: CounterKind, reaching value: UInt64) throws -> LogFixture {
+    var log = try makeLog()
     var state = log.state
     switch counter {
     case .sequence:
       state.dropped = [SegmentName(sequence: value, firstIndex: 1)]
-      try log.rewrite(state)
+      try log.rewriteManifests(state)
     case .edit:
-      try log.rewrite(state, number: value - 1)
+      try log.rewriteManifests(state, number: value - 1)
     case .boot:
       state.boots = [Boot(counter: value - 1, random: 1)]
-      try log.rewrite(state)
+      try log.rewriteManifests(state)
     }
     return log
   }
 
-  @Test(arguments: Number.allCases)
-  private func counterWithoutHeadroomPreventsOpen(_ counter: Number) throws {
+  @Test(arguments: CounterKind.allCases)
+  private func counterWithoutHeadroomPreventsOpen(_ counter: CounterKind) throws {
     let max = counter == .sequence ? Layout.sequenceMax : Layout.indexMax
     let last = max - Self.headroom
-    let opened = try LogFixture.open(try log(counter, reaching: last).disk).opened
+    let opened = try LogFixture.open(try makeLog(counter, reaching: last).disk).opened
     switch counter {
     case .sequence: #expect(opened.lastSequence == last)
     case .edit: #expect(opened.manifestPosition.number == last)
     case .boot: #expect(opened.boot.counter == last)
     }
     for value in [last + 1, max - 1, max] {
-      try log(counter, reaching: value).expectRefusal(.corrupt)
+      try makeLog(counter, reaching: value).expectOpenFails(.corrupt)
     }
   }
 
   /// The entry is unsynced, so recovery needs a sequence number for a new segment.
   @Test func exhaustedSegmentSequencePreventsOpen() throws {
     var log = try LogFixture()
-    try log.segment.entry()
+    try log.segment.appendEntry()
     var state = log.state
     state.dropped = [SegmentName(sequence: Layout.sequenceMax, firstIndex: 1)]
-    try log.rewrite(state)
-    try log.expectRefusal(.corrupt)
+    try log.rewriteManifests(state)
+    try log.expectOpenFails(.corrupt)
   }
 
   /// The unsealed segment makes recovery write two more manifest edits.
   @Test func exhaustedEditNumberPreventsOpen() throws {
-    var log = try log()
+    var log = try makeLog()
     try log.roll(isSealed: false)
-    try log.segment.entry()
-    try log.segment.marker()
-    try log.rewrite(log.state, number: Layout.indexMax)
-    try log.expectRefusal(.corrupt)
+    try log.segment.appendEntry()
+    try log.segment.appendMarker()
+    try log.rewriteManifests(log.state, number: Layout.indexMax)
+    try log.expectOpenFails(.corrupt)
   }
 
   /// Recovery increments the term if the vote is lost. It used to write a term above the limit,
@@ -83,11 +83,11 @@ import Testing
   @Test func lostVoteAtMaximumTermPreventsOpen() throws {
     for (term, isRejected) in [(Layout.indexMax - 1, false), (Layout.indexMax, true)] {
       var log = try LogFixture()
-      try log.segment.batch([.filler(10)], term: term)
-      try log.segment.marker()
-      for name in VoteFile.names { try log.disk.flip(name, at: 30) }
+      try log.segment.appendBatch([.filler(10)], term: term)
+      try log.segment.appendMarker()
+      for name in VoteFile.names { try log.disk.flipBit(name, at: 30) }
       if isRejected {
-        try log.expectRefusal(.corrupt)
+        try log.expectOpenFails(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.hardState == HardState(term: term + 1))
       }
@@ -104,15 +104,15 @@ import Testing
       let header = SegmentFixture.header(
         firstIndex: index, previousTerm: 1, sequence: 2, group: state.group)
       log.segment = try SegmentFixture(on: log.disk, header: header)
-      try log.segment.batch([.filler(10)], term: 1)
-      try log.segment.marker()
+      try log.segment.appendBatch([.filler(10)], term: 1)
+      try log.segment.appendMarker()
       try log.disk.remove(state.segments[0].fileName)
       state.segments = [SegmentRecord(header: header, capacity: log.segment.capacity)]
       state.firstIndex = index
       state.previousTerm = 1
-      try log.rewrite(state)
+      try log.rewriteManifests(state)
       if isRejected {
-        try log.expectRefusal(.corrupt)
+        try log.expectOpenFails(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.active.end.index == index)
       }
@@ -124,8 +124,8 @@ import Testing
   @Test func termAboveLimitInActiveSegmentPreventsOpen() throws {
     for (term, isRejected) in [(Layout.indexMax, false), (Layout.indexMax + 1, true)] {
       var log = try LogFixture()
-      try log.segment.batch([.filler(10)], term: term)
-      try log.segment.marker()
+      try log.segment.appendBatch([.filler(10)], term: term)
+      try log.segment.appendMarker()
       if isRejected {
         do {
           try LogFixture.open(log.disk)
@@ -143,8 +143,8 @@ import Testing
   @Test func emptySegmentWithWrongPreviousTermPreventsOpen() throws {
     for (term, isRejected) in [(1 as Term, false), (2, true), (Layout.indexMax, true)] {
       var log = try LogFixture()
-      try log.segment.batch([.filler(10)], term: 1)
-      try log.segment.marker()
+      try log.segment.appendBatch([.filler(10)], term: 1)
+      try log.segment.appendMarker()
       let ended = try log.roll(isSealed: true)
       let header = SegmentFixture.header(
         firstIndex: log.segment.header.firstIndex, previousTerm: term, sequence: 3,
@@ -153,9 +153,9 @@ import Testing
       log.segment = try SegmentFixture(on: log.disk, header: header)
       var state = log.state
       state.segments[1] = SegmentRecord(header: header, capacity: log.segment.capacity)
-      try log.rewrite(state)
+      try log.rewriteManifests(state)
       if isRejected {
-        try log.expectRefusal(.corrupt)
+        try log.expectOpenFails(.corrupt)
       } else {
         #expect(try LogFixture.open(log.disk).opened.active.end.index == ended.lastIndex)
       }
@@ -167,16 +167,16 @@ import Testing
   @Test(arguments: [(3, 1), (3, 0), (3, 2), (5, 2), (5, 1), (5, 3)] as [(LogIndex, Term)])
   func manifestWithWrongPreviousTermPreventsOpen(_ first: LogIndex, _ term: Term) throws {
     var log = try LogFixture()
-    for term in [1, 1, 2, 2] as [Term] { try log.segment.batch([.filler(10)], term: term) }
-    try log.segment.marker()
+    for term in [1, 1, 2, 2] as [Term] { try log.segment.appendBatch([.filler(10)], term: term) }
+    try log.segment.appendMarker()
     var state = log.state
     state.firstIndex = first
     state.previousTerm = term
-    try log.rewrite(state)
+    try log.rewriteManifests(state)
     if term == (first == 3 ? 1 : 2) {
       #expect(try LogFixture.open(log.disk).opened.manifest.previousTerm == term)
     } else {
-      try log.expectRefusal(.corrupt)
+      try log.expectOpenFails(.corrupt)
     }
   }
 
@@ -184,28 +184,28 @@ import Testing
   @Test(arguments: [false, true])
   func repairRequiresHeadroomForNextOpen(_ isRejected: Bool) throws {
     // Opening increments the boot counter.
-    var log = try damagedLog()
+    var log = try makeCorruptLog()
     var state = log.state
     state.boots = [Boot(counter: Layout.indexMax - Self.headroom - (isRejected ? 0 : 1), random: 1)]
-    try log.rewrite(state)
-    try expectRepair(of: log, isRefused: isRejected)
+    try log.rewriteManifests(state)
+    try expectRepair(of: log, isRejected: isRejected)
     // Opening increments the term if the vote is lost.
-    log = try damagedLog(term: Layout.indexMax - (isRejected ? 0 : 1))
-    for name in VoteFile.names { try log.disk.flip(name, at: 30) }
-    try expectRepair(of: log, isRefused: isRejected)
+    log = try makeCorruptLog(term: Layout.indexMax - (isRejected ? 0 : 1))
+    for name in VoteFile.names { try log.disk.flipBit(name, at: 30) }
+    try expectRepair(of: log, isRejected: isRejected)
   }
 
   /// Creates a log with three durable entries, of which the second is corrupt.
-  private func damagedLog(term: Term = 1) throws -> LogFixture {
+  private func makeCorruptLog(term: Term = 1) throws -> LogFixture {
     var log = try LogFixture()
-    let frames = try (0..<3).map { try log.segment.batch([.filler(90, $0)], term: term) }
-    try log.segment.marker()
-    try log.segment.flip(at: frames[1].bodyEnd - 1)
+    let frames = try (0..<3).map { try log.segment.appendBatch([.filler(90, $0)], term: term) }
+    try log.segment.appendMarker()
+    try log.segment.flipBit(at: frames[1].bodyEnd - 1)
     return log
   }
 
   private func expectRepair(
-    of log: LogFixture, isRefused: Bool, sourceLocation: SourceLocation = #_sourceLocation
+    of log: LogFixture, isRejected: Bool, sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
     let before = try log.disk.contents()
     var generator = SeededGenerator(seed: 3)
@@ -214,7 +214,7 @@ import Testing
         for: try log.diagnose(.full), in: log.disk, accepting: [Loss(2...3)], keep: .before,
         options: LogFixture.options, using: &generator)
     }
-    if isRefused {
+    if isRejected {
       #expect(throws: RecoveryError.self, sourceLocation: sourceLocation) {
         _ = try plan(&generator)
       }

@@ -13,12 +13,12 @@ import Testing
 private final class JournaledDisk: ForwardingDirectory, @unchecked Sendable {
   let disk: SimulatedDisk
   /// The size of the files deleted since the last directory sync.
-  private(set) var unsynced = 0
+  private(set) var pendingFreeBytes = 0
 
   /// Wraps `disk` and limits its remaining space to `free` bytes.
   init(_ disk: SimulatedDisk, free: Int) throws {
     self.disk = disk
-    disk.capacity = try disk.bytes + free
+    disk.capacity = try disk.usedBytes + free
   }
 
   var directory: any StorageDirectory { disk }
@@ -26,23 +26,23 @@ private final class JournaledDisk: ForwardingDirectory, @unchecked Sendable {
   func remove(_ name: String) throws(StorageError) {
     let size = try disk.open(name, .read).size()
     try disk.remove(name)
-    unsynced += size
+    pendingFreeBytes += size
     disk.capacity! -= size
   }
 
   func sync(_ subdirectory: String?) throws(StorageError) {
     try disk.sync(subdirectory)
     guard subdirectory == nil else { return }
-    disk.capacity! += unsynced
-    unsynced = 0
+    disk.capacity! += pendingFreeBytes
+    pendingFreeBytes = 0
   }
 }
 
 /// Fails file sync number `failingSync`, counted from 1, with `ENOSPC`.
 private final class SyncFailingDisk: ForwardingDirectory, @unchecked Sendable {
   let directory: any StorageDirectory
-  private let call: Int
-  private(set) var syncs = 0
+  private let failingSync: Int
+  private(set) var syncCount = 0
 
   private final class File: ForwardingFile, @unchecked Sendable {
     let file: any StorageFile
@@ -56,17 +56,17 @@ private final class SyncFailingDisk: ForwardingDirectory, @unchecked Sendable {
     }
 
     func sync() throws(StorageError) {
-      disk.syncs += 1
-      guard disk.syncs != disk.call else {
+      disk.syncCount += 1
+      guard disk.syncCount != disk.failingSync else {
         throw StorageError(.sync, path: "\(disk.path)/\(name)", errno: .noSpace)
       }
       try file.sync()
     }
   }
 
-  init(_ directory: any StorageDirectory, call: Int) {
+  init(_ directory: any StorageDirectory, failingSync: Int) {
     self.directory = directory
-    self.call = call
+    self.failingSync = failingSync
   }
 
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
@@ -75,7 +75,7 @@ private final class SyncFailingDisk: ForwardingDirectory, @unchecked Sendable {
 }
 
 extension SimulatedDisk {
-  fileprivate var bytes: Int { get throws { try list().reduce(0) { $0 + $1.size } } }
+  fileprivate var usedBytes: Int { get throws { try list().reduce(0) { $0 + $1.size } } }
 
   fileprivate func size(of name: String) throws -> Int? {
     try list().first { $0.name == name }?.size
@@ -83,15 +83,15 @@ extension SimulatedDisk {
 }
 
 /// Tests how recovery frees space on a full disk.
-@Suite struct DiskFullTests {
-  private static let segment = 64 << 10
+@Suite struct DiskFullRecoveryTests {
+  private static let segmentBytes = 64 << 10
 
   /// Returns an unclosed log with one entry and no sync marker. Recovery must allocate a new
   /// segment to copy that entry forward.
-  private func unclean(reserve: Int) throws -> EngineFixture {
+  private func makeUnclosedLog(reserve: Int) throws -> EngineFixture {
     let fixture = try EngineFixture { $0.reserveBytes = reserve }
     _ = try fixture.append("kept")
-    try fixture.settle()
+    try fixture.runUntilIdle()
     let files = try fixture.disk.list().map(\.name)
     #expect(files.contains("reserve") == (reserve > 0))
     #expect(!files.contains { $0.hasPrefix("spare") })
@@ -101,18 +101,20 @@ extension SimulatedDisk {
   /// `LogOpener.releaseReserve` must sync the directory. Otherwise the disk is still full during
   /// the second recovery attempt.
   @Test func recoveryReleasesReserveAndRetries() throws {
-    let fixture = try unclean(reserve: 2 * Self.segment)
-    let disk = try JournaledDisk(fixture.disk, free: Self.segment / 2)
-    let opened = try LogOpener.open(disk, options: fixture.engine.options, seed: 3, reporter: .silent)
-      .opened
+    let fixture = try makeUnclosedLog(reserve: 2 * Self.segmentBytes)
+    let disk = try JournaledDisk(fixture.disk, free: Self.segmentBytes / 2)
+    let opened = try LogOpener.open(
+      disk, options: fixture.engine.options, seed: 3, reporter: .silent
+    )
+    .opened
     #expect(opened.active.end.index == 1)
     #expect(opened.reserveBytes == nil)
     #expect(try fixture.disk.size(of: "reserve") == nil)
   }
 
   @Test func recoveryWithoutReserveThrowsDiskFull() throws {
-    let fixture = try unclean(reserve: 0)
-    let disk = try JournaledDisk(fixture.disk, free: Self.segment / 2)
+    let fixture = try makeUnclosedLog(reserve: 0)
+    let disk = try JournaledDisk(fixture.disk, free: Self.segmentBytes / 2)
     let error = #expect(throws: LogError.self) {
       try LogOpener.open(disk, options: fixture.engine.options, seed: 3, reporter: .silent)
     }
@@ -122,12 +124,13 @@ extension SimulatedDisk {
   /// The new segment fits only if `RecoveryPlanner.removeLeftovers` runs first.
   @Test(arguments: ["spare-7", "MANIFEST.tmp", "0000000009-00000000000000000002.wal"])
   func recoveryDeletesLeftoversBeforeAllocating(_ leftover: String) throws {
-    let fixture = try unclean(reserve: 0)
-    try fixture.disk.open(leftover, .create).extendWithZeros(to: Self.segment)
+    let fixture = try makeUnclosedLog(reserve: 0)
+    try fixture.disk.open(leftover, .create).extendWithZeros(to: Self.segmentBytes)
     // Leave enough space for a temporary manifest, but not for a segment.
-    fixture.disk.capacity = try fixture.disk.bytes + 40 << 10
+    fixture.disk.capacity = try fixture.disk.usedBytes + 40 << 10
     let options = fixture.engine.options
-    let opened = try LogOpener.open(fixture.disk, options: options, seed: 3, reporter: .silent).opened
+    let opened = try LogOpener.open(fixture.disk, options: options, seed: 3, reporter: .silent)
+      .opened
     #expect(opened.active.end.index == 1)
     #expect(try fixture.disk.size(of: leftover) == nil)
   }
@@ -136,7 +139,7 @@ extension SimulatedDisk {
   @Test(arguments: [0, 1000, 64 << 10, 96 << 10])
   func reserveIsRecreatedOnlyIfItsSizeIsWrong(_ size: Int) throws {
     let reserve = 64 << 10
-    let first = try unclean(reserve: reserve)
+    let first = try makeUnclosedLog(reserve: reserve)
     try first.disk.open("reserve", .update).truncate(to: size)
     let fixture = try EngineFixture(on: first.disk, seed: 11) { $0.reserveBytes = reserve }
     let files = try fixture.disk.list()
@@ -154,12 +157,12 @@ extension SimulatedDisk {
   /// must not release the reserve and retry, because the retry could appear to succeed.
   @Test(arguments: 1...5)
   func recoveryDoesNotRetryAfterFailedSync(_ failingSync: Int) throws {
-    let fixture = try unclean(reserve: 64 << 10)
-    let disk = SyncFailingDisk(fixture.disk, call: failingSync)
+    let fixture = try makeUnclosedLog(reserve: 64 << 10)
+    let disk = SyncFailingDisk(fixture.disk, failingSync: failingSync)
     let error = #expect(throws: LogError.self) {
       try LogOpener.open(disk, options: fixture.engine.options, seed: 5, reporter: .silent)
     }
-    #expect(error?.storageError?.isSyncFailure == true && disk.syncs == failingSync)
+    #expect(error?.storageError?.isSyncFailure == true && disk.syncCount == failingSync)
     #expect(try fixture.disk.list().contains { $0.name == "reserve" })
   }
 }

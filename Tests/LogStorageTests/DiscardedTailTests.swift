@@ -10,29 +10,30 @@ import Testing
 ///
 /// Such a segment never gets a footer, so readers locate its batches by scanning. A corrupt batch
 /// must cause an error instead of being skipped.
-@Suite struct CutSegmentTests {
+@Suite struct DiscardedTailTests {
   /// Uses segments large enough that recovery copies only the tail instead of the entire segment.
-  private static func grow(_ options: inout EngineOptions) {
+  private static func useLargeSegments(_ options: inout EngineOptions) {
     options.segmentBytes = 256 << 10
     options.initialSegmentBytes = 256 << 10
     options.tailCacheBytesMax = 0
   }
 
   /// Writes 41 entries, reopens the log without closing it, and then corrupts entry 5.
-  private func rotten(_ disk: SimulatedDisk) throws -> EngineFixture {
-    let first = try EngineFixture(on: disk, Self.grow)
+  private func makeCorruptLog(_ disk: SimulatedDisk) throws -> EngineFixture {
+    let first = try EngineFixture(on: disk, Self.useLargeSegments)
     for i in 1...40 {
       _ = try first.append("entry \(i)")
-      try first.settle()
+      try first.runUntilIdle()
     }
     let batches = first.engine.active.batches
     // No later frame proves this batch durable, so recovery copies it to a new segment.
     _ = try first.append("entry 41")
-    try first.execute(try first.take(), .writer)
-    let fixture = try EngineFixture(on: disk, seed: 3, Self.grow)
+    try first.execute(try first.requireWriterJob(), .writer)
+    let fixture = try EngineFixture(on: disk, seed: 3, Self.useLargeSegments)
     let segments = fixture.engine.manifest.segments
     let segment = try #require(segments.first)
-    #expect(segments.count == 2 && segment.hasDiscardedTail && segment.end.map { $0.index > 8 } == true)
+    #expect(
+      segments.count == 2 && segment.hasDiscardedTail && segment.end.map { $0.index > 8 } == true)
     let file = try disk.open(segment.fileName, .update)
     let offset = batches[4].offset + Layout.frame + Layout.bodyHeader
     #expect(try file.read(7, at: offset) == Bytes("entry 5"))
@@ -42,8 +43,10 @@ import Testing
 
   @Test func readRequestStopsAtCorruptBatch() throws {
     let disk = SimulatedDisk()
-    let fixture = try rotten(disk)
-    let (before, corrupt) = (fixture.engine.readRequest(from: 3), fixture.engine.readRequest(from: 5))
+    let fixture = try makeCorruptLog(disk)
+    let (before, corrupt) = (
+      fixture.engine.readRequest(from: 3), fixture.engine.readRequest(from: 5)
+    )
     #expect(try before?.read(bytesMax: 1 << 20, in: disk).map(\.indices) == [3...3, 4...4])
     let error = #expect(throws: LogError.self) { try corrupt?.read(bytesMax: 1 << 20, in: disk) }
     #expect(error?.code == .corrupt)
@@ -52,7 +55,7 @@ import Testing
   /// Large logs are read in chunks, and rescanning the segment for each chunk would be slow.
   @Test func batchIndexCacheAvoidsRescanningSegment() throws {
     let disk = SimulatedDisk()
-    let fixture = try rotten(disk)
+    let fixture = try makeCorruptLog(disk)
     let cache = BatchIndexCache()
     func diskReads(for entry: LogIndex) throws -> Int {
       let before = disk.readCount
@@ -69,7 +72,7 @@ import Testing
   /// The corruption may be transient, so a retry must read the disk again.
   @Test func readSucceedsAfterTransientCorruption() throws {
     let disk = SimulatedDisk()
-    let fixture = try rotten(disk)
+    let fixture = try makeCorruptLog(disk)
     let (cache, request) = (BatchIndexCache(), fixture.engine.readRequest(from: 5))
     #expect(throws: LogError.self) { try request?.read(bytesMax: 1, in: disk, cache) }
     let name = try #require(fixture.engine.manifest.segments.first?.fileName)
@@ -82,7 +85,7 @@ import Testing
 
   @Test func segmentedLogFailsOnlyReadsThatIncludeCorruptEntry() async throws {
     let disk = SimulatedDisk()
-    _ = try rotten(disk)
+    _ = try makeCorruptLog(disk)
     let copy = SharedDisk()
     for file in try disk.list() {
       let bytes = try disk.open(file.name, .read).read(file.size, at: 0)
@@ -90,7 +93,7 @@ import Testing
     }
     var options = LogOptions()
     options.engine.reserveBytes = 0
-    Self.grow(&options.engine)
+    Self.useLargeSegments(&options.engine)
     let log = try SegmentedLog.open(copy, options: options, seed: 5)
     #expect(
       try log.read(1...4, bytesMax: .max).map(\.payload.text) == (1...4).map { "entry \($0)" })
