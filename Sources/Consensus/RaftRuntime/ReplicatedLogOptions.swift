@@ -57,7 +57,7 @@ public struct ReplicatedLogOptions: Sendable {
   ///   - logger: The logger for the node's events.
   ///   - metrics: The metrics backend. The default is the global factory of `MetricsSystem`.
   public init(
-    id: NodeID, path: String, peers: [PeerAddress], logger: Logger,
+    id: NodeID, path: String, peers: [PeerAddress], logger: Logger = Logger(label: "raftlog"),
     metrics: any MetricsFactory = MetricsSystem.factory
   ) {
     self.id = id
