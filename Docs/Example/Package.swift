@@ -10,17 +10,11 @@ let package = Package(
     .package(url: "https://github.com/swift-server/swift-service-lifecycle", from: "2.13.0"),
   ],
   targets: [
-    .target(
-      name: "Accounts",
-      dependencies: [
-        .product(name: "RaftLog", package: "raftlog"),
-        .product(name: "ByteBuffers", package: "raftlog"),
-        .product(name: "LogFormat", package: "raftlog"),
-      ]),
+    .target(name: "Accounts", dependencies: [.product(name: "RaftLog", package: "raftlog")]),
     .executableTarget(
       name: "Example",
       dependencies: [
-        "Accounts", .product(name: "RaftTransport", package: "raftlog"),
+        "Accounts", .product(name: "RaftLog", package: "raftlog"),
         .product(name: "Logging", package: "swift-log"),
         .product(name: "ServiceLifecycle", package: "swift-service-lifecycle"),
       ]),
@@ -28,7 +22,6 @@ let package = Package(
       name: "AccountsTests",
       dependencies: [
         "Accounts", .product(name: "RaftLogTesting", package: "raftlog"),
-        .product(name: "ByteBuffers", package: "raftlog"),
       ]),
   ]
 )

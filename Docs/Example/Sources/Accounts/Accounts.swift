@@ -1,9 +1,6 @@
-// Accounts: who has how much. The state of a replicated log, kept in memory.
-
-import ByteBuffers
 import RaftLog
 
-/// What can be done to accounts. It travels as a line of text: `transfer anna ben 5`.
+/// An operation on the accounts, encoded as text such as `transfer anna ben 5`.
 public enum Command: Sendable {
   case deposit(to: String, Int)
   case transfer(from: String, to: String, Int)
@@ -11,59 +8,63 @@ public enum Command: Sendable {
   public var encoded: Bytes {
     switch self {
     case .deposit(let name, let amount): Bytes("deposit \(name) \(amount)")
-    case .transfer(let giver, let taker, let amount): Bytes("transfer \(giver) \(taker) \(amount)")
+    case .transfer(let sender, let recipient, let amount):
+      Bytes("transfer \(sender) \(recipient) \(amount)")
     }
   }
 
-  /// Nil for what is no command: a name with a blank in it, say, or no amount.
+  /// Decodes a command, or returns `nil` if the entry is malformed.
   public init?(_ entry: CommittedEntry) {
-    let words = entry.payload.text.split(separator: " ", omittingEmptySubsequences: false)
+    let fields = entry.payload.text.split(separator: " ", omittingEmptySubsequences: false)
       .map(String.init)
-    guard let amount = words.last.flatMap({ Int($0) }),
-      !words.contains(where: { $0.isEmpty || $0.contains(where: \.isNewline) })
+    guard let amount = fields.last.flatMap({ Int($0) }),
+      !fields.contains(where: { $0.isEmpty || $0.contains(where: \.isNewline) })
     else { return nil }
-    switch (words[0], words.count) {
-    case ("deposit", 3): self = .deposit(to: words[1], amount)
-    case ("transfer", 4): self = .transfer(from: words[1], to: words[2], amount)
+    switch (fields[0], fields.count) {
+    case ("deposit", 3): self = .deposit(to: fields[1], amount)
+    case ("transfer", 4): self = .transfer(from: fields[1], to: fields[2], amount)
     default: return nil
     }
   }
 }
 
+/// An in-memory state machine that tracks account balances.
 public struct Accounts: StateMachine {
-  public enum Answer: Equatable, Sendable {
+  public enum Output: Equatable, Sendable {
     case done
-    case refused(String)
+    case rejected(String)
   }
 
   public private(set) var balances: [String: Int] = [:]
 
   public init() {}
 
-  /// The same on every node: no clock, no chance, nothing but the state and the command. Whatever is wrong with a command
-  /// is an answer: what traps or throws here does so on every node, and again whenever it starts.
-  public mutating func apply(_ entry: CommittedEntry) -> Answer {
+  /// Applies a command deterministically.
+  ///
+  /// An invalid command produces an output instead of an error, because throwing would stop every
+  /// node, and would stop it again on each restart.
+  public mutating func apply(_ entry: CommittedEntry) -> Output {
     switch Command(entry) {
     case .deposit(let name, let amount): return add(amount, to: name)
-    case .transfer(let giver, let taker, let amount):
-      guard balances[giver, default: 0] >= amount else {
-        return .refused("\(giver) has not enough")
+    case .transfer(let sender, let recipient, let amount):
+      guard balances[sender, default: 0] >= amount else {
+        return .rejected("\(sender) has insufficient funds")
       }
-      let answer = add(amount, to: taker)
-      if answer == .done { balances[giver, default: 0] -= amount }
-      return answer
-    case nil: return .refused("this is no command")
+      let output = add(amount, to: recipient)
+      if output == .done { balances[sender, default: 0] -= amount }
+      return output
+    case nil: return .rejected("malformed command")
     }
   }
 
-  private mutating func add(_ amount: Int, to name: String) -> Answer {
-    let (sum, isTooMuch) = balances[name, default: 0].addingReportingOverflow(amount)
-    guard amount > 0, !isTooMuch else { return .refused("\(amount) cannot be moved") }
+  private mutating func add(_ amount: Int, to name: String) -> Output {
+    let (sum, overflow) = balances[name, default: 0].addingReportingOverflow(amount)
+    guard amount > 0, !overflow else { return .rejected("invalid amount: \(amount)") }
     balances[name] = sum
     return .done
   }
 
-  /// Quick: the copy is written while the accounts go on.
+  /// Takes a copy-on-write copy, which the returned closure writes on another thread.
   public func capture() -> StateCapture {
     let balances = balances
     return { state in
@@ -76,8 +77,8 @@ public struct Accounts: StateMachine {
   public mutating func restore(_ state: inout StateReader) throws {
     balances = [:]
     for line in try state.readAll().text.split(separator: "\n") {
-      let words = line.split(separator: " ")
-      balances[String(words[0])] = Int(words[1])
+      let fields = line.split(separator: " ")
+      balances[String(fields[0])] = Int(fields[1])
     }
   }
 }

@@ -1,12 +1,9 @@
-// FileCounter: a state machine that keeps its state on the disk by itself, here a number in a file.
-//
-// What must always hold: the state and the index of its last entry reach the disk together, or not at all.
-
-import ByteBuffers
 import Foundation
-import LogFormat
 import RaftLog
 
+/// A state machine that persists its own state: a counter in a file.
+///
+/// The counter and the applied index are saved atomically, so no entry is counted twice.
 public struct FileCounter: StateMachine {
   private struct State: Codable {
     var value = 0
@@ -16,7 +13,7 @@ public struct FileCounter: StateMachine {
   private let file: URL
   private var state = State()
 
-  /// - Parameter file: where the state is; entries that it does not have yet are applied again.
+  /// Loads the state from `file`, if it exists. The node replays the entries after `appliedIndex`.
   public init(_ file: URL) throws {
     self.file = file
     guard FileManager.default.fileExists(atPath: file.path) else { return }
@@ -31,7 +28,7 @@ public struct FileCounter: StateMachine {
     return state.value
   }
 
-  /// Once for many entries, and after `restore`. A crash before this is no loss: the log has them.
+  /// Saves the state after each batch and after `restore`.
   public mutating func didApplyBatch(at index: LogIndex) throws {
     state.appliedIndex = index
     try save()
@@ -46,7 +43,8 @@ public struct FileCounter: StateMachine {
     self.state.value = Int(try state.readAll().text) ?? 0
   }
 
-  /// The new file is on the disk before it takes the old one's name. A crash that brings the old one back is no loss.
+  /// Replaces the file atomically. The directory needs no sync: if a crash undoes the rename, the
+  /// node replays the missing entries.
   private func save() throws {
     let next = file.appendingPathExtension("next")
     try JSONEncoder().encode(state).write(to: next)

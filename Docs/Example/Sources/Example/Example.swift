@@ -1,27 +1,24 @@
-// Example: a program with a replicated log in it. Run it twice with the same directory: the second time goes on where
-// the first one ended.
-//
-//   swift run --package-path Docs/Example Example DIRECTORY
-
 import Accounts
 import Logging
 import RaftLog
-import RaftTransport
 import ServiceLifecycle
 
+/// Runs a node and submits three commands. The balances persist from one run to the next.
+///
+///     swift run --package-path Docs/Example Example DIRECTORY
 @main
 struct Example {
   static func main() async throws {
     let directory = CommandLine.arguments.dropFirst().first ?? "accounts"
-    // A group of one. For three give each program its own id and directory, and all of them the same three peers.
-    let settings = ReplicatedLogOptions(
+    // A single-node cluster. For more nodes, list all of them in `peers` on every node.
+    let options = ReplicatedLogOptions(
       id: 1, path: directory, peers: [PeerAddress(id: 1, host: "127.0.0.1", port: 7411)],
       logger: Logger(label: "example"))
-    let log = try ReplicatedLog(settings, machine: Accounts())
+    let log = try ReplicatedLog(options, machine: Accounts())
 
-    // A server would go on until it is asked to end: a leader hands over first.
+    // A real server would run until it receives a signal.
     let services = ServiceGroup(
-      services: [log], gracefulShutdownSignals: [.sigterm, .sigint], logger: settings.logger)
+      services: [log], gracefulShutdownSignals: [.sigterm, .sigint], logger: options.logger)
     async let running: Void = services.run()
     try await use(log)
     await services.triggerGracefulShutdown()
