@@ -47,12 +47,13 @@ def test_every_code_block_has_a_test_in_this_file():
     assert [block[:2] for block in code_blocks()] == [
         ("Try it", "sh"),
         ("Try it", "text"),
-        ("Install", "sh"),
-        ("Run a cluster", "sh"),
         ("Embedding", "swift"),
         ("A standalone log", "swift"),
         ("A replicated log", "swift"),
+        ("Install", "sh"),
+        ("Run a cluster", "sh"),
         ("From the shell", "sh"),
+        ("Architecture", "text"),  # A diagram.
     ]
 
 
@@ -111,8 +112,15 @@ def test_swift_program_keeps_its_state_across_runs(scratch, heading, first_outpu
     package = scratch / "package"
     (package / "Sources/App").mkdir(parents=True)
     manifest = snippet("Embedding", "swift").replace("../raftlog", str(REPOSITORY))
+    # Module names are global in a package graph, so raftlog must leave common names available.
+    for name in ("Sessions", "Recovery", "Sockets", "Monitoring"):
+        (package / "Sources" / name).mkdir()
+        (package / "Sources" / name / "Module.swift").write_text(f"public enum App{name} {{}}\n")
+        manifest += f'package.targets.append(.target(name: "{name}"))\n'
+        manifest += f'package.targets[0].dependencies.append("{name}")\n'
     (package / "Package.swift").write_text(manifest)
     source = re.sub(r"port: \d+", f"port: {free_port()}", snippet(heading, "swift"))
+    assert source.count("import ") == 1
     (package / "Sources/App/main.swift").write_text(source)
     run_tool("swift", "build", *SHARED_BUILD, "--package-path", package, "--product", "App")
     program = copy_built("release/App")
