@@ -1,20 +1,23 @@
 /// The sizes and limits of the on-disk format. Sizes are in bytes. See `Docs/Internals/Format.md`.
+///
+/// The sizes used for every entry are `@inlinable`, because default cross-module optimization
+/// covers only public declarations.
 package enum Layout {
   /// The alignment of frames. Alignment ensures that an append never rewrites a block containing
   /// acknowledged data, and lets recovery locate frames after a corrupt region.
-  package static let page = 4096
+  @inlinable package static var page: Int { 4096 }
   /// The unit that a disk is assumed to write atomically.
-  package static let sector = 512
+  @inlinable package static var sector: Int { 512 }
   /// The padding byte. It is nonzero to distinguish padding from unwritten space.
   package static let padding: UInt8 = 0xA5
   /// The size of a `SegmentHeader`.
   package static let segmentHeader = 4096
   /// The size of a `Frame`, excluding its body.
-  package static let frame = 64
+  @inlinable package static var frame: Int { 64 }
   /// The size of a `BatchHeader`.
-  package static let bodyHeader = 64
+  @inlinable package static var bodyHeader: Int { 64 }
   /// The size of one row in a batch's entry table.
-  package static let tableRow = 12
+  @inlinable package static var tableRow: Int { 12 }
   /// The size of a `VoteFile`.
   package static let voteFile = 512
   /// The size of a `ManifestHeader`.
@@ -39,7 +42,9 @@ package enum Layout {
   package static let editBytesMax = 256 << 20
 
   /// Rounds a byte count up to a multiple of the page size.
-  package static func roundUpToPage(_ count: Int) -> Int { (count + page - 1) / page * page }
+  @inlinable package static func roundUpToPage(_ count: Int) -> Int {
+    (count + page - 1) / page * page
+  }
 }
 
 /// The on-disk format version that raftlog writes.

@@ -68,7 +68,7 @@ extension Node {
   mutating func advanceRepairs() {
     guard core.roleKind != .halted else { return }
     advanceSnapshotScrub()
-    segmentScrubber.enqueueNextIfDue(from: engine.manifest.segments, at: now)
+    segmentScrubber.enqueueNextIfDue(from: engine, at: now)
     guard !segmentScrubber.suspects.isEmpty else { return }
     removeObsoleteSuspects()
     guard let suspect = segmentScrubber.current else { return startNextScrub() }

@@ -110,8 +110,9 @@ struct SegmentScrubber {
   }
 
   /// Queues the next segment in round-robin order if its periodic scrub is due.
-  mutating func enqueueNextIfDue(from segments: [SegmentRecord], at now: Duration) {
+  mutating func enqueueNextIfDue(from engine: borrowing LogEngine, at now: Duration) {
     guard let cycle, nextScrubTime.map({ $0 <= now }) ?? true else { return }
+    let segments = engine.manifest.segments
     defer { nextScrubTime = now + cycle / segments.count }
     guard nextScrubTime != nil else { return }
     let next =
