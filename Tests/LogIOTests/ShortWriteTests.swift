@@ -7,7 +7,7 @@ import Testing
 #if canImport(Darwin)
   import Darwin
 
-  private let fileSize = RLIMIT_FSIZE
+  private let fileSizeResource = RLIMIT_FSIZE
 #else
   import Glibc
 

@@ -87,7 +87,7 @@ package struct ServerTLS: Sendable {
     }
   #else
     package init(certificate: String, key: String, authority: String) throws(Failure) {
-      throw .notBuilt
+      throw .unsupported
     }
 
     package func addServerHandler(_ channel: any Channel, authentication: ClientAuthentication)
@@ -157,7 +157,7 @@ package struct ClientTLS: Sendable {
         NIOSSLClientHandler(context: context, serverHostname: isIPAddress ? nil : host))
     }
   #else
-    package init(authority: String) throws(ServerTLS.Failure) { throw .notBuilt }
+    package init(authority: String) throws(ServerTLS.Failure) { throw .unsupported }
 
     package func addClientHandler(_ channel: any Channel, host: String) throws {}
   #endif
