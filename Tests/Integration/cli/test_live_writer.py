@@ -41,7 +41,7 @@ def test_read_sees_acknowledged_entries(log, writer):
 def test_verify_and_stat_report_the_writer(log, writer):
     assert quiet(log.verify()).lines[-1] == "verdict: clean (live)"
     assert quiet(log.verify("--json")).records[-1]["isLive"] is True
-    assert has_line(quiet(walinspect("stat", log)).stdout, r"^writer +(?!none)\w")
+    assert has_line(quiet(walinspect("stat", log)).stdout, "^writer +running")
 
 
 @pytest.mark.parametrize("command", ["ls", "terms", "dump", "explain", "salvage --to -"])

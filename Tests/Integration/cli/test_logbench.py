@@ -17,7 +17,7 @@ BRIEFLY = "--seconds 0.1 --rounds 1"
 
 
 def command_line(arguments):
-    return ["logbench", *shlex.split(arguments), "--patience", 0, "--data", Path.cwd() / "data"]
+    return ["logbench", *shlex.split(arguments), "--idle-wait", 0, "--data", Path.cwd() / "data"]
 
 
 def logbench(arguments, status=Exit.OK):
@@ -40,9 +40,9 @@ def check_cluster(arguments, is_expected, status=Exit.OK):
     [
         ("embedded", "raftlog"),
         ("daemons --pipeline 4", "raftlog"),
-        pytest.param("daemons", "ceiling", marks=pytest.mark.extended),
-        pytest.param("daemons --pipeline 16", "ceiling", marks=pytest.mark.extended),
-        pytest.param("embedded --burdened", "burdened", marks=pytest.mark.extended),
+        pytest.param("daemons", "baseline", marks=pytest.mark.extended),
+        pytest.param("daemons --pipeline 16", "baseline", marks=pytest.mark.extended),
+        pytest.param("embedded --loaded-baseline", "loaded baseline", marks=pytest.mark.extended),
     ],
 )
 def test_cluster_reports_throughput(arguments, row):
@@ -60,7 +60,7 @@ def test_cluster_reports_the_ratio_to_the_device_as_json():
 @pytest.mark.extended
 def test_cluster_reports_an_external_benchmark():
     check_cluster(
-        "--beside 'other=echo ops/s=100 p50=5us p99=2ms'",
+        "--compare 'other=echo ops/s=100 p50=5us p99=2ms'",
         lambda result: has_line(result.stdout, "^other +4 +100 .* 5 +2000 "),
     )
 
@@ -74,7 +74,7 @@ def test_cluster_reports_an_external_benchmark():
 )
 def test_cluster_fails_if_an_external_benchmark_gives_no_result(command, message):
     check_cluster(
-        f"--beside 'other={command}'", lambda result: has_line(result.stderr, message), FAILURE
+        f"--compare 'other={command}'", lambda result: has_line(result.stderr, message), FAILURE
     )
 
 
@@ -83,7 +83,7 @@ def test_cluster_fails_if_an_external_benchmark_gives_no_result(command, message
     [
         ("cluster --clients 10000 --bytes 1048576", "at once"),
         ("cluster --clients 0,4", "'0,4'"),
-        ("cluster --beside other", "--beside"),
+        ("cluster --compare other", "--compare"),
         ("all --quick --only nothing", "--only"),
     ],
 )
@@ -108,7 +108,7 @@ def test_sigterm_leaves_no_nodes_or_files(scratch):
 
 @pytest.mark.parametrize(
     "command, label",
-    [("recover", "killed"), pytest.param("catchup", "away", marks=pytest.mark.extended)],
+    [("recover", "killed"), pytest.param("catchup", "lagging", marks=pytest.mark.extended)],
 )
 def test_rejoin_benchmark_reports_a_row(command, label):
     result = logbench(f"{command} --bytes 8388608 --rounds 1")
@@ -117,14 +117,14 @@ def test_rejoin_benchmark_reports_a_row(command, label):
 
 @pytest.mark.extended
 def test_wal_reports_the_loaded_baseline():
-    result = logbench(f"wal --burdened --cell '16 threads' {BRIEFLY}")
+    result = logbench(f"wal --loaded-baseline --scenario '16 threads' {BRIEFLY}")
     assert has_line(result.stdout, r"^1 KiB, 16 threads +[\d.]+ .* [\d.]+-[\d.]*[1-9]\d*$")
 
 
 @pytest.mark.extended
 def test_wal_reports_an_external_benchmark():
-    peer = "other=echo recs/s=700 p50=5us p99=2ms {dir}/file"
-    result = logbench(f"wal --only append --cell '1 KiB x 1 ' --peer '{peer}' {BRIEFLY}")
+    external = "other=echo recs/s=700 p50=5us p99=2ms {dir}/file"
+    result = logbench(f"wal --only append --scenario '1 KiB x 1 ' --compare '{external}' {BRIEFLY}")
     assert has_line(result.stdout, "^  other +700 .* 5 +2000 *$")
 
 

@@ -51,7 +51,7 @@ def test_running_node_locks_its_directory(serve):
 
 def test_serve_rejects_a_standalone_log(serve, log):
     log.append(["a"])
-    assert "one machine" in run(*serve(), status=Exit.INCOMPATIBLE).stderr
+    assert "standalone log" in run(*serve(), status=Exit.INCOMPATIBLE).stderr
 
 
 def test_append_rejects_the_directory_of_a_node(serve, log):

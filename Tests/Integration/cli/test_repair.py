@@ -22,7 +22,7 @@ def losses(log):
 
 
 def apply(log, *accepted, **options):
-    arguments = [word for loss in accepted for word in ("--accept-loss", loss)]
+    arguments = [part for loss in accepted for part in ("--accept-loss", loss)]
     return walinspect("repair", log, "--apply", *arguments, **options)
 
 
@@ -56,7 +56,7 @@ class TestLossWithUnknownEnd:
 
     def test_plan_has_no_last_index(self, sample, first):
         assert losses(sample) == [(first, None)]
-        assert has_line(plan_text(sample), f"from {first} on$")
+        assert has_line(plan_text(sample), f"from {first} onward$")
 
     def test_smaller_ranges_do_not_accept_it(self, sample, first):
         before = sample.fingerprint()
@@ -104,5 +104,5 @@ def test_lost_vote_is_repaired_without_accepting_a_loss(sample):
     sample.corrupt_votes(offset=30)
     assert has_line(plan_text(sample), "^note: .*vote-0.*vote-1")
     assert has_line(quiet(apply(sample)).lines[-1], r"vote.*term \d+")
-    assert plan(sample)["isNothing"]
+    assert plan(sample)["isEmpty"]
     assert plan_text(sample) == "nothing to repair\n"

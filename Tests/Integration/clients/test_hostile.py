@@ -237,7 +237,7 @@ def test_node_with_data_of_another_cluster_is_rejected(cluster):
     node.kill()
     own_log, node.log = node.log, Log("foreign")
     node.start(peers=[node])
-    wait_until(lambda: node.try_call("RAFT", "LEADER") == 3, "the node forms its own cluster")
+    wait_until(lambda: node.try_call("RAFT", "LEADER") == 3, "the node bootstraps a cluster")
     node.kill()
     groups = [
         walinspect("stat", "--json", log, status=None).records[0]["group"]

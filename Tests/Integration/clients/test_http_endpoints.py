@@ -27,6 +27,6 @@ def test_node_without_quorum_is_healthy_but_not_ready(cluster):
             node.kill()
     cluster.wait_until(lambda: survivor.status().get("leader") == "none", "the leader times out")
     status, reason = survivor.get("/readyz")
-    assert status == 503 and "lead" in reason
+    assert status == 503 and "no leader" in reason
     assert survivor.get("/healthz")[0] == 200
     cluster.stop()

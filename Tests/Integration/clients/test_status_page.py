@@ -36,7 +36,7 @@ def test_leader_page_shows_term_members_and_segments(cluster, pytestconfig):
         leader = cluster.leader()
         leader.call("XADD", "stream", "*", "field", "value")
         dom = render(leader)
-        assert re.match(rf"lead.* term {leader.status()['term']}\b", text_of(dom, "state"))
+        assert re.match(rf"Leader in term {leader.status()['term']}\b", text_of(dom, "state"))
         for node in cluster:
             role = "leader" if node is leader else "follower"
             assert f"{role} {node.peer_address}" in text_of(dom, "members")
@@ -52,7 +52,7 @@ def test_leader_page_shows_term_members_and_segments(cluster, pytestconfig):
 def test_follower_page_names_the_leader(cluster):
     def check():
         state = text_of(render(cluster.follower()), "state")
-        assert re.match(rf"follow.* node {cluster.leader().id}\b.* term \d", state)
+        assert re.match(rf"Following node {cluster.leader().id}\b.* term \d", state)
 
     cluster.start().retry_on_election(check)
     cluster.stop()

@@ -75,8 +75,8 @@ def test_plaintext_client_is_disconnected(cluster):
 @pytest.mark.parametrize(
     "settings, reason",
     [
-        ({"RAFTLOG_TLS_CERT": "foreign.pem", "RAFTLOG_TLS_KEY": "foreign.key"}, "our authority"),
-        (dict.fromkeys(SETTINGS), "not speak TLS"),
+        ({"RAFTLOG_TLS_CERT": "foreign.pem", "RAFTLOG_TLS_KEY": "foreign.key"}, "trusted CA"),
+        (dict.fromkeys(SETTINGS), "not using TLS"),
     ],
     ids=["untrusted_certificate", "plaintext"],
 )

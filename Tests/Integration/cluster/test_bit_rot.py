@@ -65,7 +65,7 @@ def test_background_scrub_repairs_corruption_without_affecting_clients(cluster, 
 
     # The command also succeeds after a repair, so only its output shows that none was needed.
     scrub = raftlog("scrub", "--at", client_addresses(cluster))
-    assert scrub.stdout.count("nothing is damaged") == 3
+    assert scrub.stdout.count("no corruption found") == 3
     assert node.metric("raftlog_scrubbed_bytes_total") > 0
     cluster.stop_and_verify()
 

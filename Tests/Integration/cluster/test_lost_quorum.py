@@ -36,11 +36,11 @@ def test_recovery_rejects_directory_of_running_node(cluster):
     recover_quorum(cluster.start(size=1)[1], status=Exit.LOCKED)
 
 
-def test_dry_run_reports_first_lost_index_and_changes_nothing(survivor):
+def test_dry_run_reports_where_the_loss_starts_and_changes_nothing(survivor):
     before = survivor.log.fingerprint()
     plan = recover_quorum(survivor).stdout
     last = walinspect("diff", "--json", survivor.log, survivor.log).records[-1]["lastIndex"]
-    assert f"from {last + 1} " in plan
+    assert re.search(rf"^lost .* after {last}\b", plan, re.MULTILINE)
     assert "--into" in plan
     assert survivor.log.fingerprint() == before
 

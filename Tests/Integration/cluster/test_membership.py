@@ -24,7 +24,7 @@ def replace(cluster, old):
     involved = [*cluster, new]
     cluster.nodes.append(new)
     remaining = [node for node in involved if node is not old]
-    workload = Workload(f"replace{old.id}", involved, "--finally", client_addresses(remaining))
+    workload = Workload(f"replace{old.id}", involved, "--verify-at", client_addresses(remaining))
     cluster.wait_for_writes()
     raftlog("members", "replace", old.id, new.member, "--at", client_addresses(involved))
     old.stop()

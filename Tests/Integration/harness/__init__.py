@@ -1,4 +1,4 @@
-"""Shared code of the integration tests. Docs/Internals/Testing.md explains how to write and run a test."""
+"""Shared code of the integration tests. See Docs/Internals/Testing.md."""
 
 import pytest
 

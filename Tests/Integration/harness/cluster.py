@@ -93,7 +93,7 @@ class Node:
             "--client": self.client_address,
             "--metrics": f"{HOST}:{self.admin_port}",
         }
-        command = ["raftlog", "serve", *(word for item in settings.items() for word in item)]
+        command = ["raftlog", "serve", *(part for item in settings.items() for part in item)]
         options = {"stdout": self._stderr, "stderr": self._stderr, **options}
         self.process = spawn(*command, *self.cluster.arguments, *arguments, **options)
 

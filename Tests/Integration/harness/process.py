@@ -22,7 +22,7 @@ _children = []
 
 
 class Exit(enum.IntEnum):
-    """The exit statuses listed in the README."""
+    """The exit statuses listed in Docs/Guides/Inspection.md."""
 
     OK = 0
     RECOVERABLE = 1
@@ -79,7 +79,7 @@ def spawn(*command, env=None, **options):
             if isinstance(options.get(stream), (str, Path)):
                 options[stream] = files.enter_context(open(options[stream], mode))
         process = subprocess.Popen(
-            [str(word) for word in command], env=environment, start_new_session=True, **options
+            [str(part) for part in command], env=environment, start_new_session=True, **options
         )
     _children.append(process)
     return process

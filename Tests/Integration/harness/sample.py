@@ -8,7 +8,7 @@ from .faults import overwrite
 from .log import Log
 from .process import walinspect
 
-# Offsets from Docs/Internals/Format.md: the first frame of a segment, and bytes within a batch frame.
+# Offsets from Docs/Internals/Format.md: a segment's first frame, and bytes within a batch frame.
 FIRST_FRAME = 4096
 IN_FRAME_HEADER, IN_BATCH_HEADER, IN_ENTRIES = 40, 88, 130
 

@@ -35,7 +35,7 @@ def test_links_resolve():
 
 
 def test_cited_identifiers_exist():
-    """Finds references to types, members and tests that were renamed or deleted."""
+    """Finds references to types, members, tests and files that were renamed or deleted."""
     sources = ("Sources/**/*.swift", "Tests/*/**/*.swift", "Fuzz/Sources/**/*.swift")
     names = {p.stem for pattern in sources for p in REPOSITORY.glob(pattern)}
     names |= {p.name for p in REPOSITORY.glob("Tests/*")}
@@ -46,7 +46,7 @@ def test_cited_identifiers_exist():
         for document in DOCUMENTS
         if document.name != "CHANGELOG.md"
         for span in re.findall(r"`([^`]+)`", prose(document))
-        for name in re.findall(r"\b[A-Za-z]*[a-z][A-Z]\w*", span)
+        for name in re.findall(r"\b[A-Z]\w*\+[A-Z]\w*|\b[A-Za-z]*[a-z][A-Z]\w*", span)
         if name not in names
     ]
     assert unknown == []

@@ -27,7 +27,7 @@ def test_clusters(seeds):
 
 @pytest.mark.extended
 def test_clusters_reach_every_coverage_point(seeds):
-    simulate("cluster", seeds(5000), "--every-mark")
+    simulate("cluster", seeds(5000), "--require-coverage")
 
 
 def test_storage_recovers_from_crash_states(seeds, scale):

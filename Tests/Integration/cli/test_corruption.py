@@ -16,7 +16,7 @@ from harness.sample import FIRST_FRAME, numbers, select
 
 def test_intact_log_has_no_findings(intact):
     assert quiet(intact.verify()).lines[-1] == "verdict: clean"
-    assert "every byte" in quiet(walinspect("explain", intact)).lines[-1]
+    assert "all data verified" in quiet(walinspect("explain", intact)).lines[-1]
 
 
 def test_corruption_in_unsynced_entries_is_an_ambiguous_tail(log):
@@ -53,7 +53,7 @@ class TestCorruptLastBatch:
         assert sample.read("--to", 1, status=Exit.CORRUPT).stdout == "1\n"
 
     def test_verify_counts_one_finding(self, sample):
-        assert quiet(sample.verify(status=Exit.CORRUPT)).lines[-1] == "verdict: damaged: 1 finding"
+        assert quiet(sample.verify(status=Exit.CORRUPT)).lines[-1] == "verdict: corrupt: 1 finding"
 
     def test_explain_locates_the_batch(self, sample, first):
         text = quiet(walinspect("explain", sample)).stdout
@@ -81,26 +81,26 @@ class TestCorruptSealedSegment:
     def test_stat_qualifies_its_verdict(self, sample):
         text = quiet(walinspect("stat", sample)).stdout
         assert has_line(text, f"^checked .*{len(sample.sealed)} segments.*footer")
-        assert has_line(text, "^verdict +clean.*checked")
+        assert has_line(text, r"^verdict +clean \(partial check\)$")
         stat = quiet(walinspect("stat", "--json", sample))
         assert select(stat, checked="footers", segmentsNotRead=len(sample.sealed), verdict="clean")
 
     def test_deep_stat_detects_it(self, sample):
         stat = quiet(walinspect("stat", "--json", "--deep", sample))
-        assert select(stat, checked="everything", segmentsNotRead=0, verdict="damaged")
+        assert select(stat, checked="everything", segmentsNotRead=0, verdict="corrupt")
 
     def test_ls_counts_the_segments_it_did_not_read(self, sample):
         count = len(sample.sealed)
         assert has_line(quiet(walinspect("ls", sample)).lines[-1], f"^{count} segments.*--deep")
-        assert len(select(quiet(walinspect("ls", "--json", sample)), isRead=False)) == count
+        assert len(select(quiet(walinspect("ls", "--json", sample)), isScanned=False)) == count
         assert "--deep" not in quiet(walinspect("ls", "--deep", sample)).stdout
 
     def test_explain_reports_that_the_log_opens(self, sample):
         text = quiet(walinspect("explain", sample)).stdout
-        assert "log opens" in text and "not read" in text
+        assert "log can still be opened" in text and "recovery does not check" in text
         result = quiet(walinspect("explain", "--json", sample))
         assert select(result, type="summary", opens=True)
-        assert select(result, row="F", refusesOpening=False)
+        assert select(result, row="F", preventsOpen=False)
 
 
 def test_corrupt_padding_is_only_a_note(log):
@@ -109,7 +109,7 @@ def test_corrupt_padding_is_only_a_note(log):
     assert has_line(quiet(log.verify()).stdout, f"^note: .*byte {FIRST_FRAME}.*padding")
     text = quiet(walinspect("explain", log)).stdout
     assert has_line(text, f"^note: .*byte {FIRST_FRAME}")
-    assert "every byte" not in text
+    assert "all data verified" not in text
     result = quiet(walinspect("explain", "--json", log))
     assert select(result, type="note", offset=FIRST_FRAME)
     assert select(result, type="summary", findings=0)
@@ -180,7 +180,7 @@ class TestMissingManifest:
         assert verify.lines[-1] == "verdict: lost: 2 findings"
         text = quiet(walinspect("explain", sample)).stdout
         assert has_line(text, "^@P ") and has_line(text, "^@F ")
-        assert has_line(self.inspect("ls", "--deep", sample).stdout, f"^{name} .* damaged ")
+        assert has_line(self.inspect("ls", "--deep", sample).stdout, f"^{name} .* corrupt ")
 
     def test_segment_with_corrupt_header_is_an_orphan(self, sample):
         sample.corrupt_segment_header()
