@@ -53,7 +53,7 @@ import Testing
     #expect(try readReplies(client).hasPrefix("-CLUSTERDOWN "))
   }
 
-  /// The client would never learn that the write took effect.
+  /// A retry could apply the write when the client can no longer be told about it.
   @Test func requestIsNotRetriedAfterClientDisconnects() throws {
     let leader = try cluster.leader()
     let follower = try #require(cluster.nodes.first { $0 != leader })

@@ -41,7 +41,7 @@ import Testing
 
   private static let initialMembers: [NodeID: String] = [1: "a:1", 2: "b:1", 3: "c:1"]
 
-  /// Both the log and the startup options can be stale, so no single source is trusted.
+  /// Any source of addresses can be stale, so the node tries the addresses from all of them.
   @Test mutating func addressesFromLogHandshakeAndHintsAreMerged() throws {
     #expect(changes() == "2=hint2:7 3=hint3:7")
     book.update(try entry(0, Self.initialMembers), commit: 0)

@@ -151,13 +151,13 @@ package struct SegmentFooter: Hashable, Sendable {
     }
     let checksum = try reader.u32()
     let runs = Int(try reader.u32())
-    let count = Int(try reader.u32())
+    let batchCount = Int(try reader.u32())
     let indexChecksum = try reader.u32()
-    let fixedEnd = Self.fixedBytes + 16 * runs
-    guard bytes.byteCount >= fixedEnd else {
+    let termRunsEnd = Self.fixedBytes + 16 * runs
+    guard bytes.byteCount >= termRunsEnd else {
       throw FormatError(.truncated, "segment footer is truncated")
     }
-    guard CRC32C.checksum(bytes.extracting(12..<fixedEnd)) == checksum else {
+    guard CRC32C.checksum(bytes.extracting(12..<termRunsEnd)) == checksum else {
       throw FormatError(.badChecksum, "segment footer checksum mismatch", at: 8)
     }
     let storedOffset = try reader.u64()
@@ -183,19 +183,19 @@ package struct SegmentFooter: Hashable, Sendable {
     }
     batches = []
     guard batchIndex else { return }
-    let index = try reader.span(16 * count)
+    let index = try reader.span(16 * batchCount)
     guard CRC32C.checksum(index) == indexChecksum else {
-      throw FormatError(.badChecksum, "batch index checksum mismatch", at: fixedEnd)
+      throw FormatError(.badChecksum, "batch index checksum mismatch", at: termRunsEnd)
     }
     var rows = ByteReader(index)
-    batches.reserveCapacity(count)
-    for _ in 0..<count {
+    batches.reserveCapacity(batchCount)
+    for _ in 0..<batchCount {
       let page = Int(try rows.u32())
       let ordinal = try rows.u32()
       let first = header.firstIndex + LogIndex(try rows.u32())
       let entries = try rows.u32()
       guard entries > 0 else {
-        throw FormatError(.inconsistent, "batch index lists an empty batch", at: fixedEnd)
+        throw FormatError(.inconsistent, "batch index lists an empty batch", at: termRunsEnd)
       }
       batches.append(
         BatchLocation(

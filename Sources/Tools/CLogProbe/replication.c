@@ -101,7 +101,7 @@ struct file {
 
 static int make_file(struct file *file, const char *directory, int node, size_t commit_max) {
   char path[4096];
-  snprintf(path, sizeof path, "%s/ceiling.%d", directory, node);
+  snprintf(path, sizeof path, "%s/baseline.%d", directory, node);
   file->offset = 0;
   file->size = 2 * (uint64_t)commit_max;
   if (file->size < FILE_BYTES_MIN) file->size = FILE_BYTES_MIN;

@@ -26,12 +26,12 @@ struct Append: ParsableCommand {
 
   @Option(
     help: """
-      When to sync: before every append completes (always), every 50 ms (interval), or only when \
-      a segment is sealed and at exit (never).
+      When to sync: before every append completes (always), every 50 ms (interval), or only when a \
+      segment ends and at exit (never).
       """)
   var sync: SyncChoice = .always
 
-  @Option(help: "The size of a segment file, in bytes.")
+  @Option(help: "The size that successive segment files grow to, in bytes.")
   var segmentBytes = EngineOptions().segmentBytes
 
   @Option(help: "The maximum length of a line, in bytes.")

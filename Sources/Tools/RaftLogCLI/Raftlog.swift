@@ -15,13 +15,13 @@ struct Raftlog: ParsableCommand {
       Exit status:
          0  success
          2  corrupt data
-         3  a required file is lost
+         3  a segment or the manifest is lost
          4  unsupported format, or the directory belongs to another cluster
-         5  I/O error
+         5  I/O error, no leader, or unreachable node
          6  the log is locked by another process
-         7  disk full
+         7  disk full, or quota exceeded
         64  invalid usage
-        65  invalid input
+        65  invalid input, or rejected membership change
         66  no such log or index
       """,
     version: Program.version,
@@ -41,7 +41,7 @@ struct Raftlog: ParsableCommand {
 
 /// The `--data` option of commands that access a log directly.
 struct DataOptions: ParsableArguments {
-  @Option(name: .customLong("data"), help: .init("The log directory.", valueName: "directory"))
+  @Option(name: .customLong("data"), help: .init("The data directory.", valueName: "directory"))
   var path: String
 
   func validate() throws {

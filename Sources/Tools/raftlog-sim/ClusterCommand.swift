@@ -10,10 +10,11 @@ struct ClusterCommand: ParsableCommand {
     commandName: "cluster",
     abstract: "Tests clusters of complete nodes under random faults.",
     discussion: """
-      Runs the production Raft, storage and recovery code with simulated disks, clocks and \
-      network links. Safety and durability are checked after every step. Each run ends with a \
-      liveness phase, in which faults stop and the cluster must become available. A failing run \
-      prints its seed and a reduced list of actions that still fails. The default seeds are 1-1000.
+      Runs the production Raft, storage and recovery code with simulated disks, clocks and network \
+      links. Safety and durability are checked after every step. Each run ends with a liveness \
+      phase, in which faults stop on at least a majority of the nodes and the cluster must become \
+      available. A failing run prints its seed and a reduced list of actions that still fails. The \
+      default seeds are 1-1000.
       """)
 
   @OptionGroup var seedOptions: SeedOptions

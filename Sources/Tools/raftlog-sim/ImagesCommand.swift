@@ -8,7 +8,7 @@ struct ImagesCommand: ParsableCommand {
     abstract: "Writes simulated crash images to real directories.",
     discussion: """
       Runs random operation sequences, as `storage` does, and saves a sample of the resulting \
-      disk images. The sample includes crashes during recovery and clean shutdowns. The default \
+      crash images. The sample includes crashes during recovery and clean shutdowns. The default \
       seeds are 1-20.
 
       Each image goes in a numbered directory such as 00001. The file 00001.expected starts with \

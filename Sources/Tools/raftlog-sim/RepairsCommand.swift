@@ -17,7 +17,7 @@ struct RepairsCommand: ParsableCommand {
   @Option(help: "The number of corruptions to test per seed.")
   var corruptions = 6
 
-  @Option(help: "The maximum number of disk images to test per crash point.")
+  @Option(help: "The maximum number of crash images to test per crash point.")
   var images = 8
 
   func validate() throws {

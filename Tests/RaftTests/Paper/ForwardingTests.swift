@@ -23,8 +23,8 @@ import Testing
     #expect(cluster[1].last.index == 4 && cluster.violation == nil)
   }
 
-  /// A follower applies entries as soon as it learns the commit index. It needs the replies first
-  /// to match the results to its proposals, even if one write on the leader commits several.
+  /// A follower applies entries as soon as it learns the commit index. The proposal replies must
+  /// arrive first, because they tell it which entries its clients are waiting for.
   @Test func proposalRepliesPrecedeCommitUpdate() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -74,11 +74,11 @@ import Testing
   @Test func leaderDisconnectOrCrashMakesOutcomeUnknown() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
-    let broken = cluster.propose(2)
+    let interrupted = cluster.propose(2)
     cluster.step(2, .unreachable(3))
-    #expect(cluster.outcome(2, broken) == nil)
+    #expect(cluster.outcome(2, interrupted) == nil)
     cluster.step(2, .unreachable(1))
-    #expect(cluster.outcome(2, broken) == .unknown)
+    #expect(cluster.outcome(2, interrupted) == .unknown)
     let early = cluster.propose(2)
     #expect(
       cluster.outcome(2, early) == .rejected(.notLeader(hint: nil)),
@@ -130,7 +130,8 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// The message could be a duplicate of a proposal that the node accepted while it was leader.
+  /// A former leader cannot report a rejection, because the message could be a duplicate of a
+  /// proposal that it has already appended.
   @Test func formerLeaderRepliesWithUnknownOutcome() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -189,8 +190,8 @@ import Testing
     }
   }
 
-  /// Messages are held until the term is durable, so proposals would fill memory during a disk
-  /// stall.
+  /// A follower queues outgoing messages until its term is durable. If it accepted proposals
+  /// meanwhile, they would fill its memory during a disk stall.
   @Test func followerRejectsProposalsUntilTermIsDurable() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)

@@ -101,8 +101,8 @@ struct Leader: ~Copyable {
       UInt64(proposal.count) < Layout.indexMax - server.log.last.index
     else { return .malformed }
     let limit = server.options.uncommittedBytesMax
-    // Entries that the followers have committed still occupy memory until the local write
-    // completes.
+    // An entry can commit before the leader's own write completes. It occupies memory until that
+    // write is done, so pending writes also count toward the limit.
     let pendingBytes = max(uncommittedBytes, server.writes.bytes)
     if pendingBytes > 0, pendingBytes + proposal.bytes > limit {
       return .overloaded(waiting: pendingBytes, limit: limit, unit: .bytes)
@@ -173,8 +173,8 @@ struct Leader: ~Copyable {
         .done(LogPosition(term: term, index: proposal.last)), &server)
       resolvedCount += 1
     }
-    // Send the commit index after all replies. Before a follower applies an entry, it must know
-    // that a local client is waiting for the result.
+    // Send the commit index after the proposal replies. A follower needs the reply before it
+    // applies the entry, or it cannot return the result to its client.
     for proposal in proposals[first..<resolvedCount] {
       if case .follower(let id, _, _) = proposal.proposer { sendCommit(to: id, &server) }
     }
@@ -212,7 +212,7 @@ struct Leader: ~Copyable {
     return nil
   }
 
-  /// Returns the latest time since which a quorum has been in contact (Raft dissertation 6.2).
+  /// Returns the time of the last contact with a quorum (Raft dissertation 6.2).
   private func lastContactWithQuorum(_ server: borrowing ServerState) -> Duration {
     let now = server.now
     // This is the commit index calculation, applied to timestamps.

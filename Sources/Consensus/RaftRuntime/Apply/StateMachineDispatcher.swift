@@ -37,7 +37,7 @@ final class StateMachineDispatcher: Sendable {
     proposals.submit(item, context: loop)
   }
 
-  /// Runs on the event loop.
+  /// Passes `proposer` to the applier to wait for the entry at `index`. Runs on the event loop.
   private func register(_ proposer: AnyProposalWaiter, at index: LogIndex) {
     proposer.index = index
     loop.stage.member?.applyScheduler.expedite(through: index)
@@ -56,7 +56,8 @@ final class StateMachineDispatcher: Sendable {
     if !isScheduled { Self.fail(readers.takeAll(), .stopped) }
   }
 
-  /// A read index that is requested after all readers have arrived is valid for each of them.
+  /// Requests one read index for the whole batch. This is linearizable because every read in the
+  /// batch began before the request.
   private func read(batch: [AnyReadWaiter]) {
     proposals.requestReadIndex(context: loop) { [self] result in
       switch result {

@@ -1,8 +1,8 @@
 /// A row of the recovery decision table, which classifies a finding and determines how recovery
 /// handles it.
 ///
-/// The raw value is the row's letter in `Docs/Internals/Recovery.md` and in the output of `walinspect`.
-/// Recovery always reports a verdict that can mean the loss of acknowledged data.
+/// The raw value is the row's letter in `Docs/Internals/Recovery.md` and in the output of
+/// `walinspect`. Recovery always reports a verdict that can mean the loss of acknowledged data.
 public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// Verdict A: Nothing is wrong. For example, only zeros follow the last valid batch.
   case clean = "A"
@@ -10,11 +10,11 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case tornBody = "B"
   /// Verdict C: An interrupted write left a frame's first sector zero, with nonzero bytes after it.
   case tornFrame = "C"
-  /// Verdict D: A torn write as in B or C is followed by valid frames, none of which proves that the write
-  /// was synced.
+  /// Verdict D: A torn write as in B or C is followed by valid frames, none of which proves that
+  /// the write was synced.
   case tornMultiple = "D"
-  /// Verdict E: A batch is invalid in a way that a torn write cannot explain, but nothing proves that it
-  /// was synced. This batch and any later batches may have been acknowledged.
+  /// Verdict E: A batch is invalid in a way that a torn write cannot explain, but nothing proves
+  /// that it was synced. This batch and any later batches may have been acknowledged.
   case ambiguousTail = "E"
   /// Verdict F: A batch that is known to have been durable is invalid.
   case corruptBatch = "F"
@@ -23,7 +23,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// Verdict H: Data follows the position at which the log was cleanly closed. This data was never
   /// acknowledged.
   case dataAfterClose = "H"
-  /// Verdict I: A sealed segment's footer is invalid or does not match the file. The batches are intact.
+  /// Verdict I: A sealed segment's footer is invalid or does not match the file. The batches are
+  /// intact.
   case badFooter = "I"
   /// Verdict J: A segment header is corrupt or unreadable and can be restored from the manifest.
   case badHeader = "J"
@@ -35,8 +36,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case unsealed = "M"
   /// Verdict N: A manifest ends with an incomplete edit that no frame references.
   case tornEdit = "N"
-  /// Verdict O: A frame references an edit that is in neither manifest copy, or the copies contradict each
-  /// other.
+  /// Verdict O: A frame references an edit that is in neither manifest copy, or the copies
+  /// contradict each other.
   case corruptManifest = "O"
   /// Verdict P: The directory contains a log but no usable manifest.
   case manifestLost = "P"
@@ -48,8 +49,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case unlistedContinuation = "S"
   /// Verdict T: A file that the manifest does not list may contain data that exists nowhere else.
   case orphan = "T"
-  /// Verdict U: A file is no longer needed, such as a preallocated segment, a temporary file or a redundant
-  /// copy.
+  /// Verdict U: A file is no longer needed, such as a preallocated segment, a temporary file or a
+  /// redundant copy.
   case leftover = "U"
   /// Verdict V: The directory has no log, or the log's initialization was interrupted.
   case uninitialized = "V"

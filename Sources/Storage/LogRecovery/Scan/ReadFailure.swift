@@ -35,13 +35,15 @@ public struct ReadFailure: Hashable, Sendable {
     }
   }
 
-  /// Returns the part of this failure within `bounds`, or `nil` if that part is empty.
+  /// Returns a failure with the `unreadable` ranges clamped to `bounds`, or `nil` if none remain.
+  /// Always returns `nil` if `affectsEntireFile` is true.
   func within(_ bounds: Range<Int>) -> ReadFailure? {
     let ranges = unreadable.map { $0.clamped(to: bounds) }.filter { !$0.isEmpty }
     return ranges.isEmpty ? nil : ReadFailure(error, unreadable: ranges)
   }
 
-  /// Returns the part of this failure that `others` do not cover, or `nil` if that part is empty.
+  /// Returns a failure with the `unreadable` ranges of `others` removed, or `nil` if none remain.
+  /// Always returns `nil` if `affectsEntireFile` is true.
   func subtracting(_ others: [ReadFailure]) -> ReadFailure? {
     var remaining = unreadable
     for excluded in others.flatMap(\.unreadable) {
@@ -65,7 +67,8 @@ public struct ReadFailure: Hashable, Sendable {
 }
 
 extension ReadFailure: CustomStringConvertible {
-  /// The unreadable ranges and the error, followed by a remedy if one is known.
+  /// The unreadable ranges and the error. If the entire file is unreadable, the description is the
+  /// error and any known remedy.
   public var description: String {
     if affectsEntireFile { return "\(error)\(remedy)" }
     let ranges = unreadable.map { "\($0.lowerBound)-\($0.upperBound - 1)" }

@@ -3,8 +3,8 @@ import LogFormat
 import LogIO
 import LogRecovery
 
-// Builds the jobs of the writer lane. Docs/Internals/Durability.md lists every sync with the test that covers
-// it.
+// Builds the jobs of the writer lane. Docs/Internals/Durability.md lists every sync with the test
+// that covers it.
 extension LogEngine {
   mutating func nextWriterJob(now: Duration) -> DiskJob? {
     guard case .idle = writer else { return nil }

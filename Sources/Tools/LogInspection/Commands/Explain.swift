@@ -2,7 +2,8 @@ import ArgumentParser
 import LogRecovery
 import RaftLogToolSupport
 
-/// The `walinspect explain` command. Verdict letters refer to the table in `Docs/Internals/Recovery.md`.
+/// The `walinspect explain` command. Verdict letters refer to the table in
+/// `Docs/Internals/Recovery.md`.
 struct Explain: InspectCommand {
   static let configuration = CommandConfiguration(
     abstract: "Shows the location, evidence, affected entries and recovery action of each finding."

@@ -14,8 +14,8 @@ struct List: InspectCommand {
       segments are checked. If the manifest is lost, segments are ordered by their headers.
 
       Segment states: active (receives appends), ended (complete, no footer yet), sealed \
-      (complete, with a footer), cut (the rest of the file was dropped from the log, typically \
-      after a crash), corrupt, missing.
+      (complete, with a footer), cut (its tail was discarded, typically after a crash), corrupt, \
+      missing.
       """)
 
   @OptionGroup var options: CommonOptions

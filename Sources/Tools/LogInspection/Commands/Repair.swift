@@ -12,15 +12,16 @@ struct Repair: InspectCommand {
   static let configuration = CommandConfiguration(
     abstract: "Prints a repair plan for a log, and executes it with --apply.",
     discussion: """
-      Without --apply, nothing is modified. With --apply, the command locks the directory, saves \
-      the affected files in quarantine/, repairs the log and verifies the result.
+      PATH must be a directory. Without --apply, nothing is modified. With --apply, the command \
+      locks the directory, saves the affected files in quarantine/, repairs the log and verifies \
+      the result.
 
       If the repair discards entries, you must confirm each range with --accept-loss. Run \
       `walinspect salvage` first to export the entries that are still readable. If the end of a \
       lost range is unknown, pass an open range such as 401-; neither 401 nor 401-500 covers it.
 
-      Discarding an ambiguous tail (verdict E) also requires --accept-loss. Note that opening the \
-      log for writing truncates such a tail without confirmation.
+      Discarding an ambiguous tail (verdict E) also requires --accept-loss. However, opening the \
+      log for writing discards such a tail without confirmation.
       """)
 
   @OptionGroup var options: CommonOptions

@@ -21,8 +21,8 @@ struct Salvage: InspectCommand {
     abstract: "Exports all readable entries, skipping damage, and reports the gaps.",
     discussion: """
       Writes one raw payload per line, or one JSON object per entry with --json. Gaps are reported \
-      on standard error. Entries in a corrupt batch are exported if they pass their own \
-      checksums, unless the batch is compressed.
+      on standard error. Entries in a corrupt batch are exported if they pass their own checksums, \
+      unless the batch is compressed or its entry table is corrupt.
 
       If the manifest is lost, segments are ordered by their headers. Entries missing from the \
       start or end of the log may then go undetected.

@@ -5,11 +5,11 @@ import RaftLogToolSupport
 /// The `walinspect verify` command.
 struct Verify: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Checks every byte of a log and its snapshots, and prints a verdict.",
+    abstract: "Checks every byte of a log and its snapshots, and prints the findings.",
     discussion: """
       The exit status reflects the most severe finding:
          0  clean
-         1  recoverable: no acknowledged data is affected
+         1  recoverable: no synced entry is affected
          2  corrupt: acknowledged data may be affected
          3  lost: a segment or the manifest is lost
          4  refused: a file is from a newer version or another cluster

@@ -8,8 +8,8 @@ struct Members: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Lists or changes the members of a cluster.",
     discussion: """
-      Start a new node with `raftlog serve --join` before adding it. The node becomes a non-voting \
-      member first, and a voter once it has caught up. --at must include the current leader.
+      Start a new node with `raftlog serve --join` before adding it. The node becomes a learner \
+      first, and a voter once it has caught up. --at must include the current leader.
 
       Exit status:
          0  success
@@ -42,7 +42,7 @@ struct Members: ParsableCommand {
 
   struct Add: ParsableCommand {
     static let configuration = CommandConfiguration(
-      abstract: "Adds a node and waits until it is a voter.")
+      abstract: "Adds a node and, without --learner, waits until it is a voter.")
 
     @Argument(help: "The new node's ID and peer address, as ID=HOST:PORT.", transform: parsePeer)
     var node: PeerAddress

@@ -173,7 +173,7 @@ struct RecoverQuorum: ParsableCommand {
     let progress = ProgressLine("writing the new log")
     let (first, last) = (recovery.snapshot.index, recovery.last.index)
     var logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
-    // The target is expected to be empty, which recovery reports at level `info`.
+    // Hide the `info` message that the directory is empty, which is expected here.
     logger.logLevel = .notice
     return try recovery.createCluster(
       survivor.id, at: peerAddress, in: staging, options: NodeOptions(),

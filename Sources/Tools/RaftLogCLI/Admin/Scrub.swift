@@ -8,11 +8,11 @@ struct Scrub: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Verifies the logs of running nodes and repairs corruption.",
     discussion: """
-      Each node in turn reads its entire log from disk and repairs corrupt entries from its peers. \
-      Nodes also scrub in the background, by default once a day.
+      Each node in turn reads its log and newest snapshot from disk, and repairs corrupt entries \
+      from its peers. Nodes also scrub in the background, by default once a day.
 
       Exit status:
-        0  all logs are intact or were repaired
+        0  no corruption was found, or all of it was repaired
         2  a node could not repair its log, or replied with another error
         5  a node is unreachable; the remaining nodes were not scrubbed
       """)

@@ -16,8 +16,8 @@ struct Serve: ParsableCommand {
       With --stdin, the node proposes each line of standard input, even if it is not the leader. \
       For each line, in order, it prints the committed index, or `unknown` if the line may or may \
       not have been committed. The node keeps running at the end of the input. Snapshots do not \
-      contain these lines, so proposing a line disables automatic snapshots. A manual snapshot \
-      allows the lines to be deleted.
+      contain these lines, so proposing a line disables automatic snapshots. After a manual \
+      snapshot, compaction can delete the lines permanently.
 
       On SIGINT, SIGTERM or SIGHUP, the node sends pending replies, transfers leadership, closes \
       the log and exits with status 0. A second signal terminates it immediately.
@@ -84,8 +84,9 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
-      The maximum size of the log on disk, such as 256MB. Writes wait while the log is full. \
-      (default: no limit)
+      The maximum size of the log on disk, such as 256MB, excluding snapshots. While the leader's \
+      log is full, writes that it has already accepted wait, and new writes fail with MISCONF \
+      after --leader-timeout. (default: no limit)
       """, valueName: "size"))
   var logMax: String?
 
@@ -113,8 +114,8 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
-      Check the entire log for corruption once per this interval. Use `off` to disable. \
-      (default: 24h)
+      Check the log and the newest snapshot for corruption once in each such interval. Use `off` \
+      to disable. (default: 24h)
       """, valueName: "duration"))
   var scrubEvery: String?
 

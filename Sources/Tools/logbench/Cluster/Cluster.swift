@@ -15,7 +15,7 @@ struct Cluster: ParsableCommand {
       reply before it sends its next request. Every round measures the cluster, the raw device \
       and a minimal replication baseline in turn.
 
-      To include another program, pass --compare NAME=COMMAND. The arguments {clients}, \
+      To include another program, pass --compare NAME=COMMAND. The placeholders {clients}, \
       {seconds}, {bytes} and {dir} in COMMAND are replaced with their values. The program must \
       print ops/s=NUMBER. It may also print p50=, p99= and p999= with a latency in us or ms.
 

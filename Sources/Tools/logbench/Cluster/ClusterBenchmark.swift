@@ -149,14 +149,14 @@ struct ClusterBenchmark {
       Quiescence.waitForWrites(of: cluster.processes)
       try probe.run(for: nanoseconds / 2)
       if let baselineSample = try self.baseline?.run(
-        clients, load, for: nanoseconds, in: workspace.makeDirectory("beside"))
+        clients, load, for: nanoseconds, in: workspace.makeDirectory("compared"))
       {
         baseline.add(baselineSample)
         if includesLoadedBaseline, let cost = sample.cpuNanosecondsPerOp,
           let baselineCost = baselineSample.cpuNanosecondsPerOp,
           let sample = try self.baseline?.run(
             clients, load, extraCPUNanoseconds: max(0, cost - baselineCost), for: nanoseconds,
-            in: workspace.makeDirectory("beside"))
+            in: workspace.makeDirectory("compared"))
         {
           loadedBaseline.add(sample)
         }
@@ -164,8 +164,8 @@ struct ClusterBenchmark {
       for (i, benchmark) in externalBenchmarks.enumerated() {
         let substitutions = ["{clients}": "\(clients)", "{bytes}": "\(load.bytes)"]
         externalRows[i].add(
-          try benchmark.run(substitutions, seconds: seconds, in: workspace.freshPath("beside")))
-        workspace.discard("beside")
+          try benchmark.run(substitutions, seconds: seconds, in: workspace.freshPath("compared")))
+        workspace.discard("compared")
       }
     }
     device.rates = probe.results.bestSamples.map(\.syncsPerSecond)

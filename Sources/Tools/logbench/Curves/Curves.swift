@@ -5,9 +5,9 @@ struct Curves: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Measures how throughput and latency scale with load and cluster size.",
     discussion: """
-      The clients, bytes and members parts vary the client count, entry size and node count of an \
-      in-process cluster. The log part appends to a standalone log as it grows to 10 GiB. The \
-      conditions part measures three raftlog processes during a follower outage, catch-up and \
+      The benchmark has five parts. 'clients', 'bytes' and 'members' vary the client count, entry \
+      size and node count of an embedded cluster. 'log' appends to a standalone log as it grows to \
+      10 GiB. 'conditions' measures three raftlog processes during a follower outage, catch-up and \
       snapshots.
       """)
 

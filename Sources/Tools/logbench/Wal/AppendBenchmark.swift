@@ -145,7 +145,7 @@ struct AppendBenchmark {
     try AppendProbe.prepare(path, bytes: Self.probeFileBytes)
     for scenario in scenarios { try onResult(measure(scenario, path, report)) }
     workspace.discard("probe")
-    workspace.discard("burdened")
+    workspace.discard("loaded")
   }
 
   private func measure(
@@ -171,15 +171,15 @@ struct AppendBenchmark {
       for baseline in LoadedBaseline.allCases where includesLoadedBaseline {
         result.loadedBaselineRates[baseline, default: []].append(
           try baseline.run(
-            scenario, probe.results.bestMode, workspace.freshPath("burdened"),
+            scenario, probe.results.bestMode, workspace.freshPath("loaded"),
             logCPUPerWrite: result.cpuNanosecondsPerRecord * Double(scenario.recordsPerCommit),
             for: nanoseconds))
       }
       for benchmark in externalBenchmarks {
         let measurement = try benchmark.run(
-          scenario.substitutions, seconds: seconds, in: workspace.freshPath("beside"))
+          scenario.substitutions, seconds: seconds, in: workspace.freshPath("compared"))
         result.externalResults[benchmark.name, default: []].append(measurement)
-        workspace.discard("beside")
+        workspace.discard("compared")
       }
     }
     result.probe = probe.results

@@ -4,8 +4,8 @@ import SystemPackage
 
 /// Measures the device's rate of raw synced writes from one thread.
 ///
-/// Each round measures both buffered and `O_DIRECT` writes. The faster mode is the reference, so
-/// that a slow probe cannot flatter the log.
+/// Each round measures both buffered and `O_DIRECT` writes. The log is compared with the faster
+/// mode, so that its relative throughput is not overstated.
 struct AppendProbe {
   enum Mode: String, CaseIterable {
     case buffered, direct
@@ -104,7 +104,7 @@ struct AppendProbe {
 enum LoadedBaseline: CaseIterable {
   /// Writes to preallocated but unwritten extents, as a growing log does.
   case unwrittenExtents
-  /// Like `unwrittenExtents`, with the CPU time per write raised to the log's.
+  /// Like `unwrittenExtents`, but uses as much CPU time per write as the log does.
   case cpu
   /// Like `unwrittenExtents`, with one thread per appender that blocks until its record is synced.
   case threads

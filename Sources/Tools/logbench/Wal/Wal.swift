@@ -33,7 +33,7 @@ struct Wal: ParsableCommand {
   @Option(
     name: .customLong("compare"),
     help: """
-      A program to compare appends with, as NAME=COMMAND. The arguments {bytes}, {batch}, \
+      A program to compare appends with, as NAME=COMMAND. The placeholders {bytes}, {batch}, \
       {threads}, {seconds} and {dir} in COMMAND are replaced with their values. The program must \
       print recs/s=NUMBER. It may also print p50=, p99= and p999= with a latency in us or ms.
       """)
@@ -49,7 +49,7 @@ struct Wal: ParsableCommand {
       """)
   var openBytes: Int?
 
-  @Option(help: "The batch compression: auto, none or lz4. The payloads are incompressible.")
+  @Option(help: "The compression codec for batches. The payloads are incompressible.")
   var codec: CodecChoice = .auto
 
   @OptionGroup var common: CommonOptions
