@@ -2,7 +2,7 @@
 ///
 /// The sizes used for every entry are `@inlinable`, because default cross-module optimization
 /// covers only public declarations.
-package enum Layout {
+@usableFromInline package enum Layout {
   /// The alignment of frames. Alignment ensures that an append never rewrites a block containing
   /// acknowledged data, and lets recovery locate frames after a corrupt region.
   @inlinable package static var page: Int { 4096 }
