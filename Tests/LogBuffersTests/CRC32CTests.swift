@@ -26,7 +26,7 @@ struct CRC32CImplementation: Sendable, CustomTestStringConvertible {
   }
 }
 
-/// Checksums are stored on disk, so every implementation must produce the same values.
+/// Tests that all CRC32C implementations agree, which matters because checksums are stored on disk.
 struct CRC32CTests {
   /// The test vectors of RFC 3720, appendix B.4, and the standard check value for "123456789".
   private static let vectors: [(bytes: [UInt8], checksum: UInt32)] = [
@@ -135,7 +135,8 @@ struct CRC32CTests {
     #expect(CRC32C.extend(crc, with: Bytes().span) == crc)
   }
 
-  /// Associativity can be checked without data, so this covers lengths that do not fit in memory.
+  /// `combine` is associative. The check needs no input data, so it can cover lengths that do not
+  /// fit in memory.
   @Test func combiningIsAssociativeAtAnyLength() {
     var generator = SeededGenerator(seed: 9)
     for _ in 0..<500 {

@@ -186,7 +186,7 @@ struct BatchTests {
     for offset in [Layout.bodyHeader, table - 1] {
       let corrupt = try Batch(sample.body.flipped(at: offset))
       #expect(errorCode { try corrupt.verifyChecksums() } == .badChecksum)
-      // The entry table is still readable. Repair needs it to request the entries from peers.
+      // The entry table is still readable, although the payloads are corrupt.
       #expect(try corrupt.rows() == sample.batch.rows())
     }
     for offset in [table, sample.body.count - 1] {

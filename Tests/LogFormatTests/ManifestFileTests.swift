@@ -104,7 +104,8 @@ struct ManifestFileTests {
     #expect(errorCode { try decode(bytes.replacing(at: 8, with: sizeMax)) } == .truncated)
   }
 
-  /// Rewriting the manifest stores the entire state in a single edit.
+  /// The state of a 16 TiB log must fit in one edit, because a rewritten manifest stores the entire
+  /// state in its first edit.
   @Test func stateOfLargeLogFitsInOneEdit() throws {
     var state = ManifestState(group: UID(high: 1, low: 2), incarnation: UID(high: 3, low: 4))
     for i in 0..<200 as Range<UInt64> {

@@ -110,7 +110,8 @@ struct ManifestStateTests {
     #expect(state.dropped == [SegmentName(sequence: 9, firstIndex: 9)])
   }
 
-  /// Repair replaces a corrupt segment with another file that holds the same entries.
+  /// A segment can be replaced only by a sealed segment that holds the same entries. Repair uses
+  /// this change to replace a corrupt file.
   @Test func replacementSegmentMustBeSealedAndCoverSameEntries() throws {
     var state = try twoSegments()
     var record = Self.record(Self.c, firstIndex: 1, sequence: 3)
@@ -182,12 +183,13 @@ struct ManifestStateTests {
     var withDiscardedTail = try twoSegments()
     try withDiscardedTail.apply(.ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true))
     expectRejection(of: .sealed(Self.a, seal), by: withDiscardedTail)
-    // The reverse order is also invalid, because a rewritten manifest could not represent the
-    // result.
+    // Discarding the tail of a sealed segment is also invalid, because a segment record cannot have
+    // both a seal and a discarded tail.
     expectRejection(of: .ended(Self.a, Self.end(5, index: 10), hasDiscardedTail: true), by: state)
   }
 
-  /// A generator with the same seed as in an earlier boot repeats the same UIDs.
+  /// `freshUID` skips UIDs that are in use. A generator repeats them if it has the same seed as in
+  /// an earlier boot.
   @Test func freshUIDSkipsExistingSegmentUIDs() throws {
     var first = SeededGenerator(seed: 4)
     let existing = UID(using: &first)
@@ -205,7 +207,7 @@ struct ManifestStateTests {
     #expect(errorCode { try state.apply(.logStart(8, previousTerm: 1)) } == nil)
   }
 
-  /// Changes identify segments by UID or name, so a duplicate would make them ambiguous.
+  /// Segment UIDs and names must be unique, because manifest changes use them to identify segments.
   @Test func duplicateSegmentUIDOrNameIsRejected() throws {
     let state = try twoSegments()
     let next = Self.end(1, index: 20)

@@ -47,7 +47,7 @@ struct SegmentHeaderTests {
   @Test func outOfRangeFieldsAreRejected() {
     #expect(errorCode { try decode(patched(at: 28, with: UInt8(5))) } == .inconsistent)
     #expect(errorCode { try decode(patched(at: 80, with: UInt64(0))) } == .inconsistent)
-    // Later code adds counts to indices without handling overflow, so it relies on this limit.
+    // The first index must not exceed `Layout.indexMax`, so that index arithmetic cannot overflow.
     #expect(errorCode { try decode(patched(at: 80, with: Layout.indexMax + 1)) } != nil)
     #expect(errorCode { try decode(patched(at: 80, with: UInt64.max)) } != nil)
     #expect(errorCode { try decode(patched(at: 96, with: UInt8(1))) } == .inconsistent)
@@ -79,7 +79,8 @@ struct SegmentHeaderTests {
     #expect(header.features.compatible == UInt32(1) << bit)
   }
 
-  /// A later minor version may use bytes that are reserved in this version.
+  /// A header with a later minor version is accepted, even if it uses bytes that are reserved in
+  /// this version.
   @Test func laterMinorVersionIsAccepted() throws {
     let bytes = patched(at: 14, with: UInt16(3)).replacing(at: 200, with: UInt8(1))
       .updatingChecksum(at: 8, covering: 12..<Layout.segmentHeader)
@@ -113,7 +114,8 @@ struct SegmentHeaderTests {
     // A sequence number wider than the zero padding still parses, although it sorts incorrectly.
     let largest = SegmentName(sequence: Layout.sequenceMax, firstIndex: Layout.indexMax)
     #expect(SegmentName(largest.description) == largest)
-    // A stray file name must not be able to exhaust the sequence numbers.
+    // A sequence number above the limit does not parse. Otherwise a stray file could exhaust the
+    // sequence numbers.
     let larger = SegmentName(sequence: Layout.sequenceMax + 1, firstIndex: 1)
     #expect(SegmentName(larger.description) == nil)
   }

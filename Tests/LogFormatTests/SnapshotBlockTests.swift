@@ -68,7 +68,8 @@ import Testing
     #expect(throws: FormatError.self) { try state(in: Self.file(order.map { parts[$0] })) }
   }
 
-  /// The substituted block has the same number and size as the original.
+  /// The decoder rejects a block from another snapshot, even if it has the same number and size as
+  /// the original block.
   @Test func blockFromAnotherSnapshotIsRejected() {
     var parts = Self.parts()
     parts[2] = Self.parts([Self.states[0], "as it wa"])[2]

@@ -4,7 +4,8 @@ import Testing
 @Suite struct TermRunsTests {
   private func run(_ i: Int) -> TermRun { TermRun(firstIndex: LogIndex(i), term: Term(i)) }
 
-  /// `TermRuns` stores its first element inline, so small counts take different code paths.
+  /// `TermRuns` behaves like an array. The test uses small counts because the first element is
+  /// stored separately from the rest.
   @Test(arguments: 0...4) func termRunsBehaveLikeArray(_ count: Int) {
     let array = (0..<count).map(run)
     var runs = TermRuns(array)

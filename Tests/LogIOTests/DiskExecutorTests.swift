@@ -52,10 +52,11 @@ private final class FullDirectory: ForwardingDirectory, @unchecked Sendable {
     #expect(try directory.list().map(\.name) == ["first"])
   }
 
-  /// A file that is removed elsewhere gives its space back only once nobody has it open.
+  /// The executor closes a file when a step on that file fails. Otherwise, deleting the file later
+  /// would not free its space.
   @Test func executorClosesFileAfterFailedStep() throws {
-    let place = TemporaryDirectory()
-    let directory = FullDirectory(try POSIXDirectory(path: place.path))
+    let temporary = TemporaryDirectory()
+    let directory = FullDirectory(try POSIXDirectory(path: temporary.path))
     var executor = DiskExecutor(directory: directory)
     try executor.run([.create("kept", zeros: 4096), .create("spare-1", zeros: 4096)])
     #expect(directory.open == 2)

@@ -43,7 +43,8 @@ import Testing
     #expect(throws: Never.self) { try reopened.sync("quarantine") }
   }
 
-  /// The zero fill is optional, except for page-aligned writes on a file system with direct I/O.
+  /// A write changes only the bytes of its data and trailing zeros. It may omit the zeros, unless
+  /// it is page-aligned and the file system supports direct I/O.
   @Test(arguments: [1, 512, 4096, 12288]) func writeWithTrailingZerosPreservesSurroundingBytes(
     count: Int
   ) throws {
@@ -69,7 +70,7 @@ import Testing
     #endif
   }
 
-  /// Extending a file also preserves its contents and never shrinks it.
+  /// `extendWithZeros` appends zeros, preserves the existing contents and never shrinks the file.
   @Test func reservedSpaceReadsAsZeros() throws {
     let temporary = TemporaryDirectory()
     let file = try POSIXDirectory(path: temporary.path).open("file", .create)
@@ -101,8 +102,8 @@ import Testing
   }
 
   #if os(Linux)
-    /// `list` must pass the raw name to `stat`. The decoded name contains U+FFFD and does not
-    /// exist.
+    /// `list` includes a file whose name is not valid UTF-8. It must pass the raw name to `stat`,
+    /// because the decoded name contains U+FFFD and matches no file.
     @Test func listIncludesFileWithInvalidUTF8Name() throws {
       let temporary = TemporaryDirectory()
       let name =
@@ -120,7 +121,8 @@ import Testing
     }
   #endif
 
-  /// Locking must not block on a FIFO or follow a symbolic link. The directory counts as unlocked.
+  /// If `LOCK` is not a regular file, `lock()` throws and `isLocked()` returns `false`. Neither
+  /// call may block on a FIFO or follow a symbolic link.
   @Test(arguments: [
     (S_IFIFO, Errno.noSuchAddressOrDevice), (S_IFDIR, .isDirectory),
     (S_IFLNK, .tooManySymbolicLinkLevels),

@@ -58,7 +58,8 @@ import Testing
     }
   }
 
-  /// The entry is unsynced, so recovery needs a sequence number for a new segment.
+  /// The log refuses to open if no segment sequence number is left. Here, recovery needs a new
+  /// segment to copy the unsynced entry forward.
   @Test func exhaustedSegmentSequencePreventsOpen() throws {
     var log = try LogFixture()
     try log.segment.appendEntry()
@@ -68,6 +69,8 @@ import Testing
     try log.expectOpenFails(.corrupt)
   }
 
+  /// The log refuses to open if no edit number is left.
+  ///
   /// The unsealed segment makes recovery write two more manifest edits.
   @Test func exhaustedEditNumberPreventsOpen() throws {
     var log = try makeLog()
@@ -78,8 +81,8 @@ import Testing
     try log.expectOpenFails(.corrupt)
   }
 
-  /// Recovery increments the term if the vote is lost. It used to write a term above the limit,
-  /// which could not be read back.
+  /// The log refuses to open if the vote is lost at the maximum term, because recovery would have
+  /// to increment the term. Recovery used to write a term that could not be read back.
   @Test func lostVoteAtMaximumTermPreventsOpen() throws {
     for (term, isRejected) in [(Layout.indexMax - 1, false), (Layout.indexMax, true)] {
       var log = try LogFixture()
@@ -94,8 +97,8 @@ import Testing
     }
   }
 
-  /// The manifest does not record the active segment's last index, so exhaustion used to go
-  /// undetected until the first append.
+  /// The log refuses to open if its last index is too close to the limit. The manifest does not
+  /// record that index, so the problem used to go undetected until the first append.
   @Test func lastIndexWithoutHeadroomPreventsOpen() throws {
     let last = Layout.indexMax - Self.headroom
     for (index, isRejected) in [(last, false), (last + 1, true), (Layout.indexMax - 1, true)] {
@@ -119,8 +122,8 @@ import Testing
     }
   }
 
-  /// The manifest does not record the active segment's last term, so recovery must check it
-  /// separately.
+  /// The log refuses to open if the active segment has a term above the limit. Validating the
+  /// manifest is not enough, because it does not record the terms of the active segment's entries.
   @Test func termAboveLimitInActiveSegmentPreventsOpen() throws {
     for (term, isRejected) in [(Layout.indexMax, false), (Layout.indexMax + 1, true)] {
       var log = try LogFixture()
@@ -138,8 +141,9 @@ import Testing
     }
   }
 
-  /// Recovery used to accept a previous term above the last entry's term. New entries with a term
-  /// between those two values could not be read back.
+  /// The log refuses to open if an empty segment's previous term is above the term of the last
+  /// entry. Recovery used to accept such a log, and new entries with a term between the two values
+  /// could not be read back.
   @Test func emptySegmentWithWrongPreviousTermPreventsOpen() throws {
     for (term, isRejected) in [(1 as Term, false), (2, true), (Layout.indexMax, true)] {
       var log = try LogFixture()
@@ -162,8 +166,11 @@ import Testing
     }
   }
 
-  /// Entries 1-4 have terms 1, 1, 2 and 2. If all of them are compacted, a wrong previous term in
-  /// the manifest could let the next entry decrease the term within the segment.
+  /// The log refuses to open if the manifest's previous term differs from the term of the last
+  /// compacted entry.
+  ///
+  /// Entries 1-4 have terms 1, 1, 2 and 2. If all of them are compacted, a previous term that is
+  /// too low would let the next append decrease the term within the segment.
   @Test(arguments: [(3, 1), (3, 0), (3, 2), (5, 2), (5, 1), (5, 3)] as [(LogIndex, Term)])
   func manifestWithWrongPreviousTermPreventsOpen(_ first: LogIndex, _ term: Term) throws {
     var log = try LogFixture()
@@ -180,7 +187,8 @@ import Testing
     }
   }
 
-  /// A repair used to succeed even though the repaired log could not be opened.
+  /// Repair fails if the next open would find the boot counter or the term too close to its limit.
+  /// Repair used to succeed and leave a log that could not be opened.
   @Test(arguments: [false, true])
   func repairRequiresHeadroomForNextOpen(_ isRejected: Bool) throws {
     // Opening increments the boot counter.

@@ -280,8 +280,8 @@ struct DecisionTableTests {
     #expect(Verdict.decide(.unlisted(.invalidHeader, isLive: false)) == .orphan)
   }
 
-  /// A live writer creates and deletes files, so only files that it could not have created are
-  /// reported.
+  /// While a writer has the log open, unlisted files are normal, because the writer creates and
+  /// deletes files. Only files that the writer could not have created are reported.
   @Test func unlistedFilesOfLiveWriterAreClean() {
     for file in [UnlistedFileKind.empty, .continuesLog, .redundantCopy, .orphan, .leftover] {
       #expect(Verdict.decide(.unlisted(file, isLive: true)) == .clean)
@@ -367,7 +367,8 @@ struct DecisionPropertyTests {
     .clean, .tornBody, .tornFrame, .tornMultiple, .ambiguousTail, .dataAfterClose,
   ]
 
-  /// The other tests in this suite are exhaustive only if the enumeration is.
+  /// `EvidenceCombinations` must list every combination exactly once, because the other tests rely
+  /// on it to be exhaustive.
   @Test func enumerationCoversAllCombinations() {
     #expect(EvidenceCombinations.breaks.count == 8 * 3 * 2 * 2 * 3 * 2)
     #expect(EvidenceCombinations.manifests.count == 7 * 7 * 4 * 2 * 2)
@@ -413,8 +414,11 @@ struct DecisionPropertyTests {
     }
   }
 
-  /// Read errors in a live log are the exception. A writer cannot cause them, and the unreadable
-  /// bytes may prove that the tail was durable.
+  /// A tail that is not proven durable is not corrupt if the log is still open or was closed
+  /// cleanly.
+  ///
+  /// The test excludes read errors in an open log. A write in progress cannot cause them, and the
+  /// unreadable bytes may prove that the tail was durable.
   @Test func unsyncedTailIsNotCorruptIfLogIsLiveOrCleanlyClosed() {
     let tails = EvidenceCombinations.breaks.filter {
       !$0.isProvenDurable && $0.shutdown != .unclean
@@ -448,7 +452,8 @@ struct DecisionPropertyTests {
     }
   }
 
-  /// Data past the position of a clean close was never acknowledged.
+  /// An unreadable frame prevents opening unless it lies past the position of a clean close. Data
+  /// past that position was never acknowledged.
   @Test func unreadableFrameIsDiscardedOnlyAfterCleanClose() {
     let unreadable = EvidenceCombinations.breaks.filter { $0.shape == .unreadable }
     #expect(unreadable.count == 3 * 2 * 2 * 3 * 2)
@@ -457,7 +462,8 @@ struct DecisionPropertyTests {
     }
   }
 
-  /// An unreadable later frame may prove that the tail was durable.
+  /// Recovery must not discard a damaged tail if a later frame is unreadable, because that frame
+  /// may prove that the tail was durable.
   @Test func tailIsNotDiscardedIfProofMayBeUnreadable() {
     let discarded = EvidenceCombinations.breaks.filter {
       !$0.mayHaveUnreadableProof && $0.shutdown == .unclean && $0.shape != .zeros
@@ -480,6 +486,8 @@ struct DecisionPropertyTests {
     }
   }
 
+  /// Proving a broken frame durable never makes the verdict less severe.
+  ///
   /// Breaks with read errors are excluded, because their findings have I/O error severity
   /// regardless of the verdict.
   @Test func proofOfDurabilityNeverLowersSeverity() {
@@ -555,7 +563,8 @@ struct DecisionPropertyTests {
     }
   }
 
-  /// Otherwise recovery would create a new log over the existing data.
+  /// A directory is uninitialized only if it has no manifest and no other sign of a log. Otherwise
+  /// recovery could create a new log over existing data.
   @Test func existingLogIsNeverUninitialized() {
     for facts in EvidenceCombinations.manifests where facts.verdict == .uninitialized {
       #expect(facts.copies == [.missing, .missing] && !facts.isInitialized)

@@ -9,8 +9,10 @@ import Testing
 /// Tests implausible field values that have valid checksums. Such values must not cause an overflow
 /// or a large allocation.
 @Suite struct ForgedFieldTests {
-  /// A corrupt frame with a valid body follows the forged frame. Counting on from the forged
-  /// ordinal could overflow.
+  /// The scan rejects a frame whose ordinal exceeds the number of frames that fit in the file.
+  ///
+  /// The next frame is corrupt but has a valid body. Deriving its ordinal from the forged ordinal
+  /// could overflow.
   @Test(arguments: [.max - 1, .max - 2, 1 << 31, 1000] as [UInt32])
   func ordinalBeyondFileCapacityIsOutOfOrder(_ ordinal: UInt32) throws {
     var segment = try SegmentFixture()
@@ -30,7 +32,8 @@ import Testing
     #expect(chained.breaks.first?.shape == .outOfOrder)
   }
 
-  /// The trailer is valid but points to a footer near the start of a large file.
+  /// A footer whose counts do not match its length is rejected after reading one page. Here, a
+  /// valid trailer points to a footer near the start of a large file.
   @Test(arguments: [0, 1, 1 << 20, .max] as [UInt32])
   func footerWithInconsistentLengthIsRejectedAfterOnePage(_ count: UInt32) throws {
     let disk = SimulatedDisk()

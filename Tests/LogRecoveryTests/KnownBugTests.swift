@@ -166,8 +166,8 @@ struct KnownBugTests {
     try log.expectOpenFails(.unsupported)
   }
 
-  /// The offsets select the minor version and the compatible feature bits. The manifest identifies
-  /// the header by its checksum, so the header still matches.
+  /// A segment header with a later minor version (offset 14) or an unknown compatible feature
+  /// (offset 16) is accepted, provided that the manifest records its checksum.
   @Test(arguments: [14, 16])
   func compatibleHeaderChangesAreAccepted(_ offset: Int) throws {
     var log = try LogFixture()
@@ -219,7 +219,8 @@ struct KnownBugTests {
     try log.expectOpenFails(.corrupt)
   }
 
-  /// Recovery trusts the footer of a sealed segment and does not read its batches.
+  /// Corruption in a sealed segment is detected when the batch is read. Recovery does not detect
+  /// it, because it trusts the footer and skips the batches.
   @Test func sealedBatchesAreVerifiedOnRead() throws {
     var log = try makeLog(3)
     let ended = try log.roll(isSealed: true)
@@ -333,6 +334,8 @@ struct KnownBugTests {
     #expect(opened.hardState == HardState(term: 9, vote: nil))
   }
 
+  /// Recovery resets a vote file generation that has reached its limit.
+  ///
   /// Found by fuzzing: recovery incremented the generation past its limit and wrote a vote file
   /// that could not be read back.
   @Test func exhaustedVoteGenerationIsReset() throws {
@@ -578,8 +581,11 @@ struct KnownBugTests {
     #expect(opened.active.end.index == 3)
   }
 
-  /// Found by fuzzing: the log was compacted past the last entry of a fully synced active segment.
-  /// The next append took its index from the manifest and left a gap in that segment.
+  /// If the log was compacted past its last entry, recovery starts a new segment at the log's first
+  /// index.
+  ///
+  /// Found by fuzzing: recovery kept the fully synced active segment. The next append took its
+  /// index from the manifest and left a gap in that segment.
   @Test func logCompactedPastLastEntryResumesAtFirstIndex() throws {
     var log = try makeLog(3)
     try log.appendEdit([.logStart(5, previousTerm: 0)])

@@ -116,7 +116,8 @@ private func smallSegmentOptions() -> LogOptions {
     #expect(try tailer.pollOnce() == PollResult())
   }
 
-  /// Recovery copies entries that may be unsynced to a new segment.
+  /// When recovery copies entries to a new segment, the tailer must neither report a truncation nor
+  /// deliver the entries again.
   @Test func copyForwardIsNotReportedAsTruncation() throws {
     let fixture = try makeTailedLog(2)
     var tailer = fixture.tailer

@@ -69,7 +69,8 @@ import Testing
     try expectPossiblyTruncated(log, nil)
   }
 
-  /// The reader receives all requested entries before the error is thrown.
+  /// Replay reports possibly stale entries even if the requested range ends before the lost frame.
+  /// It delivers the requested entries first and then throws.
   @Test func replayWarnsEvenIfItStopsBeforeLostFrame() throws {
     var (log, frame) = try makeTruncatedLog()
     try log.close()
@@ -91,7 +92,8 @@ import Testing
     }
   }
 
-  /// A later batch or truncation shows which entries were still in the log.
+  /// There is no warning if a valid batch or truncation follows the lost frame, because it shows
+  /// which entries were still in the log.
   @Test func laterValidFrameRemovesWarning() throws {
     var (withBatch, lost) = try makeTruncatedLog()
     try withBatch.segment.appendEntry(durable: 4)
@@ -118,8 +120,8 @@ import Testing
     }
   }
 
-  /// The last readable frame is not a truncation, but the close record shows that another frame
-  /// followed it.
+  /// A zeroed frame after a corrupt batch causes the warning. The clean close recorded in the
+  /// manifest shows that the frame existed, and it may have been a truncation.
   @Test func zeroedFramesAfterCorruptBatchCauseWarning() throws {
     var (log, frame) = try makeLog { try $0.appendEntry(600, durable: 3) }
     let truncation = try log.segment.appendControlFrame(.truncation, durable: 4, truncateAfter: 10)

@@ -113,7 +113,8 @@ import Testing
     #expect(rejected > 5 && edits.count > 50)
   }
 
-  /// The edit's first change is valid, but its second change drops an unknown segment.
+  /// A rejected edit leaves the state unchanged. Here, the first change is valid, but the second
+  /// change drops an unknown segment.
   @Test func rejectedEditIsNotPartiallyApplied() throws {
     var state = ManifestState(group: Self.group, incarnation: Self.incarnation)
     state.segments = [makeRecord(1, 1, 0)]

@@ -40,6 +40,8 @@ import Testing
     }
   }
 
+  /// A stale batch that overwrites its replacement is reported as damage.
+  ///
   /// Both batches start at the same index, so an index check alone would accept the stale batch.
   @Test func misdirectedPageDoesNotResurrectTruncatedEntry() throws {
     var log = try LogFixture()

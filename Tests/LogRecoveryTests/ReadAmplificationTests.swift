@@ -12,6 +12,8 @@ import Testing
     case zeroedFrame, flippedFrame, flippedBody
   }
 
+  /// A scan reads at most four times the file size.
+  ///
   /// Every second frame is damaged, and no frame proves another durable. Searching the rest of the
   /// file for proof at each break would take quadratic time.
   @Test(arguments: Damage.allCases)
@@ -70,6 +72,8 @@ import Testing
     #expect(try log.indices == Array(1...LogIndex(count) + 1))
   }
 
+  /// Recovery reads all term runs of a footer.
+  ///
   /// Each entry has a new term, so the term runs occupy more than one page of the footer.
   @Test func recoveryReadsAllTermRunsOfLargeFooter() throws {
     var log = try LogFixture()
@@ -81,7 +85,8 @@ import Testing
     #expect(try log.diagnose().findings.isEmpty)
   }
 
-  /// Recovery does not read the footer's batch index. The entries remain readable without it.
+  /// Only scans that load the footer's batch index detect corruption in it, and recovery does not
+  /// load it. The entries remain readable without the index.
   @Test func corruptBatchIndexIsDetectedOnlyByDeeperScans() throws {
     let (log, sealed) = try makeLog(5)
     // The batch index follows the fixed fields (168 bytes) and one term run (16 bytes).

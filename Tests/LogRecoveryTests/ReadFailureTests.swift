@@ -104,6 +104,8 @@ import Testing
     try expectRepairFails(log, faults)
   }
 
+  /// The log refuses to open if the last edit is unreadable in both manifest copies.
+  ///
   /// Using only the readable edits would roll the log back to an earlier state.
   @Test func unreadableLastEditPreventsOpen() throws {
     let log = try makeTwoSegmentLog().log
@@ -182,7 +184,8 @@ import Testing
     }
   }
 
-  /// The unreadable batch may have been acknowledged.
+  /// The log refuses to open if its last batch is unreadable, because that batch may have been
+  /// acknowledged.
   @Test func unreadableTailIsNotDiscarded() throws {
     var log = try LogFixture()
     try log.segment.appendBatch([.filler(10)], term: 1)
@@ -234,7 +237,8 @@ import Testing
     }
   }
 
-  /// The unreadable sector may contain a frame that proves the tail durable.
+  /// The log refuses to open if a page after a damaged tail is unreadable. That page may contain a
+  /// frame that proves the tail durable.
   @Test func damagedTailBeforeUnreadableSectorIsNotDiscarded() throws {
     var log = try LogFixture()
     try log.segment.appendEntry()
@@ -280,7 +284,8 @@ import Testing
     }
   }
 
-  /// The unreadable sector may belong to the corrupt frame's body, and a later read may succeed.
+  /// The log refuses to open if an unreadable sector follows a corrupt frame. The sector may belong
+  /// to the frame's body, and a later read may succeed.
   @Test(arguments: [1, 3, 9])
   func corruptFrameWithUnreadableBodyIsNotDiscarded(sector: Int) throws {
     var log = try LogFixture()
@@ -346,7 +351,8 @@ import Testing
     }
   }
 
-  /// The segment may continue the log.
+  /// The log refuses to open if an unlisted segment is unreadable, because that segment may hold
+  /// the log's next entries.
   @Test func unreadableUnlistedSegmentIsNotQuarantined() throws {
     var log = try makeTwoSegmentLog().log
     var next = try log.makeNextSegment()

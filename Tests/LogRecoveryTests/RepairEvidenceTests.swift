@@ -28,7 +28,8 @@ import Testing
 
   // MARK: Lost manifests and uninitialized directories
 
-  /// The log has no frames and has never voted, so only its empty segment shows that it existed.
+  /// A fully compacted log that lost its manifests must not be reinitialized. This log has no
+  /// frames and no saved vote, so only its empty segment shows that it existed.
   @Test func fullyCompactedLogWithoutManifestIsNotUninitialized() throws {
     let disk = SimulatedDisk()
     let initialVote = VoteFile(
@@ -44,8 +45,8 @@ import Testing
     #expect(opened.manifest.firstIndex == 2001 && opened.manifest.previousTerm == 3)
   }
 
-  /// Only an initialized log creates these files, so their names suffice even if they contain only
-  /// zeros.
+  /// A reserve file or any segment other than the initial segment proves that a log existed, even
+  /// if the file contains only zeros. Only an initialized log creates these files.
   @Test func laterSegmentNameOrReserveFileProvesLogExisted() throws {
     let names = [
       SegmentName(sequence: 2, firstIndex: 1), SegmentName(sequence: 1, firstIndex: 9),
@@ -58,7 +59,8 @@ import Testing
     }
   }
 
-  /// An initialization that is interrupted before that rename can safely start again.
+  /// A directory counts as uninitialized until the first manifest is renamed into place, so an
+  /// initialization that is interrupted earlier can start again.
   @Test func directoryIsUninitializedUntilFirstRename() throws {
     let disk = SimulatedDisk()
     var generator = SeededGenerator(seed: 5)
@@ -100,7 +102,8 @@ import Testing
     }
   }
 
-  /// The incomplete batch has a known range, but any number of batches may have followed it.
+  /// If a file ends in the middle of a batch, the loss has no upper bound. That batch has a known
+  /// range, but any number of batches may have followed it.
   @Test func fileTruncatedWithinBatchIsAnOpenEndedLoss() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
@@ -111,7 +114,8 @@ import Testing
     #expect(try repair(log.disk).losses == [Loss(first: 4)])
   }
 
-  /// The engine fills the segment, which leaves the least free space that a valid file can have.
+  /// Repair reports no loss for a full segment, although it has the least free space that a valid
+  /// file can have.
   @Test func fullSegmentIsNotMistakenForTruncatedFile() throws {
     let disk = SimulatedDisk()
     let log = try EngineFixture(disk)
@@ -132,8 +136,8 @@ import Testing
     #expect(try repair(disk).losses.isEmpty)
   }
 
-  /// A writer gives a file its segment name only after writing the header, so this file has lost
-  /// data.
+  /// Repair reports an empty or zeroed segment file as a loss with no upper bound. A writer gives a
+  /// file its segment name only after writing the header, so the file must have lost data.
   @Test(arguments: [0, 100, 8192])
   func zeroedSegmentIsAnOpenEndedLoss(_ size: Int) throws {
     let log = try makeLogWithoutManifests()
@@ -177,6 +181,8 @@ import Testing
 
   // MARK: Data that may exist only in the page cache
 
+  /// Repair copies entries that are not proven durable to a new file.
+  ///
   /// Entry 3 is valid but not proven durable. If an earlier sync failed, syncing the old file again
   /// could succeed without writing the entry.
   @Test func repairRewritesEntriesAboveDurableWatermark() throws {
@@ -196,7 +202,8 @@ import Testing
     #expect(try log.indices == [1, 2, 3])
   }
 
-  /// The sync marker proves the entries durable even though it follows the corrupt batch.
+  /// Repair leaves durable entries in their original file. The sync marker proves them durable even
+  /// though it follows the corrupt batch.
   @Test func repairKeepsDurableEntriesInPlace() throws {
     var log = try LogFixture()
     for i in 0..<4 { try log.segment.appendEntry(durable: UInt32(i)) }
@@ -250,7 +257,8 @@ import Testing
 
   // MARK: Damage that only a full scan detects
 
-  /// Recovery does not detect this corruption, so the verdict must direct the operator to repair.
+  /// Recovery does not detect corrupt padding in a sealed segment, so the verdict must tell the
+  /// operator to run a repair.
   @Test func corruptPaddingInSealedSegmentRequiresRepair() throws {
     var log = try LogFixture()
     try log.segment.appendEntry()

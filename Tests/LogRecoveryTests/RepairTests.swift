@@ -273,7 +273,8 @@ struct RepairTests {
     return log
   }
 
-  /// No later batch exists, so only the batch header shows which entries are lost.
+  /// If the frame of the last batch is corrupt, the intact batch header determines the range of
+  /// lost entries.
   @Test(arguments: [true, false])
   func intactBodyBoundsLossOfCorruptFrame(_ hasMarker: Bool) throws {
     let log = try makeLogWithLargeBatch(hasMarker: hasMarker)
@@ -287,7 +288,8 @@ struct RepairTests {
     try expectWritable(log.disk, preserving: try entries(log.disk))
   }
 
-  /// Both the frame and the batch header are corrupt, so the number of lost entries is unknown.
+  /// If both the frame and the batch header are corrupt, the number of lost entries is unknown. The
+  /// operator must then accept a loss with no upper bound.
   @Test(arguments: [true, false])
   func openEndedLossRequiresOpenEndedAcceptance(_ hasMarker: Bool) throws {
     let log = try makeLogWithLargeBatch(hasMarker: hasMarker)
@@ -310,8 +312,8 @@ struct RepairTests {
     try expectWritable(log.disk, preserving: try entries(log.disk))
   }
 
-  /// The body is valid, but it either starts at the wrong index or does not extend to the next
-  /// frame.
+  /// A valid body after a corrupt frame does not determine the range of lost entries if it starts
+  /// at the wrong index or does not extend to the next frame.
   @Test(arguments: [true, false])
   func misplacedBodyDoesNotBoundLoss(_ isEarlier: Bool) throws {
     let log = try makeLogWithLargeBatch()
@@ -328,7 +330,8 @@ struct RepairTests {
     #expect(try repair(log.disk).losses == [Loss(first: 11)])
   }
 
-  /// The batch's first index gives the truncation point, so the replaced entries must not reappear.
+  /// Replaced entries must not reappear if the frame that truncated them is corrupt. The first
+  /// index in the intact batch header gives the truncation point.
   @Test func intactBodyRevealsTruncationOfCorruptFrame() throws {
     var log = try LogFixture()
     for i in 0..<6 { try log.segment.appendEntry(durable: UInt32(i)) }
@@ -345,6 +348,8 @@ struct RepairTests {
     try expectWritable(log.disk, preserving: try entries(log.disk))
   }
 
+  /// A loss has no upper bound if only a sync marker and a torn frame follow it.
+  ///
   /// The sync marker proves that the zeroed frame existed, but not how many entries it had.
   @Test func lossBeforeDiscardedTailIsOpenEnded() throws {
     var log = try LogFixture()
@@ -359,7 +364,8 @@ struct RepairTests {
     #expect(try repair(log.disk).losses == [Loss(first: 4)])
   }
 
-  /// The close record in the manifest proves that the frame existed.
+  /// A zeroed last frame is a loss with no upper bound if the manifest records a clean close after
+  /// that frame.
   @Test func zeroedDurableFrameIsAnOpenEndedLoss() throws {
     let log = try makeLogWithLargeBatch(hasMarker: false)
     try log.segment.zero(log.segment.frames[10].range)
@@ -378,8 +384,8 @@ struct RepairTests {
     #expect(readable.entries.map(\.index) == Array(1...7) && readable.damage == 1)
   }
 
-  /// The header cannot be restored without a manifest, and the file must not be treated as a
-  /// leftover.
+  /// Without a manifest, a corrupt segment header cannot be restored. Repair must report the
+  /// segment's entries as lost instead of treating the file as a leftover.
   @Test func corruptHeaderWithoutManifestIsALoss() throws {
     let log = try makeDamagedLog(.lostManifest)
     try removeManifests(log.disk)
@@ -394,7 +400,8 @@ struct RepairTests {
     try expectWritable(otherLog.disk, preserving: try entries(otherLog.disk))
   }
 
-  /// A segment is sealed only after its successor has been created.
+  /// Repair reports a loss if the last remaining segment is sealed, because a segment is sealed
+  /// only after its successor has been created.
   @Test func sealedLastSegmentImpliesLostSuccessor() throws {
     var log = try LogFixture()
     for i in 0..<4 { try log.segment.appendEntry(durable: UInt32(i)) }
@@ -407,8 +414,8 @@ struct RepairTests {
 
   // MARK: Read errors
 
-  /// The sector may become readable later, so repair fails unless the accepted loss covers its
-  /// entries.
+  /// Repair discards an unreadable batch only if the accepted loss covers its entries, because the
+  /// batch may become readable later.
   @Test(arguments: [0, 1, 3])
   func unreadableBatchIsDiscardedOnlyIfLossIsAccepted(_ sector: Int) throws {
     var log = try LogFixture()
@@ -448,6 +455,8 @@ struct RepairTests {
     #expect(try log.indices == [3])
   }
 
+  /// An unreadable sector after a torn batch prevents opening only if it starts a page.
+  ///
   /// Frames are page-aligned, so only the first sector of a page can contain a frame that proves
   /// the torn batch durable.
   @Test(arguments: [0, 1, 7])
@@ -467,8 +476,7 @@ struct RepairTests {
       #expect(try log.diagnose().blockingFindings.isEmpty)
       #expect(try log.diagnose().findings.map(\.verdict) == [.tornBody])
       let faults = log.disk.faults
-      let image = log.disk
-      let plan = try repair(image)
+      let plan = try repair(log.disk)
       #expect(plan.isAccepted && plan.losses.isEmpty)
       log.disk.faults = faults
     }
@@ -476,7 +484,8 @@ struct RepairTests {
     #expect(try log.indices == [1])
   }
 
-  /// The header may still be intact, so the segment must not be treated as lost.
+  /// Repair fails if a segment header is unreadable and there is no manifest. The header may still
+  /// be intact, so the segment must not be treated as lost.
   @Test func unreadableHeaderWithoutManifestPreventsRepair() throws {
     let log = try makeDamagedLog(.lostManifest)
     try removeManifests(log.disk)
@@ -491,7 +500,8 @@ struct RepairTests {
 
   // MARK: Lost votes
 
-  /// No entries are lost, but the plan must advise the operator to restore a vote file first.
+  /// If both vote files are corrupt, no entries are lost, but the plan must advise the operator to
+  /// restore a vote file first.
   @Test func repairPlanExplainsLostVote() throws {
     let log = try makeDamagedLog(.lostManifest)
     for name in VoteFile.names { try log.disk.flipBit(name, at: 30) }
@@ -507,6 +517,8 @@ struct RepairTests {
 
   // MARK: Lost manifests
 
+  /// A rebuilt manifest describes the same segments as the original.
+  ///
   /// Repair used to set `hasDiscardedTail` on every segment, which caused a trap when the active
   /// segment was later sealed.
   @Test func rebuiltManifestMatchesOriginal() throws {
@@ -526,7 +538,8 @@ struct RepairTests {
     try expectWritable(log.disk, preserving: kept)
   }
 
-  /// Reopening the log without closing it makes recovery copy the active segment.
+  /// After a manifest rebuild, entries that were copied forward appear only once. The test causes
+  /// the copy by reopening the log without closing it.
   @Test(arguments: [true, false])
   func rebuildDoesNotDuplicateCopiedEntries(_ isAppendedTo: Bool) throws {
     let disk = SimulatedDisk()
@@ -564,7 +577,8 @@ struct RepairTests {
     try expectWritable(log.disk, preserving: kept)
   }
 
-  /// The segment was created for a truncation but never received a frame.
+  /// An empty segment that overlaps existing entries does not truncate them when the manifest is
+  /// rebuilt. Such a segment was created for a truncation but never received a frame.
   @Test func emptyOverlappingSegmentDoesNotTruncate() throws {
     var log = try LogFixture()
     for i in 0..<6 { try log.segment.appendEntry(durable: UInt32(i)) }
@@ -593,7 +607,7 @@ struct RepairTests {
     }
   }
 
-  /// The segments must not be reported as orphans in addition to verdict P.
+  /// A lost manifest produces only verdict P. The segments must not also be reported as orphans.
   @Test func lostManifestProducesOneFinding() throws {
     let log = try makeDamagedLog(.lostManifest)
     try removeManifests(log.disk)
@@ -602,8 +616,8 @@ struct RepairTests {
 
   // MARK: Lost manifest edits
 
-  /// If both manifests were outdated, recovery used to delete the copied segment along with the
-  /// entries appended to it.
+  /// If both manifests predate a copy-forward and the new segment has received appends, the log
+  /// refuses to open. Recovery used to delete that segment along with the new entries.
   @Test func unlistedCopyWithNewEntriesIsNotDeleted() throws {
     let disk = SimulatedDisk()
     var log = try EngineFixture(disk)
@@ -660,8 +674,9 @@ struct RepairTests {
     #expect(throws: StorageError.self) { try log.disk.bytes(of: "quarantine/\(copy)") }
   }
 
-  /// The source had entry 2 only in the page cache. This is indistinguishable from a lost manifest
-  /// edit.
+  /// An unlisted copy of a segment is quarantined if it has an entry that the original lacks. Here,
+  /// entry 2 of the original never reached the disk, but recovery cannot distinguish that from a
+  /// lost manifest edit.
   @Test func copyWithEntryMissingFromSourceIsQuarantined() throws {
     let (log, copy) = try makePartiallyRecoveredLog()
     try log.segment.zero(log.segment.frames[1].range)
@@ -673,8 +688,9 @@ struct RepairTests {
     #expect(try log.disk.bytes(of: "quarantine/\(copy)") == bytes)
   }
 
-  /// The source has a different entry of the same size. Comparing frame checksums is not enough,
-  /// because the frame checksum of a single-entry batch does not depend on the payload bytes.
+  /// An unlisted copy of a segment is quarantined if one of its payloads differs from the original.
+  /// Comparing frame checksums is not enough, because single-entry batches with payloads of the
+  /// same size can have the same frame checksum.
   @Test func copyWithDifferentPayloadIsQuarantined() throws {
     let (log, copy) = try makePartiallyRecoveredLog()
     let bytes = try log.disk.bytes(of: copy)
@@ -740,7 +756,8 @@ struct RepairTests {
     #expect(order == order.sorted())
   }
 
-  /// File names can collide if a segment sequence number is reused.
+  /// A quarantined file gets a numeric suffix if its name is taken, which can happen when a segment
+  /// sequence number is reused.
   @Test func quarantineDoesNotOverwriteFileWithSameName() throws {
     let log = try LogFixture()
     var orphan = try SegmentFixture(
@@ -756,7 +773,8 @@ struct RepairTests {
 
   // MARK: Other verdicts
 
-  /// A bit flip in padding leaves every frame valid but changes the digest of the sealed file.
+  /// Repair fixes a sealed segment whose digest no longer matches. A bit flip in padding causes
+  /// such a mismatch but leaves every frame valid.
   @Test func repairFixesDigestMismatch() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }

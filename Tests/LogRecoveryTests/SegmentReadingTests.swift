@@ -8,8 +8,8 @@ import Testing
 
 /// Tests footer validation and incremental scans, which are used to read a log without opening it.
 @Suite struct SegmentReadingTests {
-  /// The footer is valid and has the right size, but its digest differs from the manifest's.
-  /// `SegmentIndex.load` used to trust such a footer and miss the last batch.
+  /// `SegmentIndex.load` ignores a valid footer whose digest differs from the manifest's. It used
+  /// to trust such a footer and miss the last batch.
   @Test func footerThatDoesNotMatchSealIsIgnored() throws {
     var log = try LogFixture()
     for _ in 0..<5 { try log.segment.appendEntry() }
@@ -51,8 +51,8 @@ import Testing
     }
   }
 
-  /// `SegmentScan.extend` used to read all preallocated space on each call to check that it was
-  /// zero.
+  /// `SegmentScan.extend` reads a bounded amount past the last frame. It used to read all
+  /// preallocated space on each call to check for nonzero bytes.
   @Test func extendDoesNotReadAllPreallocatedSpace() throws {
     var polled = try PolledSegment()
     let count = 100
@@ -67,8 +67,8 @@ import Testing
     #expect(idleBytes <= 128 << 10, "\(idleBytes) bytes for an idle poll")
   }
 
-  /// `SegmentScan.extend` used to copy the batch array on each call. An array that is mutated in
-  /// place changes its address only when its capacity doubles.
+  /// `SegmentScan.extend` must append to the batch array in place instead of copying it. The test
+  /// counts changes of the array's address, which should occur only when its capacity doubles.
   @Test func extendDoesNotCopyBatchArray() throws {
     var polled = try PolledSegment()
     var reallocations = 0

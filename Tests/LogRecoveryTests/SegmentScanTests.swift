@@ -172,8 +172,8 @@ struct SegmentScanTests {
     #expect(try segment.scan().breaks.first?.shape == .bodyCorrupt)
   }
 
-  /// The frame counts a sector with a single set bit as blank, so clearing that bit does not change
-  /// the count.
+  /// A bit flip that clears a sector's only set bit is corruption, not a torn write. The frame's
+  /// `blankSectors` already counts that sector, so the scan finds no unexpected zero sector.
   @Test func bitFlipThatZeroesSectorIsNotATornWrite() throws {
     var segment = try SegmentFixture()
     var payload = [UInt8](repeating: 0xFF, count: 6000)
@@ -358,7 +358,8 @@ struct SegmentScanTests {
     #expect(scan.batches.count + scan.batchesAfterBreak.count == intact.count)
   }
 
-  /// Repair relies on these ranges, so an entry that is in neither set would be lost silently.
+  /// Every entry is either readable or within the index range of a break. Repair relies on this to
+  /// report all lost entries.
   @Test func everyEntryIsReadableOrCoveredByABreak() throws {
     var generator = SeededGenerator(seed: 21)
     var multiFaultRuns = 0
@@ -592,7 +593,8 @@ struct SegmentScanTests {
 
   // MARK: Truncated files
 
-  /// A crash cannot shrink a preallocated file, so the missing data may have been acknowledged.
+  /// A file shorter than its capacity is never treated as a torn write. A crash cannot shrink a
+  /// preallocated file, so the missing data may have been acknowledged.
   @Test func truncatedFileIsDetectedAtAnySize() throws {
     var segment = try SegmentFixture()
     try segment.appendEntry()
@@ -697,8 +699,9 @@ struct SegmentScanTests {
       .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: salt.finish().checksum)
   }
 
-  /// A valid checksum shows that a newer version wrote the frame. The scan must also detect such a
-  /// frame after a break, or recovery would discard it.
+  /// A frame with unknown fields and a valid checksum comes from a newer version and is reported as
+  /// unsupported. The scan must also detect such a frame after a break, or recovery would discard
+  /// it.
   @Test(arguments: [true, false])
   func frameWithUnknownFieldsIsUnsupported(_ isAfterBreak: Bool) throws {
     for offset in [9, 10, 11, 56, 63] {
@@ -755,12 +758,12 @@ struct SegmentScanTests {
       segmentBreak.later == .proveDurable && segmentBreak.firstIndex == 3
         && segmentBreak.lastIndex == 4)
     #expect(scan.readableBatches.map(\.lastIndex) == [1, 2])
-    // The valid prefix ignores the truncation, because in general the write may not have been
-    // durable.
+    // `scan.end` describes only the valid prefix, which ends before the truncating frame.
     #expect(scan.end.index == 4)
   }
 
-  /// The truncating frame is lost, so the batches after it repeat indexes from the valid prefix.
+  /// `readableBatches` contains each index at most once, even if a truncating frame is lost and
+  /// later batches repeat indexes from the valid prefix.
   @Test func readableBatchesNeverOverlap() throws {
     var segment = try SegmentFixture()
     for i in 0..<5 { try segment.appendEntry(durable: UInt32(i)) }

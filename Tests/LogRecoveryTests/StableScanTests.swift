@@ -17,7 +17,8 @@ import Testing
     return (log, first)
   }
 
-  /// The compaction deletes a segment after the scan has read the manifest that lists it.
+  /// A segment is not reported as lost if a compaction deletes it after the scan has read the
+  /// manifest.
   @Test(arguments: [[true], [false, true]])
   func compactionDuringScanIsNotReportedAsLoss(locked: [Bool]) throws {
     let (log, first) = try makeTwoSegmentLog()

@@ -62,7 +62,8 @@ import Testing
     #expect(try log.indices == [3, 4, 5, 6])
   }
 
-  /// Without a manifest, repair cannot rule out that the replacement was synced.
+  /// Without a manifest, repair cannot rule out that the torn replacement was synced, so it reports
+  /// the replaced entries as lost.
   @Test func tornReplacementWithoutManifestReportsReplacedEntriesAsLost() throws {
     let log = try makeLogWithTornReplacement()
     for name in ManifestHeader.names { try log.disk.remove(name) }
@@ -73,8 +74,8 @@ import Testing
     #expect(try log.indices == [1, 2, 3])
   }
 
-  /// The corrupt replacement may have been acknowledged, and discarding it restores the older
-  /// entries.
+  /// Discarding a corrupt replacement restores the entries that it replaced. They are reported as
+  /// possibly stale, because the replacement may have been acknowledged.
   @Test func ambiguousReplacementReportsReplacedEntriesAsPossiblyStale() throws {
     let (log, frame) = try makeLogWithReplacement()
     try log.segment.flipBit(at: frame.bodyEnd - 40)
@@ -123,6 +124,8 @@ import Testing
     #expect(!plan.isAccepted && plan.losses == [Loss(first: 5)])
   }
 
+  /// A torn replacement does not narrow the range of an earlier loss.
+  ///
   /// The lost batch contains entries 5-9, and the torn replacement would have truncated after entry
   /// 6.
   @Test func discardedTruncationWithinLostBatchDoesNotReduceLoss() throws {
@@ -137,8 +140,8 @@ import Testing
     #expect(try repair(log, .before).losses == [Loss(first: 5)])
   }
 
-  /// A truncation after entry 2 proves that entries 1-2 were still in the log. It proves nothing
-  /// about entries 3-4.
+  /// Only entries 3-4 are reported as possibly stale. The corrupt frame may have been a truncation,
+  /// but the later torn truncation after entry 2 proves that entries 1-2 were still in the log.
   @Test func discardedTruncationNarrowsPossiblyStaleRange() throws {
     var log = try LogFixture()
     for _ in 1...4 { try log.segment.appendEntry() }
@@ -151,7 +154,8 @@ import Testing
     #expect(findings[0].possiblyTruncated == 3...4)
   }
 
-  /// The intact body contains only entry 4, but the batch replaced entries 4-6.
+  /// The reported loss covers all replaced entries (4-6), although the intact body contains only
+  /// entry 4.
   @Test(arguments: [true, false])
   func replacementWithCorruptFrameReportsAllReplacedEntries(_ hasManifest: Bool) throws {
     let (log, frame) = try makeLogWithReplacement()
@@ -167,8 +171,8 @@ import Testing
     #expect(!plan.isAccepted && plan.losses == [Loss(4...6)])
   }
 
-  /// The replacement is zeroed and the manifests are missing. Only the next segment's header shows
-  /// that entry 3 should have term 3.
+  /// Repair detects a zeroed replacement even without a manifest, because the next segment's header
+  /// shows that entry 3 should have term 3.
   @Test func lostReplacementIsDetectedFromNextSegmentsPreviousTerm() throws {
     var log = try LogFixture()
     for _ in 1...3 { try log.segment.appendBatch([.filler(10)], term: 2) }
@@ -184,7 +188,8 @@ import Testing
     #expect(try log.indices == [1, 2])
   }
 
-  /// The valid frame gives the size of the corrupt batch, and the unreadable sector is outside it.
+  /// An unreadable sector in free space does not add to the loss. The corrupt batch has a valid
+  /// frame, which shows that the batch ends before that sector.
   @Test func unreadableFreeSpaceDoesNotExtendLoss() throws {
     var log = try LogFixture()
     for _ in 1...3 { try log.segment.appendEntry() }
@@ -197,7 +202,8 @@ import Testing
     #expect(!plan.isAccepted && plan.losses == [Loss(3...3)])
   }
 
-  /// The repaired log could not be opened, so the repair must not modify anything.
+  /// Repair fails without modifying any file if the edit number is too close to its limit, because
+  /// the repaired log could not be opened.
   @Test func repairFailsIfEditNumberHasNoHeadroom() throws {
     var log = try LogFixture()
     try log.segment.appendBatch([.filler(80)], manifestEdit: Layout.indexMax - 10)
@@ -210,7 +216,8 @@ import Testing
     #expect(try log.disk.contents() == before)
   }
 
-  /// The requested entry may be among the lost entries, so the tailer could otherwise wait forever.
+  /// A tailer throws if it starts within a loss that has no upper bound. The requested entry may be
+  /// lost, so waiting for it might never end.
   @Test func tailerStartingPastOpenEndedLossThrows() throws {
     var log = try LogFixture()
     for _ in 1...3 { try log.segment.appendEntry() }
@@ -223,7 +230,8 @@ import Testing
     }
   }
 
-  /// Frame 6 is zeroed. Only the torn frame after it shows that frame 6 existed and was durable.
+  /// Replay, the tailer and repair all report the loss of the zeroed frame 6. Only the torn frame
+  /// after it shows that frame 6 existed and was durable.
   @Test func lossBeforeTornFrameIsReportedByAllReaders() throws {
     var log = try LogFixture()
     for _ in 1...6 { try log.segment.appendEntry() }
@@ -287,8 +295,8 @@ import Testing
     }
   }
 
-  /// Two frames appear during the scan. The second proves the first durable, although the scan has
-  /// already seen the first as incomplete.
+  /// Frames that are appended during a scan must not be reported as corrupt. Here, the scan sees
+  /// one frame while it is incomplete, and then finds a later frame that proves it durable.
   @Test(arguments: [100, 6000])
   func framesAppendedDuringScanAreNotCorruption(_ bytes: Int) throws {
     // The file is larger than the scan window, so the scan needs more than one read.

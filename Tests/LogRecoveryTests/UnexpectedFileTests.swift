@@ -87,8 +87,9 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
 
   // MARK: Non-regular files with reserved names
 
-  /// A segment name prevents opening even if it is unlisted, because the path may lead to a segment
-  /// that is missing from the manifest.
+  /// The log refuses to open if a non-regular file is named like a segment, the lock file or the
+  /// temporary manifest. This includes unlisted segment names, because the path may lead to a
+  /// segment that is missing from the manifest.
   @Test(
     arguments: [segmentName, "LOCK", "MANIFEST.tmp"],
     [
@@ -123,8 +124,8 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
     #expect(!plan.steps.contains(.remove(name)) && plan.opened.reserveBytes == nil)
   }
 
-  /// The manifest must keep the name in its dropped list, so that every later recovery recognizes
-  /// it.
+  /// Recovery does not delete a directory that is named like a dropped segment. The name stays in
+  /// the manifest's dropped list, so that later recoveries also recognize it.
   @Test func directoryNamedLikeDroppedSegmentIsPreserved() throws {
     let temporary = TemporaryDirectory()
     let disk = try POSIXDirectory(path: temporary.path)
@@ -178,7 +179,8 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
     #expect(copies.count == 2 && copies.allSatisfy { !$0.isRegular })
   }
 
-  /// The link may point to entries that would be missing from the rebuilt log.
+  /// Repair does not rebuild the manifest if a symbolic link is named like a segment. The link may
+  /// point to entries that would be missing from the rebuilt log.
   @Test func nonRegularSegmentPreventsManifestRebuild() throws {
     var log = try LogFixture()
     try log.segment.appendEntry()
@@ -203,6 +205,8 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
     #expect(expectRecoveryError(directory, diagnosis)?.code == .notALogDirectory)
   }
 
+  /// A log can be created in a directory that contains only `lost+found` and `quarantine`.
+  ///
   /// The root of a new file system contains `lost+found`, and the log itself creates `quarantine`.
   @Test func lostAndFoundAndQuarantineDoNotPreventCreation() throws {
     let names = ["lost+found", "quarantine"]

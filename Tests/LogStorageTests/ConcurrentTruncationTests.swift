@@ -42,9 +42,9 @@ private final class OpenPausingDisk: ForwardingDirectory {
   var directory: any StorageDirectory { disk }
 
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
-    let shouldPause = fileToPause.withLock { held in
-      guard held == name, case .read = access else { return false }
-      held = nil
+    let shouldPause = fileToPause.withLock { pendingName in
+      guard pendingName == name, case .read = access else { return false }
+      pendingName = nil
       return true
     }
     guard shouldPause else { return try disk.open(name, access) }
@@ -74,9 +74,9 @@ private final class ReadPausingDisk: ForwardingDirectory {
   func resume() { resumeSignal.signal() }
 
   fileprivate func pauseIfRequested(for name: String) {
-    let shouldPause = fileToPause.withLock { held in
-      guard held == name else { return false }
-      held = nil
+    let shouldPause = fileToPause.withLock { pendingName in
+      guard pendingName == name else { return false }
+      pendingName = nil
       return true
     }
     guard shouldPause else { return }
@@ -177,8 +177,8 @@ private final class ReadPausingFile: ForwardingFile {
     #expect(error?.code == .outOfRange)
   }
 
-  /// The truncation deletes the segment after the reader locates the entry but before it opens the
-  /// file.
+  /// A read retries if a truncation deletes the segment after the reader locates the entry but
+  /// before it opens the file.
   @Test func readRetriesIfTruncationDeletesItsSegment() async throws {
     let disk = OpenPausingDisk()
     let log = try SegmentedLog.open(disk, options: smallSegments(), seed: 1)
@@ -208,7 +208,8 @@ private final class ReadPausingFile: ForwardingFile {
     try await log.close()
   }
 
-  /// The segment has more batches than one internal read request can list.
+  /// A read returns all entries even if the segment has more batches than one internal read request
+  /// can list.
   @Test func segmentWithManyBatchesIsReadCompletely() async throws {
     var options = smallSegments()
     options.engine.segmentBytes = 16 << 20

@@ -52,6 +52,8 @@ import Testing
     #expect(error?.code == .corrupt)
   }
 
+  /// A second read reuses the cached batch index.
+  ///
   /// Large logs are read in chunks, and rescanning the segment for each chunk would be slow.
   @Test func batchIndexCacheAvoidsRescanningSegment() throws {
     let disk = SimulatedDisk()
@@ -69,7 +71,8 @@ import Testing
     #expect(try diskReads(for: 4) == first)
   }
 
-  /// The corruption may be transient, so a retry must read the disk again.
+  /// A failed read is not cached. The corruption may be transient, so a retry must read the disk
+  /// again.
   @Test func readSucceedsAfterTransientCorruption() throws {
     let disk = SimulatedDisk()
     let fixture = try makeCorruptLog(disk)

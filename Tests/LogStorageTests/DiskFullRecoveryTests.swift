@@ -98,6 +98,8 @@ extension SimulatedDisk {
     return fixture
   }
 
+  /// On a full disk, recovery deletes the reserve and tries again.
+  ///
   /// `LogOpener.releaseReserve` must sync the directory. Otherwise the disk is still full during
   /// the second recovery attempt.
   @Test func recoveryReleasesReserveAndRetries() throws {
@@ -121,7 +123,8 @@ extension SimulatedDisk {
     #expect(error?.code == .diskFull)
   }
 
-  /// The new segment fits only if `RecoveryPlanner.removeLeftovers` runs first.
+  /// Recovery deletes leftover files before it allocates a segment. Here, the new segment would not
+  /// fit otherwise.
   @Test(arguments: ["spare-7", "MANIFEST.tmp", "0000000009-00000000000000000002.wal"])
   func recoveryDeletesLeftoversBeforeAllocating(_ leftover: String) throws {
     let fixture = try makeUnclosedLog(reserve: 0)
@@ -135,7 +138,8 @@ extension SimulatedDisk {
     #expect(try fixture.disk.size(of: leftover) == nil)
   }
 
-  /// The size can be wrong because a crash interrupted the allocation or the options changed.
+  /// The engine recreates a reserve of the wrong size, which can result from an interrupted
+  /// allocation or from changed options.
   @Test(arguments: [0, 1000, 64 << 10, 96 << 10])
   func reserveIsRecreatedOnlyIfItsSizeIsWrong(_ size: Int) throws {
     let reserve = 64 << 10

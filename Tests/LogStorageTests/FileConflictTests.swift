@@ -83,7 +83,8 @@ private final class POSIXEngineFixture {
     #expect(try log.disk.list().contains(FileInfo(name: "spare-1", size: 0, kind: .directory)))
   }
 
-  /// The following append succeeds because it uses the next sequence number.
+  /// An append fails if the name of the new segment is taken. The next append succeeds because it
+  /// uses the next sequence number.
   @Test func segmentNameConflictFailsOneAppend() throws {
     let log = try POSIXEngineFixture()
     let sequence = log.activeSegment.sequence + 1

@@ -228,7 +228,8 @@ import Testing
     #expect(scan.lastEditNumber == 30 && scan.isClean && scan.isWritable)
   }
 
-  /// Covers the kinds of change that do not occur in the first edit of a rewritten manifest.
+  /// Covers `ended`, `sealed`, `dropped` and `deleted`, which do not occur in the first edit of a
+  /// rewritten manifest.
   @Test func manifestEditMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """

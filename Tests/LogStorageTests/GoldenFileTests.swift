@@ -127,8 +127,9 @@ import Testing
     }
   }
 
-  /// The command-line tools cannot produce most of these features, so their compatibility coverage
-  /// depends on the two scripted directories.
+  /// The `terms` and `voted` directories must contain the format features checked below. The other
+  /// golden directories come from the command-line tools, which cannot produce most of these
+  /// features.
   @Test func scriptedDirectoriesCoverIntendedFormatFeatures() throws {
     let terms = try FormatFeatures(try GoldenDirectory("terms").directory)
     #expect(terms.terms.count >= 4)

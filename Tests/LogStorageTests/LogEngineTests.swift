@@ -72,7 +72,8 @@ import Testing
     #expect(throws: LogError.self) { try fixture.append("later") }
   }
 
-  /// Like `EIO`, `ENOSPC` from a sync leaves the state of the data unknown.
+  /// A sync that fails with `ENOSPC` poisons the log. As with `EIO`, it is unknown which data
+  /// reached the disk.
   @Test func diskFullDuringSyncPoisonsLog() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("doubtful")
@@ -82,7 +83,9 @@ import Testing
     #expect(fixture.engine.poison?.code == .poisoned)
   }
 
-  /// A custom `StorageDirectory` may put any text in the path of an error.
+  /// `ENOSPC` poisons the log if it occurs in the manifest, but not in a preallocated segment. The
+  /// engine must identify the file from the failed step, because a custom `StorageDirectory` may
+  /// put any text in the error's path.
   @Test(arguments: [false, true])
   func failedStepDecidesWhetherAFullDiskPoisonsTheLog(failsInManifest: Bool) throws {
     let fixture = try EngineFixture()
@@ -114,6 +117,8 @@ import Testing
     #expect(plan.opened.manifest.segments.count == 1)
   }
 
+  /// A sync marker follows an explicit sync, even in sync mode `never`.
+  ///
   /// Without the marker, corruption of the synced batch could be mistaken for a torn write.
   @Test func explicitSyncIsFollowedBySyncMarker() throws {
     let fixture = try EngineFixture { $0.syncMode = .never }
@@ -192,9 +197,9 @@ import Testing
     fixture.engine.completed(job.id, StepFailure(step: job.steps[0], error: error), now: .zero)
   }
 
-  /// Regression test: a failed compaction cleared the bound of another pending compaction. The
-  /// engine then accepted a truncation below that bound, which left the start of the log after its
-  /// end.
+  /// A truncation below the index of a pending compaction is rejected, even after another
+  /// compaction has failed. The engine used to accept the truncation, which left the start of the
+  /// log after its end.
   @Test func failedCompactionDoesNotAffectOtherPendingCompactions() throws {
     let fixture = try EngineFixture()
     for i in 1...10 { _ = try fixture.append("entry \(i)") }
@@ -287,8 +292,8 @@ import Testing
     #expect(try zeroFill(after: [950_000, 100]) == [0, 12288])
   }
 
-  /// A torn write to blocks that an earlier boot initialized could leave garbage after the last
-  /// frame.
+  /// A reopened log does not zero-fill a range that an earlier boot may have filled. A torn write
+  /// to those initialized blocks could leave garbage after the last frame.
   @Test func reopenedLogDoesNotRepeatZeroFill() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("before")
@@ -359,7 +364,8 @@ import Testing
     }
   }
 
-  /// Every entry has a different term, and each term run takes space in the footer.
+  /// A segment keeps enough space for its sync marker and footer, even if every entry has a new
+  /// term and therefore enlarges the footer.
   @Test func batchWithManyTermsLeavesSpaceForMarkerAndFooter() throws {
     let fixture = try EngineFixture {
       $0.segmentBytes = 64 << 10; $0.initialSegmentBytes = 64 << 10; $0.compression = .none
@@ -384,8 +390,8 @@ import Testing
     }
   }
 
-  /// The close request waits for the background lane and blocks the marker. A deadline would wake
-  /// the writer when it has no work.
+  /// The engine has no sync marker deadline while a close request waits for the background lane.
+  /// The marker cannot be written during that wait, so a deadline would wake the writer needlessly.
   @Test func blockedRequestClearsSyncMarkerDeadline() throws {
     let fixture = try EngineFixture { $0.reserveBytes = 64 << 10 }
     let reserve = fixture.engine.nextJob(.background, now: .zero)
@@ -487,7 +493,8 @@ import Testing
     #expect(fixture.engine.lastIndex == 0)
   }
 
-  /// Each entry needs a row in the entry table, even if its payload is empty.
+  /// Entries with empty payloads count toward `pendingBytesMax`, because each needs a row in the
+  /// entry table.
   @Test func emptyEntriesCountTowardQueueLimit() throws {
     let fixture = try EngineFixture { $0.pendingBytesMax = 10_000 }
     var accepted = 0

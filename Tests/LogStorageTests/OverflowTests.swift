@@ -57,7 +57,7 @@ import Testing
     #expect(last == Layout.indexMax - 1)
   }
 
-  /// A term above `Layout.indexMax` would be rejected when it is decoded.
+  /// The engine rejects a term above `Layout.indexMax`, because such a term could not be read back.
   @Test func termAboveMaximumIsRejected() throws {
     var engine = try makeEngine(next: 10, term: Layout.indexMax - 1)
     let payload = Bytes("term")
@@ -71,9 +71,8 @@ import Testing
     #expect(highestVote == nil)
   }
 
-  /// Regression test for `RecoveryPlanner.rewriteVotes`: a generation near the limit was
-  /// incremented past it, so the second vote saved after recovery could not be decoded and was
-  /// lost.
+  /// Recovery resets a vote file generation that is near its limit. The generation used to pass the
+  /// limit, so the second vote saved after recovery could not be decoded and was lost.
   @Test(arguments: [Layout.indexMax, Layout.indexMax - 1, Layout.indexMax - 2])
   func voteGenerationRestartsBeforeReachingLimit(_ generation: UInt64) throws {
     let fixture = try EngineFixture()

@@ -33,6 +33,8 @@ import Testing
     #expect(fixture.engine.durableIndex == 3)
   }
 
+  /// Batches that are queued during a sync share the next write and sync.
+  ///
   /// A follower can receive many batches in one message or during one sync. Syncing each batch
   /// separately would limit its throughput.
   @Test func queuedBatchesShareOneSync() throws {

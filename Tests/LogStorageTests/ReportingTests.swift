@@ -7,7 +7,7 @@ import SimulatedIO
 import TestSupport
 import Testing
 
-/// The storage events that a standalone log writes to its logger.
+/// Tests the storage events that a standalone log writes to its logger.
 @Suite(.timeLimit(.minutes(1))) struct ReportingTests {
   private let temporary = TemporaryDirectory()
   private let handler = InMemoryLogHandler()
@@ -42,7 +42,7 @@ import Testing
   @Test func findingIsLoggedOnceWhenRecoveryFailsOnAFullDisk() throws {
     let disk = SimulatedDisk()
     _ = try LogOpener.open(disk, options: options.engine, seed: 1, reporter: .silent)
-    // Releasing this reserve causes a second attempt, but frees too little space for it.
+    // Recovery releases this one-byte reserve and tries again, but the disk is still full.
     var executor = DiskExecutor(directory: disk)
     try executor.run([.create("reserve", zeros: 1), .close("reserve"), .remove("vote-0")])
     disk.capacity = 0

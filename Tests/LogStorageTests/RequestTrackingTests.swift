@@ -91,7 +91,7 @@ import Testing
     #expect(failed.error(for: 100_001) == nil)
   }
 
-  /// The history is bounded, so old failures are evicted.
+  /// A failed ticket still reports an error after it has been evicted from the bounded history.
   @Test func evictedFailureIsNotReportedAsSuccess() {
     var failed = FailedTickets()
     for ticket in stride(from: Ticket(2), through: 100_000, by: 2) {
@@ -106,7 +106,8 @@ import Testing
 }
 
 @Suite struct TruncationHistoryTests {
-  /// The history merges old records, so it may report an index that is too low.
+  /// `lowest(since:)` never reports an index above the lowest truncation. It may report a lower
+  /// index, because the history merges old records.
   @Test func reportedIndexNeverExceedsLowestTruncation() {
     let history = TruncationHistory()
     var all: [LogIndex] = []

@@ -246,8 +246,8 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     try await SegmentedLog.open(directory.path, options: smallSegments()).close()
   }
 
-  /// An operator may delete `LOCK` while the log is open. Recovery by a second writer would then
-  /// discard entries that the first writer acknowledges.
+  /// The log stays locked if an operator deletes `LOCK` while it is open. Otherwise, recovery by a
+  /// second writer could discard entries that the first writer acknowledges.
   @Test func logStaysLockedAfterLockFileIsDeleted() async throws {
     let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.append(Bytes("first"))
@@ -302,11 +302,11 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     }
     #expect(error?.code == .foreign)
     // The rejected open must not create a missing lock file.
-    let copy = try POSIXDirectory(path: directory.path)
-    try copy.remove("LOCK")
-    let files = try copy.list()
+    let logDirectory = try POSIXDirectory(path: directory.path)
+    try logDirectory.remove("LOCK")
+    let files = try logDirectory.list()
     #expect(throws: LogError.self) { try SegmentedLog.open(directory.path, options: options) }
-    #expect(try copy.list() == files)
+    #expect(try logDirectory.list() == files)
   }
 
   @Test func oversizedEntryFailsEntireAppend() async throws {
@@ -386,8 +386,8 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
 }
 
 @Suite struct FailedSyncTests {
-  /// After `fsync` fails, a retry can report success although the data was lost (Rebello et al.,
-  /// ATC '20).
+  /// A failed `fsync` poisons the log, because a retry can report success although the data was
+  /// lost (Rebello et al., ATC '20).
   @Test func failedSyncPoisonsLog() async throws {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: smallSegments { $0.reserveBytes = 0 }, seed: 1)
@@ -430,7 +430,8 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
 }
 
 @Suite struct CrashLoopTests {
-  /// Leaving one segment per crash would waste space and slow down recovery.
+  /// Recovery must not leave one segment per crash, which would waste space and slow down later
+  /// recoveries.
   @Test func repeatedCrashesDoNotAccumulateSegments() async throws {
     let disk = SharedDisk()
     let options = smallSegments {

@@ -113,7 +113,7 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
     #expect(violations.value == 0)
   }
 
-  /// Wake-ups may coalesce, but the consumer hangs if it misses the last increment.
+  /// The consumer must see the last increment, even if wake-ups coalesce. Otherwise the test hangs.
   @Test func parkedThreadSeesWritesOfAllWakers() async {
     let (parker, produced) = (Parker(), AtomicCounter())
     let (threads, rounds) = (3, 50_000)
@@ -130,7 +130,7 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
     #expect(produced.value == threads * rounds)
   }
 
-  /// The parker must also remain usable after a timeout.
+  /// `park` returns immediately if the timeout is zero or negative, and the parker remains usable.
   @Test func parkReturnsOnZeroOrNegativeTimeout() async {
     let parker = Parker()
     await runOnThreads([
@@ -239,8 +239,8 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
     #expect(delay.backoff.remainingRounds == 0)
   }
 
-  /// Consecutive timeouts disable the delay for 1, 2, 4 and at most 64 batches. A successful wait
-  /// resets the backoff.
+  /// A timeout disables the delay for one batch. Each consecutive timeout doubles that count, up to
+  /// 64. A successful wait resets the backoff.
   @Test func delayBacksOffExponentiallyAfterTimeouts() {
     var delay = GroupCommitDelay()
     let arrivals = Atomic(7)
@@ -264,9 +264,11 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
 /// The state shared by the appenders and the writer of a log that performs no I/O.
 private struct SharedLogState {
   var latchQueue = LatchQueue()
-  /// The last ticket issued. `written` and `failed` are the last tickets that finished and failed.
+  /// The last ticket issued.
   var last: Ticket = 0
+  /// The last ticket that finished, whether it succeeded or failed.
   var written: Ticket = 0
+  /// The last ticket that failed.
   var failed: Ticket = 0
 }
 

@@ -12,7 +12,8 @@ import Testing
     return shell
   }
 
-  /// A snapshot is written from a copy while the original keeps changing.
+  /// A copy of a keyspace must not see later writes, because a snapshot is written from a copy
+  /// while the original keeps changing.
   @Test func copyIsUnaffectedByLaterWrites() {
     var shell = Self.makePopulatedShell()
     let copy = shell
@@ -39,7 +40,7 @@ import Testing
     }
   }
 
-  /// A truncated or bit-flipped record must either be rejected or decode to different contents.
+  /// Restoring a truncated or bit-flipped record may throw or succeed, but must never trap.
   @Test func corruptSnapshotRecordsDoNotTrap() {
     var records: [[UInt8]] = []
     Self.makePopulatedShell().keyspace.encode { records.append($0.array) }

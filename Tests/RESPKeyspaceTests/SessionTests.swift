@@ -74,7 +74,8 @@ import Testing
     #expect(restored.run("RAFT SESSION") == ":3001")
   }
 
-  /// The higher version keeps a release without session support from misinterpreting the entry.
+  /// An entry with a session command uses format version 2, so that a release without session
+  /// support cannot misinterpret it. Other entries still use version 1.
   @Test func sessionEntriesUseFormatVersion2() throws {
     for (line, version) in [("RAFT SESSION", 2), ("INCR n", 1)] as [(String, UInt8)] {
       let transaction = Transaction(time: 1, requests: [.command(Shell.arguments(line))])

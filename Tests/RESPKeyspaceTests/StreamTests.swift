@@ -127,14 +127,17 @@ import Testing
       """)
   }
 
-  /// A blocked `XREAD` runs again after an append. If it resolved `$` again, it would miss the new
-  /// entries.
+  /// A blocked `XREAD` resolves `$` to the stream's last ID only once. If it did so again when an
+  /// append woke it, it would miss the new entries.
   @Test mutating func blockedReadKeepsItsResolvedPositions() throws {
     _ = shell.run("XADD s 5 f v")
     guard
       case .read(.streamRead(let read)) = try Command(
         Shell.arguments("XREAD BLOCK 0 STREAMS s t $ $"))
-    else { return }
+    else {
+      Issue.record("XREAD did not parse as a stream read")
+      return
+    }
     let resolved = shell.keyspace.resolvePositions(read)
     #expect(shell.keyspace.execute(.streamRead(resolved)) == .nullArray)
     _ = shell.run("XADD t 1 f v")

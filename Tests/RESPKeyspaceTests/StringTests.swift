@@ -158,8 +158,8 @@ import Testing
     #expect(text == "*4 +OK -ERR value is not an integer or out of range +OK $1 x")
   }
 
-  /// Nodes that run a newer release may execute the command, so skipping it would make the replicas
-  /// diverge.
+  /// A committed entry with an unsupported command causes an error. Skipping the command would make
+  /// this replica diverge from nodes whose newer release executes it.
   @Test(arguments: ["NOPE", "SET a 1 EX 10"])
   mutating func committedUnsupportedCommandThrows(_ line: String) {
     let error = #expect(throws: FormatError.self) {
@@ -189,7 +189,8 @@ import Testing
     #expect(Shell.text(items[64]).hasPrefix("-ERR transaction replies exceed"))
   }
 
-  /// The old value has been overwritten, so the client could not fetch it with another request.
+  /// `GETSET` returns the old value even past the reply byte limit. The value has been overwritten,
+  /// so the client could not fetch it with another request.
   @Test mutating func getsetRepliesAreExemptFromByteLimit() throws {
     let value = String(repeating: "v", count: 1 << 20)
     #expect(shell.run("SET long \(value)") == "+OK")
@@ -199,7 +200,8 @@ import Testing
     #expect(replies.count == 70 && replies.allSatisfy { $0 == .bulk(Array(value.utf8)) })
   }
 
-  /// The replies are evaluated only after a later write, which must not affect them.
+  /// Each read sees the state at its position in the transaction, even if its reply is evaluated
+  /// after a later transaction has changed the key.
   @Test mutating func readsSeeStateAtTheirPositionInTransaction() throws {
     let lines = ["SET a 1", "GET a", "SET a 2", "GET a", "DEL a", "GET a"]
     let requests = lines.map { Request.command(Shell.arguments($0)) }
@@ -208,8 +210,9 @@ import Testing
     #expect(pending.map { Shell.text($0.reply) } == ["+OK", "$1 1", "+OK", "$1 2", ":1", "$-1"])
   }
 
-  /// A deferred read retains the keyspace, which would force the next `APPEND` to copy the value.
-  /// Reads are skipped entirely if no client waits for the replies.
+  /// Only reads after a transaction's last write are deferred. A deferred read retains the
+  /// keyspace, which would force the next `APPEND` to copy the value. Reads are skipped entirely if
+  /// no client waits for the replies.
   @Test mutating func readsBetweenWritesAreNotDeferred() throws {
     #expect(shell.run("SET long \(String(repeating: "v", count: 1 << 20))") == "+OK")
     let lines = Array(repeating: ["STRLEN long", "APPEND long x"], count: 500).flatMap { $0 }
@@ -224,7 +227,8 @@ import Testing
     #expect(replica.execute(.length(Array("long".utf8))) == pending[1000].reply)
   }
 
-  /// The second `XRANGE` must fail without scanning the stream again.
+  /// An oversized `XRANGE` uses up the transaction's reply byte limit, so a second `XRANGE` fails
+  /// without scanning the stream again.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
   mutating func oversizedRangeExhaustsReplyBudget() throws {
     let value = String(repeating: "v", count: 1 << 20)

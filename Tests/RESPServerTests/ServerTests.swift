@@ -97,7 +97,8 @@ import Testing
     }
   }
 
-  /// These commands have no timeout and could otherwise hold the connection open forever.
+  /// A half-close ends a blocked `XREAD` or `WAIT`. With a timeout of 0, the command could
+  /// otherwise hold the connection open forever.
   @Test func halfCloseUnblocksBlockingCommands() async throws {
     try await withServer { port in
       for (requests, expected) in [
@@ -113,7 +114,8 @@ import Testing
     }
   }
 
-  /// A request of a few hundred bytes can demand an 800 MB reply.
+  /// The server limits the sizes of replies and queued transactions. Without a limit, this `MGET`
+  /// of a few hundred bytes would produce an 800 MB reply.
   @Test func oversizedReplyAndTransactionAreRejected() async throws {
     try await withServer { port in
       try await Client.withConnection(port) { client in
@@ -138,7 +140,8 @@ import Testing
     }
   }
 
-  /// The log may also contain raw entries that were appended without going through the server.
+  /// The state machine skips entries that are not transactions, such as entries appended without
+  /// going through the server.
   @Test func nonTransactionEntriesAreIgnored() async throws {
     try await withNode { port, node in
       try await Client.withConnection(port) { client in
@@ -149,7 +152,8 @@ import Testing
     }
   }
 
-  /// Skipping or misinterpreting the entry would make this replica diverge.
+  /// A node halts on a transaction with an unsupported format version. Skipping or misinterpreting
+  /// the entry would make this replica diverge.
   @Test func unsupportedTransactionVersionHaltsNode() async throws {
     let error = await #expect(throws: NodeError.self) {
       try await withNode { port, node in
@@ -161,7 +165,8 @@ import Testing
     #expect(error?.message.contains("version 3") == true)
   }
 
-  /// The 1 ms timeout can expire before the initial read completes.
+  /// `XREAD BLOCK` returns existing entries even if its 1 ms timeout expires before the initial
+  /// read completes.
   @Test func blockingReadReturnsExistingEntriesDespiteShortTimeout() async throws {
     try await withServer { port in
       try await Client.withConnection(port) { client in
@@ -212,11 +217,11 @@ import Testing
   }
 
   /// Returns the `blocked_clients` field of `INFO`.
-  private func blockedClientCount(using: inout Client) async throws -> Int {
-    try await using.send("INFO clients\r\n")
-    let head = try await using.receive(5)
+  private func blockedClientCount(using client: inout Client) async throws -> Int {
+    try await client.send("INFO clients\r\n")
+    let head = try await client.receive(5)
     let count = Int(head.dropFirst().prefix { $0.isNumber })!
-    let text = try await using.receive(count + 2)
+    let text = try await client.receive(count + 2)
     return Int(text.split(separator: "blocked_clients:")[1].prefix { $0.isNumber })!
   }
 

@@ -53,7 +53,8 @@ import Testing
     #expect(try readReplies(client).hasPrefix("-CLUSTERDOWN "))
   }
 
-  /// A retry could apply the write when the client can no longer be told about it.
+  /// The server stops retrying a write once its client disconnects. Otherwise the write could take
+  /// effect when the client can no longer receive the reply.
   @Test func requestIsNotRetriedAfterClientDisconnects() throws {
     let leader = try cluster.leader()
     let follower = try #require(cluster.nodes.first { $0 != leader })
@@ -71,7 +72,8 @@ import Testing
     #expect(try readReplies(other) == "$-1\r\n")
   }
 
-  /// The write may have been committed, so a retry could apply it twice.
+  /// The server reports an unknown outcome instead of retrying. The write may have been committed,
+  /// so a retry could apply it twice.
   @Test func writeWithUnknownOutcomeIsNotRetried() throws {
     let leader = try cluster.leader()
     let client = try connect(to: leader)
@@ -88,7 +90,8 @@ import Testing
     #expect(["$-1\r\n", "$1\r\n1\r\n"].contains(try readReplies(other)))
   }
 
-  /// Backpressure bounds the memory used by a client that sends faster than the server can reply.
+  /// The server stops reading from the socket while many requests are queued. This bounds the
+  /// memory used by a client that sends faster than the server can reply.
   @Test func readsPauseWhileRequestBacklogIsLarge() throws {
     let client = try connect(to: try cluster.leader())
     let socket = try client.pipeline.syncOperations.handler(type: MockSocket.self)

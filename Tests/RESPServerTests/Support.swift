@@ -86,8 +86,8 @@ struct Client {
   /// Reads until the server closes the connection.
   mutating func receiveAll() async throws -> String { try await receive(.max) }
 
-  /// Runs a script whose lines alternate between a command and its expected reply. In a reply, ` ~
-  /// ` stands for CRLF.
+  /// Runs a script whose lines alternate between a command and its expected reply. In a reply, a
+  /// `~` with a space on each side stands for CRLF.
   mutating func expect(
     _ script: String, sourceLocation: SourceLocation = #_sourceLocation
   ) async throws {

@@ -135,7 +135,8 @@ import Testing
     #expect(try cluster.read(on: 4) { $0.value } == 1)
   }
 
-  /// If the node accepted the proposal, the caller would have to wait until the node had caught up.
+  /// A joining node rejects proposals instead of forwarding them. Otherwise the caller would have
+  /// to wait for the output until the node had caught up.
   @Test func joiningNodeRejectsProposals() async throws {
     let cluster = try makeCluster()
     #expect(try cluster.perform(Bytes("1")) == 1)
@@ -222,8 +223,8 @@ import Testing
     #expect(try cluster.perform(Bytes("1")) == 6)
   }
 
-  /// A snapshot taken partway through replay would leave the remaining entries to be replayed on
-  /// every later start.
+  /// A restarted node replays its whole log before it takes an automatic snapshot. A snapshot taken
+  /// partway through would leave the remaining entries to be replayed on every later start.
   @Test func restartedNodeFinishesReplayBeforeTakingSnapshot() async throws {
     var options = NodeOptions.small
     (options.engine.segmentBytes, options.engine.initialSegmentBytes) = (1 << 20, 1 << 20)
@@ -387,9 +388,9 @@ private struct PersistentSum: StateMachine {
   private(set) var value: Int
   let appliedIndex: LogIndex
 
-  init(_ shelf: StateStore) {
-    self.store = shelf
-    let last = shelf.states.withLock { $0.last }
+  init(_ store: StateStore) {
+    self.store = store
+    let last = store.states.withLock { $0.last }
     (value, appliedIndex) = (last?.value ?? 0, last?.index ?? 0)
   }
 

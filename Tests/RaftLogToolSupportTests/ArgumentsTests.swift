@@ -14,7 +14,7 @@ import Testing
     #expect(error.message.hasPrefix("argument 2, a\\xffb, is not valid UTF-8"))
   }
 
-  /// The program name is never used as a path, so its encoding does not matter.
+  /// The program name may be invalid UTF-8, because it is never used as a path.
   @Test func programNameIsNotValidated() throws {
     try Arguments.validateUTF8([[0xFF], Array("read".utf8)])
   }

@@ -127,7 +127,8 @@ import Testing
     #expect(try unrelated.list().map(\.name) == ["letters.txt"])
   }
 
-  /// A killed process may have left the file only in the page cache.
+  /// The node syncs an existing bootstrap file before using it, because a killed process may have
+  /// left the file only in the page cache.
   @Test mutating func existingBootstrapFileIsSyncedBeforeUse() throws {
     var call = 0
     var isDone = false
@@ -158,8 +159,8 @@ import Testing
     #expect(found == .unsupported)
   }
 
-  /// Peers rely on the incarnation and the initial configuration as soon as the node announces
-  /// them.
+  /// The bootstrap file is durable once written, because peers rely on its incarnation and initial
+  /// configuration as soon as the node announces them.
   @Test mutating func bootstrapFileSurvivesPowerLoss() throws {
     let disk = SimulatedDisk()
     let file = try bootstrapFile(in: disk)
@@ -170,7 +171,8 @@ import Testing
     #expect(try bootstrapFile(in: disk.afterPowerLoss()) == agreed)
   }
 
-  /// Appending without going through Raft would make the log diverge from the other replicas.
+  /// A node's data directory cannot be opened as a standalone log, even during bootstrap. Appends
+  /// that bypass Raft would make the log diverge from the other replicas.
   @Test mutating func memberDirectoryCannotBeOpenedAsStandaloneLog() throws {
     let (disk, _) = try makeMember()
     let code = errorCode {
@@ -204,7 +206,8 @@ import Testing
     try driver.run(&engine, untilDurable: ticket)
   }
 
-  /// The snapshot holds the only record of the cluster's membership.
+  /// The node refuses to open if its only snapshot is corrupt, because no other file records the
+  /// initial membership.
   @Test mutating func openFailsWithoutValidSnapshot() throws {
     let (disk, group) = try makeMember()
     let file = try disk.open("snapshot-0-0", .update)
@@ -234,8 +237,8 @@ import Testing
     #expect(code == .unsupported)
   }
 
-  /// An offline repair may discard acknowledged entries, so the node must restrict its votes
-  /// afterward.
+  /// An offline repair may discard acknowledged entries, so it leaves a loss record that restricts
+  /// the node's votes.
   @Test mutating func repairedMemberHasLossRecord() throws {
     let (disk, group) = try makeMember()
     try append(to: disk)

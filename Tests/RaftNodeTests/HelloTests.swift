@@ -67,8 +67,8 @@ import Testing
     }
   }
 
-  /// A data directory that was copied or restored from a backup is missing the last boot seen by
-  /// its peers.
+  /// A peer is rejected if its boot history lacks the boot in which it was last seen. This happens
+  /// if its data directory was copied or restored from a backup.
   @Test func handshakeRejectsDivergedBootHistory() throws {
     var registry = PeerRegistry()
     try registry.admit(hello(boots: 1...5), local: localIdentity)
@@ -81,11 +81,12 @@ import Testing
     #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
       try registry.admit(hello(boots: 1...6, lastBootVariant: 1), local: localIdentity)
     }
-    // The peer has restarted so often that its history no longer reaches back to that boot.
+    // The peer is accepted if it has restarted so often that its history starts after `lastSeen`.
     try registry.admit(hello(boots: 8...23), local: localIdentity)
   }
 
-  /// The handshake reports this term to the peer, so that the peer can detect a stale hard state.
+  /// The registry keeps the highest term received from each incarnation. The handshake reports this
+  /// term back to the peer, so that the peer can detect that its hard state is stale.
   @Test func registryTracksHighestTermPerIncarnation() throws {
     var registry = PeerRegistry()
     let incarnation = hello().identity.incarnation

@@ -84,7 +84,8 @@ import Testing
   @Test func segmentIsAdoptedUnmodified() throws {
     let members = fixture.node.status.configuration.configuration
     let first = try makeSegment(1...5, previousTerm: 0, sequence: 1)
-    // The leader's sequence numbers collide with the numbers that this log assigns.
+    // The leader's segment sequence numbers collide with the follower's own, so the follower must
+    // give the files new names.
     let second = try makeSegment(6...9, sequence: 3, members: members)
     send(first.info, first.file)
     #expect(lastSent == .appendReply(AppendReply(.matched(5), epoch: epoch)))
@@ -111,7 +112,8 @@ import Testing
     try expectIntact(through: 10)
   }
 
-  /// The leader's sequence numbers decrease here, so the repair must use the order of adoption.
+  /// The sequence numbers in the two segment headers decrease. An offline repair without a manifest
+  /// must ignore them and use the order in which the follower added the segments to its log.
   @Test func adoptedSegmentsAreRecoverableWithoutManifest() throws {
     let first = try makeSegment(1...5, previousTerm: 0, sequence: 40)
     let second = try makeSegment(6...9, sequence: 20)
@@ -140,7 +142,8 @@ import Testing
     #expect(fixture.node.applied == 5)
   }
 
-  /// The extra entries may have been truncated from the leader's log.
+  /// A segment is rejected if it has entries past the last index that the leader announced. The
+  /// leader may have truncated those entries.
   @Test func segmentWithExtraEntriesIsRejected() throws {
     var (info, file) = try makeSegment(1...5, previousTerm: 0)
     info.last.index = 4
@@ -148,8 +151,8 @@ import Testing
     #expect(fixture.node.lastPosition.index == 0 && fixture.halt == nil)
   }
 
-  /// The segment might never fit within the follower's quota, so the leader must send entries
-  /// instead.
+  /// The follower declines a segment that might never fit within its quota, so that the leader
+  /// sends the entries in appends instead.
   @Test func segmentTooLargeForQuotaIsDeclined() throws {
     var options = NodeOptions()
     options.engine.initialSegmentBytes = 64 << 10

@@ -37,8 +37,8 @@ import Testing
     fixture.sent.compactMap { if case .chunkReply(let reply) = $0 { reply.received } else { nil } }
   }
 
-  /// Acknowledging after the write lets the leader's window bound the chunks in the follower's
-  /// memory.
+  /// The follower acknowledges a chunk only after writing it. The leader's limit on unacknowledged
+  /// chunks therefore also limits the follower's memory use.
   @Test func chunkIsAcknowledgedAfterItIsWritten() {
     fixture.deliver(heartbeat, from: leader, term: 1)
     fixture.autoCompletes = false
@@ -50,7 +50,8 @@ import Testing
     #expect(acknowledgedOffsets == [100, 200])
   }
 
-  /// The node may have halted because the write of that chunk failed.
+  /// A halted node does not acknowledge a pending chunk, because a failure to write that chunk may
+  /// have caused the halt.
   @Test func haltedNodeDoesNotAcknowledgeChunks() {
     fixture.deliver(heartbeat, from: leader, term: 1)
     fixture.autoCompletes = false
@@ -60,7 +61,8 @@ import Testing
     #expect(acknowledgedOffsets.isEmpty)
   }
 
-  /// The node also deletes the partial file to free space for the log.
+  /// If the disk is full, the node does not acknowledge the chunk, and deletes the partial snapshot
+  /// file to free space for the log.
   @Test func chunkIsNotAcknowledgedWhenDiskIsFull() throws {
     fixture.deliver(heartbeat, from: leader, term: 1)
     fixture.autoCompletes = false
@@ -81,7 +83,8 @@ import Testing
     #expect(acknowledgedOffsets == [100, 0, 100] && fixture.halt == nil)
   }
 
-  /// Replies are held until the term is durable, while heartbeats may keep arriving for hours.
+  /// The node holds its replies until its term is durable. It limits their number, because
+  /// heartbeats keep arriving during a disk stall that may last for hours.
   @Test func heldRepliesAreBoundedDuringDiskStall() {
     fixture.autoCompletes = false
     for _ in 0..<10_000 { fixture.deliver(heartbeat, from: leader, term: 1) }
@@ -90,7 +93,8 @@ import Testing
     #expect((1...5000).contains(fixture.sent.count))
   }
 
-  /// The leader may start many transfers during a disk stall. Their chunks must not accumulate.
+  /// A new transfer discards the queued chunks of the previous transfer. Otherwise chunks would
+  /// accumulate if the leader started many transfers during a disk stall.
   @Test func newSnapshotDiscardsQueuedChunksOfPreviousSnapshot() {
     fixture.deliver(heartbeat, from: leader, term: 1)
     fixture.autoCompletes = false
@@ -100,7 +104,8 @@ import Testing
     #expect(fixture.jobCount == jobs + 2 && acknowledgedOffsets == [100])
   }
 
-  /// The local snapshot at index 1 is published after the leader's snapshot at index 10.
+  /// A local snapshot at index 1 completes after the leader's snapshot at index 10. The leader's
+  /// snapshot must remain the current snapshot.
   @Test func lateLocalSnapshotDoesNotSupersedeNewerSnapshot() throws {
     var builder = BatchBuilder(group: fixture.node.group, firstIndex: 1)
     builder.append(Bytes([1]).span, kind: .data, term: 1)
@@ -129,7 +134,8 @@ import Testing
       AppendRequest(previous: LogPosition(), commit: 0, epoch: epoch, firstContactIndex: 10))
   }
 
-  /// Resetting the log to the snapshot frees more space than it needs.
+  /// A log that has reached its quota can still install a snapshot, because resetting the log frees
+  /// more space than the reset uses.
   @Test func logAtQuotaInstallsSnapshot() throws {
     var options = NodeOptions()
     options.engine.segmentBytes = 64 << 10
@@ -163,7 +169,8 @@ import Testing
     #expect(limited.node.lastPosition == LogPosition(term: 1, index: index))
   }
 
-  /// The snapshot covers the entry that did not fit on the disk.
+  /// A log write that is waiting for disk space does not prevent the installation of a snapshot
+  /// that covers the unwritten entry.
   @Test func snapshotSupersedesWriteBlockedByFullDisk() throws {
     var builder = BatchBuilder(group: fixture.node.group, firstIndex: 1)
     builder.append(Bytes([UInt8](repeating: 1, count: 3 << 20)).span, kind: .data, term: 1)
@@ -178,8 +185,8 @@ import Testing
     send(0..<file.count - 1)
     fixture.autoCompletes = false
     send(file.count - 1..<file.count)
-    // Run the jobs step by step, with time for write retries in between. Free the disk once the
-    // snapshot is published.
+    // Run the jobs step by step, with time for write retries in between. Lift the capacity limit
+    // once the snapshot file has its final name.
     for _ in 0..<20 where fixture.node.lastPosition.index != 10 {
       fixture.runPendingJobs()
       if try fixture.disk.list().contains(where: { $0.name == "snapshot-10-1" }) {

@@ -99,7 +99,7 @@ import Testing
     #expect(plan.losses.allSatisfy { $0.first > 20 })
   }
 
-  /// The offsets are in the payload, the entry table and the frame header.
+  /// The offsets are in the payload, the batch header and the frame header.
   @Test(arguments: [4096 + 130, 4096 + 70, 4096 + 10])
   func corruptEntriesAreFetchedFromPeer(_ offset: Int) throws {
     let corruptFile = try segments[1]
@@ -115,7 +115,8 @@ import Testing
     try expectIntact()
   }
 
-  /// A peer may have a different, uncommitted entry at the same index.
+  /// The repair accepts only an entry with the expected term, because a peer may have a different,
+  /// uncommitted entry at the same index.
   @Test func repairRejectsEntryWithDifferentTerm() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
     try flipBit(try segments[1], at: 4096 + 130)
@@ -165,7 +166,8 @@ import Testing
     try expectIntact()
   }
 
-  /// No peer can supply the entries, but the node has applied them and can take its own snapshot.
+  /// No peer can supply the corrupt entries. The node has already applied them, so it takes a
+  /// snapshot and compacts them too.
   @Test func corruptEntriesAreCompactedIfPeersCompactedThem() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
     try flipBit(try segments[1], at: 4096 + 130)
@@ -186,8 +188,8 @@ import Testing
     #expect(fixture.corruptionReports.count == reportCount)
   }
 
-  /// The node has not applied the corrupt entry, and the peer has compacted it. Entries after the
-  /// leader's snapshot must be kept.
+  /// The node has not applied the corrupt entry, and the leader has compacted it. The node installs
+  /// the leader's snapshot instead, and keeps its own entries after the snapshot's index.
   @Test func corruptUnappliedEntryIsReplacedByLeaderSnapshot() throws {
     fixture.appliesEntries = false
     for index: LogIndex in 21...40 { try receiveEntry(index) }
@@ -213,7 +215,7 @@ import Testing
     #expect(fixture.repairedFiles == [corruptFile])
   }
 
-  /// A delayed snapshot can arrive after the node has caught up.
+  /// The node ignores a delayed snapshot that arrives after the node has caught up.
   @Test func snapshotBelowCommitIndexIsIgnored() throws {
     let (info, file) = try fixture.makeSnapshotFile(
       at: SnapshotName(index: 10, term: 1), Bytes([1]))
@@ -229,8 +231,8 @@ import Testing
       .last
   }
 
-  /// Without peers the entry cannot be repaired, but the node can run until the state machine needs
-  /// it.
+  /// A node without peers cannot repair a corrupt entry. It keeps running until the state machine
+  /// needs that entry.
   @Test func singleNodeHaltsOnlyWhenCorruptEntryIsRequired() throws {
     let single = try SingleNodeFixture(Self.options)
     for i in 0..<20 as Range<UInt8> { _ = single.propose([Bytes([i])]) }
@@ -253,7 +255,8 @@ import Testing
     #expect(reason.contains(names[1]))
   }
 
-  /// A rebuilt segment is newer than the segments that follow it, but must not supersede them.
+  /// A rebuilt segment is newer than the segments that follow it in the log. An offline repair
+  /// without a manifest must not conclude that those segments are obsolete.
   @Test func rebuiltSegmentIsRecoverableWithoutManifest() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
     try flipBit(try segments[1], at: 4096 + 130)
@@ -303,7 +306,8 @@ import Testing
     #expect(kept.count == 1)
   }
 
-  /// The state machine still has the data, so the repair needs no peer.
+  /// The node repairs a corrupt snapshot by taking a new snapshot. It needs no peer, because the
+  /// state machine still has the data.
   @Test func corruptSnapshotIsReplacedByNewSnapshot() throws {
     fixture.takeSnapshot(Bytes([1, 2, 3]), at: 20)
     let name = try #require(try fixture.disk.list().compactMap { SnapshotName($0.name) }.max())
@@ -320,7 +324,8 @@ import Testing
     #expect(fixture.corruptionReports.count == 1)
   }
 
-  /// The log grows during the repair, so the new snapshot does not overwrite the corrupt file.
+  /// The log grows during the repair, so the new snapshot does not overwrite the corrupt file. The
+  /// node must remove that file and keep the older, intact snapshot as its fallback.
   @Test func corruptSnapshotIsNotKeptAsFallback() throws {
     fixture.takeSnapshot(Bytes([1]), at: 20)
     for index: LogIndex in 21...24 { try receiveEntry(index) }
@@ -336,7 +341,8 @@ import Testing
     #expect(fixture.node.snapshotIndex == 20 && fixture.node.lastPosition.index == 28)
   }
 
-  /// Recovery now depends on the previous snapshot and all entries after it.
+  /// If the newest snapshot is corrupt, recovery needs the previous snapshot and all entries after
+  /// it. The node must keep those entries even if the disk is full.
   @Test func fullDiskDoesNotCompactThroughCorruptSnapshot() throws {
     for index: LogIndex in [10, 20] { fixture.takeSnapshot(Bytes([1]), at: index) }
     try flipBit("snapshot-20-1", at: -40)
@@ -356,7 +362,8 @@ import Testing
     }
   }
 
-  /// If the scrub finds corruption, the leader sends no more chunks until it has a new snapshot.
+  /// The leader scrubs its snapshot when a follower declines the file. If the scrub finds
+  /// corruption, the leader sends no more chunks until it has a new snapshot.
   @Test func leaderScrubsSnapshotDeclinedByFollower() throws {
     for index: LogIndex in [10, 20] { fixture.takeSnapshot(Bytes([1, 2, 3]), at: index) }
     let file = try SnapshotFile("snapshot-20-1", group: fixture.node.group, in: fixture.disk)
@@ -421,8 +428,9 @@ import Testing
     #expect(fixture.sent.last == .repairReply(RepairReply(first: 21, compacted: 0)))
   }
 
-  /// A removed leader keeps its role until the removal commits (Raft dissertation 4.2.2), and may
-  /// have to repair an entry to commit it.
+  /// A node serves repair requests from a leader that is no longer in its configuration. That
+  /// leader keeps its role until its removal commits (Raft dissertation 4.2.2), and may first have
+  /// to repair an entry.
   @Test func nodeRepliesToRepairRequestFromRemovedLeader() throws {
     var builder = BatchBuilder(group: fixture.node.group, firstIndex: 21)
     let members = fixture.node.status.configuration.configuration.members

@@ -10,8 +10,8 @@ import Testing
 
 /// Tests storage behavior of `Node` that the cluster simulation does not check directly.
 @Suite struct NodeTests {
-  /// A proposal is atomic. If it spanned several batches, a power loss could keep only some of
-  /// them.
+  /// A proposal is written as one batch even if it exceeds `batchBytesMax`. Proposals must be
+  /// atomic, and a power loss could preserve only some of several batches.
   @Test func proposalIsWrittenAsOneBatch() throws {
     var options = NodeOptions()
     options.engine.batchBytesMax = 4096
@@ -44,8 +44,8 @@ import Testing
     #expect(fixture.node.lastPosition.index == 1)
   }
 
-  /// After a failed sync, the kernel may have dropped the dirty pages, and a later sync would still
-  /// succeed. The node must not record a clean shutdown.
+  /// After a failed sync, the node halts and writes nothing more, not even the record of a clean
+  /// shutdown. The kernel may have dropped the dirty pages, yet a later sync would report success.
   @Test func snapshotSyncFailureStopsAllWrites() throws {
     let fixture = try SingleNodeFixture()
     _ = fixture.propose([Bytes("an entry")])
@@ -73,7 +73,8 @@ import Testing
     #expect(try DirectoryEvidence.collect(fixture.disk).manifest?.state.isClosed == true)
   }
 
-  /// The node may have voted in the term that it lost, and could vote a second time.
+  /// If a peer has seen the node in a term above its stored term, the node has lost its hard state.
+  /// It halts, because it could otherwise vote twice in one term.
   @Test func nodeHaltsIfPeerObservedHigherTerm() throws {
     let fixture = try SingleNodeFixture()
     fixture.step(.peerObservedTerm(1))
@@ -82,7 +83,8 @@ import Testing
     #expect(fixture.halt == .voteLost(observed: 2, stored: 1))
   }
 
-  /// The vote files hold both the vote and the loss record, so the node cannot safely rejoin.
+  /// With both vote files corrupt, the node knows neither its vote nor its loss record. It cannot
+  /// safely rejoin the cluster, so it refuses to open.
   @Test func openFailsIfBothVoteFilesAreCorrupt() throws {
     let fixture = try SingleNodeFixture()
     _ = fixture.propose([Bytes("an entry")])
@@ -100,7 +102,8 @@ import Testing
     #expect(fixture.propose([Bytes("in time")], fence: 1) == .done(LogPosition(term: 1, index: 2)))
   }
 
-  /// Raft requires entries to be durable before they are acknowledged.
+  /// A node rejects the `interval` sync mode, because Raft requires entries to be durable before
+  /// they are acknowledged.
   @Test func intervalSyncModeIsRejected() {
     var options = NodeOptions()
     options.engine.syncMode = .interval(.seconds(1))
@@ -108,8 +111,8 @@ import Testing
     #expect(error?.code == .invalidOptions)
   }
 
-  /// A node that missed a configuration entry would use the wrong quorum and could lose committed
-  /// entries.
+  /// Recovery finds a configuration entry among megabytes of other entries. A node that missed the
+  /// entry would use the wrong quorum and could lose committed entries.
   @Test func recoveryFindsConfigurationAmongLargeEntries() throws {
     var options = NodeOptions()
     options.engine.compression = .none
@@ -135,7 +138,8 @@ import Testing
     return (try SingleNodeFixture(options), Bytes([UInt8](repeating: 7, count: 200 << 10)))
   }
 
-  /// These entries are normally retained for lagging followers, but new writes take priority.
+  /// Entries that a snapshot covers are normally retained for lagging followers. If the disk is
+  /// full, the node compacts them to make space for new writes.
   @Test func fullDiskCompactsEntriesCoveredBySnapshot() throws {
     let (fixture, payload) = try Self.makeFixtureWithSmallSegments()
     for _ in 0..<20 { _ = fixture.propose([payload]) }
@@ -152,8 +156,9 @@ import Testing
     #expect(fixture.halt == nil && fixture.node.firstIndex > 1)
   }
 
-  /// The leader must still replicate these entries. The cluster simulation found that an empty read
-  /// stalled followers permanently.
+  /// Entries that are waiting for disk space can be read from memory, so that the leader can still
+  /// replicate them. The cluster simulation found that followers stalled permanently if such a read
+  /// returned nothing.
   @Test func unwrittenEntriesAreReadFromMemoryWhenDiskIsFull() throws {
     let (fixture, payload) = try Self.makeFixtureWithSmallSegments()
     fixture.disk.capacity = 4 << 20
@@ -164,9 +169,12 @@ import Testing
     #expect(try fixture.batches(from: last, through: last).map(\.indices) == [last...last])
   }
 
-  /// A leader may accept a proposal, lose its disk, and then reject a duplicate, although the entry
-  /// can still commit. A success reply is trusted, because it may come from a new leader that is
-  /// not yet in this node's configuration.
+  /// A follower ignores the rejection of a forwarded proposal if the sender has an unexpected
+  /// incarnation. The leader may have appended the proposal, lost its disk, and then rejected a
+  /// duplicate of the message, so the entry can still commit.
+  ///
+  /// A success reply is accepted from any incarnation, because it may come from a new leader that
+  /// is not yet in the follower's configuration.
   @Test func proposalRejectionFromOtherIncarnationIsIgnored() throws {
     let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
     let fixture = try SingleNodeFixture(peers: [leader])
@@ -190,7 +198,8 @@ import Testing
     #expect(deliverReply(.done(position), from: wiped) == .done(position))
   }
 
-  /// The newest snapshot is either corrupt or unreadable.
+  /// If the newest snapshot is corrupt or unreadable, recovery quarantines it and uses the previous
+  /// snapshot.
   @Test(arguments: [true, false])
   func recoveryFallsBackToOlderSnapshot(_ isReadable: Bool) throws {
     var options = NodeOptions()
@@ -216,7 +225,8 @@ import Testing
     #expect((try? fixture.disk.open("quarantine/snapshot-4-1", .read)) != nil, "not quarantined")
   }
 
-  /// The log must grow by `logBytes` or by the size of the last snapshot, whichever is larger.
+  /// The node requests a snapshot once the log has grown by `logBytes` or by the size of the last
+  /// snapshot, whichever is larger.
   @Test func snapshotIsRequestedWhenLogHasGrown() throws {
     var options = NodeOptions()
     options.engine.compression = .none
@@ -255,7 +265,8 @@ import Testing
     return options
   }
 
-  /// Every write occupies at least one page, which the snapshot schedule must account for.
+  /// Even a small write occupies a whole page. The snapshot schedule must count that space, or the
+  /// log would reach its quota before a snapshot is due.
   @Test func smallWritesTriggerSnapshotsBeforeQuotaIsReached() throws {
     let fixture = try SingleNodeFixture(optionsWithQuota())
     for i in 0..<2000 {
@@ -288,8 +299,9 @@ import Testing
     }
   }
 
-  /// Later entries in the same batch may be uncommitted and must not reach the state machine. The
-  /// first pass reads from memory and the second from disk.
+  /// A read returns exactly the requested range, because later entries in the same batch may be
+  /// uncommitted and must not reach the state machine. The first pass reads from memory and the
+  /// second from disk.
   @Test func readReturnsOnlyRequestedRange() throws {
     let fixture = try SingleNodeFixture()
     for count in [1, 7, 3] { _ = fixture.propose((0..<count).map { Bytes("entry \($0)") }) }

@@ -46,7 +46,8 @@ import Testing
     #expect(try batch.batch.entries(in: 9...9).map(\.payload) == [Bytes("entry 9")])
   }
 
-  /// Nodes that join later receive this snapshot and must not see the old membership.
+  /// The copied snapshot lists only the new cluster's member. Nodes that join later receive this
+  /// snapshot and must not see the old membership.
   @Test func copiedSnapshotContainsNewConfiguration() throws {
     let recovery = try QuorumRecovery(from: try makeMember(snapshotAt: 5).disk)
     let disk = SimulatedDisk()

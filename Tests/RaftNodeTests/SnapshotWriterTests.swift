@@ -25,8 +25,8 @@ import Testing
     return writer.finish()
   }
 
-  /// Page-aligned writes can bypass the page cache, where dirty snapshot pages would delay log
-  /// syncs.
+  /// Every write starts at a page boundary, and all but the last cover whole pages. Such writes can
+  /// bypass the page cache, where dirty snapshot pages would delay log syncs.
   @Test(arguments: [0, 100, 5000, 700_000, 1_048_576])
   func snapshotIsWrittenInPageAlignedChunks(_ bytes: Int) throws {
     let state = Self.randomBytes(bytes)

@@ -63,7 +63,8 @@ import Testing
     #expect(changes() == "")
   }
 
-  /// A leader that removes itself needs acknowledgements until the removal is committed.
+  /// The connection to a removed member stays open until the removal commits, because that member
+  /// may be the leader and still need acknowledgements.
   @Test mutating func removedMemberStaysConnectedUntilRemovalCommits() throws {
     book.update(try entry(0, Self.initialMembers), commit: 0)
     _ = changes()
@@ -75,7 +76,8 @@ import Testing
     #expect(changes() == "-3" && book.isUpToDate(5, commit: 6))
   }
 
-  /// A node that is catching up may see an old configuration that omits the current leader.
+  /// A node dials a non-member for as long as the non-member is connected to it. A node that is
+  /// catching up may have an old configuration that omits the current leader.
   @Test mutating func nonMemberIsDialedWhileItHasInboundConnection() throws {
     book.update(try entry(0, Self.initialMembers), commit: 0)
     receiveHandshake(from: 3, at: "c:1")
@@ -93,7 +95,8 @@ import Testing
     #expect(changes() == "-9")
   }
 
-  /// The ID of a removed node is reused while that node is still connected.
+  /// The ID of a removed node is reused while that node is still connected. The old connection must
+  /// be replaced by a connection to the new incarnation.
   @Test mutating func newIncarnationGetsNewConnection() throws {
     let other = UID(high: 2, low: 3)
     book.update(try entry(0, Self.initialMembers), commit: 0)
@@ -114,7 +117,8 @@ import Testing
     try validate(other)
   }
 
-  /// Two non-members alternately claim the same ID. The connection must not flap between them.
+  /// Two non-members alternately claim the same ID. The node keeps dialing the incarnation that
+  /// appeared later, so that the connection does not flap between them.
   @Test mutating func newestClaimantOfNonMemberIDWins() throws {
     let other = UID(high: 2, low: 9)
     book.update(try entry(0, Self.initialMembers), commit: 0)
@@ -130,8 +134,9 @@ import Testing
     }
   }
 
-  /// The local log may not contain the leader's incarnation yet, and can catch up only if this node
-  /// replies to the leader.
+  /// The node dials the leader even if the local configuration lists a different incarnation for
+  /// the leader's ID. That configuration may be stale, and the node can catch up only by replying
+  /// to the leader.
   @Test mutating func leaderIncarnationOverridesStaleConfiguration() throws {
     let other = UID(high: 2, low: 3)
     book.update(try entry(0, Self.initialMembers), commit: 0)

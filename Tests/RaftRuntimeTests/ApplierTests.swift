@@ -6,7 +6,8 @@ import Synchronization
 import Testing
 
 @Suite struct ApplierTests {
-  /// Sums its entries. A zero entry throws after it has modified the state.
+  /// Adds each entry's number to a total, counting numbers below 1 as 1. Applying a zero throws
+  /// after the total has changed.
   private struct Sum: StateMachine {
     var value = 0
     /// Cleared by a negative entry, which stands for data that a snapshot would omit.
@@ -67,8 +68,8 @@ import Testing
     #expect(results.all == ["2: 3", "read 6", "3: unknown"])
   }
 
-  /// Waiters are registered in batches. The output of an entry that is already applied is no longer
-  /// available.
+  /// A waiter for an entry that is already applied fails, because the output is no longer
+  /// available. Other waiters registered in the same call are unaffected.
   @Test func lateWaiterFailsWithoutAffectingItsBatch() throws {
     _ = try applier.apply([try batch(1, [1])])
     unsafe applier.register([makeWaiter(2), makeWaiter(1), makeWaiter(4)], since: .zero)
@@ -77,7 +78,8 @@ import Testing
     #expect(results.all == ["1: unknown", "2: 2", "4: 4"])
   }
 
-  /// An automatic snapshot would allow compaction of data that exists only in the log.
+  /// A state machine can decline automatic snapshots, to prevent compaction of data that exists
+  /// only in the log. It cannot decline an explicitly requested snapshot.
   @Test func disablingAutomaticSnapshotsStillAllowsRequestedOnes() throws {
     _ = try applier.apply([try batch(1, [1])])
     #expect(try applier.capture(isRequested: false)?.0 == 1)
@@ -86,7 +88,8 @@ import Testing
     #expect(try applier.capture(isRequested: true)?.0 == 2)
   }
 
-  /// A state machine that throws may be partially updated.
+  /// Once `apply` has thrown, the state may be partially updated, so all later reads, captures and
+  /// applies fail.
   @Test func failedStateMachineIsNeverUsedAgain() throws {
     awaitOutput(2)
     #expect(throws: CancellationError.self) { try applier.apply([try batch(1, [5, 0])]) }
@@ -97,7 +100,8 @@ import Testing
     #expect(results.all == ["not read", "2: unknown"])
   }
 
-  /// A removed member may wait for an entry that it will never receive.
+  /// Waiters expire, because a removed member could otherwise wait forever for an entry that it
+  /// will never receive.
   @Test func waitersForMissingEntriesExpire() {
     awaitOutput(9, since: .seconds(1))
     read(at: 9, since: .seconds(2))

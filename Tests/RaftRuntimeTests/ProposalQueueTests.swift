@@ -38,7 +38,8 @@ import Testing
     #expect(sizes == [2, 2, 1])
   }
 
-  /// While other batches are in flight, the next batch is held back to collect more proposals.
+  /// A batch with fewer than `countMin` proposals is held back, unless it is full or the next
+  /// proposal has a different fence.
   @Test func batchIsHeldOnlyWhileItCanGrow() {
     func isHeld() -> Bool {
       if case .accumulating = queue.dequeue(countMin: .max) { true } else { false }
@@ -60,7 +61,8 @@ import Testing
     #expect(!add("e") && add("f", fence: 7), "a different fence ends the batch")
   }
 
-  /// The limit bounds the memory used by a caller that does not wait for results.
+  /// The queue rejects proposals above its byte limit, which bounds the memory used by a caller
+  /// that does not wait for results.
   @Test func proposalsOverByteLimitAreRejected() {
     for i in 0..<100 { _ = add("\(i)", bytes: 1 << 20) }
     #expect(
@@ -75,8 +77,8 @@ import Testing
     #expect(outcomes.all == ["early rejected", "late rejected"])
   }
 
-  /// Clients need the reason, because retrying on another node helps after a disk failure but not
-  /// after a software bug.
+  /// A rejection states why the node halted, because retrying on another node helps after a disk
+  /// failure but not after a software bug.
   @Test func rejectionAfterShutdownIncludesHaltReason() {
     queue.shutdown(.storage("no such device"))
     let item = ProposalQueue.Item(payloads: [Bytes("late")]) { [outcomes] in

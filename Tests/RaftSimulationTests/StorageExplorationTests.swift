@@ -42,8 +42,8 @@ import Testing
     #expect(explorer.report.images >= 1_000, "only \(explorer.report.images) distinct states")
   }
 
-  /// If many sectors are unsynced, the first images in enumeration order contain only old or new
-  /// sector contents. Random sampling also reaches zeroed and garbage sectors.
+  /// Samples crash images at random, so that zeroed and garbage sectors occur too. If many sectors
+  /// are unsynced, the first images in enumeration order contain only old or new sector contents.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: UInt64(1)...4)
   func everyCrashOutcomeIsCoveredAndRecovered(seed: UInt64) {
     var exploration = ExplorationOptions()

@@ -36,7 +36,8 @@ import Testing
     #expect(replaced[3]?.incarnation == wiped.incarnation)
   }
 
-  /// Otherwise one node ID could vote twice in the joint configuration, once per incarnation.
+  /// A joint change cannot remove a member and add the same ID with a new incarnation. That ID
+  /// could otherwise vote twice in the joint configuration, once per incarnation.
   @Test func jointChangeCannotReplaceIncarnation() throws {
     let wiped = member(3, incarnation: 2)
     let three = try makeConfiguration(1...3)
@@ -45,8 +46,8 @@ import Testing
         == .incarnationMismatch)
   }
 
-  /// Adding an existing voter as `joining` has no effect. Removing a member cancels its pending
-  /// replacement, which could otherwise remove a later member with the same ID.
+  /// A joining member does not count toward the quorum, and adding an existing voter as `joining`
+  /// has no effect.
   @Test func joiningMemberDoesNotAffectQuorum() throws {
     let three = try makeConfiguration(1...3)
     #expect(try three.applying([.joining(member(3))]) == three)
@@ -54,6 +55,8 @@ import Testing
     joining.replaced = 3
     let four = try three.applying([.joining(joining)])
     #expect(four.quorum == three.quorum && four[4]?.replaced == 3 && four[4]?.suffrage == .joining)
+    // Removing node 3 cancels its pending replacement. Otherwise promoting node 4 could remove a
+    // later member with ID 3.
     #expect(try four.applying([.remove(3)])[4]?.replaced == nil)
     let joint = try four.enteringJoint([.voter(joining), .remove(3)], transition: .automatic)
     #expect(joint[4]?.suffrage == .incoming && joint[3]?.suffrage == .outgoing)

@@ -6,6 +6,8 @@ import Testing
 // Helpers that set up a cluster and inject messages into it.
 extension CoreCluster {
   /// Creates a cluster with one node per log. Each log lists the terms of its entries.
+  ///
+  /// `terms` gives each node's current term, which is at least the term of its last entry.
   convenience init(
     logs: [[Term]], terms: [Term]? = nil, learners: Int = 0, options: RaftOptions = RaftOptions(),
     optionOverrides: [NodeID: RaftOptions] = [:]

@@ -17,7 +17,8 @@ import Testing
     #expect(CoreExplorer(seed: 214_407_507, steps: 1000).run() == nil)
   }
 
-  /// With these seeds, the only voter loses its log. Recovery then requires an operator.
+  /// With these seeds, the only voter loses its log. The cluster cannot become available without an
+  /// operator, which must not count as a liveness violation.
   @Test(arguments: [14_292, 21_736])
   func soleVoterLosingItsLogIsNotAViolation(_ seed: UInt64) {
     #expect(CoreExplorer(seed: seed, steps: 1000).run() == nil)

@@ -98,7 +98,8 @@ import Testing
     }
   }
 
-  /// The transfer saves the remaining nodes from waiting for an election timeout.
+  /// A leader transfers leadership when it is stopped, so that the remaining nodes need not wait
+  /// for an election timeout.
   @Test func stoppingLeaderTransfersLeadership() async throws {
     try await Self.withCluster { nodes in
       _ = try await nodes[0].perform(Bytes("first"))

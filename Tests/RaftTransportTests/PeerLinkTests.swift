@@ -87,8 +87,8 @@ import Testing
     }
   }
 
-  /// A node's identity can change before the handshake completes. A peer that saw only the stale
-  /// identity would wait forever.
+  /// If the node's identity changes during the handshake, the link sends a new `Hello` without
+  /// waiting for the reply. A peer that saw only the old identity would wait forever.
   @Test func identityChangeIsAnnouncedDuringHandshake() throws {
     let node = Node()
     _ = try node.channels[0].hellos()
@@ -133,7 +133,7 @@ import Testing
     #expect(node.channels.count == 2 && node.channels[1].isActive)
   }
 
-  /// Any address from the log or the startup options may be stale.
+  /// The link tries each of the peer's addresses in turn, because any of them may be stale.
   @Test func addressesAreTriedInRotation() throws {
     let node = Node(at: [1, 2, 3], listeningPort: 3)
     node.loop.advanceTime(by: .milliseconds(40))
@@ -144,7 +144,7 @@ import Testing
     node.loop.run()
     node.loop.advanceTime(by: .milliseconds(20))
     #expect(node.ports == [1, 2, 3, 3])
-    // A different node now listens at that address, so the link moves on.
+    // A different node now listens at that address, so the link tries the next address.
     try node.channels[1].receive(.hello(hello(3).encoded))
     node.loop.run()
     node.loop.advanceTime(by: .milliseconds(20))
@@ -200,8 +200,8 @@ import Testing
     #expect(!node.channels[1].isActive && !node.peerLink.send(heartbeat))
   }
 
-  /// The limit bounds the memory used for a peer that does not read. Rejected packets count as
-  /// lost.
+  /// `send` drops the packet and returns `false` while the outbound buffer is full. This bounds the
+  /// memory used for a peer that does not read.
   @Test func sendFailsWhileOutboundBufferIsFull() throws {
     let node = Node()
     try node.channels[0].receive(.hello(hello(2).encoded))

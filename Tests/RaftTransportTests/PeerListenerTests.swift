@@ -81,7 +81,8 @@ import Testing
     #expect(node.partialFrameSenders == [2] && channel.isActive)
   }
 
-  /// Otherwise, an impostor could occupy every connection slot and lock out the real member.
+  /// The listener keeps only a peer's two newest connections. Otherwise an impostor could occupy
+  /// every connection slot and lock out the real member.
   @Test func peerIsLimitedToTwoConnections() throws {
     let node = Node()
     let channels = try (0..<5).map { _ in try node.accept() }
@@ -91,7 +92,8 @@ import Testing
     #expect(node.disconnectedPeers.isEmpty)
   }
 
-  /// A broken connection may be detected only after the peer has reconnected.
+  /// A peer is reported as disconnected only when its last connection closes, because a broken
+  /// connection may be detected after the peer has already reconnected.
   @Test func disconnectIsReportedOnlyForLastConnection() throws {
     let node = Node()
     let (old, new) = (try node.accept(), try node.accept())
@@ -144,11 +146,11 @@ import Testing
 
   @Test func protocolViolationIsReportedToPeer() throws {
     let node = Node()
-    node.violation = ProtocolViolation(.invalidTerm, "a term that cannot be")
+    node.violation = ProtocolViolation(.invalidTerm, "invalid term")
     let channel = try node.accept()
     try channel.receive(.hello(hello(2).encoded))
     try channel.receive(packet(from: 2))
-    #expect(try channel.rejectionReason() == "a term that cannot be")
+    #expect(try channel.rejectionReason() == "invalid term")
   }
 
   /// Both frames arrive in one read, so the second is already buffered when the first is rejected.
@@ -182,8 +184,9 @@ import Testing
     #expect(try channel.rejectionReason() == "frame too large: 1025 bytes (limit 1024)")
   }
 
-  /// A non-member may be a leader that this node does not know yet, so it must be able to send
-  /// large frames. Receiving them one at a time bounds memory use.
+  /// The listener reads a large frame from only one non-member at a time, to bound memory use. It
+  /// cannot reject such frames, because the sender may be a leader that this node does not know
+  /// yet.
   @Test func nonMembersSendLargeFramesOneAtATime() throws {
     let node = Node()
     let channels = try (0..<4).map { _ in try node.accept() }

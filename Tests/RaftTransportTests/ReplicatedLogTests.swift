@@ -42,8 +42,8 @@ import Testing
       }
     } while begin.duration(to: .now) > .seconds(30)
     #expect(didBindFail)
-    let node = server.serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
-    try await node.bind(host: "127.0.0.1", port: port).get().close()
+    let reusingServer = server.serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
+    try await reusingServer.bind(host: "127.0.0.1", port: port).get().close()
   }
 
   /// Appends `text`, waiting for a leader if necessary.
@@ -157,8 +157,8 @@ import Testing
     }
   }
 
-  /// The peer is rejected for its group ID. An unknown node ID alone could belong to a newly added
-  /// member.
+  /// The peer is rejected because its group ID differs. Its unknown node ID would not be a
+  /// sufficient reason, because the ID could belong to a newly added member.
   @Test func peerFromAnotherClusterIsRejected() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
@@ -180,8 +180,8 @@ import Testing
     try await nodeTask
   }
 
-  /// A node halts and must be replaced if a peer has seen it in a term that it has since lost. An
-  /// arbitrary inbound connection must not be able to trigger this.
+  /// A node halts if a peer reports having seen it in a term above its stored term. The node must
+  /// ignore such a report on an inbound connection, which anyone can open.
   @Test func forgedObservedTermDoesNotHaltNode() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
@@ -201,8 +201,8 @@ import Testing
     try await nodeTask
   }
 
-  /// A handshake reply reports the highest term seen from the peer. If an impostor could raise that
-  /// term, the real peer would conclude that it had lost state and halt.
+  /// A handshake reply reports the highest term seen from the peer. Forged packets must not raise
+  /// that term, or the real peer would conclude that it had lost its hard state and would halt.
   @Test func forgedTermIsNotEchoedInHandshake() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }

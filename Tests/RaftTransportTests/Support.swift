@@ -59,8 +59,8 @@ class StubPeerDelegate: PeerDelegate, @unchecked Sendable {
 }
 
 extension ReplicatedLogOptions {
-  /// Concurrent CPU-bound tests can delay the task that runs a node for minutes, so requests need
-  /// more than the default leader timeout.
+  /// Returns options with a 30-minute leader timeout. The default is too short, because concurrent
+  /// CPU-bound tests can delay the task that runs a node for minutes.
   static func forTests(id: NodeID, path: String, peers: [PeerAddress], logger: Logger) -> Self {
     var options = ReplicatedLogOptions(id: id, path: path, peers: peers, logger: logger)
     options.leaderTimeout = .seconds(1800)

@@ -52,7 +52,8 @@ extension Finding {
   /// Returns whether this finding reports the possible loss of the entry at `index` in `file`.
   fileprivate func covers(_ index: LogIndex, in file: String) -> Bool {
     guard let firstIndex else {
-      // A rejected segment loses all of its entries. A rejected manifest loses the entire log.
+      // A finding without an index range counts only if it prevents the log from opening. It then
+      // covers all entries of its segment, or the entire log if it concerns a manifest.
       return verdict.preventsOpen && (self.file == file || isAboutManifest)
     }
     // Truncating the log also removes all later entries.

@@ -165,7 +165,8 @@ struct InspectRun {
     return entry
   }
 
-  /// Checks that a log that `verify` reported as clean has exactly the entries of the sample.
+  /// Checks that `entries` equal the entries of the unmodified sample, as they must if `verify`
+  /// reported a clean log.
   private func expectComplete(_ entries: [Entry]) {
     let baseline = Self.baselines[input.sampleIndex].entries
     expect(

@@ -94,7 +94,8 @@ struct LogProgram {
         (0..<recordBytes).map { _ in UInt8(truncatingIfNeeded: random.next()) }
       }
       seeds.append(("random-\(options)", header + records))
-      // Run each operation after five appends. Every other set of options leaves its I/O pending.
+      // Add one seed per operation kind, which runs that operation after five appends. If `options`
+      // is odd, the operation's disk I/O stays pending.
       for kind in Kind.allCases {
         let appends = (0..<5).flatMap { (i: UInt8) -> [UInt8] in
           [Kind.append.rawValue, i * 40, 1, 0]

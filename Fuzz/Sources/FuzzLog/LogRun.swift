@@ -90,7 +90,8 @@ final class LogRun {
 
   private func append(bytes: Int, _ operand: Int, raisesTerm: Bool) {
     let payload = payload(min(bytes, options.entryBytesMax), isUniform: operand & 1 == 0)
-    // An increase of 2^24 is too large for the term delta in a batch's entry table.
+    // Operand 255 raises the term by 2^24, to test an increase that does not fit in the term delta
+    // of a batch's entry table.
     let termIncrease: Term = !raisesTerm ? 0 : operand == 255 ? 1 << 24 : Term(operand % 4)
     let term = latestState.log.lastTerm + termIncrease
     let kind = EntryKind(rawValue: UInt8(truncatingIfNeeded: operand >> 1))

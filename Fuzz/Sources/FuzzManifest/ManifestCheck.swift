@@ -51,8 +51,8 @@ enum ManifestCheck {
     for record in state.segments {
       guard let end = record.end else { continue }
       expect(end.index >= record.previousIndex, "\(record.fileName) ends before it begins")
-      // The engine builds its term table this way on open, and invalid term runs would make it
-      // trap.
+      // Build a term table as the engine does when it opens the log. This traps if the decoder
+      // accepted invalid term runs.
       var terms = TermTable(firstIndex: record.firstIndex, previousTerm: record.previousTerm)
       terms.append(TermRuns(end.termRuns), through: end.index)
       expect(terms.lastIndex == end.index, "\(record.fileName): term table is incomplete")

@@ -3,7 +3,7 @@ import LogBuffers
 import LogFormat
 import LogRecovery
 
-/// A decoded fuzz input, consisting of two manifest copies and the sample that receives them.
+/// A decoded fuzz input: a sample directory and two manifest copies that replace the sample's own.
 ///
 ///     offset size
 ///          0    1  sample directory

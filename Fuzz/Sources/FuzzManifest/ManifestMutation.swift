@@ -83,8 +83,8 @@ extension Mutation {
     }
   }
 
-  /// If `change` adds a segment, returns another change that refers to the same segment. Otherwise
-  /// returns a mutated copy of `change`.
+  /// If `change` adds a segment, returns another change derived from that segment's record.
+  /// Otherwise returns a mutated copy of `change`.
   private mutating func relatedChange(to change: ManifestChange) -> ManifestChange {
     guard case .added(let record) = change else { return mutated(change) }
     switch randomBelow(6) {
@@ -130,7 +130,8 @@ extension Mutation {
     UInt32(truncatingIfNeeded: mutated(UInt64(value)))
   }
 
-  /// Returns a non-negative size, which the encoder accepts but the decoder may reject.
+  /// Mutates a size or offset. The result is never negative, so it can always be encoded, but the
+  /// decoder may reject it.
   private mutating func mutated(_ value: Int) -> Int {
     Int(truncatingIfNeeded: mutated(UInt64(value)) & UInt64(Int.max))
   }

@@ -133,8 +133,8 @@ struct SegmentCheck {
     }
     let after = DirectoryContents(disk, depth: .recovery)
     if let finding = after.diagnosis.blockingFindings.first { fail("after recovery: \(finding)") }
-    // Recovery trusts a footer with valid checksums. The fuzzer can forge such a footer, but bit
-    // rot cannot.
+    // Skip the comparison if the footer's batch index disagrees with the scan. Recovery trusts any
+    // footer with valid checksums. The fuzzer can forge such a footer, but bit rot cannot.
     let hasForgedFooter =
       role.state == .sealed && footer.map { $0.batches != scan.batches } ?? false
     expect(

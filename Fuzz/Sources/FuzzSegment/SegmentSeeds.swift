@@ -17,7 +17,8 @@ enum SegmentSeeds {
     return seeds
   }
 
-  /// The header to use if the input's header is invalid. Real recovery falls back on the manifest.
+  /// The header to use if the input's header is invalid. It stands in for the header that recovery
+  /// would reconstruct from the manifest.
   static let fallbackHeader: SegmentHeader = {
     for file in SampleDirectory.all[0].files where file.isSegment {
       if let header = try? SegmentHeader(decoding: file.bytes.span) { return header }

@@ -10,8 +10,8 @@
 // Checked properties:
 // - No event makes a core trap or violate its internal invariants.
 // - A cluster preserves Raft's safety properties and makes progress once the faults stop.
-// - A node with hostile peers may halt, but only for an external cause. The state that it reports
-//   in its messages survives a crash.
+// - A node with hostile peers may halt, but never because of a violated internal invariant. The
+//   term, vote and entries that it reports in its messages are durable.
 
 import FuzzSupport
 

@@ -38,8 +38,8 @@ final class HostilePeers {
   }
 
   private func check() {
-    for finding in cluster.node(id).violations {
-      switch finding {
+    for violation in cluster.node(id).violations {
+      switch violation {
       case .protocolViolation: continue
       case .halted(.invariant(let rule)): fail("invariant violated: \(rule)")
       case .halted: continue
@@ -194,7 +194,8 @@ final class HostilePeers {
 
   private func uid(_ byte: UInt8) -> UID { UID(high: 9, low: UInt64(byte % 4)) }
 
-  /// Returns a configuration with the members 1 to 4 that the low four bits of `byte` select.
+  /// Returns a configuration in which bits 0-3 of `byte` select the members 1 to 4, or `nil` if
+  /// that configuration is invalid.
   private func configuration(_ byte: UInt8) -> Configuration? {
     let ids = (1...4 as ClosedRange<NodeID>).filter { byte >> ($0 - 1) & 1 == 1 }
     return try? Configuration(ids.map { CoreCluster.member($0) })

@@ -51,6 +51,6 @@ enum ClusterProgram {
       let kind = bytes[0] < 128 ? 0 : Int(bytes[0]) % CoreExplorer.actionKindCount
       return CoreExplorer.action(kind, operand(1), operand(5))
     }
-    if let finding = CoreExplorer(seed: input.seed, actions: actions).run() { fail(finding) }
+    if let violation = CoreExplorer(seed: input.seed, actions: actions).run() { fail(violation) }
   }
 }

@@ -30,8 +30,9 @@ package struct DirectoryCheck {
   /// The contents of the directory before and after recovery.
   package struct Outcome {
     package let before: DirectoryContents
-    /// The recovery plan and the resulting contents, or `nil` if the log refused to open. `after`
-    /// scans only the data that recovery reads, and `fullScan` scans every byte.
+    /// The recovery plan and the resulting contents, or `nil` if the log refused to open. The
+    /// diagnosis in `after` covers only the data that recovery reads. The diagnosis in `fullScan`
+    /// covers every byte.
     package let opened: (plan: RecoveryPlan, after: DirectoryContents, fullScan: DirectoryContents)?
   }
 

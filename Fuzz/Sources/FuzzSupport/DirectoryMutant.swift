@@ -110,8 +110,8 @@ package struct DirectoryMutant {
 
   /// Whether the faults could have caused a loss that no log can detect.
   ///
-  /// A few wiped sectors can erase an entire frame or manifest edit without a trace. So can damage
-  /// to both manifest copies.
+  /// Several overwritten sectors can erase an entire frame or manifest edit and leave no evidence
+  /// that it existed. Damage to both manifest copies can erase an edit in the same way.
   private var exceedsDetectionLimits: Bool {
     bitFlipCount > 8 || wipeCount > 3 || pageMoveCount > 2 || damagedManifests.count > 1
   }

@@ -8,7 +8,8 @@ package import LogBuffers
 
 /// A JSON value, for checking the output of `walinspect`.
 ///
-/// `JSONDecoder` accepts duplicate keys, so `JSONWriter` checks for those itself.
+/// Parsing does not detect duplicate keys, because `JSONDecoder` accepts them. `JSONWriter` checks
+/// for duplicates when it produces the output.
 package enum JSON: Decodable, Hashable, Sendable {
   case object([String: JSON])
   case array([JSON])

@@ -31,7 +31,8 @@ import Synchronization
 /// directory stays locked for as long as the node may write to it.
 public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   private let host: any NodeHost
-  /// Runs an `Applier<Machine>`, which makes it safe to pass it waiters for `Machine`.
+  /// The node's runtime. Its applier is an `Applier<Machine>`, so the unchecked casts of this
+  /// class's waiters are safe.
   private let runtime: NodeRuntime
   private let lock: any DirectoryLock
   private let termination = Promise<Void, any Error>()
@@ -160,7 +161,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Queues entries to be appended atomically, and returns immediately.
   ///
   /// Appends from one task reach the log in the order of the calls. A rejected append does not
-  /// prevent later ones from being committed. Use a fence to reject them once the term has changed.
+  /// prevent later appends from being committed. Set `fence` to have the later appends rejected too
+  /// if the term has changed.
   ///
   /// - Parameters:
   ///   - payloads: The payloads of the entries, in order.
@@ -284,7 +286,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   /// Adds a node that becomes a voter once it has caught up. Call this on the leader.
   ///
   /// The new node must be running with `ReplicatedLogOptions.join` set to members of this cluster.
-  /// If it is already a member, only its address is updated.
+  /// If the node is already a member and `old` is `nil`, only its address is updated.
   ///
   /// - Parameters:
   ///   - node: The ID and address of the node.

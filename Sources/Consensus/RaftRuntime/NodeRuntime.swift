@@ -13,7 +13,7 @@ package final class NodeRuntime: Sendable {
   private let host: any NodeHost
   private let applier: any AnyApplier
   private let loop: NodeLoop
-  /// Stored because going through `loop` costs a retain for every proposal.
+  /// The same object as `loop.proposals`. Storing it here saves a retain for every proposal.
   private let proposals: ProposalPipeline
   private let dispatcher: StateMachineDispatcher
 
@@ -88,18 +88,18 @@ package final class NodeRuntime: Sendable {
 
   // MARK: Status
 
-  /// Returns nil while the node is starting.
+  /// Returns the Raft status, or nil while the node is starting.
   package func status() async throws(ReplicatedLogError) -> Status? {
     try await inspect { $0.node.status }
   }
 
-  /// Passes nil to `body` if the node is starting or has stopped.
+  /// Calls `body` with the Raft status, or with nil if the node is starting or has stopped.
   package func withStatus(_ body: @escaping @Sendable (Status?) -> Void) {
     let isScheduled = host.execute { [loop] in body(loop.stage.member.map { $0.node.status }) }
     if !isScheduled { body(nil) }
   }
 
-  /// Returns nil while the node is starting.
+  /// Returns the log's disk usage, or nil while the node is starting.
   package func storage() async throws(ReplicatedLogError) -> StorageStatus? {
     try await inspect { $0.node.storage }
   }
@@ -129,7 +129,7 @@ package final class NodeRuntime: Sendable {
     try await administer { $0.scrub($1) }
   }
 
-  /// Runs an administrative request on the event loop. These requests are not forwarded.
+  /// Runs an administrative request on the event loop, without forwarding it to the leader.
   private func administer<Value: Sendable>(
     _ request: @escaping @Sendable (NodeLoop, Reply<Value>) -> Void
   ) async throws(ReplicatedLogError) -> Value {

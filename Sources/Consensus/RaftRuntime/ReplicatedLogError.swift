@@ -115,7 +115,7 @@ extension ReplicatedLogError {
       isDuringTransfer = true
     case .leaderNotReady:
       self.init(.notLeader, "the leader has not committed an entry in its term yet; retry later")
-    case .timedOut: self.init(.notLeader, "the leader did not reply in time")
+    case .timedOut: self.init(.notLeader, "the read timed out before leadership was confirmed")
     case .overloaded(let waiting, let limit, let unit):
       self.init(
         .overloaded, "overloaded: \(waiting) \(unit.rawValue) pending (limit \(limit)); retry later"

@@ -27,9 +27,9 @@ package struct RequestParser: Sendable {
 
   private enum State {
     case awaitingRequest
-    /// The next input is the length line of the first of `remaining` arguments.
+    /// The next input is an argument's length line. `remaining` includes that argument.
     case awaitingLength(remaining: Int)
-    /// The next input is the body of the first of `remaining` arguments, which is `bytes` long.
+    /// The next input is an argument's body of length `bytes`. `remaining` includes that argument.
     case awaitingBody(bytes: Int, remaining: Int)
   }
 

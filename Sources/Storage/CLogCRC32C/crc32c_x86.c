@@ -84,8 +84,8 @@ TARGET_AVX2 RAFTLOG_CRC32C_INLINE uint32_t extend_hybrid(uint32_t state, const u
     uint32_t b_shift = shift_factor(streamed - 2 * stride);
     uint32_t a_state = 0, b_state = 0, c_state = 0;
 
-    // Start at round 1, because the vectors for round 0 are already loaded. Its CRC steps are
-    // deferred until after the loop, where they overlap with the vector reduction.
+    // Start at round 1, because the vectors for round 0 are already loaded. The CRC steps of round
+    // 0 are deferred until after the loop, where they overlap with the vector reduction.
     for (size_t round = 1; round < rounds; round++) {
         v += 64;
         v0 = fold(v0, round_powers, load_vector(v));

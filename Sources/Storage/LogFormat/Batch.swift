@@ -122,7 +122,7 @@ package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
 /// An encoded sequence of entries: the unit of group commit, checksumming, replication and repair.
 ///
 /// A batch has the same encoding on the leader's disk, on the wire and on a follower's disk. In a
-/// segment file, it is stored as the body of a `Frame`.
+/// segment file, it is stored as the body of a frame (see `Frame`).
 ///
 ///     offset size
 ///          0    4  CRC32C of bytes 4 ..< 64

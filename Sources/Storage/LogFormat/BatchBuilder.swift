@@ -13,7 +13,7 @@ public enum Compression: Sendable, Hashable, CaseIterable {
 /// Encodes consecutive entries into a `Batch`.
 ///
 /// Each payload is copied once, directly to its final offset. The buffer starts with space for the
-/// `Frame`, so the finished batch can be written to disk without another copy.
+/// frame header, so the finished batch can be written to disk without another copy.
 package struct BatchBuilder: ~Copyable {
   package let group: UID
   package let firstIndex: LogIndex
@@ -39,7 +39,7 @@ package struct BatchBuilder: ~Copyable {
   package var nextIndex: LogIndex { firstIndex + LogIndex(count) }
   /// The total uncompressed size of the payloads appended so far.
   package var rawBytes: Int { writer.count - Self.payloadOffset }
-  /// The size of the uncompressed batch on disk, including its frame and padding.
+  /// The size of the uncompressed batch on disk, including the frame header and padding.
   package var framedBytes: Int { Layout.roundUpToPage(writer.count + table.count) }
 
   /// `framedBytes` plus the space that the batch's term runs need in the segment footer. The first
@@ -82,7 +82,8 @@ package struct BatchBuilder: ~Copyable {
     table.u32(CRC32C.checksum(payload))
   }
 
-  /// Applies `compression` and writes the entry table and header. The frame is left zeroed.
+  /// Applies `compression` and writes the entry table and batch header. The frame header is left
+  /// zeroed.
   package consuming func finish(_ compression: Compression) -> FramedBatch {
     precondition(count > 0, "cannot finish an empty batch")
     let raw = rawBytes
@@ -153,23 +154,23 @@ extension BatchBuilder {
   }
 }
 
-/// A mutable buffer that contains space for a `Frame`, followed by an encoded batch.
+/// A mutable buffer that contains space for a frame header, followed by an encoded batch.
 package struct FramedBatch: ~Copyable {
   var writer: ByteWriter
   /// The checksum of the batch header.
   package let bodyChecksum: UInt32
   package let firstIndex: LogIndex
   package let count: Int
-  /// The terms of the batch's entries, excluding any entries that the log skips.
+  /// The terms of the batch's entries, excluding any leading entries that `Frame.skip` omits.
   package let termRuns: TermRuns
 
   package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
   package var bodyBytes: Int { writer.count - Layout.frame }
 
-  /// A copy of the encoded batch without its frame, as sent to other nodes.
+  /// A copy of the encoded batch without the frame header, as sent to other nodes.
   package var body: Bytes { Bytes(copying: writer.span.extracting(Layout.frame..<writer.count)) }
 
-  /// Copies an existing batch, such as one read from another segment, to give it a new frame.
+  /// Copies an existing batch, such as one read from another segment, to store it in a new frame.
   package init(adopting batch: Batch) throws(FormatError) {
     self.init(adopting: batch, try batch.termRuns(from: batch.header.firstIndex))
   }

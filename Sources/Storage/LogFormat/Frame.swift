@@ -1,6 +1,6 @@
 package import LogBuffers
 
-/// The type of record that a frame introduces.
+/// The type of a frame.
 package struct FrameKind: RawRepresentable, Hashable, Sendable {
   package var rawValue: UInt8
   package init(rawValue: UInt8) { self.rawValue = rawValue }
@@ -28,10 +28,11 @@ package struct FrameSeed: Hashable, Sendable {
   }
 }
 
-/// The 64-byte header of a record in a segment file.
+/// The fields of a frame's 64-byte header.
 ///
-/// A record is a batch, a sync marker or a truncation. Only a batch has a body after its frame.
-/// Frames are specific to their segment, so replication sends batches without them.
+/// A frame stores one batch, sync marker or truncation in a segment file. It consists of this
+/// header, a body if it stores a batch, and padding to the next page boundary. The header is
+/// specific to its segment, so replication sends only the batch.
 ///
 ///     offset size
 ///          0    4  magic "RLF1"
@@ -54,35 +55,36 @@ package struct FrameSeed: Hashable, Sendable {
 ///
 /// The salt ensures that a frame from another file, or stale data in reused disk blocks, fails the
 /// checksum. Each frame also stores its predecessor's checksum, and this chain protects the order,
-/// offsets and sizes of all earlier frames. A frame is verified independently of its body, so
-/// recovery can use it even if the body is torn.
+/// offsets and sizes of all earlier frames. The header is verified independently of the body, so
+/// recovery can use the header even if the body is torn.
 package struct Frame: Hashable, Sendable {
   static let magic: UInt32 = 0x3146_4C52  // "RLF1"
 
   package var kind: FrameKind
-  /// The size of the body that follows the frame, or 0 if there is none.
+  /// The size of the body that follows the header, or 0 if there is none.
   package var bodyBytes: Int
   /// The frame's sequence number within its segment, starting at 1.
   package var ordinal: UInt32
   /// All frames through this ordinal were synced before this frame was written.
   package var durableOrdinal: UInt32
   /// The number of the last edit that was durable in both manifest copies when the frame was
-  /// written, or 0 if recovery or repair copied the record from another segment.
+  /// written, or 0 if recovery or repair wrote the frame while copying another segment.
   package var manifestEdit: UInt64
   /// The checksum of the previous frame, or of the segment header for the first frame.
   package var previousChecksum: UInt32
   /// The checksum of the batch header, or 0 if there is no body.
   package var bodyChecksum: UInt32
-  /// The number of sectors in the padded record that were written with at most one bit set.
+  /// The number of the frame's sectors that were written with at most one bit set.
   ///
   /// If recovery finds more all-zero sectors than this, the write was torn. Counting sectors with
   /// one set bit prevents a single bit flip from looking like a torn write.
   package var blankSectors: Int
-  /// The number of leading entries in the batch that are not part of this segment's log.
+  /// The number of leading entries in the batch that are not part of this segment. Readers ignore
+  /// them.
   package var skip: Int
   /// If set, all entries after this index are removed before the batch is appended.
   package var truncateAfter: LogIndex?
-  /// The checksum of this frame. Set when the frame is encoded or decoded.
+  /// The frame's checksum, computed over its header. Set when the header is encoded or decoded.
   package internal(set) var checksum: UInt32 = 0
 
   package init(
@@ -105,7 +107,7 @@ package struct Frame: Hashable, Sendable {
   /// The distance in bytes from the start of this frame to the start of the next.
   package var extent: Int { Layout.roundUpToPage(Layout.frame + bodyBytes) }
 
-  /// Decodes and validates the frame at the start of `bytes`.
+  /// Decodes and validates the frame header at the start of `bytes`.
   package init(decoding bytes: RawSpan, seed: FrameSeed) throws(FormatError) {
     var reader = ByteReader(bytes)
     let magic = try reader.u32()
@@ -126,7 +128,7 @@ package struct Frame: Hashable, Sendable {
     let reservedB = try reader.u64()
     guard magic == Self.magic else { throw FormatError(.badMagic, "invalid frame magic number") }
     guard CRC32C.extend(seed.crc, with: bytes.extracting(8..<Layout.frame)) == checksum else {
-      throw FormatError(.badChecksum, "frame checksum mismatch", at: 4)
+      throw FormatError(.badChecksum, "frame header checksum mismatch", at: 4)
     }
     // The checksum is valid, so unexpected bits come from a newer version. Unknown frame kinds are
     // exempt because they may define their own use for these fields.
@@ -136,10 +138,10 @@ package struct Frame: Hashable, Sendable {
     guard bodyBytes <= Layout.bodyBytesMax, ordinal >= 1, ordinal < .max, durableOrdinal < ordinal,
       (kind == .batch) == (bodyBytes > 0) || !kind.isKnown,
       kind != .truncation || truncateAfter != nil
-    else { throw FormatError(.inconsistent, "frame fields are inconsistent") }
+    else { throw FormatError(.inconsistent, "frame header fields are inconsistent") }
   }
 
-  /// Writes this frame into the 64 bytes at `offset` and returns its checksum.
+  /// Writes the header into the 64 bytes at `offset` and returns its checksum.
   func encode(into writer: inout ByteWriter, at offset: Int, seed: FrameSeed) -> UInt32 {
     writer.replace(at: offset, with: Self.magic)
     writer.replace(at: offset + 8, with: kind.rawValue)
@@ -173,10 +175,10 @@ package struct Frame: Hashable, Sendable {
 }
 
 extension FramedBatch {
-  /// Writes `frame` before the batch and pads the record to a page boundary.
+  /// Completes the frame by writing its header before the batch and padding to a page boundary.
   ///
-  /// - Returns: The encoded record, and `frame` with its body size, blank sector count and
-  ///   checksums filled in.
+  /// - Returns: The encoded bytes, and `frame` with its body size, blank sector count and checksums
+  ///   filled in.
   package consuming func framed(_ frame: Frame, seed: FrameSeed) -> (bytes: Bytes, frame: Frame) {
     var frame = frame
     frame.bodyBytes = bodyBytes

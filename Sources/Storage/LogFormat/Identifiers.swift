@@ -3,10 +3,10 @@ package import LogBuffers
 /// The index of a log entry. Entries are numbered from 1; index 0 precedes the first entry.
 public typealias LogIndex = UInt64
 
-/// A Raft term. A log that is not replicated stays in term 0.
+/// A Raft term. Entries in a standalone log have term 0 unless the caller specifies a term.
 public typealias Term = UInt64
 
-/// A random 128-bit identifier for a Raft group, segment, snapshot or data directory.
+/// A random 128-bit identifier for a cluster, standalone log, segment, snapshot or data directory.
 public struct UID: Hashable, Sendable, Comparable {
   /// The most significant 64 bits.
   public var high: UInt64

@@ -12,7 +12,7 @@
   package static let padding: UInt8 = 0xA5
   /// The size of a `SegmentHeader`.
   package static let segmentHeader = 4096
-  /// The size of a `Frame`, excluding its body.
+  /// The size of a frame header.
   @inlinable package static var frame: Int { 64 }
   /// The size of a `BatchHeader`.
   @inlinable package static var bodyHeader: Int { 64 }

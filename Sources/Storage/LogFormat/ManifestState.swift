@@ -2,7 +2,7 @@
 package struct SegmentEnd: Hashable, Sendable {
   /// The ordinal of the last frame that belongs to the log, or 0 if there is none.
   package var ordinal: UInt32
-  /// The file offset just past the last frame and its padded body.
+  /// The file offset just past the last frame, including its padding.
   package var offset: Int
   /// The last log index in the segment, or the segment's first index minus 1 if it is empty.
   package var index: LogIndex

@@ -65,7 +65,7 @@ package struct SegmentFooter: Hashable, Sendable {
   static let trailerBytes = 16
   package static let termRunBytes = 16
 
-  /// The file offset of the footer, which directly follows the last record.
+  /// The file offset of the footer, which directly follows the last frame.
   package var offset: Int
   package var lastOrdinal: UInt32
   package var lastChecksum: UInt32

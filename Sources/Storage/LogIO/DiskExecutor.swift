@@ -12,8 +12,8 @@ package struct DiskExecutor: ~Copyable {
 
   /// Executes `steps` in order, stopping at the first failure.
   ///
-  /// The file of a failed step is closed: another executor may delete it, and an open handle would
-  /// keep its space allocated.
+  /// If a step fails, the executor closes that step's file. Another executor may then delete the
+  /// file, and an open handle would keep its space allocated.
   ///
   /// - Returns: The failure, or `nil` if every step succeeded.
   package mutating func execute(_ steps: [DiskStep]) -> StepFailure? {
@@ -28,7 +28,7 @@ package struct DiskExecutor: ~Copyable {
     return nil
   }
 
-  /// Like `execute(_:)`, for callers that do not need to know which step failed.
+  /// Executes `steps` in order and throws the error of the first step that fails.
   package mutating func run(_ steps: [DiskStep]) throws(StorageError) {
     if let failure = execute(steps) { throw failure.error }
   }

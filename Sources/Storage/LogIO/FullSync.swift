@@ -9,8 +9,8 @@
 /// Makes the data and metadata of an open file or directory durable, with one system call.
 ///
 /// On Darwin, `fsync` does not flush the drive's write cache, so this function uses `F_FULLFSYNC`.
-/// It never falls back to `fsync`. After an I/O error, a second sync can succeed although the data
-/// is lost. On a file system without `F_FULLFSYNC`, a successful `fsync` does not prove durability.
+/// If that call fails, there is no fallback to `fsync`, whose success would not prove durability.
+/// The data could still be in the drive's cache, or could have been lost by the failed call.
 ///
 /// - Returns: 0 on success, or -1 with `errno` set.
 package func fullSync(_ descriptor: Int32) -> Int32 {

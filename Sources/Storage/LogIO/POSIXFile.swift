@@ -73,7 +73,8 @@ final class POSIXFile: StorageFile {
 
   func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError) {
     let total = try writeDirectly(bytes, at: offset, trailingZeros: count)
-    // The zeros are only an optimization, because the unwritten space already reads as zeros.
+    // Write any remaining data without the zeros. They are only an optimization, because the
+    // unwritten space already reads as zeros.
     if total < bytes.count { try write(bytes[total..<bytes.count], at: offset + total) }
   }
 
@@ -178,7 +179,8 @@ final class POSIXFile: StorageFile {
     }
   }
 
-  /// Errors are ignored because the request is only a hint to the kernel.
+  /// Asks the kernel to evict the file's cached pages or, on Darwin, to stop caching the file.
+  /// Errors are ignored because the request is only a hint.
   func dropPageCache() {
     #if canImport(Darwin)
       _ = fcntl(descriptor, F_NOCACHE, 1)

@@ -1,6 +1,7 @@
-/// The step at which a disk job stopped, and why. Earlier steps succeeded; later ones did not run.
+/// The failed step of a disk job and its error. Earlier steps succeeded; later steps did not run.
 ///
-/// This is a class so that the result of a job, which is almost always `nil`, takes one word.
+/// This is a class so that a job's result, a `StepFailure?` that is almost always `nil`, occupies
+/// only one machine word.
 package final class StepFailure: Sendable {
   package let step: DiskStep
   package let error: StorageError

@@ -114,7 +114,7 @@ public struct LogError: Error, Sendable {
     if error.isOutOfSpace && !error.isSyncFailure {
       self.init(
         .diskFull,
-        "\(error); the append failed, but earlier entries are intact; free disk space and retry",
+        "\(error); the request failed, but earlier entries are intact; free disk space and retry",
         storageError: error)
     } else {
       self.init(poisoning: error)
@@ -129,7 +129,7 @@ public struct LogError: Error, Sendable {
     let path = (directory + [name[...]]).joined(separator: "/")
     self.init(
       .storage,
-      "\(error); the append failed because \(path) could not be created, but earlier entries are "
+      "\(error); the request failed because \(path) could not be created, but earlier entries are "
         + "intact; move any conflicting file or fix the directory permissions, then retry",
       storageError: error)
   }
@@ -170,7 +170,7 @@ public struct LogError: Error, Sendable {
     if error.isLocked {
       self.init(
         .locked,
-        "\(error.path) is locked: another process has this log open; stop that process, or use "
+        "\(error.path) is locked: the log is open in this or another process; close it, or use "
           + "a read-only tool such as walinspect", storageError: error)
     } else if error.isOutOfSpace {
       self.init(.diskFull, "\(error)", storageError: error)

@@ -258,8 +258,8 @@ public final class SegmentedLog: Sendable {
   ///   - kind: The kind of the entries. Use `data` for application entries.
   ///   - term: The term of the entries, or `nil` for the term of the last entry.
   ///   - expecting: The index that the first entry must get, or `nil` for any index. When
-  ///     pipelining, pass the index after the previous receipt. If that request has failed, this
-  ///     one is then rejected instead of leaving a gap in your data.
+  ///     pipelining, pass the index that follows the previous receipt's entries. If the previous
+  ///     append has failed, this append is then rejected instead of leaving a gap in your data.
   /// - Returns: A receipt to pass to `wait(for:)` or `waitUntilDurable(_:)`.
   /// - Throws: `LogError` with `unexpectedIndex` if the next index is not `expecting`, or
   ///   `entryTooLarge`, `termRegressed` or `outOfRange` if the entries are invalid.
@@ -317,8 +317,8 @@ public final class SegmentedLog: Sendable {
 
   /// Deletes all entries after an index.
   ///
-  /// The truncation is atomic. When this method returns, it is as durable as the sync mode
-  /// requires.
+  /// The truncation is atomic, and is as durable as the sync mode requires when this method
+  /// returns.
   ///
   /// - Parameter index: The index of the last entry to keep. Pass `firstIndex - 1` to delete all
   ///   entries.

@@ -109,7 +109,8 @@ package final class SimulatedHost: NodeHost {
     state.withLock { $0.delegate = delegate }
   }
 
-  /// A simulated address contains the ID of the node that listens on it.
+  /// Connects to one peer, trying each of its candidate addresses in turn. Does nothing if a link
+  /// with the same addresses already exists.
   package func connect(_ addresses: [PeerAddress]) {
     let (peer, targets) = (addresses[0].id, addresses.map(SimulatedWorld.id(at:)))
     let isKnown = state.withLock { state in
@@ -138,7 +139,8 @@ package final class SimulatedHost: NodeHost {
     world.schedule(self, at: world.now + Self.reconnectDelay) { [self] in dial(peer) }
   }
 
-  /// Starts a handshake with `other`, which should be node `peer`. An ID of 0 matches any node.
+  /// Starts a handshake with `other`, which should be node `peer`. If `peer` is 0, any node is
+  /// accepted.
   ///
   /// - Returns: False if either node is not listening.
   private func startHandshake(_ other: SimulatedHost, expecting peer: NodeID) -> Bool {

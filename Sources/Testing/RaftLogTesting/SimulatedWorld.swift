@@ -88,8 +88,8 @@ package final class SimulatedWorld: Sendable {
     }
   }
 
-  /// Immediately runs all remaining events of a stopped host, so that its pending requests
-  /// complete.
+  /// Immediately runs all remaining events of a host that is about to be killed, so that its
+  /// pending requests complete.
   func drain(_ host: SimulatedHost) {
     while true {
       let hostEvents = state.withLock { state in

@@ -213,7 +213,8 @@ public final class TestCluster<Machine: StateMachine> {
     throw timeoutError
   }
 
-  /// Detects a deposed leader, which cannot confirm a linearizable read with a majority.
+  /// Returns whether a linearizable read on `log` succeeds. The read fails on a leader that can no
+  /// longer reach a majority.
   private func canConfirmRead(_ log: ReplicatedLog<Machine>) -> Bool {
     let result: Bool? = try? wait { reply in log.read { reply($0.map { _ in true }) } }
     return result != nil
@@ -244,8 +245,8 @@ public final class TestCluster<Machine: StateMachine> {
     }
   }
 
-  /// Starts a new node with an empty disk. Call `ReplicatedLog.add` on the leader to make it a
-  /// member.
+  /// Starts a new node with an empty disk. To make the node a member, call `ReplicatedLog.add` on
+  /// the leader.
   ///
   /// - Precondition: `nodes` does not contain `node`.
   public func join(_ node: NodeID) throws {

@@ -248,8 +248,8 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     remapSectors(of: name, in: offset..<offset + bytes.count, size: size(inode))
   }
 
-  /// Traps if zero-filling the range would overwrite data. The range must already be zero, so the
-  /// simulation does not need to write it.
+  /// Simulates a zero fill, which must never overwrite data. Traps unless the range already
+  /// contains only zeros, so there is nothing to write.
   fileprivate func checkZeros(_ inode: Int, _ name: String, _ offset: Int, _ count: Int) {
     let range = offset..<min(offset + count, size(inode))
     guard !range.isEmpty else { return }

@@ -1,7 +1,7 @@
 // The replication baseline: an upper bound on the throughput of a replicated log on one host.
 //
-// Three nodes exchange records over loopback TCP, write them to zero-filled files with group
-// commit, and acknowledge each record once a quorum has synced it. There are no terms, elections,
+// Three nodes exchange records over loopback TCP and write them to zero-filled files with group
+// commit. The leader commits a record once a quorum has synced it. There are no terms, elections,
 // checksums, recovery or snapshots.
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE
@@ -270,7 +270,7 @@ end:
   free(received);
   free(records);
   if (epoll_fd >= 0) close(epoll_fd);
-  // Closing any client connection stops the leader.
+  // Stop the leader, which exits its loop when any client connection closes.
   shutdown(clients->client_fds[0], SHUT_RDWR);
   return NULL;
 }
@@ -383,7 +383,8 @@ static uint64_t quorum_index(const struct leader *leader) {
   return a < low ? low : a > high ? high : a;
 }
 
-// Acknowledges the next run of records that belong to one client, up to index `end`.
+// Commits the next consecutive records that belong to one client, up to index `end`, and sends
+// their indexes to that client.
 static int reply_to_client(struct leader *leader, uint64_t end) {
   uint32_t owner = leader->owners[(leader->committed + 1) % leader->slots];
   uint64_t indices[EVENTS_MAX];
@@ -492,7 +493,8 @@ static int init_cluster(struct cluster *cluster, const char *directory, int over
   size_t slots = (size_t)clients->count * clients->pipeline,
          capacity = slots * clients->record_bytes;
   int failed = 0;
-  // The leader bears half of the simulated CPU cost, in two equal parts.
+  // The leader spends a quarter of the simulated CPU cost on dispatch and a quarter on reply. The
+  // followers share the other half.
   *leader = (struct leader){.record_bytes = clients->record_bytes,
                             .extra_cpu_ns = extra_cpu_ns / 4,
                             .clients = clients,

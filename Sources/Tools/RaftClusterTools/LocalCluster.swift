@@ -112,8 +112,7 @@ package final class LocalCluster: Sendable {
     _ = try process?.wait()
   }
 
-  /// Kills all nodes with SIGKILL and waits for them to exit. Later calls to `start` start no
-  /// process.
+  /// Kills all nodes with SIGKILL and waits for them to exit. Nodes cannot be restarted afterwards.
   package func killAll() {
     let processes = nodes.withLock { nodes in
       nodes.isShutDown = true

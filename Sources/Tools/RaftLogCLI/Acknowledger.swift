@@ -4,8 +4,8 @@ import RaftLogToolSupport
 
 /// Waits for enqueued entries to become durable, in order, and optionally prints their indices.
 ///
-/// An entry is never printed or counted before it is durable. If a log write or printing fails, the
-/// acknowledger stops the input.
+/// An entry is never acknowledged or counted before it is durable. If writing to the log or
+/// printing an index fails, the acknowledger stops the reading of standard input.
 struct Acknowledger {
   /// The totals of all durable entries, and any errors.
   struct Summary: Sendable {

@@ -31,7 +31,7 @@ struct Append: ParsableCommand {
       """)
   var sync: SyncChoice = .always
 
-  @Option(help: "The size that successive segment files grow to, in bytes.")
+  @Option(help: "The target size of a segment, in bytes. The first segments are smaller.")
   var segmentBytes = EngineOptions().segmentBytes
 
   @Option(help: "The maximum length of a line, in bytes.")

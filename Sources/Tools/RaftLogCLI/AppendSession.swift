@@ -12,8 +12,8 @@ struct AppendSession {
   private let input: StandardInput
   private let acknowledger: Acknowledger
   private var splitter: LineSplitter
-  /// The index that the next line must receive. After a failed append, this check makes the log
-  /// reject all later lines, so the log always holds a prefix of the input.
+  /// The index that the next line must receive. The log rejects an append at any other index, so it
+  /// holds a gapless prefix of the input even after a failed append.
   private var expectedIndex: LogIndex
   private let start = ContinuousClock.now
   private let progress = ProgressLine("appending")

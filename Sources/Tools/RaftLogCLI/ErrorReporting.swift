@@ -41,7 +41,7 @@ private func report(_ error: any Error) -> ExitStatus {
 
 private func report(_ error: LogError) -> ExitStatus {
   StandardError.line("raftlog: \(error.message)\(advice(for: error))")
-  // The message already contains the most severe finding.
+  // Skip the most severe finding, which the message already contains.
   for finding in error.findings where !error.message.contains("\(finding)") {
     StandardError.line("  \(finding)")
   }

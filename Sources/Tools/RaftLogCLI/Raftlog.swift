@@ -3,9 +3,9 @@ import RaftLogToolSupport
 
 /// The `raftlog` executable.
 ///
-/// Commands run synchronously on the main thread and may block it. Tasks must never depend on the
-/// main thread, so that acknowledgements are printed while it waits for input, even on a single
-/// CPU.
+/// Commands run synchronously on the main thread and may block it, so tasks must never depend on
+/// that thread. For example, `append` must keep printing acknowledgements while the main thread
+/// waits for input, even on a single CPU.
 @main
 struct Raftlog: ParsableCommand {
   static let configuration = CommandConfiguration(

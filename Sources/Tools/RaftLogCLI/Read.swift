@@ -6,8 +6,8 @@ import RaftLogToolSupport
 
 /// The `raftlog read` command.
 ///
-/// Only entries with valid checksums are printed. Omitted entries are always reported, on standard
-/// error or through the exit status.
+/// Only entries with valid checksums are printed. If a requested entry cannot be read, the command
+/// reports the problem on standard error or through the exit status.
 struct Read: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Prints the payload of each entry on its own line.",
@@ -99,8 +99,11 @@ struct Read: ParsableCommand {
     try StableScan(directory, pause: { Pause.milliseconds(20) })
   }
 
-  /// Returns whether to print a finding. Leftover files are not part of the log. While a writer is
-  /// running, recoverable findings are expected because writes are in progress.
+  /// Returns whether to print a finding.
+  ///
+  /// Findings of severity `corrupt` or higher are always printed. Other findings are hidden while a
+  /// writer is running (`isLive`), because writes in progress can cause them. Leftover files are
+  /// not reported, because they are not part of the log.
   private func shouldReport(_ finding: Finding, isLive: Bool) -> Bool {
     finding.severity >= .corrupt || (!isLive && finding.verdict != .leftover)
   }
@@ -150,11 +153,11 @@ struct Read: ParsableCommand {
   private func tail(_ view: LogView, _ directory: POSIXDirectory) throws {
     var output = Output.standard
     let last = range.to ?? .max
-    var stream = EntryPoller(
+    var poller = EntryPoller(
       directory, from: range.from ?? view.firstIndex, last: view.lastIndex,
       onWarning: { StandardError.line("raftlog: \($0)") })
     do {
-      try stream.run(
+      try poller.run(
         afterPoll: { try output.flush() },
         onEntries: { entries in
           for entry in entries where entry.index <= last { try print(entry, to: &output) }

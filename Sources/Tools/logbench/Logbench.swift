@@ -10,7 +10,9 @@ import RaftLogToolSupport
 /// - A *probe* measures raw device I/O, without a log.
 /// - The *baseline* is a minimal replication program in C. See `ReplicationBaseline`.
 /// - A *sample* is one timed run of raftlog or of a reference.
-/// - A *round* takes one sample of each in turn, so that changes in host load affect all alike.
+/// - A *round* takes one sample of raftlog and one of each reference, so that changes in host load
+///   affect them equally.
+/// - A *record* is one appended payload. In raftlog, each record becomes one entry.
 @main
 struct Logbench: ParsableCommand {
   static let configuration = CommandConfiguration(

@@ -160,7 +160,7 @@ struct StorageCommand: ParsableCommand {
       let name = "  \(outcome)" + String(repeating: " ", count: max(0, 18 - outcome.rawValue.count))
       print("\(name)\(report.crashOutcomes[outcome] ?? 0)")
     }
-    print("racing compactions  \(report.compactionsDuringTruncation)")
+    print("compactions during truncation  \(report.compactionsDuringTruncation)")
     print("injected I/O errors \(report.faults)")
     print("  power-loss states \(report.faultImages)")
     print("out-of-space errors \(report.outOfSpaceFailures)")
@@ -196,7 +196,7 @@ struct SequenceShard: ExpressibleByArgument {
   func contains(_ i: Int) -> Bool { i % count == number - 1 }
 }
 
-/// Shows a progress line on standard error if that is a terminal.
+/// Shows a progress line if standard error is a terminal.
 private final class StorageProgress: Sendable {
   private struct Counts {
     var sequences = 0

@@ -140,7 +140,8 @@ import Testing
     }
   }
 
-  /// Entries can be truncated while their write is pending (ra#516).
+  /// If entries are truncated while their write is pending, the completion of that write must not
+  /// mark them durable (rabbitmq/ra#516).
   @Test func completedWriteExcludesTruncatedEntries() {
     var writes = PendingWrites(stallTimeoutRange: .milliseconds(150) ... .seconds(30))
     let first = writes.issue(last: 10, bytes: 70, at: .zero)
@@ -157,8 +158,9 @@ import Testing
     #expect(writes.complete(WriteID(rawValue: 99), at: .zero).isKnown == false)
   }
 
-  /// Each completion restarts the stall timeout, which is four times the recent latency. Latency
-  /// samples are clamped, so an hour-long hang only quadruples the timeout.
+  /// Each completion restarts the stall timeout, which is four times the recent peak latency. A
+  /// latency sample is capped at the current timeout, so an hour-long hang only quadruples the
+  /// timeout.
   @Test func stallDeadlineAdaptsToWriteLatency() {
     var writes = PendingWrites(stallTimeoutRange: .milliseconds(10) ... .seconds(1))
     #expect(writes.stallDeadline == nil)

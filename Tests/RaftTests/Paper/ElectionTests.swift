@@ -121,7 +121,7 @@ import Testing
     #expect(cluster[1].hardState == HardState(term: 4, vote: 2))
   }
 
-  /// A pre-candidate has not voted for itself yet.
+  /// A pre-candidate has not voted for itself, so it can still vote for another node.
   @Test func preCandidateCanGrantVote() {
     let cluster = CoreCluster(logs: [[1], [1, 1], [1]], terms: [3, 3, 3])
     cluster.fireTimer(1)
@@ -189,7 +189,8 @@ import Testing
     #expect(buckets.allSatisfy { $0 > 60 }, "\(buckets)")
   }
 
-  /// Backoff lets a slow cluster eventually complete an election. Contact with a leader resets it.
+  /// Each failed election doubles the timeout, up to `electionTimeoutMax`, so that a slow cluster
+  /// eventually completes an election. Contact with a leader resets the timeout.
   @Test func failedElectionsDoubleTheTimeout() {
     let cluster = CoreCluster(voters: 3, options: withoutPreVote)
     var last = Duration.zero
@@ -207,7 +208,8 @@ import Testing
     #expect(cluster.node(1).deadline! - cluster.now < cluster.options.electionTimeout * 2)
   }
 
-  /// Otherwise a slow disk could make every election time out before any request is sent.
+  /// A candidate starts its election timer only once its own vote is durable. Otherwise a slow disk
+  /// could make every election time out before any vote request is sent.
   @Test func electionTimerStartsOnceOwnVoteIsDurable() throws {
     let cluster = CoreCluster(voters: 3, options: withoutPreVote)
     cluster.autoCompletes = false

@@ -23,8 +23,9 @@ import Testing
     #expect(cluster[1].last.index == 4 && cluster.violation == nil)
   }
 
-  /// A follower applies entries as soon as it learns the commit index. The proposal replies must
-  /// arrive first, because they tell it which entries its clients are waiting for.
+  /// The leader sends proposal replies before the new commit index. A follower applies entries as
+  /// soon as it learns that they are committed, and must know by then which entries its clients are
+  /// waiting for.
   @Test func proposalRepliesPrecedeCommitUpdate() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -58,7 +59,8 @@ import Testing
     #expect(cluster.outcome(2, second) == .done(LogPosition(term: 1, index: 3)))
   }
 
-  /// The proposal commits, but the follower cannot know that and must not retry it.
+  /// The proposal commits, but the reply is lost. The follower must report an unknown outcome and
+  /// must not forward the proposal again.
   @Test func lostReplyMakesOutcomeUnknown() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -106,7 +108,8 @@ import Testing
     #expect(cluster.outcome(2, request) == .done(LogPosition(term: 1, index: 2)))
   }
 
-  /// Without a quorum the term never changes, so the proposal cannot wait for a new leader.
+  /// A forwarded proposal times out with an unknown outcome. The follower cannot rely on a term
+  /// change to resolve it, because without a quorum the term never changes.
   @Test func forwardedProposalExpiresWithoutNewLeader() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -118,7 +121,8 @@ import Testing
     #expect(cluster[2].hardState.term == 1 && cluster.outcome(2, request) == .unknown)
   }
 
-  /// A proposal that was never sent cannot commit, so the client may safely retry it.
+  /// A proposal that was never sent cannot commit, so it is rejected and the client may safely
+  /// retry it.
   @Test func unsentProposalIsRejected() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -145,7 +149,8 @@ import Testing
     #expect(cluster.outcome(2, request) == .unknown)
   }
 
-  /// Callers compute a proposal's first index from its last. Three entries cannot end at index 2.
+  /// The reply claims that three entries end at index 2. The follower must not pass on this
+  /// position, because callers compute the proposal's first index from it.
   @Test func replyWithImpossibleIndexIsProtocolViolation() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -190,8 +195,8 @@ import Testing
     }
   }
 
-  /// A follower queues outgoing messages until its term is durable. If it accepted proposals
-  /// meanwhile, they would fill its memory during a disk stall.
+  /// A follower rejects proposals until its term is durable. It cannot send messages before then,
+  /// so accepted proposals would fill its memory during a disk stall.
   @Test func followerRejectsProposalsUntilTermIsDurable() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)

@@ -73,7 +73,8 @@ import Testing
     #expect(cluster[3].role == .candidate && cluster[3].hardState.term == 2)
   }
 
-  /// Leftover transfer state would block proposals if the node became leader again (regression 30).
+  /// A transfer ends when the leader steps down. A transfer that remained pending would block
+  /// proposals if the node became leader again (regression 30).
   @Test func transferEndsWhenLeaderStepsDown() throws {
     let cluster = try makeCluster()
     let transfer = cluster.transferLeadership(1, to: 3)

@@ -37,20 +37,22 @@ import Testing
     }
   }
 
-  /// The target of a transfer can be elected at any time, regardless of the lease.
+  /// The leader gives up its lease when it starts a leadership transfer, because the target can be
+  /// elected before the lease expires.
   @Test func leadershipTransferRevokesLease() throws {
     let cluster = try makeCluster()
     _ = cluster.transferLeadership(1, to: 2)
     cluster.drop()
     let read = cluster.read(1)
     #expect(cluster.readOutcome(1, read) == nil)
-    // The transfer times out, but the leader cannot rule out that TimeoutNow is only delayed.
+    // The transfer times out, but the lease stays revoked because TimeoutNow may still arrive.
     cluster.advanceTime(.milliseconds(200)) { $0.to != 2 }
     let later = cluster.read(1)
     #expect(cluster.readOutcome(1, later) == nil)
   }
 
-  /// The node may have granted a lease before it restarted.
+  /// A restarted node grants no vote for one election timeout, because it may have granted a vote
+  /// lease just before the restart.
   @Test func restartedNodeWithholdsVoteUntilLeaseExpires() throws {
     let cluster = try makeCluster()
     cluster.drop()

@@ -34,7 +34,8 @@ import Testing
     #expect(suffrages(cluster, on: 2) == [1: .voter, 2: .voter] && cluster[2].commit == 2)
   }
 
-  /// Covers regression 23.
+  /// If a configuration entry is truncated, the node reverts to the previous configuration
+  /// (regression 23).
   @Test func truncatedConfigurationIsRolledBack() throws {
     let cluster = try makeCluster(voters: 3, spares: 1)
     _ = cluster.changeMembers(1, .change([.voter(member(4))]))
@@ -46,7 +47,8 @@ import Testing
     #expect(suffrages(cluster).count == 3)
   }
 
-  /// A leader must commit an entry in its own term before its first change (regression 24).
+  /// A leader accepts a membership change only after it has committed an entry in its own term
+  /// (regression 24) and any previous change.
   @Test func changeIsRejectedUntilNoopAndPreviousChangeCommit() throws {
     let cluster = CoreCluster(voters: 3, spares: 2)
     cluster.fireTimer(1)
@@ -172,8 +174,8 @@ import Testing
     #expect(suffrages(cluster, on: leader) == [2: .voter, 3: .voter] && cluster.violation == nil)
   }
 
-  /// A removed node may be the only node that can commit its removal (dissertation 4.2.2, figure
-  /// 4.6).
+  /// A removed node keeps campaigning until its removal is committed, because it may be the only
+  /// node that can win an election (dissertation 4.2.2, figure 4.6).
   @Test func removedNodeCampaignsUntilRemovalCommits() throws {
     let cluster = try makeCluster(voters: 2, spares: 0)
     _ = cluster.changeMembers(1, .change([.remove(1)]))
@@ -181,8 +183,8 @@ import Testing
     cluster.crash(1)
     cluster.start(1)
     cluster.advanceTime(.seconds(4))
-    // Node 1 rejects node 2's shorter log, so node 1 must be elected first and replicate the
-    // removal.
+    // Node 2 needs node 1's vote, but its log is too short to get it. Node 1 must therefore be
+    // elected first and replicate the removal.
     let leader = try #require(cluster.leader)
     #expect(leader == 2 && suffrages(cluster, on: 2) == [2: .voter])
     #expect(cluster.violation == nil)
@@ -227,8 +229,8 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// A candidate may need the vote of a learner that has not yet received its own promotion
-  /// (regression 28).
+  /// A learner grants votes, because it may have been promoted by an entry that it has not yet
+  /// received, and a candidate may need its vote (regression 28).
   @Test func learnerGrantsVoteBeforeLearningOfPromotion() throws {
     let cluster = CoreCluster(voters: 2, learners: 1)
     try cluster.elect(1)
@@ -255,8 +257,9 @@ import Testing
         && cluster[1].hardState.vote == nil)
   }
 
-  /// The member is removed and added again within one term, so the term does not identify the
-  /// acknowledgement as stale (regression 20).
+  /// A member is removed and added again within one term. The leader must ignore a delayed
+  /// acknowledgement from before the removal, even though it carries the current term (regression
+  /// 20).
   @Test func acknowledgementFromBeforeRemovalIsIgnored() throws {
     let cluster = try makeCluster(voters: 3, spares: 0)
     _ = cluster.propose(1)

@@ -80,7 +80,7 @@ import Testing
     #expect(cluster.readOutcome(3, read) == .ready(5))
   }
 
-  /// Covers regression 37.
+  /// The leader receives three copies of a read request and replies only once (regression 37).
   @Test func duplicateReadRequestGetsOneReply() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -102,10 +102,10 @@ import Testing
     cluster.now += cluster.options.electionTimeout * 2
     cluster.step(2, .deadline)
     #expect(cluster.readOutcome(2, lost) == .failed(.timedOut))
-    let orphan = cluster.read(3)
+    let interrupted = cluster.read(3)
     cluster.drop()
     cluster.inject(cluster.makeAppend(to: 3), from: 2, to: 3, term: 9)
-    #expect(cluster.readOutcome(3, orphan) == .failed(.notLeader(hint: nil)))
+    #expect(cluster.readOutcome(3, interrupted) == .failed(.notLeader(hint: nil)))
   }
 
   @Test func readCompletesWhenAwaitedVoterIsRemoved() throws {
@@ -139,7 +139,8 @@ import Testing
       let request = ReadRequest(id: RequestID(rawValue: i), boot: cluster.node(3).boot)
       cluster.inject(.read(request), from: 3, to: 1, term: 1)
     }
-    // The leader queues five reads and immediately rejects the rest.
+    // Each of the two followers may use half of the limit, so the leader queues five reads and
+    // immediately rejects the rest.
     #expect(
       cluster.messages(from: 1, to: 3).count {
         if case .readReply = $0.message { true } else { false }

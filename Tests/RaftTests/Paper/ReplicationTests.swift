@@ -52,8 +52,8 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// If no append follows within `commitDelay`, the leader sends a heartbeat. A follower that
-  /// forwarded the proposal is notified immediately.
+  /// The leader sends a new commit index with the next append, or in a heartbeat if no append
+  /// follows within `commitDelay`. A follower that forwarded the proposal is notified immediately.
   @Test func delayedCommitIndexIsPiggybackedOnNextAppend() throws {
     var options = RaftOptions()
     options.commitDelay = .milliseconds(5)
@@ -173,7 +173,6 @@ import Testing
     cluster.deliver { $0.to != 2 }
     cluster.drop()
     #expect(cluster[1].commit == 6 && cluster[2].last.index == 1)
-    cluster.inFlight += cluster.inFlight
     cluster.advanceTime(.milliseconds(200))
     #expect(cluster[2].commit == 6 && cluster.node(2).terms == cluster.node(1).terms)
     cluster.crash(3)
@@ -248,8 +247,8 @@ import Testing
     #expect(cluster.outcome(1, next) == .done(LogPosition(term: 1, index: 3)))
   }
 
-  /// Entries that the followers have committed stay in the leader's memory until its own write
-  /// completes.
+  /// The leader can commit an entry with only its followers' acknowledgements. The entry stays in
+  /// memory and counts toward `uncommittedBytesMax` until the leader's own write completes.
   @Test func leaderPendingWritesCountTowardByteLimit() throws {
     var options = RaftOptions()
     options.uncommittedBytesMax = 1000

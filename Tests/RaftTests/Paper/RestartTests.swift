@@ -8,7 +8,8 @@ import Testing
 /// The Raft paper assumes that stable storage never loses data. raftlog uses boots and loss records
 /// to handle that case.
 @Suite struct RestartTests {
-  /// The follower may have lost entries that it acknowledged before the restart.
+  /// The leader resets the match index of a restarted follower, which may have lost entries that it
+  /// acknowledged before the restart.
   @Test func leaderResetsProgressWhenFollowerRestarts() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -77,8 +78,9 @@ import Testing
     #expect(cluster.messages(from: 1).compactMap(\.voteReply?.isGranted) == [isGranted])
   }
 
-  /// The node must durably store the leader's log through `firstContactIndex`, and an entry from
-  /// the leader's term.
+  /// A node clears its loss record once it has durably stored an entry from the leader's term and
+  /// all entries through `firstContactIndex`, the leader's last index when it learned of the
+  /// restart.
   @Test func lossRecordIsClearedOnceCaughtUpDurably() throws {
     let cluster = makeCluster(lossRecord: LossRecord(term: 2, upperBound: nil))
     cluster.crash(1)
@@ -103,7 +105,8 @@ import Testing
   }
 
   /// The follower restarts with a shorter log and no sign of corruption. It detects the loss
-  /// because the leader reports the position that it acknowledged earlier in this term.
+  /// because the leader's appends include the last position that the follower acknowledged in this
+  /// term.
   @Test func followerRecordsLossOfAcknowledgedEntries() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -119,8 +122,9 @@ import Testing
     #expect(cluster[2].lossRecord == nil && cluster[2].commit == 5)
   }
 
-  /// The election timer fires during the installation. The follower must still catch up to
-  /// `firstContactIndex`, even if the leader's next message is addressed to a different boot.
+  /// Installing a snapshot that ends before `firstContactIndex` does not clear the loss record.
+  /// This holds even if the election timer fires during the installation and the leader's next
+  /// heartbeat is addressed to a different boot.
   @Test(arguments: [true, false])
   func lossRecordSurvivesSnapshotInstallation(_ isCurrentBoot: Bool) throws {
     let cluster = CoreCluster(logs: [[1], [1, 2, 2, 2], [1, 2, 2, 2]], terms: [2, 2, 2])

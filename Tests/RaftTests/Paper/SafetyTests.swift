@@ -40,7 +40,8 @@ import Testing
     cluster.deliver { $0.append == nil }
     try #require(cluster[1].role == .leader && cluster[1].hardState.term == 4)
     cluster.autoCompletes = false
-    // Withhold messages with the term 4 no-op, and fetch one entry so that it is sent alone.
+    // Withhold messages that carry the term 4 no-op. The fetch below returns only one entry, so
+    // that node 3 receives the term 2 entry without the no-op.
     let isOld = { (e: Envelope) in (e.append?.entries?.lastPosition.term ?? 0) < 4 }
     for id in [2, 3] as [NodeID] {
       cluster.deliver { ($0.to == id || $0.from == id) && isOld($0) }
@@ -76,7 +77,8 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// Entries after the appended range may still differ from the leader's (regression 14).
+  /// A follower does not advance its commit index past the last entry of an append, because its
+  /// later entries may differ from the leader's (regression 14).
   @Test func followerCommitsOnlyEntriesKnownToMatchLeader() {
     let cluster = CoreCluster(logs: [[1, 2, 2, 2], [1, 2]])
     cluster.inject(
@@ -114,8 +116,8 @@ import Testing
     #expect(cluster.node(1).terms.prefix(3) == [1, 1, 1])
   }
 
-  /// A leader whose log continues in term 1 cannot have the entry committed in term 2. Found by
-  /// FuzzStep.
+  /// The append has a term 1 entry at index 2, where the follower has a committed term 2 entry, so
+  /// the follower halts. The `FuzzStep` fuzzer found this case.
   @Test func appendWithTermBelowCommittedEntryHaltsNode() {
     let cluster = CoreCluster(logs: [[1, 2], [1]])
     cluster.inject(
@@ -129,7 +131,8 @@ import Testing
     #expect(cluster[1].halt == .conflictBelowCommit(2, commit: 2))
   }
 
-  /// Two leaders in one term prove that a node voted twice (regression 38).
+  /// A node halts if it sees two leaders in one term, which proves that some node voted twice
+  /// (regression 38).
   @Test(arguments: [false, true])
   func secondLeaderInSameTermHaltsNode(_ isLeader: Bool) throws {
     let cluster = CoreCluster(voters: 3)
@@ -150,8 +153,8 @@ import Testing
     #expect(cluster.node(1).deadline == nil)
   }
 
-  /// The next leader may still commit the proposals. Each must be resolved exactly once (regression
-  /// 32).
+  /// A deposed leader reports an unknown outcome for its pending proposals, because the next leader
+  /// may still commit them. Each proposal must be resolved exactly once (regression 32).
   @Test func deposedLeaderResolvesPendingProposalsAsUnknown() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -163,7 +166,8 @@ import Testing
     #expect(cluster.violation == nil, "a proposal was resolved twice")
   }
 
-  /// The entries are overwritten while their write is pending (regression 17).
+  /// Entries are replaced while their write is pending. The completion of that write must not mark
+  /// the new entries durable (regression 17).
   @Test func writeOfReplacedEntriesDoesNotAdvanceDurableIndex() {
     let cluster = CoreCluster(logs: [[1], [1], [1]])
     cluster.autoCompletes = false

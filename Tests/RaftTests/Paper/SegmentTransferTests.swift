@@ -64,7 +64,8 @@ import Testing
     #expect(offsets.count { $0 == 0 } <= 2, "the transfer restarted from the beginning")
   }
 
-  /// The leader's copy may be corrupt, so resending the file would not help.
+  /// If the follower fails to install a segment, the leader sends the entries in appends instead.
+  /// Resending the file would not help if the leader's copy is corrupt.
   @Test func failedSegmentTransferFallsBackToEntries() throws {
     let cluster = try makeCluster()
     cluster.autoCompletes = false
@@ -85,8 +86,8 @@ import Testing
     #expect(failures > 0 && cluster[3].applied == 21 && cluster.violation == nil)
   }
 
-  /// A follower adopts a segment as a unit, so the segment must not contain entries that could be
-  /// overwritten.
+  /// The leader transfers only fully committed segments, because the follower treats every entry in
+  /// a received segment as committed.
   @Test func segmentWithUncommittedEntriesIsNotTransferred() throws {
     let cluster = try makeCluster()
     cluster.autoCompletes = false

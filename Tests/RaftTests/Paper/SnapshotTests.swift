@@ -113,7 +113,8 @@ import Testing
     #expect(cluster[3].applied == 12 && cluster.violation == nil)
   }
 
-  /// Only a follower can receive a snapshot.
+  /// A leader that has lost a committed entry needs a snapshot. It steps down, because only a
+  /// follower can receive a snapshot.
   @Test func leaderThatLostCommittedEntryStepsDown() throws {
     let cluster = try makeClusterWithUnappliedEntries()
     cluster.step(1, .transferLeadership(RequestID(rawValue: 99), to: 2))
@@ -141,7 +142,8 @@ import Testing
     cluster.autoCompletes = true
   }
 
-  /// The first transfer runs on an idle cluster. Throttling under load must not block the retry.
+  /// The first transfer runs on an idle cluster, and its installation fails. The retry runs under
+  /// write load and must complete despite being throttled.
   @Test func failedInstallIsRetriedUnderWriteLoad() throws {
     let cluster = try makeCluster()
     cluster.advanceTime(.seconds(1))
@@ -154,8 +156,8 @@ import Testing
     #expect(cluster[3].applied >= 21 && cluster.violation == nil)
   }
 
-  /// Under write load a transfer is limited to one sixth of the time, unless the load is so high
-  /// that the follower would never catch up.
+  /// Under write load, the leader pauses a transfer so that chunks are in flight only one sixth of
+  /// the time. It does not pause if the load is so high that the follower would never catch up.
   ///
   /// - Parameters:
   ///   - bytes: The size of the proposal made every 10 ms, or `nil` for no load.
@@ -193,7 +195,8 @@ import Testing
     #expect(cluster[3].applied == 21 && cluster.violation == nil)
   }
 
-  /// The next append needs that term for its consistency check (regressions 6 and 9).
+  /// The leader remembers the term of the last compacted entry, which the next append needs for its
+  /// consistency check (regressions 6 and 9).
   @Test func compactionKeepsTermOfLastCompactedEntry() throws {
     let cluster = try makeCluster()
     cluster.deliver()
@@ -243,7 +246,8 @@ import Testing
     #expect(cluster.messages(from: 1, to: 2).contains { $0.matched == 2 })
   }
 
-  /// The follower has already committed past the snapshot, and replies with its commit index.
+  /// A follower whose commit index is past the snapshot ignores the snapshot and replies with that
+  /// commit index.
   @Test func staleSnapshotIsIgnored() throws {
     let cluster = CoreCluster(logs: [[1, 2, 3, 3], [1]])
     cluster.inject(

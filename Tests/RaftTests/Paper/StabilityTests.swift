@@ -36,7 +36,8 @@ import Testing
     #expect(cluster[1].role == .leader && cluster[1].hardState.term == 1 && cluster[3].leader == 1)
   }
 
-  /// A pre-vote reply is sent in the voter's own term, which may be lower than the candidate's.
+  /// A granted pre-vote counts even if the reply's term is lower than the candidate's, because a
+  /// voter replies in its own term.
   @Test func preVoteFromLowerTermIsCounted() {
     let cluster = CoreCluster(logs: [[1], [1]], terms: [5, 2])
     cluster.fireTimer(1)
@@ -67,7 +68,8 @@ import Testing
     #expect(leader != 1 && (1...3).allSatisfy { cluster[$0].commit == cluster[leader].commit })
   }
 
-  /// The node rejects the current leader, so the cluster must advance past the node's term.
+  /// Node 3 restarts with a higher term than the leader's and rejects its appends. The cluster must
+  /// elect a leader in a still higher term so that node 3 can rejoin.
   @Test func nodeWithHigherTermRejoinsCluster() throws {
     let cluster = CoreCluster(logs: [[1], [1], [1]], terms: [1, 1, 9])
     cluster.crash(3)
@@ -119,8 +121,8 @@ import Testing
     #expect(cluster.now <= partitionedAt + cluster.options.electionTimeout * 2)
   }
 
-  /// Heartbeats continue during a disk stall, so followers would never start an election
-  /// (regression 33). A disk that was already slow gets a longer timeout.
+  /// A leader steps down if its disk stalls. Otherwise its heartbeats would keep the followers from
+  /// electing a working leader (regression 33). A disk that was already slow gets a longer timeout.
   @Test(arguments: [false, true])
   func leaderWithStalledDiskStepsDown(_ isSlow: Bool) throws {
     let cluster = CoreCluster(voters: 3)
@@ -182,7 +184,7 @@ import Testing
     #expect(cluster[1].role == .leader && cluster[1].hardState.term == 1)
   }
 
-  /// No other node could become leader.
+  /// A sole voter remains leader during a disk stall, because no other node could replace it.
   @Test func soleVoterWithStalledDiskDoesNotStepDown() throws {
     let cluster = CoreCluster(voters: 1, learners: 1)
     try cluster.elect(1)
@@ -194,7 +196,8 @@ import Testing
 
   // MARK: Timers
 
-  /// Otherwise a candidate that cannot win could keep other nodes from campaigning (regression 11).
+  /// Rejecting a vote request leaves the election timer unchanged. Otherwise a candidate that
+  /// cannot win could keep other nodes from campaigning (regression 11).
   @Test func rejectingVoteDoesNotResetElectionTimer() {
     let cluster = CoreCluster(logs: [[1, 2], [1, 2]])
     let deadline = cluster.node(1).deadline
@@ -217,7 +220,8 @@ import Testing
     #expect(cluster.node(1).deadline! >= cluster.now + cluster.options.electionTimeout)
   }
 
-  /// An append that fails the consistency check still proves that the leader is alive.
+  /// An append resets the election timer even if it fails the consistency check, because it proves
+  /// that the leader is alive.
   @Test func rejectingAppendResetsElectionTimer() throws {
     let cluster = CoreCluster(logs: [[1], [1]])
     let deadline = try #require(cluster.node(1).deadline)
@@ -228,7 +232,8 @@ import Testing
     #expect(cluster.node(1).deadline! >= cluster.now + cluster.options.electionTimeout)
   }
 
-  /// A large message that takes a second to arrive delays the heartbeats queued after it.
+  /// Receiving part of a message counts as contact with the leader, because a large message can
+  /// delay the heartbeats queued after it beyond the election timeout.
   @Test func partialMessageCountsAsLeaderContact() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)

@@ -8,7 +8,8 @@ import Testing
 /// raftlog rejects it, because silently skipping part of a change would hide the caller's mistake.
 @Suite(.enabled(if: VectorFile.isAvailable, "set RAFTLOG_VECTORS to the test vector directory"))
 struct ConfigurationVectorTests {
-  /// The expected error for each file with one block that etcd accepts and raftlog rejects.
+  /// The files in which raftlog rejects exactly one block that etcd accepts, with the expected
+  /// error.
   private static let knownDifferences: [String: ConfigurationError.Code] = [
     "confchange/zero.txt": .malformed
   ]

@@ -16,7 +16,6 @@ struct Example {
       logger: Logger(label: "example"))
     let log = try ReplicatedLog(options, machine: Accounts())
 
-    // A real server would run until it receives a signal.
     let services = ServiceGroup(
       services: [log], gracefulShutdownSignals: [.sigterm, .sigint], logger: options.logger)
     async let running: Void = services.run()

@@ -44,7 +44,7 @@ public enum Effect: Sendable {
   case steppedDown(StepDownReason)
   /// Persist the loss record, or clear it if the value is `nil`.
   case saveLossRecord(LossRecord?)
-  /// Close the connection to a peer that violated the protocol. The string describes the violation.
+  /// Close the connection to a peer that violated the protocol.
   case protocolViolation(NodeID, ProtocolViolation)
   /// Stop the node. The core no longer participates in the protocol.
   case halt(HaltReason)
@@ -100,7 +100,7 @@ public enum RequestOutcome: Hashable, Sendable {
 public enum RejectionReason: Hashable, Sendable {
   /// This node is not the leader and cannot forward the request. `hint` is the leader, if known.
   case notLeader(hint: NodeID?)
-  /// Too many bytes are waiting to be committed, or too many reads for their read index.
+  /// Too many bytes are waiting to be committed, or too many reads are waiting for a read index.
   case overloaded(waiting: Int, limit: Int, unit: LoadUnit)
   /// The proposal's fence does not match the current term.
   case fenced(current: Term)
@@ -115,7 +115,8 @@ public enum RejectionReason: Hashable, Sendable {
   case invalidChange(ConfigurationError)
   /// The target of a leadership transfer is not a voter or is already the leader.
   case noSuchVoter(NodeID)
-  /// A read or leadership transfer did not complete within an election timeout.
+  /// A read or leadership transfer did not complete within one election timeout. A read on a
+  /// follower waits for up to two.
   case timedOut
   /// The node has halted.
   case halted(HaltReason)

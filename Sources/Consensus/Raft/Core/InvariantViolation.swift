@@ -1,6 +1,6 @@
 /// An inconsistency in the state of this node, found at startup or after a step.
 ///
-/// The core catches it and halts with `HaltReason.contradiction` or `HaltReason.invariant`.
+/// The core catches it and halts with `HaltReason.inconsistentState` or `HaltReason.invariant`.
 struct InvariantViolation: Error {
   let message: String
 

@@ -2,7 +2,8 @@ import LogFormat
 
 /// Traps if `condition` is false. Unlike `precondition`, prints the message in optimized builds.
 ///
-/// Use this to guard a mutation that would leave no consistent state in which the node could halt.
+/// Use this for checks in the middle of a mutation, where the state is too inconsistent for the
+/// node to halt cleanly.
 func require(
   _ condition: Bool, _ message: @autoclosure () -> String, file: StaticString = #fileID,
   line: UInt = #line
@@ -30,7 +31,7 @@ struct MonotonicState {
 // Invariant checks that run after every step, including in release builds. They cost a few
 // comparisons and one pass over the step's effects. A violation indicates a bug and halts the node.
 extension RaftCore {
-  /// Checks the state after a step, and the effects of that step, which start at index `first`.
+  /// Checks the state after a step and the step's effects, which are `server.effects[first...]`.
   func checkInvariants(
     since before: MonotonicState, effectsFrom first: Int
   ) throws(InvariantViolation) {
@@ -51,13 +52,13 @@ extension RaftCore {
     else {
       let order = [log.compacted, snapshot, log.applied, log.commit, log.last.index]
       throw InvariantViolation(
-        "compacted <= snapshot <= applied <= commit <= last, but these are \(order)")
+        "expected compacted <= snapshot <= applied <= commit <= last, found \(order)")
     }
     if log.applied > log.durable {
       throw InvariantViolation("applied index \(log.applied) exceeds durable index \(log.durable)")
     }
     if log.durable > log.last.index {
-      throw InvariantViolation("durable \(log.durable) is after the last entry \(log.last)")
+      throw InvariantViolation("durable index \(log.durable) exceeds the last entry \(log.last)")
     }
     if log.tail.lastIndex != log.last.index {
       throw InvariantViolation(
@@ -70,9 +71,9 @@ extension RaftCore {
   private func checkEffects(
     since before: MonotonicState, from first: Int
   ) throws(InvariantViolation) {
-    let leads = before.isLeader && role.kind == .leader && before.hardState.term == server.term
+    let remainedLeader = before.isLeader && role.kind == .leader && before.hardState.term == server.term
     for effect in server.effects[first...] {
-      if case .append(_, let append) = effect, append.truncates, leads {
+      if case .append(_, let append) = effect, append.truncates, remainedLeader {
         throw InvariantViolation("a leader truncated its own log after \(append.entries.first - 1)")
       }
       guard case .send(let envelope, let write) = effect else { continue }
@@ -85,7 +86,7 @@ extension RaftCore {
       case .voteReply(let reply) where reply.isGranted:
         guard let needed = server.writes.hardState else { continue }
         guard let write, needed <= write else {
-          throw InvariantViolation("a vote is given before it is durable")
+          throw InvariantViolation("a vote is sent before it is durable")
         }
       default: continue
       }
@@ -93,12 +94,12 @@ extension RaftCore {
   }
 
   private func checkMonotonicity(since before: MonotonicState) throws(InvariantViolation) {
-    let now = server.hardState
-    if now.term < before.hardState.term {
+    let current = server.hardState
+    if current.term < before.hardState.term {
       throw InvariantViolation("the term decreased from \(before.hardState.term)")
     }
-    if now.term == before.hardState.term, let vote = before.hardState.vote, now.vote != vote {
-      throw InvariantViolation("the vote for \(vote) in term \(now.term) was changed")
+    if current.term == before.hardState.term, let vote = before.hardState.vote, current.vote != vote {
+      throw InvariantViolation("the vote for \(vote) in term \(current.term) was changed")
     }
     if server.log.commit < before.commit { throw InvariantViolation("the commit index decreased") }
     if server.log.applied < before.applied {
@@ -111,7 +112,7 @@ extension RaftCore {
 
   private func checkLeadership(_ leader: borrowing Leader) throws(InvariantViolation) {
     if leader.term != server.term {
-      throw InvariantViolation("the leader of term \(leader.term) is in term \(server.term)")
+      throw InvariantViolation("the leader state has term \(leader.term), expected \(server.term)")
     }
     if leader.uncommittedBytes < 0 {
       throw InvariantViolation("the uncommitted byte count is negative")
@@ -139,7 +140,7 @@ extension RaftCore {
         throw InvariantViolation("match \(peer.match) >= next \(peer.next) of \(peer.id)")
       }
       if peer.next > server.log.last.index + 1 {
-        throw InvariantViolation("\(peer.id) is ahead of its leader")
+        throw InvariantViolation("the next index of node \(peer.id) is past the leader's log")
       }
       if !peer.inflights.isEmpty, peer.state != .replicating {
         throw InvariantViolation("messages are in flight to \(peer.id), which is not replicating")

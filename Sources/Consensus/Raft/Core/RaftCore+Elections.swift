@@ -107,8 +107,10 @@ extension RaftCore {
   /// Returns whether the request is for this incarnation and the candidate's log is up-to-date.
   ///
   /// If this node has a loss record, the candidate's log must also reach the last position that
-  /// this node may have held. This node's own suffrage is not checked, because it may not have
-  /// received the entry that promoted it (Raft section 6).
+  /// this node may have held. If that position is unknown, this node votes for no candidate.
+  ///
+  /// This node need not be a voter in its own configuration, because it may not have received the
+  /// entry that promoted it (Raft section 6).
   private func canVoteFor(_ request: VoteRequest) -> Bool {
     guard request.voterIncarnation == server.incarnation, request.last >= server.log.last else {
       return false

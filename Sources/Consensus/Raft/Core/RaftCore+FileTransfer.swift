@@ -3,7 +3,7 @@ import LogFormat
 // The follower side of snapshot transfers (Raft section 7) and sealed segment transfers.
 //
 // Invariants:
-// - A file is not accepted for entries that are already committed locally, unless one was lost.
+// - A file whose entries are already committed locally is accepted only to replace a lost entry.
 // - The log is reset to a snapshot only after the snapshot is durable, verified and restored.
 // - A segment is appended atomically, and only if the log contains the entry that precedes it.
 // - The entries in a file are acknowledged only after the file is installed.
@@ -58,8 +58,8 @@ extension RaftCore {
       {
         return decidingIndex > log.durable ? .busy : nil
       }
-    // Skip a segment if even its first entry is committed. A pending write may be storing the
-    // remaining entries under the same file name.
+    // Skip a segment whose first entry is already committed, even if its later entries are not. A
+    // pending write may be storing those entries under the same file name.
     case .segment(let info): decidingIndex = info.previous.index + 1
     }
     if decidingIndex <= log.commit { return .matched(min(log.commit, log.durable)) }

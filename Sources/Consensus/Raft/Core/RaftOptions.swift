@@ -64,7 +64,8 @@ public struct RaftOptions: Hashable, Sendable {
   public var tailBytesKept = 1 << 20
   /// The maximum number of local reads waiting for a read index. Defaults to 65,536.
   ///
-  /// A leader accepts the same number again from its followers, divided equally among them.
+  /// A leader applies the limit separately to its followers' reads, and gives each follower an
+  /// equal share.
   public var waitingReadsMax = 65_536
   /// The size in bytes of the largest segment that this node accepts as a file. Larger segments are
   /// replicated with AppendEntries. Defaults to 4 GiB.

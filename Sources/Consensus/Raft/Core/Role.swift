@@ -2,7 +2,7 @@ import LogFormat
 
 /// A node's current role and the state that exists only in that role.
 ///
-/// Some payloads are large, so they are passed by address, like `ServerState`.
+/// `Follower` and `Leader` are large, so they are passed by address; see `PassByAddress`.
 enum Role: ~Copyable {
   case follower(Follower)
   /// Runs a pre-vote without incrementing the term.

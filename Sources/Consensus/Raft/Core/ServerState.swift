@@ -38,8 +38,8 @@ struct ServerState: ~Copyable {
   /// at startup, because the node may have granted a lease just before restarting.
   private(set) var voteLeaseDeadline = Duration.zero
 
-  /// Stored outside `Leader` so that fetch IDs are unique across terms. A late result from an
-  /// earlier term must not match a current fetch.
+  /// The number of the latest fetch. It is stored here rather than in `Leader`, so that a late
+  /// result from an earlier term cannot match a current fetch.
   private var lastFetchID: UInt64 = 0
   var forwardedProposals = ForwardedProposals()
   /// The highest index emitted in an `Effect.apply`.
@@ -84,8 +84,8 @@ struct ServerState: ~Copyable {
   /// Whether this node is a member that has finished joining.
   var isActiveMember: Bool { hasSuffrage { $0 != .joining } }
 
-  /// Returns whether this node has a matching suffrage in the last committed configuration or any
-  /// later one.
+  /// Returns whether this node's suffrage satisfies `predicate` in the last committed configuration
+  /// or any later one.
   private func hasSuffrage(_ predicate: (Suffrage) -> Bool) -> Bool {
     log.configurations.contains(from: log.commit) {
       $0[id].map { predicate($0.suffrage) && $0.incarnation == incarnation } ?? false

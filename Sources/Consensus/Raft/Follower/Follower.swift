@@ -3,8 +3,9 @@ import LogFormat
 /// The follower role, which replicates the leader's log and runs the election timer (Raft section
 /// 5.2).
 ///
-/// Invariant: the log matches the leader's up to `verified`. The follower never acknowledges or
-/// commits entries that it has not checked against the leader's log (scylladb#9965).
+/// Invariant: the log matches the leader's up to `verified`. The follower never acknowledges an
+/// entry, or treats it as committed, without first checking it against the leader's log
+/// (scylladb#9965).
 struct Follower: ~Copyable {
   /// A local read that is waiting for the leader's ReadIndex reply.
   struct PendingRead {
@@ -87,7 +88,7 @@ struct Follower: ~Copyable {
       server.send(.appendReply(reply), to: leader)
       return nil
     }
-    // Record these even if the request is rejected below.
+    // Record the epoch and `firstContactIndex` even if the request is rejected below.
     epoch = request.epoch
     firstContactIndex = request.firstContactIndex
     guard !server.isInstallingSnapshot else {
@@ -197,8 +198,10 @@ struct Follower: ~Copyable {
     clearLossRecord(&server)
   }
 
-  /// Appends all entries of a received and verified segment, or declines the segment if it no
-  /// longer fits the log.
+  /// Appends all entries of a received and verified segment.
+  ///
+  /// Declines the segment unless the preceding entry is durable in the log and the segment's first
+  /// entry is still missing.
   mutating func adopt(
     _ segment: SegmentInfo, _ entries: LogSlice, _ server: inout ServerState
   ) {

@@ -62,7 +62,7 @@ extension Follower {
       server.resolve(proposal.id, .rejected(reason))
       return
     }
-    // This is a backstop. A leader normally commits or steps down well before the deadline.
+    // The deadline is deliberately long. A leader normally commits or steps down well before it.
     let deadline = server.now + server.options.electionTimeoutMax
     let number = server.forwardedProposals.add(proposal, to: leader!, until: deadline)
     let request = ProposeRequest(proposal: proposal, boot: server.boot, sequence: number)
@@ -73,8 +73,8 @@ extension Follower {
     -> RejectionReason?
   {
     guard leader != nil, isLeaderReachable else { return .notLeader(hint: nil) }
-    // Messages are held until the hard state is durable. Proposals accepted now would accumulate if
-    // the disk stalled.
+    // Reject proposals while a hard state write is pending. Outgoing messages wait for that write,
+    // so forwarded proposals would accumulate if the disk stalled.
     guard server.writes.hardState == nil else { return .notLeader(hint: leader) }
     if let fence = proposal.fence, fence != server.term { return .fenced(current: server.term) }
     guard proposal.count > 0, proposal.bytes >= 0 else { return .malformed }

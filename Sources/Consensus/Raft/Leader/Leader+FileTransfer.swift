@@ -24,7 +24,8 @@ extension Leader {
     replicate(i, &server)
   }
 
-  /// Small enough to keep client latency low, and large enough to amortize the round trip.
+  /// The number of chunks in a `Throttle` burst. It is small enough to keep client latency low, and
+  /// large enough to amortize the round trip.
   private static let chunksPerBurst = 4
 
   /// Sends the next chunk if the window and throttle allow it, and returns whether it was sent.

@@ -24,7 +24,8 @@ extension Leader {
     }
   }
 
-  /// Throws unless the leader has had recent contact with a quorum of `next`.
+  /// Throws if `checkQuorum` is enabled and the leader has had no contact with a quorum of `next`
+  /// within the last election timeout.
   ///
   /// A configuration takes effect when it is appended. Without a reachable quorum it could be
   /// neither committed nor reverted, and a working cluster would lose its leader.
@@ -83,8 +84,10 @@ extension Leader {
     finishReads(&server)
   }
 
-  /// Takes the next step once the active configuration is committed: leaves joint consensus, or
-  /// steps down if this node is no longer a voter.
+  /// Continues a membership change once the active configuration is committed.
+  ///
+  /// Leaves joint consensus if the transition is automatic. Returns a reason to step down if this
+  /// node is no longer a voter.
   mutating func advanceMembershipChange(_ server: inout ServerState) -> StepDownReason? {
     guard hasCommittedInTerm(server), configuration.index <= server.log.commit else { return nil }
     let current = configuration.configuration

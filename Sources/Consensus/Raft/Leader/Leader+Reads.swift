@@ -62,8 +62,8 @@ extension Leader {
 
   /// Fails reads that have waited for an election timeout.
   ///
-  /// The quorum check does not bound this wait. Followers with stalled disks still reply to
-  /// heartbeats, but prevent the leader from committing its first entry.
+  /// Check-quorum alone does not bound this wait. Followers with stalled disks still reply to
+  /// heartbeats, but prevent the leader from committing the first entry of its term.
   mutating func expireReads(_ server: inout ServerState) {
     guard let deadline = readDeadline(server), server.now >= deadline else { return }
     let expired = reads.removeAll(

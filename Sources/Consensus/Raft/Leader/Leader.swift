@@ -154,7 +154,8 @@ struct Leader: ~Copyable {
         id == server.id ? server.log.durable : progress(of: id)?.match ?? 0
       }), index > server.log.commit, server.log.terms.term(at: index) == term
     else { return nil }
-    // Broadcast a committed configuration immediately. Departing members receive no later messages.
+    // If this commits a configuration, broadcast the commit index immediately, because departing
+    // members receive no later messages.
     let commitsConfiguration =
       configuration.index > server.log.commit && configuration.index <= index
     server.commit(through: index)
@@ -215,7 +216,7 @@ struct Leader: ~Copyable {
   /// Returns the time of the last contact with a quorum (Raft dissertation 6.2).
   private func lastContactWithQuorum(_ server: borrowing ServerState) -> Duration {
     let now = server.now
-    // This is the commit index calculation, applied to timestamps.
+    // `agreedIndex` returns the highest value that a quorum has reached, here a timestamp.
     let agreed = quorum.agreedIndex { id in
       let lastContact = id == server.id ? now : progress(of: id)?.lastContact ?? .zero
       return UInt64(lastContact.nanoseconds)

@@ -12,7 +12,8 @@ struct OutgoingTransfer: Hashable {
   private(set) var sent = 0
   /// The number of heartbeats since the last progress or retry.
   private var stalledHeartbeats = 0
-  /// The adaptive retry timeout, in heartbeats. Set to twice the previous wait.
+  /// The retry timeout, in heartbeats. It doubles after a retry. After an acknowledgement, it is
+  /// twice the time spent waiting for that acknowledgement.
   private var retryHeartbeats = 0
   /// Whether the follower has replied `busy` since the last heartbeat, which postpones a retry.
   private var isInstalling = false

@@ -42,8 +42,8 @@ struct Progress {
   var throttle = Throttle()
   /// The pending disk read of entries for the follower, if any.
   private(set) var fetch: FetchID?
-  /// The value of `next` when a file transfer was last ruled out. No segment is retried at this
-  /// index.
+  /// The value of `next` at the last call of `fallBackToEntries`. While `next` still has this
+  /// value, the leader does not try to send a segment file.
   private var declinedSegmentIndex: LogIndex?
 
   /// Creates the progress for a follower whose log and boot are unknown.
@@ -155,7 +155,8 @@ struct Progress {
     return true
   }
 
-  /// The time at which a throttled file transfer resumes, or `nil` if none is paused.
+  /// The time at which the throttle allows the next burst of chunks, or `nil` unless a file
+  /// transfer is waiting for the throttle.
   var chunkDeadline: Duration? {
     guard case .sendingFile(let transfer) = state, transfer.isIdle else { return nil }
     return throttle.pauseEnd

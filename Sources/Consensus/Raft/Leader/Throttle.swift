@@ -2,12 +2,12 @@ import LogFormat
 
 /// Paces file transfers to a follower so that they do not starve client writes.
 ///
-/// Chunks are sent in bursts, with pauses that target a duty cycle of one sixth. A burst lasts
-/// until it is fully acknowledged, so its duration reflects the speed and load of the network and
-/// both disks.
+/// Chunks are sent in bursts, with pauses that keep the transfer active for about one sixth of the
+/// time. A burst lasts until it is fully acknowledged, so its duration reflects the speed and load
+/// of the network and both disks.
 ///
-/// A pause ends early if the transfer would otherwise fall below twice the log's growth rate. The
-/// leader ignores the throttle while no clients are writing.
+/// A pause ends early if the transfer rate would otherwise fall below twice the log's growth rate.
+/// The leader ignores the throttle while no clients are writing.
 struct Throttle {
   private var burstStart = Duration.zero
   /// The value of `ProposalLoad.bytes` at the start of the burst.

@@ -142,8 +142,8 @@ struct ReplicaLog {
       configurations.compact(through: info.position.index)
     } else {
       require(info.position.index > commit, "snapshot conflicts with committed entries")
-      // Entries that follow a conflict with a committed entry can never commit, so discard the
-      // entire log (Raft section 7).
+      // The log either ends before the snapshot's last entry or conflicts with it. In both cases no
+      // local entry is needed, so discard the entire log (Raft section 7).
       terms = TermTable(firstIndex: info.position.index + 1, previousTerm: info.position.term)
       tail = CachedTail(after: info.position.index)
       configurations = ConfigurationHistory(info.configuration)

@@ -68,7 +68,8 @@ public struct Member: Hashable, Sendable {
 /// Invariants:
 /// - Member IDs are nonzero, unique and sorted in ascending order.
 /// - Only a joint configuration has `incoming`, `outgoing` or `demoted` members.
-/// - A non-empty configuration has at least one voter. If it is joint, both sets have one.
+/// - A non-empty configuration has at least one voter. A joint configuration has at least one old
+///   voter and one new voter.
 public struct Configuration: Hashable, Sendable {
   /// How the cluster leaves joint consensus.
   public enum JointTransition: UInt8, Hashable, Sendable {

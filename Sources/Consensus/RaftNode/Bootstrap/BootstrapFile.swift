@@ -22,7 +22,8 @@ package struct BootstrapFile: Hashable, Sendable {
   private static let fixedBytes = 36
 
   package var incarnation: UID
-  /// The configuration that this node has agreed to, or `nil` until it knows every incarnation.
+  /// The configuration that this node has agreed to, or `nil` until the node knows the incarnations
+  /// of all initial members.
   package var initialConfiguration: Configuration?
 
   package init(incarnation: UID, initialConfiguration: Configuration? = nil) {

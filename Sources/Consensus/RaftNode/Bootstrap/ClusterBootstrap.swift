@@ -24,10 +24,11 @@ package struct PeerIdentity: Hashable, Sendable {
 package struct BootstrapError: Error, Hashable, Sendable {
   package struct Code: Hashable, Sendable {
     let name: String
-    /// The peer list is invalid, omits this node, or differs from the list that it has agreed to.
+    /// The peer list is invalid, omits this node, or differs from the list that this node has
+    /// already agreed to.
     package static let invalidPeers = Code(name: "invalidPeers")
-    /// The nodes have agreed to different initial configurations, and none is known to have
-    /// finished.
+    /// The nodes have different initial configurations, and no node is known to have completed the
+    /// bootstrap with a conflicting configuration.
     package static let disagreement = Code(name: "disagreement")
     /// A peer belongs to a cluster that this incarnation has not agreed to bootstrap.
     package static let foreignCluster = Code(name: "foreignCluster")
@@ -46,9 +47,9 @@ extension BootstrapError: CustomStringConvertible {
 /// I/O.
 ///
 /// Each node collects the incarnations of all peers, saves the resulting initial configuration and
-/// announces its hash as the group ID. A node finishes when all peers have announced the same ID,
-/// or when one peer has finished with that ID. Until then it neither votes nor acknowledges
-/// entries.
+/// announces the configuration's hash as the group ID. A node finishes when all peers have
+/// announced the same ID, or when one peer has finished with that ID. Until then, the node neither
+/// votes nor acknowledges entries.
 ///
 /// Invariants:
 /// - An incarnation agrees to only one initial configuration, and makes it durable before
@@ -56,7 +57,7 @@ extension BootstrapError: CustomStringConvertible {
 /// - A cluster forms only after all of its initial members have agreed.
 ///
 /// An incarnation therefore bootstraps at most one cluster, and a node whose disk was wiped cannot
-/// pass for an initial member.
+/// be mistaken for an initial member.
 package struct ClusterBootstrap: Sendable {
   package enum Effect: Hashable, Sendable {
     /// Write the initial configuration durably, then call `didSave()`.
@@ -217,7 +218,7 @@ package struct ClusterBootstrap: Sendable {
         + "was recreated"
     let remedy =
       missingPeers.isEmpty
-      ? "If the logs show that no node became a member, no data is at risk: give all nodes the "
+      ? "If log messages show that no node became a member, no data is at risk: give all nodes the "
         + "same peer list, delete the data directories of nodes "
         + "\(peers.map { "\($0.id)" }.joined(separator: ", ")), and restart them"
       : "Start node \(missingPeers.map(String.init).joined(separator: ", ")) before deleting anything, "

@@ -14,8 +14,8 @@ package enum BootstrapState: Hashable, Sendable {
 
 // Turns an empty directory into the data directory of a cluster member.
 //
-// Invariant: the bootstrap file exists before the log is created, and an initial member keeps it
-// until its first snapshot is durable. The bootstrap can therefore resume after a crash at any
+// Invariant: the bootstrap file exists before the log is created, and an initial member keeps the
+// file until the first snapshot is durable. The bootstrap can therefore resume after a crash at any
 // step.
 extension NodeOpener {
   /// Returns the bootstrap state of a directory. An empty directory is durably assigned an
@@ -99,7 +99,8 @@ extension NodeOpener {
 
   /// Creates the log of a node that will join an existing cluster.
   ///
-  /// The node has an empty configuration and does not vote until it receives one from the leader.
+  /// The node starts with an empty configuration, and receives the cluster's configuration from the
+  /// leader.
   package static func join(
     _ group: UID, _ file: BootstrapFile, in directory: any StorageDirectory, options: NodeOptions,
     seed: UInt64, reporter: StorageReporter

@@ -79,9 +79,10 @@ package struct QuorumRecovery: Sendable {
     }
   }
 
-  /// Returns whether the log continues from the snapshot's last entry.
+  /// Returns whether the log starts after the snapshot or contains the snapshot's last entry.
   ///
-  /// It does not if the node crashed between publishing a leader's snapshot and resetting its log.
+  /// The result can be `false` if the node crashed between publishing a snapshot from the leader
+  /// and resetting its log.
   private static func logContinues(_ log: LogView, from snapshot: LogPosition) throws -> Bool {
     guard snapshot.index >= log.firstIndex else { return true }
     var term: Term?
@@ -127,8 +128,8 @@ package struct QuorumRecovery: Sendable {
 
   /// Copies the survivor's log and snapshot into the data directory of a new single-node cluster.
   ///
-  /// The caller must hold the lock on `target`, and must delete it if this method does not
-  /// complete.
+  /// The caller must hold the lock on `target`, and must delete that directory if this method fails
+  /// or is interrupted.
   ///
   /// - Parameters:
   ///   - id: The node ID of the only member.

@@ -14,8 +14,8 @@ struct DurabilityTracker {
   private var held: [(after: WriteID, effect: NodeEffect)] = []
   /// The maximum number of held messages. Further messages are dropped, which Raft tolerates.
   ///
-  /// The limit bounds memory use if the disk is stalled or full for hours. Held messages are small,
-  /// because no entries are sent before the term is durable.
+  /// The limit bounds memory use if the disk is stalled or full for hours. Held messages are small:
+  /// a node sends entries only after its term is durable, so messages with entries are not held.
   private static let heldMax = 4096
   /// All writes through this ID are durable.
   private var durable = WriteID(rawValue: 0)

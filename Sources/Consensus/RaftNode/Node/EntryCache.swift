@@ -82,7 +82,7 @@ extension StoredBatch {
     StoredBatch(batch, indices.clamped(to: range))
   }
 
-  /// Returns a batch that ends at the last of `indices`, for sending or writing.
+  /// Returns a batch that ends at `indices.upperBound`, for sending or writing.
   ///
   /// If the stored batch contains later entries, it is re-encoded without them.
   func trimmedBatch() throws(FormatError) -> Batch {

@@ -48,8 +48,9 @@ extension Node {
   }
 
   private mutating func handleSnapshotError(_ error: any Error) {
-    // All lanes share one directory descriptor, and the kernel reports a sync failure only once per
-    // descriptor. After a failure, a successful sync on another lane cannot be trusted.
+    // A failed sync halts the node. All lanes share one directory descriptor, and the kernel
+    // reports a sync failure only once per descriptor, so a later successful sync on another lane
+    // could not be trusted.
     if let error = error as? StorageError, error.isSyncFailure {
       pendingFailure = pendingFailure ?? LogError(error)
       hasSyncFailed = true

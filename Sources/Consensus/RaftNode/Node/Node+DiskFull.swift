@@ -5,13 +5,14 @@ import Raft
 /// The retry state of a node whose disk is full.
 ///
 /// The node retries its failed writes until they succeed. In the meantime it does not acknowledge
-/// new entries, vote, campaign or accept proposals. It continues to handle messages and to apply
-/// entries that are already durable.
+/// new entries, vote or accept proposals, and it campaigns only if it is the sole voter. It
+/// continues to handle messages and to apply entries that are already durable.
 ///
 /// Invariants:
 /// - Entries that the engine could not write stay in the entry cache, and messages that depend on
 ///   them are not sent.
-/// - A retry never truncates a matching entry that may be on disk in order to write it again.
+/// - A retry truncates only entries that do not match the core's log. It never deletes and rewrites
+///   a matching entry, which may already be on disk.
 enum DiskFullState {
   /// No entries are submitted to the engine until the given time.
   case waiting(until: Duration)
@@ -65,7 +66,7 @@ extension Node {
         try engine.append(batch, from: stored.indices.lowerBound)
       }
     }
-    // There was nothing to resubmit, so a sync of the earlier writes is sufficient.
+    // If there was nothing to resubmit, a sync of the earlier writes serves as the retry.
     if lastTicket == nil { lastTicket = submit { (engine) throws(LogError) in try engine.sync() } }
     guard let lastTicket else { return }
     writes.markResubmitted(lastTicket)

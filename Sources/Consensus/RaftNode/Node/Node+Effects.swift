@@ -187,7 +187,7 @@ extension Node {
     }
   }
 
-  /// Returns the batches to attach to an AppendEntries request, or `nil` if one is corrupt.
+  /// Returns the batches to attach to an AppendEntries request, or `nil` if a batch is corrupt.
   private mutating func batchesToSend(
     _ indices: ClosedRange<LogIndex>, with attachment: Attachment
   ) -> [Batch]? {

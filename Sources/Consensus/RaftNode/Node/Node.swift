@@ -196,7 +196,8 @@ package struct Node: ~Copyable {
       isClosing = false
       effects.append(.closed)
     }
-    // Keep every entry after the core's durable index, which accounts for truncations in flight.
+    // Keep every entry that may not be on disk yet. Use the core's durable index, because the
+    // engine's index does not reflect a truncation until the truncation completes.
     entryCache.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
   }
 
@@ -305,7 +306,7 @@ extension Node {
   /// The storage failure that left the state of the disk unknown, if there was one.
   package var diskFault: HaltReason? {
     if let poison = engine.poison { return .storage(poison.message) }
-    return hasSyncFailed ? .storage("failed to sync a snapshot") : nil
+    return hasSyncFailed ? .storage("failed to sync a snapshot or a received segment") : nil
   }
   /// Whether the disk is full or the log uses more than three quarters of its quota.
   package var isLowOnSpace: Bool {
@@ -335,9 +336,10 @@ extension Node {
 extension Message {
   /// Whether the message is valid only if it comes from the member's configured incarnation.
   ///
-  /// This applies to replies that count toward a quorum. It also applies to the rejection of a
-  /// proposal, which the member may have accepted before its disk was wiped. A successful proposal
-  /// reply is always valid, even from a leader that this node's configuration does not list yet.
+  /// This applies to vote, pre-vote, append, chunk and repair replies. It also applies to an
+  /// unsuccessful proposal reply, because the member may have accepted the proposal before its disk
+  /// was wiped. A successful proposal reply is always valid, even from a leader that this node's
+  /// configuration does not list yet.
   fileprivate var requiresMatchingIncarnation: Bool {
     switch self {
     case .proposeReply(let reply): if case .done = reply.outcome { false } else { true }

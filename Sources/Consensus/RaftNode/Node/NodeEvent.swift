@@ -51,8 +51,9 @@ package enum NodeEvent: Sendable {
   case fileUnavailable(UID)
   /// A message was not sent because there is no connection to its recipient.
   indirect case notSent(Envelope)
-  /// A peer reports that it has received a message with this term from this incarnation, possibly
-  /// during an earlier boot.
+  /// A peer reports the highest term that it has received from this node's incarnation, possibly
+  /// during an earlier boot. If the stored term is lower, the node has lost its hard state and
+  /// halts.
   case peerObservedTerm(Term)
   /// Part of a large message arrived from the peer with the given ID and incarnation.
   case receivedPartialMessage(NodeID, from: UID)

@@ -11,7 +11,7 @@ public struct NodeOptions: Sendable {
   public var raft = RaftOptions()
   /// The storage options. The sync mode must be `always`.
   ///
-  /// The defaults are those of `EngineOptions`, except that small writes zero-fill only 64 KiB.
+  /// The defaults are those of `EngineOptions`, except that `zeroFillBytes` is 64 KiB.
   public var engine = EngineOptions()
   /// The policy for automatic snapshots. The default, `nil`, uses the state machine's policy.
   public var snapshots: SnapshotPolicy?
@@ -27,11 +27,11 @@ public struct NodeOptions: Sendable {
 
   /// Creates the default options.
   public init() {
-    // Keep zero fills short. All members perform them at the same point in the log, so the quorum
-    // cannot hide their latency from clients.
+    // Keep zero fills short. All members zero-fill at the same point in the log, so the extra
+    // latency affects every possible quorum and delays the commit.
     engine.zeroFillBytes = 64 << 10
-    // Avoid separate commit messages. Each wakes a thread on the follower, and its reply wakes a
-    // thread on the leader.
+    // Let the commit index piggyback on the next AppendEntries request. A separate message would
+    // wake a thread on the follower, and the reply would wake a thread on the leader.
     raft.commitDelay = .milliseconds(3)
   }
 }

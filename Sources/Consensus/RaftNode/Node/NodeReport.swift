@@ -15,11 +15,13 @@ package enum NodeReport: Sendable {
   /// A peer's incarnation differs from the configured one, for example after its disk was wiped.
   /// Its votes and acknowledgements are ignored until an operator replaces the member.
   case incarnationMismatch(NodeID, UID)
-  /// The disk is full. The node rejects proposals and acknowledges nothing until space is freed.
+  /// The disk is full, the quota is reached, or a new segment could not be created. The node
+  /// rejects proposals and acknowledges no new entries until a retry of the write succeeds.
   case diskFull(LogError)
   /// A snapshot file could not be written, verified or removed, for the given reason. If the
   /// snapshot is still needed, it is taken or requested again.
   case snapshotFailed(String)
-  /// A background file operation failed, and the log continues. Pass it to `StorageReporter`.
+  /// A background file operation failed, but the log remains usable. Pass the error to
+  /// `StorageReporter`.
   case storageWarning(StorageError)
 }

@@ -22,8 +22,8 @@ struct PendingFetches {
 
   /// Registers a read for a peer's repair request.
   ///
-  /// - Returns: An ID with the top bit set, unlike those of the core, or `nil` if the peer is still
-  ///   waiting for the reply to an earlier request.
+  /// - Returns: The ID of the read, or `nil` if a read for this peer is already in flight. The ID
+  ///   has its top bit set, which distinguishes it from the IDs that the core assigns.
   mutating func beginRepair(for peer: NodeID, from first: LogIndex) -> FetchID? {
     guard !fetches.values.contains(where: { $0.peer == peer }) else { return nil }
     lastRepair += 1

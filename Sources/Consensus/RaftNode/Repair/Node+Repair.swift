@@ -13,7 +13,8 @@ import Raft
 // - If the peers have compacted the corrupt entries, this node compacts them too, but only when it
 //   has an intact snapshot that covers them.
 extension Node {
-  /// Queues a scrub of the segment that contains an unreadable entry.
+  /// Queues a scrub of the segment that contains an unreadable entry. A node without peers halts if
+  /// the entry is required and already known to be corrupt.
   ///
   /// A failed read does not prove corruption. The segment may have been compacted or replaced
   /// during the read.
@@ -54,8 +55,8 @@ extension Node {
 
   /// The nodes with which this node exchanges repair requests.
   ///
-  /// The leader is included even if it is no longer in the configuration. It stays leader until its
-  /// removal commits, and may have to repair an entry in order to commit it.
+  /// The leader is included even if it is no longer in the configuration. It remains leader until
+  /// its removal is committed, which may first require the repair of an entry.
   private var repairPeers: [NodeID] {
     let members = core.status.configuration.configuration.members.map(\.id).filter { $0 != id }
     guard let leader = core.leaderHint, leader != id, !members.contains(leader) else {
@@ -163,8 +164,10 @@ extension Node {
 
   // MARK: Fetching entries from peers
 
-  /// Starts to fetch the missing entries. A node without peers keeps running unless its state
-  /// machine needs one of them.
+  /// Starts to fetch the missing entries.
+  ///
+  /// A node without peers cannot fetch them. It halts if its state machine needs a missing entry,
+  /// and otherwise postpones the repair.
   private mutating func startRepair(_ missing: [ClosedRange<LogIndex>]) {
     guard isSoleMember, !missing.isEmpty else {
       return continueFetch(RepairFetch(missing: missing))
@@ -241,8 +244,9 @@ extension Node {
 
   /// Compacts corrupt entries that this node has applied and its peers have already compacted.
   ///
-  /// This may make the fallback snapshot unusable, so it requires a verified snapshot that covers
-  /// the entries. If there is none, this method starts to take or verify one, and a retry compacts.
+  /// The compaction may make the fallback snapshot unusable, so the newest snapshot must cover the
+  /// entries and must have been verified. Otherwise, this method only starts to take or verify a
+  /// snapshot, and the compaction happens when the repair is retried.
   private mutating func compactCorruptEntries(through last: LogIndex) {
     guard let newest = snapshots.newest, newest.position.index >= last else {
       if !snapshots.isTaking { effects.append(.captureSnapshot) }
@@ -258,7 +262,7 @@ extension Node {
   /// Requests the leader's snapshot to replace corrupt entries that this node has not applied and
   /// its peers have already compacted.
   ///
-  /// If this node is the leader, it must first hand over to another voter.
+  /// If this node is the leader, it must first give up leadership to another voter.
   private mutating func requestLeaderSnapshot(
     for range: ClosedRange<LogIndex>, _ fetch: RepairFetch
   ) {

@@ -19,7 +19,8 @@ struct SegmentScrubber {
   private var nextScrubTime: Duration?
   /// The segment that the periodic scrub queued most recently.
   private var lastScheduled: (firstIndex: LogIndex, sequence: UInt64)?
-  /// Selects a random first segment, so that frequent restarts do not leave some never scrubbed.
+  /// Selects the segment at which periodic scrubbing starts. With a fixed starting point, a node
+  /// that restarts often would never reach the later segments.
   private let seed: UInt64
 
   init(cycle: Duration?, seed: UInt64) {
@@ -37,7 +38,8 @@ struct SegmentScrubber {
 
   /// Records which entries of the current segment are unreadable.
   ///
-  /// - Returns: The segment if it was not yet known to be corrupt, so that it is reported once.
+  /// - Returns: The segment, or `nil` if there is no current segment or its corruption has already
+  ///   been reported.
   mutating func recordCorruption(missing: [ClosedRange<LogIndex>]) -> SuspectSegment? {
     guard let previous = current else { return nil }
     suspects[0].missing = missing
@@ -78,7 +80,8 @@ struct SegmentScrubber {
 
   /// Records that the segment at position `i` is not ready to be read.
   ///
-  /// After a timeout the segment counts as attempted, so that a requested scrub can finish.
+  /// If the segment is still not ready after its timeout, this method sets `wasAttempted`, so that
+  /// a scrub requested by a client does not wait for the segment indefinitely.
   mutating func markNotReady(_ i: Int, at now: Duration) {
     switch suspects[i].stage {
     case .waiting(let time?) where time <= now:
@@ -139,8 +142,8 @@ struct SuspectSegment {
   enum Stage {
     /// An attempt failed. The next one starts at the given time.
     case backingOff(until: Duration)
-    /// The segment is queued, or is waiting for a sync or its footer. A requested scrub stops
-    /// waiting for it at the given time.
+    /// The segment is queued, or is waiting for a sync or its footer. After the given time, the
+    /// segment no longer delays the completion of a scrub that a client requested.
     case waiting(until: Duration?)
     /// The entire segment is being read and verified.
     case scrubbing

@@ -17,7 +17,8 @@ struct SnapshotLane {
     case writeChunk(UID, end: Int)
     /// Syncs a received segment and moves it to its own temporary file.
     case stageSegment(UID)
-    /// Prepares a snapshot for verification. On success, the lane pauses until that is finished.
+    /// Prepares a snapshot for verification. On success, the lane runs no further jobs until the
+    /// verification has finished.
     case stageSnapshot(StagedSnapshot)
     /// Gives a verified snapshot its final name.
     case publish(StagedSnapshot)
@@ -50,15 +51,16 @@ struct SnapshotLane {
 
   /// Queued chunks are merged into one job until it has this many steps.
   ///
-  /// The sender continues only when chunks have been written. If one job covered its entire
-  /// window, the disk would be idle until the next chunks arrive.
+  /// The sender waits for chunks to be written before it sends more. If one job covered the
+  /// sender's entire window, the disk would then be idle until the next chunks arrived.
   private static let mergedStepsMax = 4
 
   private var queue: [Work] = []
   private var state = State.idle
   private var lastJob: UInt64 = 0
 
-  /// Whether `job` belongs to this lane. Its IDs have the top bit set, unlike those of the engine.
+  /// Returns whether `job` belongs to this lane. The lane's job IDs have the top bit set, and the
+  /// engine's do not.
   static func owns(_ job: JobID) -> Bool { job.rawValue >> 63 == 1 }
 
   /// Whether received chunks are still in memory, either queued or being written.

@@ -4,7 +4,8 @@ import LogFormat
 ///
 /// A snapshot is due when either `logBytes` or `entries` is reached. In addition to the entries for
 /// lagging followers, the log keeps all entries after the previous snapshot. The node can then fall
-/// back to that snapshot if the newest one becomes corrupt.
+/// back to that snapshot if the newest one becomes corrupt. If the disk is full, however, the node
+/// compacts the log up to the newest snapshot.
 public struct SnapshotPolicy: Hashable, Sendable {
   /// The log growth, in bytes, that triggers a snapshot. The default is 64 MiB, and `nil` disables
   /// this trigger.
@@ -46,7 +47,8 @@ public struct SnapshotPolicy: Hashable, Sendable {
 
   /// Returns the policy adjusted for a log of at most `quota` bytes.
   ///
-  /// Each limit is a quarter of the quota. In the worst case, the log holds two snapshot intervals,
+  /// The growth between snapshots and `bytesKept` are each limited to a quarter of the quota. This
+  /// leaves space for the worst case, in which the log holds the entries of two snapshot intervals,
   /// the entries appended while the second snapshot is written, and partly compacted segments.
   func adjustedForQuota(_ quota: Int?) -> SnapshotPolicy {
     guard let quota else { return self }
@@ -93,8 +95,8 @@ struct SnapshotSchedule {
     backoff = policy.retryInterval
   }
 
-  /// Backs off exponentially, because on a nearly full disk each attempt writes a lot of data
-  /// before it fails.
+  /// Delays the next snapshot after a failure. The delay grows exponentially, because on a nearly
+  /// full disk each attempt writes a lot of data before it fails.
   mutating func didFail(at now: Duration) {
     notBefore = now + backoff
     backoff = min(backoff * 2, Self.backoffMax)

@@ -5,16 +5,19 @@ import Raft
 
 /// Tracks the published snapshots of a node, and the local snapshot that is being taken.
 ///
+/// A snapshot is published once it has been verified and durably renamed to its final name.
+///
 /// Invariants:
 /// - A snapshot is removed only after a newer one has been durably published.
-/// - The second newest snapshot is kept as a fallback for as long as the log continues from it.
+/// - The second newest snapshot is kept as a fallback while the log contains all entries after it.
 struct SnapshotStore {
   /// The newest published snapshot.
   private(set) var newest: SnapshotInfo?
   private var older: [SnapshotName]
   /// Identifies the newest snapshot if it is corrupt, so that it never becomes the fallback.
   private var corrupt: UID?
-  /// Only one corrupt snapshot is kept for diagnosis, so that a failing disk does not fill up.
+  /// Whether this store has quarantined a corrupt snapshot. Further corrupt snapshots are deleted
+  /// instead, so that a failing disk does not fill up.
   private var hasQuarantined = false
   /// The local snapshot, from its capture until it is published or its file has been removed.
   private var inProgress: SnapshotInfo?
@@ -46,13 +49,15 @@ struct SnapshotStore {
     lane.append([], for: .stageSnapshot(staged))
   }
 
-  /// Abandons the local snapshot. Its file is removed first, because the log may need the space.
+  /// Abandons the local snapshot. Its file is removed ahead of all other queued jobs, because the
+  /// log may need the space.
   func discard(_ uid: UID, on lane: inout SnapshotLane) {
     precondition(inProgress?.uid == uid, "the failed snapshot is not in progress")
     lane.prepend([.remove(SnapshotWriter.file)], for: .discardLocalSnapshot)
   }
 
-  /// Allows the next local snapshot, which overwrites the file if it could not be removed.
+  /// Ends the abandoned snapshot, so that the next local snapshot can start. If the temporary file
+  /// could not be removed, the next snapshot overwrites it.
   mutating func didDiscard() { inProgress = nil }
 
   // MARK: Published snapshots
@@ -95,7 +100,8 @@ struct SnapshotStore {
       ], for: .cleanup)
   }
 
-  /// The latest older snapshot from which a log that starts at `logStart` continues, if any.
+  /// Returns the snapshot to use if `newest` becomes corrupt: the most recent of the older
+  /// snapshots, provided that there is no gap between its last index and `logStart`.
   func fallback(logStart: LogIndex) -> SnapshotName? {
     older.filter { $0 != newest?.name && $0.index + 1 >= logStart }.max()
   }

@@ -5,8 +5,8 @@ package import LogIO
 /// Produces the disk steps that write a snapshot of the local state machine.
 ///
 /// The driver executes the steps in order on `NodeLane.capture`, while the state machine continues
-/// to apply entries. The writer streams the state and buffers only one chunk at a time. Its last
-/// steps sync the file, which must happen before the snapshot is reported as saved.
+/// to apply entries. The writer streams the state and buffers only one chunk at a time. The steps
+/// from `finish()` sync the file, and must complete before the snapshot is reported as saved.
 package struct SnapshotWriter: Sendable {
   package static let file = "snapshot.taken.tmp"
 

@@ -6,9 +6,10 @@ import Raft
 
 /// Tracks a snapshot or segment from its first chunk until it is part of this node's state.
 ///
-/// One file arrives at a time. A complete segment is staged, verified and adopted by the log. A
-/// complete snapshot is staged, verified, published and installed. The next file may start to
-/// arrive during these stages, so each stage has its own state.
+/// One file arrives at a time. A complete file is staged (synced under a temporary name) and
+/// verified. A segment is then adopted (appended to the log as a file), whereas a snapshot is
+/// published (renamed to its final name) and installed. The next file may start to arrive during
+/// these steps, so each step has its own state.
 ///
 /// Invariants:
 /// - A chunk is acknowledged only after it has been written, so the sender's window bounds the
@@ -152,7 +153,9 @@ struct FileReceiver {
     installation = .resettingLog(info, reset)
   }
 
-  /// Returns the snapshot to restore, once, when the reset of the log has become durable.
+  /// Advances the installation to `restoring` if the log reset has become durable.
+  ///
+  /// - Returns: The snapshot to restore, or `nil` if this call did not advance the installation.
   mutating func beginRestore(durableTicket: Ticket) -> SnapshotInfo? {
     guard case .resettingLog(let info, let reset) = installation, reset <= durableTicket else {
       return nil

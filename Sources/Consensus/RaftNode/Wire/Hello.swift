@@ -3,8 +3,8 @@ package import LogFormat
 
 /// The handshake that a node sends first on every connection, and again when its contents change.
 ///
-/// The encoding fits in a small frame, because the receiver must read it before it can validate the
-/// sender.
+/// The encoding is limited to `bytesMax` bytes, because the receiver must read the entire handshake
+/// before it can validate the sender.
 ///
 ///     offset size
 ///          0    4  CRC32C of all following bytes
@@ -28,20 +28,23 @@ package struct Hello: Hashable, Sendable {
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
   package static let bytesMax = fixedBytes + 16 * bootsMax + 2 + addressBytesMax
-  /// A longer address is omitted. Members can still find it in the configuration.
+  /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
+  /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
   package static let supportedVersions: ClosedRange<UInt16> = 1...1
 
   package var versions: ClosedRange<UInt16>
   package var identity: PeerIdentity
-  /// The sender's recent boots, ending with the current one. Empty until it belongs to a cluster.
+  /// The sender's recent boots, ending with the current boot. Empty until the sender belongs to a
+  /// cluster.
   package var boots: [Boot]
   /// The highest term that the sender has received from the recipient, or 0 if unknown.
   ///
   /// A recipient whose stored term is lower has lost its hard state, including its vote.
   package var observedTerm: Term
-  /// The sender's address, which lets a recipient that does not know it connect back. May be empty.
+  /// The sender's address, or an empty string. A recipient that has no address for the sender uses
+  /// this one to connect back.
   package var address: String
 
   package init(

@@ -107,7 +107,8 @@ extension ByteWriter {
       case .rejected(.transferring(let target)): (.transferring, target, 0)
       case .rejected(.malformed): (.malformed, 0, 0)
       case .rejected(.noSpace): (.noSpace, 0, 0)
-      // All other reasons are specific to this node. `notLeader` lets the sender try another node.
+      // All other reasons are specific to this node. Encode them as `notLeader`, so that the node
+      // that forwarded the proposal can try elsewhere.
       case .rejected: (.notLeader, 0, 0)
       }
     u8(kind.rawValue)

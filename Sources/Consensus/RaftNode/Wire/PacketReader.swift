@@ -194,7 +194,7 @@ struct PacketReader: ~Escapable {
     case .done: .done(LogPosition(term: a, index: b))
     case .unknown: .unknown
     case .notLeader: .rejected(.notLeader(hint: nil))
-    // Only the outcomes of proposals are sent, so the unit is not encoded.
+    // The unit is not encoded, because the limit on proposals is always in bytes.
     case .overloaded: .rejected(.overloaded(waiting: Int(a), limit: Int(b), unit: .bytes))
     case .fenced: .rejected(.fenced(current: a))
     case .transferring: .rejected(.transferring(to: a))

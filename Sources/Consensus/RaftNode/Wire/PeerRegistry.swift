@@ -15,7 +15,8 @@ package struct PeerRegistry: Sendable {
 
   /// One record per incarnation, ordered from the oldest handshake to the newest.
   private var peers: [KnownPeer] = []
-  /// Bounds memory, because any peer that can connect can invent incarnations.
+  /// The maximum number of records, beyond which the oldest is evicted. Without a limit, a peer
+  /// could exhaust memory by announcing a new incarnation in every handshake.
   private static let peersMax = 1024
 
   package init() {}

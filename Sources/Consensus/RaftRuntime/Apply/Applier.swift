@@ -26,7 +26,7 @@ package protocol AnyApplier: AnyObject, Sendable {
   /// - Parameter isRequested: True for an explicit request, which the state machine cannot decline.
   /// - Returns: Nil if the state machine declines an automatic snapshot.
   func capture(isRequested: Bool) throws -> (LogIndex, StateCapture)?
-  /// Fails the requests that have waited since `time` or longer for an entry after `index`.
+  /// Fails the requests that wait for an entry after `index` and began waiting at or before `time`.
   func expireWaiters(after index: LogIndex, since time: Duration)
   /// Fails all pending and future requests.
   func shutdown()
@@ -83,8 +83,8 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
 
   /// Applies an entry that a local proposer waits for, and passes the output to the proposer.
   ///
-  /// This is not inlined, because looking up the output's type metadata takes longer than many
-  /// commands, and most nodes have no proposer for the entry.
+  /// This is not inlined, so that entries without a proposer, the common case, avoid looking up the
+  /// output's type metadata. That lookup can take longer than applying the command.
   ///
   /// - Returns: False, without applying the entry, if it has no proposer.
   @inline(never)

@@ -21,7 +21,8 @@ final class ApplyScheduler: @unchecked Sendable {
   private struct ReadFailure: Error { let error: LogError }
 
   private static let batchBytesMax = 1 << 20
-  /// How long entries accumulate if no local request waits for them. Each batch wakes two threads.
+  /// The minimum time between batches that no local request waits for. The delay saves CPU time,
+  /// because each batch wakes two threads.
   private static let batchInterval = Duration.milliseconds(3)
   private static let readRetryDelay = Duration.seconds(1)
 
@@ -63,13 +64,13 @@ final class ApplyScheduler: @unchecked Sendable {
     guard state == .idle, applied < target else { return }
     guard awaitedIndex > applied || host.now >= nextBatchTime else { return scheduleBatch() }
     nextBatchTime = host.now + Self.batchInterval
-    // There is no source while a snapshot is replacing the entries.
+    // `entries` returns nil while a snapshot is replacing the entries.
     guard
       let source = member.node.entries(
         from: applied + 1, through: target, bytesMax: Self.batchBytesMax)
     else { return }
     state = .applying
-    // `NodeIO.run` would allocate two more closures for every batch.
+    // Call the host directly, because `NodeIO.run` would allocate two more closures per batch.
     host.execute(on: .stateMachine) { [self] in
       let start = host.now
       let result = Result { try applier.apply(try read(source)) }
@@ -105,7 +106,8 @@ final class ApplyScheduler: @unchecked Sendable {
     }
   }
 
-  /// Retries later: a snapshot may have replaced the entries, or a peer may repair them.
+  /// Schedules another attempt after a failed read. By then a snapshot may have replaced the
+  /// entries, or they may have been repaired from a peer.
   private func retry(after error: LogError) {
     state = .waitingToRetry
     if error.code != .compacted { reporter.entriesUnreadable(error) }
@@ -139,7 +141,8 @@ final class ApplyScheduler: @unchecked Sendable {
     }
   }
 
-  /// Fails the requests that have waited since `time` for an entry after `target`.
+  /// Fails the requests that wait for an entry after `target` and began waiting at or before
+  /// `time`.
   ///
   /// A partitioned or removed node may never receive such an entry. Entries up to `target` will be
   /// applied eventually, so their waiters do not expire.

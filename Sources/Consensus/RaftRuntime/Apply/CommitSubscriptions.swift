@@ -62,7 +62,7 @@ final class CommitSubscriptions: @unchecked Sendable {
   }
 
   /// Retries a failed read, unless the entries are lost and there is no peer to repair them from.
-  /// If they were compacted during the read, the retry reports that.
+  /// If the entries were compacted during the read, the retry fails with `compacted`.
   private func retry(_ request: Request, after error: LogError, context: some NodeContext) {
     guard let member = context.stage.member else { return request.reply.fail(.stopped) }
     if !error.isTransient { context.step(.entryUnreadable(request.index, isRequired: false)) }

@@ -4,7 +4,7 @@ package import LogFormat
 ///
 /// Queues and tables hold the non-generic subclasses `AnyProposalWaiter` and `AnyReadWaiter`. A
 /// collection that is generic over the state machine would look up type metadata on every access,
-/// which takes longer than many commands.
+/// which can take longer than applying a command.
 ///
 /// One thread at a time owns a waiter: first the event loop, then the state machine's lane.
 package class EntryWaiter: @unchecked Sendable {

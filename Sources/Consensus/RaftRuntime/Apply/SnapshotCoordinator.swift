@@ -95,7 +95,8 @@ final class SnapshotCoordinator: @unchecked Sendable {
   ///   - newestIndex: The index of the last entry in the newest stored snapshot.
   ///   - isSaving: Whether the node is still storing a snapshot.
   func update(newestIndex: LogIndex?, isSaving: Bool) {
-    // The index alone proves nothing: a corrupt snapshot of the same entries may already exist.
+    // Wait for the save to finish even if `newestIndex` is high enough, because that index may
+    // belong to a corrupt snapshot that this attempt replaces.
     if !isSaving, let index = current?.index {
       if let newestIndex, newestIndex >= index {
         complete(.success(newestIndex))

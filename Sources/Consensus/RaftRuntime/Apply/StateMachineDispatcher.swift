@@ -10,7 +10,7 @@ import Raft
 /// - A proposer is registered with the applier before its entry is scheduled to be applied.
 final class StateMachineDispatcher: Sendable {
   private let loop: NodeLoop
-  /// Stored because going through `loop` costs a retain for every proposal.
+  /// The same object as `loop.proposals`. Storing it here saves a retain for every proposal.
   private let proposals: ProposalPipeline
   private let host: any NodeHost
   private let applier: any AnyApplier

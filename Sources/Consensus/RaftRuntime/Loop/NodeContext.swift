@@ -3,11 +3,13 @@ import RaftNode
 
 /// The operations of `NodeLoop` that its components may use, on the event loop only.
 ///
-/// Any of these methods can reenter the calling component or stop the node before it returns. The
-/// components are therefore classes, and never call them during an access to a stored property.
+/// Any of these methods can reenter the calling component or stop the node before returning. To
+/// avoid overlapping accesses, components are classes and never call these methods while accessing
+/// a stored property.
 ///
-/// A component that outlives a stage receives the context as a parameter. A component that belongs
-/// to a stage may store it, because leaving the stage breaks the reference cycle.
+/// A component that exists in more than one `NodeStage` normally receives the context as a
+/// parameter. A component owned by a single stage may store the context, because leaving that stage
+/// breaks the reference cycle.
 protocol NodeContext: AnyObject, Sendable {
   var stage: NodeStage { get }
 

@@ -7,8 +7,8 @@ import RaftNode
 
 /// Runs a node's disk I/O on the host's lanes and posts the results to the event loop.
 ///
-/// Long operations on the node's own files use the capture lane. That lane is throttled in favor
-/// of log writes, and keeps the reader lane free for replication.
+/// Long operations, such as snapshot writes and scrubs, use the capture lane, which is throttled in
+/// favor of log writes. This keeps the reader lane free for replication.
 final class NodeIO: Sendable {
   private let host: any NodeHost
   private let reporter: NodeReporter
@@ -54,7 +54,7 @@ final class NodeIO: Sendable {
   // MARK: Effects
 
   func execute(_ job: DiskJob, on lane: NodeLane, context: some NodeContext) {
-    // `run` would allocate two more closures for every append.
+    // Call the host directly, because `run` would allocate two more closures for every append.
     host.execute(on: HostLane(lane)) { [self] in
       let start = host.now
       if lane == .writer { throttle.recordLogWrite() }
@@ -119,7 +119,7 @@ final class NodeIO: Sendable {
       guard let bytes, bytes.count == chunk.bytes else {
         return context.step(.fileUnavailable(chunk.file.uid))
       }
-      // A lost chunk is sent again with a later heartbeat.
+      // Ignore a failed send. The leader resends unacknowledged chunks after a timeout.
       _ = host.send(Packet(envelope, chunk: bytes))
       host.flush()
     }
@@ -134,7 +134,8 @@ final class NodeIO: Sendable {
 
   /// Reads entries for the state machine. Call this on the state machine's lane.
   func readForApply(_ source: EntrySource, bytesMax: Int) throws(LogError) -> [StoredBatch] {
-    // Later entries will also be in memory, as long as the state machine keeps up.
+    // Free the cached batch offsets once the state machine reaches the entries in memory. No more
+    // disk reads are needed as long as it keeps up.
     if source.isInMemory { applyBatchCache.clear() }
     return try source.read(bytesMax: bytesMax, in: directory, applyBatchCache)
   }

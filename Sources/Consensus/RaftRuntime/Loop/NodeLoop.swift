@@ -67,7 +67,9 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     startup.begin()
   }
 
-  /// Runs on the lane that opens the log, so it must not access mutable state.
+  /// Wraps an opened node in a `MemberNode`.
+  ///
+  /// This runs on the lane that opens the log, so it must not access mutable state.
   private func makeMember(_ node: consuming Node) -> MemberNode {
     let applied = node.applied
     return MemberNode(
@@ -113,7 +115,8 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   /// Lets the components react to the node's new state.
   private func didDrainEvents(_ member: MemberNode) {
     peers.updateMembers(from: member)
-    // The log cannot be compacted to free space until the snapshot is complete.
+    // Write the snapshot at full speed if disk space is low, because compaction cannot free space
+    // until the snapshot is complete.
     if member.node.isTakingSnapshot { io.setThrottling(!member.node.isLowOnSpace) }
     // This must follow the `resolve` effects, which register proposers with the applier.
     member.applyScheduler.applyPendingEntries(of: member)

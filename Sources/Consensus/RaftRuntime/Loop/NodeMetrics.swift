@@ -3,7 +3,7 @@ package import LogFormat
 import Raft
 import RaftNode
 
-/// A node's swift-metrics instruments. The node never reads them, so they cannot affect it.
+/// A node's swift-metrics instruments. They are write-only and never affect the node's behavior.
 struct NodeMetrics {
   private let term: Gauge
   private let isLeader: Gauge

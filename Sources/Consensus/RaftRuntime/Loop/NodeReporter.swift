@@ -9,7 +9,8 @@ import RaftNode
 ///
 /// Call its methods on the event loop, unless they state otherwise.
 final class NodeReporter: @unchecked Sendable {
-  /// Bounds memory and log volume, because any peer that can connect can invent incarnations.
+  /// The maximum number of mismatched incarnations to log. The limit bounds memory and log volume,
+  /// because any peer that can connect can invent incarnations.
   private static let reportedIncarnationsMax = 100
 
   /// Logs recovery findings and non-fatal I/O errors. Thread-safe.
@@ -150,6 +151,6 @@ final class NodeReporter: @unchecked Sendable {
 
   func automaticSnapshotDeclined() {
     logger.notice(
-      "state machine declined an automatic snapshot; the log grows until one is requested")
+      "state machine declined an automatic snapshot; the log grows until a snapshot is taken")
   }
 }

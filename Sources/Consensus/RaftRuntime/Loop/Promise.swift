@@ -10,8 +10,10 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   @safe private struct Waiter {
     /// Identifies the waiter for cancellation. It is 0 if the wait cannot be cancelled.
     var id: UInt64
-    /// Receives nil on cancellation. Only the thread that removes the waiter from the list resumes
-    /// it, so it is resumed exactly once. A checked continuation would add an allocation per entry.
+    /// Resumed with nil on cancellation.
+    ///
+    /// The unsafe variant saves an allocation per wait. It is resumed exactly once, by the thread
+    /// that removes the waiter from the list.
     var continuation: UnsafeContinuation<Outcome?, Never>
   }
 

@@ -9,8 +9,8 @@ package import RaftNode
 /// connection.
 ///
 /// Addresses come from the log, from handshakes and from the startup options. All are tried,
-/// because any of them may be stale. A member's ID refers to the incarnation in the configuration,
-/// not to another node that used or claims that ID; `expectedIncarnation` has the one exception.
+/// because any of them may be stale. If several incarnations claim a member's ID, the node connects
+/// to the incarnation in the configuration. See `expectedIncarnation` for the only exception.
 package struct AddressBook {
   /// A peer that has completed a handshake on an inbound connection.
   private struct InboundPeer {
@@ -31,7 +31,8 @@ package struct AddressBook {
   private let hints: [PeerAddress]
   private var members: [NodeID: Member] = [:]
   private var inboundPeers: [InboundPeer] = []
-  /// Bounds memory, because any peer that can connect can invent identities. Clusters are smaller.
+  /// The maximum number of inbound peers to track, which is more than a typical cluster has. The
+  /// limit bounds memory, because any peer that can connect can invent identities.
   private static let inboundPeersMax = 64
   private var leader: NodeID?
   /// The index of the configuration entry from which `members` was taken.
@@ -58,7 +59,7 @@ package struct AddressBook {
   package mutating func update(_ entry: ConfigurationEntry, commit: LogIndex) {
     var next = Dictionary(uniqueKeysWithValues: entry.configuration.members.map { ($0.id, $0) })
     isConfigurationCommitted = entry.index <= commit
-    // Departing members may be needed to commit their own removal.
+    // Keep departing members until their removal commits, which may need their acknowledgements.
     if !isConfigurationCommitted { next.merge(members) { new, _ in new } }
     members = next
     configurationIndex = entry.index
@@ -127,10 +128,13 @@ package struct AddressBook {
     target.incarnation.map(recentHandshakes.contains) ?? false
   }
 
-  /// Returns the member's incarnation, or for a non-member that of its newest inbound peer.
+  /// Returns the incarnation that the node with ID `peer` must have, or nil if it is unknown.
   ///
-  /// If the leader is connected only with a different incarnation, the local configuration is stale
-  /// and the connected incarnation takes precedence.
+  /// For a member, the incarnation comes from the configuration. For a non-member, it comes from
+  /// the newest inbound peer with that ID that is still connected.
+  ///
+  /// The leader is an exception. If none of its inbound connections has the configured incarnation,
+  /// the local configuration is stale, so a connected incarnation takes precedence.
   private func expectedIncarnation(of peer: NodeID) -> UID? {
     let connected = inboundPeers.filter { $0.address.id == peer && $0.isConnected }.map(
       \.incarnation)

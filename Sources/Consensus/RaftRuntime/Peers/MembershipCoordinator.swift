@@ -5,8 +5,8 @@ import RaftNode
 /// Validates and submits membership changes and leadership transfers.
 ///
 /// Invariants:
-/// - A node that is added by address is proposed only after its handshake has shown its incarnation
-///   and that it belongs to this cluster, because the members rely on its replies from then on.
+/// - The leader proposes a node that is added by address only after a handshake has established the
+///   node's incarnation and group ID. Once the node is added, the cluster relies on its replies.
 /// - All mutable state is confined to the event loop.
 final class MembershipCoordinator: @unchecked Sendable {
   /// A node that is being added and has not identified itself yet.
@@ -115,13 +115,14 @@ final class MembershipCoordinator: @unchecked Sendable {
     repeatHandshake(for: new.reply, until: host.now + Self.probeTimeout)
   }
 
-  /// Repeats the handshake, because the new node may not have learned its group ID yet.
+  /// Repeats the handshake with the pending member, which may not have learned the group ID yet.
+  /// Fails the request at `deadline`.
   private func repeatHandshake(for reply: Reply<LogPosition>, until deadline: Duration) {
     guard let pending, pending.reply === reply else { return }
     guard host.now < deadline, reply.isPending else {
       let peer = pending.address
       return rejectPendingMember(
-        "node \(peer.id) did not reply at \(peer.address) as part of this cluster; start it there "
+        "node \(peer.id) at \(peer.address) is unreachable or not joining; start it there "
           + "with a join address, then add it again")
     }
     host.announce()

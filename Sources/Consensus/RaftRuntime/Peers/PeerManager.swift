@@ -17,7 +17,8 @@ final class PeerManager: @unchecked Sendable {
   private var registry = PeerRegistry()
   /// The violation that the node found in the packet that is being delivered.
   private var violation: ProtocolViolation?
-  /// Stored because the transport calls this object directly. `shutdown` breaks the cycle.
+  /// The node loop, for use in callbacks from the transport. `shutdown` clears this property to
+  /// break the reference cycle.
   private var context: (any NodeContext)?
 
   init(_ options: ReplicatedLogOptions, host: any NodeHost) {
@@ -112,7 +113,7 @@ extension PeerManager: PeerDelegate {
     if address.isProbe { return try validateProbeReply(hello) }
     try admit(hello)
     try addresses.validateIncarnation(of: hello.identity)
-    // The term in which the peer last saw this node can halt the node. Trust it only from a member
+    // This node halts if `observedTerm` exceeds its stored term. Trust the value only from a member
     // at a configured address, not from an address that an inbound connection advertised.
     if hello.observedTerm > 0, let member, member.node.incarnation(of: address.id) != nil,
       addresses.isConfigured(address)
@@ -152,8 +153,8 @@ extension PeerManager: PeerDelegate {
     context.step(.received(packet, from: incarnation))
     if let violation { throw violation }
     if packet.envelope.to == identity.id, let member = context.stage.member {
-      // Record only terms that this node has adopted. The term is reported back in handshakes, and
-      // a peer that has no record of it can no longer be a member.
+      // Record the peer's term, capped at the term that this node has adopted. Later handshakes
+      // report the recorded term to the peer, which halts if its stored term is lower.
       registry.recordTerm(min(packet.envelope.term, member.node.term), from: incarnation)
     }
   }

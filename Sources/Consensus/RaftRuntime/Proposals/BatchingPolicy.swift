@@ -24,7 +24,8 @@ package struct BatchingPolicy {
   /// just received a reply. Without waiting for those clients, the load would split into two
   /// alternating batches that delay each other.
   private var expectedRequests = 0
-  /// Disables waiting for some batches after too few of the expected requests arrived.
+  /// Skips the wait for `expectedRequests` for a number of batches after a wait in which too few
+  /// requests arrived.
   private var backoff = ExponentialBackoff()
 
   package init() {}

@@ -41,8 +41,8 @@ package struct LeaderWait {
     return true
   }
 
-  /// Fails the batches that have timed out or were overtaken, and resumes the queue once the
-  /// outcome of every proposed batch is known.
+  /// Rejects the queued batches that have timed out or precede a batch that may be in the log.
+  /// Resumes the queue once no batches are in flight.
   package mutating func poll(at now: Duration, hasBatchesInFlight: Bool) {
     guard let reason = rejection else { return }
     if !hasBatchesInFlight { rejection = nil }

@@ -24,7 +24,8 @@ final class ProposalPipeline: @unchecked Sendable {
   private var retryWaiters: [Reply<Void>] = []
   private var isRetryScheduled = false
   private var delayedRejections: [() -> Void] = []
-  /// Prevents recursion: proposing steps the node, and every step ends by proposing.
+  /// True while `proposeReadyBatches` runs. Prevents recursion, because that method steps the node
+  /// and every step ends by calling it again.
   private var isProposing = false
   private var isShutDown = false
 
@@ -59,7 +60,7 @@ final class ProposalPipeline: @unchecked Sendable {
       case .ready: (countMin, deadline) = (1, nil)
       case .requests(let count, let end): (countMin, deadline) = (count, end)
       case .pacing(let end): (countMin, deadline) = (.max, end)
-      // The queue is not rearmed, so it wakes the loop at most once until a batch completes.
+      // Do not rearm the queue, because wake-ups are useless until a batch completes.
       case .capacity: return
       }
       queue.rearm(threshold: countMin)

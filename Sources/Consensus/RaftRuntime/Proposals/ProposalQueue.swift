@@ -214,7 +214,7 @@ package final class ProposalQueue: Sendable {
     }
   }
 
-  /// Removes the batches that may not wait for a leader any longer.
+  /// Removes and returns the batches that must stop waiting for a leader.
   ///
   /// - Parameters:
   ///   - now: The current time.
@@ -228,7 +228,8 @@ package final class ProposalQueue: Sendable {
       if let open = queue.openBatch.take() { queue.closedBatches.append(open) }
       var limit = now + timeout
       for i in queue.closedBatches.indices.reversed() {
-        // A batch that was requeued late must not delay the expiry of the batches after it.
+        // Cap each deadline at those of the later batches. Batches are removed in order, so a
+        // recently requeued batch would otherwise delay their expiry.
         limit = min(limit, queue.closedBatches[i].deadline ?? limit)
         queue.closedBatches[i].deadline = limit
       }

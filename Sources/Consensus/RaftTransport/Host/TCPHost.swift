@@ -23,8 +23,10 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package let tls: ServerTLS?
   /// True once the event loop accepts no more work.
   private let isShutDown = Mutex(false)
-  /// Work that the event loop runs as one NIO task. It has its own lock, because `isShutDown` is
-  /// held while waking the loop, which would immediately contend for that lock.
+  /// Work that the event loop runs as one NIO task.
+  ///
+  /// The array has its own lock. `execute` wakes the loop while holding the `isShutDown` lock, so
+  /// with a shared lock the loop would block as soon as it woke.
   private let pendingWork = Mutex<[WorkItem]>([])
 
   // These properties are confined to the event loop.
@@ -33,7 +35,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   private var listener: (any Channel)?
   private var isNetworkClosed = false
 
-  /// Avoids the reabstraction thunks that Swift allocates for closures stored directly in an array.
+  /// Wraps a closure to avoid the reabstraction thunk that Swift allocates for a closure stored
+  /// directly in an array.
   private struct WorkItem { let work: @Sendable () -> Void }
 
   /// Starts one thread for the event loop and one for each lane.

@@ -9,7 +9,8 @@ final class InboundConnection {
   var hello: Hello?
   /// When a partial frame was last reported to the node.
   private var lastReportTime = NIODeadline.uptimeNanoseconds(0)
-  /// Close to the heartbeat interval, because the reports stand in for heartbeats.
+  /// The minimum time between reports of a partial frame. It is close to the default heartbeat
+  /// interval, because the node treats these reports as heartbeats.
   private static let reportInterval = TimeAmount.milliseconds(20)
 
   init(_ channel: any Channel) { self.channel = channel }

@@ -7,7 +7,8 @@ import NIOCore
 ///
 /// Only queued connections are ever paused. All state is confined to the event loop.
 final class LargeFrameLimiter {
-  /// Checks the current configuration, because a paused peer may become a member.
+  /// Returns whether a connection belongs to a current member. The result can change while the
+  /// connection is paused.
   private let isMember: (InboundConnection) -> Bool
   /// The active connection, followed by the paused connections.
   private var queue: [InboundConnection] = []
@@ -18,8 +19,10 @@ final class LargeFrameLimiter {
 
   /// How long the active connection may be idle while others wait.
   private static let idleTimeout = TimeAmount.seconds(1)
-  /// How long the active connection may take for its frame while others wait. Their senders'
-  /// kernels drop a connection that is not read for five seconds; see `TCPKeepalive`.
+  /// How long the active connection may take to receive its frame while others wait.
+  ///
+  /// This must stay below five seconds, after which the sender's kernel drops a paused connection;
+  /// see `TCPKeepalive`.
   private static let frameTimeout = TimeAmount.seconds(3)
 
   init(isMember: @escaping (InboundConnection) -> Bool) { self.isMember = isMember }
@@ -40,7 +43,8 @@ final class LargeFrameLimiter {
   func remove(_ connection: InboundConnection) {
     guard let position = queue.firstIndex(where: { $0 === connection }) else { return }
     queue.remove(at: position)
-    // The socket read that caused the pause may also have delivered the rest of the frame.
+    // A paused connection can complete its frame too, if the socket read that caused the pause also
+    // delivered the rest. Resume such a connection.
     guard position == 0 else { return resume(connection) }
     guard let next = queue.first else { return }
     resetTimeouts(next.channel.eventLoop.now)

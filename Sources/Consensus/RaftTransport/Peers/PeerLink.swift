@@ -38,7 +38,8 @@ package final class PeerLink: @unchecked Sendable {
   private var addresses: [PeerAddress]
   /// The number of failed attempts since the last successful handshake.
   private var failures = 0
-  /// Allows only one attempt at a time, even if the peer keeps advertising new addresses.
+  /// True during a connection attempt. Only one attempt runs at a time, even if the peer keeps
+  /// advertising new addresses.
   private var isDialing = false
   /// The number of the latest attempt. Retry timers from earlier attempts are ignored.
   private var attempt = 0
@@ -51,7 +52,8 @@ package final class PeerLink: @unchecked Sendable {
   private static let backoffMin = TimeAmount.milliseconds(20)
   private static let backoffMax = TimeAmount.seconds(1)
   private static let handshakeTimeout = TimeAmount.seconds(5)
-  /// Bounds the memory used for a peer that does not read. A single larger packet is allowed.
+  /// The limit on `pendingBytes`, which bounds the memory used for a peer that does not read. A
+  /// larger packet is allowed if nothing else is pending.
   private static let pendingBytesMax = 64 << 20
 
   /// Creates a disconnected link. `addresses` must not be empty, and all must have the peer's ID.
@@ -264,8 +266,10 @@ package final class PeerLink: @unchecked Sendable {
     }
   }
 
-  /// Filters out the extra channels that Happy Eyeballs opens and closes when a host name resolves
-  /// to several addresses.
+  /// Returns whether `channel` is the link's current connection.
+  ///
+  /// Events can also come from the extra channels that Happy Eyeballs opens and closes when a host
+  /// name resolves to several addresses.
   private func isCurrent(_ channel: any Channel) -> Bool {
     switch state {
     case .handshaking(let current), .open(let current): current === channel

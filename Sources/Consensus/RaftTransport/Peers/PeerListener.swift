@@ -28,12 +28,15 @@ package final class PeerListener: @unchecked Sendable {
   /// The time at which each recent rejection was logged.
   private var loggedRejections: [String: NIODeadline] = [:]
   private static let loggedRejectionsMax = 100
-  /// Allows a peer to reconnect before its old connection is known to be dead. The limit is low
-  /// because each connection can buffer a large frame.
+  /// The maximum number of connections from one incarnation. A second connection lets a peer
+  /// reconnect before the first is known to be dead. The limit is low because each connection can
+  /// buffer a large frame.
   private static let connectionsPerPeerMax = 2
 
-  /// The default for `connectionsMax` exceeds the size of any cluster, but leaves half of the usual
-  /// 1,024 file descriptors for the log.
+  /// Creates a listener that keeps at most `connectionsMax` connections open.
+  ///
+  /// The default is far more than a typical cluster needs, but leaves half of the usual 1,024 file
+  /// descriptors for the log.
   package init(
     logger: Logger, delegate: any PeerDelegate, tls: ServerTLS? = nil, connectionsMax: Int = 512
   ) {
@@ -99,8 +102,9 @@ package final class PeerListener: @unchecked Sendable {
     return delegate?.isMember(hello.identity) ?? false
   }
 
-  /// Handles progress on a large frame. Non-members are limited rather than rejected, because a
-  /// lagging node's configuration may not include the current leader.
+  /// Handles progress on a large frame. Non-members may send large frames too, subject to
+  /// `LargeFrameLimiter`, because a lagging node's configuration may not include the current
+  /// leader.
   private func receivedPartialFrame(on connection: InboundConnection) {
     largeFrames.receivedPartialFrame(connection)
     if let peer = connection.peerIfReportIsDue() {
@@ -112,7 +116,8 @@ package final class PeerListener: @unchecked Sendable {
     largeFrames.remove(connection)
   }
 
-  /// Limits each distinct rejection to one log message per minute, because peers keep retrying.
+  /// Returns whether to log a rejection. Each distinct rejection is logged at most once per minute,
+  /// because peers keep retrying.
   fileprivate func shouldLog(_ rejection: String) -> Bool {
     let now = NIODeadline.now()
     loggedRejections = loggedRejections.filter { now - $0.value < .minutes(1) }

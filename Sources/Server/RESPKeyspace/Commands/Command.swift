@@ -1,8 +1,7 @@
 /// A parsed and validated keyspace command.
 ///
 /// A read runs on the node that received it. A write is replicated through the log first.
-/// Unsupported commands and options are always errors, so a client never sees success for a request
-/// that was partly ignored.
+/// Unsupported commands and options are rejected, never silently ignored.
 package enum Command: Hashable, Sendable {
   case read(ReadCommand)
   case write(WriteCommand)

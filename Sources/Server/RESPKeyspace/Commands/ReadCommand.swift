@@ -45,8 +45,8 @@ extension Keyspace {
   ///
   /// - Parameters:
   ///   - command: The read to execute.
-  ///   - budget: The number of reply bytes that may still be built. An oversized reply uses up the
-  ///     budget, so later reads that share it fail without doing any work.
+  ///   - budget: The remaining allowance for replies, in bytes. If earlier replies have used it up,
+  ///     the read does not run and returns an error reply.
   func execute(_ command: ReadCommand, _ budget: inout Int) -> Reply {
     guard budget > 0 else { return CommandError.transactionReplyTooLarge.reply }
     do throws(CommandError) {

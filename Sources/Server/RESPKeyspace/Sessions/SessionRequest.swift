@@ -5,8 +5,8 @@ import RaftSessions
 package indirect enum SessionRequest: Hashable, Sendable {
   /// `RAFT SESSION` opens a session and returns its ID.
   case open
-  /// `RAFT SESSION session number command ...` executes a write at most once. A retry with the same
-  /// request number returns the original reply.
+  /// `RAFT SESSION <session> <number> <command> ...` executes a write at most once. A retry of the
+  /// session's latest request returns the original reply.
   case perform(WriteCommand, number: UInt64, session: UInt64)
 
   /// Returns whether `arguments` starts with `RAFT SESSION`, without validating the remainder.

@@ -22,7 +22,7 @@ package struct CommittedTransaction: Sendable {
   /// - Throws: `FormatError` if the transaction is malformed or needs a newer raftlog version. The
   ///   caller must not skip the entry, because other nodes may have applied it.
   package init?(decoding bytes: RawSpan) throws(FormatError) {
-    // A debug build rejects a span of a static property here, so borrow a local copy.
+    // Debug builds fail to compile a span of a static property here, so use a local copy.
     let magic = Transaction.magic
     guard bytes.byteCount > magic.count,
       bytes.extracting(..<magic.count).hasSameBytes(as: magic.span)

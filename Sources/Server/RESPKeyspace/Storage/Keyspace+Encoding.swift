@@ -3,8 +3,8 @@ package import LogFormat
 import RESPCodec
 import RaftSessions
 
-// The snapshot encoding of a keyspace, which is a sequence of records of about 64 KiB. A string or
-// stream chunk is never split across records, so a large one produces a larger record.
+// The snapshot encoding of a keyspace is a sequence of records of about 64 KiB each. Strings and
+// stream chunks are never split across records, so a record can be much larger.
 //
 // The first byte of a record is its version. A version 1 record holds a sequence of values:
 //

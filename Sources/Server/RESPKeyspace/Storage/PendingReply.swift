@@ -2,9 +2,10 @@ package import RESPCodec
 
 /// A reply whose evaluation can be deferred until the client is ready to receive it.
 ///
-/// Deferring reads bounds the cost of applying a transaction. The node that serves the client
-/// builds about `bytesMax` of read replies at most while applying, and the other nodes execute only
-/// the writes. A deferred read always sees the keyspace as of its position in the log.
+/// Deferring reads makes a transaction cheaper to apply. The node that serves the client defers the
+/// reads that follow the transaction's last write. Earlier reads run immediately and share a budget
+/// of `bytesMax`. The other nodes execute only the writes. A deferred read sees the keyspace as of
+/// the read's position in the log.
 package enum PendingReply: Sendable {
   /// A reply that has already been computed.
   case ready(Reply)

@@ -75,7 +75,7 @@ extension StreamTrim {
       guard limit == nil || isApproximate else {
         throw CommandError("ERR syntax error, LIMIT cannot be used without the special ~ option")
       }
-      // `~` permits keeping extra entries, but this implementation always trims exactly.
+      // `~` permits keeping extra entries. This implementation trims exactly, up to `LIMIT`.
       return bound.map { StreamTrim(bound: $0, limit: limit.flatMap { $0 > 0 ? Int($0) : nil }) }
     }
   }

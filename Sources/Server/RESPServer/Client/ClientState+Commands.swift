@@ -23,7 +23,7 @@ enum ServerRequest {
 
 // Commands that operate on the state of the connection.
 extension ClientState {
-  /// Handles a request that `classify` has identified as not needing the keyspace directly.
+  /// Handles a request of any kind except `keyspace` and `blockingRead`.
   mutating func dispatch(_ kind: RequestKind, _ arguments: [[UInt8]]) -> DispatchResult {
     do throws(CommandError) {
       switch kind {
@@ -100,7 +100,8 @@ extension ClientState {
         _ = try Command(arguments)
       }
     } catch {
-      // As in Redis, `EXEC` reports invalid options. The invalid command never enters the log.
+      // As in Redis, a command with invalid options is queued, and its error appears in the `EXEC`
+      // reply. The command never enters the log.
       reply = error.reply
     }
     transaction?.add(arguments, isWrite: isWrite && reply == nil, reply: reply)
@@ -200,7 +201,8 @@ extension CommandError {
 }
 
 extension [UInt8] {
-  /// Compares every byte, so that timing does not reveal the position of the first difference.
+  /// Returns whether the arrays are equal. The running time does not reveal the position of the
+  /// first difference.
   fileprivate func constantTimeEquals(_ other: [UInt8]) -> Bool {
     var difference = count == other.count ? 0 : UInt8(1)
     for i in indices { difference |= self[i] ^ (i < other.count ? other[i] : 0) }

@@ -6,8 +6,7 @@ import RESPKeyspace
 /// An unauthenticated client may run only `HELLO`, `AUTH`, `RESET` and `QUIT`. After `MULTI`,
 /// commands are queued until `EXEC`.
 ///
-/// The type is noncopyable because every request consults it, and an implicit copy would cost more
-/// than the check itself.
+/// The type is noncopyable to prevent costly implicit copies, because every request accesses it.
 struct ClientState: ~Copyable {
   let id: UInt64
   let options: ServerOptions
@@ -51,8 +50,8 @@ struct ClientState: ~Copyable {
     case queue(isWrite: Bool)
     case server(ServerCommand)
     case rejected(CommandError)
-    /// A line of an HTTP request. A malicious web page can make a browser send one to this port
-    /// (cross-protocol scripting), so the server closes the connection.
+    /// A line of an HTTP request, which makes the server close the connection. A malicious web page
+    /// could otherwise run commands through a browser (cross-protocol scripting).
     case http
   }
 

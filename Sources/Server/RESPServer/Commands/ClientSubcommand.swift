@@ -21,7 +21,8 @@ struct ClientFilter {
 }
 
 extension ClientState {
-  /// Handles a `CLIENT` subcommand, or returns a server request if it needs more than this state.
+  /// Handles a `CLIENT` subcommand. `INFO`, `LIST`, `KILL` and `UNBLOCK` need access to the
+  /// server's connections, so they are returned as server requests.
   mutating func dispatchClientCommand(_ arguments: inout Arguments) throws(CommandError)
     -> DispatchResult
   {

@@ -8,15 +8,15 @@ enum ServerCommand: String, CaseIterable {
   case multi, exec, discard
   case wait, readonly, readwrite, raft
 
-  /// The maximum number of arguments, including the command name. These commands run on the node's
-  /// event loop, where a long one would delay Raft messages.
+  /// The maximum number of arguments, including the command name. Server commands are handled on
+  /// the node's event loop, where a long argument list would delay Raft messages.
   static let argumentsMax = 1024
 
   var signature: CommandSignature { Self.signatures[self]! }
 
   var isAllowedBeforeAuth: Bool { [.hello, .auth, .reset, .quit].contains(self) }
 
-  /// Whether the command runs immediately after `MULTI` instead of being queued.
+  /// Whether the command runs immediately, instead of being queued, while a transaction is open.
   var isTransactionControl: Bool {
     [.multi, .exec, .discard, .quit, .reset].contains(self)
   }

@@ -48,7 +48,7 @@ struct ServerReport {
       ),
       ("Replication", replication),
       ("Cluster", [("cluster_enabled", "0")]),
-      // Clients merge all sections into one dictionary, so the prefix prevents name collisions.
+      // Clients merge all sections into one dictionary. The `raft_` prefix avoids name collisions.
       ("Raft", (status?.infoFields ?? []).map { ("raft_\($0.0)", $0.1) }),
       ("Keyspace", (keys ?? 0) > 0 ? [("db0", "keys=\(keys!),expires=0,avg_ttl=0")] : []),
     ]

@@ -130,8 +130,7 @@ struct ConnectionStateMachine: ~Copyable {
     switch state {
     // Read and discard input until the client closes its side.
     case .closed: true
-    // Read past the limit only to complete a large request. Complete requests that are waiting for
-    // the next turn count against the limit.
+    // Exceed `unparsedBytesMax` only if the parser needs more input to complete a request.
     case .idle: isWritable && (needsInput || inbox.unparsedBytes < Self.unparsedBytesMax)
     case .inFlight: isWritable && inbox.unparsedBytes < Self.unparsedBytesMax
     }
@@ -309,7 +308,7 @@ struct ConnectionStateMachine: ~Copyable {
       batch.add(arguments, isWrite: false)
       return startBatch(batch)
     }
-    // Also charge for the state that `BlockedReaders` keeps per stream.
+    // Add an estimate of the memory that `BlockedReaders` uses for each stream.
     return .blockingRead(read, beginOperation(bytes: arguments.memoryBytes + arguments.count * 128))
   }
 }

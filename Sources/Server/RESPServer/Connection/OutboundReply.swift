@@ -13,7 +13,7 @@ enum OutboundReply: Sendable {
   case large(ByteBuffer)
 
   private static let smallBytesMax = 16 << 10
-  /// The size limit of a single bulk string reply, which equals that of a stored value.
+  /// The maximum size of a bulk string reply, in bytes. It equals `Keyspace.stringBytesMax`.
   private static let valueBytesMax = 512 << 20
   private static let aggregateBytesMax = 64 << 20
 

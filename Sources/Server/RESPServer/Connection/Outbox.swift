@@ -15,8 +15,8 @@ struct Outbox {
 
   /// The size at which a chunk is full.
   private static let chunkBytes = 64 << 10
-  /// The largest buffer to keep for reuse. It is small because there may be many connections, and
-  /// most send little at a time.
+  /// The capacity of the largest buffer to keep for reuse, in bytes. The limit is low because every
+  /// connection keeps a buffer, and most replies are small.
   private static let reusedCapacityMax = 1 << 10
 
   /// Whether `backlog` is empty. The current chunk may still hold unsent bytes.

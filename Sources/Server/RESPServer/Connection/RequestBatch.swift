@@ -4,7 +4,7 @@ import RESPKeyspace
 /// Consecutive requests from one client that execute together, in arrival order.
 ///
 /// If the batch contains a write, the entire batch becomes one log entry, so each read sees the
-/// writes before it. A read-only batch needs only one read of the state machine.
+/// writes before it. A read-only batch bypasses the log.
 struct RequestBatch {
   private(set) var requests: [Request] = []
   private(set) var isWrite = false

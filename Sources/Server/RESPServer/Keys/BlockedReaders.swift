@@ -28,12 +28,13 @@ final class BlockedReaders {
   private var lastID: ReaderID = 0
   /// The total number of IDs in `readerIDsByKey`.
   private var registrationCount = 0
-  /// Stale readers are removed when `registrationCount` exceeds this value.
+  /// Finished and canceled readers are removed when `registrationCount` exceeds this value.
   private var pruneThreshold = 64
 
   var isEmpty: Bool { waiting.isEmpty }
 
-  /// Completes `reader` now if the read returns entries or an error, and otherwise blocks it.
+  /// Completes `reader` now if the read returns entries or an error. Otherwise registers `reader`
+  /// to wait for new entries.
   func add(_ reader: BlockedReader, _ read: StreamRead, in keyspace: Keyspace) {
     let reply = keyspace.execute(.streamRead(read))
     guard reply == .nullArray else { return reader.complete(reply) }

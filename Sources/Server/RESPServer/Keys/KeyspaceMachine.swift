@@ -5,7 +5,8 @@ package import RaftLog
 
 /// The server's replicated state machine, which applies transactions to a `Keyspace`.
 ///
-/// Blocked stream readers are woken only between transactions, so they never see a partial one.
+/// Blocked stream readers are woken only between transactions, so they never see a partially
+/// applied transaction.
 package struct KeyspaceMachine: StateMachine {
   /// The result of applying a transaction.
   package struct Output: Sendable {

@@ -59,7 +59,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   /// The idle time before TCP keepalive probes start.
   static let keepaliveIdleSeconds: SocketOptionValue = 300
-  /// The watermarks are high because some clients send an entire long pipeline before they read.
+  /// The write buffer sizes at which backpressure starts and ends. They are large because some
+  /// clients send an entire long pipeline before they read any reply.
   static let writeBufferWaterMark = ChannelOptions.Types.WriteBufferWaterMark(
     low: 16 << 20, high: 64 << 20)
   /// The timeout of `writeStallTimer` and `drainTimer`.
@@ -129,7 +130,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     if isWritable { process() } else { checkWriteProgress(previousBytes: .max) }
   }
 
-  /// Disconnects the client unless the write buffer has shrunk, then schedules the next check.
+  /// Schedules another check if the write buffer has shrunk below `previousBytes`. Otherwise
+  /// disconnects the client.
   private func checkWriteProgress(previousBytes: Int) {
     let currentBytes = writeBufferBytes
     guard currentBytes < previousBytes else { return disconnect("client is not reading replies") }
@@ -219,7 +221,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       return
     }
     if output.index > 0 { lastWriteIndex = output.index }
-    // The client has read enough of the earlier replies for this operation to run.
+    // Cancel the drain timer. An operation starts only while the client is accepting replies, so
+    // the client has made progress.
     drainTimer?.cancel()
     drainTimer = nil
     if case .replies? = output.remainder {
@@ -253,7 +256,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   /// Starts the `XREAD BLOCK` timeout once the reader is registered.
   ///
-  /// Starting it earlier could send an empty reply before the streams have been checked.
+  /// An earlier start would let the timeout send a null reply before the streams had been checked.
   func startBlockTimeout(_ ticket: ConnectionStateMachine.Ticket) {
     guard isWaiting(for: ticket), case .streamRead(_, let reader, let timeout, _) = blockedState,
       timeout > 0

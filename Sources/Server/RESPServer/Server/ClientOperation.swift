@@ -9,8 +9,8 @@ import RaftLog
 /// An operation is retried only if the failed attempt had no effect and the client is still
 /// waiting. The result is delivered at most once, on the event loop.
 ///
-/// This one object carries all of the operation's state from the event loop through the log and the
-/// state machine lane and back. Only one thread accesses it at a time, so it needs no lock.
+/// The operation moves between the event loop and the state machine lane. Only one thread accesses
+/// it at a time, so it needs no lock.
 final class ClientOperation: @unchecked Sendable {
   enum Work {
     /// Proposes a log entry that contains `count` requests.
@@ -128,7 +128,8 @@ final class ClientOperation: @unchecked Sendable {
     }
   }
 
-  /// Evaluates pending replies and encodes the large ones. This is too slow for the event loop.
+  /// Evaluates about `replyBytesMax` bytes of replies and returns the rest as the remainder. This
+  /// can be slow, so do not call it on the event loop.
   private func makeOutput(_ pending: [PendingReply], at index: LogIndex = 0) -> Output {
     var replies: [OutboundReply] = []
     PendingReply.evaluate(pending, bytesMax: Self.replyBytesMax) {
@@ -167,11 +168,11 @@ final class ClientOperation: @unchecked Sendable {
     }
   }
 
-  /// Returns whether to retry, which requires that the node is running and `leaderTimeout` has not
-  /// elapsed.
+  /// Returns `true` for a `notLeader` or `storage` error, provided that the node is still running
+  /// and `leaderTimeout` has not elapsed.
   ///
-  /// Both retryable errors mean that the attempt had no effect. After a storage error, a node with
-  /// free disk space may become the leader.
+  /// Both errors mean that the attempt had no effect. A retry after a `storage` error can succeed
+  /// if a node with free disk space becomes the leader.
   private func shouldRetry(after error: ReplicatedLogError) -> Bool {
     [.notLeader, .storage].contains(error.code) && service.log.outcome == nil
       && service.host.now < startedAt + service.options.leaderTimeout

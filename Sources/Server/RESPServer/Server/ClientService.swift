@@ -73,8 +73,8 @@ package final class ClientService: Sendable {
   /// Implements `WAIT` by polling until `count` nodes other than the leader have the entry at
   /// `index`, or until the timeout expires. Returns the number of such nodes.
   ///
-  /// An acknowledged write is known to be on a majority. Only the leader tracks replication beyond
-  /// that, so other nodes return immediately.
+  /// Only the leader tracks replication progress. Any other node immediately returns the size of a
+  /// majority minus one, because an acknowledged write is on a majority of the voters.
   private func waitForReplicas(of index: LogIndex, atLeast count: Int64, timeoutMilliseconds: Int64)
     async -> Int64
   {

@@ -45,7 +45,7 @@ package final class RESPServer: Service, @unchecked Sendable {
     service = ClientService(log, on: host, options, logger: logger)
   }
 
-  /// Starts listening. Clients that connect before the node has started wait for it.
+  /// Starts listening. Clients can connect before the node has started.
   ///
   /// `run()` calls this method if the server is not listening yet.
   ///

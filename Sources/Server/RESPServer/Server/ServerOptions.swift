@@ -14,12 +14,12 @@ package struct ServerOptions: Sendable {
   /// The memory budget for the requests and replies of all clients, in bytes.
   ///
   /// While the budget is exceeded, the server disconnects any client whose memory use grows beyond
-  /// an equal share of half the budget.
+  /// its guaranteed share, which is half the budget divided by the number of clients.
   package var memoryBytesMax = 1 << 30
   /// How long a command waits for a leader before it fails with `CLUSTERDOWN`.
   ///
-  /// The server retries commands itself, so that it can drop those of a client that disconnects.
-  /// Set `ReplicatedLogOptions.leaderTimeout` of its node to zero.
+  /// The server does the retrying instead of the node, so that retries stop when the client
+  /// disconnects. The node's `ReplicatedLogOptions.leaderTimeout` must therefore be zero.
   package var leaderTimeout = Duration.seconds(3)
   /// The raftlog version that `INFO` reports.
   package var version = ""

@@ -53,11 +53,11 @@ void raftlog_thread_detach(raftlog_thread thread);
 /// Returns the number of bytes available on the file system of `path`, or UINT64_MAX if unknown.
 uint64_t raftlog_free_bytes(const char *path);
 
-/// Returns the peak resident set size in bytes, as reported by getrusage(2).
+/// Returns the peak resident set size in bytes, or 0 if getrusage(2) fails.
 uint64_t raftlog_peak_resident_bytes(void);
 
 /// Raises the soft limit on open file descriptors as far as allowed and returns the resulting
-/// limit.
+/// limit. Returns 256 if the limit cannot be read.
 uint64_t raftlog_raise_descriptor_limit(void);
 
 /// Installs signal handlers that print the current thread's simulation seed to standard error on a

@@ -27,7 +27,7 @@ package struct BreakFacts: Hashable, Sendable {
   /// The broken frame's position relative to the durable watermark, which is the highest ordinal
   /// known to have been synced.
   package enum WatermarkPosition: Hashable, Sendable, CaseIterable {
-    /// Only a later frame could prove that the broken frame was durable.
+    /// The broken frame is above the watermark, so only a later frame can prove it was durable.
     case above
     /// The broken frame is known to have been durable.
     case atOrBelow
@@ -217,15 +217,15 @@ extension Verdict {
     }
     switch (facts.shape, facts.later, facts.shutdown) {
     case (.zeros, _, _): return .clean
-    // A writer cannot cause a read error. A power failure can, but that is indistinguishable from a
-    // failing device.
+    // Report a read error instead of discarding the tail. A concurrent write cannot cause a read
+    // error. A power failure can, but the result is indistinguishable from a failing device.
     case (.unreadable, _, .live), (.unreadable, _, .unclean): return .inputOutput
     case (.outOfOrder, _, .unclean): return .corruptOrder
     // The unreadable bytes may prove that this frame was synced.
     case (_, _, .live) where facts.mayHaveUnreadableProof,
       (_, _, .unclean) where facts.mayHaveUnreadableProof:
       return .inputOutput
-    // The writer is still writing this batch.
+    // Assume that the writer is still writing this frame.
     case (_, _, .live): return .clean
     case (_, _, .clean): return .dataAfterClose
     // A torn write cannot produce these shapes, even with other writes in flight.

@@ -51,8 +51,8 @@ package struct Diagnosis: Sendable {
       failure: file.failure)
   }
 
-  /// Returns one finding for each copy with a read error, or only `finding` if neither copy has
-  /// one.
+  /// Returns one finding for each copy that has a read error, or `[finding]` if there are no read
+  /// errors.
   private static func findingsPerCopy(
     _ finding: Finding, _ copies: [(name: String, failure: ReadFailure?)]
   ) -> [Finding] {
@@ -76,8 +76,8 @@ package struct Diagnosis: Sendable {
   /// They are excluded if a writer is running, because it may have added them after the manifest
   /// was read.
   private static func highestReferencedEdit(_ evidence: DirectoryEvidence) -> UInt64 {
-    let unknown = evidence.isLive ? [] : evidence.unlistedFiles.compactMap(\.scan)
-    let scans = evidence.segments.compactMap(\.scan) + unknown
+    let unlisted = evidence.isLive ? [] : evidence.unlistedFiles.compactMap(\.scan)
+    let scans = evidence.segments.compactMap(\.scan) + unlisted
     return scans.map(\.manifestEdit).max() ?? 0
   }
 

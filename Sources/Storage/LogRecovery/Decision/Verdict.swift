@@ -10,13 +10,13 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case tornBody = "B"
   /// Verdict C: An interrupted write left a frame's first sector zero, with nonzero bytes after it.
   case tornFrame = "C"
-  /// Verdict D: A torn write as in B or C is followed by valid frames, none of which proves that
-  /// the write was synced.
+  /// Verdict D: A torn write as in B or C is followed by frames with valid headers, none of which
+  /// proves that the write was synced.
   case tornMultiple = "D"
-  /// Verdict E: A batch is invalid in a way that a torn write cannot explain, but nothing proves
-  /// that it was synced. This batch and any later batches may have been acknowledged.
+  /// Verdict E: A frame is invalid in a way that a torn write cannot explain, but nothing proves
+  /// that it was synced. The entries in this frame and later frames may have been acknowledged.
   case ambiguousTail = "E"
-  /// Verdict F: A batch that is known to have been durable is invalid.
+  /// Verdict F: A frame that is known to have been durable is invalid.
   case corruptBatch = "F"
   /// Verdict G: A frame has a valid checksum but is out of sequence.
   case corruptOrder = "G"

@@ -76,10 +76,11 @@ package struct RecoveryOptions: Sendable {
   /// The minimum size of a segment that recovery creates. At least a quarter of this size is left
   /// free after any copied batches.
   package var segmentBytes: Int
-  /// The largest durable prefix that recovery copies along with the tail of the active segment.
+  /// The size limit for copying the entire active segment. If its durable frames total at most this
+  /// many bytes, recovery copies them along with the tail.
   ///
-  /// Copying the prefix lets the old segment be dropped, so a crash loop does not add one small
-  /// segment per crash.
+  /// A full copy lets the old segment be dropped, so a crash loop does not add one small segment
+  /// per crash.
   package var fullCopyBytesMax: Int
   /// The space reserved for future edits in a rewritten manifest.
   package var manifestHeadroomBytes: Int

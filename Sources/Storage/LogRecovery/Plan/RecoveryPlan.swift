@@ -156,7 +156,8 @@ extension RecoveryPlan {
         + "\(state.previousIndex), but that entry has term \(previous.term)")
   }
 
-  /// Throws if the segment sequence, edit number, boot counter or term is too close to its limit.
+  /// Throws if the segment sequence, edit number or boot counter is too close to its limit, or if
+  /// the term exceeds its limit.
   static func requireHeadroom(
     _ state: ManifestState, sequence: UInt64, edit: UInt64, term: Term, path: String
   ) throws(RecoveryError) {
@@ -172,7 +173,7 @@ extension RecoveryPlan {
     }
   }
 
-  /// Throws if the last entry's index or term is too close to its limit.
+  /// Throws if the last entry's index is too close to its limit or its term exceeds the limit.
   static func requireHeadroom(
     lastIndex index: LogIndex, term: Term, path: String
   ) throws(RecoveryError) {

@@ -146,13 +146,15 @@ struct RecoveryPlanner {
     return sealed
   }
 
-  /// Drops segments that were entirely replaced by a copy. The most recent such segment is kept for
-  /// later inspection.
+  /// Drops ended segments that contribute no entries, such as those that recovery copied in full.
+  /// The most recent such segment is kept for later inspection.
   private mutating func dropSuperseded() {
     let empty = state.segments.dropLast().filter(\.endsWithoutEntries)
     for record in empty.dropLast() { apply(.dropped(record.uid)) }
   }
 
+  /// Plans the rewrite of both vote files and returns their resulting contents. Skips the rewrite
+  /// if the log was closed cleanly and the files need no change.
   private mutating func rewriteVotes(
     _ active: ActiveSegment, wasClosed: Bool
   ) -> VoteFile {
@@ -172,8 +174,9 @@ struct RecoveryPlanner {
     } else if let highest = files.map(\.state.term).max() {
       hardState.term = max(hardState.term, highest + 1)
     }
-    // The stored term bounds the terms of the lost entries, because a term is durable before its
-    // entries are. The last lost index is unknown, because the damage may span several batches.
+    // No lost entry has a term above the hard state's term, because a node persists a term before
+    // it stores entries from that term. The last lost index is unknown, because the damage may span
+    // several batches.
     if needsLossRecord { lossRecord = LossRecord(term: hardState.term, upperBound: nil) }
     // Restart the generation if it is near its limit, which no real log reaches. The old vote then
     // takes precedence until both copies are rewritten.

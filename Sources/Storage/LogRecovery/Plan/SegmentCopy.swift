@@ -88,11 +88,11 @@ package struct SegmentCopy {
       batches: batches)
   }
 
-  /// Returns the next frame, with `manifestEdit` and `durableOrdinal` set to zero.
+  /// Returns the header of the next frame, with `manifestEdit` and `durableOrdinal` set to zero.
   ///
-  /// A copied frame cannot reference the latest edit, because that edit may not be durable yet. In
-  /// contrast, a writer's frames reference at least the edit that added the segment. If that edit
-  /// is lost, this difference distinguishes a copy from a segment that was appended to.
+  /// A copied frame cannot reference the latest manifest edit, which may not be durable yet. Frames
+  /// that a writer appends always reference an edit. Recovery can therefore tell whether a copy was
+  /// appended to, even if the manifest no longer lists the segment.
   private func nextFrame(_ kind: FrameKind, skip: Int, truncateAfter: LogIndex?) -> Frame {
     Frame(
       kind: kind, ordinal: end.ordinal + 1, durableOrdinal: 0, manifestEdit: 0,
@@ -109,7 +109,7 @@ package struct SegmentCopy {
 }
 
 extension StorageFile {
-  /// Reads the batch at `location` and verifies its frame, header and payloads.
+  /// Reads the batch at `location` and verifies the frame header and the batch's checksums.
   package func batch(
     at location: BatchLocation, seed: FrameSeed
   ) throws(FormatError) -> Batch {
@@ -125,7 +125,7 @@ extension StorageFile {
       }
       let batch = try Batch(bytes[Layout.frame..<Layout.frame + frame.bodyBytes])
       guard batch.header.checksum == frame.bodyChecksum else {
-        throw FormatError(.inconsistent, "batch header does not match its frame", at: offset)
+        throw FormatError(.inconsistent, "batch header does not match the frame header", at: offset)
       }
       guard frame.ordinal == location.ordinal, batch.header.firstIndex <= location.firstIndex,
         location.lastIndex <= batch.header.lastIndex

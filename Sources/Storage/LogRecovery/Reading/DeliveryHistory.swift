@@ -9,8 +9,8 @@ import LogIO
 struct DeliveryHistory {
   /// The range of entries delivered from one segment.
   ///
-  /// Frames are immutable and a truncation removes only a suffix of the log. Any entries of this
-  /// range that remain in the frames through `ordinal` are therefore the delivered entries.
+  /// Frames are immutable, so replacement entries are always in a later frame. An entry of this
+  /// range is therefore unchanged if the log still reads it from a frame at or before `ordinal`.
   private struct SegmentCursor {
     let uid: UID
     let firstIndex: LogIndex
@@ -93,7 +93,8 @@ struct DeliveryHistory {
     return lastMatch
   }
 
-  /// Returns the last index in the cursor's range that its segment still contains, if any.
+  /// Returns the last index in the cursor's range whose delivered entry is still in the cursor's
+  /// segment, or `nil` if there is none.
   private mutating func lastRetainedIndex(
     _ cursor: SegmentCursor, in view: LogView, _ directory: any StorageDirectory
   ) throws -> LogIndex? {
@@ -116,8 +117,9 @@ struct DeliveryHistory {
     return retained < cursor.firstIndex ? nil : retained
   }
 
-  /// Compares the entries after `retained` with their fingerprints and returns the last index that
-  /// matches. This recognizes entries that moved to another segment.
+  /// Compares the entries after `retained` with their fingerprints, to recognize entries that moved
+  /// to another segment. Returns the index before the first mismatch, `last` if all entries match,
+  /// or `retained` if they cannot be compared.
   private func lastMatchingIndex(
     after retained: LogIndex, through last: LogIndex, in view: LogView
   ) throws -> LogIndex {

@@ -81,7 +81,8 @@ public struct LogView: Sendable {
       let record = segment.record
       let scan = segment.retainedScan
       var batches = scan.map(\.batches)
-      // The end is unknown if the active segment cannot be opened or a finding is open-ended.
+      // The end is unknown if the active segment cannot be opened, or if a finding affects a range
+      // of entries with no known last index.
       let endsInDamage =
         segment.isUnopenable && record.end == nil
         || blockingFindings.contains {
@@ -366,7 +367,7 @@ package struct BatchReader {
   }
 
   /// Returns the read errors within the frame at `offset`, or within its first sector if the frame
-  /// is invalid.
+  /// header is invalid.
   private mutating func readFailure(at offset: Int) -> ReadFailure? {
     let page = try? window.bytes(offset..<offset + Layout.page)
     let frame = page.flatMap { try? Frame(decoding: $0.span, seed: seed) }

@@ -210,8 +210,8 @@ extension Diagnosis {
       // The operator can accept the loss of entries in unreadable frames.
       case .segmentBreak: return false
       case .unlisted:
-        // Without a manifest, the planner handles unreadable frames in unlisted segments the same
-        // way.
+        // Without a manifest, every segment is unlisted. If the segment could be scanned, the
+        // operator can accept the loss of its unreadable frames too.
         let wasScanned = evidence.unlistedFiles.contains {
           $0.file.name == finding.file && $0.scan != nil
         }

@@ -88,7 +88,8 @@ struct RepairPlanner {
     try requireConsistentTerms(through: kept.last)
   }
 
-  /// Throws unless the counters allow the repaired log to open, which may add a segment and a boot.
+  /// Throws if a counter would be too close to its limit once the repaired log is opened. Opening
+  /// adds a boot and may add a segment.
   private func requireHeadroom(
     _ chain: SegmentChain, through index: LogIndex
   ) throws(RecoveryError) {
@@ -249,8 +250,9 @@ struct RepairPlanner {
     var orphans: [ChainLink] = []
     for file in evidence.unlistedFiles {
       guard let header = file.scan?.header else {
-        // Only the file name shows where this segment started. Even an all-zero file may have
-        // contained entries, because a writer writes the header before giving a segment its name.
+        // The header is invalid, so add a placeholder with the first index from the file name. Even
+        // an all-zero file may have contained entries, because a writer writes the header before
+        // giving a segment its name.
         if rebuildsManifest, file.content == .invalidHeader || file.content == .leftover,
           let name = SegmentName(file.file.name), name.sequence > lastListedSequence,
           !manifests.contains(where: { $0.dropped.contains(name) })

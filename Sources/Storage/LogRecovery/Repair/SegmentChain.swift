@@ -123,8 +123,8 @@ struct ChainLink {
     let readable = max(previous, prefixEnd, scan.batchesAfterBreak.last?.lastIndex ?? 0)
     if hasTrustedRecord, let end = record?.end { return (end.index, min(readable, end.index)) }
     if let footer { return (max(footer.lastIndex, previous), readable) }
-    // If no valid frame follows a broken truncation, the truncated entries may still belong to the
-    // log.
+    // A broken frame may record a truncation. If no valid frame follows it, count the truncated
+    // entries too, because they may still belong to the log.
     let breakEnds = scan.breaks.filter { $0.shape != .zeros }.map {
       max($0.lastIndex ?? $0.firstIndex - 1, $0.resumesAt == nil ? $0.truncatedThrough ?? 0 : 0)
     }
@@ -227,8 +227,8 @@ struct SegmentChain {
       return
     }
     if link.isEmpty, let lastIndex, link.firstIndex <= lastIndex, !link.hasTrustedRecord {
-      // A truncation may have created this segment. Nothing was appended afterward, so the
-      // truncation can be undone.
+      // Keep the overlapped entries. A truncation may have created this segment, but nothing was
+      // appended afterward, so the truncation can be undone.
       reasons.append("\(link.fileName) is empty, so it does not replace the entries it overlaps")
       excluded.append(link)
       return
@@ -277,8 +277,8 @@ struct SegmentChain {
     guard !new.hasTrustedRecord, !new.isOriginal else { return }
     if let scan = new.scan, scan.containsTruncation { return }
     let isAppendedTo = new.scan?.hasAppendedFrames == true
-    // A copy that was appended to is complete, and deliberately omits the entries after the
-    // source's valid prefix.
+    // If a writer appended to the copy, copying had finished and deliberately omitted any entries
+    // after the source's valid prefix. Do not count those entries as missing.
     let end = isAppendedTo ? old.scan?.end.index ?? 0 : old.extent.readable
     if end > new.extent.last { uncopied.append(new.extent.last + 1...end) }
   }
@@ -314,8 +314,8 @@ struct SegmentChain {
 
   /// Returns the index just before `next` if `link` contains a stale entry at that index.
   ///
-  /// The entry is stale if its term is lower than the previous term in the header of `next`. A
-  /// frame that is now lost must have replaced it.
+  /// The entry is stale if its term is lower than the previous term in the header of `next`. In
+  /// that case, a frame that is now lost must have replaced the entry.
   private static func staleLastIndex(_ link: ChainLink, before next: ChainLink) -> LogIndex? {
     let index = next.firstIndex - 1
     guard !link.hasTrustedRecord, let scan = link.scan,
@@ -338,7 +338,8 @@ struct SegmentChain {
   /// Selects the entries to keep from `start` onward and computes the losses.
   ///
   /// Damage at either end of the log is always trimmed. `keep` applies only to damage with readable
-  /// entries on both sides.
+  /// entries on both sides. If `isCompacted` is true, entries before `start` are known to have been
+  /// compacted and do not count as lost.
   func select(
     _ keep: RepairPlan.Keep, from start: LogIndex, isCompacted: Bool
   ) -> Selection {

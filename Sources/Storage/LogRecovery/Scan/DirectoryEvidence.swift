@@ -43,8 +43,8 @@ package struct UnlistedFileEvidence: Sendable {
   /// The unreadable byte ranges of the file.
   package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
-  /// False if the name or header shows that the file is a segment other than the first of a new
-  /// log.
+  /// Whether the file could belong to a newly created log. False if its name or header has a
+  /// segment sequence number or first index above 1.
   fileprivate var mayBeFirstSegment: Bool {
     guard let name = SegmentName(file.name) else { return true }
     let header = scan?.header
@@ -282,8 +282,8 @@ extension DirectoryEvidence {
         unrecognizedFiles.append(file)
         continue
       }
-      // The log did not create this entry, so report it and let the operator remove it. Manifest
-      // and vote copies have their own findings.
+      // The log creates only regular files under these names, so report anything else for the
+      // operator to remove. Manifest and vote copies have their own findings.
       if !file.isRegular, FileNames.isAuxiliaryFile(file.name) || FileNames.isTemporary(file.name) {
         let copyNames = ManifestHeader.names + VoteFile.names
         if !copyNames.contains(file.name) { unlistedFiles.append(nonRegularFileEvidence(file)) }
@@ -364,8 +364,8 @@ extension DirectoryEvidence {
         file: info, content: .otherGroup, detail: "segment has group ID \(header.group)")
     }
     var scan = try SegmentScan.scan(file, header: header)
-    // A segment received from a peer gets a local name before it is added to the manifest. Its
-    // frames refer to the peer's manifest edits.
+    // A segment received from a peer gets a local name before it is added to the manifest. Ignore
+    // the edit numbers in its frames, which refer to the peer's manifest.
     let isFromPeer = SegmentName(info.name).map { $0.sequence != header.sequence } ?? false
     if isFromPeer { scan.manifestEdit = 0 }
     failure = ReadFailure.merging(failure, scan.failure)
@@ -403,8 +403,8 @@ extension DirectoryEvidence {
   ///
   /// - No frame references a manifest edit (see `SegmentCopy`), and listed segments contain every
   ///   batch. An interrupted recovery left this copy, and it is redundant.
-  /// - A frame references a manifest edit, so a writer appended to the segment. If the manifests
-  ///   are missing that edit, the verdict is O.
+  /// - A frame references a manifest edit, so a writer appended to the segment and it is not
+  ///   redundant. If the manifests are missing that edit, the verdict is O.
   /// - The copy contains entries that its source does not. Either a power failure during recovery
   ///   lost source entries that were only in the page cache, or the manifest was replaced by an
   ///   older version. The two causes are indistinguishable and the first is an ordinary crash, so
@@ -469,7 +469,7 @@ extension SegmentEvidence {
     } else if let end = record.end, !record.hasDiscardedTail || depth == .full {
       scan = try SegmentScan.scan(file, header: expected, limit: end.offset)
     }
-    // The frames of a segment written by a peer refer to that peer's manifest edits.
+    // Ignore the edit numbers in a segment written by a peer. They refer to the peer's manifest.
     if record.origin != nil { scan?.manifestEdit = 0 }
   }
 

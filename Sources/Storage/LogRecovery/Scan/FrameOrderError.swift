@@ -2,9 +2,9 @@ import LogFormat
 
 /// The reason that a frame with a valid checksum cannot belong at its position in a segment.
 enum FrameOrderError: Error {
-  /// The file is too small to hold that many frames.
+  /// The ordinal exceeds the number of frames that fit in the file.
   case ordinalTooLarge(UInt32, limit: UInt32)
-  /// Ordinals may skip ahead after an invalid frame, but this one does not increase.
+  /// The ordinal does not increase. Applies after a break, where gaps in the ordinals are allowed.
   case ordinalRegressed(UInt32, previous: UInt32)
   /// The ordinal does not directly follow the previous one.
   case unexpectedOrdinal(UInt32, expected: UInt32)
@@ -12,9 +12,9 @@ enum FrameOrderError: Error {
   case brokenChain
   /// The frame truncates to an index outside the segment.
   case truncationOutOfRange(after: LogIndex, lastIndex: LogIndex)
-  /// The batch belongs to another Raft group.
+  /// The batch has a different group ID than the segment.
   case foreignGroup(UID)
-  /// The frame uses none of the entries in its batch.
+  /// The frame's `skip` count excludes every entry in its batch.
   case allEntriesSkipped
   /// The first entry does not directly follow the end of the log.
   case unexpectedIndex(LogIndex, expected: LogIndex)

@@ -66,9 +66,9 @@ package struct ManifestReplay {
       records[last].durableThrough = max(records[last].durableThrough, ordinal)
       base.isClosed = true
     case .added(let record): try add(record)
-    case .ended(let uid, let end, let isCut):
+    case .ended(let uid, let end, let hasDiscardedTail):
       let i = try position(of: uid)
-      try records[i].finish(at: end, hasDiscardedTail: isCut)
+      try records[i].finish(at: end, hasDiscardedTail: hasDiscardedTail)
       touched.append(i)
     case .sealed(let uid, let seal):
       try records[try position(of: uid)].seal(as: seal)
@@ -125,7 +125,7 @@ package struct ManifestReplay {
     positions[uid] = nil
     names.remove(records[i].name)
     drop(records[i].name)
-    // A link to itself identifies a removed record.
+    // Mark the record as removed by linking it to itself.
     previous[i] = i
     if after != Self.none { touched.append(after) }
   }

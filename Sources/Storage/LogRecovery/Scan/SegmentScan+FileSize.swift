@@ -16,8 +16,8 @@ extension SegmentScan {
   private func usedBytes(of file: any StorageFile) throws(StorageError) -> Int {
     let known = max(end.offset, framesAfterBreak.last?.end ?? 0)
     guard let last = breaks.last, last.shape != .zeros, last.resumesAt == nil else { return known }
-    let page = try file.readTolerantly(Layout.frame, at: last.offset).bytes
-    let frame = try? Frame(decoding: page.span, seed: header.seed)
+    let headerBytes = try file.readTolerantly(Layout.frame, at: last.offset).bytes
+    let frame = try? Frame(decoding: headerBytes.span, seed: header.seed)
     return max(known, last.offset + (frame?.extent ?? Layout.page))
   }
 
@@ -25,7 +25,8 @@ extension SegmentScan {
   /// that was never appended to has at least one free page.
   private var trailingBytesMin: Int {
     let wasActive = header.purpose == .roll || hasAppendedFrames
-    // In a damaged segment, the scan may count more batches than the writer reserved space for.
+    // Require only one page for a damaged segment too, because the scan may count more batches than
+    // the writer reserved footer space for.
     guard wasActive, breaks.allSatisfy({ $0.shape == .zeros }) else {
       return SegmentFooter.size(termRuns: 0, batches: 0)
     }

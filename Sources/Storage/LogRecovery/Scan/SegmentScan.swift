@@ -6,29 +6,29 @@ package import LogIO
 package enum BreakShape: String, Hashable, Sendable, CaseIterable {
   /// The rest of the file is zeros, or the file ends here as expected.
   case zeros
-  /// The frame is valid, but its body is invalid and has more zero sectors than the frame recorded.
-  /// This suggests a torn write.
+  /// The frame header is valid, but the body is invalid and has more zero sectors than the header
+  /// records. This suggests a torn write.
   case bodyTorn
-  /// The frame is valid, but its body is invalid and has no unexpected zero sectors.
+  /// The frame header is valid, but the body is invalid and has no unexpected zero sectors.
   case bodyCorrupt
-  /// The frame's sector is zero, but nonzero bytes follow.
+  /// The frame's first sector is zero, but nonzero bytes follow.
   case frameMissing
-  /// The frame's sector is nonzero and does not contain a valid frame.
+  /// The frame's first sector is nonzero and does not contain a valid frame header.
   case frameCorrupt
-  /// The frame is valid, but its ordinal, checksum chain, index, term, group ID or truncation point
-  /// is wrong for this position.
+  /// The frame header is valid, but the frame's ordinal, checksum chain, index, term, group ID or
+  /// truncation point is wrong for this position.
   case outOfOrder
   /// The file is shorter than its allocated size, which a crash cannot cause.
   case fileTruncated
-  /// An I/O error prevented reading the frame or part of its body.
+  /// An I/O error prevented reading the frame header or part of the body.
   case unreadable
 }
 
-/// Whether valid frames after a break prove that the broken frame was durable.
+/// Whether the frame headers after a break prove that the broken frame was durable.
 package enum LaterFrames: String, Hashable, Sendable, CaseIterable {
-  /// No valid frame follows.
+  /// No valid frame header follows.
   case none
-  /// Valid frames follow, but none records that the broken frame was synced.
+  /// Valid frame headers follow, but none records that the broken frame was synced.
   case inconclusive
   /// A later frame records that the broken frame was synced.
   case proveDurable
@@ -48,14 +48,14 @@ package struct SegmentBreak: Hashable, Sendable {
   package var lastIndex: LogIndex?
   /// The lowest index that a frame lost at this break may have truncated.
   ///
-  /// Any lost frame may have been a truncation. The value is `nil` if the frame itself, its batch
-  /// header or a later frame shows where the log continued.
+  /// Any lost frame may have been a truncation. The value is `nil` if the frame header, the batch
+  /// header or a later frame shows the index at which the log continued.
   package var possiblyTruncatedFrom: LogIndex?
   /// If the broken frame truncated the log, the log's last index before that truncation.
   package var truncatedThrough: LogIndex?
-  /// The byte offset of the next valid frame, if any.
+  /// The byte offset of the next valid frame header, if any.
   package var resumesAt: Int?
-  /// The information in the broken frame, if only its body is invalid.
+  /// The information in the broken frame's header, if only the body is invalid.
   var claim: FrameClaim?
   /// A human-readable description of the check that failed.
   package var detail: String
@@ -79,14 +79,14 @@ package struct SegmentBreak: Hashable, Sendable {
     return max(lower, first)...firstIndex - 1
   }
 
-  /// Returns whether later frames are missing too, with no valid frame after them to bound the
-  /// loss.
+  /// Returns whether frames after the broken frame may be missing too, with no valid frame after
+  /// them to bound the loss.
   private func isMissingLaterFrames(durableThrough watermark: UInt32) -> Bool {
     resumesAt == nil && (shape == .fileTruncated || ordinal < watermark)
   }
 }
 
-/// The information that a valid frame gives about the log before it.
+/// The information that a valid frame header gives about the log before that frame.
 ///
 /// The information remains true even if recovery discards the frame because its body is torn.
 struct FrameClaim: Hashable, Sendable {

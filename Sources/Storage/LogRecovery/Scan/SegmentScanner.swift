@@ -27,9 +27,9 @@ struct SegmentScanner {
   private var nextIndex: LogIndex = 0
   /// The positions in `scan.breaks` of breaks whose last lost index is not known yet.
   private var openEndedBreaks: [Int] = []
-  /// The positions in `scan.breaks` of breaks that may still conceal a truncation.
+  /// The positions in `scan.breaks` of breaks whose lost frames may have truncated the log.
   private var possibleTruncations: [Int] = []
-  /// The valid frames after the first break, or `nil` before a break is found.
+  /// The valid frame headers after the first break, or `nil` before a break is found.
   private var trailingFrames: TrailingFrames?
 
   init(
@@ -125,11 +125,11 @@ struct SegmentScanner {
     do throws(FormatError) {
       let decoded = try BatchHeader(decoding: body.span)
       guard decoded.checksum == frame.bodyChecksum, decoded.bodyBytes == frame.bodyBytes else {
-        throw FormatError(.inconsistent, "batch header does not match its frame")
+        throw FormatError(.inconsistent, "batch header does not match the frame header")
       }
       header = decoded
-      // Check this before checksumming the body. A file could have a misplaced frame on every page,
-      // which would make the scan quadratic.
+      // Check the batch header before checksumming the body. Otherwise, a file with a misplaced
+      // frame header on every page would take quadratic time to scan.
       if let error = orderError(frame, decoded) {
         return .broken(.outOfOrder, frame, decoded, error.description)
       }
@@ -140,7 +140,8 @@ struct SegmentScanner {
       }
       return .frame(frame, batch, bytes)
     } catch {
-      // If the body matches its frame, it uses a newer format and is not corrupt.
+      // If the body's checksum matches the frame header, the batch uses a newer format and is not
+      // corrupt.
       if error.code == .unsupported, bodyChecksumMatches(frame, body) {
         return .unsupported(FormatError(.unsupported, error.message, at: offset))
       }
@@ -163,8 +164,8 @@ struct SegmentScanner {
     return checksum == frame.bodyChecksum
   }
 
-  /// Returns the batch header that follows an invalid frame, if it is valid and has this log's
-  /// group ID.
+  /// Returns the batch header that follows an invalid frame header, or `nil` unless the batch
+  /// header is valid and has this log's group ID.
   private func batchHeaderAfterInvalidFrame(_ page: Bytes) -> BatchHeader? {
     guard page.count > Layout.frame else { return nil }
     let body = page[Layout.frame..<page.count]
@@ -181,8 +182,8 @@ struct SegmentScanner {
     // A later frame implies nonzero bytes. This shortcut avoids rereading the file for each missing
     // frame.
     if let trailingFrames, trailingFrames.containsFrame(from: offset) { return .frameMissing }
-    // Unreadable sectors are reported separately. They are treated as free space here, because a
-    // later frame would have been preceded by a frame at this offset.
+    // Treat unreadable sectors as free space. Frames are contiguous and none starts at this offset,
+    // so no frame is expected after it. The read errors are reported separately.
     guard try window.isZero(from: offset, skippingUnreadable: true) else { return .frameMissing }
     return isShort ? .fileTruncated : .zeros
   }
@@ -291,7 +292,8 @@ struct SegmentScanner {
 
   private mutating func acceptAfterBreak(_ frame: Frame, _ batch: Batch?) {
     if frame.ordinal > expectedOrdinal, openEndedBreaks.isEmpty {
-      // The ordinals skip frames whose entries are not known yet.
+      // A gap in the ordinals shows that more frames were lost, so the last lost index of the most
+      // recent break is unknown again.
       scan.breaks[scan.breaks.count - 1].lastIndex = nil
       openEndedBreaks = [scan.breaks.count - 1]
     }
@@ -324,7 +326,8 @@ struct SegmentScanner {
   /// Records that a valid frame continues the log at `index`.
   ///
   /// This resolves any possible truncation at earlier breaks. Entries before `index` remain in the
-  /// log. Any later entries were truncated, either by this frame or by a lost frame.
+  /// log. Any existing entries from `index` onward were truncated, either by this frame or by a
+  /// lost frame.
   private mutating func recordContinuation(at index: LogIndex) {
     if index < nextIndex { recordTruncation(after: index - 1) }
     for i in possibleTruncations { scan.breaks[i].possiblyTruncatedFrom = nil }
@@ -346,17 +349,19 @@ struct SegmentScanner {
     nextIndex = min(nextIndex, index + 1)
   }
 
-  /// Records a break and advances to the next valid frame. Returns false if the scan should stop.
+  /// Records a break and advances to the next valid frame header. Returns false if the scan should
+  /// stop.
   private mutating func recordBreak(
     _ shape: BreakShape, _ frame: Frame?, _ body: BatchHeader?, _ detail: String
   ) throws(StorageError) -> Bool {
     guard scansPastBreaks else { return false }
-    // A valid frame gives its own length. Otherwise, the next frame may start on any later page.
+    // A valid header that is in sequence gives the frame's length. Otherwise, the next frame may
+    // start on any later page.
     let next = offset + (shape == .outOfOrder ? Layout.page : frame?.extent ?? Layout.page)
     if !isPastBreak, shape != .zeros, try wasWrittenConcurrently(nextOffset: next) { return true }
     if !isPastBreak { nextIndex = scan.end.index + 1 }
-    // Apply a valid frame's truncation even if its body is invalid. Otherwise, readers would see
-    // the truncated entries instead of their lost replacements.
+    // Apply the truncation in a valid frame header even if the body is invalid. Otherwise, readers
+    // would see the truncated entries instead of their lost replacements.
     var truncatedThrough: LogIndex?
     if let frame, shape != .outOfOrder {
       if frame.ordinal > expectedOrdinal { recordMissingFrames() }
@@ -436,11 +441,11 @@ struct SegmentScanner {
     return false
   }
 
-  /// Returns the first index lost with an invalid frame, if the batch header after the frame is
-  /// plausible.
+  /// Returns the first index lost with a frame whose header is invalid, using the batch header
+  /// `body`. Returns `nil` if the batch header is implausible.
   ///
-  /// No checksum links this header to the log, so it could come from a misdirected write. It is
-  /// used only if both conditions hold:
+  /// No checksum links the batch header to the log, so it could come from a misdirected write. It
+  /// is used only if both conditions hold:
   ///
   /// - Its entries continue the log or replace entries in this segment.
   /// - The batch is followed directly by the next frame, or only by zeros.
@@ -464,20 +469,20 @@ struct SegmentScanner {
     return try window.isZero(from: end) ? first : nil
   }
 
-  /// Searches every page from `start` onward for frames of this segment, including frames in a
-  /// newer format.
+  /// Searches every page from `start` onward for valid frame headers of this segment, including
+  /// headers in a newer format.
   ///
-  /// Pages within another frame's extent are searched too, because a valid frame is evidence of a
-  /// write wherever it appears.
+  /// Pages within another frame are searched too, because a valid header is evidence of a write
+  /// wherever it appears.
   private mutating func collectTrailingFrames(
     from start: Int
   ) throws(StorageError) -> TrailingFrames {
     var frames: [TrailingFrames.FrameInfo] = []
     var position = start
     while position < limit {
-      let page = try window.bytes(position..<position + Layout.frame)
+      let headerBytes = try window.bytes(position..<position + Layout.frame)
       do throws(FormatError) {
-        let frame = try Frame(decoding: page.span, seed: seed)
+        let frame = try Frame(decoding: headerBytes.span, seed: seed)
         // Ignore ordinals that no writer could have produced.
         if frame.ordinal <= ordinalMax {
           frames.append(

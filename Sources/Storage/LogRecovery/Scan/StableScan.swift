@@ -52,12 +52,12 @@ public struct StableScan: Sendable {
         self.init(diagnosis, diagnosis.findings, isLive: false)
         return
       }
-      let isConfirmed = confirmed != nil
+      let hadLiveScan = confirmed != nil
       if wasLive {
         let seen = Set(Self.unexplainedFindings(diagnosis).map(FindingKey.init))
         confirmed = confirmed?.intersection(seen) ?? seen
       }
-      let isStable = isUnchanged && isLive && (isConfirmed || confirmed?.isEmpty == true)
+      let isStable = isUnchanged && isLive && (hadLiveScan || confirmed?.isEmpty == true)
       guard isStable || attempt == Self.attemptsMax else {
         pause()
         continue

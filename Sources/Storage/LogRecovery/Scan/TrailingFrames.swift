@@ -1,4 +1,4 @@
-/// An index of the valid frames after a segment's first break.
+/// An index of the frames with valid headers after a segment's first break.
 ///
 /// The frames are collected in one pass and queried in order of offset and ordinal. This avoids
 /// searching the rest of the file again for each break.
@@ -15,7 +15,8 @@ struct TrailingFrames {
   /// The position of the first frame that earlier queries have not skipped.
   private var next = 0
 
-  /// Creates an index from frames sorted by offset, each with its own `durableOrdinal`.
+  /// Creates an index from frames sorted by offset. On input, each `durableOrdinal` is the value
+  /// from that frame's header.
   init(_ frames: [FrameInfo]) {
     var frames = frames
     var highest: UInt32 = 0

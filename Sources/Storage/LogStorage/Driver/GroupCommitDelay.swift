@@ -24,6 +24,8 @@ package struct GroupCommitDelay {
 
   /// Spins, yielding the CPU, until `count` new appends have arrived or the wait times out.
   ///
+  /// Returns immediately if `count` is at most 1, or while `backoff` disables the delay.
+  ///
   /// - Parameters:
   ///   - count: The number of waiters that the previous batch released.
   ///   - limit: The timeout, which is capped at `delayMax`.

@@ -222,8 +222,8 @@ final class LogDriver: Sendable {
       if state.isStopping { return .stop }
       if let job = state.nextWriterJob(now: now) { return .job(job) }
       state.writerIsAwake = false
-      // A blocking appender that executes its own jobs sets a new deadline after each one. Polling
-      // is cheaper than being woken for every deadline.
+      // While a blocking appender executes jobs, each job sets a new sync marker deadline. Sleep
+      // with a timeout, which is cheaper than having the appender wake this thread after every job.
       let pollTime = state.engine.isWriting ? now + state.engine.options.syncMarkerDelay : nil
       state.writerWakesAt = state.engine.deadline ?? pollTime
       return .sleep(state.writerWakesAt.map { $0 - now })
@@ -303,8 +303,8 @@ final class LogDriver: Sendable {
     case wait(Latch)
   }
 
-  /// Appends entries and blocks until they complete. The caller executes writer jobs if the lane is
-  /// idle.
+  /// Appends entries and blocks until the request completes. If the writer thread is asleep and no
+  /// job is in flight, the calling thread executes the writer jobs itself.
   func appendBlocking(_ entries: AppendArguments) throws(LogError) -> ClosedRange<LogIndex> {
     while true {
       let now = monotonicNow()

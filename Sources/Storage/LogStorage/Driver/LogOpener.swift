@@ -22,8 +22,8 @@ package enum LogOpener {
         _ = try plan(directory, recoveryOptions, seed: seed)
       }
     } catch {
-      // If the lock file exists now, the check may have raced with another writer. Ignore its
-      // error.
+      // Ignore the error if the lock file exists now, because the check may have raced with another
+      // process that was creating the log.
       guard try hasLockFile(directory) else { throw error }
     }
     do {

@@ -2,7 +2,7 @@ package import LogIO
 
 /// Executes the jobs of a `LogEngine` one at a time on the calling thread.
 ///
-/// Use it where nothing else drives the engine: during startup, in offline tools and in tests.
+/// Use this driver when nothing else runs the engine: at startup, in offline tools and in tests.
 /// Writer jobs take priority over background jobs.
 package struct SynchronousDriver: ~Copyable {
   /// How the driver handles a failed job.

@@ -60,7 +60,9 @@ package struct WaitQueue<Target: Comparable, Waiter> {
     return takeWaiter(i)
   }
 
-  /// Removes each waiter for whose target `resolve` returns a result, and returns both.
+  /// Calls `resolve` with each waiter's target, and removes the waiter if the result is not `nil`.
+  ///
+  /// - Returns: The removed waiters with their results.
   package mutating func removeAll<Result>(
     _ resolve: (Target) -> Result?
   ) -> [(waiter: Waiter, result: Result)] {

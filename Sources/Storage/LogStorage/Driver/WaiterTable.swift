@@ -76,7 +76,8 @@ struct WaiterTable {
     }
   }
 
-  /// Removes the waiters of all requests for which `result` returns a value, at any queue position.
+  /// Scans the `completed` and `durable` queues in full, and removes each waiter for which `result`
+  /// returns a value.
   mutating func removeRequests(
     _ result: (WaitCondition) -> Result<Void, LogError>?
   ) -> [Finished] {

@@ -40,10 +40,10 @@ public struct EngineOptions: Sendable {
   /// Compaction frees space one segment at a time, so smaller segments free it sooner. A segment
   /// exceeds this size only if a single batch requires it.
   public var segmentBytes: Int = 64 << 20
-  /// The size of the first segments created after opening, from 16 KiB to 4 GiB. The default is 1
-  /// MiB.
+  /// The size of the first segments created after opening, from 16 KiB to 4 GiB.
   ///
-  /// Later segments grow fourfold until they reach `segmentBytes`, which also limits this value.
+  /// The default is 1 MiB. Later segments grow fourfold until they reach `segmentBytes`. If
+  /// `segmentBytes` is smaller than this value, the log uses `segmentBytes` from the start.
   public var initialSegmentBytes: Int = 1 << 20
   /// The number of bytes to zero-fill after a small write, up to 1 MiB. The default is 512 KiB.
   ///

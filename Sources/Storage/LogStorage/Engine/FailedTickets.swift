@@ -14,13 +14,15 @@ package struct FailedTickets {
 
   /// Sorted by ticket. A new range extends an adjacent earlier range with the same error code.
   private var failures: [Failure] = []
-  /// The newest evicted failure. The results of all tickets through its range are unknown.
+  /// The newest evicted failure. The result of every ticket up to the end of its range is unknown.
   private var lastEvicted: Failure?
   /// Whether a failure was added since the driver last notified waiters.
   package var hasNewFailures = false
 
-  /// Bounds memory use. An application can hold a receipt indefinitely, so failures never become
-  /// obsolete.
+  /// The maximum number of stored ranges, beyond which the oldest are evicted.
+  ///
+  /// Without a limit, every failure would have to be kept forever, because an application can check
+  /// a receipt at any later time.
   package static let rangesMax = 1024
 
   package init() {}

@@ -13,7 +13,8 @@ struct FileCleaner: ~Copyable {
   private var droppedSegments: [SegmentName] = []
   /// Segments to quarantine, oldest first, with the number of the edit that replaced each.
   private var corruptSegments: [(name: SegmentName, edit: UInt64)] = []
-  /// Limits quarantined files per boot, so that recurring corruption cannot fill the disk.
+  /// The number of files that may still be quarantined during this boot. The limit prevents
+  /// recurring corruption from filling the disk.
   private var quarantineSlots = 8
 
   var hasWork: Bool {
@@ -26,7 +27,7 @@ struct FileCleaner: ~Copyable {
 
   mutating func delete(segments names: [SegmentName]) { droppedSegments += names }
 
-  /// Keeps a segment that is scheduled for deletion for diagnosis instead, if the limit allows.
+  /// Reschedules a segment from deletion to quarantine, unless `quarantineSlots` is exhausted.
   mutating func quarantine(_ name: SegmentName, replacedByEdit edit: UInt64) {
     guard quarantineSlots > 0 else { return }
     quarantineSlots -= 1
@@ -86,12 +87,13 @@ struct FileCleaner: ~Copyable {
     droppedSegments.removeAll { abandoned.contains($0.description) }
   }
 
-  /// Deletes the segment instead: keeping it for diagnosis is not worth stopping the log.
+  /// Schedules the deletion of the segment that could not be quarantined. The file is needed only
+  /// for diagnosis, so the failure does not poison the log.
   mutating func didFailToQuarantine() {
     droppedSegments.append(corruptSegments.removeFirst().name)
   }
 
-  /// A failed step on the directory affects every file of the job.
+  /// Returns the file that `step` operates on, or all of `names` if it operates on the directory.
   private static func files(among names: [String], affectedBy step: DiskStep) -> [String] {
     step.fileName.map { [$0] } ?? names
   }

@@ -32,7 +32,8 @@ extension LogEngine {
     if used * 16 >= appender.record.capacity { requestPreallocation() }
   }
 
-  /// Requests the next segment, unless it is already requested or would exceed the quota.
+  /// Requests the next segment in advance. Does nothing if a segment is already requested or ready,
+  /// if preallocation is suspended after a failure, or if the segment would exceed the quota.
   mutating func requestPreallocation() {
     // Checked first because this runs for most writes, and `remainingQuota` visits every segment.
     guard allocator.canRequestAhead else { return }
@@ -41,7 +42,8 @@ extension LogEngine {
 
   /// Returns the preallocated segment if it can hold a batch of `bytes`.
   ///
-  /// Otherwise this requests one that can, or fails the queued writes if the quota forbids it.
+  /// Otherwise, this method requests a large enough segment and returns `nil`. If that segment
+  /// would exceed the quota, the queued writes fail.
   ///
   /// - Parameters:
   ///   - bytes: The space that the batch occupies in a segment.
@@ -56,7 +58,8 @@ extension LogEngine {
     let minimumBytes = Layout.roundUpToPage(neededBytes)
     let allowance = freesSpace ? max(remainingQuota, minimumBytes) : remainingQuota
     if allocator.requestNow(minimumBytes: minimumBytes, allowance: allowance) { return nil }
-    // Before failing, reclaim segments left by crash recovery, if the log has advanced since.
+    // Before failing, try to free space by dropping the segments that recovery replaced with a
+    // copy. That is allowed only after a new frame has been synced to the active segment.
     let hasAdvanced = appender.durableOrdinal > appender.record.durableThrough
     if hasAdvanced, manifestWriter.dropSupersededSegments() { return nil }
     allocator.cancelRequest()

@@ -180,7 +180,8 @@ extension LogEngine {
     }
   }
 
-  /// Fails `tickets` and all queued requests that need disk space, and rolls back their terms.
+  /// Fails `tickets` and all queued requests that need disk space, and reverts their changes to the
+  /// term table.
   mutating func failQueuedWrites(_ error: LogError, _ tickets: [ClosedRange<Ticket>]) {
     let waiting = queue.removeAllNeedingSpace()
     resetTicket = nil
@@ -201,8 +202,8 @@ extension LogEngine {
     }
   }
 
-  /// Builds the term table of a log. `end` is the end of the active segment, or `nil` if it is
-  /// empty.
+  /// Builds the term table of a log. `end` is the end of the active segment, or `nil` if that
+  /// segment is empty.
   static func terms(_ manifest: ManifestState, _ end: SegmentEnd?) -> TermTable {
     var terms = TermTable(firstIndex: manifest.firstIndex, previousTerm: manifest.previousTerm)
     for end in manifest.segments.compactMap(\.end) + [end].compactMap(\.self) {

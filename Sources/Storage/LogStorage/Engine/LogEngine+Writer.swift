@@ -200,9 +200,10 @@ extension LogEngine {
     return start(.roll(record, update), steps)
   }
 
-  /// Rolls away from a corrupt active segment if the next file is ready.
+  /// Ends a corrupt active segment and activates the preallocated segment.
   ///
-  /// Until then, appends continue in the corrupt segment instead of blocking.
+  /// If no preallocated segment is ready, this method requests one and returns `nil`. In the
+  /// meantime, appends continue in the corrupt segment instead of blocking.
   private mutating func rollCorruptSegmentJob() -> DiskJob? {
     guard allocator.preallocated != nil else {
       requestPreallocation()
@@ -326,8 +327,8 @@ extension LogEngine {
     guard index >= manifest.firstIndex else {
       return start(.sync(ordinal: appender.durableOrdinal, ticket: ticket), [])
     }
-    // An earlier truncation may have removed these entries, and their replacements failed to
-    // append.
+    // The log can end before `index` if an earlier request truncated it and the append of the
+    // replacement entries then failed.
     guard index <= appender.end.index else {
       _ = queue.removeFirst()
       let error = LogError(

@@ -31,7 +31,7 @@ public struct AppendReceipt: Hashable, Sendable {
 /// `ManifestWriter` and `SegmentAllocator`, each own their state and never call each other.
 ///
 /// Each request returns a ticket. The request is complete when `writtenTicket` reaches that ticket,
-/// and durable when `durableTicket` does, unless `drainFailures()` has reported it.
+/// and durable when `durableTicket` does, unless `drainFailures()` reports that the request failed.
 ///
 /// Invariants:
 /// - The engine performs no I/O, reads no clock, and derives all randomness from its seed.
@@ -160,7 +160,8 @@ package struct LogEngine: ~Copyable {
     return bytes
   }
 
-  /// Returns the first index of the newest segments whose total size is at most `bytes`.
+  /// Returns the index at which the last `bytes` bytes of the log start, counting only entire
+  /// segments.
   ///
   /// The newest non-empty segment is always included.
   package func startIndex(ofLastBytes bytes: Int) -> LogIndex {
@@ -179,7 +180,8 @@ package struct LogEngine: ~Copyable {
     return segment.seal?.size ?? segment.end?.offset ?? segment.capacity
   }
 
-  /// The number of completed truncations. It increases as their entries become unreadable.
+  /// The number of completed truncations. It increases in the same step in which the truncated
+  /// entries become unreadable.
   package var truncationCount: Int { truncationHistory.count }
 
   /// The active segment and its batch index.
@@ -347,7 +349,8 @@ package struct LogEngine: ~Copyable {
 
   private mutating func enqueue(truncationAfter index: LogIndex) -> Ticket {
     let ticket = makeTicket()
-    // Queue it even if the log already ends at `index`: an earlier truncation may still fail.
+    // Queue the truncation even if `lastIndex` already equals `index`. That may be the result of an
+    // earlier queued truncation, which can still fail.
     terms.truncate(after: index)
     queue.append(.truncate(after: index, ticket))
     return ticket

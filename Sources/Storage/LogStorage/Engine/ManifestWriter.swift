@@ -129,7 +129,7 @@ struct ManifestWriter: ~Copyable {
 
   /// Schedules dropping the segments that crash recovery replaced with a copy.
   ///
-  /// Call this only after the log has advanced past that copy.
+  /// Call this only after the log has synced a new frame or activated a new segment since recovery.
   ///
   /// - Returns: Whether there are any such segments.
   @discardableResult

@@ -18,7 +18,7 @@ struct PreallocatedSegment: Hashable, Sendable {
 struct SegmentAllocator: ~Copyable {
   private enum State {
     case idle
-    /// A file is requested ahead of need, while the active segment still has space.
+    /// A file is requested in advance, while the active segment still has space.
     case requested(bytes: Int)
     /// The writer is blocked until a file is ready.
     case awaited(bytes: Int)
@@ -38,8 +38,8 @@ struct SegmentAllocator: ~Copyable {
   init(options: EngineOptions, lastSequence: UInt64, seed: UInt64) {
     initialSegmentBytes = min(options.segmentBytes, options.initialSegmentBytes)
     nextSegmentBytes = initialSegmentBytes
-    // Compaction deletes entire segments. Under a quota they must be small enough that it can free
-    // space for the next one before the quota is reached.
+    // Limit a segment to one sixteenth of the quota. Compaction deletes only entire segments, so
+    // with large segments the log could reach its quota before any of them can be deleted.
     let quotaShare = options.bytesMax.map {
       max(Layout.roundUpToPage($0 / 16), options.initialSegmentBytes)
     }
@@ -59,7 +59,7 @@ struct SegmentAllocator: ~Copyable {
   /// Whether the writer is blocked on the requested file.
   var isAwaited: Bool { if case .awaited = state { true } else { false } }
 
-  /// Whether a file may be requested ahead of need.
+  /// Whether a file may be requested in advance, before the writer needs it.
   var canRequestAhead: Bool { if case .idle = state { !isSuspended } else { false } }
 
   private var requestedBytes: Int? {
@@ -81,17 +81,19 @@ struct SegmentAllocator: ~Copyable {
 
   // MARK: Preallocation
 
-  /// Requests a file ahead of need, if one of the regular size fits in `allowance` bytes.
+  /// Requests a file in advance, if `canRequestAhead` is true and `nextSegmentBytes` does not
+  /// exceed `allowance`, the number of bytes that the quota still permits.
   mutating func requestAhead(allowance: Int) {
     if canRequestAhead, allowance >= nextSegmentBytes {
       state = .requested(bytes: nextSegmentBytes)
     }
   }
 
-  /// Requests a file for a blocked writer, halving the regular size until it fits in `allowance`.
+  /// Requests a file for a blocked writer. The size starts at `nextSegmentBytes` and is halved
+  /// until it fits in `allowance`, but is never less than `minimumBytes`.
   ///
-  /// This replaces an earlier request, because the allowance may have shrunk since. No file may be
-  /// ready.
+  /// This replaces any earlier request, because the allowance may have shrunk in the meantime. Call
+  /// this method only if `preallocated` is `nil`.
   ///
   /// - Returns: `false`, without any change, if even `minimumBytes` exceeds the allowance.
   mutating func requestNow(minimumBytes: Int, allowance: Int) -> Bool {
@@ -111,8 +113,8 @@ struct SegmentAllocator: ~Copyable {
     guard let bytes = requestedBytes else { return nil }
     let name = DirectoryEvidence.FileNames.preallocated(nextFileNumber)
     nextFileNumber += 1
-    // This sync only reduces latency. It persists the allocation now, so that the sync at
-    // activation, which appends wait for, has less to do.
+    // This sync is not needed for correctness. Persisting the allocation now shortens the sync that
+    // activates the segment, during which appends are blocked.
     return BackgroundTask(
       work: .preallocate(PreallocatedSegment(name: name, bytes: bytes)),
       steps: [.create(name, zeros: bytes), .sync(name), .close(name)])
@@ -123,13 +125,13 @@ struct SegmentAllocator: ~Copyable {
     isSuspended = false
   }
 
-  /// Withdraws the request and suspends requests ahead of need.
+  /// Withdraws the request and stops requesting files in advance.
   mutating func didFailToPreallocate() {
     state = .idle
     isSuspended = true
   }
 
-  /// Allows requests ahead of need again, after disk space was freed.
+  /// Allows files to be requested in advance again, after disk space was freed.
   mutating func resume() { isSuspended = false }
 
   /// Gives up the preallocated file, if there is one, and returns it for deletion.

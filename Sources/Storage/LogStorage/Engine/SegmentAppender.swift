@@ -98,7 +98,8 @@ struct SegmentAppender {
   /// The space available for a sync marker, leaving enough for the footer.
   var bytesFreeForMarker: Int { bytesFree(after: end, batches: batches.count) }
 
-  /// Returns the space available for another batch after the uncommitted `writes`.
+  /// Returns the space available for another batch after `writes`, which have not been passed to
+  /// `commit` yet.
   func bytesFree(after writes: [FramedWrite]) -> Int {
     bytesFree(after: writes.last?.end ?? end, batches: batches.count + writes.count) - Layout.page
   }
@@ -118,7 +119,7 @@ struct SegmentAppender {
 
   /// Encodes a frame for `batch` that skips the entries before `first`.
   ///
-  /// If several frames share one write, `previous` is the preceding, uncommitted frame.
+  /// If several frames share one write, `previous` is the preceding frame of that write.
   func frame(
     _ batch: consuming FramedBatch, from first: LogIndex, truncateAfter: LogIndex?,
     manifestEdit: UInt64, after previous: FramedWrite? = nil
@@ -174,7 +175,8 @@ struct SegmentAppender {
 
   /// Returns the number of bytes to zero-fill after `write`.
   ///
-  /// Only a small, synced write that extends past the zero-filled range gets any.
+  /// The result is 0 unless the sync mode is `always` and the write is smaller than
+  /// `bulkWriteBytes` and extends past the zero-filled range.
   func trailingZeros(after write: FramedWrite, _ options: EngineOptions) -> Int {
     guard options.syncMode == .always, write.bytes.count < options.bulkWriteBytes,
       write.end.offset > zeroedEnd

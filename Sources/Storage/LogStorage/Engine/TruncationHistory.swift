@@ -16,7 +16,8 @@ package final class TruncationHistory: Sendable {
   }
 
   private let counter = Atomic<Int>(0)
-  /// The truncations not superseded by a later, deeper one. Numbers and indices both increase.
+  /// The recorded truncations, in increasing order of both number and index. A truncation is
+  /// removed when a later one truncates to the same or a lower index.
   private let truncations = Mutex<[Truncation]>([])
   private static let truncationsMax = 64
 
@@ -42,8 +43,8 @@ package final class TruncationHistory: Sendable {
     }
   }
 
-  /// Returns the lowest truncation point after the first `count` truncations, with the current
-  /// count.
+  /// Returns the lowest index that the log has been truncated to since the caller observed `count`,
+  /// together with the current count.
   ///
   /// Returns `nil` if there have been no further truncations.
   package func lowest(since count: Int) -> (lastIndex: LogIndex, count: Int)? {

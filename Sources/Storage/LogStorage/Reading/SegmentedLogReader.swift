@@ -31,7 +31,7 @@ final class SegmentedLogReader: Sendable {
     /// The batches from the first requested entry onward, or `nil` if the index must be loaded from
     /// the file.
     let batches: [BatchLocation]?
-    /// The index of the last entry that this location covers.
+    /// The index of the last entry in the slice.
     let last: LogIndex
   }
 

@@ -76,8 +76,8 @@ extension LogEngine {
 
   // MARK: Replacing
 
-  /// Makes the log roll to a new segment as soon as one is ready, so that this segment can be
-  /// repaired.
+  /// Marks the active segment as corrupt. The log rolls as soon as a new segment is ready, because
+  /// only an ended segment can be repaired.
   package mutating func markActiveSegmentCorrupt() { appender.markCorrupt() }
 
   /// Schedules writing the replacement for a corrupt segment. Only one replacement may be pending.

@@ -4,8 +4,9 @@ import LogRecovery
 
 // Transfers sealed segments between nodes as files.
 //
-// One manifest edit adds a received segment to the end of the log. None of its entries are
-// acknowledged before that edit is durable, so an earlier crash leaves only an unused file.
+// The log adopts a received segment by appending the entire file with one manifest edit. None of
+// the segment's entries are acknowledged until that edit is durable, so a crash before then leaves
+// only an unused file.
 extension LogEngine {
   /// Returns the sealed segment whose first entry is `index + 1`, if there is one.
   package func sealedSegment(after index: LogIndex) -> SegmentInfo? {
@@ -85,7 +86,8 @@ extension LogEngine {
     tailCache.truncate(after: 0)
     watermarks.didMoveEnd(to: record.previousIndex)
     activate(record)
-    // Another received segment may follow immediately, which would waste a large preallocation.
+    // Keep the next segment small. If another received segment follows immediately, a large
+    // preallocation would be wasted.
     allocator.resetGrowth()
     requestPreallocation()
     // Acknowledged entries depend on this manifest edit, but no frame refers to it yet. A sync

@@ -7,7 +7,8 @@ import SimulatedIO
 // Executes `ClusterAction` values. Parameters named `bits` hold random bits from which a method
 // derives its choices.
 extension Cluster {
-  /// Processes all events due by `end`. Stops early on a violation or after `pollsMax` total steps.
+  /// Processes all events due by `end`. Stops early on a violation or once `steps` reaches
+  /// `stepsMax`.
   func advance(to end: UInt64, stepsMax: Int) {
     while let next = nextTime, next <= end, steps < stepsMax, oracle.violation == nil {
       processNextEvent()
@@ -119,9 +120,9 @@ extension Cluster {
 
   /// Chooses the target of an action.
   ///
-  /// Half of the actions go to the current leader. A quarter go to a node that rotates about once
-  /// per second, so that a crashed node receives requests right after it restarts. The rest go to a
-  /// possibly stale leader or to `randomMember`.
+  /// Half of the actions go to the current leader. A quarter go to each node in turn for about one
+  /// second, so that a node that one action crashes also receives requests right after it restarts.
+  /// The rest go to a possibly stale leader or to `randomMember`.
   private func chooseTarget(_ bits: UInt64, or randomMember: SimulatedMember) -> SimulatedMember {
     switch bits & 7 {
     case 0: return randomMember
@@ -174,8 +175,9 @@ extension Cluster {
 
   /// Whether a node can lose data without destroying the last copy of a committed entry.
   ///
-  /// Only one node may lose data in a run, and the configuration must have at least three voters.
-  /// That configuration must be committed, because an uncommitted third voter adds no redundancy.
+  /// This requires that no node has lost data in this run or is still recovering from corruption.
+  /// The latest configuration must have at least three voters and must not be joint. It must also
+  /// be committed, because a voter whose addition is uncommitted may not have the entries yet.
   private var canTolerateDataLoss: Bool {
     guard let status = mostUpToDateStatus, status.configuration.index <= status.commit,
       status.configuration.configuration.joint == nil
@@ -191,7 +193,8 @@ extension Cluster {
     start(member, after: restartDelay())
   }
 
-  /// Corrupts a durable sector, either after a power loss or while the node is running.
+  /// If `canTolerateDataLoss` is true, corrupts a durable sector of a running member. Half of the
+  /// time, cuts the member's power first.
   private func corruptIfSafe(_ member: SimulatedMember, _ bits: UInt64) {
     guard canTolerateDataLoss, member.isUp else { return }
     if bits >> 50 & 1 == 0 { cutPower(member, weakDirectory: false, withGarbage: false) }

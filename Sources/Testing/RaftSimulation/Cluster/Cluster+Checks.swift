@@ -117,8 +117,8 @@ extension Cluster {
     }?.id
   }
 
-  /// Checks that everything the node reports as durable would survive a power loss, by recovering a
-  /// copy of its disk without the unsynced writes.
+  /// Recovers a copy of the node's disk without the unsynced writes, and checks that the copy has
+  /// everything that the node reports as durable.
   func checkDurableState(of member: SimulatedMember) {
     guard !member.isHalted else { return }
     do {

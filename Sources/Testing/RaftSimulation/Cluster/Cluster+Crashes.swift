@@ -90,8 +90,8 @@ extension Cluster {
 
   // MARK: Restart
 
-  /// Returns a random downtime. About half are under 10 ms, so that replies addressed to the
-  /// previous boot can reach the restarted node.
+  /// Returns a random downtime in nanoseconds. About half of the results are under 10 ms, so that
+  /// replies addressed to the previous boot can reach the restarted node.
   func restartDelay() -> UInt64 {
     random.next() % (random.next() % 2 == 0 ? 300_000_000 : 10_000_000)
   }

@@ -17,7 +17,7 @@ extension Cluster {
     for member in members {
       member.pausedUntil = 0
       member.slowUntil = 0
-      // A node will halt on an I/O error that was already injected, so restart it now.
+      // Restart a node that has halted or has hit an injected I/O error, which could still halt it.
       let needsRestart = member.disk.failureCount > 0 || (member.isHalted && !member.isClosing)
       clearDiskFaults(of: member)
       if needsRestart { kill(member) }

@@ -10,7 +10,7 @@ extension Cluster {
   func send(_ packet: Packet) {
     let (from, to) = (packet.envelope.from, packet.envelope.to)
     guard to >= 1, to <= NodeID(members.count) else { return }
-    // The transport only occasionally detects that the recipient is down.
+    // If the recipient is down, the transport detects this for one message in four.
     if !member(to).isUp, random.next() % 4 == 0 {
       if steps % 2 == 0 { scheduleEvent(member(from), .unreachable(to), after: 1000) }
       return scheduleEvent(member(from), .notSent(packet.envelope), after: 1000)

@@ -146,7 +146,8 @@ final class Cluster {
       if hasCorruptSnapshot || member.node.lossRecord != nil {
         recordDetectedCorruption(on: member)
       }
-      // Peers report the highest term they have seen from this node, so it can detect a lost vote.
+      // Tell the node the highest term that its peers have seen from it, so that the node can
+      // detect a loss of its hard state.
       scheduleEvent(member, .peerObservedTerm(member.termSeenByPeers), after: 1_000_000)
       trace(member, "start")
       finishStep(member)
@@ -539,8 +540,8 @@ final class Cluster {
 }
 
 extension HaltReason {
-  /// Whether an I/O error or corrupt data caused the halt. The simulated state machine has no other
-  /// reason to fail.
+  /// Whether an I/O error or corrupt data caused the halt. This includes state machine failures,
+  /// because the simulated state machine fails only if it cannot read an entry or a snapshot.
   fileprivate var isCausedByDisk: Bool {
     switch self {
     case .corrupt, .storage, .stateMachine: true

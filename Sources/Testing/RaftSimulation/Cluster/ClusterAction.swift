@@ -32,7 +32,8 @@ package struct ClusterAction: Hashable, Sendable {
     /// Whether this is a client request.
     var isRequest: Bool { self == .propose || self == .read }
 
-    /// The maximum relative frequency. `ClusterPlan` scales up client requests in small clusters.
+    /// The upper limit of the relative frequency that a `ClusterPlan` chooses for this kind. In
+    /// clusters of one or two nodes, the plan then multiplies the frequency of client requests.
     var weight: UInt64 {
       switch self {
       case .propose: 300

@@ -23,8 +23,8 @@ package struct ClusterExplorer {
   package let plan: ClusterPlan
   /// The number of node steps before the liveness phase starts.
   package let steps: Int
-  // Actions have their own seed, so that replaying them leaves the cluster's random numbers
-  // unchanged.
+  // Actions have their own seed, so that the cluster draws the same random numbers whether the
+  // actions are generated or replayed.
   private let actionSeed: UInt64
   private let clusterSeed: UInt64
 

@@ -32,12 +32,13 @@ struct ClusterOracle {
   private var commits: [NodeID: LogIndex] = [:]
   /// The index of the latest configuration known to be committed.
   private var configurationCommit: LogIndex = 0
-  /// Each node's active configuration. For a leader, the list starts at its last committed
-  /// configuration.
+  /// Each node's configurations, ending with the active one. A leader's list also has the earlier
+  /// configurations that may still be in use.
   private var recentConfigurations: [NodeID: [ConfigurationEntry]] = [:]
   /// The cluster's commit index when each pending read started.
   private var reads: [ReadKey: LogIndex] = [:]
-  /// The first index and preceding term of each term's entries. All logs must agree on them.
+  /// For each term, the index of its first entry and the term of the preceding entry. All logs must
+  /// agree on these values.
   private var termStarts: [Term: TermStart] = [:]
   /// The term of each node's last entry at the previous check.
   private var lastTerms: [NodeID: Term] = [:]
@@ -86,8 +87,8 @@ struct ClusterOracle {
     checkCommit(index, terms, of: member, in: cluster)
   }
 
-  /// Checks the Log Matching property: in every log, a term's entries must start at the same index
-  /// and follow the same term.
+  /// Checks the Log Matching property: all logs must agree on the index of each term's first entry,
+  /// and on the term of the preceding entry.
   private mutating func checkLogMatching(of member: SimulatedMember) {
     lastTerms[member.id] = member.observation.last.term
     let terms = member.node.coreTerms
@@ -137,7 +138,8 @@ struct ClusterOracle {
     }
   }
 
-  /// Checks that a node's active configuration is no older than the last one it has committed.
+  /// Checks that a node whose commit index has reached the latest committed configuration does not
+  /// use an older configuration.
   private mutating func checkConfiguration(of member: SimulatedMember) {
     let (index, commit) = (member.observation.configurationIndex, member.observation.commit)
     if index <= commit { configurationCommit = max(configurationCommit, index) }
@@ -161,7 +163,8 @@ struct ClusterOracle {
       cluster.report.reach(.earlierTermCommitted)
     }
     for i in previousCommit + 1...index { committedTerms.append(terms.term(at: i) ?? 0) }
-    // If the configuration changed in this step, the previous one may have committed the entry.
+    // If the configuration changed in this step, the leader may have committed the entry with a
+    // quorum of the previous configuration.
     let configurations =
       [status.configuration.configuration]
       + (recentConfigurations[member.id]?.last.map { [$0.configuration] } ?? [])
@@ -184,8 +187,9 @@ struct ClusterOracle {
       recordViolation("nodes \(other) and \(id) were both elected in term \(term)")
     }
     leaderLogEnds[id] = nil
-    // Given Log Matching, it is enough to check the last committed entry. A leader elected in an
-    // older term by delayed votes is exempt, because it cannot commit anything.
+    // Given Log Matching, it is enough to check the last committed entry. Delayed votes can elect a
+    // leader in a term before `commitTerm`. That leader may lack the entry, which is safe because
+    // it cannot commit anything.
     if term > commitTerm, commit >= terms.firstIndex, terms.term(at: commit) != committedTerms.last!
     {
       recordViolation("node \(id) was elected in term \(term) without committed entry \(commit)")
@@ -266,7 +270,7 @@ struct ClusterOracle {
   mutating func recordRejection(_ entries: [ProposedEntry]) {
     for entry in entries
     where !rejectedTags.insert(entry.tag).inserted || appliedTags.contains(entry.tag) {
-      recordViolation("a rejected proposal was already applied or rejected")
+      recordViolation("a proposal was rejected twice or after it was applied")
     }
   }
 
@@ -307,7 +311,8 @@ struct ClusterOracle {
     }
     switch envelope.message {
     case .voteReply(let reply) where reply.isGranted:
-      // One write may release votes from several terms. The disk records only the latest vote.
+      // Skip the check if the disk already has a later term. One write can release the replies of
+      // several terms, but stores only the latest vote.
       if state.term <= reply.term, state != HardState(term: reply.term, vote: envelope.to) {
         recordViolation("node \(member.id) granted a vote before it was durable")
       }

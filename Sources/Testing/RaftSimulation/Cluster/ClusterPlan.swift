@@ -62,7 +62,8 @@ package struct ClusterPlan: Sendable {
   let silencesLeaders: Bool
   /// Whether nodes may crash during recovery.
   let interruptsRecovery: Bool
-  /// Every node takes a snapshot at each multiple of this index. Zero disables these snapshots.
+  /// Every node takes a snapshot when its applied index is a multiple of this value. Zero disables
+  /// these snapshots.
   let snapshotEvery: UInt64
 
   init(_ random: inout SplitMix64) {
@@ -90,8 +91,8 @@ package struct ClusterPlan: Sendable {
     delayMax = [500, 5000, 40_000][Int(random.next() % 3)]
     let hasDrift = random.next() % 3 == 0
     clockRates = (0..<nodes + standbyNodes).map { _ in hasDrift ? 700 + random.next() % 600 : 1000 }
-    // Requests take fewer steps in a small cluster. Send more of them, or restarts would dominate
-    // the run.
+    // Send more requests to a small cluster. Each request takes fewer steps there, so restarts
+    // would otherwise dominate the run.
     let requestFactor: UInt64 = nodes == 1 ? 6 : nodes == 2 ? 2 : 1
     weights = ClusterAction.Kind.allCases.map { kind in
       if kind.isFault { return randomRate(kind.weight, &random) }

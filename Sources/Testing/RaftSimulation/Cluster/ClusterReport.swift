@@ -1,5 +1,5 @@
-/// A situation that at least one run in a large set should reach. Reports use the raw value as the
-/// label.
+/// A rare state that at least one run in a large simulation must reach. Reports use the raw value
+/// as the label.
 package enum CoveragePoint: String, Sendable, CaseIterable {
   case readOnLeader = "leader read"
   case readUnderLease = "lease read"

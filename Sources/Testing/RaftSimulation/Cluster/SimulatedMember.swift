@@ -16,8 +16,8 @@ final class SimulatedMember {
   var disk = SimulatedDisk()
   var stateMachine = SimulatedStateMachine()
   private(set) var lanes = MemberLanes()
-  /// The encoded state machine. It is set only during the step in which the node may request a
-  /// snapshot of it.
+  /// The encoded state machine for `beginSnapshot` to write. It is set only while the node handles
+  /// a `snapshotCaptured` event.
   var capturedState: Bytes?
   /// The ID and file size of the snapshot being written.
   private var pendingSnapshot: (uid: UID, bytes: Int)?
@@ -129,7 +129,8 @@ final class SimulatedMember {
     /// Describes the durable entries missing from `recovered`, or returns `nil` if all of them
     /// survived.
     func entryLoss(in recovered: DurableLog) -> String? {
-      // Recovery may replace the log with a received snapshot that conflicts with it.
+      // Recovery may discard the log in favor of a received snapshot that conflicts with the log.
+      // This does not count as a loss.
       let start = recovered.terms.firstIndex - 1
       if let term = terms.term(at: start), term != recovered.terms.previousTerm { return nil }
       if recovered.durableIndex < durableIndex {
@@ -274,8 +275,8 @@ final class SimulatedMember {
     var candidates = DiskState.writtenSectors(content)[...]
     if isUp { candidates = candidates.dropLast(sectorsInPage) }
     if bits % 8 > 2 {
-      // Prefer the first sector of the last page. The frame starts there, and the other sectors are
-      // mostly padding.
+      // Choose among the last written sectors, and prefer the first of them. The frame header is at
+      // the start of a page, and the other sectors are mostly padding.
       candidates = candidates.dropFirst().suffix(sectorsInPage)
       if bits >> 24 & 3 > 0 { candidates = candidates.prefix(1) }
     }

@@ -25,8 +25,8 @@ package final class CoreCluster {
   /// platform.
   package private(set) var traceHash: UInt64 = 0
 
-  /// Creates a cluster. Node IDs start at 1 with the voters, followed by the learners and then the
-  /// spare nodes, which are not yet members.
+  /// Creates a cluster. Node IDs start at 1 with the voters, followed by the learners and then
+  /// `spares` standby nodes, which are not yet members.
   package init(
     voters: Int, spares: Int = 0, learners: Int = 0, options: RaftOptions = RaftOptions(),
     optionOverrides: [NodeID: RaftOptions] = [:], seed: UInt64 = 1

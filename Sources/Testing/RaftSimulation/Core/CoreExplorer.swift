@@ -53,8 +53,8 @@ package struct CoreExplorer {
     var random = SplitMix64(seed: seed)
     self.seed = seed
     var plan = Self.plan(&random)
-    // Enable `reportLostEntry` for only one seed in four, so that the other seeds still produce the
-    // runs that they did before this action existed.
+    // Enable `reportLostEntry` for only one seed in four. Enabling an action changes a seed's
+    // entire run, and the other seeds must keep reproducing their known runs.
     if seed % 4 == 3 { plan.weights[Self.actionKindCount - 1] = 10 }
     self.plan = plan
     let weights = plan.weights
@@ -207,7 +207,8 @@ package struct CoreExplorer {
     }
   }
 
-  /// Crashes a voter and deletes its last entries. At most one node has a loss record at a time.
+  /// Crashes a voter and deletes its last entries. Does nothing if the cluster started with fewer
+  /// than three voters or if any node already has a loss record.
   private func loseTail(_ id: NodeID, _ count: Int, _ cluster: CoreCluster) {
     guard plan.voters >= 3, cluster.nodes.allSatisfy({ $0.disk.lossRecord == nil }),
       cluster[id].configuration.configuration.isVoter(id)
@@ -271,8 +272,8 @@ package struct CoreExplorer {
   /// it on every member.
   ///
   /// The timeout allows for several slow elections. After repeated failures, an election takes one
-  /// to two times `electionTimeoutMax`. Without pre-vote, a node that cannot win may also time out
-  /// first more than once.
+  /// to two times `electionTimeoutMax`. Without pre-vote, a node that cannot win may also delay the
+  /// election by campaigning first several times in a row.
   private func converge(_ cluster: CoreCluster) -> String? {
     let timeout = plan.options.electionTimeoutMax * 10
     cluster.resumeAllNodes()

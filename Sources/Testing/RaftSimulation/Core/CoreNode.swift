@@ -69,8 +69,9 @@ package struct CorePacket: Sendable {
 }
 
 extension CorePacket {
-  /// Returns synthetic entries for a segment. All but the last have the term of the entry before
-  /// the segment.
+  /// Returns synthetic entries for a segment, or no entries if its index range is empty or reaches
+  /// 1000. The last entry has the term of `info.last`, and the others normally have the term of
+  /// `info.previous`.
   private static func scripted(_ info: SegmentInfo) -> [CoreRecord] {
     guard info.last.index > info.previous.index, info.last.index < 1000 else { return [] }
     return (info.previous.index + 1...info.last.index).map { index in
@@ -200,7 +201,7 @@ package final class CoreNode {
     /// A peer sent a message that violates the protocol.
     case protocolViolation(NodeID, ProtocolViolation)
     case halted(HaltReason)
-    /// The core produced an effect that is invalid for any input.
+    /// The core produced an effect that a correct core never produces, even with faulty peers.
     case invalidEffect(String)
 
     package var description: String {
@@ -604,8 +605,8 @@ package final class CoreNode {
   /// Returns whether a leader of `leaderTerm` may count this node's copy of an entry toward a
   /// quorum.
   ///
-  /// The entry must be on disk. An entry that the node has lost also counts, unless the leader's
-  /// term is later than the term of the loss.
+  /// The entry must be on disk. A lost entry still counts if the node had reached `leaderTerm`
+  /// before the loss, because the node may have acknowledged the entry to that leader.
   func countsTowardQuorum(_ index: LogIndex, term: Term, leaderTerm: Term) -> Bool {
     func containsEntry(_ log: CoreLog) -> Bool {
       index <= log.base.index || log.term(at: index) == term

@@ -7,7 +7,7 @@ import Raft
 /// - Log Matching, Leader Completeness and State Machine Safety: all nodes commit the same entry at
 ///   each index, and that entry never changes.
 /// - A committed entry is durable on a quorum.
-/// - A node's active configuration is at least as new as the last configuration that it committed.
+/// - A node's active configuration is no older than the last one at or before its commit index.
 /// - A read index is at least the cluster's commit index at the time the read started.
 struct CoreOracle {
   private var leaders: [Term: NodeID] = [:]
@@ -85,7 +85,8 @@ struct CoreOracle {
       cluster.node($0).countsTowardQuorum(
         status.commit, term: term, leaderTerm: status.hardState.term)
     }
-    // While a membership change is uncommitted, the previous quorum may have committed the entry.
+    // Skip the check while a membership change is uncommitted, because the leader may have
+    // committed the entry with a quorum of the previous configuration.
     if result != .won, status.configuration.index <= status.commit {
       recordViolation("entry \(status.commit) is committed but not durable on a quorum")
     }

@@ -50,7 +50,7 @@ package struct CrashedDirectory: Sendable {
   /// The exit status of both tools if the directory contains no log.
   package static let noLogStatus = 66
 
-  /// Computes the expected results for `image`, which was recovered on `disk`.
+  /// Computes the expected results for `image`. `disk` holds the same directory after recovery.
   ///
   /// Throws if a read-only scan of the image does not return exactly the entries that recovery
   /// kept.

@@ -25,7 +25,7 @@ package struct FlipReport: Sendable {
 /// The explorer checks these invariants:
 ///
 /// - A reader never returns a payload that was not written.
-/// - A finding reports every entry that cannot be read.
+/// - Every entry that cannot be read is covered by a finding.
 /// - If the log opens, recovery reports every entry that it discarded.
 package struct FlipExplorer {
   private let log: StoppedLog
@@ -79,8 +79,11 @@ package struct FlipExplorer {
     }
   }
 
-  /// Simulates misdirected reads and writes by copying each page over each other page of the same
+  /// Simulates misdirected reads and writes by copying each page over every other page of the same
   /// segment.
+  ///
+  /// In the active segment, a page that contains a sector of zeros is not copied. Overwriting the
+  /// last batch with such a page is indistinguishable from a torn write.
   package mutating func misdirectAll() {
     let active = image.files.lastIndex { SegmentName($0.name) != nil }
     for (i, file) in image.files.enumerated() where SegmentName(file.name) != nil {
@@ -102,8 +105,7 @@ package struct FlipExplorer {
     number * Layout.page..<(number + 1) * Layout.page
   }
 
-  /// Returns whether the page contains a sector of zeros. Copying such a page over the last batch
-  /// of the active segment is indistinguishable from a torn write.
+  /// Returns whether the page contains a sector of zeros.
   private func hasZeroSector(_ file: (name: String, content: [UInt8]), _ page: Int) -> Bool {
     stride(from: page * Layout.page, to: (page + 1) * Layout.page, by: Layout.sector).contains {
       file.content[$0..<$0 + Layout.sector].allSatisfy { $0 == 0 }
@@ -120,7 +122,8 @@ package struct FlipExplorer {
     }
   }
 
-  /// Checks all readable entries without opening the log. Returns the most severe verdict.
+  /// Checks all readable entries without opening the log. Returns the most severe verdict, or `nil`
+  /// if there are no findings.
   private func checkScan(_ corrupted: DiskImage) throws -> Verdict? {
     let disk = SimulatedDisk(corrupted.state)
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk, depth: .full))
@@ -162,7 +165,8 @@ package struct FlipExplorer {
       }
       return
     }
-    // Corruption in a sealed segment is detected on read, not during recovery.
+    // The log may open with corrupt entries, because corruption in a sealed segment is detected
+    // only when the entries are read.
     guard let recovered = try RecoveredImage.read(disk, toleratesCorruption: true) else { return }
     let lost = model.indices.filter { $0 > recovered.lastIndex || $0 < recovered.firstIndex }
     for index in lost where !plan.findings.contains(where: { $0.covers(index) }) {

@@ -166,8 +166,8 @@ package struct RepairExplorer {
     return nil
   }
 
-  /// Samples a crash image and returns it if it ends in a torn frame. Checks that recovery discards
-  /// the frame and keeps the previous entries.
+  /// Samples a crash image and checks that recovery discards its torn batch and keeps the previous
+  /// entries. Returns the image, or `nil` if it has no torn batch.
   private mutating func tornImage(
     _ state: DiskState, _ model: LogModel
   ) throws(SimulationFailure) -> DiskImage? {
@@ -221,8 +221,10 @@ package struct RepairExplorer {
     return nil
   }
 
-  /// Zeroes a page of the last segment, or only a frame header's worth of bytes at its start.
-  /// Returns a description of the damage.
+  /// Zeroes a page of the last segment, or only the first 64 bytes of the page, where a frame
+  /// header would be.
+  ///
+  /// - Returns: A description of the damage, or `nil` if the segment has no suitable page.
   private mutating func zeroBeforeTornTail(_ image: inout DiskImage) -> String? {
     let segments = image.files.indices.filter { SegmentName(image.files[$0].name) != nil }
     guard let i = segments.last else { return nil }
@@ -302,7 +304,7 @@ package struct RepairExplorer {
         do throws(SimulationFailure) {
           try repairAgain(image, repaired)
         } catch {
-          report.failures.append("\(context), crash at change \(number): \(error)")
+          report.failures.append("\(context), crash after \(number) disk mutations: \(error)")
           if report.failures.count >= 5 { return }
         }
       }

@@ -58,7 +58,7 @@ package struct SectorExplorer {
       extents[file.name] = file.size
     }
     for segment in evidence.segments {
-      // Until a finished segment is sealed, the bytes after its recorded end are unused.
+      // Until an ended segment is sealed, the bytes after its recorded end are unused.
       let end = segment.record.seal == nil ? segment.record.end?.offset : nil
       extents[segment.record.fileName] = end ?? segment.fileBytes
     }
@@ -128,7 +128,8 @@ package struct SectorExplorer {
     }
   }
 
-  /// Injects a transient error into each read of recovery in turn.
+  /// Runs recovery once for each read that it performs, and injects a transient error into that
+  /// read.
   package mutating func failEachRead() {
     let baseline = SimulatedDisk(log.image.state)
     guard (try? LogOpener.open(baseline, options: log.options, seed: 1, reporter: .silent)) != nil,

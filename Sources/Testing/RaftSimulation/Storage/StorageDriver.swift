@@ -68,8 +68,8 @@ final class StorageDriver {
   private let options: EngineOptions
   private var engine: EngineBox?
   private var random: SplitMix64
-  /// Chooses between variants of a request, such as a plain or a pre-encoded append. A separate
-  /// generator keeps these choices from changing the other random values of existing seeds.
+  /// Chooses between variants of a request, such as a plain or a pre-encoded append. This generator
+  /// is separate so that these choices do not affect the values drawn from `random`.
   private var variantRandom: SplitMix64
   private var now: Duration = .zero
   private var writer: LaneState
@@ -247,7 +247,8 @@ final class StorageDriver {
 
   private func truncate() throws(SimulationFailure) {
     let model = self.model
-    // A pending compaction limits truncation, even if the engine later rejects that compaction.
+    // Do not truncate below the index of a pending compaction. The engine enforces this limit even
+    // if the compaction later fails.
     let lowest = max(model.firstIndex - 1, pendingCompactionIndex)
     guard lowest <= model.lastIndex else { return }
     try truncate(after: lowest + random.next() % (model.lastIndex - lowest + 1))
@@ -354,8 +355,8 @@ final class StorageDriver {
 
   /// Kills the process and reopens the log.
   ///
-  /// Completed writes must survive even if they were not synced. A power loss during the subsequent
-  /// recovery may still lose the unsynced writes.
+  /// Unless faults are injected, completed writes must survive even if they were not synced. A
+  /// power loss during the subsequent recovery may still lose the unsynced writes.
   private func kill() throws(SimulationFailure) {
     let written = expectsFailures || isPoisoned ? 0 : engine?.engine.writtenTicket ?? 0
     let supersededCount = pendingStates.prefix { $0.ticket <= written }.count

@@ -4,8 +4,8 @@ import LogRecovery
 import LogStorage
 import SimulatedIO
 
-// I/O fault injection. As in SQLite's tests, a workload runs repeatedly and its Nth call fails, for
-// every N.
+// I/O fault injection. As in SQLite's tests, a workload runs repeatedly, and the Nth disk call
+// fails in the Nth run.
 //
 // After a fault, the log must either roll back the failed requests and continue, or become
 // poisoned. Acknowledged entries must survive a process restart and a subsequent power loss.

@@ -93,8 +93,8 @@ package final class StorageExplorer {
   let options: EngineOptions
   private var random: SplitMix64
   private let seed: UInt64
-  /// Chooses which operations become bursts. A separate generator keeps these choices from changing
-  /// the other random values of existing seeds.
+  /// Chooses which operations become bursts. This generator is separate so that these choices do
+  /// not affect the values drawn from `random`.
   private var burstRandom: SplitMix64
   package internal(set) var report = StorageReport()
   /// Receives images that were recovered successfully.
@@ -216,8 +216,9 @@ package final class StorageExplorer {
       if random.next() % exploration.continueEvery == 0 {
         try checkWritable(disk, recovered)
       }
-      // Recovery may truncate unacknowledged entries along with garbage, so check the second crash
-      // against the original expectation.
+      // Check a crash during recovery against the original expectation, not against `recovered`.
+      // The two recoveries may keep different unacknowledged entries, because discarding garbage
+      // can also discard such entries.
       for state in recoveryStates where shouldTestCrashPoint() {
         exploreCrash(state, expectation, .recovery, whileRecovering: image)
       }

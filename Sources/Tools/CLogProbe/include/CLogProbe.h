@@ -56,9 +56,9 @@ int64_t cprobe_cached_bytes(const char *path);
 
 /// Runs a minimal three-node replicated log in this process for `nanoseconds_max`.
 ///
-/// A record is acknowledged once two nodes have synced it. The nodes use temporary files in
-/// `directory`. They spin for `extra_cpu_ns` nanoseconds per record in total, half on the leader
-/// and half on the followers.
+/// The leader commits a record and replies to its client once two nodes have synced the record. The
+/// nodes use temporary files in `directory`. To simulate CPU work, they spin for a total of
+/// `extra_cpu_ns` nanoseconds per record, half on the leader and half on the followers.
 ///
 /// Each client sends `pipeline` records and waits for their replies before it sends more. If
 /// `over_sockets` is set, the clients connect over TCP from a separate thread. Otherwise they run

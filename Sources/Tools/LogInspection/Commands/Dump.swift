@@ -41,7 +41,8 @@ struct Dump: InspectCommand {
   private func mayOverlapRange(_ segment: SegmentEvidence) -> Bool {
     let indices = range.indices
     if segment.record.firstIndex > indices.upperBound { return false }
-    // Only an unsealed file can contain frames after its recorded end.
+    // The recorded end is an upper bound only for a sealed segment. An unsealed file can contain
+    // more frames after that end.
     guard segment.record.seal != nil, let end = segment.record.end else { return true }
     return !range.isLimited || end.index >= indices.lowerBound
   }

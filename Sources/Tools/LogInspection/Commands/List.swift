@@ -96,10 +96,10 @@ private struct FileTable {
   /// Whether each column is numeric and therefore right-aligned.
   private static let numeric = [false, true, false, false, true]
   private static let stateColumn = 2
-  /// Only the last column may be omitted.
+  /// The minimum number of columns in the table layout. A narrow terminal omits `BATCHES`.
   private static let columnsMin = 4
   private static let barWidthMin = 24
-  /// Non-segment files with longer names do not widen the `FILE` column.
+  /// The maximum width to which the name of a non-segment file can widen the `FILE` column.
   private static let nameWidthMax = 40
   /// The minimum width for a note. If less space remains, the note is printed below the file name.
   private static let noteWidthMin = 16

@@ -219,8 +219,8 @@ struct Repair: InspectCommand {
       try output.line("repair applied; verdict: \(status.label)")
     }
     if isVoteLost { try reportLostVote(diagnosis, to: &output) }
-    // Recoverable findings and a lost vote do not fail the repair. Recovery resolves the former,
-    // and no repair can restore a vote.
+    // Exit with success if only recoverable findings or a lost vote remain. The next recovery
+    // resolves recoverable findings, and no repair can restore a vote.
     let remaining = diagnosis.findings.filter { $0.verdict != .voteLost }.map(\.severity).max()
     return remaining ?? .clean <= .recoverable ? .clean : status
   }

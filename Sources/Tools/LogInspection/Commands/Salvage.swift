@@ -149,8 +149,11 @@ struct Salvage: InspectCommand {
     return tally
   }
 
-  /// Returns the entries at or after `index` that are in an ambiguous tail or in a corrupt range
-  /// with no known end.
+  /// Returns the range of damaged entries at the end of the last segment, from `index` onward, or
+  /// `nil` if there are none.
+  ///
+  /// The damage is either an ambiguous tail or corruption with no known end. An ambiguous tail is
+  /// also reported on standard error.
   private static func damagedTail(_ inspection: Inspection, from index: LogIndex) -> Loss? {
     guard let name = inspection.segments.last?.record.fileName else { return nil }
     for finding in inspection.diagnosis.findings where finding.file == name {

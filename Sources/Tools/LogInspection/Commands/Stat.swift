@@ -75,7 +75,7 @@ private struct LogSummary {
     self.diskUsage = bytes
   }
 
-  /// Whether a real or synthetic manifest is available.
+  /// Whether a manifest was read from disk or synthesized from segment headers.
   private var hasManifest: Bool { log.manifest != nil }
   /// Whether the log was reconstructed from segment headers.
   private var isReconstructed: Bool { inspection.manifest == nil && hasManifest }
@@ -130,7 +130,8 @@ private struct LogSummary {
     return json
   }
 
-  /// Adds the fields that do not apply to a single segment file.
+  /// Adds the boots, hard state and manifest status, unless a single segment file is being
+  /// inspected.
   private func addDirectoryFields(_ json: inout JSONWriter) {
     guard !inspection.isDetached else { return }
     let manifest = inspection.manifest

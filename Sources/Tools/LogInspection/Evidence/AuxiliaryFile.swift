@@ -28,11 +28,12 @@ struct AuxiliaryFile {
 }
 
 extension Inspection {
-  /// Returns all files other than the segments of `effective`, in a deterministic order.
+  /// Returns all files other than the log's segments, in a deterministic order. Returns an empty
+  /// array if a single segment file is being inspected.
   func auxiliaryFiles() throws -> [AuxiliaryFile] {
     guard !isDetached else { return [] }
-    let unknownNames = Set(evidence.unlistedFiles.map(\.file.name))
-    let known = evidence.files.filter { !unknownNames.contains($0.name) }.compactMap {
+    let unlistedNames = Set(evidence.unlistedFiles.map(\.file.name))
+    let known = evidence.files.filter { !unlistedNames.contains($0.name) }.compactMap {
       knownFile($0)
     }
     let segments = Set(effective.segments.map { effective.fileName($0.record) })
@@ -76,7 +77,7 @@ extension Inspection {
       return AuxiliaryFile(kind: .lock, name: file.name, bytes: file.size, note: note)
     case names.reserve:
       return AuxiliaryFile(
-        kind: .reserve, name: file.name, bytes: file.size, note: "for a full disk")
+        kind: .reserve, name: file.name, bytes: file.size, note: "freed on a full disk")
     default: return nil
     }
   }

@@ -62,7 +62,8 @@ private struct SegmentSalvager {
     var lastOrdinal: UInt32 = 0
     var regions = try RegionIterator(file, header: header)
     while let region = try regions.next() {
-      // A repeated ordinal indicates a misdirected write, so ignore that frame.
+      // Skip frames past the segment's end. Also skip a frame whose ordinal does not increase,
+      // because it comes from a misdirected write.
       guard case .frame(let frame, let body, let offset) = region, frame.ordinal > lastOrdinal,
         offset < end
       else { continue }

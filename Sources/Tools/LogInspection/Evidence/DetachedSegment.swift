@@ -13,9 +13,10 @@ struct DetachedSegment {
   let fileName: String
   let header: SegmentHeader
   let fileBytes: Int
-  /// The end of the segment, or `nil` if it may still be the active segment.
+  /// The end of the segment, or `nil` if no footer was found. A segment without a footer may still
+  /// be active.
   private(set) var end: SegmentEnd?
-  /// The seal, or `nil` if the segment was never sealed.
+  /// The seal, or `nil` if no footer was found.
   private(set) var seal: SegmentSeal?
   /// The frame scan, or `nil` if a valid footer made the scan unnecessary.
   private var scan: SegmentScan?
@@ -172,8 +173,8 @@ extension DetachedSegment {
     var end = readableEnd
     end.index = next - 1
     end.termRuns.removeAll { $0.firstIndex >= next }
-    // A manifest needs a term for every entry, but corruption can hide the first terms. Use the
-    // previous entry's term, which is a lower bound on the real one.
+    // A manifest needs a term for every entry. If corruption hides the term of the segment's first
+    // entries, use the term of the entry before the segment, which is a lower bound.
     if end.index > header.previousIndex, end.termRuns.first?.firstIndex != header.firstIndex {
       end.termRuns.insert(
         TermRun(firstIndex: header.firstIndex, term: header.previousTerm), at: 0)

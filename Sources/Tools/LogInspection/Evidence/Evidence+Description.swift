@@ -94,12 +94,12 @@ extension BreakShape {
     switch self {
     case .zeros: "the file contains only zeros from this offset to its end"
     case .bodyTorn:
-      "the frame is valid, but its body has more zeroed sectors than were written, which is "
+      "the frame header is valid, but its body has more zeroed sectors than were written, which is "
         + "typical of a torn write"
-    case .bodyCorrupt: "the frame is valid, but its body is corrupt with no sign of a torn write"
+    case .bodyCorrupt: "the frame header is valid, but its body is corrupt with no sign of a torn write"
     case .frameMissing: "expected a frame, but found zeros followed by more data"
     case .frameCorrupt: "expected a frame, but found invalid data"
-    case .outOfOrder: "the frame is valid but out of sequence"
+    case .outOfOrder: "the frame header is valid but out of sequence"
     case .fileTruncated: "the file is shorter than its original size, which a crash cannot cause"
     case .unreadable: "reading the frame or its body failed with an I/O error"
     }
@@ -251,7 +251,7 @@ extension VoteFacts.Copy {
 extension VoteFacts.Order {
   fileprivate var explanation: String {
     switch self {
-    case .same: "no valid copies disagree"
+    case .same: "the valid copies, if any, agree"
     case .different: "one copy is older than the other"
     case .conflict: "the copies have the same generation but different contents"
     }

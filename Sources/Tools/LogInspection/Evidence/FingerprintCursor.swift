@@ -42,7 +42,7 @@ struct FingerprintCursor {
     lastIndex = max(lastIndices.last ?? 0, firstIndex - 1)
   }
 
-  /// Reads the fingerprint at `index`, which must not be less than in the previous call.
+  /// Reads the fingerprint of the entry at `index`. The index must not decrease between calls.
   mutating func read(_ index: LogIndex) throws -> ReadResult {
     while position < segments.count, lastIndices[position] < index {
       position += 1
@@ -149,8 +149,8 @@ extension SegmentEvidence {
     return try SegmentIndex.load(record, header: header, from: file).batches
   }
 
-  /// Returns the first index of a corrupt range that has no known end and that recovery does not
-  /// truncate.
+  /// Returns the index at which corruption of unknown extent starts in this segment, or `nil` if
+  /// there is none. Ignores a damaged tail that recovery would discard.
   fileprivate func openEndedDamageStart(_ inspection: Inspection) -> LogIndex? {
     let name = inspection.fileName(record)
     return inspection.findings

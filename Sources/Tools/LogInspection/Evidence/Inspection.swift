@@ -32,10 +32,12 @@ struct Inspection {
   /// Whether this inspection uses a manifest synthesized from segment headers in place of a lost
   /// manifest.
   let isReconstructed: Bool
-  /// The findings that recovery would produce, given that it does not read every byte. `nil` if
-  /// `findings` already determines whether the log opens.
+  /// The findings of a second scan that reads only what recovery reads.
+  ///
+  /// A deeper scan can find damage that recovery would miss, so these findings determine whether
+  /// the log opens. `nil` if the second scan was unnecessary.
   private let recoveryFindings: [Finding]?
-  /// Maps file names in a synthetic manifest to on-disk names.
+  /// Maps the file names in a synthesized manifest to the names on disk.
   private let onDiskNames: [String: String]
   /// The inspection reconstructed from segment headers if the manifest is lost. Holds at most one
   /// element; it is an array because a struct cannot contain an optional of its own type.
@@ -43,7 +45,7 @@ struct Inspection {
 
   /// Scans the log directory or segment file at `path`.
   ///
-  /// - Throws: `Failure` with status 66 if there is no log.
+  /// - Throws: `CommandFailure` with the status `noLog` if there is no log at `path`.
   init(
     _ path: String, depth: ScanDepth = .batchIndexes, label: String = "reading"
   ) throws {
@@ -158,12 +160,12 @@ extension Inspection {
     guard evidence.manifest == nil || diagnosis.isManifestUnreadable, !diagnosis.isUninitialized,
       !diagnosis.findings.contains(where: { $0.verdict == .unsupported })
     else { return [] }
-    let known = evidence.segments.filter {
+    let listed = evidence.segments.filter {
       $0.header == .valid && $0.fileBytes != nil && !$0.isUnopenable
     }
-    let unknown = evidence.unlistedFiles.filter { $0.scan != nil }
+    let unlisted = evidence.unlistedFiles.filter { $0.scan != nil }
     var segments: [DetachedSegment] = []
-    for name in known.map(\.record.fileName) + unknown.map(\.file.name) {
+    for name in listed.map(\.record.fileName) + unlisted.map(\.file.name) {
       do {
         segments.append(try DetachedSegment(name, in: directory))
       } catch let failure as CommandFailure {
@@ -184,8 +186,8 @@ extension Inspection {
   /// The suffix added to the detail of findings that were made without the real manifest.
   private static let noManifestSuffix = "; segment checked without a manifest"
 
-  /// The findings about segment contents. All other findings are artifacts of the synthetic
-  /// manifest.
+  /// The findings of a reconstructed log that concern segment contents. The other findings are
+  /// omitted because they result from the synthesized manifest.
   private var segmentFindings: [Finding] {
     let lastIndices = Dictionary(
       segments.map { (fileName($0.record), $0.record.end?.index) }, uniquingKeysWith: { $1 })
@@ -260,7 +262,7 @@ extension Inspection {
 
   /// Returns `effective`, with a warning on standard error if it is a reconstruction.
   ///
-  /// - Throws: `Failure` if the manifest is unusable and the log cannot be reconstructed.
+  /// - Throws: `CommandFailure` if the manifest is unusable and the log cannot be reconstructed.
   func requireReadable() throws -> Inspection {
     guard manifest == nil || diagnosis.isManifestUnreadable else { return self }
     let unsupported = findings.filter { $0.verdict == .unsupported }

@@ -4,8 +4,9 @@ import LogRecovery
 
 /// Lost entries that a sequential read of the log may not reveal.
 ///
-/// These are the entries that `repair --keep before` would discard, plus the entries of segment
-/// files whose contents are unrecognizable. The repair is only planned, never applied.
+/// These are the entries that `repair --keep before` would discard. Without a usable manifest, they
+/// also include the entries of segments that have no readable header. The repair is only planned,
+/// never applied.
 struct KnownLosses {
   /// Sorted, disjoint index ranges. They may include readable entries that follow a gap.
   private(set) var losses: [Loss] = []
@@ -44,7 +45,8 @@ struct KnownLosses {
       default: return nil
       }
       let next = known.filter { $0.sequence > name.sequence }.map(\.firstIndex).min()
-      // An unfinished file never held entries, unless a later segment proves that it was in use.
+      // A leftover may be a segment whose creation was interrupted. Count it as a loss only if a
+      // later segment shows that it was in use.
       if next == nil, file.content == .leftover { return nil }
       let first = max(name.firstIndex, 1)
       guard let next else { return Loss(first: first) }

@@ -12,8 +12,8 @@ struct SegmentSummary {
     case sealed
     /// The segment is complete, but its footer has not been written yet.
     case ended
-    /// The log ends before the data in the file does, typically after a crash. The remaining bytes
-    /// are kept for diagnosis.
+    /// Recovery or repair discarded the segment's tail. The discarded bytes stay in the file for
+    /// diagnosis.
     case cut
     case corrupt
     case missing
@@ -46,12 +46,13 @@ struct SegmentSummary {
     let blocksRecovery = findings.contains(where: \.verdict.preventsOpen)
     let locations = segment.batchLocations(includingAfterDamage: blocksRecovery)
     batchCount = locations?.count
-    // Corrupt entries that recovery does not truncate still count toward the index range.
+    // If the damage prevents recovery, the corrupt entries are still part of the log, so include
+    // them in the index range.
     let corruptions = blocksRecovery ? findings.filter { $0.verdict.severity >= .corrupt } : []
     let lastIndices =
       [locations?.last?.lastIndex ?? record.previousIndex] + corruptions.compactMap(\.lastIndex)
-    // A synthetic manifest extends each segment to the start of the next. Report only the entries
-    // that the file actually contains.
+    // In a manifest synthesized from segment headers, each segment extends to the start of the
+    // next. Report only the entries that the file actually contains.
     let lastStored =
       inspection.isReconstructed ? segment.footer?.lastIndex ?? lastIndices.max() : nil
     let end = record.end?.index ?? lastIndices.max()!
@@ -137,7 +138,7 @@ private struct ExtentMapBuilder {
   private mutating func addEntries(
     _ segment: SegmentEvidence, _ batches: [BatchLocation]?, first: LogIndex
   ) {
-    func kind(_ last: LogIndex) -> ExtentKind { last < first ? .compacted : .live }
+    func kind(_ index: LogIndex) -> ExtentKind { index < first ? .compacted : .live }
     if let batches, let firstBatch = batches.first {
       boundaries.append(Boundary(offset: 0, kind: kind(firstBatch.firstIndex)))
       for (i, batch) in batches.enumerated() {
@@ -210,7 +211,7 @@ private struct ExtentMapBuilder {
     }
   }
 
-  /// Adds the extents of a corrupt header or footer. Both can be rebuilt without losing entries.
+  /// Marks the segment's header and footer as corrupt if they are invalid.
   private mutating func addCorruptMetadata(
     _ segment: SegmentEvidence, first: LogIndex, _ fileBytes: Int
   ) {

@@ -16,7 +16,8 @@ struct SnapshotCheck {
   let bytes: Int
   /// The fault, or `nil` if the parts of the file that were read are valid.
   fileprivate(set) var fault: Fault?
-  /// The valid snapshot that the node would load instead of this one.
+  /// The valid snapshot that the node would load instead, or `nil` if this snapshot is valid or has
+  /// no fallback.
   fileprivate(set) var fallback: SnapshotName?
 
   /// Describes how the fault affects the next start of the node.
@@ -87,8 +88,9 @@ extension Inspection {
   /// Assigns a fallback to unusable snapshots and downgrades corruption to recoverable if a
   /// fallback exists.
   ///
-  /// The fallback is the newest valid snapshot from which the log continues without a gap. A node
-  /// never skips a snapshot from a newer version or another cluster.
+  /// The fallback is the newest valid snapshot from which the log continues without a gap. A
+  /// snapshot from a newer version or another cluster gets no fallback, because it prevents the
+  /// node from starting.
   private func assigningFallbacks(_ checks: [SnapshotCheck]) -> [SnapshotCheck] {
     let first = manifest?.firstIndex ?? 1
     let fallback = checks.first { $0.fault == nil && $0.name.index + 1 >= first }?.name

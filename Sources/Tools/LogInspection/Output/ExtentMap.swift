@@ -6,8 +6,8 @@ enum ExtentKind: Int, CaseIterable, Sendable {
   case live
   /// Entries below the log's first index.
   case compacted
-  /// Data that a crash left after the end of the log. Recovery excludes it from the log but keeps
-  /// the bytes for diagnosis.
+  /// A tail that recovery or repair has discarded, or that the next recovery will discard. The
+  /// bytes stay in the file for diagnosis.
   case cut
   /// Preallocated, unused space.
   case free

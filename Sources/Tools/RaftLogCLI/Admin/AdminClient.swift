@@ -119,7 +119,7 @@ struct AdminClient: Sendable {
       }
       return fields
     case .error(let reason): throw ClientError(reason)
-    default: throw ClientError("unexpected reply; the server is not a raftlog node")
+    default: throw ClientError("unexpected reply; the server may not be a raftlog node")
     }
   }
 }

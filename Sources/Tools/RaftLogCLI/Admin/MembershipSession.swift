@@ -19,7 +19,8 @@ struct MembershipSession {
   /// A member as reported in the leader's `RAFT STATUS`.
   struct Member {
     var id: NodeID
-    /// `address` and `suffrage`. Followers also have `state`, `match` and `lag` (in entries).
+    /// The member's status fields. All members have `address` and `suffrage`. Followers also have
+    /// `state`, `match` and `lag` (in entries).
     var fields: [String: String]
 
     var row: [String] {
@@ -68,8 +69,8 @@ struct MembershipSession {
     }
   }
 
-  /// Waits until the node is a voter in the committed configuration. Returns early for a learner,
-  /// which is not promoted automatically.
+  /// Waits until the node is a voter in the committed configuration. Returns early if the node's
+  /// suffrage is `learner`, because only `joining` members are promoted automatically.
   func waitUntilVoter(_ id: NodeID) throws {
     let progress = ProgressLine("node \(id) is catching up")
     var (match, lastProgress) = ("", ContinuousClock.now)
@@ -96,8 +97,8 @@ struct MembershipSession {
     try waitUntilCommitted()
   }
 
-  /// Waits until the leader's current log is committed. Until then, the quorum may still depend on
-  /// the outgoing member.
+  /// Waits until all entries now in the leader's log, including the new configuration, are
+  /// committed. Until then, the quorum may still depend on a member that is being replaced.
   private func waitUntilCommitted() throws {
     var last = LogIndex.max
     while true {

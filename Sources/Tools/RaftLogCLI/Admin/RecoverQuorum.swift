@@ -121,7 +121,7 @@ struct RecoverQuorum: ParsableCommand {
       snapshot index      \(recovery.snapshot.index)
       kept                all entries through \(recovery.last.index), including uncommitted entries
       lost                any entries that only other nodes have (e.g. after \(recovery.last.index))
-      never start again   \(members.map { "node \($0)" }.joined(separator: ", "))
+      do not restart      the old directories of \(members.map { "node \($0)" }.joined(separator: ", "))
       """)
   }
 

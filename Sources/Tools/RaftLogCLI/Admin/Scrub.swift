@@ -53,6 +53,6 @@ struct Scrub: ParsableCommand {
 extension Reply {
   fileprivate var errorMessage: String {
     if case .error(let reason) = self { return reason }
-    return "unexpected reply; the server is not a raftlog node"
+    return "unexpected reply; the server may not be a raftlog node"
   }
 }

@@ -22,7 +22,7 @@ struct Demo: ParsableCommand {
   @Option(help: "The number of lines to append. (default: all lines of --input, or 100000)")
   var entries: Int?
 
-  @Option(help: "A file of lines to append, each up to 1 MiB. It repeats to fill --entries.")
+  @Option(help: "A file of lines (up to 1 MiB each), repeated as needed to reach --entries.")
   var input: String?
 
   @Flag(help: "Keep the data directories for inspection.")

@@ -8,7 +8,7 @@ import RaftClusterTools
 struct DemoClient {
   typealias Command = [[UInt8]]
 
-  /// A working cluster never takes this long to reply.
+  /// How long `send` keeps retrying. A working cluster replies much sooner.
   private static let timeout = Duration.seconds(60)
   private static let transientErrors = ["CLUSTERDOWN", "UNKNOWNOUTCOME", "OVERLOADED"]
 
@@ -24,10 +24,11 @@ struct DemoClient {
     self.nodes = nodes
   }
 
-  /// Executes pipelined writes, and returns how many of them had to be sent more than once.
+  /// Executes pipelined writes. Returns `commands.count` if the pipeline had to be resent, or 0
+  /// otherwise.
   mutating func write(_ commands: [Command]) async throws -> Int {
     if sessions.count < commands.count {
-      // Repeating this command only leaves an unused session.
+      // Opening a session is safe to retry. A duplicate only leaves an unused session behind.
       let open = Command(arguments: "RAFT", "SESSION")
       let missing = commands.count - sessions.count
       for reply in try await send(Array(repeating: open, count: missing)).replies {
@@ -42,7 +43,8 @@ struct DemoClient {
     return try await send(requests).isRetried ? commands.count : 0
   }
 
-  /// Sends idempotent commands to one node after another until all of them succeed.
+  /// Sends idempotent commands. After a transient failure, resends all of them to the next node,
+  /// until they succeed or `timeout` elapses.
   mutating func send(_ commands: [Command]) async throws -> (replies: [Reply], isRetried: Bool) {
     let deadline = ContinuousClock.now + Self.timeout
     var isRetried = false

@@ -2,7 +2,7 @@ import LogBuffers
 import RaftLogToolSupport
 import SystemPackage
 
-/// The lines that the demo appends: those of a file, byte for byte, or generated ones.
+/// The lines that the demo appends, which are either read from a file or generated.
 struct DemoInput: Sendable {
   // Every node keeps the stream in memory, so the input is bounded.
   static let linesMax = 20_000_000
@@ -10,12 +10,15 @@ struct DemoInput: Sendable {
   private static let lineBytesMax = 1 << 20
 
   let count: Int
-  /// Empty if the lines are generated.
+  /// The lines of the file, or an empty array if the lines are generated.
   private let lines: [Bytes]
 
+  /// Reads or generates the input.
+  ///
   /// - Parameters:
-  ///   - path: The file to read; nil to generate lines.
-  ///   - count: The number of lines to append; nil for each line of the file once.
+  ///   - path: The file to read, or `nil` to generate lines.
+  ///   - count: The number of lines to append, repeating the file if necessary. If `nil`, the input
+  ///     is the entire file or 100,000 generated lines.
   init(path: String?, count: Int?) throws {
     lines = try path.map(Self.readLines) ?? []
     self.count = count ?? (lines.isEmpty ? 100_000 : lines.count)
@@ -28,7 +31,8 @@ struct DemoInput: Sendable {
     lines.isEmpty ? Array("line \(number) of the demo".utf8) : lines[number % lines.count].array
   }
 
-  /// The number of lines, at most `limit`, that fit in 4 MiB whichever lines they are.
+  /// Returns the largest batch size, up to `limit` lines, at which even a batch of the longest
+  /// lines fits in 4 MiB.
   func batchSize(atMost limit: Int) -> Int {
     guard !lines.isEmpty else { return limit }
     let repetitions = (count + lines.count - 1) / lines.count

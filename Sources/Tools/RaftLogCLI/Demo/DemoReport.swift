@@ -5,16 +5,16 @@ struct DemoReport: Sendable {
   /// The parent of the nodes' data directories.
   let directory: String
   var acknowledged = 0
-  /// Lines that were sent more than once.
+  /// The number of lines that were sent more than once.
   var retried = 0
-  /// Faulty lines, summed over all nodes.
+  /// The numbers of lost, duplicated and changed lines, each summed over all nodes.
   var (lost, duplicated, changed) = (0, 0, 0)
   var killedNode = 0
-  /// The time from the kill until a write that was sent after it was acknowledged.
+  /// The time from killing the leader until a newly sent batch of writes was acknowledged.
   var failover = Duration.zero
   /// The time to append all lines, including the failover.
   var duration = Duration.zero
-  /// Nil if the logs of all nodes are equal.
+  /// A description of a log mismatch or an unclean node exit, or `nil` if there was neither.
   var logDifference: String?
 
   init(directory: String) { self.directory = directory }

@@ -3,7 +3,7 @@ import RaftClusterTools
 import RaftLogToolSupport
 import Synchronization
 
-/// Appends the input while the leader is killed, then reads it back from every node.
+/// Appends the input, kills the leader halfway through, and then verifies the data on every node.
 final class DemoRun: Sendable {
   private static let clients = 8
   private static let stream = "demo"
@@ -65,7 +65,8 @@ final class DemoRun: Sendable {
     await client.close()
   }
 
-  /// Kills the leader, measures how long `write` takes without it, and restarts it.
+  /// Kills the leader, records the time until `write` completes, and restarts the killed node. With
+  /// fewer than three nodes, the restart comes before `write`, because the quorum needs every node.
   private func withLeaderKilled(_ write: () async throws -> Int) async throws -> Int {
     let leader = try await cluster.leader()
     let start = ContinuousClock.now

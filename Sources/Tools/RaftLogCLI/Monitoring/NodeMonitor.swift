@@ -7,8 +7,9 @@ import RaftNode
 /// Implements the endpoints of the admin HTTP server.
 ///
 /// - `/metrics` returns Prometheus metrics.
-/// - `/healthz` returns 200 while the node is running or shutting down on request.
-/// - `/readyz` returns 200 if the node knows a leader and has caught up with it.
+/// - `/healthz` returns 200 while the node is running or shutting down gracefully.
+/// - `/readyz` returns 200 if the node knows a leader and its applied index is within `lagMax`
+///   entries of the leader's commit index.
 /// - `/status` returns the node's status as JSON.
 /// - `/` returns the status page, which polls `/status` every second.
 package struct NodeMonitor<Machine: StateMachine>: Sendable {
@@ -36,7 +37,8 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
     }
   }
 
-  /// A node that is still bootstrapping counts as healthy.
+  /// Returns 200 while the node is bootstrapping, running or shutting down gracefully, and 503
+  /// otherwise.
   private func health() async -> AdminResponse {
     do {
       let halt = try await node.status()?.halt

@@ -15,7 +15,7 @@ struct Serve: ParsableCommand {
 
       With --stdin, the node proposes each line of standard input, even if it is not the leader. \
       For each line, in order, it prints the committed index, or `unknown` if the line may or may \
-      not have been committed. The node keeps running at the end of the input. Snapshots do not \
+      not have been committed. The node keeps running after the input ends. Snapshots do not \
       contain these lines, so proposing a line disables automatic snapshots. After a manual \
       snapshot, compaction can delete the lines permanently.
 
@@ -114,7 +114,7 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
-      Check the log and the newest snapshot for corruption once in each such interval. Use `off` \
+      How often to check the log and the newest snapshot for corruption. Use `off` \
       to disable. (default: 24h)
       """, valueName: "duration"))
   var scrubEvery: String?

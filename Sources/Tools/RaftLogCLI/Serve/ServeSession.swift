@@ -13,8 +13,8 @@ import RaftTransport
 /// With `--stdin`, each proposed line produces one output line, in order. An index is printed only
 /// after its entry is committed. A line with an unknown outcome is never proposed again.
 struct ServeSession {
-  /// Even a node without `--client` maintains the keyspace, because its peers may install its
-  /// snapshots.
+  /// A node that maintains the keyspace. The keyspace is needed even without `--client`, because
+  /// peers may install this node's snapshots.
   typealias Node = ReplicatedLog<KeyspaceMachine>
 
   private let node: Node
@@ -31,13 +31,14 @@ struct ServeSession {
     let logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
     let metrics = MetricsRegistry()
     var host: TCPHost?
-    var node = ReplicatedLogOptions(
+    var options = ReplicatedLogOptions(
       id: settings.id, path: settings.path, peers: settings.peers, logger: logger, metrics: metrics)
-    node.join = settings.join
-    node.node = settings.node
-    // The server and `propose` implement their own retries, which end when the client goes away.
-    node.leaderTimeout = .zero
-    self.node = try ReplicatedLog(node, machine: KeyspaceMachine()) {
+    options.join = settings.join
+    options.node = settings.node
+    // Disable the node's own retries. `RESPServer` and `propose` retry instead, so that they can
+    // give up when the client disconnects or the input is stopped.
+    options.leaderTimeout = .zero
+    self.node = try ReplicatedLog(options, machine: KeyspaceMachine()) {
       let tcpHost = try TCPHost(logger: logger, certificates: settings.certificates)
       host = tcpHost
       return tcpHost
@@ -133,7 +134,8 @@ struct ServeSession {
       case .failure(let error) where error.code == .stopped: return input.stop()
       case .failure(let error) where error.code == .tooLarge:
         throw CommandFailure(.badInput, "cannot propose the input lines: \(error)")
-      // There is no leader, or the leader is overloaded. Nothing was appended, so a retry is safe.
+      // The proposal was rejected, for example because there is no leader or the leader is
+      // overloaded. Nothing was appended, so a retry is safe.
       case .failure: Pause.milliseconds(10)
       }
     }

@@ -16,7 +16,7 @@ struct ServeSettings {
   var id: NodeID
   var path: String
   var peers: [PeerAddress]
-  /// Members of the cluster to join. Empty for an initial member.
+  /// The addresses through which to join an existing cluster. Empty if `join` is not set.
   var join: [PeerAddress]
   /// The options of the Redis server, or `nil` to disable it.
   var server: ServerOptions?

@@ -28,7 +28,7 @@ package struct EntryPoller {
   ) {
     self.from = from
     self.onWarning = onWarning
-    // A tailer that started past the end of the log would report a false truncation.
+    // Start no later than `last + 1`. Otherwise the tailer would report a false truncation.
     tailer = LogTailer(
       directory, from: min(from, last + 1),
       pause: { Pause.milliseconds(Self.intervalMilliseconds) })

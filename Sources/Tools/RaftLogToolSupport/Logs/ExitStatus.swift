@@ -24,7 +24,7 @@ package struct ExitStatus: RawRepresentable, Hashable, Comparable, Sendable {
 
   package init(rawValue: Int32) { self.rawValue = rawValue }
 
-  /// Orders statuses by increasing severity.
+  /// Orders statuses by raw value. From `clean` through `ioError`, this is the order of severity.
   package static func < (a: ExitStatus, b: ExitStatus) -> Bool { a.rawValue < b.rawValue }
 }
 

@@ -8,7 +8,8 @@
 package enum DirectoryTree {
   /// Removes a file, or a directory and its contents. Errors are ignored.
   package static func remove(_ path: String) {
-    // After an interrupt, other threads may still create files, which makes an attempt fail.
+    // Retry, because removal fails if other threads are still creating files, as they may be after
+    // a termination signal.
     for _ in 0..<100 where FileManager.default.fileExists(atPath: path) {
       try? FileManager.default.removeItem(atPath: path)
     }

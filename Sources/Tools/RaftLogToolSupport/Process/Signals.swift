@@ -11,8 +11,8 @@
 package struct SignalSet: @unchecked Sendable {
   private var set = sigset_t()
 
-  /// SIGINT, SIGTERM and SIGHUP. A signal that the parent set to be ignored, as `nohup` and
-  /// background shell jobs do, is excluded and stays ignored.
+  /// SIGINT, SIGTERM and SIGHUP, except for any that the process already ignores, for example under
+  /// `nohup` or as a background shell job.
   package static let termination = SignalSet([SIGINT, SIGTERM, SIGHUP].filter { !isIgnored($0) })
   package static let none = SignalSet([])
 

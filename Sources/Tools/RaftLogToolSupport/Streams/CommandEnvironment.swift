@@ -19,7 +19,7 @@ package final class CommandEnvironment: Sendable {
   private let captured = Mutex(CapturedStreams())
   private let directories: [String: any StorageDirectory]?
 
-  /// Creates an environment with no captured output.
+  /// Creates an environment with empty capture buffers.
   ///
   /// - Parameter directories: The only directories that the command can access, keyed by path, or
   ///   `nil` to use the file system.

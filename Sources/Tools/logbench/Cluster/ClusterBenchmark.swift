@@ -64,7 +64,7 @@ struct ClusterSample: Sendable {
   }
 }
 
-/// The results of raftlog and all references for one client count.
+/// The results at one client count, for raftlog and for everything that it is compared with.
 struct ClusterComparison {
   var raftlog: ClusterRow
   var device: ClusterRow
@@ -81,7 +81,7 @@ struct ClusterComparison {
 
 /// Compares a cluster with the raw device, the replication baseline and external benchmarks.
 ///
-/// Each round measures them one at a time, while the others are idle.
+/// Each round measures these systems one at a time, so that they do not compete for the host.
 struct ClusterBenchmark {
   let workspace: Workspace
   /// The baseline to compare with, or `nil` to skip it.

@@ -121,7 +121,8 @@ private struct ReplyCounter {
   private(set) var errorCount = 0
   private var state = State.betweenReplies
 
-  /// Scans `bytes`. Returns `false` for anything but simple strings, errors and bulk strings.
+  /// Counts the replies in `bytes`. Returns `false` if a reply is not a simple string, an error or
+  /// a non-null bulk string.
   mutating func scan(_ bytes: ByteBufferView) -> Bool {
     var offset = bytes.startIndex
     while offset < bytes.endIndex {

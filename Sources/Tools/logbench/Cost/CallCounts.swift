@@ -30,7 +30,8 @@ struct CallCounts {
       } else if line.hasPrefix("cfn=") {
         callee = name(line.dropFirst(4))
       } else if line.hasPrefix("calls="), caller != callee {
-        // A PLT stub has the same name as its target, so counting self-calls would count twice.
+        // Self-calls are skipped. A PLT stub has the same name as its target, so each call through
+        // a stub would otherwise be counted twice.
         calls[String(callee), default: 0] += Int(line.dropFirst(6).prefix { $0 != " " }) ?? 0
       } else if line.hasPrefix("summary: ") {
         let sums = line.dropFirst(9).split(separator: " ").map { Int($0) ?? 0 }
@@ -46,8 +47,8 @@ struct CallCounts {
 extension CallCounts {
   /// Runs a workload in a child process under callgrind.
   ///
-  /// `program` is a copy of `logbench` without debug information, some of which valgrind cannot
-  /// parse.
+  /// `program` is the path of a copy of `logbench` that has been stripped, because valgrind cannot
+  /// parse some of its debug information.
   static func profile(
     _ workload: CostWorkload, entries: Int, _ program: String, in workspace: Workspace
   ) throws -> CallCounts {

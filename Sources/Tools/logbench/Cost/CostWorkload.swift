@@ -21,7 +21,8 @@ enum CostWorkload: String, CaseIterable, ExpressibleByArgument {
     }
   }
 
-  /// False for a standalone log, whose background threads make the counts depend on scheduling.
+  /// Whether the workload runs on one thread, which makes its counts reproducible. A standalone log
+  /// uses background threads, so its counts depend on scheduling.
   private var isSingleThreaded: Bool {
     switch self {
     case .record, .batch: false
@@ -38,7 +39,8 @@ enum CostWorkload: String, CaseIterable, ExpressibleByArgument {
   /// Returns the fraction by which a metric may exceed its budget, to allow for different hosts.
   func tolerance(of metric: EntryCost.Metric) -> Double {
     if !isSingleThreaded { return 0.1 }
-    // The C library selects implementations of functions such as `memcpy` by CPU model.
+    // Instruction counts get a wider tolerance, because the C library selects implementations of
+    // functions such as `memcpy` by CPU model.
     return metric == .instructions ? 0.05 : 0.02
   }
 

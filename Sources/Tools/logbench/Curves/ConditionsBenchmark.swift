@@ -33,7 +33,8 @@ struct ConditionsBenchmark {
 
   private static let clients = 64
   private static let load = ClientLoad(bytes: 256)
-  /// The data written while the follower is down. Catching up on it should last for a full sample.
+  /// The total bytes to write while the follower is down, and the size of each value. The total is
+  /// chosen so that catch-up lasts for an entire sample.
   private static let (backlogBytes, backlogValueBytes) = (512 << 20, 64 << 10)
 
   func measure(_ report: Report) throws -> [ConditionRow] {
@@ -93,7 +94,8 @@ struct ConditionsBenchmark {
     let clients = 1024 + Self.clients
     // Retry, because a leader change on a busy host can fail some of the writes.
     for _ in 0..<5 {
-      // All clients set their keys once, concurrently. This fits the 64 MiB proposal queue.
+      // With a duration of 0, each client sets its key exactly once. The concurrent writes total 34
+      // MiB, which fits in the 64 MiB proposal queue.
       let sample = try cluster.runClients(clients, ClientLoad(bytes: 32 << 10), for: 0)
       if sample.operations == clients { return }
     }

@@ -3,8 +3,9 @@ import RaftLogToolSupport
 
 /// Measures the append throughput of one log as it grows.
 ///
-/// At each size, a warm-up with small writes ensures that the log starts in the same state, with a
-/// segment preallocated for small entries. A device probe follows each sample.
+/// Before each size is measured, a warm-up brings the log to the same state, with a full-size
+/// segment preallocated. Each sample is followed by a measurement of raw synced writes to the
+/// device.
 struct LogSizeBenchmark {
   let workspace: Workspace
   let rounds: Int

@@ -47,7 +47,8 @@ struct FailoverBenchmark {
     return milliseconds
   }
 
-  /// Retries a write until it succeeds. A node with no known leader rejects it immediately.
+  /// Retries a write until it succeeds. Pauses between attempts, because a node with no known
+  /// leader rejects writes immediately.
   @concurrent
   private static func write(_ client: RESPClient) async throws {
     while true {

@@ -31,7 +31,7 @@ protocol Reportable {
 
 /// Prints results as a table or as JSON Lines, flushing each row immediately.
 ///
-/// If standard error is a terminal, it shows a progress line that is erased before each row.
+/// If standard error is a terminal, a progress line is shown there and erased before each row.
 struct Report {
   private let json: Bool
   /// The format name and version included in every JSON object.
@@ -128,7 +128,7 @@ func reportingErrors(_ body: () throws -> Void) throws {
   } catch {
     Interruption.blockIfInProgress()
     StandardError.progress("")
-    // The reader closed the output pipe, so exit without a message.
+    // If the reader closed the output pipe, exit without a message.
     if let error = error as? OutputError, error.isBrokenPipe { Program.terminateOnBrokenPipe() }
     StandardError.line("logbench: \(error)")
     throw ExitCode.failure

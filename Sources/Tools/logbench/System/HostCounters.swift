@@ -91,7 +91,7 @@ struct Disk {
       return
     }
     #if os(Linux)
-      // See makedev(3): bits 8 to 19 belong to the major number and split the minor number.
+      // Decode the major and minor numbers, whose bits are interleaved in `st_dev`. See makedev(3).
       let device = UInt64(status.st_dev)
       number = (
         (device >> 8 & 0xFFF) | (device >> 32 & ~0xFFF), (device & 0xFF) | (device >> 12 & ~0xFF)
@@ -207,7 +207,8 @@ enum Quiescence {
   /// Limits the wait to 10 seconds, far longer than an idle log needs to finish its writes.
   private static let pollsMax = 500
 
-  /// Waits until this process and `children` have written nothing for two polling intervals.
+  /// Waits until this process and `children` have written nothing for two polling intervals. Gives
+  /// up after 10 seconds.
   ///
   /// On platforms without per-process I/O counters, sleeps for three intervals.
   static func waitForWrites(of children: [Int32] = []) {

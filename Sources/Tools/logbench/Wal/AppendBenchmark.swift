@@ -56,7 +56,7 @@ struct AppendScenario {
 
   /// The size of each probe write: the payload of one commit, rounded up to a multiple of 4 KiB.
   ///
-  /// Framing is excluded, so it counts as overhead of the log.
+  /// The size excludes the log's headers, so the cost of writing them lowers the log's ratio.
   var probeBytes: Int { (recordBytes * recordsPerCommit + 4095) / 4096 * 4096 }
 }
 
@@ -77,7 +77,8 @@ struct AppendResult {
   var samples: [AppendSample] = []
   var latencies = LatencyHistogram()
   var probe: AppendProbe.Results
-  /// The records per second of each loaded baseline in each round. Empty unless requested.
+  /// The records per second of each `LoadedBaseline` in each round. Empty without
+  /// `--loaded-baseline`.
   var loadedBaselineRates: [LoadedBaseline: [Double]] = [:]
   /// The results of the external benchmarks, by name.
   var externalResults: [String: [ExternalBenchmark.Measurement]] = [:]

@@ -20,7 +20,8 @@ struct AppendProbe {
     fileprivate(set) var samples: [Mode: [Sample]] = [:]
     fileprivate var latenciesByMode: [Mode: LatencyHistogram] = [:]
 
-    /// Returns the median syncs per second, or `nil` if the file system does not support `mode`.
+    /// Returns the median syncs per second, or `nil` if there are no samples for `mode`. An
+    /// unsupported mode never has samples.
     func median(_ mode: Mode) -> Double? {
       samples[mode].map { Statistics.median($0.map(\.syncsPerSecond)) }
     }

@@ -15,8 +15,8 @@ struct OpenBenchmark {
 
   /// The payload bytes to append to a newly opened log to create its tail.
   ///
-  /// This leaves a full-size active segment about three quarters full, which is close to the worst
-  /// case for recovery.
+  /// A newly opened log starts with small segments. This amount fills those and about three
+  /// quarters of a full-size active segment, which is close to the worst case for recovery.
   private var tailBytes: Int { options.engine.segmentBytes / 8 * 9 }
 
   func run(_ report: inout Report) throws {

@@ -8,8 +8,8 @@ import RaftLogToolSupport
 
 /// Compares replaying an entire log with a raw read of its files, with a cold and a warm cache.
 ///
-/// Each replay runs in a new process, which isolates its peak memory. As after a restart, it starts
-/// from only the directory path and verifies every entry.
+/// Each replay runs in a new process, so that its peak memory can be measured separately. The
+/// process scans the directory, then reads and verifies every entry.
 struct ReplayBenchmark {
   enum Cache: String, CaseIterable {
     case cold, warm

@@ -14,7 +14,7 @@ struct ClientHistory: Sendable {
 
   var unknownOutcomeCount: Int { operations.count { $0.output == nil } }
 
-  /// The longest interval between two completed key operations, in nanoseconds.
+  /// The longest interval between consecutive replies to key operations, in nanoseconds.
   var longestPause: UInt64 {
     let replyTimes = operations.filter { $0.output != nil }.map(\.end).sorted()
     return zip(replyTimes, replyTimes.dropFirst()).map { $1 - $0 }.max() ?? 0
@@ -27,7 +27,8 @@ struct ClientHistory: Sendable {
     unexpectedReplies += other.unexpectedReplies
   }
 
-  /// Checks that the history is linearizable and that every node has each acknowledged entry once.
+  /// Checks that the history is linearizable and has no unexpected replies, and that all nodes have
+  /// the same stream, in which each acknowledged entry appears exactly once.
   ///
   /// - Parameter streams: The final contents of the stream on each node.
   /// - Returns: A description of the first violation, or `nil` if there is none.

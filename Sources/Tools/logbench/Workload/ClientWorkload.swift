@@ -18,7 +18,7 @@ final class ClientWorkload: Sendable {
 
   /// The number of keys shared by all clients. It is small so that operations conflict often.
   private static let keyCount = 5
-  /// After this timeout the node is assumed to be down, and the request's outcome is unknown.
+  /// The time to wait for a reply. A request that times out has an unknown outcome.
   private static let requestTimeout = TimeAmount.seconds(5)
 
   init(keyPrefix: String, addresses: [Address]) {

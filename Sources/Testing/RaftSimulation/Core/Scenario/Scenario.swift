@@ -19,8 +19,8 @@ package struct ScenarioError: Error, CustomStringConvertible {
 ///     cluster voters=3 [learners=N] [spares=N] [prevote=off] [checkquorum=off] [inflight=N]
 ///             [message=BYTES] [tail=BYTES] [chunk=BYTES] [kept=N]
 ///
-/// Spare nodes are not initially members. `kept` is the number of applied entries that stay in the
-/// log after a snapshot. These statements control the cluster:
+/// `spares` is the number of standby nodes, which are not initially members. `kept` is the number
+/// of applied entries that stay in the log after a snapshot. These statements control the cluster:
 ///
 ///     log 1: 1 1 2               Restarts node 1 with entries of these terms.
 ///     timeout 1                  Advances the clock to node 1's deadline and fires its timer.
@@ -32,8 +32,8 @@ package struct ScenarioError: Error, CustomStringConvertible {
 ///     crash 1                    Crashes the node.
 ///     start 1                    Restarts a crashed node.
 ///     snapshot 1                 Takes a snapshot and compacts the log.
-///     manual-io                  Leaves disk I/O and applies pending.
-///     auto-io                    Completes them after each step. This is the default.
+///     manual-io                  Stops completing disk I/O and applying entries automatically.
+///     auto-io                    Does both after each step. This is the default.
 ///     write 1 [COUNT]            Completes the node's pending writes.
 ///
 /// A request goes to a node and has a name that expectations can refer to. In `change`, `+` makes a
