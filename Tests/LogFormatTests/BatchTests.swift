@@ -147,8 +147,8 @@ struct BatchTests {
     let frame = Frame(
       kind: .batch, ordinal: 8, durableOrdinal: 0, manifestEdit: 1, previousChecksum: 1)
     let written = adopted.framed(frame, seed: FrameSeed(salt: 77))
-    let end = Layout.frame + written.frame.bodyBytes
-    #expect(written.bytes[Layout.frame..<end] == sample.body)
+    let end = Layout.frameHeader + written.frame.bodyBytes
+    #expect(written.bytes[Layout.frameHeader..<end] == sample.body)
     #expect(written.frame.bodyChecksum == sample.frame.bodyChecksum)
     #expect(written.frame.blankSectors == sample.frame.blankSectors)
   }

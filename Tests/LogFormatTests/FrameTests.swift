@@ -40,8 +40,8 @@ struct FrameTests {
       #expect(sample.bytes.u32(at: 4) == sample.frame.checksum)
       #expect(sample.frame.extent == Layout.page)
       #expect(
-        sample.bytes[Layout.frame..<Layout.page].array
-          == [UInt8](repeating: Layout.padding, count: Layout.page - Layout.frame))
+        sample.bytes[Layout.frameHeader..<Layout.page].array
+          == [UInt8](repeating: Layout.padding, count: Layout.page - Layout.frameHeader))
     }
   }
 
@@ -54,7 +54,7 @@ struct FrameTests {
     #expect(frame.bodyChecksum == sample.body.u32(at: 0))
     #expect(frame.skip == 0 && frame.truncateAfter == nil)
     // Decoding a frame needs only its first 64 bytes.
-    #expect(try decode(sample.framed[0..<Layout.frame]) == frame)
+    #expect(try decode(sample.framed[0..<Layout.frameHeader]) == frame)
   }
 
   @Test(arguments: [(0, nil), (3, nil), (0, 0), (2, 77), (Int(UInt32.max), Layout.indexMax)])
@@ -80,7 +80,7 @@ struct FrameTests {
 
   @Test func bitFlipsInFrameAreDetected() {
     for sample in Self.samples {
-      let undetected = sample.bytes.undetectedFlips(in: 0..<Layout.frame) { bytes in
+      let undetected = sample.bytes.undetectedFlips(in: 0..<Layout.frameHeader) { bytes in
         errorCode { try decode(bytes) } != nil
       }
       #expect(undetected == [])
@@ -90,9 +90,9 @@ struct FrameTests {
   @Test(arguments: [BatchShape.one, .text])
   func bitFlipsInFramedBatchAreDetectedOrHarmless(_ shape: BatchShape) throws {
     let sample = SampleBatch(shape.entries, compression: .automatic)
-    let end = Layout.frame + sample.frame.bodyBytes
+    let end = Layout.frameHeader + sample.frame.bodyBytes
     let undetected = sample.framed.undetectedFlips { bytes in
-      guard let frame = try? decode(bytes), let batch = try? Batch(bytes[Layout.frame..<end]),
+      guard let frame = try? decode(bytes), let batch = try? Batch(bytes[Layout.frameHeader..<end]),
         (try? batch.verify()) != nil, let entries = try? batch.entries()
       else { return true }
       return frame == sample.frame && entries == sample.entries
@@ -102,11 +102,11 @@ struct FrameTests {
 
   @Test func bitFlipsInPaddingAreIgnored() throws {
     let sample = SampleBatch(BatchShape.one.entries, compression: .none)
-    let end = Layout.frame + sample.frame.bodyBytes
+    let end = Layout.frameHeader + sample.frame.bodyBytes
     for offset in stride(from: end, to: sample.framed.count, by: 7) {
       let flipped = sample.framed.flipped(at: offset)
       #expect(try decode(flipped) == sample.frame)
-      #expect(try Batch(flipped[Layout.frame..<end]).entries() == sample.entries)
+      #expect(try Batch(flipped[Layout.frameHeader..<end]).entries() == sample.entries)
     }
   }
 
@@ -126,7 +126,7 @@ struct FrameTests {
     let zero = Self.frame(.marker).encoded(seed: FrameSeed(salt: 0))
     #expect(try decode(zero.bytes, seed: FrameSeed(salt: 0)) == zero.frame)
     #expect(errorCode { try decode(zero.bytes) } == .badChecksum)
-    let unsalted = zero.bytes.updatingChecksum(at: 4, covering: 8..<Layout.frame)
+    let unsalted = zero.bytes.updatingChecksum(at: 4, covering: 8..<Layout.frameHeader)
     #expect(errorCode { try decode(unsalted, seed: FrameSeed(salt: 0)) } == .badChecksum)
   }
 
@@ -138,7 +138,7 @@ struct FrameTests {
 
   /// Returns a payload that aligns `sectors` with sectors 1, 2, ... of the framed batch.
   private func payload(sectors: [[UInt8]]) -> Bytes {
-    let prefixBytes = Layout.sector - Layout.frame - Layout.bodyHeader
+    let prefixBytes = Layout.sector - Layout.frameHeader - Layout.bodyHeader
     return Bytes([UInt8](repeating: 0xFF, count: prefixBytes) + sectors.flatMap { $0 })
   }
 
@@ -192,7 +192,7 @@ struct FrameTests {
     salt.u64(Sample.salt)
     let seed = salt.finish().checksum
     return bytes.replacing(at: offset, with: value)
-      .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: seed)
+      .updatingChecksum(at: 4, covering: 8..<Layout.frameHeader, seed: seed)
   }
 
   @Test func truncatedFrameAndBadMagicAreRejected() {

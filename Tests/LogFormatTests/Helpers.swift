@@ -79,7 +79,7 @@ struct SampleBatch: Sendable {
   /// Frame, body and padding.
   let framed: Bytes
 
-  var body: Bytes { framed[Layout.frame..<Layout.frame + frame.bodyBytes] }
+  var body: Bytes { framed[Layout.frameHeader..<Layout.frameHeader + frame.bodyBytes] }
   var batch: Batch { get throws { try Batch(body) } }
 
   init(

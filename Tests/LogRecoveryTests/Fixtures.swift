@@ -55,7 +55,7 @@ struct WrittenFrame {
   var end: Int { offset + bytes.count }
   var range: Range<Int> { offset..<end }
   /// The file offset at which the padding begins.
-  var bodyEnd: Int { offset + Layout.frame + frame.bodyBytes }
+  var bodyEnd: Int { offset + Layout.frameHeader + frame.bodyBytes }
 }
 
 /// Builds a segment file frame by frame and injects damage into it.

@@ -390,7 +390,7 @@ struct KnownBugTests {
     #expect(try log.indices == [1, 2, 3])
     #expect(try log.readAll().entries[0].checksum == 0)
     // A bit flip in that payload must still be detected.
-    try log.segment.flipBit(at: frame.offset + Layout.frame + Layout.bodyHeader)
+    try log.segment.flipBit(at: frame.offset + Layout.frameHeader + Layout.bodyHeader)
     #expect(verdicts(try log.diagnose()) == [.corruptBatch])
   }
 
@@ -490,7 +490,7 @@ struct KnownBugTests {
     // Try two lengths above the limit and the limit itself, each with a valid checksum.
     for bytes in [UInt32.max, UInt32(Layout.bodyBytesMax) + 1, UInt32(Layout.bodyBytesMax)] {
       let hostile = last.bytes.replacing(at: 12, with: bytes)
-        .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: seed)
+        .updatingChecksum(at: 4, covering: 8..<Layout.frameHeader, seed: seed)
       try log.disk.write(hostile, to: log.segment.name, at: last.offset)
       let scan = try log.segment.scan()
       #expect(scan.end.ordinal == 1, "\(bytes) bytes")

@@ -62,10 +62,10 @@ import Testing
     }
     try log.close()
     try log.segment.flipBit(at: frame.offset + 17)
-    try log.segment.flipBit(at: frame.offset + Layout.frame + 9)
+    try log.segment.flipBit(at: frame.offset + Layout.frameHeader + 9)
     try expectPossiblyTruncated(log, 1...18)
     // Restore the batch header. Its first index reveals the truncation point.
-    try log.segment.flipBit(at: frame.offset + Layout.frame + 9)
+    try log.segment.flipBit(at: frame.offset + Layout.frameHeader + 9)
     try expectPossiblyTruncated(log, nil)
   }
 
@@ -110,7 +110,7 @@ import Testing
   }
 
   @Test func corruptAppendInMiddleOfLogCausesNoWarning() throws {
-    for offset in [20, Layout.frame + Layout.bodyHeader + 3] {
+    for offset in [20, Layout.frameHeader + Layout.bodyHeader + 3] {
       var (log, frame) = try makeLog { try $0.appendEntry(600, durable: 3) }
       try log.segment.appendEntry(durable: 4)
       try log.close()
@@ -126,7 +126,7 @@ import Testing
     var (log, frame) = try makeLog { try $0.appendEntry(600, durable: 3) }
     let truncation = try log.segment.appendControlFrame(.truncation, durable: 4, truncateAfter: 10)
     try log.close()
-    try log.segment.flipBit(at: frame.offset + Layout.frame + Layout.bodyHeader + 3)
+    try log.segment.flipBit(at: frame.offset + Layout.frameHeader + Layout.bodyHeader + 3)
     try log.segment.zero(truncation.range)
     try expectPossiblyTruncated(log, 1...18)
   }

@@ -101,12 +101,12 @@ private enum InjectedFault: CaseIterable {
     case .frame, .frameAndBody:
       try segment.flipBit(at: target.offset + 8 + generator.below(48), bit: generator.below(8))
       if self == .frameAndBody {
-        try segment.flipBit(at: target.offset + Layout.frame + 4 + generator.below(56))
+        try segment.flipBit(at: target.offset + Layout.frameHeader + 4 + generator.below(56))
       }
     case .body:
       guard target.frame.bodyBytes > 0 else { return false }
       try segment.flipBit(
-        at: target.offset + Layout.frame + generator.below(target.frame.bodyBytes))
+        at: target.offset + Layout.frameHeader + generator.below(target.frame.bodyBytes))
     case .zeros: try segment.zero(target.range)
     case .header, .footer, .missing: break
     }

@@ -294,7 +294,7 @@ struct RepairTests {
   func openEndedLossRequiresOpenEndedAcceptance(_ hasMarker: Bool) throws {
     let log = try makeLogWithLargeBatch(hasMarker: hasMarker)
     try log.segment.flipBit(at: log.segment.frames[10].offset + 40)
-    try log.segment.flipBit(at: log.segment.frames[10].offset + Layout.frame + 24)
+    try log.segment.flipBit(at: log.segment.frames[10].offset + Layout.frameHeader + 24)
     let finding = try #require(try log.diagnose().blockingFindings.first)
     #expect(
       finding.verdict == .corruptBatch && finding.rangeDescription == "entries from 11 onward")

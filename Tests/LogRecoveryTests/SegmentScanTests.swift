@@ -177,7 +177,7 @@ struct SegmentScanTests {
   @Test func bitFlipThatZeroesSectorIsNotATornWrite() throws {
     var segment = try SegmentFixture()
     var payload = [UInt8](repeating: 0xFF, count: 6000)
-    let firstSectorPayloadBytes = Layout.sector - Layout.frame - Layout.bodyHeader
+    let firstSectorPayloadBytes = Layout.sector - Layout.frameHeader - Layout.bodyHeader
     let sector = firstSectorPayloadBytes + 2 * Layout.sector
     for i in sector..<sector + Layout.sector { payload[i] = 0 }
     payload[sector + 9] = 0x10
@@ -194,7 +194,7 @@ struct SegmentScanTests {
     var segment = try SegmentFixture()
     try segment.appendEntry()
     let last = try segment.appendEntry()
-    for offset in last.offset..<last.offset + Layout.frame {
+    for offset in last.offset..<last.offset + Layout.frameHeader {
       let bit = offset % 8
       try segment.flipBit(at: offset, bit: bit)
       let scan = try segment.scan()
@@ -211,7 +211,7 @@ struct SegmentScanTests {
     try segment.appendEntry()
     let last = try segment.appendEntry()
     #expect(last.bodyEnd - last.offset > 200)
-    for offset in last.offset + Layout.frame..<last.bodyEnd {
+    for offset in last.offset + Layout.frameHeader..<last.bodyEnd {
       let bit = offset % 8
       try segment.flipBit(at: offset, bit: bit)
       let scan = try segment.scan()
@@ -696,7 +696,7 @@ struct SegmentScanTests {
     var salt = ByteWriter(capacity: 8)
     salt.u64(segment.header.salt)
     return change(written.bytes)
-      .updatingChecksum(at: 4, covering: 8..<Layout.frame, seed: salt.finish().checksum)
+      .updatingChecksum(at: 4, covering: 8..<Layout.frameHeader, seed: salt.finish().checksum)
   }
 
   /// A frame with unknown fields and a valid checksum comes from a newer version and is reported as
@@ -727,9 +727,9 @@ struct SegmentScanTests {
       var segment = try SegmentFixture()
       try segment.appendEntry()
       let last = try segment.appendEntry()
-      let body = Layout.frame + 4..<Layout.frame + Layout.bodyHeader
-      let changed = last.bytes.replacing(at: Layout.frame + offset, with: UInt8(7))
-        .updatingChecksum(at: Layout.frame, covering: body)
+      let body = Layout.frameHeader + 4..<Layout.frameHeader + Layout.bodyHeader
+      let changed = last.bytes.replacing(at: Layout.frameHeader + offset, with: UInt8(7))
+        .updatingChecksum(at: Layout.frameHeader, covering: body)
       let newer = forged(last, of: segment) { _ in
         changed.replacing(at: 36, with: CRC32C.checksum(changed.span.extracting(body)))
       }

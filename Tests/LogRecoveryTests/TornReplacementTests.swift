@@ -52,7 +52,7 @@ import Testing
   /// Both replay and repair read past the corrupt batch, and both must ignore the torn truncation.
   @Test func tornReplacementAfterCorruptBatchDoesNotTruncate() throws {
     let log = try makeLogWithTornReplacement()
-    try log.segment.flipBit(at: log.segment.frames[1].offset + Layout.frame + 70)
+    try log.segment.flipBit(at: log.segment.frames[1].offset + Layout.frameHeader + 70)
     #expect(try log.diagnose().findings.map(\.verdict) == [.corruptBatch, .tornBody])
     let read = try log.readAll()
     #expect(read.entries.map(\.index) == [1, 3, 4, 5, 6] && read.damage == 1)

@@ -26,7 +26,8 @@ import Testing
       try first.runUntilIdle()
     }
     let batches = first.engine.active.batches
-    // No later frame proves this batch durable, so recovery copies it to a new segment.
+    // Nothing is written after entry 41, so recovery cannot tell whether it was synced and copies
+    // it to a new segment.
     _ = try first.append("entry 41")
     try first.execute(try first.requireWriterJob(), .writer)
     let fixture = try EngineFixture(on: disk, seed: 3, Self.useLargeSegments)
@@ -35,7 +36,7 @@ import Testing
     #expect(
       segments.count == 2 && segment.hasDiscardedTail && segment.end.map { $0.index > 8 } == true)
     let file = try disk.open(segment.fileName, .update)
-    let offset = batches[4].offset + Layout.frame + Layout.bodyHeader
+    let offset = batches[4].offset + Layout.frameHeader + Layout.bodyHeader
     #expect(try file.read(7, at: offset) == Bytes("entry 5"))
     try file.write(Bytes("Entry"), at: offset)
     return fixture

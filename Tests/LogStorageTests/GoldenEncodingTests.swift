@@ -100,7 +100,7 @@ import Testing
     let decoded = try Frame(decoding: golden.span, seed: Self.seed)
     #expect(decoded == written.frame)
     #expect(decoded.blankSectors == 1)
-    let batch = try Batch(golden[Layout.frame..<Layout.frame + decoded.bodyBytes])
+    let batch = try Batch(golden[Layout.frameHeader..<Layout.frameHeader + decoded.bodyBytes])
     try batch.verify()
     #expect(try batch.entries() == Self.entries)
   }

@@ -121,7 +121,7 @@ import Testing
         guard let frame = try? Frame(decoding: page.span, seed: seed) else { continue }
         if frame.truncateAfter != nil { truncations.insert(frame.kind) }
         guard frame.kind == .batch else { continue }
-        let body = offset + Layout.frame
+        let body = offset + Layout.frameHeader
         codecs.insert(try Batch(bytes[body..<body + frame.bodyBytes]).header.codec)
       }
     }

@@ -28,7 +28,7 @@ import Testing
       Issue.record("\(job.steps)")
       return
     }
-    #expect(bytes[Layout.frame..<Layout.frame + batch.bytes.count] == batch.bytes)
+    #expect(bytes[Layout.frameHeader..<Layout.frameHeader + batch.bytes.count] == batch.bytes)
     fixture.engine.completed(job.id, nil, now: .zero)
     #expect(fixture.engine.durableIndex == 3)
   }

@@ -4,7 +4,7 @@ import RESPCodec
 import RESPKeyspace
 import Testing
 
-/// Tests stream commands against the replies of Redis 7.
+/// Tests stream commands. Replies follow Redis 7, except that trimming with `~` is exact.
 @Suite struct StreamTests {
   private var shell = Shell()
 
@@ -127,8 +127,8 @@ import Testing
       """)
   }
 
-  /// A blocked `XREAD` resolves `$` to the stream's last ID only once. If it did so again when an
-  /// append woke it, it would miss the new entries.
+  /// A blocked `XREAD` resolves `$` to the stream's last ID only once. Resolving `$` again after an
+  /// append would skip the new entries.
   @Test mutating func blockedReadKeepsItsResolvedPositions() throws {
     _ = shell.run("XADD s 5 f v")
     guard

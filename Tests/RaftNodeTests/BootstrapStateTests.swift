@@ -55,7 +55,7 @@ import Testing
       let group = UID(initialConfiguration: configuration)
       try BootstrapFile(incarnation: file.incarnation, initialConfiguration: configuration).write(
         in: disk)
-      disk.failPersistently(after: call)
+      disk.failPersistently(startingAtCall: call)
       let isDone =
         (try? NodeOpener.bootstrap(
           configuration, file, in: disk, options: options, seed: 3, reporter: .silent)) != nil
@@ -88,7 +88,7 @@ import Testing
     while true {
       var disk = SimulatedDisk()
       let file = try bootstrapFile(in: disk)
-      disk.failPersistently(after: call)
+      disk.failPersistently(startingAtCall: call)
       let isDone =
         (try? NodeOpener.join(group, file, in: disk, options: options, seed: 3, reporter: .silent))
         != nil
@@ -135,7 +135,7 @@ import Testing
     while !isDone {
       call += 1
       let disk = SimulatedDisk()
-      disk.failPersistently(after: call)
+      disk.failPersistently(startingAtCall: call)
       isDone = (try? bootstrapFile(in: disk)) != nil
       disk.clearFaults()
       let found = try bootstrapFile(in: disk)

@@ -49,7 +49,7 @@ import Testing
     let disk = SimulatedDisk()
     var executor = DiskExecutor(directory: disk)
     try executor.run(steps)
-    let file = try SnapshotFile(SnapshotWriter.file, group: Self.group, in: disk)
+    let file = try SnapshotFile(SnapshotWriter.temporaryFileName, group: Self.group, in: disk)
     var blocks = file.stateReader
     var read = ByteWriter(capacity: bytes)
     while let block = try blocks.next() { read.bytes(block.span) }

@@ -6,11 +6,11 @@ import Synchronization
 import Testing
 
 @Suite struct ApplierTests {
-  /// Adds each entry's number to a total, counting numbers below 1 as 1. Applying a zero throws
-  /// after the total has changed.
+  /// Sums integer payloads. Two kinds of payload add 1 instead and have a side effect: zero then
+  /// throws, and a negative number disables automatic snapshots.
   private struct Sum: StateMachine {
     var value = 0
-    /// Cleared by a negative entry, which stands for data that a snapshot would omit.
+    /// Set to `false` by a negative payload, to simulate data that exists only in the log.
     var allowsAutomaticSnapshots = true
 
     mutating func apply(_ entry: CommittedEntry) throws -> Int {

@@ -206,7 +206,7 @@ import Testing
       #expect(report.failures.isEmpty, "\(report.failures)")
       return report.verdicts["E"] ?? 0
     }
-    #expect(ambiguous[1] - ambiguous[0] > 2 * Layout.frame / step)
+    #expect(ambiguous[1] - ambiguous[0] > 2 * Layout.frameHeader / step)
   }
 
   /// Copies each page of each segment over every other page of that segment.

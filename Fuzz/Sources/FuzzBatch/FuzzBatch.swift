@@ -100,7 +100,7 @@ private enum BatchCheck {
     let read = try Frame(decoding: written.bytes.span, seed: seed)
     expect(read == written.frame, "frame does not round-trip")
     expect(written.bytes.count == read.extent, "frame extent does not match the encoded size")
-    let body = written.bytes[Layout.frame..<Layout.frame + read.bodyBytes]
+    let body = written.bytes[Layout.frameHeader..<Layout.frameHeader + read.bodyBytes]
     expect(body == batch.bytes, "framing changed the batch body")
   }
 
@@ -123,7 +123,7 @@ private func encodedBody(_ entries: [Entry], group: UID, _ compression: Compress
   let frame = Frame(
     kind: .batch, ordinal: 1, durableOrdinal: 0, manifestEdit: 0, previousChecksum: 0)
   let written = builder.finish(compression).framed(frame, seed: FrameSeed(salt: 0))
-  return written.bytes[Layout.frame..<Layout.frame + written.frame.bodyBytes]
+  return written.bytes[Layout.frameHeader..<Layout.frameHeader + written.frame.bodyBytes]
 }
 
 private enum BatchSeeds {

@@ -3,7 +3,7 @@
 // Input layout:
 //
 //   offset size
-//        0    1  0: snapshot chunk; 2: log entry; any other value: client requests
+//        0    1  content type (0 = snapshot record, 2 = log entry, other = client requests)
 //        1       encoded content
 //
 // Checked properties:
@@ -118,7 +118,7 @@ private func consumeReply(_ rest: inout ArraySlice<UInt8>) -> Bool {
 private func checkSnapshotRoundTrip(_ keyspace: Keyspace) {
   var restored = Keyspace()
   keyspace.encode { chunk in
-    expect((try? restored.restoreRecord(chunk.span)) != nil, "snapshot chunk failed to decode")
+    expect((try? restored.restoreRecord(chunk.span)) != nil, "snapshot record failed to decode")
   }
   expect(restored.count == keyspace.count, "restored keyspace has a different key count")
   expect(

@@ -108,8 +108,8 @@ struct SegmentCheck {
       guard let frame = try? Frame(decoding: rest.span, seed: header.seed) else {
         fail("scan accepted an invalid frame at offset \(location.offset)")
       }
-      guard rest.count >= Layout.frame + frame.bodyBytes,
-        let batch = try? Batch(rest[Layout.frame..<Layout.frame + frame.bodyBytes])
+      guard rest.count >= Layout.frameHeader + frame.bodyBytes,
+        let batch = try? Batch(rest[Layout.frameHeader..<Layout.frameHeader + frame.bodyBytes])
       else { fail("scan accepted an invalid batch at offset \(location.offset)") }
       let range = location.firstIndex...location.lastIndex
       if let decoded = try? batch.entries(in: range) { entries += decoded }

@@ -3,7 +3,8 @@ import LogFormat
 
 // Structure-aware mutations of segment files.
 extension Mutation {
-  /// Mutates a structure or page of a segment file, then applies random checksum fixups.
+  /// Mutates a segment file, then recomputes a random subset of its checksums and other derived
+  /// fields. The last input byte encodes the `SegmentRole` and is not part of the file.
   mutating func mutateSegment() {
     guard let role = bytes.popLast() else { return mutateAll() }
     switch randomBelow(10) {

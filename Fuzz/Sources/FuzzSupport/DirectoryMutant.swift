@@ -35,7 +35,7 @@ package struct DirectoryMutant {
   /// Whether the damage is limited to a few disk faults, so that recovery must report every loss.
   package private(set) var isDamageDetectable = true
   private var bitFlipCount = 0
-  private var wipeCount = 0
+  private var erasureCount = 0
   private var pageMoveCount = 0
   private var damagedManifests: Set<String> = []
 
@@ -97,7 +97,7 @@ package struct DirectoryMutant {
   private mutating func countFault(_ kind: FaultKind, _ file: Int) {
     switch kind {
     case .flipBit: bitFlipCount += 1
-    case .zeroSector, .garbageSector, .truncate: wipeCount += 1
+    case .zeroSector, .garbageSector, .truncate: erasureCount += 1
     case .copyPage, .swapPages: pageMoveCount += 1
     default: isDamageDetectable = false
     }
@@ -113,7 +113,7 @@ package struct DirectoryMutant {
   /// Several overwritten sectors can erase an entire frame or manifest edit and leave no evidence
   /// that it existed. Damage to both manifest copies can erase an edit in the same way.
   private var exceedsDetectionLimits: Bool {
-    bitFlipCount > 8 || wipeCount > 3 || pageMoveCount > 2 || damagedManifests.count > 1
+    bitFlipCount > 8 || erasureCount > 3 || pageMoveCount > 2 || damagedManifests.count > 1
   }
 
   private mutating func edit(_ file: Int, _ body: (inout [UInt8]) -> Void) {

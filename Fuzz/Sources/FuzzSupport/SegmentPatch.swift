@@ -20,12 +20,12 @@ package struct SegmentPatch {
   /// Locates the frames and the footer by searching for their magic numbers at page boundaries.
   package init(_ bytes: [UInt8]) {
     var offset = Layout.segmentHeader
-    while offset + Layout.frame <= bytes.count {
+    while offset + Layout.frameHeader <= bytes.count {
       if bytes.u32(at: offset) == Self.frameMagic {
-        let body = offset + Layout.frame
+        let body = offset + Layout.frameHeader
         let size = min(Int(bytes.u32(at: offset + 12)), bytes.count - body)
         frames.append(FrameLocation(offset: offset, body: body..<body + size))
-        offset += Layout.roundUpToPage(Layout.frame + size)
+        offset += Layout.roundUpToPage(Layout.frameHeader + size)
       } else if bytes.u64(at: offset) == Self.footerMagic {
         footer = offset
         return
@@ -38,7 +38,7 @@ package struct SegmentPatch {
   /// Returns the byte ranges of the segment header, frame headers, footer and trailer.
   package func metadataRanges(_ bytes: [UInt8]) -> [Range<Int>] {
     var parts = [0..<min(96, bytes.count)]
-    parts += frames.map { $0.offset..<$0.offset + Layout.frame }
+    parts += frames.map { $0.offset..<$0.offset + Layout.frameHeader }
     if let footer {
       let runs = Int(bytes.u32(at: footer + 12))
       let batches = Int(bytes.u32(at: footer + 16))
@@ -84,7 +84,7 @@ package struct SegmentPatch {
     if fixups.contains(.numbers) { bytes.set(number, at: frame.offset + 16) }
     if fixups.contains(.chain) { bytes.set(previous, at: frame.offset + 32) }
     if fixups.contains(.frame) {
-      let covered = frame.offset + 8..<frame.offset + Layout.frame
+      let covered = frame.offset + 8..<frame.offset + Layout.frameHeader
       bytes.set(bytes.crc32c(covered, extending: seed), at: frame.offset + 4)
     }
   }

@@ -24,7 +24,7 @@ package struct BatchBuilder: ~Copyable {
   private var writer: ByteWriter
   private var table: ByteWriter
 
-  private static var payloadOffset: Int { Layout.frame + Layout.bodyHeader }
+  private static var payloadOffset: Int { Layout.frameHeader + Layout.bodyHeader }
 
   /// Creates an empty batch that starts at `firstIndex`.
   package init(group: UID, firstIndex: LogIndex, capacity: Int = 4096) {
@@ -95,7 +95,7 @@ package struct BatchBuilder: ~Copyable {
     let payload = Self.payloadOffset..<writer.count
     let payloadChecksum = writer.crc32c(payload)
     writer.bytes(of: table)
-    var offset = Layout.frame + 4
+    var offset = Layout.frameHeader + 4
     writer.replace(at: offset, with: codec.rawValue)
     offset += 4
     writer.replace(at: offset, with: group.high)
@@ -107,9 +107,9 @@ package struct BatchBuilder: ~Copyable {
     writer.replace(at: offset + 40, with: UInt32(payload.count))
     writer.replace(at: offset + 44, with: payloadChecksum)
     writer.replace(at: offset + 48, with: table.crc32c(0..<table.count))
-    let header = Layout.frame + 4..<Layout.frame + Layout.bodyHeader
+    let header = Layout.frameHeader + 4..<Layout.frameHeader + Layout.bodyHeader
     let checksum = writer.crc32c(header)
-    writer.replace(at: Layout.frame, with: checksum)
+    writer.replace(at: Layout.frameHeader, with: checksum)
     return FramedBatch(
       writer: writer, bodyChecksum: checksum, firstIndex: firstIndex, count: count,
       termRuns: termRuns)
@@ -165,10 +165,12 @@ package struct FramedBatch: ~Copyable {
   package let termRuns: TermRuns
 
   package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
-  package var bodyBytes: Int { writer.count - Layout.frame }
+  package var bodyBytes: Int { writer.count - Layout.frameHeader }
 
   /// A copy of the encoded batch without the frame header, as sent to other nodes.
-  package var body: Bytes { Bytes(copying: writer.span.extracting(Layout.frame..<writer.count)) }
+  package var body: Bytes {
+    Bytes(copying: writer.span.extracting(Layout.frameHeader..<writer.count))
+  }
 
   /// Copies an existing batch, such as one read from another segment, to store it in a new frame.
   package init(adopting batch: Batch) throws(FormatError) {
@@ -177,8 +179,8 @@ package struct FramedBatch: ~Copyable {
 
   /// Copies an existing batch for which the caller has already computed `termRuns`.
   package init(adopting batch: Batch, _ termRuns: TermRuns) {
-    writer = ByteWriter(capacity: Layout.roundUpToPage(Layout.frame + batch.bytes.count))
-    writer.fill(0, count: Layout.frame)
+    writer = ByteWriter(capacity: Layout.roundUpToPage(Layout.frameHeader + batch.bytes.count))
+    writer.fill(0, count: Layout.frameHeader)
     writer.bytes(batch.bytes.span)
     bodyChecksum = batch.header.checksum
     firstIndex = batch.header.firstIndex

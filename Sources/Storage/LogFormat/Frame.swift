@@ -105,7 +105,7 @@ package struct Frame: Hashable, Sendable {
   }
 
   /// The distance in bytes from the start of this frame to the start of the next.
-  package var extent: Int { Layout.roundUpToPage(Layout.frame + bodyBytes) }
+  package var extent: Int { Layout.roundUpToPage(Layout.frameHeader + bodyBytes) }
 
   /// Decodes and validates the frame header at the start of `bytes`.
   package init(decoding bytes: RawSpan, seed: FrameSeed) throws(FormatError) {
@@ -127,7 +127,7 @@ package struct Frame: Hashable, Sendable {
     truncateAfter = flags & 1 != 0 ? truncation : nil
     let reservedB = try reader.u64()
     guard magic == Self.magic else { throw FormatError(.badMagic, "invalid frame magic number") }
-    guard CRC32C.extend(seed.crc, with: bytes.extracting(8..<Layout.frame)) == checksum else {
+    guard CRC32C.extend(seed.crc, with: bytes.extracting(8..<Layout.frameHeader)) == checksum else {
       throw FormatError(.badChecksum, "frame header checksum mismatch", at: 4)
     }
     // The checksum is valid, so unexpected bits come from a newer version. Unknown frame kinds are
@@ -157,7 +157,7 @@ package struct Frame: Hashable, Sendable {
     writer.replace(at: offset + 44, with: UInt32(skip))
     writer.replace(at: offset + 48, with: truncateAfter ?? 0)
     writer.replace(at: offset + 56, with: UInt64(0))
-    let checksum = writer.crc32c(offset + 8..<offset + Layout.frame, extending: seed.crc)
+    let checksum = writer.crc32c(offset + 8..<offset + Layout.frameHeader, extending: seed.crc)
     writer.replace(at: offset + 4, with: checksum)
     return checksum
   }
@@ -166,7 +166,7 @@ package struct Frame: Hashable, Sendable {
   package consuming func encoded(seed: FrameSeed) -> (bytes: Bytes, frame: Frame) {
     precondition(bodyBytes == 0, "use FramedBatch to encode a frame that has a body")
     var writer = ByteWriter(capacity: Layout.page)
-    writer.fill(0, count: Layout.frame)
+    writer.fill(0, count: Layout.frameHeader)
     writer.pad(to: Layout.page, with: Layout.padding)
     blankSectors = 0
     checksum = encode(into: &writer, at: 0, seed: seed)

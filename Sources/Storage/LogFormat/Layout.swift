@@ -13,7 +13,7 @@
   /// The size of a `SegmentHeader`.
   package static let segmentHeader = 4096
   /// The size of a frame header.
-  @inlinable package static var frame: Int { 64 }
+  @inlinable package static var frameHeader: Int { 64 }
   /// The size of a `BatchHeader`.
   @inlinable package static var bodyHeader: Int { 64 }
   /// The size of one row in a batch's entry table.

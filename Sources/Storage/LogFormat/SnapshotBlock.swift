@@ -181,7 +181,8 @@ package struct SnapshotDecoder: Sendable {
     }
     guard number == computed.blocks, offset + block.byteCount <= footer.offset else {
       throw FormatError(
-        .inconsistent, "snapshot block \(number) is misplaced (expected block \(computed.blocks))",
+        .inconsistent,
+        "snapshot block \(number) should be block \(computed.blocks) and end before the footer",
         at: offset)
     }
     let state =

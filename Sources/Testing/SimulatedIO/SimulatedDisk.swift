@@ -46,7 +46,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package private(set) var failureCount = 0
   /// The number of calls that failed because they would have exceeded `capacity`.
   package private(set) var diskFullErrors = 0
-  package private(set) var failedReads = 0
+  package private(set) var transientReadFailures = 0
   package private(set) var failedSyncs = 0
   package private(set) var shortWrites = 0
   private var isLockHeld = false
@@ -59,7 +59,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package func failNextSync() { faults.append(.syncDropsPages(call: syncCount + 1)) }
 
   /// Makes mutating calls fail with `EIO`, starting with the `count`-th call from now.
-  package func failPersistently(after count: Int) {
+  package func failPersistently(startingAtCall count: Int) {
     faults.append(.failPersistently(from: mutationCount + count, errno: 5))
   }
 
@@ -69,7 +69,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     failureCount = 0
     capacity = nil
     diskFullErrors = 0
-    failedReads = 0
+    transientReadFailures = 0
     failedSyncs = 0
     shortWrites = 0
   }
@@ -218,7 +218,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     guard offset < end else { return Bytes() }
     for fault in faults {
       if case .failRead(let call, let errno) = fault, call == readCount {
-        failedReads += 1
+        transientReadFailures += 1
         throw recordFailure(.read, name, errno, at: offset)
       }
       if case .unreadable(let file, let sector) = fault, file == name,

@@ -157,7 +157,8 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
     isClosed = true
     replyTimer?.cancel()
     // A TLS error is assumed to be a failed handshake, in which case the node received no request.
-    let error = tlsError ?? ClientError("the connection closed or timed out before the reply", wasSent: true)
+    let error =
+      tlsError ?? ClientError("the connection closed or timed out before the reply", wasSent: true)
     for request in pending { request.promise.fail(error) }
     pending = []
   }

@@ -71,7 +71,8 @@ extension RaftCore {
   private func checkEffects(
     since before: MonotonicState, from first: Int
   ) throws(InvariantViolation) {
-    let remainedLeader = before.isLeader && role.kind == .leader && before.hardState.term == server.term
+    let remainedLeader =
+      before.isLeader && role.kind == .leader && before.hardState.term == server.term
     for effect in server.effects[first...] {
       if case .append(_, let append) = effect, append.truncates, remainedLeader {
         throw InvariantViolation("a leader truncated its own log after \(append.entries.first - 1)")
@@ -98,7 +99,8 @@ extension RaftCore {
     if current.term < before.hardState.term {
       throw InvariantViolation("the term decreased from \(before.hardState.term)")
     }
-    if current.term == before.hardState.term, let vote = before.hardState.vote, current.vote != vote {
+    if current.term == before.hardState.term, let vote = before.hardState.vote, current.vote != vote
+    {
       throw InvariantViolation("the vote for \(vote) in term \(current.term) was changed")
     }
     if server.log.commit < before.commit { throw InvariantViolation("the commit index decreased") }

@@ -61,7 +61,7 @@ extension Leader {
   private mutating func propose(
     _ next: Configuration, _ server: inout ServerState
   ) -> StepDownReason? {
-    append(1, bytes: Self.noopBytes, from: .configuration(next), &server)
+    append(1, bytes: Self.internalEntryBytes, from: .configuration(next), &server)
     activate(ConfigurationEntry(index: server.log.last.index, configuration: next), &server)
     replicateAll(&server)
     // The new quorum may allow more entries to commit.

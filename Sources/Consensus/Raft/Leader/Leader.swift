@@ -55,12 +55,12 @@ struct Leader: ~Copyable {
     }
     heartbeatDeadline = server.now + server.options.heartbeatInterval
     quorumDeadline = server.now + server.options.electionTimeout
-    append(1, bytes: Self.noopBytes, from: .noop, &server)
+    append(1, bytes: Self.internalEntryBytes, from: .noop, &server)
     replicateAll(&server)
   }
 
   /// The nominal size of a no-op or configuration entry. Used only for flow control.
-  static let noopBytes = 128
+  static let internalEntryBytes = 128
 
   /// The time at which the next timer fires. Reads have no timer of their own, so they may expire
   /// up to one heartbeat interval late.

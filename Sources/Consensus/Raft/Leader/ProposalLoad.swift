@@ -13,7 +13,7 @@ struct ProposalLoad {
 
   mutating func add(_ proposal: Proposal, at now: Duration) {
     // Each proposal starts on a new page, so round its size up to a page boundary.
-    bytes += Layout.roundUpToPage(Layout.frame + proposal.bytes)
+    bytes += Layout.roundUpToPage(Layout.frameHeader + proposal.bytes)
     lastProposalTime = now
   }
 

@@ -11,8 +11,8 @@ public enum MemberChange: Hashable, Sendable {
   case learner(Member)
   /// Adds a learner that is promoted automatically once it has caught up.
   ///
-  /// The promotion also removes the node that the member replaces, if any. An existing voter
-  /// remains a voter.
+  /// If `Member.replaced` is set, the promotion also removes that node. If the member is already a
+  /// voter, it remains one.
   case joining(Member)
   /// Removes a member.
   case remove(NodeID)
@@ -26,8 +26,8 @@ extension Configuration {
   /// At most one voter may be added or removed, so that the old and new majorities overlap (Raft
   /// dissertation 4.1).
   ///
-  /// - Throws: `ConfigurationError` if more than one voter changes, this configuration is joint, or
-  ///   the result is invalid.
+  /// - Throws: `ConfigurationError` if this configuration is joint, if more than one voter changes,
+  ///   or if the result is invalid.
   public func applying(_ changes: [MemberChange]) throws(ConfigurationError) -> Configuration {
     guard !isJoint else {
       throw ConfigurationError(

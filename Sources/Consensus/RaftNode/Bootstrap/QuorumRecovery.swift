@@ -198,7 +198,7 @@ package struct QuorumRecovery: Sendable {
     while let block = try blocks.next() { try executor.run(writer.add(block)) }
     try executor.run(
       writer.finish() + [
-        .rename(SnapshotWriter.file, to: info.name.description), .syncDirectory(nil),
+        .rename(SnapshotWriter.temporaryFileName, to: info.name.description), .syncDirectory(nil),
       ])
   }
 }

@@ -15,7 +15,7 @@ public struct NodeOptions: Sendable {
   public var engine = EngineOptions()
   /// The policy for automatic snapshots. The default, `nil`, uses the state machine's policy.
   public var snapshots: SnapshotPolicy?
-  /// The period in which the entire log and the newest snapshot are verified once.
+  /// The duration of one scrub pass, which verifies the entire log and the newest snapshot.
   ///
   /// Scrubbing finds corruption while peers still have the entries to repair it. The default is 24
   /// hours, and `nil` disables background scrubbing.
@@ -96,8 +96,8 @@ package enum NodeOpener {
   ///   - options: The options of the node.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings and tolerated I/O errors.
-  /// - Throws: Any `LogError` from `LogOpener.open`, `corrupt` or `storage` if no snapshot can be
-  ///   loaded, or `invalidOptions` if the sync mode is not `always`.
+  /// - Throws: `LogError` if the sync mode is not `always`, if `SnapshotSelector` or
+  ///   `LogOpener.open` fails, or if the log cannot be read or reset.
   package static func open(
     _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64,
     reporter: StorageReporter
@@ -143,7 +143,7 @@ package enum NodeOpener {
     do throws(StorageError) {
       try executor.run(
         writer.begin(header) + writer.finish() + [
-          .rename(SnapshotWriter.file, to: name.description), .syncDirectory(nil),
+          .rename(SnapshotWriter.temporaryFileName, to: name.description), .syncDirectory(nil),
         ])
     } catch {
       throw LogError(error)
@@ -173,7 +173,8 @@ package enum NodeOpener {
     }
   }
 
-  /// Resets the log to the snapshot if the log ends before it or conflicts with it.
+  /// Resets the log to start after the snapshot if the snapshot's last entry is beyond the end of
+  /// the log or conflicts with a log entry.
   ///
   /// This happens after a crash between publishing a snapshot from the leader and resetting the
   /// log.
@@ -189,7 +190,8 @@ package enum NodeOpener {
     try driver.run(&engine, untilDurable: ticket)
   }
 
-  /// Returns the configuration that precedes the log, and the configuration entries in the log.
+  /// Returns the snapshot's configuration as the base, and the log's configuration entries from
+  /// that configuration onward.
   private static func configurations(
     _ engine: borrowing LogEngine, _ info: SnapshotInfo?, _ directory: any StorageDirectory
   ) throws(LogError) -> (ConfigurationEntry, [ConfigurationEntry]) {

@@ -82,7 +82,7 @@ struct SnapshotSchedule {
   /// Adds the worst-case disk usage of a batch: its size rounded up to pages, plus one page for the
   /// sync marker that follows if the log becomes idle.
   mutating func didAppend(batchBytes: Int) {
-    let bytes = Layout.roundUpToPage(Layout.frame + batchBytes) + Layout.page
+    let bytes = Layout.roundUpToPage(Layout.frameHeader + batchBytes) + Layout.page
     bytesSinceSnapshot += bytes
     bytesSinceCapture += bytes
   }

@@ -45,7 +45,7 @@ struct SnapshotStore {
     }
     info.bytes = bytes
     // The job has no steps: it only waits for its turn on the lane.
-    let staged = StagedSnapshot(info: info, origin: .local, file: SnapshotWriter.file)
+    let staged = StagedSnapshot(info: info, origin: .local, file: SnapshotWriter.temporaryFileName)
     lane.append([], for: .stageSnapshot(staged))
   }
 
@@ -53,7 +53,7 @@ struct SnapshotStore {
   /// log may need the space.
   func discard(_ uid: UID, on lane: inout SnapshotLane) {
     precondition(inProgress?.uid == uid, "the failed snapshot is not in progress")
-    lane.prepend([.remove(SnapshotWriter.file)], for: .discardLocalSnapshot)
+    lane.prepend([.remove(SnapshotWriter.temporaryFileName)], for: .discardLocalSnapshot)
   }
 
   /// Ends the abandoned snapshot, so that the next local snapshot can start. If the temporary file

@@ -8,7 +8,7 @@ package import LogIO
 /// to apply entries. The writer streams the state and buffers only one chunk at a time. The steps
 /// from `finish()` sync the file, and must complete before the snapshot is reported as saved.
 package struct SnapshotWriter: Sendable {
-  package static let file = "snapshot.taken.tmp"
+  package static let temporaryFileName = "snapshot.taken.tmp"
 
   /// The number of buffered bytes that triggers a write.
   ///
@@ -25,7 +25,7 @@ package struct SnapshotWriter: Sendable {
   package init() {}
 
   package mutating func begin(_ header: SnapshotHeader) -> [DiskStep] {
-    [.create(Self.file, zeros: 0)] + write(encoder.begin(header))
+    [.create(Self.temporaryFileName, zeros: 0)] + write(encoder.begin(header))
   }
 
   /// Adds the next block of state, which must have between 1 and `SnapshotEncoder.blockBytes`
@@ -38,12 +38,12 @@ package struct SnapshotWriter: Sendable {
     let remaining = joined()
     let alignedCount = remaining.count / Layout.page * Layout.page
     let ranges = [0..<alignedCount, alignedCount..<remaining.count].filter { !$0.isEmpty }
-    return ranges.map { .write(Self.file, remaining[$0], at: offset + $0.lowerBound) }
-      + [.sync(Self.file), .close(Self.file)]
+    return ranges.map { .write(Self.temporaryFileName, remaining[$0], at: offset + $0.lowerBound) }
+      + [.sync(Self.temporaryFileName), .close(Self.temporaryFileName)]
   }
 
   /// The step that closes an abandoned snapshot. The node removes the file.
-  package var abandonStep: DiskStep { .close(Self.file) }
+  package var abandonStep: DiskStep { .close(Self.temporaryFileName) }
 
   /// The size of the file in bytes, which is valid after `finish()`.
   package var bytes: Int { encoder.count + SnapshotFooter.bytes }
@@ -59,7 +59,7 @@ package struct SnapshotWriter: Sendable {
       bufferedBytes = data.count - alignedCount
       offset += alignedCount
     }
-    return [.write(Self.file, data[0..<alignedCount], at: offset)]
+    return [.write(Self.temporaryFileName, data[0..<alignedCount], at: offset)]
   }
 
   private func joined() -> Bytes {

@@ -2,8 +2,8 @@ import Synchronization
 
 /// A FIFO queue that passes items to another thread with one wake-up per batch.
 ///
-/// Invariant: whenever the mailbox is not empty, a producer has been instructed to wake the
-/// consumer.
+/// The producer that adds an item to an empty mailbox must wake the consumer. Later items share
+/// that wake-up.
 final class Mailbox<Item: Sendable>: Sendable {
   private let items = Mutex<[Item]>([])
 

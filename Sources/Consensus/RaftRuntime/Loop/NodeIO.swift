@@ -92,7 +92,7 @@ final class NodeIO: Sendable {
 
   func verifySnapshot(_ file: String, _ info: SnapshotInfo, group: UID, context: some NodeContext) {
     let isScrub = SnapshotName(file) != nil
-    let isLocal = isScrub || file == SnapshotWriter.file
+    let isLocal = isScrub || file == SnapshotWriter.temporaryFileName
     run(on: isLocal ? .capture : .reader) { directory in
       SnapshotFile.isValid(info, file, group: group, in: directory)
     } then: { [reporter] isValid in

@@ -13,7 +13,7 @@ public struct Certificates: Hashable, Sendable {
   public var certificate: String
   /// The path of this node's private key.
   public var key: String
-  /// The path of the certificate of the authority (CA) that signed the certificates of all nodes.
+  /// The path of the CA certificate used to verify peers.
   public var authority: String
 
   /// Stores the three paths. The files are read when the node is created.

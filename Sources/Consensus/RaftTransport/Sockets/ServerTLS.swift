@@ -115,7 +115,7 @@ package struct ServerTLS: Sendable {
     for (code, explanation) in [
       (
         "CERTIFICATE_VERIFY_FAILED",
-        "the remote certificate is not signed by the trusted CA, or does not match the host"
+        "the remote certificate is expired, not signed by the trusted CA, or for another host"
       ),
       ("PEER_DID_NOT_RETURN_A_CERTIFICATE", "the remote host presented no certificate"),
       ("WRONG_VERSION_NUMBER", "the remote host is not using TLS"),

@@ -120,10 +120,10 @@ extension StorageFile {
       let frame = try Frame(decoding: page.span, seed: seed)
       let bytes =
         frame.extent > page.count ? try readTolerantly(frame.extent, at: offset).bytes : page
-      guard bytes.count >= Layout.frame + frame.bodyBytes else {
+      guard bytes.count >= Layout.frameHeader + frame.bodyBytes else {
         throw FormatError(.truncated, "file ends in the middle of a batch", at: offset)
       }
-      let batch = try Batch(bytes[Layout.frame..<Layout.frame + frame.bodyBytes])
+      let batch = try Batch(bytes[Layout.frameHeader..<Layout.frameHeader + frame.bodyBytes])
       guard batch.header.checksum == frame.bodyChecksum else {
         throw FormatError(.inconsistent, "batch header does not match the frame header", at: offset)
       }

@@ -386,10 +386,10 @@ package struct BatchReader {
     }
     let bytes = try window.bytes(location.offset..<location.offset + frame.extent)
     // Only the body must be complete. Missing padding is harmless.
-    guard bytes.count >= Layout.frame + frame.bodyBytes else {
+    guard bytes.count >= Layout.frameHeader + frame.bodyBytes else {
       throw FormatError(.truncated, "file ends in the middle of a batch")
     }
-    let batch = try Batch(bytes[Layout.frame..<Layout.frame + frame.bodyBytes])
+    let batch = try Batch(bytes[Layout.frameHeader..<Layout.frameHeader + frame.bodyBytes])
     guard batch.header.checksum == frame.bodyChecksum, batch.header.group == header.group else {
       throw FormatError(.inconsistent, "batch header does not match its frame or segment")
     }

@@ -16,7 +16,7 @@ extension SegmentScan {
   private func usedBytes(of file: any StorageFile) throws(StorageError) -> Int {
     let known = max(end.offset, framesAfterBreak.last?.end ?? 0)
     guard let last = breaks.last, last.shape != .zeros, last.resumesAt == nil else { return known }
-    let headerBytes = try file.readTolerantly(Layout.frame, at: last.offset).bytes
+    let headerBytes = try file.readTolerantly(Layout.frameHeader, at: last.offset).bytes
     let frame = try? Frame(decoding: headerBytes.span, seed: header.seed)
     return max(known, last.offset + (frame?.extent ?? Layout.page))
   }

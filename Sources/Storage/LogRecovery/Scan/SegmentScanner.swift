@@ -119,8 +119,8 @@ struct SegmentScanner {
   }
 
   private func validateBody(_ frame: Frame, _ bytes: Bytes) -> FrameResult {
-    let available = min(bytes.count, Layout.frame + frame.bodyBytes)
-    let body = bytes[min(Layout.frame, available)..<available]
+    let available = min(bytes.count, Layout.frameHeader + frame.bodyBytes)
+    let body = bytes[min(Layout.frameHeader, available)..<available]
     var header: BatchHeader?
     do throws(FormatError) {
       let decoded = try BatchHeader(decoding: body.span)
@@ -167,8 +167,8 @@ struct SegmentScanner {
   /// Returns the batch header that follows an invalid frame header, or `nil` unless the batch
   /// header is valid and has this log's group ID.
   private func batchHeaderAfterInvalidFrame(_ page: Bytes) -> BatchHeader? {
-    guard page.count > Layout.frame else { return nil }
-    let body = page[Layout.frame..<page.count]
+    guard page.count > Layout.frameHeader else { return nil }
+    let body = page[Layout.frameHeader..<page.count]
     guard let header = try? BatchHeader(decoding: body.span), header.group == scan.header.group
     else { return nil }
     return header
@@ -234,7 +234,7 @@ struct SegmentScanner {
     scan.highestDurableOrdinal = max(scan.highestDurableOrdinal, frame.durableOrdinal)
     // Check only the padding that exists. A short file is reported separately.
     let end = min(frame.extent, bytes.count)
-    let padding = min(Layout.frame + frame.bodyBytes, end)..<end
+    let padding = min(Layout.frameHeader + frame.bodyBytes, end)..<end
     if !bytes[padding].span.isFilled(with: Layout.padding) {
       scan.corruptPaddingOffsets.append(offset)
     }
@@ -461,7 +461,7 @@ struct SegmentScanner {
     guard first >= scan.header.firstIndex, first <= body.lastIndex else { return nil }
     // A gap is plausible only if an earlier break lost an unknown number of entries.
     guard first <= nextIndex || openEndedBreaks.count > 1 else { return nil }
-    let end = offset + Layout.roundUpToPage(Layout.frame + body.bodyBytes)
+    let end = offset + Layout.roundUpToPage(Layout.frameHeader + body.bodyBytes)
     if let later {
       return later.offset == end && later.ordinal == expectedOrdinal + 1 ? first : nil
     }
@@ -480,7 +480,7 @@ struct SegmentScanner {
     var frames: [TrailingFrames.FrameInfo] = []
     var position = start
     while position < limit {
-      let headerBytes = try window.bytes(position..<position + Layout.frame)
+      let headerBytes = try window.bytes(position..<position + Layout.frameHeader)
       do throws(FormatError) {
         let frame = try Frame(decoding: headerBytes.span, seed: seed)
         // Ignore ordinals that no writer could have produced.

@@ -493,7 +493,7 @@ extension LogDriver.State {
     // Requests can fail out of order, so a new failure requires a full scan.
     var table = WaiterTable()
     swap(&table, &waiters)
-    finished += table.removeRequests { outcome(of: $0) }
+    finished += table.removeFinishedWaiters { outcome(of: $0) }
     swap(&table, &waiters)
     return finished
   }

@@ -2,8 +2,8 @@ import LogFormat
 
 /// The waiters of a log, in one queue per kind of `WaitCondition`.
 ///
-/// Each queue is sorted in the order in which its conditions become true. The cost of a state
-/// change therefore depends only on the number of waiters that it releases.
+/// Each queue is sorted in the order in which its conditions become true, so waiters are normally
+/// released from the front. A failed request requires a full scan.
 struct WaiterTable {
   struct Finished: Sendable {
     let waiter: Waiter
@@ -20,8 +20,8 @@ struct WaiterTable {
   /// In arrival order. All of these waiters are released together.
   private var capacity = WaitQueue<UInt64, Waiter>()
   private var nextID: UInt64 = 1
-  /// The truncation count that the `readable` waiters have seen. One value is enough, because every
-  /// truncation releases them all.
+  /// The log's truncation count when the `readable` waiters were added. It is the same for all of
+  /// them, because every truncation empties that queue.
   private var truncations = 0
 
   var isEmpty: Bool { completed.isEmpty && durable.isEmpty && readable.isEmpty && capacity.isEmpty }
@@ -31,7 +31,8 @@ struct WaiterTable {
     fileprivate let condition: WaitCondition
     fileprivate let id: UInt64
 
-    /// Whether the waiter is waiting for a request, which proceeds even if the wait is cancelled.
+    /// Whether the wait is for a submitted request to finish. Cancelling the wait does not cancel
+    /// the request.
     var isForRequest: Bool {
       switch condition {
       case .completed, .durable: true
@@ -78,7 +79,7 @@ struct WaiterTable {
 
   /// Scans the `completed` and `durable` queues in full, and removes each waiter for which `result`
   /// returns a value.
-  mutating func removeRequests(
+  mutating func removeFinishedWaiters(
     _ result: (WaitCondition) -> Result<Void, LogError>?
   ) -> [Finished] {
     (completed.removeAll { result(.completed($0)) } + durable.removeAll { result(.durable($0)) })

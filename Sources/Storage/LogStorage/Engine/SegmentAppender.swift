@@ -140,7 +140,7 @@ struct SegmentAppender {
     next.term = runs.last!.term
     let location = BatchLocation(
       offset: end.offset, ordinal: next.ordinal, firstIndex: first, lastIndex: last)
-    let body = written.bytes[Layout.frame..<Layout.frame + written.frame.bodyBytes]
+    let body = written.bytes[Layout.frameHeader..<Layout.frameHeader + written.frame.bodyBytes]
     return FramedWrite(
       bytes: written.bytes, offset: end.offset, end: next,
       batches: [

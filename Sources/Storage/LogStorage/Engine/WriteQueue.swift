@@ -77,7 +77,7 @@ struct EncodedBatch {
   var pendingBytes: Int { batch.bytes.count }
   /// The segment space that the batch needs, including its share of the footer.
   var segmentBytes: Int {
-    Layout.roundUpToPage(Layout.frame + batch.bytes.count)
+    Layout.roundUpToPage(Layout.frameHeader + batch.bytes.count)
       + Layout.roundUpToPage(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
   }
 
@@ -187,7 +187,7 @@ struct WriteQueue {
   /// estimate.
   private static func capacity(for payloadBytes: Int) -> Int {
     Layout.roundUpToPage(
-      Layout.frame + Layout.bodyHeader + Layout.tableRow + payloadBytes + payloadBytes / 64)
+      Layout.frameHeader + Layout.bodyHeader + Layout.tableRow + payloadBytes + payloadBytes / 64)
   }
 
   mutating func removeFirst() -> PendingWrite {

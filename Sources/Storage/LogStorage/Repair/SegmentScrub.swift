@@ -189,9 +189,9 @@ package struct SegmentScrub: Sendable {
   ) -> [LogIndex: BatchRow] {
     var localRows: [LogIndex: BatchRow] = [:]
     for segmentBreak in scan?.breaks ?? [] {
-      guard let file, let page = try? file.read(Layout.frame, at: segmentBreak.offset),
+      guard let file, let page = try? file.read(Layout.frameHeader, at: segmentBreak.offset),
         let frame = try? Frame(decoding: page.span, seed: header.seed), frame.kind == .batch,
-        let body = try? file.read(frame.bodyBytes, at: segmentBreak.offset + Layout.frame),
+        let body = try? file.read(frame.bodyBytes, at: segmentBreak.offset + Layout.frameHeader),
         let batch = try? Batch(body), batch.header.checksum == frame.bodyChecksum,
         let rows = try? batch.rows()
       else { continue }

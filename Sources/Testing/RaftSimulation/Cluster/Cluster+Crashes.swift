@@ -31,7 +31,7 @@ extension Cluster {
 
   /// Adds the disk's fault counts to the report and removes its injected faults.
   func clearDiskFaults(of member: SimulatedMember) {
-    report.count(.failedRead, member.disk.failedReads)
+    report.count(.failedRead, member.disk.transientReadFailures)
     report.count(.shortWrite, member.disk.shortWrites)
     member.disk.clearFaults()
   }

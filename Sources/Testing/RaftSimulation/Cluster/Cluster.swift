@@ -419,7 +419,7 @@ final class Cluster {
     let disk = member.disk
     if disk.failedSyncs > 0 {
       report.count(.failedSync)
-    } else if disk.failureCount > disk.failedReads + disk.diskFullErrors {
+    } else if disk.failureCount > disk.transientReadFailures + disk.diskFullErrors {
       report.count(.failedWrite)
     }
   }

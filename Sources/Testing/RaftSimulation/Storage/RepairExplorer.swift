@@ -233,7 +233,7 @@ package struct RepairExplorer {
     // Exclude the last used page, which belongs to the torn frame.
     guard pages > 0 else { return nil }
     let start = Layout.segmentHeader + Int(random.next() % UInt64(pages)) * Layout.page
-    let count = random.next() % 2 == 0 ? Layout.page : Layout.frame
+    let count = random.next() % 2 == 0 ? Layout.page : Layout.frameHeader
     image.files[i].content.replaceSubrange(
       start..<start + count, with: repeatElement(0, count: count))
     return "\(image.files[i].name) zeroed at bytes \(start)-\(start + count - 1)"

@@ -99,7 +99,7 @@ private struct FileTable {
   /// The minimum number of columns in the table layout. A narrow terminal omits `BATCHES`.
   private static let columnsMin = 4
   private static let barWidthMin = 24
-  /// The maximum width to which the name of a non-segment file can widen the `FILE` column.
+  /// Non-segment file names wider than this are ignored when sizing the `FILE` column.
   private static let nameWidthMax = 40
   /// The minimum width for a note. If less space remains, the note is printed below the file name.
   private static let noteWidthMin = 16

@@ -96,7 +96,8 @@ extension BreakShape {
     case .bodyTorn:
       "the frame header is valid, but its body has more zeroed sectors than were written, which is "
         + "typical of a torn write"
-    case .bodyCorrupt: "the frame header is valid, but its body is corrupt with no sign of a torn write"
+    case .bodyCorrupt:
+      "the frame header is valid, but its body is corrupt with no sign of a torn write"
     case .frameMissing: "expected a frame, but found zeros followed by more data"
     case .frameCorrupt: "expected a frame, but found invalid data"
     case .outOfOrder: "the frame header is valid but out of sequence"

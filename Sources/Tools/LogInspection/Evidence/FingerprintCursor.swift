@@ -108,7 +108,7 @@ private struct OpenSegment {
     guard let frame = try reader.frame(at: location.offset), frame.ordinal == location.ordinal,
       frame.kind == .batch
     else { return }
-    let start = location.offset + Layout.frame
+    let start = location.offset + Layout.frameHeader
     let bytes = try reader.bytes(start..<start + frame.bodyBytes)
     guard let batch = try? Batch(bytes), batch.header.checksum == frame.bodyChecksum,
       batch.header.group == group, let rows = try? batch.rows()

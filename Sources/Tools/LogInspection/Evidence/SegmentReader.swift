@@ -42,18 +42,18 @@ struct SegmentReader {
 
   /// Returns the frame at `offset`, or `nil` if no valid frame of this segment starts there.
   mutating func frame(at offset: Int) throws(StorageError) -> Frame? {
-    let page = try bytes(offset..<offset + Layout.frame)
+    let page = try bytes(offset..<offset + Layout.frameHeader)
     return try? Frame(decoding: page.span, seed: seed)
   }
 
   /// Reads and verifies the body of the frame at `offset`.
   mutating func body(of frame: Frame, at offset: Int) throws(StorageError) -> Body {
     guard frame.kind == .batch else { return .none }
-    let bytes = try bytes(offset..<offset + Layout.frame + frame.bodyBytes)
+    let bytes = try bytes(offset..<offset + Layout.frameHeader + frame.bodyBytes)
     var rows: [BatchRow] = []
     var header: BatchHeader?
     do throws(FormatError) {
-      let batch = try Batch(bytes[min(Layout.frame, bytes.count)..<bytes.count])
+      let batch = try Batch(bytes[min(Layout.frameHeader, bytes.count)..<bytes.count])
       guard batch.header.checksum == frame.bodyChecksum, batch.header.group == self.header.group
       else { throw FormatError(.inconsistent, "the batch does not belong to this frame") }
       header = batch.header
@@ -72,8 +72,8 @@ struct SegmentReader {
   mutating func intactEntries(
     of frame: Frame, at offset: Int, in range: ClosedRange<LogIndex>
   ) throws(StorageError) -> [Entry] {
-    let bytes = try bytes(offset..<offset + Layout.frame + frame.bodyBytes)
-    guard let batch = try? Batch(bytes[min(Layout.frame, bytes.count)..<bytes.count]),
+    let bytes = try bytes(offset..<offset + Layout.frameHeader + frame.bodyBytes)
+    guard let batch = try? Batch(bytes[min(Layout.frameHeader, bytes.count)..<bytes.count]),
       batch.header.checksum == frame.bodyChecksum, batch.header.group == header.group,
       let rows = try? batch.rows()
     else { return [] }

@@ -65,7 +65,7 @@ struct RejoinBenchmark {
         node,
         {
           defer { workspace.discard("copy") }
-          return (bytes, try AppendProbe.write(copy, bytes: bytes))
+          return (bytes, try AppendProbe.measureSequentialWrite(copy, bytes: bytes))
         }
       )
     }

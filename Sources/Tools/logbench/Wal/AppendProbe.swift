@@ -56,7 +56,7 @@ struct AppendProbe {
   /// possible.
   ///
   /// - Returns: The elapsed time in nanoseconds, excluding the preparation.
-  static func write(_ path: String, bytes: Int) throws(ProbeError) -> UInt64 {
+  static func measureSequentialWrite(_ path: String, bytes: Int) throws(ProbeError) -> UInt64 {
     let chunkBytes = 1 << 20
     try prepare(path, bytes: bytes + chunkBytes)
     var (offset, result) = (UInt64(0), cprobe_result())
