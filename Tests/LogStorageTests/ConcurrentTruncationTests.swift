@@ -20,7 +20,8 @@ private func smallSegments() -> LogOptions {
   return options
 }
 
-/// Blocks the opening of one file until the test resumes it, and then fails with `ENOENT`.
+/// A disk that can block one `open` call. When the test calls `resume()`, the blocked call fails
+/// with `ENOENT`, as if the file had been deleted in the meantime.
 private final class OpenPausingDisk: ForwardingDirectory {
   let disk = SharedDisk()
   private let fileToPause = Mutex<String?>(nil)
@@ -54,7 +55,8 @@ private final class OpenPausingDisk: ForwardingDirectory {
   }
 }
 
-/// Blocks one read, after it has fetched its bytes, until the test resumes it.
+/// A disk that can block one read. The read fetches its bytes first, but does not return them until
+/// the test calls `resume()`.
 private final class ReadPausingDisk: ForwardingDirectory {
   let disk = SharedDisk()
   private let fileToPause = Mutex<String?>(nil)
@@ -208,8 +210,8 @@ private final class ReadPausingFile: ForwardingFile {
     try await log.close()
   }
 
-  /// A read returns all entries even if the segment has more batches than one internal read request
-  /// can list.
+  /// A read returns all requested entries even if they span more than 1024 batches of one segment.
+  /// The reader fetches at most 1024 batch locations at a time, so this read takes several rounds.
   @Test func segmentWithManyBatchesIsReadCompletely() async throws {
     var options = smallSegments()
     options.engine.segmentBytes = 16 << 20

@@ -72,8 +72,10 @@ import Testing
     #expect(try diskReads(for: 4) == first)
   }
 
-  /// A failed read is not cached. The corruption may be transient, so a retry must read the disk
-  /// again.
+  /// A read that failed because of corruption succeeds once the bytes are correct again.
+  ///
+  /// The batch index from the first scan omits the corrupt batch. The failed read must clear that
+  /// index from the cache, so that the retry scans the segment again.
   @Test func readSucceedsAfterTransientCorruption() throws {
     let disk = SimulatedDisk()
     let fixture = try makeCorruptLog(disk)

@@ -38,7 +38,7 @@ private final class JournaledDisk: ForwardingDirectory, @unchecked Sendable {
   }
 }
 
-/// Fails file sync number `failingSync`, counted from 1, with `ENOSPC`.
+/// A disk on which the nth file sync fails with `ENOSPC`, where n is `failingSync` and starts at 1.
 private final class SyncFailingDisk: ForwardingDirectory, @unchecked Sendable {
   let directory: any StorageDirectory
   private let failingSync: Int
@@ -157,8 +157,10 @@ extension SimulatedDisk {
     #expect(try fixture.disk.size(of: "reserve") == reserve)
   }
 
-  /// After any failed sync, including `ENOSPC`, reads may return data that is not on disk. Recovery
-  /// must not release the reserve and retry, because the retry could appear to succeed.
+  /// If a sync fails with `ENOSPC`, recovery throws instead of releasing the reserve and retrying.
+  ///
+  /// After a failed sync, the page cache may hold data that never reached the disk. A second
+  /// attempt could read that data and wrongly treat it as durable.
   @Test(arguments: 1...5)
   func recoveryDoesNotRetryAfterFailedSync(_ failingSync: Int) throws {
     let fixture = try makeUnclosedLog(reserve: 64 << 10)

@@ -37,7 +37,8 @@ struct GoldenDirectory {
   /// line.
   var hardStateLine: String { expectedLines("hardstate").first ?? HardState().goldenLine }
 
-  /// The last index that the writer had acknowledged when it was killed.
+  /// The last index that the writer had acknowledged when it was killed, or `nil` if the
+  /// `.expected` file has no `acknowledged` line.
   var acknowledgedIndex: LogIndex? {
     get throws {
       guard let line = expectedLines("acknowledged").first else { return nil }
@@ -46,7 +47,8 @@ struct GoldenDirectory {
     }
   }
 
-  /// Describes the actual files in the format of the `file` lines.
+  /// Returns the name, size and checksum of each file in the directory, formatted like the `file`
+  /// lines of the `.expected` file.
   func actualFileLines() throws -> [String] {
     try directory.list().map { file in
       let bytes = try directory.open(file.name, .read).contents()

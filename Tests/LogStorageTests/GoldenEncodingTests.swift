@@ -5,9 +5,9 @@ import Testing
 
 /// Checks encoding and decoding against fixed bytes in format version 1.
 ///
-/// An independent implementation in another language produced the bytes from
-/// `Docs/Internals/Format.md`, so these tests also verify that document. Never regenerate the bytes
-/// with the encoder under test.
+/// The bytes come from an independent implementation of `Docs/Internals/Format.md` in another
+/// language, so these tests also verify that document. Never regenerate the bytes with the encoder
+/// under test.
 @Suite struct GoldenEncodingTests {
   private static let group = UID(high: 0x0123_4567_89AB_CDEF, low: 0xFEDC_BA98_7654_3210)
   private static let incarnation = UID(high: 0x0F1E_2D3C_4B5A_6978, low: 0x8796_A5B4_C3D2_E1F0)
@@ -132,7 +132,8 @@ import Testing
     #expect(try Frame(decoding: golden.span, seed: Self.seed) == written.frame)
   }
 
-  /// Encoding is not tested because the compressed bytes may differ between liblz4 versions.
+  /// Checks that an LZ4 batch decodes correctly. Encoding is not tested, because the compressed
+  /// bytes may differ between liblz4 versions.
   @Test func compressedBatchDecodesFromGoldenBytes() throws {
     let golden = try parseHex(
       """
@@ -228,8 +229,8 @@ import Testing
     #expect(scan.lastEditNumber == 30 && scan.isClean && scan.isWritable)
   }
 
-  /// Covers `ended`, `sealed`, `dropped` and `deleted`, which do not occur in the first edit of a
-  /// rewritten manifest.
+  /// Checks the encoding of the manifest changes `ended`, `sealed`, `dropped` and `deleted`. The
+  /// previous test does not cover them, because a newly written manifest contains no such changes.
   @Test func manifestEditMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """

@@ -94,7 +94,8 @@ import Testing
     var terms: Set<Term> = []
     var kinds: Set<EntryKind> = []
     var codecs: Set<Codec> = []
-    /// The kinds of frame that carry a truncation. A `batch` frame also holds replacement entries.
+    /// The kinds of the frames that record a truncation. A truncation either has its own
+    /// `truncation` frame or shares a `batch` frame with the replacement entries.
     var truncations: Set<FrameKind> = []
     var seals: [Bool] = []
     var firstIndex: LogIndex = 0
@@ -150,7 +151,8 @@ import Testing
     #expect(voted.hardStateLine == HardState(term: 6, vote: 4).goldenLine)
   }
 
-  /// Runs the scripts against the current engine without using the checked-in files.
+  /// Runs each `GoldenScript` on the current engine, and checks that recovery finds the entries and
+  /// hard state that the script wrote. This test does not use the checked-in files.
   @Test(arguments: GoldenScript.names)
   func scriptedLogRecoversToRequestedState(_ name: String) throws {
     let script = try GoldenScript(name)

@@ -16,8 +16,9 @@ import TestSupport
 
 /// Generates the golden directories that the command-line tools cannot produce.
 ///
-/// They cover multiple terms, votes, every entry kind, and a crash in the middle of a disk job. The
-/// expected entries and hard state come from the requests, never from reading the log back.
+/// These directories cover multiple terms, votes, every entry kind, and a crash in the middle of a
+/// disk job. A script records the expected entries and hard state as it submits requests to the
+/// engine, so these expectations do not depend on the code that reads the log.
 ///
 /// Do not change the seeds, sizes or request order of a script whose directory is checked in.
 final class GoldenScript {
@@ -94,7 +95,8 @@ final class GoldenScript {
 
   // MARK: Scripts
 
-  /// Runs two sessions that both close cleanly. The second session uses LZ4.
+  /// Writes the `terms` log in two boots, each of which ends with a clean close. The second boot
+  /// uses LZ4.
   private func writeTerms() throws {
     try append(Bytes(), kind: .noop, term: 1)
     try fixture.runUntilIdle()
@@ -148,8 +150,9 @@ final class GoldenScript {
     try close()
   }
 
-  /// Runs one session that ends in a crash. The first segment has no footer, the last batch has no
-  /// sync marker, and only one copy of the last vote is written.
+  /// Writes the `voted` log in one boot that ends with a crash. Afterward, the first segment has no
+  /// footer, the last batch has no sync marker, and only one of the two vote files has the last
+  /// vote.
   private func writeVoted() throws {
     try save(HardState(term: 3, vote: 2))
     try append(Bytes(), kind: .noop, term: 3)

@@ -111,7 +111,8 @@ import Testing
     let deadline = try #require(due)
     #expect(fixture.nextWriterSteps(at: deadline - .nanoseconds(1)) == nil)
     try fixture.runUntilIdle(at: deadline)
-    // The marker proves the batch durable, so recovery continues in the same segment.
+    // The sync marker shows that the batch was synced, so recovery does not need to copy the batch
+    // to a new segment.
     let plan = try LogOpener.open(
       fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.manifest.segments.count == 1)
@@ -265,8 +266,9 @@ import Testing
     #expect(job?.steps.first == .create("spare-1", zeros: 256 << 10))
   }
 
-  /// Zero fill lets later writes overwrite initialized blocks. Large writes skip it, because it
-  /// would double the number of bytes written.
+  /// A small write that extends past the zero-filled range is followed by more zeros, so that later
+  /// writes go to blocks that are already initialized. A large write adds no zeros, because zero
+  /// fill for large writes would double the number of bytes written.
   @Test func onlySmallWritesAddZeroFill() throws {
     let fixture = try EngineFixture {
       $0.segmentBytes = 1 << 20
@@ -311,9 +313,11 @@ import Testing
     #expect(zeros == 0)
   }
 
-  /// Regression test: the engine preallocated a segment that the quota check had already rejected.
-  /// When that preallocation failed, the engine lost track of the in-flight batch and reused its
-  /// index.
+  /// The engine does not preallocate a segment that would exceed the quota.
+  ///
+  /// Regression test: the engine started such a preallocation even though the quota check had
+  /// failed. When the preallocation failed too, the engine lost track of the batch that was being
+  /// written, and assigned the same index to a second entry.
   @Test func preallocationRespectsQuota() throws {
     let fixture = try EngineFixture {
       $0.reserveBytes = 128 << 10
@@ -344,8 +348,10 @@ import Testing
     #expect(fixture.engine.durableIndex == 4)
   }
 
-  /// Regression test: the last batch of a full segment never got a sync marker, so corruption in
-  /// that batch was mistaken for a torn write.
+  /// A segment keeps enough space for a sync marker after its last batch.
+  ///
+  /// Regression test: the last batch of a full segment got no sync marker, so corruption in that
+  /// batch was mistaken for a torn write.
   @Test(arguments: [5000, 2000, 100, 8000])
   func fullSegmentLeavesSpaceForSyncMarker(_ bytes: Int) throws {
     let fixture = try EngineFixture {
@@ -450,8 +456,11 @@ import Testing
     #expect(fixture.engine.syncCount == syncs + 1)
   }
 
-  /// After copying entries forward, recovery keeps the old segment for diagnosis. The engine must
-  /// delete that segment before it fails appends with `quotaExceeded`.
+  /// When the log reaches its quota, the engine deletes an empty segment left by recovery before it
+  /// fails appends with `quotaExceeded`.
+  ///
+  /// Such a segment exists because recovery copied all of its entries to a new segment, and kept
+  /// the old file for diagnosis.
   @Test func emptySegmentLeftByRecoveryIsDeletedAtQuota() throws {
     let configure: (inout EngineOptions) -> Void = {
       $0.compression = .none
@@ -493,8 +502,8 @@ import Testing
     #expect(fixture.engine.lastIndex == 0)
   }
 
-  /// Entries with empty payloads count toward `pendingBytesMax`, because each needs a row in the
-  /// entry table.
+  /// Entries with empty payloads count toward `pendingBytesMax`, because a batch stores metadata
+  /// for each entry.
   @Test func emptyEntriesCountTowardQueueLimit() throws {
     let fixture = try EngineFixture { $0.pendingBytesMax = 10_000 }
     var accepted = 0

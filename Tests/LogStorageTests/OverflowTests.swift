@@ -71,8 +71,10 @@ import Testing
     #expect(highestVote == nil)
   }
 
-  /// Recovery resets a vote file generation that is near its limit. The generation used to pass the
-  /// limit, so the second vote saved after recovery could not be decoded and was lost.
+  /// Recovery resets the generation counter of the vote files if the counter is near its limit.
+  ///
+  /// Regression test: saving votes after recovery pushed the counter past the limit. The resulting
+  /// vote files could not be decoded, so the vote was lost.
   @Test(arguments: [Layout.indexMax, Layout.indexMax - 1, Layout.indexMax - 2])
   func voteGenerationRestartsBeforeReachingLimit(_ generation: UInt64) throws {
     let fixture = try EngineFixture()
@@ -136,7 +138,9 @@ import Testing
     #expect(plan.opened.active.end.index == 1)
   }
 
-  /// The writer thread must clamp its timeout instead of overflowing.
+  /// The log still works if the sync interval and the sync marker delay are extremely long. The
+  /// writer thread derives its timeout from these values, and must clamp the timeout to avoid an
+  /// overflow.
   @Test func hugeSyncIntervalAndMarkerDelayDoNotOverflow() async throws {
     for longest in [Duration.seconds(Int64.max), .seconds(Int64.max / 2)] {
       var options = LogOptions()

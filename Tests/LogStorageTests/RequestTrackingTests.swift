@@ -49,7 +49,8 @@ import Testing
 }
 
 @Suite struct CancelledWaitTests {
-  /// A long-lived waiter at the front must not prevent the slots after it from being reclaimed.
+  /// The queue reclaims the storage of cancelled waiters, even while an older waiter remains at the
+  /// front of the queue.
   @Test func slotsOfCancelledWaitersAreReclaimed() {
     final class Waiter {}
     var queue = WaitQueue<Int, Waiter>()
@@ -106,8 +107,9 @@ import Testing
 }
 
 @Suite struct TruncationHistoryTests {
-  /// `lowest(since:)` never reports an index above the lowest truncation. It may report a lower
-  /// index, because the history merges old records.
+  /// The index that `lowest(since:)` reports is at most the lowest index to which the log was
+  /// truncated in the queried period. The reported index may be lower, because the history merges
+  /// old records to bound its size.
   @Test func reportedIndexNeverExceedsLowestTruncation() {
     let history = TruncationHistory()
     var all: [LogIndex] = []

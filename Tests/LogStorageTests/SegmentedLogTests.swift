@@ -246,8 +246,8 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     try await SegmentedLog.open(directory.path, options: smallSegments()).close()
   }
 
-  /// The log stays locked if an operator deletes `LOCK` while it is open. Otherwise, recovery by a
-  /// second writer could discard entries that the first writer acknowledges.
+  /// An open log stays locked even if an operator deletes its `LOCK` file. Otherwise, a second
+  /// writer could run recovery and discard entries that the first writer acknowledges.
   @Test func logStaysLockedAfterLockFileIsDeleted() async throws {
     let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.append(Bytes("first"))

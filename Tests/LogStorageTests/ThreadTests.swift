@@ -1,5 +1,5 @@
-// These tests run many iterations on real threads, so a lost wake-up shows up as a hang. No test
-// relies on sleeping.
+// The concurrency tests in this file run many iterations on real threads to provoke races. They do
+// not use timed sleeps to order events. A lost wake-up makes a test hang.
 
 import LogIO
 import LogStorage
@@ -85,8 +85,8 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
 }
 
 @Suite struct ParkerTests {
-  /// Two threads take turns waking each other. A wake-up must end exactly one `park`, whether it
-  /// arrives before, during or after the transition to sleep.
+  /// Two threads take turns waking each other. Each `wake` must make exactly one `park` call
+  /// return, whether the other thread is still running, about to sleep or already asleep.
   @Test(arguments: [nil, Duration.seconds(1 << 20)])
   func wakeUpsAreNeverLost(timeout: Duration?) async {
     let (ping, pong, turn, violations) = (Parker(), Parker(), UnsynchronizedBox(), AtomicCounter())
@@ -113,7 +113,9 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
     #expect(violations.value == 0)
   }
 
-  /// The consumer must see the last increment, even if wake-ups coalesce. Otherwise the test hangs.
+  /// Three producers increment a counter and wake the consumer after each increment. The consumer
+  /// must see the final count, even if several wake-ups are merged into one. Otherwise the test
+  /// hangs.
   @Test func parkedThreadSeesWritesOfAllWakers() async {
     let (parker, produced) = (Parker(), AtomicCounter())
     let (threads, rounds) = (3, 50_000)
@@ -239,8 +241,9 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
     #expect(delay.backoff.remainingRounds == 0)
   }
 
-  /// A timeout disables the delay for one batch. Each consecutive timeout doubles that count, up to
-  /// 64. A successful wait resets the backoff.
+  /// After a wait times out, the delay is skipped for the next batch. Each consecutive timeout
+  /// doubles the number of batches that skip the delay, up to 64. A successful wait resets the
+  /// backoff.
   @Test func delayBacksOffExponentiallyAfterTimeouts() {
     var delay = GroupCommitDelay()
     let arrivals = Atomic(7)
@@ -249,7 +252,8 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
       wait(since: 6)
       #expect(delay.backoff.remainingRounds == pause)
       for remaining in (0..<pause).reversed() {
-        // Both appenders have arrived, but a skipped wait does not count as a success.
+        // Both appenders have arrived, so this wait would succeed. It is skipped, however, and
+        // therefore does not reset the backoff.
         wait(since: 5)
         #expect(delay.backoff.remainingRounds == remaining)
       }

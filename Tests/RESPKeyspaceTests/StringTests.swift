@@ -158,8 +158,8 @@ import Testing
     #expect(text == "*4 +OK -ERR value is not an integer or out of range +OK $1 x")
   }
 
-  /// A committed entry with an unsupported command causes an error. Skipping the command would make
-  /// this replica diverge from nodes whose newer release executes it.
+  /// Applying a committed entry throws if the entry contains an unsupported command. Nodes that run
+  /// a newer release may execute that command, so skipping it would make the replicas diverge.
   @Test(arguments: ["NOPE", "SET a 1 EX 10"])
   mutating func committedUnsupportedCommandThrows(_ line: String) {
     let error = #expect(throws: FormatError.self) {
@@ -170,15 +170,16 @@ import Testing
     #expect(error?.code == .unsupported)
   }
 
-  /// Execution stops at the byte limit, so that the client can drain the replies before more are
-  /// produced.
+  /// The keyspace stops executing requests once their replies reach `bytesMax`, so that the client
+  /// can receive those replies before more are produced.
   @Test mutating func replyBytesAreBounded() throws {
     let value = String(repeating: "v", count: 1 << 20)
     #expect(shell.run("SET long \(value)") == "+OK")
     let get = Request.command(Shell.arguments("GET long"))
     let requests = Array(repeating: get, count: 10)
     #expect(shell.keyspace.replies(to: requests, bytesMax: 3 << 20).count == 3)
-    // An `EXEC` has a single reply that cannot be split, so reads past the limit fail instead.
+    // An `EXEC` produces a single reply, so it cannot pause partway. Instead, once its results
+    // total 64 MiB, each remaining read returns an error.
     let exec = Request.exec(Array(repeating: Shell.arguments("GET long"), count: 70))
     guard case .array(let items)? = shell.keyspace.replies(to: [exec]).first
     else {
@@ -210,9 +211,12 @@ import Testing
     #expect(pending.map { Shell.text($0.reply) } == ["+OK", "$1 1", "+OK", "$1 2", ":1", "$-1"])
   }
 
-  /// Only reads after a transaction's last write are deferred. A deferred read retains the
-  /// keyspace, which would force the next `APPEND` to copy the value. Reads are skipped entirely if
-  /// no client waits for the replies.
+  /// A read is evaluated immediately if a write follows it in the same transaction. Reads after the
+  /// last write are deferred until their replies are needed.
+  ///
+  /// A deferred read holds a copy-on-write copy of the keyspace, so a later `APPEND` would have to
+  /// copy the entire value. The test also checks that `apply` performs the writes but returns no
+  /// replies if no client is waiting.
   @Test mutating func readsBetweenWritesAreNotDeferred() throws {
     #expect(shell.run("SET long \(String(repeating: "v", count: 1 << 20))") == "+OK")
     let lines = Array(repeating: ["STRLEN long", "APPEND long x"], count: 500).flatMap { $0 }

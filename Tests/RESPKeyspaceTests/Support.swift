@@ -29,7 +29,8 @@ struct Shell {
   var keyspace = Keyspace()
   var time: UInt64 = 1000
 
-  /// Runs `line` and returns its RESP2 reply, with each CRLF replaced by a space.
+  /// Runs `line` and returns its RESP2 reply, with each CRLF replaced by a space and trailing
+  /// spaces removed.
   mutating func run(_ line: String) -> String {
     let arguments = Self.arguments(line)
     do throws(CommandError) {

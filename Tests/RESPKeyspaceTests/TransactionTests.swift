@@ -39,8 +39,8 @@ import Testing
       keyspace.apply(try #require(try decode(Self.version2Entry))).map(\.reply) == [.integer(1)])
   }
 
-  /// The log's checksum does not guarantee a well-formed payload, so the decoder must handle
-  /// arbitrary bytes.
+  /// Decoding a truncated, extended or modified entry may throw, but must not trap. The decoder has
+  /// to handle arbitrary bytes, because a valid checksum does not imply a well-formed payload.
   @Test func malformedEntriesDoNotTrap() throws {
     for entry in [Self.version1Entry, Self.version2Entry] {
       for end in 5..<entry.count {
@@ -60,7 +60,8 @@ import Testing
     }
   }
 
-  /// NUL bytes, Unicode case folding and overlong names must not produce a match for `SET`.
+  /// A name that merely resembles `SET` is an unknown command. The cases cover extra NUL bytes, a
+  /// non-ASCII letter whose uppercase form is `S`, an empty name and an overlong name.
   @Test(arguments: ["\0SET", "SET\0", "S\0ET", "ſet", "", "SETSETSETSETSETSET"])
   func lookalikeCommandNamesAreRejected(_ name: String) {
     let error = #expect(throws: CommandError.self) {

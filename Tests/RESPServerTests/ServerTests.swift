@@ -304,7 +304,7 @@ import Testing
             RAFT ADD 7 127.0.0.1:1 VOTER
             -ERR syntax error
             RAFT ADD 1 127.0.0.1:1
-            -ERR this node (ID 1) is not listening on 127.0.0.1:1; restart it there first
+            -ERR this node (ID 1) is not listening on 127.0.0.1:1; restart it with that address
             RAFT ADD 1 127.0.0.1:1 LEARNER
             -ERR node 1 is already a voter; give the new node an unused ID
             RAFT REPLACE 3 4 127.0.0.1:1

@@ -41,7 +41,9 @@ import Testing
 
   private static let initialMembers: [NodeID: String] = [1: "a:1", 2: "b:1", 3: "c:1"]
 
-  /// Any source of addresses can be stale, so the node tries the addresses from all of them.
+  /// A peer's candidate addresses come from the configuration in the log, the peer's handshake and
+  /// the startup options (the hints). The node tries all of these addresses, because any may be
+  /// stale.
   @Test mutating func addressesFromLogHandshakeAndHintsAreMerged() throws {
     #expect(changes() == "2=hint2:7 3=hint3:7")
     book.update(try entry(0, Self.initialMembers), commit: 0)
@@ -57,7 +59,8 @@ import Testing
     // A member's last advertised address is kept after it disconnects.
     book.recordDisconnect(incarnation(2))
     #expect(changes() == "")
-    // When the member reconnects, it is dialed immediately because it is waiting for a reply.
+    // A new handshake shows that the member is up, so the node dials the member again immediately,
+    // even though its addresses have not changed.
     receiveHandshake(from: 2, at: "f:1")
     #expect(changes() == "2=b:1|f:1|hint2:7")
     #expect(changes() == "")
@@ -76,8 +79,11 @@ import Testing
     #expect(changes() == "-3" && book.isUpToDate(5, commit: 6))
   }
 
-  /// A node dials a non-member for as long as the non-member is connected to it. A node that is
-  /// catching up may have an old configuration that omits the current leader.
+  /// A node keeps an outbound connection to a non-member for as long as it has an inbound
+  /// connection from that non-member.
+  ///
+  /// Replies are sent over outbound connections. A node that is catching up must be able to reply
+  /// to the current leader, even if the node's outdated configuration does not list that leader.
   @Test mutating func nonMemberIsDialedWhileItHasInboundConnection() throws {
     book.update(try entry(0, Self.initialMembers), commit: 0)
     receiveHandshake(from: 3, at: "c:1")
@@ -147,8 +153,11 @@ import Testing
     #expect(changes() == "-3 3=c:1|d:1|hint3:7")
   }
 
-  /// A handshake reply can halt this node, so it is trusted only from an address in the log or the
-  /// startup options.
+  /// An address counts as configured if it comes from the log or the startup options, but not if a
+  /// peer merely advertised it.
+  ///
+  /// The term that a peer reports in a handshake reply can make this node halt, so the node ignores
+  /// that term unless it dialed a configured address.
   @Test mutating func advertisedAddressIsNotTrusted() throws {
     book.update(try entry(0, Self.initialMembers), commit: 0)
     receiveHandshake(from: 3, at: "evil:1")

@@ -6,8 +6,10 @@ import Synchronization
 import Testing
 
 @Suite struct ApplierTests {
-  /// Sums integer payloads. Two kinds of payload add 1 instead and have a side effect: zero then
-  /// throws, and a negative number disables automatic snapshots.
+  /// A state machine that sums positive integer payloads.
+  ///
+  /// A payload of zero adds 1 and then throws, which leaves the state partially updated. A negative
+  /// payload adds 1 and disables automatic snapshots.
   private struct Sum: StateMachine {
     var value = 0
     /// Set to `false` by a negative payload, to simulate data that exists only in the log.
@@ -100,8 +102,9 @@ import Testing
     #expect(results.all == ["not read", "2: unknown"])
   }
 
-  /// Waiters expire, because a removed member could otherwise wait forever for an entry that it
-  /// will never receive.
+  /// `expireWaiters` fails the requests that have been waiting for a missing entry since the given
+  /// time or earlier. Without expiry, a request on a removed member could wait forever for an entry
+  /// that the member will never receive.
   @Test func waitersForMissingEntriesExpire() {
     awaitOutput(9, since: .seconds(1))
     read(at: 9, since: .seconds(2))

@@ -39,7 +39,9 @@ import Testing
     #expect((5...12).contains(waits))
   }
 
-  /// Batches are spaced by one eighth of the latency, with at most eight in flight.
+  /// When latency is high, a new batch is proposed before the previous batches complete. The
+  /// interval between batches is one eighth of the latency, and at most eight batches are in
+  /// flight.
   @Test mutating func batchesArePipelinedWhenLatencyIsHigh() {
     runBatch(1, .milliseconds(80))
     for i in 0..<8 {

@@ -53,7 +53,8 @@ import Testing
     #expect(!isHeld(), "the batch is full")
   }
 
-  /// The node loop is woken once a batch is ready, rather than for each proposal.
+  /// `add` does not request a wake-up of the event loop for each proposal. It requests one when the
+  /// number of queued proposals reaches the threshold, or when a different fence ends the batch.
   @Test func wakeUpIsDeferredUntilThreshold() {
     queue.rearm(threshold: 3)
     #expect(!add("a") && !add("b") && add("c") && !add("d"))
@@ -61,8 +62,8 @@ import Testing
     #expect(!add("e") && add("f", fence: 7), "a different fence ends the batch")
   }
 
-  /// The queue rejects proposals above its byte limit, which bounds the memory used by a caller
-  /// that does not wait for results.
+  /// The queue rejects new proposals once it is full, as measured in bytes. This bounds memory use
+  /// if a caller keeps proposing without waiting for results.
   @Test func proposalsOverByteLimitAreRejected() {
     for i in 0..<100 { _ = add("\(i)", bytes: 1 << 20) }
     #expect(

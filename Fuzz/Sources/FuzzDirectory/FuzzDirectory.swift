@@ -9,9 +9,10 @@
 //        2  8*n  fault records, applied in order (see `DirectoryMutant`)
 //
 // Checked properties:
-// - No input causes a crash, and reads return only entries that were written.
+// - No input causes a crash, and every entry that is read was once appended to a sample log.
 // - The log either refuses to open or accepts appends after recovery.
-// - If the input contains only detectable disk faults, a finding covers every missing entry.
+// - Every missing entry is reported by a finding. This check is skipped if bit 0 is set or if the
+//   faults may be undetectable (see `DirectoryMutant.isDamageDetectable`).
 
 import FuzzSupport
 import LogRecovery

@@ -4,8 +4,8 @@ import LogRecovery
 
 /// Checks that recovery reports every entry that disk faults removed from a sample directory.
 ///
-/// Each missing entry must be in the index range of a new finding. Findings about other entries do
-/// not count, and neither do findings that the unmodified sample also produces.
+/// For each missing entry, there must be a finding that reports the possible loss of that entry.
+/// Findings that the unmodified sample also produces are ignored.
 struct LossCheck {
   /// The contents of the unmodified sample.
   private let baseline: DirectoryContents
@@ -56,16 +56,19 @@ extension Finding {
       // covers all entries of its segment, or the entire log if it concerns a manifest.
       return verdict.preventsOpen && (self.file == file || isAboutManifest)
     }
-    // Truncating the log also removes all later entries.
+    // If recovery truncates the log at this finding, all later entries are removed too, so the
+    // finding covers them regardless of its `lastIndex`.
     return index >= firstIndex && index <= (verdict.truncatesLog ? .max : lastIndex ?? .max)
   }
 
   private var isAboutManifest: Bool { ManifestHeader.names.contains(file) }
 
-  /// Returns whether this finding reports a lost frame in `file`.
+  /// Returns whether the damage that this finding reports could make truncated entries in `file`
+  /// reappear.
   ///
-  /// If that frame recorded a truncation, the truncated entries reappear. The finding cannot give
-  /// their range, because only the lost frame contained the truncation index.
+  /// Any lost frame in `file` can have this effect, because the frame may have recorded a
+  /// truncation. The finding's index range is not checked, because the truncation index was lost
+  /// with the frame.
   fileprivate func mayRestoreTruncatedEntries(in file: String) -> Bool {
     if case .segmentBreak = evidence { self.file == file } else { false }
   }
@@ -79,7 +82,7 @@ extension Verdict {
       .corruptManifest, .manifestLost, .lostFile, .unlistedContinuation, .unsupported, .foreign,
       .inputOutput:
       true
-    // A torn edit loses no entries: no data depends on it, and the other manifest copy is intact.
+    // A torn manifest edit loses no entries, because no frame refers to that edit.
     case .tornEdit, .clean, .dataAfterClose, .badFooter, .badHeader, .badVoteCopy,
       .badManifestCopy, .unsealed, .voteLost, .orphan, .leftover, .uninitialized, .unusedSpace:
       false

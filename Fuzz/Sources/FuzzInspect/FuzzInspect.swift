@@ -12,8 +12,9 @@
 //
 // Checked properties:
 // - Every command exits with one of its documented statuses.
-// - The output is printable text, or one JSON object per line.
-// - Commands print only entries that were written.
+// - The output is printable text, except for the raw payloads that `salvage` writes. With `--json`,
+//   it is one JSON object per line.
+// - Every entry that a command prints was once appended to a sample log.
 // - `verify` does not report a log as clean if detectable disk faults removed entries.
 // - `diff` does not report logs as equal if their entries differ.
 // - Only `repair --apply` modifies the directory.

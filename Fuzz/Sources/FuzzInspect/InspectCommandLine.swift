@@ -38,8 +38,8 @@ struct InspectCommandLine {
     InspectCommandLine(["repair", path, "--keep", keep])
   }
 
-  /// Returns a repair that accepts any data loss. Exit status 6 (directory locked) is allowed only
-  /// if `isLocked` is set.
+  /// Returns a `repair --apply` command that accepts the loss of any range of entries with a known
+  /// end. Exit status 6 (directory locked) is allowed only if `isLocked` is set.
   static func applyRepair(_ path: String, keep: String, isLocked: Bool) -> InspectCommandLine {
     InspectCommandLine(
       ["repair", path, "--keep", keep, "--accept-loss", "1-\(UInt64.max)", "--apply"],

@@ -8,7 +8,8 @@ import LogInspection
 /// The initializers trap unless all of the following are true:
 /// - Both runs exit with the same status, and that status is allowed for the command.
 /// - A failing command prints output or an error.
-/// - Text output contains no control characters other than newlines.
+/// - Text output contains no ASCII control characters other than newlines. The raw payloads that
+///   `salvage` writes are exempt.
 /// - Every JSON line is an object whose `format` field matches the command.
 struct InspectResult {
   let status: Int32
@@ -52,7 +53,8 @@ struct InspectResult {
     checkText(outcome.errors, of: command)
   }
 
-  /// Checks that the output is printable UTF-8, so that bytes on disk cannot control the terminal.
+  /// Checks that the output consists of complete lines of printable UTF-8. Unescaped control
+  /// characters from a damaged file could otherwise reach the user's terminal.
   private static func checkText(_ bytes: [UInt8], of command: InspectCommandLine) {
     expect(
       bytes.last ?? 0x0A == 0x0A && bytes.allSatisfy { $0 == 0x0A || ($0 >= 0x20 && $0 != 0x7F) }

@@ -6,8 +6,8 @@ import SimulatedIO
 
 /// Runs `walinspect` commands on one damaged directory.
 ///
-/// Their output is checked against the written entries, the unmodified sample and the output of the
-/// other commands.
+/// The output of each command is compared with the entries that were appended to the sample logs,
+/// with the unmodified sample, or with the output of another command.
 struct InspectRun {
   private let input: InspectInput
   private let disk: SimulatedDisk
@@ -69,7 +69,7 @@ struct InspectRun {
     return result
   }
 
-  /// Checks that the command reported an I/O error only if the disk has bad sectors.
+  /// Traps if the command reported an I/O error even though the disk has no bad sectors.
   private func expectNoSpuriousIOError(_ result: InspectResult, _ command: InspectCommandLine) {
     expect(result.status != 5 || hasBadSectors, "\(command.arguments) failed on a healthy disk")
   }
@@ -119,7 +119,8 @@ struct InspectRun {
 
   /// Runs `salvage` and returns the entries that it prints.
   ///
-  /// Every entry must have been written, and any gap must result in a nonzero exit status.
+  /// Traps if a printed entry was never appended to a sample log, or if the command exits with
+  /// status 0 despite a gap between the printed entries.
   private func salvage(
     _ path: String, in overrides: [String: any StorageDirectory]? = nil
   ) -> [Entry] {
@@ -140,10 +141,10 @@ struct InspectRun {
     return entries
   }
 
-  /// Checks that `dump` lists only entries that were written.
+  /// Checks that every entry that `dump` lists was once appended to a sample log.
   ///
-  /// This includes entries with unreadable payloads, because frames and entry tables have their own
-  /// checksums.
+  /// If an entry's payload is unreadable, its metadata must still be correct, because the metadata
+  /// is protected by separate checksums.
   private func checkDump(_ path: String) {
     for line in runCommand(.dump(path)).lines("entry") {
       guard let key = EntryKey(line), Self.written[key] != nil else {
@@ -196,7 +197,8 @@ struct InspectRun {
 
   // MARK: Single file
 
-  /// Runs the read-only commands on a single file without its manifest.
+  /// Runs `verify`, the summary commands, `dump` and `salvage` on a single file without its
+  /// manifest.
   private func checkDetached(_ path: String) {
     _ = verify(path)
     for command in InspectCommandLine.summaries(path) { _ = runCommand(command) }

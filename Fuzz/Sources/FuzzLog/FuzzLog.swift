@@ -8,8 +8,8 @@
 //
 // Checked properties:
 // - The log matches the model, no matter how far disk I/O lags behind the requests.
-// - After a process kill, the recovered log reflects all written operations and a prefix of the
-//   pending ones.
+// - After a process kill, the recovered log reflects every operation that the engine reported as
+//   written. Of the pending operations, it reflects a prefix, which may be empty.
 // - The engine rejects invalid requests.
 
 import FuzzSupport

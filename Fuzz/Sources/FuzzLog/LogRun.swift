@@ -12,7 +12,10 @@ final class LogRun {
   private let options: EngineOptions
   private var running: RunningLog
   private var random: SplitMix64
-  /// The most recently written state, followed by the state after each pending request.
+  /// The states that recovery may produce if the process is killed now.
+  ///
+  /// The first element is the state after the last request that the engine has written. Each
+  /// further element is the state after one more pending request.
   private var states = [LogState()]
   private var payloadNumber: UInt64 = 0
 
@@ -90,8 +93,8 @@ final class LogRun {
 
   private func append(bytes: Int, _ operand: Int, raisesTerm: Bool) {
     let payload = payload(min(bytes, options.entryBytesMax), isUniform: operand & 1 == 0)
-    // Operand 255 raises the term by 2^24, to test an increase that does not fit in the term delta
-    // of a batch's entry table.
+    // A batch's entry table stores each term as a delta. Operand 255 raises the term by 2^24 to
+    // test an increase that is too large for that field.
     let termIncrease: Term = !raisesTerm ? 0 : operand == 255 ? 1 << 24 : Term(operand % 4)
     let term = latestState.log.lastTerm + termIncrease
     let kind = EntryKind(rawValue: UInt8(truncatingIfNeeded: operand >> 1))

@@ -2,9 +2,9 @@
 // directory (see `ManifestInput` for the layout).
 //
 // Checked properties:
-// - A manifest that decodes has a consistent state, and rewriting the manifest preserves it.
+// - If a manifest decodes, its state is consistent and is unchanged by rewriting the manifest.
 // - Reading and opening the log never crashes.
-// - Reads return only entries that were written.
+// - Every entry that is read was once appended to a sample log.
 
 import FuzzSupport
 

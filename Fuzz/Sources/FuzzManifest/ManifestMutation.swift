@@ -4,7 +4,10 @@ import LogFormat
 
 // Structure-aware mutations of manifest files.
 extension Mutation {
-  /// Mutates the bytes, edits or fields of a manifest copy, then applies random checksum fixups.
+  /// Applies one random mutation to an encoded `ManifestInput`.
+  ///
+  /// Most mutations change the bytes, edits or fields of one manifest copy, and then recompute a
+  /// random subset of the checksums (see `Fixups`).
   mutating func mutateManifests() {
     if oneIn(12) { return mutateAll() }
     guard var input = ManifestInput(bytes) else { return mutateAll() }

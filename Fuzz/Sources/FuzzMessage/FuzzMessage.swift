@@ -8,7 +8,8 @@
 //
 // Checked properties, for inputs that decode:
 // - Messages and handshakes round-trip.
-// - The entries of an append request follow its previous index and are present in its batches.
+// - The entries of an append request start at `previous.index + 1`, and the packet's batches
+//   contain all of them.
 // - Validating the same handshake twice gives the same result.
 // - A configuration is valid or empty, and encodes to the original bytes.
 

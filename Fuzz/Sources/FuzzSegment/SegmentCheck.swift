@@ -178,8 +178,9 @@ struct SegmentCheck {
       files.append(SampleFile(name: active.fileName, bytes: Self.emptySegment(next)))
     }
     state.isClosed = role.state == .closed
-    // The manifest must include the latest edit that a frame refers to, unless that edit number is
-    // too large for a real log.
+    // Recovery reports corruption if a frame refers to an edit that the manifest lacks, so give the
+    // manifest the highest edit number found in the frames. If that number is too large to occur in
+    // a real log, use 1 instead.
     let editNumber = scan.manifestEdit < 1 << 62 ? max(scan.manifestEdit, 1) : 1
     let manifest = ManifestImage(state: state, number: editNumber, headroom: 0)
     files += ManifestHeader.names.map { SampleFile(name: $0, bytes: manifest.bytes) }

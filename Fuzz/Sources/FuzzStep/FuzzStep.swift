@@ -1,4 +1,5 @@
-// Fuzzes `RaftCore` with a sequence of events, either in a cluster or against hostile peers.
+// Fuzzes `RaftCore` with a sequence of events. The events drive either a cluster of correct nodes,
+// or a single node with hostile peers, which send arbitrary messages.
 //
 // Input layout:
 //

@@ -78,7 +78,8 @@ final class HostilePeers {
     let envelope = Envelope(from: from, to: id, term: term, message(b, term))
     var packet = CorePacket(scripted: envelope)
     if case .chunk(let chunk) = envelope.message {
-      // Snapshots at the same position must have the same state, so derive it from the position.
+      // Derive the state machine's state from the log position, because two snapshots at the same
+      // position must have the same state.
       let position = chunk.file.last
       packet.state = CoreState(applied: position.index, chainHash: position.term)
     }

@@ -8,9 +8,9 @@ package import SimulatedIO
 /// Reads and opens an arbitrarily damaged log directory.
 ///
 /// The check traps unless all of the following are true:
-/// - Reads return only entries that were written.
+/// - Every entry that is read is in `written`, the set of entries that were appended.
 /// - Recovery does not fail with an I/O error on a healthy disk.
-/// - If the log opens, it accepts an append and remains recoverable.
+/// - If the log opens on a healthy disk, it accepts an append and can be opened again afterwards.
 /// - If the log refuses to open and a repair can be planned, every step of the repair succeeds.
 package struct DirectoryCheck {
   private let disk: SimulatedDisk
@@ -68,7 +68,10 @@ package struct DirectoryCheck {
     }
   }
 
-  /// Reads a recovered log and checks that it can still be opened and has only written entries.
+  /// Returns the contents of a recovered log.
+  ///
+  /// Traps if an entry is not in `written`. On a healthy disk, also traps if a finding would
+  /// prevent the log from opening again.
   private func readRecoveredLog(_ context: String) -> DirectoryContents {
     let contents = DirectoryContents(disk, depth: .recovery)
     if let finding = contents.diagnosis.blockingFindings.first, !hasBadSectors {
@@ -88,7 +91,8 @@ package struct DirectoryCheck {
       let index = try running.engine.append(payload.span, term: term).index
       entry = Entry(index: index, term: term, payload: payload)
     } catch {
-      // A forged directory can have a last index that is already the maximum.
+      // Allow `outOfRange`, because the fuzzer can forge a log whose last index is already the
+      // maximum.
       expect(error.code == .outOfRange, "recovered log rejected an append: \(error)")
       return
     }

@@ -18,7 +18,9 @@ package struct DirectoryContents: Sendable {
   /// The number of index ranges that were reported as unreadable.
   package private(set) var damageCount = 0
 
-  /// Scans `disk` and reads all entries. Traps on an error, because damage must not fail the scan.
+  /// Scans `disk` and reads all readable entries.
+  ///
+  /// Traps if scanning or reading throws. Both are expected to report damage and continue.
   package init(
     _ disk: SimulatedDisk, depth: ScanDepth = .full, isLive: Bool = false
   ) {

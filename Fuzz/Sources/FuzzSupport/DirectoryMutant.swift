@@ -13,9 +13,10 @@ package import SimulatedIO
 ///          2    3  location within the file (little-endian)
 ///          5    3  operands, whose meaning depends on the kind
 ///
-/// A forgery changes a field and recomputes the checksums. Segment headers, frames, footers,
-/// manifests and vote files can be forged. Batch bodies can be corrupted, moved and duplicated but
-/// are never forged, so any payload that passes validation must have been written by the log.
+/// Software bugs are simulated by *forging* metadata: changing a field and then recomputing the
+/// checksums. Segment headers, frame headers, footers, manifests and vote files can be forged.
+/// Batch bodies can be corrupted, moved and duplicated, but they are not forged. A payload that
+/// passes validation must therefore have been appended to a sample log.
 package struct DirectoryMutant {
   /// The size of the input header that precedes the records. Its first byte selects the sample.
   package static let headerBytes = 2
@@ -32,7 +33,10 @@ package struct DirectoryMutant {
 
   package private(set) var files: [SampleFile]
   package private(set) var faults: [SimulatedFault] = []
-  /// Whether the damage is limited to a few disk faults, so that recovery must report every loss.
+  /// Whether every entry lost to the faults must be reported by a finding.
+  ///
+  /// The value is `false` if the number or kind of the faults could have removed entries without
+  /// leaving evidence.
   package private(set) var isDamageDetectable = true
   private var bitFlipCount = 0
   private var erasureCount = 0
@@ -93,7 +97,8 @@ package struct DirectoryMutant {
     }
   }
 
-  /// Counts a fault toward the limits in `exceedsDetectionLimits`.
+  /// Counts a fault toward the limits in `exceedsDetectionLimits`. If no limit is defined for
+  /// `kind`, clears `isDamageDetectable` instead.
   private mutating func countFault(_ kind: FaultKind, _ file: Int) {
     switch kind {
     case .flipBit: bitFlipCount += 1
@@ -108,7 +113,7 @@ package struct DirectoryMutant {
     if files[file].isManifest { damagedManifests.insert(files[file].name) }
   }
 
-  /// Whether the faults could have caused a loss that no log can detect.
+  /// Whether there are enough faults that entries could be lost without recovery noticing.
   ///
   /// Several overwritten sectors can erase an entire frame or manifest edit and leave no evidence
   /// that it existed. Damage to both manifest copies can erase an edit in the same way.
@@ -173,7 +178,8 @@ package struct DirectoryMutant {
   }
 
   private mutating func put(_ page: Bytes, at range: Range<Int>, _ file: Int) {
-    // A zeroed sector in the last batch is indistinguishable from a write torn by power loss.
+    // Treat the damage as undetectable if the page has a sector of zeros. In the last batch, such a
+    // sector is indistinguishable from a write torn by power loss.
     if Self.hasZeroSector(page) { isDamageDetectable = false }
     edit(file) { $0.replaceSubrange(range, with: page.array) }
   }

@@ -11,7 +11,8 @@ package struct Fixups: OptionSet, Sendable {
 
   /// The checksum of a file header.
   package static let header = Fixups(rawValue: 1 << 0)
-  /// The checksum of a batch header. The other fixups apply to a batch only if this one is set.
+  /// The checksum of a batch header. If this option is not set, batch bodies are left unchanged,
+  /// even if `payload`, `table`, `rows` or `lengths` is set.
   package static let body = Fixups(rawValue: 1 << 1)
   /// The checksum of a batch's payload section.
   package static let payload = Fixups(rawValue: 1 << 2)
@@ -40,7 +41,10 @@ package struct Fixups: OptionSet, Sendable {
   /// All fixups that leave batch bodies unchanged.
   package static let outsideBatches = all.subtracting([.body, .payload, .table, .rows])
 
-  /// Returns no fixups with probability 1/8. Otherwise omits each fixup with probability 1/16.
+  /// Returns a random set of fixups.
+  ///
+  /// With probability 1/8, the set is empty. Otherwise, each fixup is included with probability
+  /// 15/16.
   package static func random(using random: inout SplitMix64) -> Fixups {
     if random.next() % 8 == 0 { return [] }
     let omitted = random.next() & random.next() & random.next() & random.next()

@@ -14,7 +14,8 @@ package enum JSON: Decodable, Hashable, Sendable {
   case object([String: JSON])
   case array([JSON])
   case string(String)
-  /// Separate from `number`, because a `Double` cannot represent every log index.
+  /// A nonnegative integer. This case is separate from `number`, because a `Double` cannot
+  /// represent every log index.
   case integer(UInt64)
   case number(Double)
   case bool(Bool)

@@ -6,8 +6,8 @@ package import SimulatedIO
 
 /// Drives a `LogEngine` on a `SimulatedDisk` one disk step at a time, without threads or a clock.
 ///
-/// The engine and its recovery are the production code. The disk must be healthy once the log is
-/// open, so any failed request counts as a bug.
+/// The engine and its recovery are the production code. `pump` and `close` assume a healthy disk,
+/// so they treat a failed disk step or request as a bug and trap.
 package final class RunningLog {
   /// The recovery plan that was executed when the log was opened.
   package let plan: RecoveryPlan

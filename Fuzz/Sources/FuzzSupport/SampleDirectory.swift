@@ -176,7 +176,9 @@ private final class SampleRecorder {
     for _ in 0..<count {
       if random.next() % 4 == 0 { term += 1 }
       var payload = ByteWriter(capacity: bytes)
-      // Make half of the payload compressible, so that the samples cover both codecs.
+      // Fill half of the payload with random bytes and the rest with one repeated byte. The
+      // repeated half ensures that batches shrink, and are stored compressed, if compression is
+      // enabled.
       while payload.count < bytes / 2 { payload.u8(UInt8(truncatingIfNeeded: random.next())) }
       payload.fill(UInt8(truncatingIfNeeded: random.next()), count: bytes - payload.count)
       let content = payload.finish()

@@ -11,7 +11,8 @@ import LogIO
 
 /// Writes the initial inputs of a fuzzer.
 ///
-/// The code under test generates the seeds on every run, so they always match the current format.
+/// `Fuzz/run.sh` regenerates the seeds before fuzzing. They are built with the production encoders,
+/// so they match the current format.
 package enum SeedCorpus {
   package typealias Seed = (name: String, bytes: [UInt8])
 

@@ -13,9 +13,10 @@
 // Checked properties:
 // - Recovery uses the valid file with the highest generation.
 // - If neither file is valid or the files conflict, recovery advances the term, so that the node
-//   cannot vote twice in one term.
-// - Vote files prevent the log from opening only if they have a newer format, belong to a cluster
-//   member, or conflict at the maximum term.
+//   cannot vote twice in one term. The files conflict if they have the same generation but
+//   different contents.
+// - The log opens, unless a vote file has a newer format, a vote file belongs to a cluster member,
+//   or the files conflict and the term is too high to advance.
 
 import FuzzSupport
 import LogBuffers
@@ -195,8 +196,8 @@ private struct VoteCheck {
       "vote was lost in term \(highest), but the recovered \(hardState) allows a second vote")
   }
 
-  /// Checks that a vote in the next term survives a process kill, or is rejected if that term
-  /// exceeds the maximum.
+  /// Saves a vote in the next term and checks that the vote survives a process kill. If the next
+  /// term exceeds the maximum, checks that the engine rejects the vote instead.
   private func checkNextVote(_ running: RunningLog, _ before: HardState) {
     let later = HardState(term: before.term + 1, vote: 9)
     guard later.term <= Layout.indexMax else {

@@ -6,7 +6,8 @@ public struct NoStateMachine: StateMachine {
   /// Creates the state machine.
   public init() {}
 
-  /// Disables automatic snapshots, because compaction would discard the only copy of the data.
+  /// Disables automatic snapshots. This state machine's snapshots are empty, so compacting the log
+  /// after a snapshot would discard entries that are stored nowhere else.
   public static var snapshots: SnapshotPolicy { .onRequest }
 
   /// Ignores the entry.

@@ -5,12 +5,13 @@ public import RaftRuntime
 public struct PendingAppend: Sendable {
   let promise: Promise<LogPosition, ReplicatedLogError>
 
-  /// Waits until the entries are durable on a majority of the voters.
+  /// Waits until the entries are committed, and therefore durable on a majority of the voters.
   ///
   /// Several tasks may wait. Cancelling a task ends its wait but does not cancel the append.
   ///
   /// - Returns: The position of the last entry.
-  /// - Throws: `unknownOutcome` if the node cannot determine whether the entries were committed.
+  /// - Throws: The errors of `ReplicatedLog.append`, including `unknownOutcome` if the node cannot
+  ///   determine whether the entries were committed.
   @discardableResult
   public func committed() async throws(ReplicatedLogError) -> LogPosition {
     try await promise.sharedValue()

@@ -18,21 +18,22 @@ import Synchronization
 ///     let value = try await log.perform(Bytes("up"))
 ///     let same = try await log.read { $0.value }
 ///
-/// Any node accepts appends and reads, and forwards them to the leader. While there is no leader,
-/// requests wait for up to `ReplicatedLogOptions.leaderTimeout` and then fail with `notLeader`.
-/// Membership changes and leadership transfers are not forwarded: on a follower they fail with
-/// `notLeader`, and `ReplicatedLogError.leader` identifies the leader.
+/// Any member that has finished joining accepts appends and reads, and contacts the leader on the
+/// caller's behalf. While there is no leader, requests wait for up to
+/// `ReplicatedLogOptions.leaderTimeout` and then fail with `notLeader`. Membership changes and
+/// leadership transfers are not forwarded: on a follower they fail with `notLeader`, and
+/// `ReplicatedLogError.leader` identifies the leader.
 ///
 /// Requests throw `ReplicatedLogError`, whose code shows whether the request may have taken effect.
 /// In addition to the errors that each method lists, a request fails with `stopped` if the node has
 /// stopped, and with `cancelled` if its task is cancelled.
 ///
-/// Every request completes exactly once, and an acknowledged entry is never rolled back. The data
-/// directory stays locked for as long as the node may write to it.
+/// Every request completes exactly once, and the entries of a successful append are never rolled
+/// back. The data directory stays locked for as long as the node may write to it.
 public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
   private let host: any NodeHost
-  /// The node's runtime. Its applier is an `Applier<Machine>`, so the unchecked casts of this
-  /// class's waiters are safe.
+  /// The node's runtime. It casts waiters to the state machine's types without checking. The casts
+  /// are safe because this class creates both the applier and the waiters for the same `Machine`.
   private let runtime: NodeRuntime
   private let lock: any DirectoryLock
   private let termination = Promise<Void, any Error>()
@@ -128,7 +129,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     runtime.start()
   }
 
-  /// Fails all pending requests after a simulated crash. Nothing may be running on the host.
+  /// Fails all pending requests after a simulated crash. The caller must ensure that no work is
+  /// running on the host's event loop or lanes.
   package func abandon() { runtime.abandon() }
 
   package var leaderTimeout: Duration { runtime.leaderTimeout }
@@ -138,7 +140,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
 
   // MARK: Appending
 
-  /// Appends entries atomically and waits until they are durable on a majority of the voters.
+  /// Appends entries atomically and waits until they are committed, and therefore durable on a
+  /// majority of the voters.
   ///
   /// The entries receive consecutive indices. The state machine may not have applied them when this
   /// method returns; use `perform` to wait for that.
@@ -160,9 +163,9 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
 
   /// Queues entries to be appended atomically, and returns immediately.
   ///
-  /// Appends from one task reach the log in the order of the calls. A rejected append does not
-  /// prevent later appends from being committed. Set `fence` to have the later appends rejected too
-  /// if the term has changed.
+  /// Appends from one task reach the log in the order of the calls. However, if one append fails,
+  /// later appends may still be committed. To prevent this when the failure is caused by a change
+  /// of leader, pass the current term as the `fence` of each append.
   ///
   /// - Parameters:
   ///   - payloads: The payloads of the entries, in order.
@@ -207,7 +210,8 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
 
   /// Performs a linearizable read (ReadIndex, Raft dissertation 6.4).
   ///
-  /// The state passed to `body` reflects every write that any node acknowledged before this call.
+  /// The state passed to `body` reflects every write that was committed before this call,
+  /// regardless of the node to which the write was submitted.
   ///
   /// - Parameter body: Extracts a value from the state machine. It runs on the state machine's
   ///   thread, and no entries are applied until it returns.
@@ -227,7 +231,7 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     unsafe runtime.read(ReadWaiter(body))
   }
 
-  /// Waits until this node has applied every write that any node acknowledged before this call.
+  /// Waits until this node has applied every write that was committed before this call.
   ///
   /// Later calls of `readLocally` observe those writes.
   ///

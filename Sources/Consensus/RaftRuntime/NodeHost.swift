@@ -6,9 +6,9 @@ package import RaftNode
 package enum HostLane: Hashable, Sendable, CaseIterable {
   /// Writes and syncs the log.
   case writer
-  /// Runs the log's background file operations.
+  /// Preallocates, seals and deletes segments.
   case background
-  /// Stores and deletes snapshot files.
+  /// Writes files that are received from peers, and publishes and deletes snapshots.
   case snapshots
   /// Runs long, throttled operations: writing captured state and scrubbing.
   case capture
@@ -23,7 +23,8 @@ package enum HostLane: Hashable, Sendable, CaseIterable {
 /// `TCPHost` uses real threads and sockets. `SimulatedHost` runs in a deterministic simulation.
 ///
 /// Invariants:
-/// - The event loop and each lane run their work serially, in submission order.
+/// - The event loop and each lane run their work serially. Apart from timers, work runs in
+///   submission order.
 /// - If `execute` returns true, the work runs even if the host is shutting down.
 package protocol NodeHost: AnyObject, Sendable {
   /// The current time of a monotonic clock.
@@ -89,7 +90,8 @@ package protocol PeerDelegate: AnyObject, Sendable {
   var acceptedGroup: UID? { get }
   /// Processes a packet from the peer with the given incarnation.
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation)
-  /// Called periodically while a large frame is arriving, to show that its sender is alive.
+  /// Called periodically while a large frame is arriving. This tells the node that the sender is
+  /// alive, even though the sender's heartbeats are queued behind the frame.
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID)
   /// Called when the outbound connection to a peer is lost.
   func connectionLost(_ peer: NodeID)

@@ -39,7 +39,8 @@ package final class NodeRuntime: Sendable {
   /// Begins a graceful shutdown.
   package func stop() { host.execute { [loop] in loop.stop() } }
 
-  /// Fails all pending requests after a simulated crash. Nothing may be running on the host.
+  /// Fails all pending requests after a simulated crash. The caller must ensure that no work is
+  /// running on the host's event loop or lanes.
   package func abandon() {
     loop.finish(nil)
     applier.shutdown()
@@ -72,10 +73,11 @@ package final class NodeRuntime: Sendable {
 
   // MARK: Reads
 
-  /// Attempts a linearizable read. The waiter must be for the node's state machine type.
+  /// Attempts a linearizable read. `waiter` must be a `ReadWaiter<Machine>`, where `Machine` is the
+  /// type of the node's state machine.
   @unsafe package func read(_ waiter: AnyReadWaiter) { dispatcher.read(waiter) }
 
-  /// Reads the local state. The waiter must be for the node's state machine type.
+  /// Reads the local state, which may be stale. `waiter` must have the same type as for `read`.
   @unsafe package func readLocally(_ waiter: AnyReadWaiter) { dispatcher.readLocally(waiter) }
 
   /// Waits until the entry at `index` is committed, and returns a page that starts there.
@@ -138,10 +140,13 @@ package final class NodeRuntime: Sendable {
     }
   }
 
-  /// Repeats a request that fails with `notLeader` until the leader timeout expires.
+  /// Runs `attempt`, and retries it after each `notLeader` error until `leaderTimeout` expires.
   ///
-  /// A request that is not forwarded fails as soon as another node is known to be the leader.
-  /// Proposals must keep their order, so they wait in their queue instead; see `LeaderWait`.
+  /// Pass false for `isForwarded` if the request can succeed only on the leader. Such a request is
+  /// not retried once the error names a leader, unless a leadership transfer is still in progress.
+  ///
+  /// Proposals do not use this method, because independent retries could reorder them. They wait in
+  /// their queue instead; see `LeaderWait`.
   package func waitingForLeader<Value: Sendable>(
     isForwarded: Bool, _ attempt: (Promise<Value, ReplicatedLogError>) -> Void
   ) async throws(ReplicatedLogError) -> Value {

@@ -21,12 +21,12 @@ public struct ReplicatedLogOptions: Sendable {
   public var id: NodeID
   /// The path of the node's data directory, which is created if it does not exist.
   public var path: String
-  /// The initial members of the cluster, including this node. The node listens on the address that
-  /// has its ID.
+  /// The initial members of the cluster, including this node. This node listens on the address in
+  /// the element whose ID equals `id`.
   ///
-  /// All initial members must use the same list. After bootstrap, the log determines the membership
-  /// and the other addresses serve only as hints. A node that joins an existing cluster needs to
-  /// list only itself.
+  /// All initial members must use the same list. After bootstrap, the log determines the
+  /// membership, and the list just supplies additional addresses at which to try the other members.
+  /// A node that joins an existing cluster needs to list only itself.
   public var peers: [PeerAddress]
   /// The addresses of members of an existing cluster to join. Their IDs are ignored.
   ///

@@ -1,7 +1,7 @@
 // CRC32C for little-endian 64-bit Arm, using the CRC32 extension and, if available, PMULL.
 //
-// Functions enable extensions through target attributes, so no compiler flags are needed. They must
-// not be called until CPU support has been confirmed.
+// Each function enables the extensions it needs with a target attribute, so no compiler flags are
+// needed. Do not call such a function before confirming that the CPU has those extensions.
 
 #include "crc32c_internal.h"
 

@@ -12,7 +12,7 @@ public struct RecoveryError: Error, Sendable {
     public static let corrupt = Code(description: "corrupt")
     /// A file that the log needs is missing.
     public static let lost = Code(description: "lost")
-    /// A file requires a newer version of raftlog.
+    /// A file uses a format version or feature that this version of raftlog does not support.
     public static let unsupported = Code(description: "unsupported")
     /// A file belongs to another cluster.
     public static let foreign = Code(description: "foreign")
@@ -30,7 +30,8 @@ public struct RecoveryError: Error, Sendable {
   public let code: Code
   /// A human-readable description of the failure, with its location and any remedy.
   public let message: String
-  /// The findings that caused the error. Empty if the error did not come from a diagnosis.
+  /// The findings associated with the error. May be empty, because not all errors come from a
+  /// finding.
   public let findings: [Finding]
   /// The failed system call that caused the error, if any.
   public let storageError: StorageError?

@@ -71,7 +71,8 @@ public struct LogError: Error, Sendable {
     public static let storage = Code(description: "storage")
   }
 
-  /// The fields are boxed to keep the `Result` of every append small. Errors are rare.
+  /// Stores the error's fields on the heap, which keeps the `Result` of each append small. Errors
+  /// are rare, so the cost of the allocation does not matter.
   private final class Content: Sendable {
     let code: Code
     let message: String
@@ -181,7 +182,8 @@ public struct LogError: Error, Sendable {
 }
 
 extension LogError {
-  /// Whether the cause is a shortage of file descriptors or memory, so that a retry may succeed.
+  /// Whether the cause is a problem of the process or host, such as a shortage of file descriptors
+  /// or memory, and not of a particular file. If so, a retry may succeed.
   ///
   /// A poisoned log must be reopened before retrying.
   public var isTransient: Bool { storageError.map { !$0.isFileSpecific } ?? false }

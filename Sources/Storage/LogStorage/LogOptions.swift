@@ -3,8 +3,8 @@ public import Logging
 
 /// The options for opening a `SegmentedLog`.
 ///
-/// With the defaults, every acknowledged append survives a power failure. This example trades about
-/// 100 ms of durability for lower latency:
+/// With the defaults, every acknowledged append survives a power failure. This example lowers the
+/// latency of appends, but a power failure can lose about the last 100 ms of them:
 ///
 /// ```swift
 /// var options = LogOptions()

@@ -6,7 +6,7 @@ import Synchronization
 
 /// The state of a `SegmentedLog` at one point in time.
 public struct LogStatus: Sendable {
-  /// The group ID, which ties the log's files together.
+  /// The group ID, which is stored in the log's files to detect files that belong to another log.
   public var group: UID
   /// The unique ID of this data directory.
   public var incarnation: UID
@@ -20,7 +20,8 @@ public struct LogStatus: Sendable {
   public var lastTerm: Term
   /// The number of segments, including the active segment.
   public var segmentCount: Int
-  /// The size of the log's files in bytes, including preallocated space and the reserve.
+  /// The size of the log's files in bytes, including preallocated space and the reserve file (see
+  /// `EngineOptions.reserveBytes`).
   public var diskBytes: Int
   /// The approximate number of syncs since the log was opened, excluding background work.
   public var syncCount: Int
@@ -134,7 +135,8 @@ public final class SegmentedLog: Sendable {
       lock.release()
       throw error
     }
-    // Use a different random sequence than recovery, whose first value is visible in the manifest.
+    // Invert the seed, so that the engine does not repeat the random values that recovery
+    // generated. The first of those values is visible in the manifest.
     var random = SplitMix64(seed: ~seed)
     let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
     let driver = LogDriver(engine: engine, directory: directory, lock: lock, reporter: reporter)
@@ -276,8 +278,9 @@ public final class SegmentedLog: Sendable {
 
   /// Waits until queued entries are as durable as the sync mode requires.
   ///
-  /// The log remembers at least the last 512 write failures. For a receipt that predates the
-  /// remembered failures, this method throws because the outcome is unknown.
+  /// The log remembers at least the last 512 write failures. Once it forgets a failure, it no
+  /// longer knows the outcome of that append or of any earlier one. This method throws for all such
+  /// appends, even those that succeeded.
   ///
   /// - Parameter receipt: A receipt that this instance returned.
   /// - Throws: The `LogError` that caused the append to fail.
@@ -332,8 +335,12 @@ public final class SegmentedLog: Sendable {
   ///
   /// The log validates both the truncation and the new entries before it changes anything.
   ///
-  /// The replacement is a single atomic write if all deleted entries are in the active segment, and
-  /// the new entries fit both in that segment and in one batch (`EngineOptions.batchBytesMax`).
+  /// The replacement is a single atomic write if all of these conditions hold:
+  ///
+  /// - All deleted entries are in the active segment.
+  /// - The new entries fit in one batch (`EngineOptions.batchBytesMax`).
+  /// - That batch, including any concurrent appends that join it, fits in the active segment.
+  ///
   /// Otherwise, a crash or a full disk can leave the log truncated, with none or only a prefix of
   /// the new entries.
   ///
@@ -502,9 +509,9 @@ public final class SegmentedLog: Sendable {
 /// entries, even if it has buffered them. If it has already delivered some of them, it rewinds and
 /// delivers their replacements.
 ///
-/// When you receive an index that is not greater than the previous one, discard the entries that
-/// you received earlier from that index onward. The sequence may rewind further than the truncation
-/// requires, but never past its starting index.
+/// To detect a rewind, watch for an entry whose index repeats or decreases. Then discard the
+/// entries that you received earlier with that index or a higher one. The sequence may rewind
+/// further than the truncation requires, but never past its starting index.
 public struct LogEntries: AsyncSequence, Sendable {
   /// The type of the values that the sequence delivers.
   public typealias Element = Entry
@@ -514,7 +521,8 @@ public struct LogEntries: AsyncSequence, Sendable {
   /// Creates an iterator positioned at the sequence's starting index.
   public func makeAsyncIterator() -> Iterator { Iterator(log: log, startIndex: startIndex) }
 
-  /// An iterator that buffers up to 1 MiB of payloads. It reads from disk on the calling thread.
+  /// An iterator that buffers up to 1 MiB of payloads, or a single larger entry. It reads from disk
+  /// on the calling thread.
   public struct Iterator: AsyncIteratorProtocol {
     private let log: SegmentedLog
     private let history: TruncationHistory
@@ -523,7 +531,7 @@ public struct LogEntries: AsyncSequence, Sendable {
     private var next: LogIndex
     private var buffer: [Entry] = []
     private var position = 0
-    /// The number of truncations that `next` and `buffer` account for.
+    /// The log's truncation count when the iterator last checked for truncations.
     private var truncationCount: Int
 
     init(log: SegmentedLog, startIndex: LogIndex) {

@@ -51,7 +51,8 @@ extension CommandFailure {
     case let failure as CommandFailure: self = failure
     case let error as StorageError: self.init(error)
     case let error as RecoveryError:
-      // Findings are more informative than the underlying system call error, so prefer them.
+      // If the error has findings, report its own message, which is more informative than the
+      // underlying storage error.
       if let storage = error.storageError, error.findings.isEmpty {
         self.init(storage)
       } else {

@@ -7,7 +7,7 @@ import RaftLogToolSupport
 /// An entry is never acknowledged or counted before it is durable. If writing to the log or
 /// printing an index fails, the acknowledger stops the reading of standard input.
 struct Acknowledger {
-  /// The totals of all durable entries, and any errors.
+  /// The number and total size of the entries that became durable, and any errors.
   struct Summary: Sendable {
     var entries = 0
     var bytes = 0

@@ -70,7 +70,7 @@ import Testing
 
   /// "To begin an election, a follower increments its current term and transitions to candidate
   /// state. It then votes for itself and issues RequestVote RPCs in parallel to each of the other
-  /// servers."
+  /// servers in the cluster."
   @Test func followerCampaignsAfterElectionTimeout() {
     let cluster = CoreCluster(voters: 5, options: withoutPreVote)
     cluster.fireTimer(1)
@@ -132,7 +132,7 @@ import Testing
     #expect(cluster[1].role == .follower && cluster[1].hardState == HardState(term: 3, vote: 2))
   }
 
-  /// "It sends heartbeat messages to all of the other servers to establish its authority and
+  /// "It then sends heartbeat messages to all of the other servers to establish its authority and
   /// prevent new elections."
   @Test func leaderSendsHeartbeatsEveryInterval() throws {
     let cluster = CoreCluster(voters: 3)
@@ -151,8 +151,8 @@ import Testing
 
   /// "If the leader's term (included in its RPC) is at least as large as the candidate's current
   /// term, then the candidate recognizes the leader as legitimate and returns to follower state. If
-  /// the term in the RPC is smaller, then the candidate rejects the RPC and continues in candidate
-  /// state."
+  /// the term in the RPC is smaller than the candidate's current term, then the candidate rejects
+  /// the RPC and continues in candidate state."
   @Test(arguments: [(0, RoleKind.candidate), (1, .follower), (2, .follower)] as [(Term, RoleKind)])
   func candidateFollowsLeaderUnlessTermIsStale(_ term: Term, _ role: RoleKind) throws {
     let cluster = CoreCluster(voters: 3, options: withoutPreVote)

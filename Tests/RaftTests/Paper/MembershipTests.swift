@@ -47,8 +47,8 @@ import Testing
     #expect(suffrages(cluster).count == 3)
   }
 
-  /// A leader accepts a membership change only after it has committed an entry in its own term
-  /// (regression 24) and any previous change.
+  /// A leader accepts a membership change only if it has committed an entry in its own term
+  /// (regression 24) and no earlier change is still uncommitted.
   @Test func changeIsRejectedUntilNoopAndPreviousChangeCommit() throws {
     let cluster = CoreCluster(voters: 3, spares: 2)
     cluster.fireTimer(1)
@@ -140,7 +140,7 @@ import Testing
     let cluster = try makeCluster(voters: 3, spares: 2)
     _ = cluster.changeMembers(
       1, .change([.voter(member(4)), .voter(member(5)), .remove(2), .remove(3)]))
-    // Replicate the joint entry, but withhold the acknowledgements from node 1.
+    // Replicate the joint entry, but do not deliver the acknowledgements to node 1.
     cluster.deliver { $0.from == 1 || $0.to != 1 }
     cluster.advanceTime(.milliseconds(60)) {
       $0.from == 1 || ($0.to == 1 && $0.appendReply?.result == .bootMismatch)
@@ -155,9 +155,9 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// "A server that is removed [...] steps down once the Cnew log entry is committed." It does not
-  /// count itself toward that quorum (dissertation 4.2.2, regression 27). It then transfers
-  /// leadership to a remaining voter.
+  /// "A leader that is removed from the configuration steps down once the Cnew entry is committed"
+  /// (dissertation 4.2.2, regression 27). The leader does not count itself toward the quorum for
+  /// that entry. When it steps down, it transfers leadership to a remaining voter.
   @Test func removedLeaderStepsDownOnceRemovalCommits() throws {
     let cluster = try makeCluster(voters: 3, spares: 0)
     let change = cluster.changeMembers(1, .change([.remove(1)]))
@@ -203,7 +203,8 @@ import Testing
   }
 
   /// The leader catches up a new member in rounds (dissertation 4.2.1) and promotes it once a round
-  /// takes less than an election timeout. The same change removes the member that it replaces.
+  /// takes less than an election timeout. Here node 4 replaces node 2, so the promotion also
+  /// removes node 2.
   @Test func joiningMemberIsPromotedOnceCaughtUp() throws {
     let cluster = try makeCluster(voters: 3, spares: 1)
     var joining = member(4)
@@ -276,8 +277,8 @@ import Testing
     #expect(cluster[1].peers.first { $0.id == 3 }?.match == 0)
   }
 
-  /// "A server grants its vote to a candidate that is not part of its latest configuration"
-  /// (dissertation 4.1), because that configuration may be out of date.
+  /// "A server also grants its vote to a candidate that is not part of the server's latest
+  /// configuration" (dissertation 4.1), because that configuration may be out of date.
   @Test func voteIsGrantedToCandidateOutsideConfiguration() {
     let cluster = CoreCluster(voters: 3, spares: 1)
     cluster.expireVoteLeases()

@@ -21,7 +21,8 @@ import Testing
     #expect(cluster.readOutcome(1, read) == .ready(3) && cluster.violation == nil)
   }
 
-  /// "It issues a new round of heartbeats and waits for their acknowledgments from a majority."
+  /// "It issues a new round of heartbeats and waits for their acknowledgments from a majority of
+  /// the cluster."
   @Test func readWaitsForHeartbeatMajority() throws {
     let cluster = CoreCluster(voters: 5)
     try cluster.elect(1)
@@ -45,8 +46,8 @@ import Testing
     #expect(cluster.readOutcome(1, second) == .ready(1))
   }
 
-  /// "It suffices to do one round of heartbeats for any number of read-only queries that it has
-  /// accumulated."
+  /// The leader "can use a single round of heartbeats for any number of read-only queries that it
+  /// has accumulated."
   @Test func concurrentReadsShareHeartbeatRound() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)

@@ -138,8 +138,8 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// "A more sophisticated implementation [...] one AppendEntries RPC will be required for each
-  /// term with conflicting entries, rather than one RPC per entry."
+  /// With backtracking by term, "one AppendEntries RPC will be required for each term with
+  /// conflicting entries, rather than one RPC per entry."
   @Test func conflictResolutionSkipsOneTermPerRejection() throws {
     let common = [Term](repeating: 1, count: 10)
     let cluster = CoreCluster(

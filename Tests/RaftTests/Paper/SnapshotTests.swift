@@ -226,10 +226,10 @@ import Testing
     return packet
   }
 
-  /// "If instead the follower receives a snapshot that describes a prefix of its log, then log
-  /// entries covered by the snapshot are deleted but entries following the snapshot are still valid
-  /// and must be retained." If the terms differ at the snapshot's index, the follower discards its
-  /// entire log and configuration (regression 23).
+  /// "If instead the follower receives a snapshot that describes a prefix of its log [...], then
+  /// log entries covered by the snapshot are deleted but entries following the snapshot are still
+  /// valid and must be retained." If the terms differ at the snapshot's index, the follower
+  /// discards its entire log and configuration (regression 23).
   @Test(
     arguments: [(LogPosition(term: 2, index: 2), [3, 3]), (LogPosition(term: 4, index: 2), [])]
       as [(LogPosition, [Term])])

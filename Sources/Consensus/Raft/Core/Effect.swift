@@ -16,9 +16,11 @@ public enum Effect: Sendable {
   /// Read the entries that follow index `after` from disk, for replication to a follower.
   ///
   /// Read as many complete batches as fit in `bytesMax`, and at least one. Then report
-  /// `Event.fetched`; that step emits the message for the entries. If `allowsSegment` is true and a
-  /// sealed segment starts at the first entry, the caller may report `Event.segmentAvailable`
-  /// instead.
+  /// `Event.fetched`. If the follower still needs the entries, the core sends them while handling
+  /// that event.
+  ///
+  /// If `allowsSegment` is true and a sealed segment starts at index `after + 1`, the caller may
+  /// report `Event.segmentAvailable` instead.
   case fetch(FetchID, for: NodeID, after: LogIndex, bytesMax: Int, allowsSegment: Bool)
   /// Apply entries through this index to the state machine. They are committed and locally durable.
   case apply(through: LogIndex)
@@ -64,7 +66,8 @@ public struct Append: Hashable, Sendable {
     case configuration(Configuration)
     /// The AppendEntries request being processed.
     case received
-    /// A received and verified segment, which is adopted in its entirety.
+    /// A segment file that was received from the leader and verified. The entire file becomes part
+    /// of the log.
     case segment(UID)
   }
 
@@ -90,6 +93,9 @@ public enum RequestOutcome: Hashable, Sendable {
   /// For a leadership transfer, this means only that this node is no longer the leader.
   case done(LogPosition)
   /// The request did not take effect and never will.
+  ///
+  /// The exception is a leadership transfer that is aborted after the leader has sent TimeoutNow.
+  /// The target may still win the election.
   case rejected(RejectionReason)
   /// The request may or may not take effect, for example because the leader changed or its reply
   /// was lost.
@@ -98,7 +104,10 @@ public enum RequestOutcome: Hashable, Sendable {
 
 /// The reason a request was rejected.
 public enum RejectionReason: Hashable, Sendable {
-  /// This node is not the leader and cannot forward the request. `hint` is the leader, if known.
+  /// The request needs a leader, but this node is not the leader and could not complete the request
+  /// through one. `hint` is the leader, if known.
+  ///
+  /// A read on a follower also fails with this reason if the leader rejects it for any reason.
   case notLeader(hint: NodeID?)
   /// Too many bytes are waiting to be committed, or too many reads are waiting for a read index.
   case overloaded(waiting: Int, limit: Int, unit: LoadUnit)
@@ -106,17 +115,17 @@ public enum RejectionReason: Hashable, Sendable {
   case fenced(current: Term)
   /// A leadership transfer is in progress.
   case transferring(to: NodeID)
-  /// The leader has not yet committed an entry in its term (Raft dissertation 4.1, footnote, and
-  /// 6.4).
+  /// The leader has not yet committed an entry in its term (Raft dissertation 6.4).
   case leaderNotReady
   /// The previous membership change, at this index, is not yet committed.
   case changePending(at: LogIndex)
   /// The membership change cannot be applied to the active configuration.
   case invalidChange(ConfigurationError)
-  /// The target of a leadership transfer is not a voter or is already the leader.
+  /// The target of a leadership transfer is already the leader or is not a voter. During joint
+  /// consensus, the target must be a voter in the new configuration.
   case noSuchVoter(NodeID)
-  /// A read or leadership transfer did not complete within one election timeout. A read on a
-  /// follower waits for up to two.
+  /// A read or leadership transfer did not complete in time. The limit is one election timeout on
+  /// the leader, and two election timeouts for a read on a follower.
   case timedOut
   /// The node has halted.
   case halted(HaltReason)

@@ -31,8 +31,8 @@ public enum Event: Sendable {
   case transferLeadership(RequestID, to: NodeID)
   /// A local snapshot is durable and has been verified.
   ///
-  /// The core compacts the log through `compactThrough`. If the disk is full, it compacts all
-  /// entries that the snapshot covers.
+  /// The core compacts the log through `compactThrough`, but not past the snapshot. If the disk is
+  /// full, the core compacts all entries that the snapshot covers.
   indirect case snapshotTaken(SnapshotInfo, compactThrough: LogIndex)
   /// Requests log compaction through this index, but not past the latest snapshot.
   case compact(through: LogIndex)

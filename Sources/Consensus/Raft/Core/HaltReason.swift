@@ -8,8 +8,8 @@ public enum HaltReason: Hashable, Sendable {
   case logEndsBeforeApplied(last: LogIndex, applied: LogIndex)
   /// The recovered log, snapshot, hard state and applied index are inconsistent with each other.
   case inconsistentState(String)
-  /// A peer has seen this node in a higher term than the stored one, so the node may have lost a
-  /// vote that it cast.
+  /// A peer has seen this node in a higher term than the term on this node's disk. The stored hard
+  /// state is therefore out of date, and the node may have forgotten a vote that it cast.
   case voteLost(observed: Term, stored: Term)
   /// A write or sync failed, so the state on disk is unknown.
   case storage(String)
@@ -19,7 +19,7 @@ public enum HaltReason: Hashable, Sendable {
   case closed
   /// Two nodes claim to be leader in the same term.
   case twoLeaders(Term, NodeID, NodeID)
-  /// The leader's log conflicts with an entry that this node has committed.
+  /// The leader's log conflicts with an entry that this node knows to be committed.
   case conflictBelowCommit(LogIndex, commit: LogIndex)
   /// An internal invariant was violated, which indicates a bug.
   case invariant(String)

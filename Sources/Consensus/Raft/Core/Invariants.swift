@@ -11,7 +11,8 @@ func require(
   if !condition { fatalError(message(), file: file, line: line) }
 }
 
-/// Values captured before a step, used to check that the term and log indices never decrease.
+/// Values captured before a step and compared with the state after it, for example to check that
+/// the term and the commit index did not decrease.
 struct MonotonicState {
   let hardState: HardState
   let commit: LogIndex
@@ -29,7 +30,8 @@ struct MonotonicState {
 }
 
 // Invariant checks that run after every step, including in release builds. They cost a few
-// comparisons and one pass over the step's effects. A violation indicates a bug and halts the node.
+// comparisons, one pass over the step's effects and, on a leader, one pass over the peers. A
+// violation indicates a bug and halts the node.
 extension RaftCore {
   /// Checks the state after a step and the step's effects, which are `server.effects[first...]`.
   func checkInvariants(
@@ -62,12 +64,12 @@ extension RaftCore {
     }
     if log.tail.lastIndex != log.last.index {
       throw InvariantViolation(
-        "entry sizes are tracked up to \(log.tail.lastIndex), but the log ends at \(log.last)")
+        "tracked entry sizes end at index \(log.tail.lastIndex), but the log ends at \(log.last)")
     }
   }
 
-  /// Checks that no vote or acknowledgement can be sent before it is durable, and that a leader
-  /// does not truncate its own log.
+  /// Checks that a granted vote is not sent before it is durable, that entries are not acknowledged
+  /// before they are durable, and that a leader does not truncate its own log.
   private func checkEffects(
     since before: MonotonicState, from first: Int
   ) throws(InvariantViolation) {
@@ -75,7 +77,8 @@ extension RaftCore {
       before.isLeader && role.kind == .leader && before.hardState.term == server.term
     for effect in server.effects[first...] {
       if case .append(_, let append) = effect, append.truncates, remainedLeader {
-        throw InvariantViolation("a leader truncated its own log after \(append.entries.first - 1)")
+        throw InvariantViolation(
+          "the leader truncated its own log after index \(append.entries.first - 1)")
       }
       guard case .send(let envelope, let write) = effect else { continue }
       switch envelope.message {
@@ -101,7 +104,7 @@ extension RaftCore {
     }
     if current.term == before.hardState.term, let vote = before.hardState.vote, current.vote != vote
     {
-      throw InvariantViolation("the vote for \(vote) in term \(current.term) was changed")
+      throw InvariantViolation("the vote for node \(vote) in term \(current.term) was changed")
     }
     if server.log.commit < before.commit { throw InvariantViolation("the commit index decreased") }
     if server.log.applied < before.applied {
@@ -125,30 +128,33 @@ extension RaftCore {
 
   private func checkConfiguration(_ leader: borrowing Leader) throws(InvariantViolation) {
     let entries = server.log.configurations.entries
-    // A leader's commit index may be stale until it has committed an entry in its own term.
+    // At most one configuration may be uncommitted. Skip this check until the leader has committed
+    // an entry in its own term, because its commit index may be stale before then.
     if leader.hasCommittedInTerm(server), entries.count > 1,
       entries[entries.count - 2].index > server.log.commit
     {
       throw InvariantViolation("two configurations are uncommitted")
     }
     if leader.configuration.index != server.log.configurations.latest.index {
-      throw InvariantViolation("the leader's configuration is not the last one of its log")
+      throw InvariantViolation("the leader is not using the latest configuration in its log")
     }
   }
 
   private func checkProgress(_ leader: borrowing Leader) throws(InvariantViolation) {
     for peer in leader.peers {
       if peer.match >= peer.next {
-        throw InvariantViolation("match \(peer.match) >= next \(peer.next) of \(peer.id)")
+        throw InvariantViolation(
+          "match index \(peer.match) of node \(peer.id) is not below its next index \(peer.next)")
       }
       if peer.next > server.log.last.index + 1 {
         throw InvariantViolation("the next index of node \(peer.id) is past the leader's log")
       }
       if !peer.inflights.isEmpty, peer.state != .replicating {
-        throw InvariantViolation("messages are in flight to \(peer.id), which is not replicating")
+        throw InvariantViolation(
+          "messages are in flight to node \(peer.id), which is not replicating")
       }
       if peer.inflights.exceeds(server.options) {
-        throw InvariantViolation("the in-flight limit of \(peer.id) is exceeded")
+        throw InvariantViolation("the in-flight limit for node \(peer.id) is exceeded")
       }
     }
   }

@@ -11,8 +11,9 @@ extension RaftCore {
 
   /// Handles an election timeout by starting a campaign if this node is eligible.
   mutating func campaignIfPossible() {
-    // Forwarded proposals survive the first timeout, because a slow leader may still reply. Abandon
-    // them if there has been no leader since the previous timeout.
+    // If this node knew a leader until now, keep waiting for replies to forwarded proposals,
+    // because the leader may just be slow. If no leader is known at the next timeout, resolve the
+    // proposals as `unknown`. A term change also resolves them.
     if role.leader == nil { server.abandonForwardedProposals() }
     guard server.mayCampaign, !server.isInstallingSnapshot, server.hasSpace || server.isSoleVoter
     else {
@@ -89,7 +90,7 @@ extension RaftCore {
   }
 
   /// Starts an election for a leadership transfer (Raft dissertation 3.10). Ignores the request
-  /// unless it comes from the current leader.
+  /// unless it comes from the current leader and this node is eligible to campaign.
   mutating func handleTimeoutNow(from leader: NodeID) {
     guard role.leader == leader, server.mayCampaign, server.hasSpace, !server.isInstallingSnapshot
     else { return }
@@ -104,13 +105,14 @@ extension RaftCore {
     role.kind == .leader ? server.options.checkQuorum : server.now < server.voteLeaseDeadline
   }
 
-  /// Returns whether the request is for this incarnation and the candidate's log is up-to-date.
+  /// Returns whether the request is addressed to this node's incarnation and the candidate's log is
+  /// at least as up-to-date as this node's log.
   ///
   /// If this node has a loss record, the candidate's log must also reach the last position that
   /// this node may have held. If that position is unknown, this node votes for no candidate.
   ///
-  /// This node need not be a voter in its own configuration, because it may not have received the
-  /// entry that promoted it (Raft section 6).
+  /// This method does not check that the local configuration lists this node as a voter. The node
+  /// may have been promoted by an entry that it has not received yet (Raft dissertation 4.1).
   private func canVoteFor(_ request: VoteRequest) -> Bool {
     guard request.voterIncarnation == server.incarnation, request.last >= server.log.last else {
       return false
@@ -132,7 +134,8 @@ extension RaftCore {
     if isGranted {
       if role.kind == .preCandidate { becomeFollower(server.term) }
       server.vote(for: candidate)
-      // Only a granted vote restarts the election timer (Raft section 5.2).
+      // Granting a vote restarts the election timer, but denying a vote does not (Raft section
+      // 5.2).
       resetElectionTimer()
     }
     server.send(.voteReply(VoteReply(term: request.term, isGranted: isGranted)), to: candidate)

@@ -25,7 +25,8 @@ extension RaftCore {
       server.send(.appendReply(reply), to: leader)
       return
     }
-    // An oversized segment might never fit within this log's disk quota.
+    // Decline a segment larger than `segmentBytesMax`, because it might never fit within this log's
+    // disk quota. The leader then sends the entries with AppendEntries.
     guard chunk.file.isSnapshot || chunk.file.bytes <= server.options.segmentBytesMax else {
       return withFollower { follower, server in
         follower.declineFile(chunk.file.uid, &server)
@@ -51,15 +52,17 @@ extension RaftCore {
     switch file {
     case .snapshot(let info):
       decidingIndex = info.position.index
-      // The snapshot replaces a lost entry, and the entries after it will be kept. Wait until the
-      // log is durable through the snapshot's index.
+      // Accept a snapshot that covers a lost entry even if its entries are already committed. The
+      // log contains the snapshot's last entry, so installation will keep the later entries. Reply
+      // `busy` until the log is durable through the snapshot's index.
       if let index = server.indexNeedingSnapshot(from: role.leader), index <= decidingIndex,
         log.contains(info.position)
       {
         return decidingIndex > log.durable ? .busy : nil
       }
     // Skip a segment whose first entry is already committed, even if its later entries are not. A
-    // pending write may be storing those entries under the same file name.
+    // pending write may still be storing the segment's entries, in a file with the same name as the
+    // incoming file.
     case .segment(let info): decidingIndex = info.previous.index + 1
     }
     if decidingIndex <= log.commit { return .matched(min(log.commit, log.durable)) }

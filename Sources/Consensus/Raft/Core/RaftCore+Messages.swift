@@ -46,8 +46,8 @@ extension RaftCore {
     case .vote(let request): handle(vote: request, from: envelope.from)
     case .append(let request): sendStaleTermReply(to: envelope.from, request.epoch)
     case .chunk(let chunk): sendStaleTermReply(to: envelope.from, chunk.epoch)
-    // Granting a pre-vote does not advance the voter's term, so a reply from an earlier term
-    // counts.
+    // A voter does not advance its term when it grants a pre-vote, so its term can be lower than
+    // this node's. Count the reply anyway.
     case .preVoteReply(let reply): handleVoteReply(reply, from: envelope.from, asCandidate: false)
     case .propose(let request): replyAsNonLeader(request, from: envelope.from, in: envelope.term)
     case .timeoutNow, .read, .voteReply, .appendReply, .chunkReply, .readReply, .proposeReply,
@@ -117,7 +117,8 @@ extension RaftCore {
 }
 
 extension Envelope {
-  /// Rejects messages that no correct node sends, whatever the state of the recipient.
+  /// Throws if no correct node could have sent this message. The checks depend only on the message,
+  /// not on the state of the recipient.
   fileprivate func validate() throws(ProtocolViolation) {
     guard from != 0, from != to else {
       throw ProtocolViolation(.invalidSender, "invalid sender \(from) of a message to node \(to)")

@@ -38,10 +38,12 @@ extension RaftCore {
     if !wasHandled { replyAsNonLeader(request, from: peer, in: server.term) }
   }
 
-  /// Replies to a proposal that was forwarded in a term that this node does not currently lead.
+  /// Replies to a proposal that a follower forwarded in `term`, when this node is not the leader or
+  /// has moved to a later term.
   ///
-  /// If this node may have been the leader of `term`, it may already have appended a duplicate of
-  /// the request. The outcome is then `unknown` rather than rejected.
+  /// The network can duplicate requests. If this node could have been the leader in `term`, it may
+  /// have appended an earlier copy of the proposal, so it replies `unknown`. Otherwise it rejects
+  /// the proposal.
   mutating func replyAsNonLeader(_ request: ProposeRequest, from peer: NodeID, in term: Term) {
     let mayHaveLed = term < server.term || server.hardState.vote == server.id
     let reply = ProposeReply(

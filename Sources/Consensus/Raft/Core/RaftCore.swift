@@ -80,8 +80,10 @@ public struct RaftCore: ~Copyable {
     swap(&server.effects, &effects)
   }
 
-  /// Discards the effects of a step that violated an invariant. Requests that completed in the step
-  /// still receive a result, but never a successful one.
+  /// Discards the effects of a step that violated an invariant.
+  ///
+  /// Requests that completed in the step still receive a result. Successful results cannot be
+  /// trusted, so `done` becomes `unknown` and a successful read becomes a failed read.
   private mutating func discardEffects(from first: Int) {
     let discarded = server.effects[first...]
     server.effects.removeSubrange(first...)
@@ -151,7 +153,8 @@ public struct RaftCore: ~Copyable {
         leader.reportUnreachable(peer)
         return nil
       }
-      // The peer may have appended proposals that were forwarded before the connection failed.
+      // Resolve the proposals that were forwarded to this peer as `unknown`. The peer may have
+      // appended them before the connection failed.
       if server.forwardedProposals.wereSent(to: peer) { server.abandonForwardedProposals() }
       withFollower { follower, _ in
         if follower.leader == peer { follower.isLeaderReachable = false }
@@ -188,8 +191,9 @@ public struct RaftCore: ~Copyable {
 
   /// Becomes a follower in `term`, which is the current term or a later one.
   ///
-  /// The election deadline is preserved. Otherwise a candidate that cannot win could delay all
-  /// other candidates indefinitely by repeatedly raising the term.
+  /// If an election timer is running, it keeps its deadline. If each term change restarted the
+  /// timer, a candidate that cannot win could keep other nodes from campaigning by repeatedly
+  /// raising the term.
   mutating func becomeFollower(_ term: Term) {
     if term > server.term { server.advance(to: term) }
     let deadline = role.electionDeadline

@@ -2,24 +2,29 @@ import LogFormat
 
 /// The timeouts and flow control limits of a Raft node.
 ///
-/// Only `clockDriftMax` affects safety. The other options trade latency against resource use.
-/// Members of a cluster may use different options, but their election timeouts should be similar.
+/// The options affect performance and availability. They do not affect safety unless lease reads
+/// are enabled; see `clockDriftMax`. Members of a cluster may use different options, but their
+/// election timeouts should be similar.
 public struct RaftOptions: Hashable, Sendable {
   /// The minimum time without leader contact before a follower campaigns. Defaults to 150 ms.
   ///
-  /// The actual timeout is chosen at random between this value and twice this value.
+  /// The actual timeout is chosen at random between this value and twice this value. It grows after
+  /// failed elections; see `electionTimeoutMax`.
   public var electionTimeout = Duration.milliseconds(150)
-  /// The upper limit for the election timeout, which doubles after each failed election. Defaults
-  /// to 30 seconds.
+  /// The upper limit for the election timeout before random jitter is added. Defaults to 30
+  /// seconds.
   ///
-  /// This is also the longest that a leader waits for a stalled write before stepping down.
+  /// The election timeout doubles after each failed election until it reaches this limit. This is
+  /// also the longest that a leader waits for a stalled write before stepping down, and the longest
+  /// that a follower waits for the reply to a forwarded proposal.
   public var electionTimeoutMax = Duration.seconds(30)
   /// The interval between heartbeats. Must be at most half of `electionTimeout`. Defaults to 30 ms.
   public var heartbeatInterval = Duration.milliseconds(30)
   /// How long the leader waits to piggyback a new commit index on other AppendEntries messages.
   ///
-  /// Defaults to zero, which sends the index immediately in a separate message. A follower that
-  /// needs the index to complete a proposal or read is always notified immediately.
+  /// Defaults to zero, which sends the index immediately in a separate message. The delay is capped
+  /// at `heartbeatInterval`. It does not apply to a follower that needs the index to complete a
+  /// proposal or read.
   public var commitDelay = Duration.zero
   /// Whether a node runs a pre-vote before incrementing its term. Defaults to `true`.
   ///
@@ -42,8 +47,8 @@ public struct RaftOptions: Hashable, Sendable {
   ///   an election timeout shorter than a lease it has granted. Disable leases on all members
   ///   before reducing `electionTimeout`.
   public var clockDriftMax: Int?
-  /// The maximum size in bytes of the entries in one message. A single batch may exceed it.
-  /// Defaults to 1 MiB.
+  /// The maximum size in bytes of the entries in one message. A batch that exceeds the limit is
+  /// sent in a message of its own. Defaults to 1 MiB.
   public var messageBytesMax = 1 << 20
   /// The maximum number of unacknowledged AppendEntries messages per follower, excluding
   /// heartbeats. Defaults to 256.
@@ -51,8 +56,8 @@ public struct RaftOptions: Hashable, Sendable {
   /// The maximum size in bytes of unacknowledged entries per follower. The last message sent may
   /// overshoot it. Defaults to 8 MiB.
   public var inflightBytesMax = 8 << 20
-  /// The maximum total size in bytes of uncommitted proposals. A larger proposal is accepted if no
-  /// others are pending. Defaults to 64 MiB.
+  /// The maximum total size in bytes of uncommitted proposals. A single proposal that exceeds the
+  /// limit is accepted if no other proposals are pending. Defaults to 64 MiB.
   public var uncommittedBytesMax = 64 << 20
   /// The maximum size in bytes of recent entries cached for lagging followers or the local state
   /// machine. Defaults to 16 MiB.
@@ -64,8 +69,8 @@ public struct RaftOptions: Hashable, Sendable {
   public var tailBytesKept = 1 << 20
   /// The maximum number of local reads waiting for a read index. Defaults to 65,536.
   ///
-  /// A leader applies the limit separately to its followers' reads, and gives each follower an
-  /// equal share.
+  /// A leader allows the same number of additional reads from its followers, divided equally among
+  /// the followers.
   public var waitingReadsMax = 65_536
   /// The size in bytes of the largest segment that this node accepts as a file. Larger segments are
   /// replicated with AppendEntries. Defaults to 4 GiB.

@@ -23,8 +23,8 @@ public struct RecoveredState: Sendable {
   public var configurations: [ConfigurationEntry]
   /// The highest index applied to the state machine. Must be at least the snapshot's index.
   ///
-  /// Restore the state machine from the snapshot first if it is volatile, or if a crash interrupted
-  /// snapshot installation.
+  /// If the state machine is not persistent, or if a crash interrupted a snapshot installation,
+  /// restore the state machine from the snapshot before creating the core.
   public var applied: LogIndex
   /// The loss record, present if this node may have lost entries that it acknowledged.
   public var lossRecord: LossRecord?

@@ -112,7 +112,8 @@ extension Role {
     return result
   }
 
-  /// Resolves the current role's pending requests and switches to `next`.
+  /// Switches to the role `next`. A leader first resolves all of its pending requests, and a
+  /// follower first fails its pending reads.
   mutating func transition(_ next: consuming Role, _ server: inout ServerState) {
     switch consume self {
     case .leader(let leader): leader.stepDown(&server)

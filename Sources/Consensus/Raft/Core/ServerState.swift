@@ -19,11 +19,11 @@ struct ServerState: ~Copyable {
   private(set) var writes: PendingWrites
   private(set) var log: ReplicaLog
   var lossRecord: LossRecord?
-  /// Whether a snapshot is being installed. The log must not change during installation.
+  /// Whether a snapshot is being installed. No entries may be appended during installation.
   var isInstallingSnapshot: Bool { incomingTransfer?.isInstalling ?? false }
   var incomingTransfer: IncomingTransfer?
-  /// An unapplied entry that is unreadable here and that `leader` has compacted. The record applies
-  /// only to that leader, because another leader may still have the entry in its log.
+  /// A committed, unapplied entry that this node cannot read and that `leader` has compacted. The
+  /// value is ignored under a different leader, which may still have the entry in its log.
   private var lostEntry: (index: LogIndex, leader: NodeID)?
   /// A local snapshot known to be corrupt. Compaction is suspended while it is the latest snapshot.
   var corruptSnapshot: UID?
@@ -34,15 +34,17 @@ struct ServerState: ~Copyable {
 
   /// The time until which this node denies votes, except during a leadership transfer.
   ///
-  /// The leader's read lease depends on this deadline, so it survives term changes. It is also set
-  /// at startup, because the node may have granted a lease just before restarting.
+  /// The leader serves lease reads on the assumption that this node honors the deadline, so a term
+  /// change does not reset it. The deadline is also set at startup, because the node may have
+  /// granted a lease just before restarting.
   private(set) var voteLeaseDeadline = Duration.zero
 
   /// The number of the latest fetch. It is stored here rather than in `Leader`, so that a late
   /// result from an earlier term cannot match a current fetch.
   private var lastFetchID: UInt64 = 0
   var forwardedProposals = ForwardedProposals()
-  /// The highest index emitted in an `Effect.apply`.
+  /// The index through which entries are already applied or have been requested with
+  /// `Effect.apply`.
   private var applyingIndex: LogIndex
 
   /// The time of the current step.
@@ -75,10 +77,12 @@ struct ServerState: ~Copyable {
     if options.checkQuorum { voteLeaseDeadline = now + options.electionTimeout }
   }
 
-  /// Whether this node is a voter and has no loss record.
+  /// Whether this node may start an election, which requires it to be a voter without a loss
+  /// record.
   ///
-  /// A voter remains eligible until its removal commits, because it may be the only node that can
-  /// commit the removal (Raft dissertation 4.2.2, figure 4.6).
+  /// A voter that is being removed remains eligible until it knows that the removal is committed.
+  /// It may be the only node that can win an election and then commit the removal (Raft
+  /// dissertation 4.2.2, figure 4.6).
   var mayCampaign: Bool { lossRecord == nil && hasSuffrage(\.votes) }
 
   /// Whether this node is a member that has finished joining.
@@ -92,10 +96,12 @@ struct ServerState: ~Copyable {
     }
   }
 
-  /// Whether this node alone is a quorum in the last committed configuration and all later ones.
+  /// Whether this node may campaign and forms a quorum by itself, both in the last committed
+  /// configuration and in all later ones.
   ///
-  /// Checking only the latest configuration would be unsafe, because a leader that uses an earlier
-  /// one may still rely on this node's vote lease.
+  /// A sole voter campaigns at startup without waiting for its vote lease to expire. Checking only
+  /// the latest configuration would make that unsafe, because a leader that uses an earlier
+  /// configuration may still rely on the lease.
   var isSoleVoter: Bool {
     mayCampaign
       && !log.configurations.contains(from: log.commit) {
@@ -142,9 +148,9 @@ struct ServerState: ~Copyable {
   /// Appends entries and issues their write. Truncates existing entries at or after
   /// `entries.first`.
   ///
-  /// A leader passes its lowest match index as `minPeerMatch` to keep unreplicated entries cached.
-  /// Followers use the default, because they serve entries only for repairs and can read those from
-  /// disk.
+  /// A leader passes the lowest match index of its followers as `minPeerMatch`, so that the entries
+  /// they still need stay cached longer. A follower uses the default, because it sends entries to
+  /// peers only for repairs and can read those entries from disk.
   @discardableResult
   mutating func append(
     _ entries: LogSlice, from origin: Append.Origin, minPeerMatch: LogIndex = .max
@@ -216,7 +222,8 @@ struct ServerState: ~Copyable {
     compact(through: hasSpace ? compactThrough : .max)
   }
 
-  /// Compacts the log through `index`, but not past the latest snapshot.
+  /// Compacts the log through `index`, but not past the latest snapshot. Does nothing if that
+  /// snapshot is known to be corrupt.
   mutating func compact(through index: LogIndex) {
     let through = min(index, log.snapshot?.position.index ?? 0)
     guard through > log.compacted, log.snapshot?.uid != corruptSnapshot else { return }

@@ -152,7 +152,8 @@ extension RaftCore {
   /// applied or precedes the compacted index.
   public func snapshotMetadata(at index: LogIndex) -> (LogPosition, ConfigurationEntry)? {
     let log = server.log
-    // A local snapshot must not supersede the one that is being installed.
+    // While a snapshot from the leader is being installed, do not allow a local snapshot at the
+    // same or a later index, which would supersede the leader's snapshot.
     if let transfer = server.incomingTransfer, transfer.isInstalling,
       index >= transfer.file.last.index
     {

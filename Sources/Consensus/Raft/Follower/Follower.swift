@@ -19,16 +19,19 @@ struct Follower: ~Copyable {
   private(set) var electionDeadline: Duration
   /// The highest index at which the log is known to match the leader's.
   private(set) var verified: LogIndex = 0
-  /// The epoch of the leader's most recent request for this boot.
+  /// The epoch in the most recent request from the leader that carried this node's current boot.
   private(set) var epoch = ReplicationEpoch()
-  /// The leader's last index at the time it learned of this boot.
+  /// The leader's last log index at the time it first heard from this node in the node's current
+  /// boot.
   private(set) var firstContactIndex: LogIndex = 0
   /// The highest commit index that the leader has reported. May be past the end of the local log.
   private(set) var leaderCommit: LogIndex?
   /// Pending reads, in deadline order.
   private(set) var reads: [PendingRead] = []
-  /// False from a connection failure until the next message from the leader. During that time the
-  /// leader may have exited, and another process may be using its address.
+  /// Whether proposals can be forwarded to the leader.
+  ///
+  /// This is false from a connection failure until the next message from the leader. During that
+  /// time the leader may have exited, and another process may be using its address.
   var isLeaderReachable = true
 
   /// Creates a follower that campaigns at `deadline`, or after an election timeout if it is `nil`.
@@ -133,7 +136,8 @@ struct Follower: ~Copyable {
     return nil
   }
 
-  /// Sends an acknowledgement, deferring it until the request's entries are durable.
+  /// Acknowledges a request. If the request has entries, the reply is held until they are durable.
+  /// The reply to a heartbeat acknowledges only entries that are already durable.
   private func acknowledge(
     _ request: AppendRequest, _ reply: AppendReply, to leader: NodeID,
     _ server: inout ServerState
@@ -175,7 +179,8 @@ struct Follower: ~Copyable {
   /// The leader's term must be at least the record's term. The durable log must match the leader's
   /// through `firstContactIndex` and include an entry from the leader's term.
   mutating func clearLossRecord(_ server: inout ServerState) {
-    // `firstContactIndex` is valid only after the leader has sent a request for this boot.
+    // `firstContactIndex` is valid only after a request has arrived that carries this node's
+    // current boot.
     guard let record = server.lossRecord, leader != nil, epoch.boot == server.boot,
       server.term >= record.term
     else { return }
@@ -189,7 +194,8 @@ struct Follower: ~Copyable {
 
   /// Acknowledges a snapshot that has been installed.
   mutating func snapshotInstalled(_ server: inout ServerState) {
-    // Installing the snapshot may have discarded verified entries.
+    // Installation may have discarded entries up to `verified`. Fall back to the commit index,
+    // because committed entries are known to match the leader's log.
     verified = server.log.commit
     guard let leader else { return }
     let matched = min(server.log.commit, server.log.durable)
@@ -200,14 +206,15 @@ struct Follower: ~Copyable {
 
   /// Appends all entries of a received and verified segment.
   ///
-  /// Declines the segment unless the preceding entry is durable in the log and the segment's first
-  /// entry is still missing.
+  /// The segment is declined unless the entry that precedes it is durable in the local log, and its
+  /// first entry is either missing locally or replaces a conflicting, uncommitted entry.
   mutating func adopt(
     _ segment: SegmentInfo, _ entries: LogSlice, _ server: inout ServerState
   ) {
     guard let leader else { return }
-    // Some of the entries may have arrived by AppendEntries during the transfer. Earlier entries
-    // must be durable, because adopting the segment evicts them from memory.
+    // The log may have changed during the transfer, because AppendEntries can deliver some of the
+    // same entries. The entries before the segment must be durable, because appending a segment
+    // clears the cache, and they must then be read from disk.
     guard entries.first > server.log.commit, server.log.contains(segment.previous),
       server.log.terms.findConflict(with: entries) == entries.first,
       server.log.durable >= segment.previous.index
@@ -253,7 +260,8 @@ struct Follower: ~Copyable {
         .readFailed(id, .overloaded(waiting: reads.count, limit: limit, unit: .reads)))
       return
     }
-    // The leader rejects the read after one election timeout. Leave time for that reply to arrive.
+    // If the leader cannot confirm the read within one election timeout, it sends a rejection. Wait
+    // for two timeouts, so that the rejection has time to arrive.
     reads.append(PendingRead(id: id, deadline: server.now + server.options.electionTimeout * 2))
     server.send(.read(ReadRequest(id: id, boot: server.boot)), to: leader)
   }
@@ -311,8 +319,11 @@ extension ReplicaLog {
     return entries.last > commit && next!.term < terms.term(at: commit)! ? commit : nil
   }
 
-  /// Returns the last position at which this log can match a log that contains `position`. The
-  /// result is never below the commit index, because committed entries always match.
+  /// Returns the position from which the leader should retry after the consistency check failed at
+  /// `position`.
+  ///
+  /// This is the last local entry that could still match the leader's log. It is never below the
+  /// commit index, because the leader has all committed entries.
   func rejectionHint(for position: LogPosition) -> LogPosition {
     let found = terms.lastPosition(
       upTo: min(position.index, last.index), termAtMost: position.term)

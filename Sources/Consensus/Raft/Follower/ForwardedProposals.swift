@@ -133,7 +133,8 @@ enum Proposer: Hashable {
   }
 }
 
-/// A node and boot. Sequence numbers of forwarded proposals are unique within this pair.
+/// Identifies one boot of a follower that forwards proposals. The follower's sequence numbers start
+/// again at 1 in each boot, so the leader tracks each boot separately.
 struct Forwarder: Hashable {
   var node: NodeID
   var boot: Boot
@@ -151,7 +152,9 @@ extension Leader {
     guard request.sequence > forwardedSequences[forwarder] ?? 0 else { return }
     let proposer = Proposer.follower(node, request.proposal.id, request.boot)
     guard forwardedSequences[forwarder] != nil || canTrackAnotherBoot(of: node) else {
-      // The leader cannot detect duplicates from an untracked boot, so it must not append.
+      // The leader has reached `trackedBootsMax` for this node and cannot record the sequence
+      // number. It could not detect a duplicate of this proposal, so it must not append the
+      // entries.
       return proposer.resolve(.unknown, &server)
     }
     forwardedSequences[forwarder] = request.sequence

@@ -2,10 +2,13 @@ import LogFormat
 
 /// Decides when a joining member has caught up enough to become a voter (Raft dissertation 4.2.1).
 ///
-/// In each round, the member must replicate all entries that the leader had when the round started.
-/// The member is ready once a round takes at most an election timeout, because it then delays
-/// commits no longer than an election would. The limit doubles when rounds stop getting shorter, so
-/// that clusters with slow disks or links can still add voters.
+/// Catching up proceeds in rounds. In each round, the member must replicate all entries that the
+/// leader had when the round started. The member is ready once it completes a round within a time
+/// limit.
+///
+/// The limit starts at one election timeout, so that the new voter delays commits no longer than an
+/// election would. It doubles when rounds stop getting significantly shorter, so that clusters with
+/// slow disks or links can still add voters.
 struct CatchUp {
   /// The leader's last index at the start of this round.
   private var target: LogIndex

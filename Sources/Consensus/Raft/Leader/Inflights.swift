@@ -29,8 +29,9 @@ package struct Inflights {
     return available > 0 ? available : nil
   }
 
-  /// Returns whether the window was already full when the last message was added. A message that
-  /// merely overshoots the remaining bytes is allowed.
+  /// Returns whether the limits were violated, meaning that the last message was added to a window
+  /// that was already full. It is not a violation if the window had some space left and the last
+  /// message was larger than that space.
   package func exceeds(_ options: RaftOptions) -> Bool {
     guard count > 1 else { return false }
     return count > options.inflightMessagesMax

@@ -5,8 +5,9 @@ import LogFormat
 extension Leader {
   /// Starts sending a sealed segment as a file, which avoids per-entry work on both nodes.
   ///
-  /// Only fully committed segments qualify. Uncommitted entries may be overwritten later, and a
-  /// transferred file cannot be replaced in part.
+  /// The segment must start at the follower's next index and contain only committed entries.
+  /// Otherwise the leader falls back to AppendEntries. Uncommitted entries are excluded because
+  /// they may be overwritten later, and a transferred file cannot be replaced in part.
   mutating func segmentAvailable(
     _ fetch: FetchID, _ segment: SegmentInfo, _ server: inout ServerState
   ) {
@@ -56,8 +57,8 @@ extension Leader {
       return
     }
     guard let received = reply.received else {
-      // The follower declined the file. A segment falls back to AppendEntries. A snapshot has no
-      // fallback and is resent after the retry timeout.
+      // The follower declined the file. If it is a segment, send its entries with AppendEntries
+      // instead. A snapshot has no such alternative and is resent after the retry timeout.
       if !outgoing.file.isSnapshot { peers[i].fallBackToEntries() }
       replicate(i, &server)
       return

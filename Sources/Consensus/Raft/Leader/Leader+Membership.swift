@@ -2,8 +2,9 @@ import LogFormat
 
 // Membership changes (Raft section 6, dissertation chapter 4).
 //
-// A configuration takes effect as soon as it is appended. The leader proposes a new one only after
-// committing both the previous configuration and an entry from its own term (etcd#7331).
+// A configuration takes effect as soon as it is appended. The leader proposes a new configuration
+// only after the previous one and an entry from the leader's own term are both committed
+// (etcd#7331).
 extension Leader {
   mutating func changeMembers(
     _ id: RequestID, _ change: MembershipChange, _ server: inout ServerState
@@ -128,8 +129,8 @@ extension Leader {
     return propose(next, &server)
   }
 
-  /// Returns the voter with the highest match index among those that replied within the last
-  /// election timeout.
+  /// Returns the best voter to take over leadership, which is the peer with the highest match index
+  /// among the voters heard from within the last election timeout. Returns `nil` if there is none.
   func successor(_ server: borrowing ServerState) -> NodeID? {
     let current = configuration.configuration
     let cutoff = server.now - server.options.electionTimeout

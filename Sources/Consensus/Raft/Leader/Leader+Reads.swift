@@ -22,7 +22,10 @@ extension Leader {
     startReads(&server)
   }
 
-  /// Starts a heartbeat round to confirm leadership if reads are queued and no round is in flight.
+  /// Starts a heartbeat round to confirm leadership for the queued reads, if there are any.
+  ///
+  /// The reads stay queued while an earlier batch of reads is being confirmed, and until the leader
+  /// has committed an entry in its term.
   mutating func startReads(_ server: inout ServerState) {
     guard hasCommittedInTerm(server), reads.startBatch(commit: server.log.commit, at: server.now)
     else { return }
@@ -30,8 +33,10 @@ extension Leader {
     finishReads(&server)
   }
 
-  /// Returns whether a quorum's vote leases are still valid, in which case no other leader can have
-  /// been elected (Raft dissertation 6.4.1).
+  /// Returns whether the leader may serve a read without contacting a quorum.
+  ///
+  /// Lease reads must be enabled and not revoked, and a quorum of voters must have unexpired vote
+  /// leases. In that case no other leader can have been elected (Raft dissertation 6.4.1).
   func hasLease(_ server: borrowing ServerState) -> Bool {
     guard server.options.clockDriftMax != nil, !isLeaseRevoked else { return false }
     let expiry = quorum.agreedIndex { id in
@@ -40,10 +45,11 @@ extension Leader {
     return UInt64(server.now.nanoseconds) < expiry ?? 0
   }
 
-  /// Records the vote lease in a follower's reply.
+  /// Records when the vote lease that a follower reported in `reply` expires on the leader's clock.
   ///
-  /// To be conservative, the leader measures the lease from the start of the round, which precedes
-  /// the follower's reply, and shortens it by the maximum clock drift.
+  /// The leader must not overestimate the lease. It therefore measures the lease from the start of
+  /// the heartbeat round, which is before the follower replied, and shortens the lease to allow for
+  /// the maximum clock drift.
   mutating func recordVoteLease(_ i: Int, _ reply: AppendReply, _ server: borrowing ServerState) {
     guard let drift = server.options.clockDriftMax, let start = reads.startTime(of: reply.round)
     else {
@@ -62,8 +68,10 @@ extension Leader {
 
   /// Fails reads that have waited for an election timeout.
   ///
-  /// Check-quorum alone does not bound this wait. Followers with stalled disks still reply to
-  /// heartbeats, but prevent the leader from committing the first entry of its term.
+  /// Without this timeout, reads could wait indefinitely even with check-quorum. Followers with
+  /// stalled disks still reply to heartbeats, so the leader does not step down. But they
+  /// acknowledge no new entries, so a new leader cannot commit the no-op entry that reads must wait
+  /// for.
   mutating func expireReads(_ server: inout ServerState) {
     guard let deadline = readDeadline(server), server.now >= deadline else { return }
     let expired = reads.removeAll(

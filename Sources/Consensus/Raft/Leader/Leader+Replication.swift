@@ -54,7 +54,10 @@ extension Leader {
     return false
   }
 
-  /// Sends one message of cached entries. Returns false if they must be fetched from disk first.
+  /// Sends one message of cached entries and returns whether it was sent.
+  ///
+  /// If the follower's next entry is not cached, this starts a fetch from disk instead. No entries
+  /// are sent to the follower while a fetch is pending.
   private mutating func sendEntries(
     _ i: Int, bytesMax: Int, _ server: inout ServerState
   ) -> Bool {
@@ -83,8 +86,8 @@ extension Leader {
     server.send(.append(request), to: peers[i].id)
   }
 
-  /// Sends entries that were fetched from disk, unless the follower's progress has made them
-  /// obsolete.
+  /// Sends entries that were fetched from disk. Does nothing if, since the fetch started, it was
+  /// canceled, the follower acknowledged the entries, or the follower's next entry was compacted.
   mutating func sendFetchedEntries(
     _ fetch: FetchID, last: LogIndex, bytes: Int, _ server: inout ServerState
   ) {
@@ -110,8 +113,10 @@ extension Leader {
     }
   }
 
-  /// Sends an empty AppendEntries at the follower's next index, so that the consistency check
-  /// detects lost messages.
+  /// Sends an AppendEntries request without entries.
+  ///
+  /// The request's previous index is `next - 1`. If an earlier message with entries was lost, the
+  /// follower fails the consistency check, and its rejection makes the leader resend the entries.
   mutating func sendHeartbeat(_ i: Int, _ server: inout ServerState) {
     // If the previous entry was compacted, use index 0, which matches every log.
     let previous = server.log.position(at: peers[i].next - 1) ?? LogPosition()
@@ -125,13 +130,15 @@ extension Leader {
 
   // MARK: Commit index propagation
 
-  /// Sends the commit index to each replicating follower that has not been sent it yet.
+  /// Sends the current commit index to the followers in the `replicating` state, skipping those to
+  /// which it was already sent.
   mutating func broadcastCommit(_ server: inout ServerState) {
     commitDeadline = nil
     for i in peers.indices where needsCommitUpdate(i, server) { sendHeartbeat(i, &server) }
   }
 
-  /// Sends the commit index to one follower whose clients are waiting for it.
+  /// Sends the commit index to one follower without waiting for `commitDelay`. Does nothing if the
+  /// index was already sent or the follower is not in the `replicating` state.
   mutating func sendCommit(to id: NodeID, _ server: inout ServerState) {
     if let i = peerIndex(of: id), needsCommitUpdate(i, server) { sendHeartbeat(i, &server) }
   }
@@ -166,14 +173,15 @@ extension Leader {
     switch peers[i].observeBoot(boot, last: server.log.last.index) {
     case .known: break
     case .new:
-      // The request was not addressed to this boot, so ignore the result and probe again.
+      // This is the first reply from the follower's current boot. The request did not carry that
+      // boot, so the follower ignored it. Probe again with the new boot.
       peers[i].lastContact = server.now
       replicate(i, &server)
       return nil
     case .stale: return nil
     case .conflicting:
       let violation = ProtocolViolation(
-        .conflictingBoots, "two boots are active: the data directory was copied or restored")
+        .conflictingBoots, "two boots have the same counter: the data directory was copied or restored")
       server.effects.append(.protocolViolation(id, violation))
       return nil
     }
@@ -227,7 +235,9 @@ extension Leader {
   ) {
     switch peers[i].state {
     case .sendingFile(let outgoing):
-      // If the follower is missing the entry before the segment, the logs diverge earlier.
+      // During a file transfer, ignore rejections unless the file is a segment and the follower
+      // lacks the entry that precedes it. In that case the follower cannot append the segment, so
+      // the leader must probe for an earlier match.
       guard !outgoing.file.isSnapshot, previous == peers[i].next - 1 else { return }
     case .probing:
       // Ignore rejections of earlier probes.
@@ -241,7 +251,9 @@ extension Leader {
     replicate(i, &server)
   }
 
-  /// Sends a snapshot to a follower that lost an acknowledged entry before applying it.
+  /// Starts sending the latest snapshot to a follower that lost the committed entry at `index`
+  /// before applying it. Does nothing if no snapshot covers `index` or a snapshot is already being
+  /// sent.
   private mutating func handleLostEntry(_ i: Int, _ index: LogIndex, _ server: inout ServerState) {
     guard let snapshot = server.log.snapshot, snapshot.position.index >= index else { return }
     if case .sendingFile(let outgoing) = peers[i].state, outgoing.file.isSnapshot { return }

@@ -32,8 +32,8 @@ struct Leader: ~Copyable {
   var load = ProposalLoad()
   var reads = ReadIndexQueue()
   var transfer: LeadershipTransfer?
-  /// Disables lease reads for the rest of the term. After TimeoutNow is sent, its recipient can be
-  /// elected at any time, regardless of vote leases.
+  /// Whether lease reads are disabled for the rest of the term. This is set when the leader sends
+  /// TimeoutNow, because the recipient can then be elected at any time, regardless of vote leases.
   var isLeaseRevoked = false
   /// The highest sequence number received from each forwarder, used to drop duplicate proposals.
   var forwardedSequences: [Forwarder: UInt64] = [:]
@@ -144,18 +144,20 @@ struct Leader: ~Copyable {
 
   // MARK: Commitment
 
-  /// Commits the entries that are durable on a quorum (Raft sections 5.3 and 5.4.2). The leader
-  /// counts toward the quorum only if it is a voter.
+  /// Advances the commit index to the highest entry that is durable on a quorum, provided that the
+  /// entry is from the leader's term (Raft sections 5.3 and 5.4.2). The leader counts toward the
+  /// quorum only if it is a voter.
   ///
-  /// - Returns: A reason to step down if the leader's own removal is now committed.
+  /// - Returns: A reason to step down if the leader's own removal or demotion is now committed.
   mutating func maybeCommit(_ server: inout ServerState) -> StepDownReason? {
     guard
       let index = quorum.agreedIndex({ id in
         id == server.id ? server.log.durable : progress(of: id)?.match ?? 0
       }), index > server.log.commit, server.log.terms.term(at: index) == term
     else { return nil }
-    // If this commits a configuration, broadcast the commit index immediately, because departing
-    // members receive no later messages.
+    // If this commits a configuration, broadcast the commit index without waiting for
+    // `commitDelay`. `advanceMembershipChange` may then remove peers or make this leader step down,
+    // so a delayed broadcast might not reach all current members.
     let commitsConfiguration =
       configuration.index > server.log.commit && configuration.index <= index
     server.commit(through: index)
@@ -224,10 +226,10 @@ struct Leader: ~Copyable {
     return .nanoseconds(Int64(agreed ?? 0))
   }
 
-  /// Sets the deadline for stepping down because of a stalled disk.
+  /// Updates the time at which the leader steps down if its oldest pending write has not completed.
   ///
-  /// A stalled leader blocks all of its clients (hashicorp/raft#503). A sole voter has no deadline,
-  /// because no other node can take over.
+  /// A leader with a stalled disk blocks all of its clients (hashicorp/raft#503). A sole voter has
+  /// no deadline, because no other node can take over.
   mutating func updateStallDeadline(_ server: borrowing ServerState) {
     let isOnlyVoter = quorum.voteResult { $0 == server.id ? true : nil } == .won
     stallDeadline = isOnlyVoter ? nil : server.writes.stallDeadline

@@ -12,8 +12,11 @@ struct OutgoingTransfer: Hashable {
   private(set) var sent = 0
   /// The number of heartbeats since the last progress or retry.
   private var stalledHeartbeats = 0
-  /// The retry timeout, in heartbeats. It doubles after a retry. After an acknowledgement, it is
-  /// twice the time spent waiting for that acknowledgement.
+  /// The retry timeout, in heartbeat intervals. `retryIfStuck` waits at least one election timeout
+  /// even if this value is lower.
+  ///
+  /// Each retry doubles the timeout, up to `retryTimeoutMax`. An acknowledgement of new bytes
+  /// resets the timeout to twice the time spent waiting for that acknowledgement.
   private var retryHeartbeats = 0
   /// Whether the follower has replied `busy` since the last heartbeat, which postpones a retry.
   private var isInstalling = false
@@ -27,8 +30,8 @@ struct OutgoingTransfer: Hashable {
   func obsoleteIndex(compacted: LogIndex) -> LogIndex {
     switch file {
     case .snapshot(let info): min(compacted, info.position.index)
-    // A segment is adopted in its entirety, so it is unusable once the follower has its first
-    // entry.
+    // A follower can append a segment only as a whole. It cannot use the file once its log contains
+    // the segment's first entry.
     case .segment(let info): info.previous.index + 1
     }
   }
@@ -71,9 +74,12 @@ struct OutgoingTransfer: Hashable {
 
   /// Rewinds to the last acknowledged offset if the transfer has stalled. Call once per heartbeat.
   ///
-  /// The timeout starts at one election timeout and grows on slow links, where duplicate chunks
-  /// would add to the congestion. If the entire file was acknowledged, the last chunk is resent. A
-  /// follower that failed to install the file then replies with offset 0.
+  /// The retry timeout starts at one election timeout and grows on slow links, where duplicate
+  /// chunks would add to the congestion.
+  ///
+  /// If the follower has acknowledged the entire file but has not reported installing it, this
+  /// rewinds by one chunk. A follower that failed to install the file replies to that chunk with
+  /// offset 0, so the next retry starts from the beginning.
   mutating func retryIfStuck(_ options: RaftOptions) {
     defer { isInstalling = false }
     guard !isInstalling else { return }

@@ -9,7 +9,7 @@ import LogFormat
 struct Progress {
   enum State: Hashable {
     /// The last matching index is unknown, so the leader sends one message at a time. `isPaused` is
-    /// true while a probe is in flight.
+    /// true while the leader waits for a reply before it sends the next probe.
     case probing(isPaused: Bool)
     /// The leader pipelines entries without waiting for replies.
     case replicating
@@ -28,7 +28,8 @@ struct Progress {
   /// The last entry that the follower acknowledged in this term. Unlike `match`, this is not reset
   /// when the follower restarts.
   private(set) var acknowledged: LogPosition?
-  /// The time of the last message from the follower.
+  /// The time of the last replication reply or partially received message from the follower.
+  /// Initially, this is the time at which the leader started tracking the follower.
   var lastContact: Duration
   /// The latest ReadIndex round that the follower has acknowledged.
   var confirmedRound: UInt64 = 0
@@ -66,8 +67,11 @@ struct Progress {
     case conflicting
   }
 
-  /// Compares `boot` with the known boot. A new boot resets `match` to 0, because the follower may
-  /// have lost acknowledged entries when it restarted.
+  /// Compares the boot in a reply with the follower's known boot.
+  ///
+  /// If the boot is new, this records it, sets `firstContactIndex` to the leader's `last` index and
+  /// starts probing. It also resets `match` to 0, because the follower may have lost acknowledged
+  /// entries when it restarted.
   mutating func observeBoot(_ boot: Boot, last: LogIndex) -> BootComparison {
     if let known = epoch.boot {
       if boot == known { return .known }
@@ -123,8 +127,8 @@ struct Progress {
   /// Whether the entries starting at `next` may be sent as a segment file.
   var acceptsSegment: Bool { declinedSegmentIndex != next }
 
-  /// Cancels any file transfer and uses AppendEntries for the next entries, unless they are
-  /// compacted.
+  /// Cancels any file transfer and prevents the entries at `next` from being sent as a segment
+  /// file. The leader sends them with AppendEntries, or sends a snapshot if they were compacted.
   mutating func fallBackToEntries() {
     declinedSegmentIndex = next
     if case .sendingFile = state { becomeProbing(from: next) }
@@ -155,15 +159,15 @@ struct Progress {
     return true
   }
 
-  /// The time at which the throttle allows the next burst of chunks, or `nil` unless a file
-  /// transfer is waiting for the throttle.
+  /// The time at which the throttle allows the next burst of chunks, or `nil` if no file transfer
+  /// is waiting for the throttle.
   var chunkDeadline: Duration? {
     guard case .sendingFile(let transfer) = state, transfer.isIdle else { return nil }
     return throttle.pauseEnd
   }
 
   mutating func updateFileTransfer(_ transfer: OutgoingTransfer) {
-    require(match < next, "match \(match) >= next \(next)")
+    require(match < next, "match index \(match) is not below next index \(next)")
     state = .sendingFile(transfer)
   }
 }

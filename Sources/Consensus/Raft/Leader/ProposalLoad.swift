@@ -12,7 +12,8 @@ struct ProposalLoad {
   private static let activityWindow = Duration.milliseconds(100)
 
   mutating func add(_ proposal: Proposal, at now: Duration) {
-    // Each proposal starts on a new page, so round its size up to a page boundary.
+    // Each proposal is stored on disk as one frame, which has a header and is padded to a page
+    // boundary.
     bytes += Layout.roundUpToPage(Layout.frameHeader + proposal.bytes)
     lastProposalTime = now
   }

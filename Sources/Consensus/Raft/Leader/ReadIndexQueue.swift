@@ -67,8 +67,8 @@ struct ReadIndexQueue {
     return true
   }
 
-  /// Increments the round number. The leader also calls this without pending reads to renew its
-  /// lease.
+  /// Starts a new round and records its start time. If lease reads are enabled, the leader also
+  /// calls this at each heartbeat interval, so that the replies extend its lease.
   mutating func advanceRound(at now: Duration) {
     round += 1
     roundStartTimes.append(now)

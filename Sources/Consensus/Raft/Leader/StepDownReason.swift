@@ -6,11 +6,11 @@ public enum StepDownReason: Hashable, Sendable {
   case quorumLost
   /// A local write stalled.
   ///
-  /// The limit is four times the election timeout or four times the recent write latency, whichever
-  /// is greater, up to `RaftOptions.electionTimeoutMax`.
+  /// A write counts as stalled after four times the election timeout or four times the recent peak
+  /// write latency, whichever is greater, but at the latest after `RaftOptions.electionTimeoutMax`.
   case diskStalled
-  /// A configuration in which this node is not a voter was committed. `successor` is the most
-  /// up-to-date reachable voter, if any.
+  /// The leader committed its own removal or demotion. `successor` is the most up-to-date reachable
+  /// voter, if any.
   case removed(successor: NodeID?)
   /// The leader lost a committed entry before applying it, and needs a snapshot from a new leader.
   case entryLost(successor: NodeID)

@@ -14,7 +14,7 @@ struct Throttle {
   private var loadAtBurstStart = 0
   /// The number of bytes sent in the current burst.
   private var burstBytes = 0
-  /// The time at which the next burst may start.
+  /// The time at which the pause after the current burst ends, unless log growth ends it early.
   private(set) var pauseEnd = Duration.zero
 
   /// The length of a pause as a multiple of the preceding burst's duration.

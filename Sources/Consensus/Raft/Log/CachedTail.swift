@@ -39,8 +39,10 @@ package struct CachedTail {
     if batches.isEmpty { firstIndex = min(firstIndex, index + 1) }
   }
 
-  /// Evicts the oldest batches until at most `limit` bytes remain. Never evicts the newest batch or
-  /// a batch with entries after `index`.
+  /// Evicts the oldest batches until at most `limit` bytes remain.
+  ///
+  /// Eviction stops early at the newest batch, or at the first batch that has entries after
+  /// `index`, so more than `limit` bytes may remain.
   package mutating func trim(to limit: Int, through index: LogIndex = .max) {
     while batches.count > 1, bytes > limit, batches[0].last <= index { dropFirst() }
   }
@@ -56,9 +58,10 @@ package struct CachedTail {
     bytes -= batch.bytes
   }
 
-  /// Selects as many batches as fit in `limit` bytes, and at least one, starting at entry `index`.
+  /// Selects consecutive batches, starting with the batch that contains entry `index`, up to a
+  /// total of `limit` bytes. The first batch is selected even if it exceeds the limit.
   ///
-  /// - Returns: Their last index and total size, or `nil` if `index` is not in the tail.
+  /// - Returns: The last index and total size of the selection, or `nil` if `index` is not cached.
   package func batches(from index: LogIndex, bytesMax limit: Int) -> (last: LogIndex, bytes: Int)? {
     guard index >= firstIndex, index <= lastIndex else { return nil }
     var (low, high) = (0, batches.count)

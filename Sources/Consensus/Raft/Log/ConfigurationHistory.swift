@@ -7,7 +7,8 @@ import LogFormat
 ///
 /// Invariant: `entries` is sorted by index, and every index is greater than `base.index`.
 struct ConfigurationHistory {
-  /// The configuration that precedes `entries`, either from a snapshot or from bootstrap.
+  /// The configuration that was active before the first element of `entries`. It comes from
+  /// bootstrap, from a snapshot or from a log entry that has since been compacted.
   private(set) var base: ConfigurationEntry
   private(set) var entries: [ConfigurationEntry] = []
 
@@ -16,7 +17,8 @@ struct ConfigurationHistory {
   /// The active configuration.
   var latest: ConfigurationEntry { entries.last ?? base }
 
-  /// Returns the latest configuration at or before `index`.
+  /// Returns the last element of `entries` at or before log index `index`, or `base` if there is no
+  /// such element.
   func active(_ index: LogIndex) -> ConfigurationEntry {
     entries.last { $0.index <= index } ?? base
   }

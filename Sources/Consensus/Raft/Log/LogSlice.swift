@@ -71,7 +71,8 @@ public struct LogSlice: Hashable, Sendable {
     self = slice
   }
 
-  /// Drops the entries before `index`. `bytes` is unchanged because batches are never split.
+  /// Returns the slice without the entries before `index`. The result keeps the original `bytes`,
+  /// because the sizes of individual entries are unknown.
   func suffix(from index: LogIndex) -> LogSlice {
     guard index > first else { return self }
     require(index <= last, "suffix must contain at least one entry")

@@ -61,7 +61,8 @@ package struct PendingWrites {
     return lastID
   }
 
-  /// Returns the first pending write that makes `index` durable, if any.
+  /// Returns the first pending write whose entries end at or after `index`, if any. When that write
+  /// completes, the log is durable through `index`.
   package func write(covering index: LogIndex) -> WriteID? {
     pending.first { $0.last.map { $0 >= index } ?? false }?.id
   }
@@ -105,7 +106,10 @@ package struct PendingWrites {
     pending.first.map { max($0.issuedAt, lastCompletionTime) + stallTimeout }
   }
 
-  /// Four times the recent peak latency, so that a consistently slow disk is given more time.
+  /// How long a write may take before it counts as stalled.
+  ///
+  /// The timeout is four times the recent peak latency, clamped to `stallTimeoutRange`, so that a
+  /// consistently slow disk is given more time.
   private var stallTimeout: Duration {
     min(max(recentLatency * 4, stallTimeoutRange.lowerBound), stallTimeoutRange.upperBound)
   }

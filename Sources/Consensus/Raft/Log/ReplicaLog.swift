@@ -66,8 +66,9 @@ struct ReplicaLog {
 
   /// Appends entries, first truncating any existing entries at or after `slice.first`.
   ///
-  /// `minPeerMatch` is the highest index that every peer has. Entries up to that index can be
-  /// evicted from memory early.
+  /// `minPeerMatch` is the highest index that every peer has. Cached entries up to that index are
+  /// evicted once they are applied and the cache exceeds `tailBytesKept`. Other entries stay cached
+  /// until the cache exceeds `tailBytesMax`.
   mutating func append(_ slice: LogSlice, minPeerMatch: LogIndex, _ options: RaftOptions) {
     let previousIndex = slice.first - 1
     require(previousIndex >= commit, "cannot truncate committed entries")
@@ -85,7 +86,8 @@ struct ReplicaLog {
     for entry in slice.configurations { configurations.append(entry) }
   }
 
-  /// Records that no entries are cached in memory, which is the case after adopting a segment.
+  /// Records that no entries are cached in memory. This is the case after a segment file from the
+  /// leader has been appended to the log.
   mutating func clearTail() { tail = CachedTail(after: last.index) }
 
   /// Returns cached entries starting at `index`, or `nil` if that entry is not cached.
@@ -150,7 +152,8 @@ struct ReplicaLog {
       durable = 0
     }
     durable = max(durable, info.position.index)
-    // Both indices may already be higher if the snapshot was sent to replace a lost entry.
+    // The commit and applied indices may already be past the snapshot if it was sent to replace a
+    // lost entry.
     commit = max(commit, info.position.index)
     applied = max(applied, info.position.index)
   }

@@ -58,8 +58,9 @@ extension TermTable {
   /// Returns the last position at or before `index` whose term is at most `term`, or the position
   /// before the first entry if there is none.
   ///
-  /// This is the last position at which the log can match another log that has `term` at `index`.
-  /// Leaders and followers use it to backtrack one term at a time (end of Raft section 5.3).
+  /// If another log has an entry with `term` at `index`, the two logs cannot match anywhere after
+  /// the returned position. After a failed consistency check, leaders and followers use the result
+  /// to backtrack by a term at a time instead of an entry at a time (end of Raft section 5.3).
   package func lastPosition(upTo index: LogIndex, termAtMost term: Term) -> LogPosition {
     let beforeFirst = LogPosition(term: previousTerm, index: firstIndex - 1)
     var (low, high) = (0, runs.count)

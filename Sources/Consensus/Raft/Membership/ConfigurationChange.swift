@@ -67,7 +67,7 @@ extension Configuration {
     return next
   }
 
-  /// Returns the new configuration that follows this joint configuration.
+  /// Returns the non-joint configuration that results from leaving joint consensus.
   ///
   /// - Throws: `ConfigurationError` if this configuration is not joint.
   public func leavingJoint() throws(ConfigurationError) -> Configuration {
@@ -99,7 +99,8 @@ extension Configuration {
       case .joining(let member): try next.upsert(member, as: .joining)
       case .remove(let id):
         next.members.removeAll { $0.id == id }
-        // Cancel pending replacements, so that they cannot remove a node that later reuses this ID.
+        // If a joining member was meant to replace the removed node, cancel the replacement.
+        // Otherwise, promoting that member could remove a different node that has reused the ID.
         for i in next.members.indices where next.members[i].replaced == id {
           next.members[i].replaced = nil
         }

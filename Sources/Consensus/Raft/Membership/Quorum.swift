@@ -36,7 +36,10 @@ package struct Majority: Hashable, Sendable {
     return indices[quorumSize - 1]
   }
 
-  /// Tallies an election. An empty set always wins, so it has no effect on a joint quorum.
+  /// Tallies an election.
+  ///
+  /// The result for an empty set of voters is `won`. This lets `Quorum` require a win in both of
+  /// its sets even outside joint consensus, when `outgoing` is empty.
   ///
   /// - Parameter vote: Returns whether a voter granted its vote, or `nil` if it has not replied.
   package func voteResult(_ vote: (NodeID) -> Bool?) -> VoteResult {

@@ -36,7 +36,8 @@ public indirect enum Message: Hashable, Sendable {
   case voteReply(VoteReply)
   /// An AppendEntries request (Raft section 5.3). A request without entries is a heartbeat.
   case append(AppendRequest)
-  /// The reply to `append`. Also acknowledges an installed snapshot or segment.
+  /// The reply to `append`. A follower also sends it to acknowledge an installed snapshot or
+  /// segment, or to explain why it ignored a `chunk`.
   case appendReply(AppendReply)
   /// One chunk of a snapshot (InstallSnapshot, Raft section 7) or of a sealed segment.
   case chunk(FileChunk)
@@ -52,7 +53,8 @@ public indirect enum Message: Hashable, Sendable {
   case propose(ProposeRequest)
   /// The reply to `propose`.
   case proposeReply(ProposeReply)
-  /// Requests copies of corrupt entries from a peer in any role. Handled outside `RaftCore`.
+  /// Requests intact copies of entries that are corrupt on the sender. The recipient can be in any
+  /// role. This message is handled outside `RaftCore`.
   case repair(RepairRequest)
   /// The reply to `repair`.
   case repairReply(RepairReply)
@@ -67,7 +69,7 @@ public struct VoteRequest: Hashable, Sendable {
   /// The recipient's incarnation according to the candidate's configuration.
   ///
   /// A recipient with this incarnation may vote even if its own log does not yet list it as a voter
-  /// (Raft section 6).
+  /// (Raft dissertation 4.1).
   public var voterIncarnation: UID
   /// Whether the election is part of a leadership transfer. If so, recent contact with the leader
   /// does not prevent the recipient from voting.
@@ -131,7 +133,7 @@ public struct AppendRequest: Hashable, Sendable {
   public var firstContactIndex: LogIndex
   /// The last entry that the follower acknowledged in this term, possibly before a restart.
   ///
-  /// A follower that no longer has this entry has lost data.
+  /// The follower checks its log for this entry to detect that it has lost acknowledged data.
   public var acknowledged: LogPosition?
   /// The leader's latest ReadIndex round (Raft dissertation 6.4).
   public var round: UInt64
@@ -166,16 +168,16 @@ public struct AppendReply: Hashable, Sendable {
     case staleTerm
     /// The follower is alive, but is installing a snapshot or still receiving a large message.
     case busy
-    /// The follower lost this committed entry before applying it. It accepts no more entries until
-    /// it receives a snapshot that covers this index.
+    /// The follower lost the committed entry at this index before applying it, and needs a snapshot
+    /// that covers the index. Until it has recovered, it accepts no entries from this leader.
     case entryLost(LogIndex)
   }
 
   /// The outcome of the request.
   public var result: Result
-  /// The request's epoch, with `boot` set to the follower's current boot.
+  /// The epoch that the leader sent, with `boot` set to the follower's current boot.
   public var epoch: ReplicationEpoch
-  /// The ReadIndex round, echoed from the request.
+  /// The ReadIndex round, echoed from the request, or 0 if this reply confirms no round.
   public var round: UInt64
   /// How long the follower will deny votes to other candidates, except during a leadership transfer
   /// (Raft dissertation 6.4.1).

@@ -8,11 +8,13 @@ public struct ProtocolViolation: Error, Hashable, Sendable, CustomStringConverti
     case invalidTerm
     /// An AppendEntries request describes entries that no log can contain.
     case invalidEntries
-    /// A chunk is outside its file, or describes a file that no log can contain.
+    /// A chunk's byte range is empty or outside its file, or the file's indices or terms are
+    /// invalid.
     case invalidChunk
     /// A reply acknowledges entries or bytes that cannot have been sent.
     case invalidReply
-    /// Two boots of one incarnation are active: its data directory was copied or restored.
+    /// Replies from one member carry different boots with the same boot counter. This means that
+    /// the member's data directory was copied or restored from a backup.
     case conflictingBoots
   }
 

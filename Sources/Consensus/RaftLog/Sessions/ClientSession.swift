@@ -19,7 +19,8 @@ where Base.Output: StorableOutput {
     self.id = id
   }
 
-  /// Applies a command once, retrying while its outcome is unknown.
+  /// Applies a command at most once. Retries while the outcome is unknown, there is no leader or
+  /// the cluster is overloaded.
   ///
   /// - Parameters:
   ///   - command: The command for the wrapped state machine.
@@ -66,7 +67,8 @@ extension ReplicatedLog {
   public func openSession<Base>(
     timeout: Duration = .seconds(30)
   ) async throws(ReplicatedLogError) -> ClientSession<Base> where Machine == SessionMachine<Base> {
-    // A retry may open a second session. The unused one is harmless.
+    // If an attempt with an unknown outcome was in fact committed, the retry opens a second
+    // session. This is harmless, because the first session is never used.
     guard case .opened(let id) = try await performWithRetries(.open, timeout) else {
       preconditionFailure("opening a session produced an unexpected output")
     }
@@ -78,7 +80,8 @@ extension ReplicatedLog {
   ) async throws(ReplicatedLogError) -> SessionMachine<Base>.Output
   where Machine == SessionMachine<Base> {
     let (deadline, encoded) = (ContinuousClock.now + timeout, entry.encoded)
-    // Once an attempt may have been committed, a later rejection does not prove failure.
+    // True once an attempt may have been committed. From then on, report a failure as
+    // `unknownOutcome`, because the rejection of a retry says nothing about the earlier attempt.
     var mayBeCommitted = false
     while true {
       do throws(ReplicatedLogError) {

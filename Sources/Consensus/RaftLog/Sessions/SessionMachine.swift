@@ -4,7 +4,8 @@ public import LogFormat
 public import RaftNode
 import RaftSessions
 
-/// A state machine output that can be saved in a snapshot, so that a retry can return it.
+/// A state machine output that can be saved in a snapshot. Each session stores the output of its
+/// latest command, and returns that output again if the client retries the command.
 public protocol StorableOutput: Sendable {
   /// The encoded output.
   var stored: Bytes { get }
@@ -23,8 +24,9 @@ public protocol StorableOutput: Sendable {
 ///
 /// The sessions are part of the replicated state and are included in every snapshot.
 ///
-/// Entries from `ReplicatedLog.perform` and `append` reach the wrapped state machine without
-/// deduplication, because a log may contain entries from before it used sessions.
+/// Entries that are submitted without a session, through `ReplicatedLog.perform` or `append`, reach
+/// the wrapped state machine without deduplication. An application can therefore adopt sessions
+/// even if its log already contains such entries.
 public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output: StorableOutput {
   /// The result of applying an entry.
   public enum Output: Sendable {
@@ -42,8 +44,9 @@ public struct SessionMachine<Base: StateMachine>: StateMachine where Base.Output
 
   /// Adds sessions to a state machine.
   ///
-  /// - Parameter base: A state machine that does not persist its own state. Otherwise it would be
-  ///   ahead of the session table after a restart.
+  /// - Parameter base: The state machine to wrap. It must not persist its own state. After a
+  ///   restart, the session table is rebuilt by replaying the log, which would apply commands to a
+  ///   persistent state machine a second time.
   public init(_ base: Base) {
     precondition(base.appliedIndex == 0, "a persistent state machine cannot use sessions")
     self.base = base

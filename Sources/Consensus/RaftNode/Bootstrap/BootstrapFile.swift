@@ -53,8 +53,9 @@ package struct BootstrapFile: Hashable, Sendable {
       throw FormatError(.badMagic, "not a bootstrap file")
     }
     let checksum = try reader.u32()
-    // All versions share the layout through the version field. Verifying the checksum first
-    // therefore distinguishes corruption from an unknown version.
+    // Verify the checksum before the version, so that a corrupt version field is reported as
+    // corruption and not as an unsupported version. This is possible because the first 16 bytes
+    // have the same layout in all versions.
     guard CRC32C.checksum(bytes.extracting(12...)) == checksum else {
       throw FormatError(.badChecksum, "bootstrap file checksum mismatch", at: 8)
     }

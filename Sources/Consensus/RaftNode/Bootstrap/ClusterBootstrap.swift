@@ -27,10 +27,11 @@ package struct BootstrapError: Error, Hashable, Sendable {
     /// The peer list is invalid, omits this node, or differs from the list that this node has
     /// already agreed to.
     package static let invalidPeers = Code(name: "invalidPeers")
-    /// The nodes have different initial configurations, and no node is known to have completed the
-    /// bootstrap with a conflicting configuration.
+    /// A peer that is still bootstrapping has agreed to an initial configuration that differs from
+    /// this node's.
     package static let disagreement = Code(name: "disagreement")
-    /// A peer belongs to a cluster that this incarnation has not agreed to bootstrap.
+    /// A peer already belongs to a cluster, and this node has no record of agreeing to bootstrap
+    /// that cluster.
     package static let foreignCluster = Code(name: "foreignCluster")
   }
 
@@ -184,7 +185,8 @@ package struct ClusterBootstrap: Sendable {
     isSaved && other.group == initialConfiguration.map(UID.init(initialConfiguration:))
   }
 
-  /// The configuration with the announced incarnations, or `nil` while any peer is missing.
+  /// The initial configuration, built from the peer list and the incarnations that the peers have
+  /// announced. It is `nil` until every peer's identity has been received.
   private var discoveredConfiguration: Configuration? {
     guard missingPeers.isEmpty else { return nil }
     let members = peers.map { peer in

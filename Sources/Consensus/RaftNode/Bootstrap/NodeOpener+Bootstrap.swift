@@ -30,12 +30,13 @@ extension NodeOpener {
       let evidence = try DirectoryEvidence.collect(directory)
       if let file = try BootstrapFile.read(in: directory) {
         guard evidence.hasSnapshot, let state = evidence.manifest?.state else {
-          // Rewrite the file before peers rely on it. The previous process may have crashed before
-          // the file was durable.
+          // The previous process may have crashed before the file was durable. Write the file
+          // again, durably, before this node announces its contents to peers.
           try file.write(in: directory)
           return .bootstrapping(file)
         }
-        // The snapshot's directory entry may not be durable yet, so sync it first.
+        // The bootstrap was interrupted after writing the initial snapshot. Make the snapshot's
+        // directory entry durable before removing the bootstrap file.
         try directory.sync(nil)
         try BootstrapFile.remove(in: directory)
         return .member(of: state.group)

@@ -10,8 +10,8 @@ package import Raft
 /// Invariants:
 /// - The survivor's directory is never modified.
 /// - The new cluster has a new group ID, so returning members of the old cluster cannot take part.
-/// - All of the survivor's entries are preserved, because without a quorum there is no way to
-///   determine which of them were committed.
+/// - The survivor's entries after its snapshot are preserved even if they may be uncommitted,
+///   because without a quorum there is no way to determine which of them were committed.
 package struct QuorumRecovery: Sendable {
   /// The group ID of the old cluster.
   package let group: UID
@@ -23,12 +23,13 @@ package struct QuorumRecovery: Sendable {
   package let members: Configuration
   /// The position of the newest valid snapshot, or zero if there is no snapshot.
   package let snapshot: LogPosition
-  /// The highest term known to the survivor. Any candidate can raise it, so it does not indicate
-  /// how recent the log is.
+  /// The highest term known to the survivor. Failed elections also raise the term, so a high term
+  /// does not mean that the survivor's log is up to date.
   private let term: Term
 
   private let log: LogView
-  /// The newest valid snapshot, or `nil` if the log starts at index 1 without one.
+  /// The newest valid snapshot, or `nil` if the directory has no snapshots. In that case the log
+  /// starts at index 1.
   private let snapshotFile: SnapshotFile?
   /// The index of the first entry to copy, or `.max` if the snapshot supersedes the entire log.
   private let firstIndexToCopy: LogIndex
@@ -95,7 +96,8 @@ package struct QuorumRecovery: Sendable {
 
   /// Returns the newest valid snapshot, or `nil` if the directory has no snapshots.
   ///
-  /// A member that joined the cluster later may have received the entire log instead of a snapshot.
+  /// Having no snapshots is not an error: a member that joined after the bootstrap may have
+  /// received the entire log instead. This method throws if snapshots exist but none is valid.
   private static func newestSnapshot(
     _ group: UID, in directory: any StorageDirectory
   ) throws -> SnapshotFile? {

@@ -31,19 +31,23 @@ struct DurabilityTracker {
     }
   }
 
-  /// Assigns the last ticket of a retry to all writes that were waiting for disk space.
+  /// Records that the writes that were waiting for disk space have been resubmitted. They all
+  /// complete when `ticket`, the last of the resubmitted requests, is durable.
   mutating func markResubmitted(_ ticket: Ticket) {
     for i in head..<writes.count where writes[i].ticket == nil { writes[i].ticket = ticket }
   }
 
-  /// Holds a message until `write` is durable. Returns `false` if the message can be sent now.
+  /// Holds a message until `write` is durable, or drops the message if `heldMax` is reached.
+  ///
+  /// - Returns: `false` if `write` is already durable, in which case the caller sends the message.
   mutating func hold(_ effect: NodeEffect, after write: WriteID) -> Bool {
     guard write > durable else { return false }
     if held.count < Self.heldMax { held.append((write, effect)) }
     return true
   }
 
-  /// Completes the writes whose tickets are at most `ticket`.
+  /// Completes writes in issue order, stopping at the first write that is waiting for disk space or
+  /// has a ticket later than `ticket`.
   ///
   /// - Returns: The last newly completed write, or `nil` if there is none.
   mutating func complete(through ticket: Ticket) -> WriteID? {
@@ -52,7 +56,8 @@ struct DurabilityTracker {
       last = writes[head].id
       head += 1
     }
-    // Under load the queue never drains, so also remove the completed prefix when it grows long.
+    // Remove the completed writes once all have completed or more than 64 have accumulated. The
+    // second condition bounds the array under sustained load, when some write is always pending.
     if head == writes.count || head > 64 {
       writes.removeFirst(head)
       head = 0

@@ -8,7 +8,8 @@ import LogStorage
 ///
 /// Invariants:
 /// - The batches are contiguous and end at the last entry of the log.
-/// - Every entry that has not been written to disk is in the cache.
+/// - Every entry that has not been written to the log is in the cache, except for the entries of a
+///   segment that was received as a file (see `FileReceiver.adopting`).
 struct EntryCache {
   private var items = Deque<StoredBatch>()
   /// The index of the first cached entry, or of the next entry to append if the cache is empty.

@@ -1,7 +1,8 @@
 package import LogIO
 package import LogStorage
 
-/// The location of a range of entries, which any thread can use to read them.
+/// Describes where to read a range of entries: from memory or from a segment file. The read can run
+/// on any thread.
 package enum EntrySource: Sendable {
   case memory([StoredBatch])
   case disk(SegmentReadRequest)

@@ -91,7 +91,8 @@ extension Node {
     step(.fileTransferFailed(uid))
   }
 
-  /// Resets the log to a received snapshot. `pollStorage` then restores the state machine.
+  /// Starts to install a received snapshot by resetting the log to begin after the snapshot's last
+  /// entry. Once the reset is durable, `pollStorage` asks the driver to restore the state machine.
   private mutating func install(_ info: SnapshotInfo) {
     let position = info.position
     let ticket = submit { (engine) throws(LogError) in
@@ -151,7 +152,8 @@ extension Node {
 }
 
 extension LogError {
-  /// Whether space or a new file could not be allocated. No data is lost, and a retry may succeed.
+  /// Whether the error is a failure to allocate disk space or to create a file. Unless the log is
+  /// poisoned, such a failure loses no data and a retry may succeed.
   fileprivate var isAllocationFailure: Bool {
     code == .diskFull || code == .quotaExceeded || code == .storage
   }

@@ -5,8 +5,9 @@ import Raft
 /// The retry state of a node whose disk is full.
 ///
 /// The node retries its failed writes until they succeed. In the meantime it does not acknowledge
-/// new entries, vote or accept proposals, and it campaigns only if it is the sole voter. It
-/// continues to handle messages and to apply entries that are already durable.
+/// new entries or vote, and it campaigns only if it is the sole voter. If it is the leader, it
+/// rejects proposals. It continues to handle messages and to apply committed entries that are
+/// already durable.
 ///
 /// Invariants:
 /// - Entries that the engine could not write stay in the entry cache, and messages that depend on
@@ -16,7 +17,8 @@ import Raft
 enum DiskFullState {
   /// No entries are submitted to the engine until the given time.
   case waiting(until: Duration)
-  /// The failed writes have been resubmitted. The disk has space again if this request succeeds.
+  /// The failed writes have been resubmitted. The node resumes normal operation when this ticket,
+  /// the last of the resubmitted requests, is durable.
   case retrying(Ticket)
 
   /// The delay between a failed write and its retry.
@@ -46,7 +48,8 @@ extension Node {
   mutating func retryWritesIfDue() {
     guard let retry = diskFull?.retryDeadline, retry <= now else { return }
     takeSnapshotIfDue()
-    // A snapshot installation resets the log. Later entries can be written only when it is done.
+    // Postpone the retry during a snapshot installation. The installation resets the log, and the
+    // entries after the snapshot must wait until it has finished.
     guard !receiver.isInstalling else {
       diskFull = .waiting(until: now + DiskFullState.retryInterval)
       return
@@ -66,7 +69,8 @@ extension Node {
         try engine.append(batch, from: stored.indices.lowerBound)
       }
     }
-    // If there was nothing to resubmit, a sync of the earlier writes serves as the retry.
+    // If there was nothing to resubmit, request a sync, so that the retry still has a ticket whose
+    // completion ends the disk-full state.
     if lastTicket == nil { lastTicket = submit { (engine) throws(LogError) in try engine.sync() } }
     guard let lastTicket else { return }
     writes.markResubmitted(lastTicket)

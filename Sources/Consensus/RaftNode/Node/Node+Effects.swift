@@ -147,7 +147,8 @@ extension Node {
   private mutating func send(
     _ envelope: Envelope, after write: WriteID?, with attachment: Attachment
   ) {
-    // The node is about to halt, and the entries of this step may not have been appended.
+    // Drop the message after a fatal storage error. The node is about to halt, and the message may
+    // refer to entries that could not be appended.
     guard pendingFailure == nil else { return }
     let effect: NodeEffect
     switch envelope.message {
@@ -222,7 +223,8 @@ extension Node {
     }
     guard let source = entries(from: first, through: core.lastPosition.index, bytesMax: bytesMax)
     else {
-      // The entry is in a received segment that the log has not adopted yet. The core will retry.
+      // A segment received as a file cannot be read until the engine has added it to the log.
+      // Report an empty read, so that the core retries later.
       if receiver.adopting != nil {
         return deferredEvents.append(.fetched(fetch, last: 0, bytes: 0))
       }
@@ -257,8 +259,10 @@ extension Node {
 
   /// Compacts the log after a local snapshot has been published.
   ///
-  /// The log keeps the entries after the previous snapshot, which is the fallback if the new one
-  /// becomes corrupt. It also keeps recent entries for lagging followers, as the policy specifies.
+  /// The log keeps the entries after the previous snapshot, so that the node can fall back to that
+  /// snapshot if the new one becomes corrupt. The log also keeps recent entries for lagging
+  /// followers, as the policy specifies. If the disk is full, the core ignores both limits and
+  /// compacts through the new snapshot.
   mutating func didPublishLocalSnapshot(_ info: SnapshotInfo) {
     schedule.didPublish()
     segmentScrubber.didVerifySnapshot(info.uid)
@@ -271,8 +275,11 @@ extension Node {
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }
 
-  /// Starts to write the state captured at `index`, if it is more recent than the newest snapshot
-  /// or replaces a corrupt one.
+  /// Starts to write a snapshot of the state captured at `index`.
+  ///
+  /// The captured state must be more recent than the newest snapshot, or have the same index if
+  /// that snapshot is corrupt. Otherwise it is ignored. It is also ignored if another local
+  /// snapshot is in progress or the core does not allow a snapshot at `index`.
   mutating func snapshotCaptured(at index: LogIndex) {
     let newest = snapshots.newest
     guard let (position, configuration) = core.snapshotMetadata(at: index), !snapshots.isTaking,

@@ -35,7 +35,8 @@ package struct Node: ~Copyable {
   var diskFull: DiskFullState?
   /// Events to pass to the core after the effects of its current step have been executed.
   var deferredEvents: [Event] = []
-  /// The size of the smallest segment that is sent as a file instead of as entries.
+  /// The minimum size, in bytes, at which a segment is sent to a follower as a file instead of with
+  /// AppendEntries.
   let segmentTransferBytesMin: Int
   var segmentScrubber: SegmentScrubber
   var snapshotScrubber: SnapshotScrubber
@@ -49,7 +50,8 @@ package struct Node: ~Copyable {
   private var coreEffects: [Effect] = []
   private(set) var now = Duration.zero
 
-  /// The payload of an event. The core handles only metadata, so the bytes bypass it.
+  /// The entries or file data that accompany an event. The core handles only metadata, so the node
+  /// keeps this data and uses it when executing the core's effects.
   enum Attachment {
     case none
     case entries(PayloadBatch)
@@ -100,7 +102,8 @@ package struct Node: ~Copyable {
 
   /// Locates the entries from `index` through `last`, in the cache or on disk.
   ///
-  /// - Returns: A source to read them from, or `nil` if the log does not contain `index`.
+  /// - Returns: A source from which to read the entries, or `nil` if the entry at `index` is
+  ///   neither cached nor in the log on disk. The source may end before `last`.
   package func entries(
     from index: LogIndex, through last: LogIndex, bytesMax: Int
   ) -> EntrySource? {
@@ -196,8 +199,9 @@ package struct Node: ~Copyable {
       isClosing = false
       effects.append(.closed)
     }
-    // Keep every entry that may not be on disk yet. Use the core's durable index, because the
-    // engine's index does not reflect a truncation until the truncation completes.
+    // Evict the entries that are durable and that the core no longer expects to be cached. Use the
+    // core's durable index, because during a pending truncation the engine's durable index still
+    // counts the old entries, whose replacements are not on disk yet.
     entryCache.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
   }
 
@@ -223,9 +227,10 @@ package struct Node: ~Copyable {
 
   /// Handles a message from a peer.
   ///
-  /// If the sender's incarnation differs from the configured one, its votes and acknowledgements
-  /// are dropped, so that a node with a wiped disk cannot vote twice. Its requests are still
-  /// handled, because this node's configuration may be out of date.
+  /// If the sender's incarnation differs from the one in the configuration, the sender's votes and
+  /// acknowledgements are dropped. This prevents a node with a wiped disk from voting twice in one
+  /// term. Requests from such a sender are still handled, because this node's configuration may be
+  /// out of date.
   private mutating func receive(_ packet: Packet, from incarnation: UID) {
     let peer = packet.envelope.from
     if packet.envelope.message.requiresMatchingIncarnation, let known = core.incarnation(of: peer),
@@ -337,9 +342,9 @@ extension Message {
   /// Whether the message is valid only if it comes from the member's configured incarnation.
   ///
   /// This applies to vote, pre-vote, append, chunk and repair replies. It also applies to an
-  /// unsuccessful proposal reply, because the member may have accepted the proposal before its disk
-  /// was wiped. A successful proposal reply is always valid, even from a leader that this node's
-  /// configuration does not list yet.
+  /// unsuccessful proposal reply: a new incarnation cannot know whether the member accepted the
+  /// proposal before its disk was wiped, so its rejection may be wrong. A successful proposal reply
+  /// is accepted from any incarnation, even one that this node's configuration does not list yet.
   fileprivate var requiresMatchingIncarnation: Bool {
     switch self {
     case .proposeReply(let reply): if case .done = reply.outcome { false } else { true }

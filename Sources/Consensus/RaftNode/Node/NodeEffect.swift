@@ -53,10 +53,11 @@ package enum NodeEffect: Sendable {
   case roleChanged(RoleKind, Term, leader: NodeID?)
   /// A peer violated the protocol. Close the connection to it.
   case protocolViolation(NodeID, ProtocolViolation)
-  /// Log or count a notification.
+  /// Record a notification in the diagnostic log or the metrics.
   indirect case report(NodeReport)
   /// The node has stopped participating in the cluster.
   case halt(HaltReason)
-  /// The log is closed. The node has no further work for its driver.
+  /// The shutdown has finished: either the log was closed, or a storage failure prevented a clean
+  /// close.
   case closed
 }

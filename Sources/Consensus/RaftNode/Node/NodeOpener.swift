@@ -20,18 +20,20 @@ public struct NodeOptions: Sendable {
   /// Scrubbing finds corruption while peers still have the entries to repair it. The default is 24
   /// hours, and `nil` disables background scrubbing.
   public var scrubCycle: Duration? = .seconds(24 * 3600)
-  /// The minimum size, in bytes, of a sealed segment that is sent to a lagging follower as a file.
+  /// The minimum size, in bytes, at which the leader sends a sealed segment to a lagging follower
+  /// as a file.
   ///
   /// Smaller segments are replicated with AppendEntries. The default is 4 MiB.
   public var segmentTransferBytesMin = 4 << 20
 
   /// Creates the default options.
   public init() {
-    // Keep zero fills short. All members zero-fill at the same point in the log, so the extra
-    // latency affects every possible quorum and delays the commit.
+    // Write few zeros at a time. All members zero-fill at the same point in the log, so a long zero
+    // fill would slow all of them at once, and no quorum could acknowledge the entry quickly.
     engine.zeroFillBytes = 64 << 10
-    // Let the commit index piggyback on the next AppendEntries request. A separate message would
-    // wake a thread on the follower, and the reply would wake a thread on the leader.
+    // Wait briefly before announcing a new commit index, so that the next AppendEntries request can
+    // carry it. A separate message would wake a thread on the follower, and the reply would wake a
+    // thread on the leader.
     raft.commitDelay = .milliseconds(3)
   }
 }
@@ -190,16 +192,21 @@ package enum NodeOpener {
     try driver.run(&engine, untilDurable: ticket)
   }
 
-  /// Returns the snapshot's configuration as the base, and the log's configuration entries from
-  /// that configuration onward.
+  /// Loads the configuration history with which the core starts.
+  ///
+  /// - Returns: The base configuration and a list of configuration entries. The base is the
+  ///   snapshot's configuration, or an empty configuration if there is no snapshot. The list starts
+  ///   with the entry for the snapshot's configuration, if that entry is still in the log, and
+  ///   continues with the configuration entries after the snapshot.
   private static func configurations(
     _ engine: borrowing LogEngine, _ info: SnapshotInfo?, _ directory: any StorageDirectory
   ) throws(LogError) -> (ConfigurationEntry, [ConfigurationEntry]) {
     let committed =
       info?.configuration ?? ConfigurationEntry(index: 0, configuration: Configuration())
     let compacted = engine.firstIndex - 1
-    // The snapshot's configuration is committed, so no earlier one can become active again. It can
-    // therefore serve as the base even if its own entry is still in the log.
+    // The base normally represents the configuration in effect before the log's first entry. The
+    // snapshot's configuration may be more recent than that, but is safe to use instead: it is
+    // committed, so a truncation cannot make an earlier configuration active again.
     let base = ConfigurationEntry(
       index: min(committed.index, compacted), configuration: committed.configuration)
     var entries = committed.index > compacted ? [committed] : []

@@ -15,11 +15,13 @@ package enum NodeReport: Sendable {
   /// A peer's incarnation differs from the configured one, for example after its disk was wiped.
   /// Its votes and acknowledgements are ignored until an operator replaces the member.
   case incarnationMismatch(NodeID, UID)
-  /// The disk is full, the quota is reached, or a new segment could not be created. The node
-  /// rejects proposals and acknowledges no new entries until a retry of the write succeeds.
+  /// The disk is full, the quota is reached, or a new segment could not be created. Until a retry
+  /// of the write succeeds, the node acknowledges no new entries and, if it is the leader, rejects
+  /// proposals.
   case diskFull(LogError)
-  /// A snapshot file could not be written, verified or removed, for the given reason. If the
-  /// snapshot is still needed, it is taken or requested again.
+  /// A snapshot could not be written, verified or removed, or a file operation on an incoming
+  /// segment failed. The string gives the reason. If the file is still needed, it is created or
+  /// transferred again, unless the failure was a failed sync, which halts the node.
   case snapshotFailed(String)
   /// A background file operation failed, but the log remains usable. Pass the error to
   /// `StorageReporter`.

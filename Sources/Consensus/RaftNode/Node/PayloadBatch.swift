@@ -30,7 +30,8 @@ struct PayloadBatch: Sendable {
     Layout.bodyHeader + batch.header.rawBytes + batch.header.count * Layout.tableRow
   }
 
-  /// Encodes the batch that is both written to disk and sent to followers.
+  /// Encodes the payloads as one batch of entries with the given term, starting at index `first`.
+  /// The same encoding is used on disk and on the network.
   func encoded(at first: LogIndex, term: Term, group: UID, _ compression: Compression) -> Batch {
     var builder = BatchBuilder(
       group: group, firstIndex: first, capacity: Layout.roundUpToPage(bytes))

@@ -16,8 +16,8 @@ extension Node {
   /// Queues a scrub of the segment that contains an unreadable entry. A node without peers halts if
   /// the entry is required and already known to be corrupt.
   ///
-  /// A failed read does not prove corruption. The segment may have been compacted or replaced
-  /// during the read.
+  /// The scrub is needed because a failed read does not prove corruption. The segment may have been
+  /// compacted or replaced during the read.
   mutating func entryUnreadable(_ index: LogIndex, isRequired: Bool) {
     guard let segment = engine.segment(containing: index) else { return }
     segmentScrubber.enqueue(segment, requiredIndex: isRequired ? index : nil)
@@ -55,8 +55,9 @@ extension Node {
 
   /// The nodes with which this node exchanges repair requests.
   ///
-  /// The leader is included even if it is no longer in the configuration. It remains leader until
-  /// its removal is committed, which may first require the repair of an entry.
+  /// These are the other members, plus the leader if it is no longer in the configuration. A
+  /// removed leader continues to lead until it has committed its removal, and a corrupt entry may
+  /// have to be repaired before it can do so.
   private var repairPeers: [NodeID] {
     let members = core.status.configuration.configuration.members.map(\.id).filter { $0 != id }
     guard let leader = core.leaderHint, leader != id, !members.contains(leader) else {
@@ -107,7 +108,8 @@ extension Node {
 
   /// Starts to scrub the first suspect segment that is ready.
   ///
-  /// A segment is not ready during its backoff, or while it is waiting for a sync or its footer.
+  /// A segment is skipped if its retry delay has not expired, if it has unsynced writes, or if it
+  /// is waiting to be rolled or sealed.
   private mutating func startNextScrub() {
     for (i, suspect) in segmentScrubber.suspects.enumerated() {
       if case .backingOff(let until) = suspect.stage, until > now { continue }
@@ -193,7 +195,8 @@ extension Node {
       for batch in cached { fetch.add(batch.clamped(to: range)) }
     }
     guard let range = fetch.missing.first else { return rebuildSegment(with: fetch.batches) }
-    // The start of the range has been compacted. The next scrub determines what is still missing.
+    // If this node has compacted the start of the range since the scrub, postpone the repair. The
+    // retry scrubs the segment again to determine which entries are still missing.
     guard range.lowerBound >= engine.firstIndex else { return postponeRepair() }
     guard let suspect = segmentScrubber.current, let peer = fetch.nextPeer(among: repairPeers)
     else {
@@ -242,11 +245,13 @@ extension Node {
     return quorum.voteResult { members.contains($0) ? true : nil } == .won
   }
 
-  /// Compacts corrupt entries that this node has applied and its peers have already compacted.
+  /// Compacts corrupt entries that this node has applied and at least one peer has already
+  /// compacted.
   ///
-  /// The compaction may make the fallback snapshot unusable, so the newest snapshot must cover the
-  /// entries and must have been verified. Otherwise, this method only starts to take or verify a
-  /// snapshot, and the compaction happens when the repair is retried.
+  /// The compaction may remove entries that the node would need to fall back to its previous
+  /// snapshot. It therefore requires the newest snapshot to cover the corrupt entries and to have
+  /// been verified. If that is not yet the case, this method starts to take or verify a snapshot
+  /// instead, and the compaction happens when the repair is retried.
   private mutating func compactCorruptEntries(through last: LogIndex) {
     guard let newest = snapshots.newest, newest.position.index >= last else {
       if !snapshots.isTaking { effects.append(.captureSnapshot) }
@@ -272,7 +277,8 @@ extension Node {
     guard wasLeader || core.leaderHint.flatMap({ fetch.compactedIndexByPeer[$0] }) ?? 0 >= index
     else { return }
     step(.entryLost(index))
-    // Halt if no voter can take over, unless a peer that has not replied may still have the entry.
+    // If this node is still the leader, no other voter could take over. Halt once all peers have
+    // replied that they compacted the entry. Until then, a retry may still obtain the entry.
     guard wasLeader, core.roleKind == .leader, fetch.compactedIndexByPeer.count == repairPeers.count
     else { return }
     step(
@@ -330,12 +336,15 @@ extension Node {
     send(.repairReply(reply), outgoing, to: peer)
   }
 
-  /// Sends a repair message, bypassing the core. Like every message, it must carry a durable term.
+  /// Sends a repair message, bypassing the core.
+  ///
+  /// The message carries the term stored on disk, which may be lower than the core's term. Peers
+  /// remember the terms that they receive and assume that the sender has persisted them.
   private mutating func send(_ message: Message, _ batches: [Batch] = [], to peer: NodeID) {
     let envelope = Envelope(from: id, to: peer, term: durableState.term, message)
     effects.append(.send(Packet(envelope, batches: batches)))
   }
 
-  /// The size limit for the entries in one repair reply, in bytes.
+  /// The approximate size limit for the entries in one repair reply, in bytes.
   private static var repairReplyBytesMax: Int { 1 << 20 }
 }

@@ -80,8 +80,9 @@ struct SegmentScrubber {
 
   /// Records that the segment at position `i` is not ready to be read.
   ///
-  /// If the segment is still not ready after its timeout, this method sets `wasAttempted`, so that
-  /// a scrub requested by a client does not wait for the segment indefinitely.
+  /// The first call starts a timeout. If the segment is still not ready when the timeout expires,
+  /// this method sets `wasAttempted`, so that a scrub requested by a client does not wait for the
+  /// segment indefinitely.
   mutating func markNotReady(_ i: Int, at now: Duration) {
     switch suspects[i].stage {
     case .waiting(let time?) where time <= now:
@@ -142,8 +143,8 @@ struct SuspectSegment {
   enum Stage {
     /// An attempt failed. The next one starts at the given time.
     case backingOff(until: Duration)
-    /// The segment is queued, or is waiting for a sync or its footer. After the given time, the
-    /// segment no longer delays the completion of a scrub that a client requested.
+    /// The segment is waiting for its turn, or waiting to be synced or sealed. `until` is the
+    /// deadline after which a client's scrub request may complete without this segment.
     case waiting(until: Duration?)
     /// The entire segment is being read and verified.
     case scrubbing
@@ -200,7 +201,8 @@ struct RepairFetch {
   private(set) var batches: [StoredBatch] = []
   /// The peers that were sent a request for the first missing range, in order.
   private(set) var queriedPeers: [NodeID] = []
-  /// The queried peers that neither have the entries nor have compacted them.
+  /// The peers that replied without usable entries for a reason other than compaction, for example
+  /// because their logs are shorter or have different terms at these indices.
   private(set) var peersWithoutEntries: Set<NodeID> = []
   /// The queried peers that have compacted the entries, with their last compacted index.
   private(set) var compactedIndexByPeer: [NodeID: LogIndex] = [:]

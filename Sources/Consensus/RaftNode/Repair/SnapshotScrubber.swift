@@ -1,12 +1,12 @@
 import LogFormat
 import Raft
 
-/// Periodically verifies the newest snapshot, and requests a new snapshot if it is corrupt.
+/// Periodically verifies the newest snapshot, and requests a replacement if verification fails.
 ///
 /// The repair needs no peer, because the local state machine already contains the snapshot's state.
 ///
-/// Invariant: a corrupt snapshot is kept until it has been replaced, but is never used as the
-/// fallback or sent to a peer.
+/// Invariant: if the newest snapshot is found to be corrupt, its file is kept until it has been
+/// replaced, but it is no longer sent to peers and does not become the fallback snapshot.
 struct SnapshotScrubber {
   private enum State {
     /// The next scrub is not due yet.
@@ -17,7 +17,7 @@ struct SnapshotScrubber {
     case corrupt(SnapshotInfo, attempts: Int, retryAt: Duration)
   }
 
-  /// The time that the state machine has to start a snapshot before the request is repeated.
+  /// How long to wait for the state machine to start a snapshot before repeating the request.
   private static let retryInterval = Duration.seconds(10)
 
   private var state = State.idle
@@ -38,7 +38,8 @@ struct SnapshotScrubber {
 
   /// Whether a verification or the first attempt to replace a corrupt snapshot is in progress.
   ///
-  /// Later attempts do not count, because the state machine may never provide a snapshot.
+  /// Later attempts are excluded, so that a scrub requested by a client finishes even if the state
+  /// machine never provides a snapshot.
   var isBusy: Bool {
     switch state {
     case .idle: false
@@ -121,7 +122,7 @@ extension Node {
     if snapshots.newest?.uid != corrupt.uid {
       snapshotScrubber.becomeIdle(at: now)
       report(.repaired(file: corrupt.name.description))
-      // Restart any transfers of the corrupt snapshot with its replacement.
+      // Abort any transfers of the corrupt snapshot, so that the core sends the new one instead.
       step(.fileUnavailable(corrupt.uid))
     } else if snapshotScrubber.shouldRequestReplacement(at: now, isTaking: snapshots.isTaking) {
       effects.append(.captureSnapshot)

@@ -51,8 +51,9 @@ struct SnapshotLane {
 
   /// Queued chunks are merged into one job until it has this many steps.
   ///
-  /// The sender waits for chunks to be written before it sends more. If one job covered the
-  /// sender's entire window, the disk would then be idle until the next chunks arrived.
+  /// Chunks are acknowledged when their job completes, and the sender limits the amount of
+  /// unacknowledged data. If one job wrote all outstanding chunks, the sender would stall during
+  /// the job, and the disk would then be idle until the next chunks arrived.
   private static let mergedStepsMax = 4
 
   private var queue: [Work] = []

@@ -2,10 +2,13 @@ import LogFormat
 
 /// Determines when a node takes automatic snapshots and how much of the log it keeps afterwards.
 ///
-/// A snapshot is due when either `logBytes` or `entries` is reached. In addition to the entries for
-/// lagging followers, the log keeps all entries after the previous snapshot. The node can then fall
-/// back to that snapshot if the newest one becomes corrupt. If the disk is full, however, the node
-/// compacts the log up to the newest snapshot.
+/// A snapshot is due when either `logBytes` or `entries` is reached. After a snapshot, the node
+/// compacts its log, but keeps:
+/// - Recent entries for lagging followers, as limited by `entriesKept` and `bytesKept`.
+/// - All entries after the previous snapshot, so that the node can fall back to that snapshot if
+///   the newest one becomes corrupt.
+///
+/// If the disk is full, the node instead compacts all entries that the newest snapshot covers.
 public struct SnapshotPolicy: Hashable, Sendable {
   /// The log growth, in bytes, that triggers a snapshot. The default is 64 MiB, and `nil` disables
   /// this trigger.
@@ -23,16 +26,18 @@ public struct SnapshotPolicy: Hashable, Sendable {
   ///
   /// The delay doubles with each consecutive failure, up to 10 minutes.
   public var retryInterval = Duration.seconds(10)
-  /// The number of entries to keep before a snapshot, so that a lagging follower can catch up
-  /// without a snapshot transfer. The default is 10,000.
+  /// The number of entries that stay in the log although the newest snapshot covers them. They let
+  /// a lagging follower catch up without a snapshot transfer. The default is 10,000.
   public var entriesKept: UInt64 = 10_000
-  /// The size limit, in bytes, of the log that is kept for lagging followers. The default is 256
-  /// MiB.
+  /// The maximum number of bytes of the log to keep for lagging followers. The default is 256 MiB.
   ///
-  /// The limit is rounded down to a segment boundary, but always includes the newest segment.
+  /// This limit takes precedence over `entriesKept`. It is applied to whole segments, counting back
+  /// from the end of the log. The newest non-empty segment counts as within the limit even if it is
+  /// larger.
   public var bytesKept = 256 << 20
 
-  /// The upper bound that the log's quota imposes on the growth between snapshots, in bytes.
+  /// An upper bound on the log growth, in bytes, that is required to trigger a snapshot. It is a
+  /// quarter of the log's quota, or `Int.max` if there is no quota.
   private(set) var logBytesMax = Int.max
 
   /// Creates the default policy.
@@ -104,13 +109,16 @@ struct SnapshotSchedule {
 
   /// Returns whether to request a snapshot now.
   ///
-  /// The state machine may decline, so a request is repeated only after the retry interval.
+  /// After returning `true`, this method returns `false` until the retry interval has passed or a
+  /// snapshot has been published. This limits the rate of requests if the state machine declines to
+  /// take a snapshot.
   ///
   /// - Parameters:
   ///   - entries: The number of entries applied since the last snapshot.
-  ///   - bytes: The size of those entries while the node replays its log at startup, or `nil` to
-  ///     use the total growth. During replay, the total would trigger a snapshot too early and
-  ///     leave most entries to be replayed again at the next start.
+  ///   - bytes: While the node replays its log at startup, the size of the entries applied since
+  ///     the last snapshot. Otherwise `nil`, which uses the log's total growth since that snapshot.
+  ///     The total includes unapplied entries, so it could trigger a snapshot at the start of the
+  ///     replay and leave most entries to be replayed again after the next restart.
   ///   - lastSnapshotBytes: The size of the last snapshot.
   ///   - now: The current monotonic time.
   mutating func isDue(

@@ -14,12 +14,14 @@ struct SnapshotStore {
   /// The newest published snapshot.
   private(set) var newest: SnapshotInfo?
   private var older: [SnapshotName]
-  /// Identifies the newest snapshot if it is corrupt, so that it never becomes the fallback.
+  /// The UID of a snapshot that failed a scrub while it was the newest. When it is replaced, it is
+  /// quarantined or deleted instead of becoming the fallback.
   private var corrupt: UID?
   /// Whether this store has quarantined a corrupt snapshot. Further corrupt snapshots are deleted
   /// instead, so that a failing disk does not fill up.
   private var hasQuarantined = false
-  /// The local snapshot, from its capture until it is published or its file has been removed.
+  /// The local snapshot that is being taken. It is set when the state is captured, and cleared when
+  /// the snapshot has been published or discarded.
   private var inProgress: SnapshotInfo?
 
   init(newest: SnapshotInfo?, older: [SnapshotName]) {
@@ -44,7 +46,8 @@ struct SnapshotStore {
       preconditionFailure("the written snapshot is not in progress")
     }
     info.bytes = bytes
-    // The job has no steps: it only waits for its turn on the lane.
+    // Queue an empty job. It completes after the jobs ahead of it, and its completion starts the
+    // verification.
     let staged = StagedSnapshot(info: info, origin: .local, file: SnapshotWriter.temporaryFileName)
     lane.append([], for: .stageSnapshot(staged))
   }
@@ -79,7 +82,10 @@ struct SnapshotStore {
     newest = info
   }
 
-  /// Records that a snapshot failed a scrub. A newer one may have been published in the meantime.
+  /// Records that a snapshot failed a scrub.
+  ///
+  /// The newest snapshot is kept until it is replaced. If a newer snapshot was published during the
+  /// scrub, the corrupt one is quarantined or deleted now.
   mutating func markCorrupt(_ info: SnapshotInfo, on lane: inout SnapshotLane) {
     if newest?.uid == info.uid {
       corrupt = info.uid

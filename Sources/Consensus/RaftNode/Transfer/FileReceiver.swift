@@ -6,14 +6,14 @@ import Raft
 
 /// Tracks a snapshot or segment from its first chunk until it is part of this node's state.
 ///
-/// One file arrives at a time. A complete file is staged (synced under a temporary name) and
-/// verified. A segment is then adopted (appended to the log as a file), whereas a snapshot is
-/// published (renamed to its final name) and installed. The next file may start to arrive during
+/// One file arrives at a time. A complete file is synced under a temporary name ("staged") and then
+/// verified. The log adopts a verified segment by appending the whole file. A verified snapshot is
+/// given its final name ("published") and then installed. The next file may start to arrive during
 /// these steps, so each step has its own state.
 ///
 /// Invariants:
-/// - A chunk is acknowledged only after it has been written, so the sender's window bounds the
-///   number of chunks in memory.
+/// - A chunk is acknowledged only after it has been written. The sender limits the amount of
+///   unacknowledged data, so that limit also bounds the chunks in this node's memory.
 /// - The file of an accepted segment is kept until the log has adopted it or no longer needs it.
 /// - The state machine is restored from a snapshot only after the log has been durably reset.
 struct FileReceiver {
@@ -34,18 +34,18 @@ struct FileReceiver {
   /// The temporary file for incoming chunks, of segments as well as snapshots.
   private static let file = "snapshot.received.tmp"
 
-  /// The incoming file is synced at this interval. Otherwise writeback would start only when the
-  /// file is complete, and delay both the log and the end of the transfer.
+  /// The number of bytes to write between syncs of the incoming file. A single large sync at the
+  /// end would delay both the log's own syncs and the completion of the transfer.
   private static let syncIntervalBytes = 8 << 20
 
   private var unsyncedBytes = 0
-  /// The written prefix of the most recent file.
+  /// The file to which a chunk was last written, and how many of its bytes have been written.
   private var written: (uid: UID, bytes: Int)?
   private var heldReply: Reply?
   /// A complete segment that has not been verified yet.
   private var staged: IncomingSegment?
-  /// A segment that the core has accepted and the log does not yet contain. Its entries are not in
-  /// the entry cache either.
+  /// A received segment that the core has accepted but the engine has not yet added to the log. Its
+  /// entries cannot be read in the meantime, because they are not in the entry cache.
   private(set) var adopting: VerifiedSegment?
   private var installation = Installation.idle
 
@@ -76,10 +76,10 @@ struct FileReceiver {
     heldReply = Reply(envelope: envelope, write: write)
   }
 
-  /// Returns the reply to send after a job of the lane has finished, if any.
+  /// Returns the chunk reply to send, if any. Call this after a `SnapshotLane` job has finished.
   ///
-  /// While chunks are unwritten, the result acknowledges only the written prefix, and the full
-  /// reply remains held.
+  /// If all chunks have been written, this releases the held reply. Otherwise the reply remains
+  /// held, and the result is a copy that acknowledges only the bytes written so far.
   mutating func nextReply(hasUnwrittenChunks: Bool) -> Reply? {
     guard hasUnwrittenChunks else { return heldReply.take() }
     guard var partial = heldReply, case .chunkReply(var reply) = partial.envelope.message,
@@ -90,7 +90,7 @@ struct FileReceiver {
     return partial
   }
 
-  /// Drops the held reply, so that its chunks are never acknowledged.
+  /// Discards the held reply without sending it.
   mutating func dropReply() { heldReply = nil }
 
   /// Abandons a file that is invalid or could not be written.
@@ -145,7 +145,8 @@ struct FileReceiver {
     lane.append([.sync(Self.file), .close(Self.file)], for: .stageSnapshot(snapshot))
   }
 
-  /// Whether a published snapshot is replacing the log and the state of the state machine.
+  /// Whether a received snapshot is being installed: either the log is being reset, or the state
+  /// machine is being restored.
   var isInstalling: Bool { if case .idle = installation { false } else { true } }
 
   /// Starts to install a published snapshot. `reset` is the engine request that resets the log.
@@ -164,7 +165,8 @@ struct FileReceiver {
     return info
   }
 
-  /// Returns the installed snapshot, or `nil` if `uid` was not being restored.
+  /// Ends the installation and returns its snapshot. Returns `nil` and changes nothing if `uid` was
+  /// not being restored.
   mutating func finishInstallation(of uid: UID) -> SnapshotInfo? {
     guard case .restoring(let info) = installation, info.uid == uid else { return nil }
     installation = .idle
@@ -173,7 +175,9 @@ struct FileReceiver {
 
   mutating func cancelInstallation() { installation = .idle }
 
-  /// Cancels the installation and returns its snapshot if the reset is among the failed requests.
+  /// Cancels the installation if its request to reset the log is among the failed requests.
+  ///
+  /// - Returns: The snapshot whose installation was cancelled, or `nil` if nothing was cancelled.
   mutating func cancelInstallation(ifAffectedBy failure: FailedRequests) -> SnapshotInfo? {
     guard case .resettingLog(let info, let reset) = installation,
       failure.tickets.contains(where: { $0.contains(reset) })

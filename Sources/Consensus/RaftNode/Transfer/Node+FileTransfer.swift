@@ -36,8 +36,9 @@ extension Node {
 
   mutating func segmentVerified(_ uid: UID, _ result: Result<VerifiedSegment?, LogError>) {
     guard let incoming = receiver.finishVerification(of: uid) else { return }
-    // Reject a segment whose UID is already in the log. Either the local copy has been truncated or
-    // the received file is mislabeled.
+    // Reject the segment if it is invalid or the log already has a segment with the same UID. A
+    // duplicate UID means that this node has a truncated copy of the segment, or that the received
+    // file has the wrong UID.
     if case .success(let segment?) = result, let entries = segment.slice,
       engine.fileName(of: uid) == nil
     {

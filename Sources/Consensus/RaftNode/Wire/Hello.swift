@@ -41,7 +41,8 @@ package struct Hello: Hashable, Sendable {
   package var boots: [Boot]
   /// The highest term that the sender has received from the recipient, or 0 if unknown.
   ///
-  /// A recipient whose stored term is lower has lost its hard state, including its vote.
+  /// A node persists a term before sending messages in it. If the recipient's stored term is lower
+  /// than this value, the recipient has therefore lost its hard state, including its vote.
   package var observedTerm: Term
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.

@@ -85,7 +85,9 @@ extension Packet {
 }
 
 extension AppendRequest {
-  /// Returns the request with the metadata of the entries through `last`, read from `batches`.
+  /// Returns a copy of the request whose `entries` describes the entries in `batches` from
+  /// `previous.index + 1` through `last`. A heartbeat, for which `last` is 0, is returned
+  /// unchanged.
   fileprivate func with(
     _ batches: [Batch], through last: LogIndex
   ) throws(FormatError) -> AppendRequest {

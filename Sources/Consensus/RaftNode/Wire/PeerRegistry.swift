@@ -2,8 +2,9 @@ package import LogFormat
 
 /// Validates handshakes against the boots that this node has seen from each peer.
 ///
-/// A data directory that was copied or restored from a backup has a different boot history. Such a
-/// peer is rejected, because it may have lost entries that it acknowledged.
+/// A peer is rejected if its boot history lacks the boot in which it last connected. This indicates
+/// that its data directory was copied or restored from a backup, so the peer may have lost entries
+/// that it acknowledged.
 package struct PeerRegistry: Sendable {
   private struct KnownPeer {
     var id: NodeID
@@ -44,7 +45,8 @@ package struct PeerRegistry: Sendable {
       return
     }
     let lastSeen = peers[i].boot
-    // A handshake lists only recent boots, so a boot that predates them cannot be checked.
+    // A handshake lists only recent boots. If the last seen boot is older than all of them, the
+    // history cannot be checked, and the peer is accepted.
     guard boots.contains(lastSeen) || lastSeen.counter < boots[0].counter else {
       throw .divergedBootHistory(lastSeen: lastSeen)
     }
@@ -53,7 +55,8 @@ package struct PeerRegistry: Sendable {
     peers.append(record)
   }
 
-  /// Records a term that a peer has sent, and must therefore have persisted.
+  /// Records the term of a message from a peer, if it is the highest so far. The peer must have
+  /// persisted this term before sending the message.
   package mutating func recordTerm(_ term: Term, from incarnation: UID) {
     guard let i = peers.lastIndex(where: { $0.incarnation == incarnation }) else { return }
     peers[i].term = max(peers[i].term, term)

@@ -13,7 +13,9 @@ package protocol AnyApplier: AnyObject, Sendable {
   /// Applies the entries that have not been applied yet, and returns the new applied index.
   func apply(_ batches: [StoredBatch]) throws -> LogIndex
   func restore(_ snapshot: SnapshotFile) throws
-  /// Registers proposers whose entries are committed, to receive the state machine's output.
+  /// Registers proposers whose entries are committed. Each proposer receives the state machine's
+  /// output when its entry is applied, or fails with `unknownOutput` if the entry was already
+  /// applied.
   ///
   /// - Parameter proposers: Each must be a `ProposalWaiter<Machine.Output>`. This is not checked.
   @unsafe func register(_ proposers: [AnyProposalWaiter], since time: Duration)
@@ -26,7 +28,7 @@ package protocol AnyApplier: AnyObject, Sendable {
   /// - Parameter isRequested: True for an explicit request, which the state machine cannot decline.
   /// - Returns: Nil if the state machine declines an automatic snapshot.
   func capture(isRequested: Bool) throws -> (LogIndex, StateCapture)?
-  /// Fails the requests that wait for an entry after `index` and began waiting at or before `time`.
+  /// Fails each waiter whose entry comes after `index`, if its wait began at or before `time`.
   func expireWaiters(after index: LogIndex, since time: Duration)
   /// Fails all pending and future requests.
   func shutdown()
@@ -43,7 +45,8 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   private var machine: Machine?
   private var applied: LogIndex = 0
   private var proposers: [LogIndex: AnyProposalWaiter] = [:]
-  /// The highest index of any registered proposer. Later entries skip the lookup in `proposers`.
+  /// The highest index for which a proposer has been registered. Entries after this index have no
+  /// proposer, so they are applied without a lookup in `proposers`.
   private var lastAwaitedIndex: LogIndex = 0
   private var readers: [AnyReadWaiter] = []
   private var isShutDown = false
@@ -83,8 +86,9 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
 
   /// Applies an entry that a local proposer waits for, and passes the output to the proposer.
   ///
-  /// This is not inlined, so that entries without a proposer, the common case, avoid looking up the
-  /// output's type metadata. That lookup can take longer than applying the command.
+  /// This method looks up the type metadata of the output, which can take longer than applying the
+  /// command. It is never inlined, so that the common case, an entry without a proposer, does not
+  /// pay for the lookup.
   ///
   /// - Returns: False, without applying the entry, if it has no proposer.
   @inline(never)
@@ -104,7 +108,9 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
 
   package func restore(_ snapshot: SnapshotFile) throws {
     let index = snapshot.info.position.index
-    // The snapshot may have been sent to replace an unreadable entry that has since been applied.
+    // Ignore a snapshot that is not ahead of the state machine. This can happen if the node
+    // requested the snapshot because an entry was unreadable, but has since been able to apply that
+    // entry.
     guard index > applied else { return }
     try mutate { machine in
       var state = StateReader(snapshot.stateReader)
@@ -112,7 +118,8 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
       try machine.didApplyBatch(at: index)
     }
     applied = index
-    // This node skipped the entries in the snapshot, so it never computed their outputs.
+    // Fail the proposers whose entries the snapshot covers. This node did not apply those entries,
+    // so it has no outputs for them.
     failProposers { $0.index <= applied }
     completeReadyReaders()
   }

@@ -21,17 +21,18 @@ final class ApplyScheduler: @unchecked Sendable {
   private struct ReadFailure: Error { let error: LogError }
 
   private static let batchBytesMax = 1 << 20
-  /// The minimum time between batches that no local request waits for. The delay saves CPU time,
-  /// because each batch wakes two threads.
+  /// The minimum time between the starts of two batches, unless a local request is waiting for an
+  /// unapplied entry. Each batch wakes two threads, so fewer and larger batches use less CPU time.
   private static let batchInterval = Duration.milliseconds(3)
   private static let readRetryDelay = Duration.seconds(1)
 
   /// The index of the last entry that may be applied.
   private(set) var target: LogIndex
   private var state = State.idle
-  /// The highest index that a local request waits for.
+  /// The highest index that has been passed to `expedite`. Entries up to it are applied without
+  /// delay.
   private var awaitedIndex: LogIndex = 0
-  /// The earliest time for a batch that no local request waits for.
+  /// The earliest time at which the next batch may start, unless it is expedited.
   private var nextBatchTime = Duration.zero
   private var isTimerScheduled = false
 
@@ -58,7 +59,8 @@ final class ApplyScheduler: @unchecked Sendable {
   /// Exempts the entries up to `index` from the batching delay, because a request waits for them.
   func expedite(through index: LogIndex) { awaitedIndex = max(awaitedIndex, index) }
 
-  /// Starts or schedules the next batch, unless one is in flight.
+  /// Starts applying the next batch, or sets a timer if the batch is not due yet. Does nothing
+  /// unless the scheduler is idle and there are entries to apply.
   func applyPendingEntries(of member: MemberNode) {
     let applied = member.node.applied
     guard state == .idle, applied < target else { return }
@@ -141,11 +143,10 @@ final class ApplyScheduler: @unchecked Sendable {
     }
   }
 
-  /// Fails the requests that wait for an entry after `target` and began waiting at or before
-  /// `time`.
+  /// Fails each waiter whose entry comes after `target`, if its wait began at or before `time`.
   ///
-  /// A partitioned or removed node may never receive such an entry. Entries up to `target` will be
-  /// applied eventually, so their waiters do not expire.
+  /// A partitioned or removed node may never receive the entries after `target`. It already has the
+  /// entries up to `target`, so the waiters for those entries do not expire.
   func expireWaiters(waitingSince time: Duration) {
     host.execute(on: .stateMachine) { [applier, target] in
       applier.expireWaiters(after: target, since: time)

@@ -14,7 +14,8 @@ final class CommitSubscriptions: @unchecked Sendable {
 
   private let host: any NodeHost
   private let io: NodeIO
-  /// Requests for entries that are not committed yet.
+  /// Requests that wait for the node to start, or for their first entry to be committed and
+  /// available in the local log.
   private var awaitingCommit: [Request] = []
   /// Requests for entries that could not be read.
   private var awaitingRetry: [Request] = []
@@ -61,8 +62,10 @@ final class CommitSubscriptions: @unchecked Sendable {
     }
   }
 
-  /// Retries a failed read, unless the entries are lost and there is no peer to repair them from.
-  /// If the entries were compacted during the read, the retry fails with `compacted`.
+  /// Schedules another attempt after a failed read. If the entry is known to be corrupt and the
+  /// node has no peer that could supply a copy, fails the request with `storage` instead.
+  ///
+  /// If the read failed because the entry was compacted, the next attempt reports `compacted`.
   private func retry(_ request: Request, after error: LogError, context: some NodeContext) {
     guard let member = context.stage.member else { return request.reply.fail(.stopped) }
     if !error.isTransient { context.step(.entryUnreadable(request.index, isRequired: false)) }

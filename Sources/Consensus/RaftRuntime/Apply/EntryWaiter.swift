@@ -6,7 +6,8 @@ package import LogFormat
 /// collection that is generic over the state machine would look up type metadata on every access,
 /// which can take longer than applying a command.
 ///
-/// One thread at a time owns a waiter: first the event loop, then the state machine's lane.
+/// A waiter needs no lock, because one thread at a time owns it. Ownership passes from the caller
+/// to the state machine's lane, usually by way of the event loop.
 package class EntryWaiter: @unchecked Sendable {
   /// The index of the awaited entry.
   package final var index: LogIndex = 0

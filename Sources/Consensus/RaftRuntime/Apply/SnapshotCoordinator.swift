@@ -4,8 +4,8 @@ import RaftNode
 /// Captures the state machine for snapshots and completes the requests that wait for them.
 ///
 /// Invariants:
-/// - At most one snapshot is in progress. A request that arrives meanwhile waits for the next one,
-///   so its snapshot contains every entry that was applied at the time of the request.
+/// - At most one snapshot is in progress. A request that arrives during a snapshot waits for the
+///   next snapshot, so that the result covers all entries that were applied before the request.
 /// - All mutable state is confined to the event loop.
 final class SnapshotCoordinator: @unchecked Sendable {
   private struct Attempt {
@@ -63,7 +63,8 @@ final class SnapshotCoordinator: @unchecked Sendable {
       current?.index = index
       capture = state
       context.step(.snapshotCaptured(index))
-      // The node does not save the state if it already has a newer snapshot.
+      // If the node needs the captured state, the step above has already called `save`. Otherwise,
+      // for example if an existing snapshot is at least as recent, discard the state.
       capture = nil
     case .success(nil):
       current = nil
@@ -84,12 +85,15 @@ final class SnapshotCoordinator: @unchecked Sendable {
     io.writeSnapshot(state, header: header, context: context)
   }
 
-  /// Logs a failure unless it repeats the previous one, because snapshots are retried indefinitely.
+  /// Records why a snapshot failed, and logs the reason if it differs from the previous reason.
+  /// Automatic snapshots are retried indefinitely, so a persistent failure would otherwise be
+  /// logged again and again.
   func recordFailure(_ reason: String) {
     if exchange(&lastFailure, with: reason) != reason { reporter.snapshotFailed(reason) }
   }
 
-  /// Completes the current attempt if the node has stored or abandoned it, and starts the next.
+  /// Completes the current attempt if the node has stored or abandoned its snapshot. Then starts a
+  /// new attempt if requests are queued and no attempt is in progress.
   ///
   /// - Parameters:
   ///   - newestIndex: The index of the last entry in the newest stored snapshot.

@@ -103,8 +103,9 @@ public protocol StateMachine<Output>: SendableMetatype {
 
   /// Replaces the entire state with the contents of a snapshot.
   ///
-  /// The node calls this method at startup and when it receives a snapshot from the leader. It then
-  /// calls `didApplyBatch` with the index of the last entry in the snapshot.
+  /// The node calls this method at startup and when it receives a snapshot from a peer, provided
+  /// that the snapshot is ahead of the current state. It then calls `didApplyBatch` with the index
+  /// of the last entry in the snapshot.
   ///
   /// - Parameter state: The bytes that `capture` produced on this or another node. Each block is
   ///   verified before the reader returns its contents.

@@ -6,15 +6,17 @@ import Raft
 /// ReadIndex request and one wake-up of the state machine's lane.
 ///
 /// Invariants:
-/// - Commands keep their order, and so do linearizable reads.
-/// - A proposer is registered with the applier before its entry is scheduled to be applied.
+/// - Commands are proposed in submission order. Linearizable reads request their read index in
+///   submission order. Reads are not ordered relative to commands that are still pending.
+/// - When a proposal is reported as committed, its proposer is passed to the applier before any
+///   further entries, so that the proposer can receive its entry's output.
 final class StateMachineDispatcher: Sendable {
   private let loop: NodeLoop
   /// The same object as `loop.proposals`. Storing it here saves a retain for every proposal.
   private let proposals: ProposalPipeline
   private let host: any NodeHost
   private let applier: any AnyApplier
-  /// Proposers whose entries are committed.
+  /// Proposers whose entries are committed, and that have not been passed to the applier yet.
   private let proposers = Mailbox<AnyProposalWaiter>()
   /// Readers that need a read index.
   private let readers = Mailbox<AnyReadWaiter>()

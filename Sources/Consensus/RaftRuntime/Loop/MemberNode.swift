@@ -36,7 +36,8 @@ final class MemberNode: @unchecked Sendable {
     return !exchange(&isStepping, with: true)
   }
 
-  /// Removes the oldest queued event. Returning nil ends the drain.
+  /// Removes and returns the oldest queued event. If the queue is empty, returns nil, and the next
+  /// caller of `enqueue` becomes responsible for draining the queue.
   func nextEvent() -> NodeEvent? {
     if let event = events.popFirst() { return event }
     isStepping = false

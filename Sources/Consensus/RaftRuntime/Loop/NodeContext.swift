@@ -3,13 +3,15 @@ import RaftNode
 
 /// The operations of `NodeLoop` that its components may use, on the event loop only.
 ///
-/// Any of these methods can reenter the calling component or stop the node before returning. To
-/// avoid overlapping accesses, components are classes and never call these methods while accessing
-/// a stored property.
+/// Any of these methods can call back into the calling component, or stop the node, before it
+/// returns. Such a callback must not violate Swift's exclusive access rule. Components are
+/// therefore classes, and must not call these methods during an access to one of their stored
+/// properties.
 ///
-/// A component that exists in more than one `NodeStage` normally receives the context as a
-/// parameter. A component owned by a single stage may store the context, because leaving that stage
-/// breaks the reference cycle.
+/// The loop retains its components, so a component that stores the context creates a reference
+/// cycle. This is safe for a component that belongs to one `NodeStage`, because the loop releases
+/// the component when it leaves that stage. Other components normally receive the context as a
+/// parameter.
 protocol NodeContext: AnyObject, Sendable {
   var stage: NodeStage { get }
 

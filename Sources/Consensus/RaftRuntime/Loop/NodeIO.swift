@@ -81,7 +81,8 @@ final class NodeIO: Sendable {
     }
   }
 
-  /// Verifies a received segment. This is not throttled, because both nodes wait for the result.
+  /// Verifies a segment that a peer has sent. This runs on the unthrottled reader lane, because
+  /// both the sender and this node are waiting for the result.
   func verifySegment(_ segment: IncomingSegment, context: some NodeContext) {
     run(on: .reader) { directory in
       Result { () throws(LogError) in try segment.run(in: directory) }
@@ -134,8 +135,8 @@ final class NodeIO: Sendable {
 
   /// Reads entries for the state machine. Call this on the state machine's lane.
   func readForApply(_ source: EntrySource, bytesMax: Int) throws(LogError) -> [StoredBatch] {
-    // Free the cached batch offsets once the state machine reaches the entries in memory. No more
-    // disk reads are needed as long as it keeps up.
+    // Free the cached batch offsets once the entries come from memory. The offsets are needed only
+    // for disk reads, which do not recur unless the state machine falls behind again.
     if source.isInMemory { applyBatchCache.clear() }
     return try source.read(bytesMax: bytesMax, in: directory, applyBatchCache)
   }

@@ -8,7 +8,8 @@ import RaftNode
 ///
 /// Invariants:
 /// - All mutable state is confined to the host's event loop.
-/// - All effects of an event are dispatched before the next event is delivered.
+/// - All effects of an event are dispatched before the next event is delivered. If an effect stops
+///   the node, the remaining effects and events are dropped.
 /// - The event loop never blocks. Blocking work runs on a lane and reports back with an event.
 final class NodeLoop: NodeContext, @unchecked Sendable {
   private(set) var stage = NodeStage.idle
@@ -118,7 +119,9 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     // Write the snapshot at full speed if disk space is low, because compaction cannot free space
     // until the snapshot is complete.
     if member.node.isTakingSnapshot { io.setThrottling(!member.node.isLowOnSpace) }
-    // This must follow the `resolve` effects, which register proposers with the applier.
+    // Apply entries only after all effects have been dispatched. The `resolve` effects register
+    // proposers with the applier, and a proposer that is registered after its entry was applied
+    // misses the output.
     member.applyScheduler.applyPendingEntries(of: member)
     member.snapshots.update(
       newestIndex: member.node.snapshotIndex, isSaving: member.node.isTakingSnapshot)
@@ -233,7 +236,8 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     if case .closed = reason { return }
     haltReason = reason
     failure = NodeError(reason)
-    // A graceful shutdown continues until the log has closed.
+    // Stop now, unless a graceful shutdown is in progress. In that case, `logClosed` stops the node
+    // and reports the failure.
     if !isStopping { finish(failure) }
   }
 
@@ -264,7 +268,9 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 }
 
 extension Status {
-  /// The replicating voter with the highest match index, if this node is the leader.
+  /// The best target for a leadership transfer: the voter with the highest match index among the
+  /// peers in the `replicating` state. Nil if there is no such voter or this node is not the
+  /// leader.
   fileprivate var successor: NodeID? {
     guard role == .leader else { return nil }
     return peers.filter { $0.state == .replicating && configuration.configuration.isVoter($0.id) }

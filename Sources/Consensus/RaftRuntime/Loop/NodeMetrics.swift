@@ -16,7 +16,8 @@ struct NodeMetrics {
   let corruptFiles: Counter
   let repairedFiles: Counter
   let scrubbedBytes: Counter
-  /// A follower's lag in entries and the progress of its file transfer. Only the leader has these.
+  /// The gauges that a leader keeps for each follower: how many entries the follower is behind, and
+  /// the progress of any file transfer to it.
   private struct PeerGauges {
     var lag: Gauge
     var receivedBytes: Gauge
@@ -26,7 +27,7 @@ struct NodeMetrics {
   private var peers: [NodeID: PeerGauges] = [:]
   private let factory: any MetricsFactory
   private let nodeDimension: (String, String)
-  /// The duration of each writer job, including its sync.
+  /// The duration of each disk job on the writer lane, including any sync.
   let writeDuration: Timer
   /// The time taken to read and apply each batch of entries.
   let applyDuration: Timer

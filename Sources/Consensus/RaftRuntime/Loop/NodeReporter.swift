@@ -17,7 +17,8 @@ final class NodeReporter: @unchecked Sendable {
   let storage: StorageReporter
   private let logger: Logger
   private var metrics: NodeMetrics
-  // Lanes use these copies, because the event loop mutates `metrics`.
+  // Copies of the timers in `metrics`, for use on the lanes. Reading `metrics` from a lane would be
+  // a data race, because the event loop mutates it.
   private let writeTimer: Timer
   private let applyTimer: Timer
   private var reportedIncarnations: Set<UID> = []
@@ -36,7 +37,7 @@ final class NodeReporter: @unchecked Sendable {
 
   func record(_ status: Status, _ storage: StorageStatus) { metrics.record(status, storage) }
 
-  /// Records the duration of a writer job. Thread-safe.
+  /// Records the duration of a disk job on the writer lane. Thread-safe.
   func recordWrite(_ duration: Duration) { writeTimer.record(duration) }
 
   /// Records the time taken to read and apply a batch. Thread-safe.
@@ -105,7 +106,8 @@ final class NodeReporter: @unchecked Sendable {
     logger.notice("leader stepped down", metadata: ["reason": "\(reason)"])
   }
 
-  /// Logs each mismatched incarnation once.
+  /// Warns that a peer's incarnation differs from the incarnation in the configuration. Each
+  /// incarnation is logged once, up to a total of `reportedIncarnationsMax`.
   func incarnationMismatch(_ peer: NodeID, _ incarnation: UID) {
     guard reportedIncarnations.count < Self.reportedIncarnationsMax,
       reportedIncarnations.insert(incarnation).inserted

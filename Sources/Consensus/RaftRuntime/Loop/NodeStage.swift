@@ -22,8 +22,11 @@ enum NodeStage {
     if case .stopped = self { true } else { false }
   }
 
-  /// False if the node has not been added to the cluster yet or has been removed. Such a node must
-  /// reject proposals and reads, which would otherwise wait until it has received the log.
+  /// Whether the log is open and the node is a member that has finished joining the cluster.
+  ///
+  /// While this is false, proposals and linearizable reads are rejected. Otherwise they could wait
+  /// for a long time, because a joining node is still catching up and a non-member receives no
+  /// entries.
   var isActiveMember: Bool {
     if case .member(let member) = self { member.node.isActiveMember } else { false }
   }

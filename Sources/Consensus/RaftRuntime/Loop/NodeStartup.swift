@@ -28,7 +28,8 @@ final class NodeStartup: @unchecked Sendable {
   private let applier: any AnyApplier
   private let peers: PeerManager
   private let reporter: NodeReporter
-  /// Boxes the noncopyable node, so that it can leave the lane on which it was opened.
+  /// Wraps the opened `Node` in a `MemberNode`. A `Node` is noncopyable, so it needs this wrapper
+  /// to be passed from the lane that opened it to the event loop.
   private let makeMember: @Sendable (consuming Node) -> MemberNode
   /// Called once on the event loop, unless the startup is cancelled.
   private let completion: (Result<MemberNode, any Error>) -> Void
@@ -62,7 +63,8 @@ final class NodeStartup: @unchecked Sendable {
     }
   }
 
-  /// Discards the results of any disk operations in flight.
+  /// Abandons the startup without calling `completion`. Disk operations in flight still finish, but
+  /// their results are ignored.
   func cancel() { state = .finished }
 
   private func complete(_ result: Result<MemberNode, any Error>) {
@@ -92,7 +94,7 @@ final class NodeStartup: @unchecked Sendable {
 
   // MARK: Bootstrapping a cluster
 
-  /// Rejects all peers but the initial members while the node is bootstrapping.
+  /// Throws if this node is bootstrapping a cluster and `peer` is not one of the initial members.
   func validate(_ peer: PeerIdentity) throws(HandshakeError) {
     if case .bootstrapping = state, !options.peers.contains(where: { $0.id == peer.id }) {
       throw .notInitialMember(peer.id)

@@ -12,8 +12,8 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
     var id: UInt64
     /// Resumed with nil on cancellation.
     ///
-    /// The unsafe variant saves an allocation per wait. It is resumed exactly once, by the thread
-    /// that removes the waiter from the list.
+    /// Unlike a checked continuation, an unsafe continuation needs no allocation. It is resumed
+    /// exactly once, by the thread that removes the waiter from the list.
     var continuation: UnsafeContinuation<Outcome?, Never>
   }
 
@@ -112,9 +112,11 @@ extension Promise where Failure == ReplicatedLogError {
   }
 }
 
-// Concrete types let the compiler specialize the append path for callers in other modules.
+// This extension names concrete types so that the compiler specializes its method in this module.
+// With a generic method, appends from other modules would run unspecialized code.
 extension Promise<LogPosition, ReplicatedLogError> {
-  /// Waits for the result. Cancelling the task does not affect other waiters.
+  /// Waits for the result. If the task is cancelled, throws `cancelled` but leaves the promise
+  /// pending, so other waiters are not affected.
   package func sharedValue() async throws(ReplicatedLogError) -> LogPosition {
     guard let outcome = await resultUnlessCancelled() else { throw .cancelled }
     return try outcome.get()

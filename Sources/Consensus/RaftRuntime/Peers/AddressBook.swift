@@ -4,13 +4,15 @@ package import RaftNode
 
 /// Determines which peers a node connects to, and their candidate addresses.
 ///
-/// The node connects to all members, to the previous members until the new configuration is
-/// committed, and to every peer with an inbound connection, because replies need an outbound
-/// connection.
+/// The node connects to:
+/// - The members of its configuration, or the peers in the startup options if it knows no members.
+/// - The members of the previous configuration, until the new configuration is committed.
+/// - The peers that have connected to this node. Each connection carries packets in one direction,
+///   so the node needs its own connection to reply.
 ///
-/// Addresses come from the log, from handshakes and from the startup options. All are tried,
+/// Addresses come from the log, from handshakes and from the startup options. All are candidates,
 /// because any of them may be stale. If several incarnations claim a member's ID, the node connects
-/// to the incarnation in the configuration. See `expectedIncarnation` for the only exception.
+/// to the incarnation in the configuration. See `expectedIncarnation` for an exception.
 package struct AddressBook {
   /// A peer that has completed a handshake on an inbound connection.
   private struct InboundPeer {
@@ -70,8 +72,9 @@ package struct AddressBook {
   package mutating func recordHandshake(from peer: PeerIdentity, at address: String) {
     guard let advertised = PeerAddress("\(peer.id)=\(address)") else { return }
     let inbound = InboundPeer(address: advertised, incarnation: peer.incarnation)
-    // Keep the peer's position in the list. Otherwise two nodes that claim the same ID could force
-    // a reconnect with each alternating handshake.
+    // Update a known peer in place. `expectedIncarnation` prefers the last peer in the list, so
+    // moving the peer to the end would let two nodes that claim the same ID displace each other,
+    // and force a reconnect, with every handshake.
     if let i = inboundPeers.firstIndex(where: { $0.incarnation == peer.incarnation }) {
       inboundPeers[i] = inbound
     } else if inboundPeers.count < Self.inboundPeersMax {
@@ -92,7 +95,8 @@ package struct AddressBook {
     pruneInboundPeers()
   }
 
-  /// Removes disconnected non-members. A member's last advertised address remains useful.
+  /// Forgets the inbound peers that have disconnected and are not members. A disconnected member is
+  /// kept, because the address that it last advertised is still a candidate for reconnecting.
   private mutating func pruneInboundPeers() {
     inboundPeers.removeAll {
       !$0.isConnected && members[$0.address.id]?.incarnation != $0.incarnation
@@ -101,10 +105,10 @@ package struct AddressBook {
 
   // MARK: Outbound connections
 
-  /// Returns the connection changes since the last call.
+  /// Returns the outbound connections to close, and those to open or update, since the last call.
   ///
-  /// The caller must first close the connections in `disconnect`. Each element of `connect` lists
-  /// one peer's candidate addresses, in order of preference.
+  /// The caller must process `disconnect` before `connect`, because a peer can appear in both. Each
+  /// element of `connect` lists one peer's candidate addresses, in order of preference.
   package mutating func takeChanges() -> (disconnect: [NodeID], connect: [[PeerAddress]]) {
     var wanted: [NodeID: Target] = [:]
     let known = Set(members.keys).union(inboundPeers.map(\.address.id))
@@ -133,8 +137,9 @@ package struct AddressBook {
   /// For a member, the incarnation comes from the configuration. For a non-member, it comes from
   /// the newest inbound peer with that ID that is still connected.
   ///
-  /// The leader is an exception. If none of its inbound connections has the configured incarnation,
-  /// the local configuration is stale, so a connected incarnation takes precedence.
+  /// The leader is an exception. If there are inbound connections with the leader's ID, but none
+  /// has the configured incarnation, this node assumes that its configuration is stale and returns
+  /// the newest connected incarnation.
   private func expectedIncarnation(of peer: NodeID) -> UID? {
     let connected = inboundPeers.filter { $0.address.id == peer && $0.isConnected }.map(
       \.incarnation)

@@ -5,8 +5,9 @@ import RaftNode
 /// Validates and submits membership changes and leadership transfers.
 ///
 /// Invariants:
-/// - The leader proposes a node that is added by address only after a handshake has established the
-///   node's incarnation and group ID. Once the node is added, the cluster relies on its replies.
+/// - For `ClusterChange.add`, the leader exchanges handshakes with the new node before it proposes
+///   the change. The handshake supplies the node's incarnation, and shows that the node is
+///   reachable and has this cluster's group ID.
 /// - All mutable state is confined to the event loop.
 final class MembershipCoordinator: @unchecked Sendable {
   /// A node that is being added and has not identified itself yet.
@@ -16,7 +17,9 @@ final class MembershipCoordinator: @unchecked Sendable {
     let replaced: NodeID?
     let reply: Reply<LogPosition>
 
-    /// Returns the change that adds the node, or that updates its address if it is a member.
+    /// Returns the change that adds the node. If the node is already a member, the change normally
+    /// just updates its address. The exceptions are a request to replace another member and a
+    /// request to add a non-learner as a learner.
     func change(for peer: PeerIdentity, in members: Configuration) -> MemberChange {
       if let known = members[peer.id], replaced == nil,
         suffrage == .joining || known.suffrage == .learner
@@ -103,7 +106,7 @@ final class MembershipCoordinator: @unchecked Sendable {
       guard peer == localAddress else {
         throw ReplicatedLogError(
           .invalidRequest,
-          "this node (ID \(peer.id)) is not listening on \(peer.address); restart it there first")
+          "this node (ID \(peer.id)) is not listening on \(peer.address); restart it with that address")
       }
       return propose(.change([.address(peer.id, peer.address)]), new.reply)
     }
@@ -115,14 +118,15 @@ final class MembershipCoordinator: @unchecked Sendable {
     repeatHandshake(for: new.reply, until: host.now + Self.probeTimeout)
   }
 
-  /// Repeats the handshake with the pending member, which may not have learned the group ID yet.
-  /// Fails the request at `deadline`.
+  /// Repeats the handshake every `probeInterval`, because the pending member may not have learned
+  /// the group ID when it first replies. Gives up and fails the request at `deadline`, or earlier
+  /// if the request is cancelled.
   private func repeatHandshake(for reply: Reply<LogPosition>, until deadline: Duration) {
     guard let pending, pending.reply === reply else { return }
     guard host.now < deadline, reply.isPending else {
       let peer = pending.address
       return rejectPendingMember(
-        "node \(peer.id) at \(peer.address) is unreachable or not joining; start it there "
+        "node \(peer.id) at \(peer.address) is unreachable or has not joined; start it there "
           + "with a join address, then add it again")
     }
     host.announce()
@@ -131,7 +135,8 @@ final class MembershipCoordinator: @unchecked Sendable {
     }
   }
 
-  /// Proposes the pending member if `peer`, which replied at its address, is the expected node.
+  /// Handles a handshake reply from the pending member's address. Proposes the membership change if
+  /// `peer` is the expected node, and fails the request if it has the wrong ID or incarnation.
   func probeReached(_ peer: PeerIdentity) {
     guard let pending else { return }
     let expected = pending.address
@@ -139,7 +144,7 @@ final class MembershipCoordinator: @unchecked Sendable {
       return rejectPendingMember(
         "the node at \(expected.address) has ID \(peer.id), not \(expected.id)")
     }
-    // Keep probing until the peer has joined the cluster.
+    // Keep probing until the peer has adopted this cluster's group ID.
     guard peer.isBootstrapped, let member = context.stage.member else { return }
     let members = member.node.status.configuration.configuration
     if let known = members[peer.id], known.incarnation != peer.incarnation {

@@ -15,7 +15,7 @@ final class PeerManager: @unchecked Sendable {
   private var isListening = false
   private var addresses: AddressBook
   private var registry = PeerRegistry()
-  /// The violation that the node found in the packet that is being delivered.
+  /// The protocol violation, if any, that the node reported during the current call of `received`.
   private var violation: ProtocolViolation?
   /// The node loop, for use in callbacks from the transport. `shutdown` clears this property to
   /// break the reference cycle.
@@ -47,7 +47,8 @@ final class PeerManager: @unchecked Sendable {
     updateConnections()
   }
 
-  /// Starts accepting packets and announces the node's cluster to its peers.
+  /// Starts accepting packets once the log is open, and repeats the handshakes so that the peers
+  /// learn this node's group ID.
   func becameMember(_ member: MemberNode) {
     let (incarnation, group) = (member.node.incarnation, member.node.group)
     acceptedGroup = group
@@ -71,7 +72,8 @@ final class PeerManager: @unchecked Sendable {
     updateConnections()
   }
 
-  /// Makes the enclosing call of `received` throw.
+  /// Records that the packet being processed violates the protocol. `received` then throws the
+  /// violation, and the transport closes the connection.
   func rejectCurrentPacket(_ violation: ProtocolViolation) { self.violation = violation }
 
   func shutdown() {
@@ -113,8 +115,10 @@ extension PeerManager: PeerDelegate {
     if address.isProbe { return try validateProbeReply(hello) }
     try admit(hello)
     try addresses.validateIncarnation(of: hello.identity)
-    // This node halts if `observedTerm` exceeds its stored term. Trust the value only from a member
-    // at a configured address, not from an address that an inbound connection advertised.
+    // `observedTerm` is the highest term that the peer has received from this node. If it exceeds
+    // the stored term, this node has lost its hard state and halts. Because a false value could
+    // halt a healthy node, accept it only from a member whose address comes from the log or the
+    // options.
     if hello.observedTerm > 0, let member, member.node.incarnation(of: address.id) != nil,
       addresses.isConfigured(address)
     {
@@ -135,7 +139,8 @@ extension PeerManager: PeerDelegate {
 
   /// Runs the checks that apply to both inbound and outbound connections.
   ///
-  /// A member admits any node of its cluster, because its configuration may be out of date.
+  /// Once the log is open, a peer of the same cluster is admitted even if it is not in this node's
+  /// configuration, because that configuration may be out of date.
   private func admit(_ hello: Hello) throws(HandshakeError) {
     try startup?.validate(hello.identity)
     try registry.admit(hello, local: identity)
@@ -153,8 +158,9 @@ extension PeerManager: PeerDelegate {
     context.step(.received(packet, from: incarnation))
     if let violation { throw violation }
     if packet.envelope.to == identity.id, let member = context.stage.member {
-      // Record the peer's term, capped at the term that this node has adopted. Later handshakes
-      // report the recorded term to the peer, which halts if its stored term is lower.
+      // Record the peer's term. Later handshakes report it back to the peer, which halts if its
+      // stored term is lower. Cap the value at this node's term, so that a higher term that this
+      // node did not adopt cannot halt the peer.
       registry.recordTerm(min(packet.envelope.term, member.node.term), from: incarnation)
     }
   }

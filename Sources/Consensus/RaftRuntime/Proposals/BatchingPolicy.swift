@@ -6,26 +6,31 @@ import LogStorage
 /// adds latency for the requests that are already queued.
 ///
 /// Invariants:
-/// - A single sequential client is not delayed, except once after a period of concurrent load.
-/// - Below the in-flight limit, a wait lasts at most 2 ms or one eighth of the previous batch's
-///   latency, whichever is longer.
+/// - A lone client that sends one request at a time is not delayed. The exception is its first
+///   request after a period of concurrent load, when the policy still expects other clients.
+/// - While fewer than `inFlightMax` batches are in flight, a wait lasts at most 2 ms or one eighth
+///   of the last completed batch's latency, whichever is longer.
 package struct BatchingPolicy {
-  /// The limit on batches in flight. They are spaced evenly over the latency of one batch.
+  /// The maximum number of batches that have been proposed but have not completed.
   private static let inFlightMax = 8
   /// The lower bound of `interval` and the upper bound of `clientWait`.
   private static let baseDelay = Duration.milliseconds(2)
 
   private var inFlight = 0
   private var (lastProposalTime, lastCompletionTime) = (Duration.zero, Duration.zero)
-  /// The spacing between pipelined batches, and how long to wait for the expected requests. Both
-  /// are derived from the latency of the previous batch.
+  /// `interval` is the time to leave between proposals while a batch is in flight. `clientWait` is
+  /// how long to wait for `expectedRequests` while no batch is in flight. Both are derived from the
+  /// latency of the last completed batch.
   private var (interval, clientWait) = (Self.baseDelay, Duration.zero)
-  /// The expected size of the next batch: the queued requests, plus one from each client that has
-  /// just received a reply. Without waiting for those clients, the load would split into two
-  /// alternating batches that delay each other.
+  /// The expected number of requests in the next batch: the requests that were queued when the last
+  /// batch completed, plus one new request from each client of that batch.
+  ///
+  /// If the policy did not wait for those clients, they would just miss the next batch. The clients
+  /// would then split into two groups, each of which waits for the other group's batch.
   private var expectedRequests = 0
-  /// Skips the wait for `expectedRequests` for a number of batches after a wait in which too few
-  /// requests arrived.
+  /// Suspends waiting when it does not pay off. If too few of the expected requests arrive during a
+  /// wait, one or more of the following batches are proposed without waiting for
+  /// `expectedRequests`.
   private var backoff = ExponentialBackoff()
 
   package init() {}

@@ -23,9 +23,10 @@ package struct LeaderWait {
   /// True while the caller must call `poll` periodically instead of proposing batches.
   package var isPaused: Bool { rejection != nil }
 
-  /// Records the outcome of a batch.
+  /// Records the outcome of a batch. If the batch was rejected because no leader could accept it,
+  /// and the timeout is not zero, requeues the batch and pauses the queue.
   ///
-  /// - Returns: True if the batch was requeued. Otherwise the caller reports the outcome.
+  /// - Returns: True if the batch was requeued. Otherwise the caller must report the outcome.
   package mutating func requeueIfRetryable(
     _ batch: ProposalQueue.ProposalBatch, after outcome: RequestOutcome
   )
@@ -41,8 +42,11 @@ package struct LeaderWait {
     return true
   }
 
-  /// Rejects the queued batches that have timed out or precede a batch that may be in the log.
-  /// Resumes the queue once no batches are in flight.
+  /// Rejects the queued batches that can no longer be retried, and resumes the queue if no batches
+  /// are in flight. Does nothing unless the queue is paused.
+  ///
+  /// A batch cannot be retried if it has timed out, or if a later batch may already be in the log.
+  /// In the second case, a retry would append the entries out of order.
   package mutating func poll(at now: Duration, hasBatchesInFlight: Bool) {
     guard let reason = rejection else { return }
     if !hasBatchesInFlight { rejection = nil }

@@ -3,7 +3,8 @@ import Raft
 
 /// Assigns request IDs and holds the callbacks of the requests that the node is processing.
 ///
-/// Callbacks are returned instead of called, because they can reenter the owner of this value.
+/// This type returns callbacks to its owner instead of calling them. A callback can reenter the
+/// owner, which would then access this value while it is still being mutated.
 struct PendingRequests {
   typealias OutcomeReply = @Sendable (RequestOutcome) -> Void
   typealias IndexReply = @Sendable (Result<LogIndex, ReplicatedLogError>) -> Void
@@ -51,7 +52,8 @@ struct PendingRequests {
 
   mutating func removeRead(_ id: RequestID) -> IndexReply? { reads.removeValue(forKey: id) }
 
-  /// Removes all requests and returns closures that fail them. Writes have an unknown outcome.
+  /// Removes all requests and returns closures that fail them. Proposals and cluster changes
+  /// complete with an unknown outcome, and reads fail with `stopped`.
   mutating func removeAll() -> [() -> Void] {
     defer { self = PendingRequests() }
     return batches.values.map { item in { item.batch.resolve(.unknown) } }

@@ -20,7 +20,8 @@ final class ProposalPipeline: @unchecked Sendable {
   private var batchTimer = TimerCoalescer()
   private var requests = PendingRequests()
   private var leaderWait: LeaderWait
-  /// Reads and administrative requests that wait for their next attempt, one per calling task.
+  /// The promises that `waitForRetry` has registered. Each belongs to a task that retries a read or
+  /// an administrative request when the retry timer fires.
   private var retryWaiters: [Reply<Void>] = []
   private var isRetryScheduled = false
   private var delayedRejections: [() -> Void] = []
@@ -60,7 +61,8 @@ final class ProposalPipeline: @unchecked Sendable {
       case .ready: (countMin, deadline) = (1, nil)
       case .requests(let count, let end): (countMin, deadline) = (count, end)
       case .pacing(let end): (countMin, deadline) = (.max, end)
-      // Do not rearm the queue, because wake-ups are useless until a batch completes.
+      // Return without calling `queue.rearm`. Nothing can be proposed until a batch completes, so
+      // new proposals do not need to wake the event loop.
       case .capacity: return
       }
       queue.rearm(threshold: countMin)
@@ -89,7 +91,8 @@ final class ProposalPipeline: @unchecked Sendable {
     context.step(.propose(id, batch.payloads, fence: batch.fence))
   }
 
-  /// Returns the ID for a membership change or a leadership transfer that the caller submits.
+  /// Registers the callback for a membership change or a leadership transfer. Returns the request
+  /// ID that the caller must pass to the node.
   func registerChange(_ reply: @escaping PendingRequests.OutcomeReply) -> RequestID {
     requests.register(change: reply)
   }

@@ -16,8 +16,8 @@ package final class ProposalQueue: Sendable {
   package struct Item: ~Copyable, Sendable {
     package let payloads: [Bytes]
     package let fence: Term?
-    /// Called on the event loop, or on the submitting thread if the proposal is rejected
-    /// immediately.
+    /// Receives the outcome. It is normally called on the event loop, but runs on a submitting
+    /// thread if the proposal is rejected immediately or the host has shut down.
     package let reply: @Sendable (RequestOutcome) -> Void
     fileprivate let bytes: Int
 
@@ -59,8 +59,8 @@ package final class ProposalQueue: Sendable {
     /// The number of proposals.
     package var count: Int { completions.count }
 
-    /// Moves `item` into the batch if it fits and has the same fence. Otherwise leaves it
-    /// unchanged.
+    /// Adds the proposal to the batch and sets `item` to nil, if the proposal fits and has the same
+    /// fence as the batch. Otherwise leaves both unchanged.
     fileprivate mutating func addIfFits(_ item: inout Item?) {
       guard let new = item.take() else { return }
       if new.fence == fence, bytes + new.bytes <= ProposalQueue.batchBytesMax,
@@ -79,7 +79,8 @@ package final class ProposalQueue: Sendable {
       completions.append(Completion(entryCount: entries, reply: item.reply))
     }
 
-    /// Reports the outcome to every proposer, each with the position of its own last entry.
+    /// Reports the outcome to every proposer in the batch. On success, each proposer receives the
+    /// position of the last entry of its own proposal.
     package func resolve(_ outcome: RequestOutcome) {
       metrics.record(outcome, entries: payloads.count)
       guard case .done(let last) = outcome else {
@@ -96,7 +97,7 @@ package final class ProposalQueue: Sendable {
 
   package enum DequeueResult {
     case batch(ProposalBatch)
-    /// The only batch is smaller than requested and can still grow.
+    /// The queue holds a single batch, which has fewer than `countMin` proposals and room for more.
     case accumulating
     case empty
   }
@@ -144,9 +145,11 @@ package final class ProposalQueue: Sendable {
     }
   }
 
-  /// The queue size in bytes above which proposals are rejected as `overloaded`.
+  /// The maximum size of the queue in bytes. A proposal that would exceed it is rejected as
+  /// `overloaded`, unless the queue is empty.
   private static let bytesMax = 64 << 20
-  /// The size limit for merging proposals. Larger batches do not amortize a sync any further.
+  /// The size in bytes up to which proposals are merged into one batch. Beyond this size, sharing a
+  /// sync gains little. A single larger proposal forms a batch of its own.
   private static let batchBytesMax = 1 << 20
 
   private let queue = Mutex(State())
@@ -179,10 +182,11 @@ package final class ProposalQueue: Sendable {
     item.reply(.rejected(rejection))
   }
 
-  /// Enables the next wake-up, which `add` requests once `count` proposals are queued or a batch is
-  /// full.
+  /// Allows `add` to request another wake-up of the event loop. It does so once `count` proposals
+  /// are queued or the oldest batch can no longer grow.
   ///
-  /// The event loop must set a timer in case fewer proposals arrive.
+  /// If `count` is greater than 1, the caller must also set a timer, in case fewer proposals
+  /// arrive.
   package func rearm(threshold count: Int = 1) {
     queue.withLock { queue in
       queue.isWakeupPending = false
@@ -228,8 +232,9 @@ package final class ProposalQueue: Sendable {
       if let open = queue.openBatch.take() { queue.closedBatches.append(open) }
       var limit = now + timeout
       for i in queue.closedBatches.indices.reversed() {
-        // Cap each deadline at those of the later batches. Batches are removed in order, so a
-        // recently requeued batch would otherwise delay their expiry.
+        // Ensure that no batch has a later deadline than the batches behind it. Batches are removed
+        // only from the front, so a requeued batch with a new deadline would otherwise keep expired
+        // batches in the queue.
         limit = min(limit, queue.closedBatches[i].deadline ?? limit)
         queue.closedBatches[i].deadline = limit
       }

@@ -8,13 +8,15 @@
 
 /// A monotonic clock that keeps running while the host is suspended.
 ///
-/// If the clock stopped, a leader could resume and serve reads under a lease that has expired.
+/// Lease reads depend on this. If the clock paused during a suspension, a leader could wake up,
+/// consider its expired lease still valid, and serve stale reads.
 enum BootClock {
   /// The time since the host booted.
   static var now: Duration {
     var time = timespec()
     #if canImport(Darwin)
-      // This clock includes sleep. Darwin derives plain CLOCK_MONOTONIC from the wall clock.
+      // On Darwin, CLOCK_MONOTONIC_RAW keeps counting while the system sleeps. CLOCK_MONOTONIC is
+      // avoided because Darwin derives it from the wall clock.
       unsafe clock_gettime(CLOCK_MONOTONIC_RAW, &time)
     #else
       unsafe clock_gettime(CLOCK_BOOTTIME, &time)

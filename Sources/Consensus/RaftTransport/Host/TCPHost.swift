@@ -23,10 +23,11 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package let tls: ServerTLS?
   /// True once the event loop accepts no more work.
   private let isShutDown = Mutex(false)
-  /// Work that the event loop runs as one NIO task.
+  /// The work that `execute` has queued. The event loop runs all of it in one NIO task.
   ///
-  /// The array has its own lock. `execute` wakes the loop while holding the `isShutDown` lock, so
-  /// with a shared lock the loop would block as soon as it woke.
+  /// This lock is separate from the `isShutDown` lock, which `execute` still holds when it wakes
+  /// the event loop. If one lock protected both values, the loop would wake up and immediately
+  /// block on that lock.
   private let pendingWork = Mutex<[WorkItem]>([])
 
   // These properties are confined to the event loop.

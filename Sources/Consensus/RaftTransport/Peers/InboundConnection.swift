@@ -17,7 +17,9 @@ final class InboundConnection {
 
   var incarnation: UID? { hello?.identity.incarnation }
 
-  /// Returns the peer for which to report a partial frame, at most once per `reportInterval`.
+  /// Returns the peer's identity if a partial frame should be reported now, and records the time of
+  /// the report. Returns nil before the handshake, or within `reportInterval` of the previous
+  /// report.
   func peerIfReportIsDue() -> PeerIdentity? {
     let now = NIODeadline.now()
     guard let hello, now - lastReportTime >= Self.reportInterval else { return nil }

@@ -1,11 +1,15 @@
 import NIOCore
 
-/// Allows only one non-member connection at a time to receive a large frame.
+/// Limits the memory that non-members can consume by sending large frames, which are frames whose
+/// payload exceeds `PeerFrame.handshakeBytesMax`.
 ///
-/// The others are paused and resumed in FIFO order. This bounds their total memory to one frame,
-/// plus one socket read per connection. A sender that stalls while others wait is disconnected.
+/// One non-member connection at a time, the active connection, may receive a large frame. Any other
+/// non-member connection that starts a large frame is paused until its turn, in FIFO order.
+/// Together they buffer at most one frame, plus one socket read per connection. The active
+/// connection is closed if it stalls while others are waiting.
 ///
-/// Only queued connections are ever paused. All state is confined to the event loop.
+/// A connection never stays paused after it leaves the queue. All state is confined to the event
+/// loop.
 final class LargeFrameLimiter {
   /// Returns whether a connection belongs to a current member. The result can change while the
   /// connection is paused.
@@ -27,7 +31,8 @@ final class LargeFrameLimiter {
 
   init(isMember: @escaping (InboundConnection) -> Bool) { self.isMember = isMember }
 
-  /// Records progress on a large frame, and pauses the connection if another one is active.
+  /// Records that part of a large frame has arrived, and pauses the connection if another
+  /// connection is active. Does nothing for a member's connection.
   func receivedPartialFrame(_ connection: InboundConnection) {
     guard !isMember(connection) else { return }
     let now = connection.channel.eventLoop.now
@@ -39,12 +44,14 @@ final class LargeFrameLimiter {
     }
   }
 
-  /// Dequeues a connection whose frame is complete, or that has closed or become a member.
+  /// Removes a connection from the queue, and activates the next connection if the removed one was
+  /// active. Call this when the frame is complete, the connection closes or its peer becomes a
+  /// member.
   func remove(_ connection: InboundConnection) {
     guard let position = queue.firstIndex(where: { $0 === connection }) else { return }
     queue.remove(at: position)
-    // A paused connection can complete its frame too, if the socket read that caused the pause also
-    // delivered the rest. Resume such a connection.
+    // A connection that was not first in the queue is paused, so resume it. It may have completed
+    // its frame despite the pause, if the rest of the frame had already been read from the socket.
     guard position == 0 else { return resume(connection) }
     guard let next = queue.first else { return }
     resetTimeouts(next.channel.eventLoop.now)

@@ -21,8 +21,9 @@ package enum PeerFrame {
   package static let headerBytes = 8
   /// The payload size limit until the handshake has completed.
   package static let handshakeBytesMax = 1024
-  /// The payload size limit after the handshake. It fits a packet's fields and a batch with the
-  /// largest possible entry. Packets with several batches are smaller.
+  /// The payload size limit after the handshake. It is large enough for a packet that carries an
+  /// entry of the maximum size, plus the packet and batch headers. Packets with several batches are
+  /// smaller than that.
   static let bytesMax = (4 << 20) + Layout.entryBytesMax
 
   fileprivate enum Kind: UInt8 {
@@ -59,7 +60,8 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
 
   /// Returns true once the peer may send large frames.
   let isHandshakeComplete: () -> Bool
-  /// Called each time data arrives for a large frame that is still incomplete.
+  /// Called each time data arrives for an incomplete frame whose payload length exceeds
+  /// `PeerFrame.handshakeBytesMax`.
   let onPartialFrame: () -> Void
 
   package init(isHandshakeComplete: @escaping () -> Bool, onPartialFrame: @escaping () -> Void = {})
@@ -88,7 +90,8 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
     let payload = unsafe buffer.readSlice(length: Int(count))!.withUnsafeReadableBytes {
       unsafe Bytes(copying: $0.bytes)
     }
-    // Release the capacity that a large frame needed by copying the rest to a new buffer.
+    // The buffer grew to hold this frame. Free that memory by copying the unread bytes to a new,
+    // smaller buffer.
     if count > Self.retainedBytesMax, buffer.readableBytes < Self.retainedBytesMax {
       buffer = ByteBuffer(buffer: buffer)
     }

@@ -91,7 +91,8 @@ package final class PeerLink: @unchecked Sendable {
   package func announce() {
     guard let delegate else { return }
     switch state {
-    // The identity can change while the first handshake is still waiting for its reply.
+    // Send the identity even if the first handshake has not been answered yet, because that
+    // handshake may contain an outdated identity.
     case .handshaking(let channel), .open(let channel):
       write(.hello(delegate.hello.encoded), to: channel, nil)
       channel.flush()
@@ -121,7 +122,8 @@ package final class PeerLink: @unchecked Sendable {
       if !rotateAddresses(to: current) { closeAndReconnect(channel) }
     case .disconnected:
       backoff = Self.backoffMin
-      // The host makes the first attempt, once it is listening.
+      // Reconnect now, unless the link has never dialed. `TCPHost` starts the first attempt once
+      // its listening socket is bound.
       if attempt > 0 { connect() }
     case .closed: break
     }

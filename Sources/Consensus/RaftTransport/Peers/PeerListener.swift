@@ -11,9 +11,10 @@ package import RaftRuntime
 ///
 /// Invariants:
 /// - A peer must complete the handshake within five seconds, and before it sends a packet.
-/// - The sender ID of every packet matches the handshake.
+/// - A packet is delivered only if its sender ID is the ID from the connection's handshake.
 /// - A peer that violates the protocol is sent the reason and disconnected.
-/// - Non-members cannot displace members, and `LargeFrameLimiter` bounds their memory use.
+/// - A member's connection is never closed to make room for a non-member's connection.
+/// - `LargeFrameLimiter` bounds the memory that connections from non-members use.
 /// - All state is confined to the event loop.
 package final class PeerListener: @unchecked Sendable {
   private static let backlog: Int32 = 64
@@ -87,8 +88,10 @@ package final class PeerListener: @unchecked Sendable {
       ByteToMessageHandler(decoder), PeerHandler(connection, self, delegate, logger))
   }
 
-  /// Evicts the oldest non-member if the connection limit is reached. Returns false if the limit is
-  /// reached and there is no non-member.
+  /// Makes room for a new connection if the limit is reached, by closing the oldest connection that
+  /// does not belong to a member.
+  ///
+  /// - Returns: False if the limit is reached and all connections belong to members.
   private func ensureCapacity() -> Bool {
     if connections.count < connectionsMax { return true }
     guard let nonMember = connections.first(where: { !isMember($0) }) else { return false }
@@ -102,9 +105,10 @@ package final class PeerListener: @unchecked Sendable {
     return delegate?.isMember(hello.identity) ?? false
   }
 
-  /// Handles progress on a large frame. Non-members may send large frames too, subject to
-  /// `LargeFrameLimiter`, because a lagging node's configuration may not include the current
-  /// leader.
+  /// Tells the limiter, and periodically the node, that part of a large frame has arrived.
+  ///
+  /// Large frames from non-members are limited rather than rejected. If this node is lagging, its
+  /// configuration may not include the current leader, whose entries it needs to catch up.
   private func receivedPartialFrame(on connection: InboundConnection) {
     largeFrames.receivedPartialFrame(connection)
     if let peer = connection.peerIfReportIsDue() {
@@ -128,7 +132,8 @@ package final class PeerListener: @unchecked Sendable {
     return true
   }
 
-  /// Closes the oldest connections from the same incarnation if it has too many.
+  /// Enforces `connectionsPerPeerMax` for the peer that has just identified itself on `connection`,
+  /// by closing that peer's oldest connections.
   fileprivate func handshakeCompleted(_ connection: InboundConnection) {
     let duplicates = connections.filter { $0.incarnation == connection.incarnation }
     for old in duplicates.dropLast(Self.connectionsPerPeerMax) { old.channel.close(promise: nil) }
@@ -155,7 +160,8 @@ private final class PeerHandler: ChannelInboundHandler {
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
   private var handshakeTimer: Scheduled<Void>?
-  /// Set to ignore frames that the decoder still delivers after a rejection or a close.
+  /// True once the connection has been rejected or closed. The decoder may still deliver buffered
+  /// frames after that, and they are ignored.
   private var isClosed = false
 
   private static let handshakeTimeout = TimeAmount.seconds(5)

@@ -151,7 +151,8 @@ package struct ClientTLS: Sendable {
 
     /// Adds TLS to a connection to `host`. Call this before adding any other handler.
     package func addClientHandler(_ channel: any Channel, host: String) throws {
-      // SNI does not allow IP addresses. The handler checks the remote IP against the certificate.
+      // SNI does not allow IP addresses, so pass no server name if `host` is an IP address. The
+      // handler then verifies the certificate against the remote IP address instead.
       let isIPAddress = (try? SocketAddress(ipAddress: host, port: 0)) != nil
       try channel.pipeline.syncOperations.addHandler(
         NIOSSLClientHandler(context: context, serverHostname: isIPAddress ? nil : host))

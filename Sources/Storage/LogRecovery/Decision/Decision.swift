@@ -51,7 +51,8 @@ package struct BreakFacts: Hashable, Sendable {
   package var watermark: WatermarkPosition
   package var segment: SegmentState
   package var shutdown: Shutdown
-  /// Whether unreadable bytes may contain a later frame that proves the broken frame durable.
+  /// Whether read errors may hide evidence that the broken frame was synced. A later frame header
+  /// would record the sync, and that header could be in an unreadable sector.
   package var mayHaveUnreadableProof: Bool
 
   package init(
@@ -175,7 +176,8 @@ package enum UnlistedFileKind: Hashable, Sendable, CaseIterable {
   case otherGroup
   /// A segment of this log that has no frames.
   case empty
-  /// A nonempty segment that starts exactly where the log ends.
+  /// A nonempty segment that the local writer created after the last listed segment, and that
+  /// starts exactly where the log ends.
   case continuesLog
   /// A copy that was never appended to and whose entries are all in listed segments.
   case redundantCopy
@@ -217,8 +219,9 @@ extension Verdict {
     }
     switch (facts.shape, facts.later, facts.shutdown) {
     case (.zeros, _, _): return .clean
-    // Report a read error instead of discarding the tail. A concurrent write cannot cause a read
-    // error. A power failure can, but the result is indistinguishable from a failing device.
+    // Report the read error instead of discarding the tail. A write in progress cannot explain an
+    // unreadable sector. A power failure during a write can leave one, but so can a failing device,
+    // in which case the sector may hold acknowledged entries.
     case (.unreadable, _, .live), (.unreadable, _, .unclean): return .inputOutput
     case (.outOfOrder, _, .unclean): return .corruptOrder
     // The unreadable bytes may prove that this frame was synced.

@@ -72,9 +72,10 @@ package struct Diagnosis: Sendable {
 
   /// Returns the highest manifest edit number that any frame references.
   ///
-  /// Unlisted segments are included to detect that both manifests were replaced by older versions.
-  /// They are excluded if a writer is running, because it may have added them after the manifest
-  /// was read.
+  /// Unlisted segments are included. If both manifest copies were replaced by older versions, the
+  /// frames that reference the lost edits may all be in segments that those versions do not list.
+  /// While a writer is running, however, unlisted segments are ignored, because the writer may have
+  /// added them after the scan read the manifest.
   private static func highestReferencedEdit(_ evidence: DirectoryEvidence) -> UInt64 {
     let unlisted = evidence.isLive ? [] : evidence.unlistedFiles.compactMap(\.scan)
     let scans = evidence.segments.compactMap(\.scan) + unlisted
@@ -106,8 +107,10 @@ package struct Diagnosis: Sendable {
     return findingsPerCopy(finding, Array(zip(ManifestHeader.names, failures)))
   }
 
-  /// Returns the index of the copy to name in the finding, preferring an unsupported copy over a
-  /// copy that needs repair.
+  /// Returns the index of the copy to name in the finding.
+  ///
+  /// A copy with an unsupported format takes priority. Otherwise, the result is the first copy if
+  /// that copy is damaged or outdated, and the second copy if not.
   private static func copyToReport(
     _ first: ManifestCopy, _ second: ManifestCopy, latestEdit: UInt64
   ) -> Int {
@@ -117,8 +120,9 @@ package struct Diagnosis: Sendable {
     return 0
   }
 
-  /// Returns the byte offset to report, which is that of the decoding error or the end of the last
-  /// valid edit.
+  /// Returns the byte offset to report for a manifest copy: the end of the last valid edit if the
+  /// copy is usable, the offset of the error if it failed to decode, or 0 if it is missing or
+  /// unreadable.
   private static func offset(_ copy: ManifestCopy) -> Int {
     switch copy {
     case .missing, .unreadable: 0
@@ -324,7 +328,8 @@ package struct Diagnosis: Sendable {
     let lastOrdinal = record.end?.ordinal
     let watermark = max(record.durableThrough, scan.durableOrdinal)
     var findings: [Finding] = []
-    // Prefer the retained scan's breaks, whose ranges ignore truncations in the discarded tail.
+    // For the breaks before the discarded tail, use the versions in `retainedScan`. Their lost
+    // ranges were computed without the truncations in that tail, which recovery will not apply.
     let retained = segment.retainedScan?.breaks ?? []
     for segmentBreak in retained + scan.breaks.dropFirst(retained.count) {
       // Frames after the end recorded in the manifest are not part of the log.

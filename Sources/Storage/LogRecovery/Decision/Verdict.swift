@@ -2,13 +2,14 @@
 /// handles it.
 ///
 /// The raw value is the row's letter in `Docs/Internals/Recovery.md` and in the output of
-/// `walinspect`. Recovery always reports a verdict that can mean the loss of acknowledged data.
+/// `walinspect`. Recovery reports findings with any verdict other than `clean`.
 public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// Verdict A: Nothing is wrong. For example, only zeros follow the last valid batch.
   case clean = "A"
   /// Verdict B: An interrupted write left zero sectors in the body of the last batch.
   case tornBody = "B"
-  /// Verdict C: An interrupted write left a frame's first sector zero, with nonzero bytes after it.
+  /// Verdict C: A write was interrupted. The frame's first sector contains only zeros, but nonzero
+  /// bytes follow that sector.
   case tornFrame = "C"
   /// Verdict D: A torn write as in B or C is followed by frames with valid headers, none of which
   /// proves that the write was synced.
@@ -43,7 +44,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case manifestLost = "P"
   /// Verdict Q: Neither vote file is usable, or the two files contradict each other.
   case voteLost = "Q"
-  /// Verdict R: A segment listed in the manifest is missing or was overwritten by another segment.
+  /// Verdict R: A segment that the manifest lists was overwritten by another segment, or is missing
+  /// and may have contained entries.
   case lostFile = "R"
   /// Verdict S: A segment that the manifest does not list starts exactly where the log ends.
   case unlistedContinuation = "S"
@@ -54,7 +56,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case leftover = "U"
   /// Verdict V: The directory has no log, or the log's initialization was interrupted.
   case uninitialized = "V"
-  /// Verdict W: A file requires a newer version of raftlog.
+  /// Verdict W: A file uses a format version or feature that this version of raftlog does not
+  /// support.
   case unsupported = "W"
   /// Verdict X: A segment belongs to another cluster.
   case foreign = "X"
@@ -67,8 +70,9 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   public enum Severity: Int, Sendable, Comparable, CaseIterable {
     /// No action is needed.
     case clean = 0
-    /// Recovery fixes the problem without losing synced entries. Footer corruption that only a full
-    /// scan detects requires `walinspect repair`.
+    /// The problem can be fixed without losing synced entries. Recovery normally fixes it when the
+    /// log is opened. The exception is a bad digest or batch index in a footer, which recovery does
+    /// not check and which requires `walinspect repair`.
     case recoverable = 1
     /// Acknowledged data is or may be corrupt.
     case corrupt = 2

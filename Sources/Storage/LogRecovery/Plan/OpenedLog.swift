@@ -3,7 +3,7 @@ package import LogFormat
 /// The state of the segment that receives appends.
 package struct ActiveSegment: Sendable {
   package var record: SegmentRecord
-  /// The end of the last frame, including the log's last index and term.
+  /// The position just past the last frame, together with the log's last index and term.
   package var end: SegmentEnd
   /// The ordinal through which all frames are durable.
   package var durableOrdinal: UInt32

@@ -20,9 +20,9 @@ package struct RecoveryPlan: Sendable {
 extension RecoveryPlan {
   /// Plans the recovery of an existing log or the creation of a new log.
   ///
-  /// - Throws: `RecoveryError` if a finding prevents opening, the log's state is inconsistent, the
-  ///   directory contains unrecognized files and no log, or a batch that must be copied cannot be
-  ///   read.
+  /// - Throws: `RecoveryError` if the log cannot be opened for writing. Causes include a finding
+  ///   that prevents opening, a group ID mismatch, a cluster member's lost vote, inconsistent
+  ///   state, an I/O error, and a directory with unrecognized files and no log.
   package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory, options: RecoveryOptions,
     using generator: inout some RandomNumberGenerator
@@ -112,7 +112,8 @@ extension RecoveryPlan {
       findings: diagnosis.findings)
   }
 
-  /// The number of values that each counter must have left when a log opens.
+  /// The minimum distance between a counter, such as the last index or the manifest edit number,
+  /// and the largest value that the format allows. A log with less headroom refuses to open.
   ///
   /// A real log never approaches the limits. A corrupt directory might, and incrementing its
   /// counters would then produce values that cannot be decoded.
@@ -132,8 +133,9 @@ extension RecoveryPlan {
     try requireConsistentTerms(state, end, path: path)
   }
 
-  /// Throws if the manifest, the entries and the last segment disagree about a term. Readers would
-  /// reject entries appended to such a log.
+  /// Throws if the last segment records a previous term above the term of the log's last entry, or
+  /// if the last compacted entry is still stored and its term differs from the term in the
+  /// manifest. Readers would reject entries appended to such a log.
   private static func requireConsistentTerms(
     _ state: ManifestState, _ end: SegmentEnd, path: String
   ) throws(RecoveryError) {
@@ -220,10 +222,11 @@ extension RecoveryPlan {
     )
   }
 
-  /// Returns the steps that replace both vote files by rename, the newest file last.
+  /// Returns the steps that replace both vote files by rename. The file with the newer vote is
+  /// replaced last, so that it survives until the other file is durable.
   ///
   /// Overwriting in place would be unsafe. A killed process may have left one copy only in the page
-  /// cache, making the other the only durable copy.
+  /// cache, and a power failure during the overwrite could then tear the only durable copy.
   static func replaceVotes(_ copies: [VoteCopy], with vote: VoteFile) -> [DiskStep] {
     let names = zip(VoteFile.names, copies).sorted { a, b in
       (a.1.file?.generation ?? 0, a.1.file == nil ? 0 : 1)

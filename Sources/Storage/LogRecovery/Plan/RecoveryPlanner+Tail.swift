@@ -5,8 +5,11 @@ import LogIO
 // Recovery of the active segment. Frames above the durable watermark may exist only in the page
 // cache, so they are rewritten before the log depends on them.
 extension RecoveryPlanner {
-  /// Reuses the active segment if it is intact and all its entries are known to be durable.
-  /// Otherwise, copies its tail to a new segment.
+  /// Plans the recovery of the active segment and returns the segment that will receive appends.
+  ///
+  /// The existing segment is reused if it is intact, all its frames other than sync markers are
+  /// known to be durable, and it does not end before the compaction point. Otherwise, `copyForward`
+  /// creates a new segment.
   mutating func recoverTail(
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> ActiveSegment {
@@ -48,7 +51,8 @@ extension RecoveryPlanner {
     do {
       bytes = try directory.open(record.fileName, .read).read(scan.end.offset - start, at: start)
     } catch {
-      // The markers' padding is unreadable. Fall back to a new segment.
+      // The scan has read the markers' headers, but their padding may be unreadable. Returning nil
+      // makes the caller create a new segment instead.
       if error.isReadFailure { return nil }
       throw RecoveryError(error)
     }
@@ -61,8 +65,12 @@ extension RecoveryPlanner {
       digest: scan.digest)
   }
 
-  /// Copies the valid batches above `watermark` to a new active segment, along with the durable
-  /// prefix if that is small. The old file is left unchanged for later inspection.
+  /// Copies the valid batches above `watermark` to a new active segment. The earlier batches are
+  /// copied too if their frames total at most `options.fullCopyBytesMax`. The old file is left
+  /// unchanged for later inspection.
+  ///
+  /// If the old segment ends before the compaction point, nothing is copied and all existing
+  /// segments are dropped.
   private mutating func copyForward(
     _ scan: SegmentScan, _ record: SegmentRecord, watermark: UInt32,
     using generator: inout some RandomNumberGenerator

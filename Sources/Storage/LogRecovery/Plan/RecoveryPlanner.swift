@@ -28,9 +28,9 @@ struct RecoveryPlanner {
     evidence = diagnosis.evidence
     state = manifest.state
     lastEditNumber = manifest.lastEditNumber
-    // Reusing the sequence number of a quarantined file is harmless. Sequence numbers only order
-    // the files in the log directory, UIDs identify segments, and `quarantineName` avoids name
-    // collisions.
+    // Find the highest sequence number in use, ignoring `quarantine/`. A new segment may therefore
+    // get the same number as a quarantined file. This is harmless: segments are identified by UID,
+    // and `quarantineName` adds a suffix if a name is already taken.
     let unlisted = evidence.unlistedFiles.compactMap { SegmentName($0.file.name)?.sequence }
     let dropped = manifest.state.dropped.map(\.sequence)
     lastSequence =
@@ -74,8 +74,8 @@ struct RecoveryPlanner {
     }
   }
 
-  /// Deletes leftover files before any new file is created, because an earlier recovery may have
-  /// run out of disk space.
+  /// Deletes leftover files. This happens before any new file is created, because an earlier
+  /// recovery may have filled the disk with files that it did not finish.
   ///
   /// Dropped segments are deleted later, once the manifest that drops them is known to be durable.
   private mutating func removeLeftovers() {
@@ -178,8 +178,9 @@ struct RecoveryPlanner {
     // it stores entries from that term. The last lost index is unknown, because the damage may span
     // several batches.
     if needsLossRecord { lossRecord = LossRecord(term: hardState.term, upperBound: nil) }
-    // Restart the generation if it is near its limit, which no real log reaches. The old vote then
-    // takes precedence until both copies are rewritten.
+    // Restart the generation at 1 if it is near its limit, which no real log reaches. After a crash
+    // between the two renames, the remaining old file then has the higher generation, so the next
+    // recovery uses the old file.
     let highest = files.map(\.generation).max() ?? 0
     let generation = highest < generationMax ? highest + 1 : 1
     let vote = VoteFile(

@@ -4,8 +4,9 @@ package import LogIO
 
 /// Builds a new segment in memory by wrapping existing batch bodies, unchanged, in new frames.
 ///
-/// The log may contain only part of a batch. The frame's `skip` count then excludes leading
-/// entries, and a truncation in the next frame excludes trailing entries.
+/// Some entries of a copied batch may not belong in the new segment. Because the body is not
+/// re-encoded, unwanted entries at its start are excluded by the frame's `skip` count, and unwanted
+/// entries at its end by a truncation in the next frame.
 package struct SegmentCopy {
   private let header: SegmentHeader
   private let seed: FrameSeed

@@ -3,9 +3,11 @@ import LogIO
 
 /// A compact record of the entries that a `LogTailer` has delivered, used to detect truncation.
 ///
-/// Truncation of a delivered, uncompacted entry is always detected, but false positives are
-/// possible. If recovery copies entries to a new segment, they are recognized by their
-/// fingerprints. Copied entries older than the retained fingerprints are reported as truncated.
+/// The history records which segment each delivered entry came from. An entry that is no longer in
+/// that segment was either truncated or copied to a new segment, for example by recovery. To tell
+/// these cases apart, the history keeps fingerprints of the most recently delivered entries. If a
+/// copied entry is too old to have a fingerprint, it is reported as truncated although it is
+/// unchanged. Entries that have been compacted are not checked.
 struct DeliveryHistory {
   /// The range of entries delivered from one segment.
   ///

@@ -3,9 +3,12 @@ public import LogIO
 
 /// Reads new entries from a log while another process writes it.
 ///
-/// The tailer delivers each entry once, in order. If delivered entries are truncated, it reports
-/// the truncation and delivers their replacements, even if the log has since grown past its old
-/// end. While the manifest is unchanged, a poll scans only newly appended frames.
+/// The tailer delivers entries in order, skipping any that are compacted before it reads them. If
+/// delivered entries are truncated, it reports the truncation and delivers their replacements, even
+/// if the log has since grown past its old end.
+///
+/// While the manifest is unchanged, a poll scans only newly appended frames. Such a poll treats an
+/// invalid frame as a write in progress and stops there without an error.
 public struct LogTailer {
   private let directory: any StorageDirectory
   private let pause: () -> Void
@@ -19,7 +22,8 @@ public struct LogTailer {
   ///
   /// - Parameters:
   ///   - directory: The log directory.
-  ///   - from: The index of the first entry to deliver.
+  ///   - from: The index of the first entry to deliver. If the log ends before `from - 1`, the
+  ///     first poll reports a truncation, and delivery starts after the log's last entry.
   ///   - pause: Called before rescanning files that the writer may be changing. Does nothing by
   ///     default.
   public init(
@@ -41,7 +45,8 @@ public struct LogTailer {
   ///     truncated.
   ///   - visit: Called with each batch of entries, in order. Return `false` to stop.
   /// - Returns: `true` if entries were delivered, or if the log changed but has no entries to
-  ///   deliver.
+  ///   deliver. If the writer deletes a segment during the read, the result is `false` even if some
+  ///   entries were delivered, and the next poll continues from `nextIndex`.
   /// - Throws: `RecoveryError` if the next entries are corrupt, missing or unreadable,
   ///   `StorageError` for other I/O errors, or any error that `visit` throws.
   public mutating func poll(

@@ -38,15 +38,18 @@ public struct LogView: Sendable {
   package let state: ManifestState
   /// The index of the first entry that has not been compacted.
   public let firstIndex: LogIndex
-  /// The last index that recovery would keep, or `firstIndex - 1` if the log is empty.
+  /// The index of the last known entry, or `firstIndex - 1` if the log is empty. Entries in a tail
+  /// that recovery would discard are not counted. Other damaged entries are, so the entry at this
+  /// index may be unreadable.
   public private(set) var lastIndex: LogIndex
   /// Whether the log ends in damage of unknown extent.
   var endsInDamage: Bool { segments.last?.endsInDamage == true }
   private(set) var segments: [SegmentView]
   /// The scan of the active segment.
   private var active: SegmentScan?
-  /// False if the last segment's batch list accounts for frames after a break, and so differs from
-  /// `active.batches`.
+  /// Whether the last element of `segments` takes its batch list from `active.batches`, which
+  /// covers the valid prefix. False if the active segment has damage that prevents opening, because
+  /// the list then also reflects the frames after the break.
   private var isActiveIntact = true
   private let directory: any StorageDirectory
 
@@ -127,8 +130,9 @@ public struct LogView: Sendable {
 
   /// Reads a range of entries in order, one batch at a time, using bounded memory.
   ///
-  /// Entries that a lost frame may have truncated are delivered normally. They are then reported as
-  /// damage after the last delivered entry of their segment.
+  /// A lost frame may have recorded a truncation, so readable entries before it may be stale. Such
+  /// entries are still passed to `visit`. After reading their segment, this method reports them as
+  /// damage, by calling `onDamage` or by throwing.
   ///
   /// - Parameters:
   ///   - from: The first index to read. Defaults to the start of the log. Compacted entries are

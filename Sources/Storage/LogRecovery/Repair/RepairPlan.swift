@@ -8,7 +8,8 @@ package import LogIO
 /// - A plan has no steps unless the caller has accepted all its losses.
 /// - Files with log data that the repair changes or removes are preserved in `quarantine/`.
 /// - Replacing the manifest commits the repair. A crash before that step leaves the log as it was.
-/// - The repaired log can be opened. It consists of ended segments followed by one active segment.
+/// - The repaired log consists of ended segments followed by one active segment. It can be opened,
+///   unless it belongs to a cluster member whose vote is lost.
 package struct RepairPlan: Sendable {
   /// The entries to keep if the damage is in the middle of the log.
   package enum Keep: String, Sendable, CaseIterable {
@@ -26,7 +27,8 @@ package struct RepairPlan: Sendable {
   package let notes: [String]
   /// The entries that the repaired log will not contain.
   package let losses: [Loss]
-  /// The losses for each side that could be kept. Empty if the choice makes no difference.
+  /// The losses that result from keeping the entries before the damage, and from keeping those
+  /// after it. Empty if both choices lose the same entries.
   package let choices: [Choice]
   /// Whether the caller accepted all of `losses`. True if there are no losses.
   package let isAccepted: Bool
@@ -173,7 +175,8 @@ extension RepairPlan {
 }
 
 extension DiskStep {
-  /// The file that this step modifies, replaces or deletes, if any.
+  /// The file whose existing contents this step may modify or destroy, if any. For a rename, this
+  /// is the destination. A copy yields `nil`, because recovery copies to unused names.
   fileprivate var changedFile: String? {
     switch self {
     case .create(let name, zeros: _), .write(let name, _, at: _, trailingZeros: _),

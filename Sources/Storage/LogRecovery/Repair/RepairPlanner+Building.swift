@@ -50,7 +50,8 @@ extension RepairPlanner {
     }
   }
 
-  /// Returns the term of the entry before `first`.
+  /// Returns the term of the entry before `first`. If that entry is lost and its term is not
+  /// recorded, the result is an estimate based on the remaining segments.
   private func term(
     before first: LogIndex, _ chain: SegmentChain, _ records: [SegmentRecord]
   ) -> Term {
@@ -88,7 +89,8 @@ extension RepairPlanner {
     }
     let previousTerm = link.header.previousTerm
     if link.hasTrustedRecord, var record = link.record, let end = record.end {
-      // A break requires a new end even if the lost frame contained no entries.
+      // Reuse the record if the segment keeps all its entries and has no breaks. A segment with a
+      // break must end before the damaged frame, even if that frame contained no entries.
       if end.index == last, scan.breaks.isEmpty { return record }
       if record.seal != nil, scan.breaks.isEmpty {
         // Keep the sealed file unchanged. Readers stop at the last index that the manifest records.

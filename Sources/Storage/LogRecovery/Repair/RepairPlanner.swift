@@ -5,12 +5,14 @@ import LogIO
 /// Builds the `RepairPlan` for a log that refuses to open.
 ///
 /// The planner determines the log's identity, arranges its segments in order and selects the
-/// entries to keep. It reports all other entries in `losses` and never writes to the directory.
+/// entries to keep. Entries that belonged to the log but cannot be kept are reported in `losses`.
+/// Planning does not write to the directory.
 struct RepairPlanner {
   var reasons: [String] = []
   var notes: [String] = []
   var losses: [Loss] = []
-  /// The losses for each side that could be kept. Empty if the choice makes no difference.
+  /// The losses that result from keeping the entries before the damage, and from keeping those
+  /// after it. Empty if both choices lose the same entries.
   var choices: [RepairPlan.Choice] = []
 
   let diagnosis: Diagnosis
@@ -44,7 +46,8 @@ struct RepairPlanner {
     rebuildsManifest = diagnosis.blockingFindings.contains {
       $0.verdict == .manifestLost || $0.verdict == .corruptManifest
     }
-    // Do not reuse the name of a missing file, because an operator may restore that file.
+    // Number new segments above all segments that are present or that either manifest mentions.
+    // This avoids reusing the name of a missing file, which an operator may later restore.
     let states = evidence.manifests.compactMap(\.scan?.state)
     let listed = states.flatMap { $0.segments.map(\.sequence) + $0.dropped.map(\.sequence) }
     let present = evidence.files.compactMap { SegmentName($0.name)?.sequence }
@@ -89,7 +92,7 @@ struct RepairPlanner {
   }
 
   /// Throws if a counter would be too close to its limit once the repaired log is opened. Opening
-  /// adds a boot and may add a segment.
+  /// increments the boot counter and may use another segment sequence number.
   private func requireHeadroom(
     _ chain: SegmentChain, through index: LogIndex
   ) throws(RecoveryError) {
@@ -237,8 +240,11 @@ struct RepairPlanner {
     return links
   }
 
-  /// Reads the unlisted segments. `links` may belong to the log and are sorted by creation order.
-  /// `orphans` do not belong to the log.
+  /// Reads the unlisted segments and returns those that may belong to the log as `links`, in
+  /// creation order.
+  ///
+  /// If the manifest is being rebuilt, the other segments with valid headers are returned as
+  /// `orphans`. Otherwise, `orphans` is empty and the next recovery handles those segments.
   private func unlistedLinks(
     after listed: [ChainLink]
   ) throws(RecoveryError) -> (links: [ChainLink], orphans: [ChainLink]) {

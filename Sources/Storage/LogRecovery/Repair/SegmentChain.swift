@@ -7,7 +7,8 @@ struct ChainLink {
   var fileName: String
   /// The segment's manifest record, if it is listed.
   var record: SegmentRecord?
-  /// Whether `record` comes from a manifest that is not being rebuilt.
+  /// Whether `record` is present and can be relied on. False if the manifest is corrupt or lost and
+  /// is being rebuilt.
   var hasTrustedRecord = false
   /// The segment's frames, or `nil` if the file is missing or unusable.
   ///
@@ -82,8 +83,9 @@ struct ChainLink {
     return Verdict.decide(.segmentBreak(facts)).preventsOpen
   }
 
-  /// Returns the last index in the valid prefix that was not truncated later. The file can be kept
-  /// through this index without being rebuilt.
+  /// Returns the index of the last entry in the valid prefix, excluding entries that a frame at or
+  /// after the first break truncated. Entries through this index can be read without crossing any
+  /// damage.
   func validPrefixEnd(isLast: Bool, _ shutdown: BreakFacts.Shutdown) -> LogIndex {
     guard let scan else { return header.previousIndex }
     // Recovery discards the frames after a torn write, so their truncations do not apply.
@@ -123,8 +125,9 @@ struct ChainLink {
     let readable = max(previous, prefixEnd, scan.batchesAfterBreak.last?.lastIndex ?? 0)
     if hasTrustedRecord, let end = record?.end { return (end.index, min(readable, end.index)) }
     if let footer { return (max(footer.lastIndex, previous), readable) }
-    // A broken frame may record a truncation. If no valid frame follows it, count the truncated
-    // entries too, because they may still belong to the log.
+    // Find the highest index that each break shows to have existed. If the broken frame records a
+    // truncation and no valid frame follows, the truncation may never have taken effect, so count
+    // the entries that it would have removed.
     let breakEnds = scan.breaks.filter { $0.shape != .zeros }.map {
       max($0.lastIndex ?? $0.firstIndex - 1, $0.resumesAt == nil ? $0.truncatedThrough ?? 0 : 0)
     }
@@ -227,8 +230,9 @@ struct SegmentChain {
       return
     }
     if link.isEmpty, let lastIndex, link.firstIndex <= lastIndex, !link.hasTrustedRecord {
-      // Keep the overlapped entries. A truncation may have created this segment, but nothing was
-      // appended afterward, so the truncation can be undone.
+      // Exclude the empty segment and keep the entries that it overlaps. If a truncation created
+      // the segment, this undoes the truncation. No entries are lost, because none were appended
+      // after it.
       reasons.append("\(link.fileName) is empty, so it does not replace the entries it overlaps")
       excluded.append(link)
       return
@@ -269,10 +273,12 @@ struct SegmentChain {
     orphans.append(link)
   }
 
-  /// Records the entries of `old` that are missing from its replacement `new`.
+  /// If `new` is a copy that ends before its source `old`, adds the remaining entries of `old` to
+  /// `uncopied`.
   ///
-  /// Nothing is missing if a writer started `new` or if `new` contains a truncation, because the
-  /// entries were then removed deliberately. Any other copy should contain all of them.
+  /// Nothing is added if a trusted manifest lists `new`, if `new` is not a copy, or if `new`
+  /// contains a truncation. In those cases, the entries are assumed to have been removed
+  /// deliberately.
   private mutating func recordUncopiedEntries(_ old: ChainLink, replacedBy new: ChainLink) {
     guard !new.hasTrustedRecord, !new.isOriginal else { return }
     if let scan = new.scan, scan.containsTruncation { return }
@@ -329,8 +335,9 @@ struct SegmentChain {
   private var isOpenEnded: Bool {
     guard let link = links.last else { return false }
     if link.isOpenEnded(shutdown) { return true }
-    // A segment is sealed only after its successor exists, so a footer on the last segment implies
-    // a missing segment.
+    // A segment is sealed only after its successor exists. A footer on the last segment therefore
+    // means that the successor is missing, unless the successor is among the excluded segments or a
+    // trusted manifest lists this segment.
     return link.footer != nil && !link.hasTrustedRecord
       && !excluded.contains { $0.sequence > link.sequence }
   }

@@ -83,8 +83,8 @@ package struct DirectoryEvidence: Sendable {
   /// Whether a writer has the directory locked.
   package var isLive: Bool
 
-  /// The authoritative manifest, which is the copy with the higher edit number. In a tie, a copy
-  /// with a clean tail is preferred.
+  /// The authoritative manifest, which is the usable copy with the higher last edit number, or
+  /// `nil` if neither copy is usable. In a tie, a copy with a clean tail is preferred.
   package var manifest: ManifestScan? {
     let usable = manifests.compactMap(\.scan)
     return usable.max {
@@ -156,8 +156,8 @@ extension DirectoryEvidence {
     }
     /// Returns the temporary name of a segment that is being built or received.
     package static func temporary(_ segment: String) -> String { segment + temporarySuffix }
-    /// Returns whether the log can run without this file if, for example, a directory occupies its
-    /// name.
+    /// Returns whether the log can run without creating the file `name`. If so, a directory or
+    /// symbolic link with that name does not prevent the log from opening.
     static func isOptional(_ name: String) -> Bool {
       name == reserve || isPreallocated(name) || isTemporarySegment(name)
     }
@@ -232,7 +232,8 @@ extension DirectoryEvidence {
     return evidence
   }
 
-  /// Adds file sizes for progress reporting. Saturates because a file can report any size.
+  /// Returns `a + b`, or `Int.max` on overflow. The operands are file sizes, which can be
+  /// arbitrarily large in a damaged directory.
   private static func saturatingSum(_ a: Int, _ b: Int) -> Int {
     let (sum, overflow) = a.addingReportingOverflow(b)
     return overflow ? .max : sum
@@ -350,8 +351,9 @@ extension DirectoryEvidence {
       var content: UnlistedFileKind = isNewerFormat ? .newerFormat : .invalidHeader
       if !isNewerFormat {
         var window = try FileWindow(file)
-        // If only zeros follow, the host crashed while writing the header. Unreadable sectors do
-        // not count as zeros, because they may contain a frame.
+        // If only zeros follow the invalid header, the file holds no frames and is treated as a
+        // leftover from a crash during its creation. Unreadable sectors do not count as zeros,
+        // because they may contain a frame.
         let isBlank = try window.isZero(from: Layout.segmentHeader)
         failure = ReadFailure.merging(failure, window.failure)
         content = isBlank ? .leftover : failure == nil ? .invalidHeader : .unreadable
@@ -525,7 +527,8 @@ extension SegmentEvidence {
 }
 
 extension SegmentFooter {
-  /// Reads the footer of a sealed segment. An unreadable sector causes a decoding error.
+  /// Reads the footer of a sealed segment of `size` bytes. If an I/O error prevents decoding the
+  /// footer, the failure is thrown as a `FormatError`.
   package static func read(
     _ file: any StorageFile, size: Int, header: SegmentHeader, batchIndex: Bool = true
   ) throws(FormatError) -> SegmentFooter {

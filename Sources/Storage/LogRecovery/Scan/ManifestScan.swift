@@ -61,8 +61,8 @@ package enum ManifestCopy: Sendable {
 }
 
 extension ManifestCopy {
-  /// The size limit for reading a manifest into memory. It allows one edit of the maximum size,
-  /// followed by an equal volume of small edits.
+  /// The size of the largest manifest file that is read. A larger file is treated as unusable. The
+  /// limit leaves room for one edit of the maximum size and as many bytes again for later edits.
   private static let bytesMax = 2 * Layout.editBytesMax
 
   /// Reads and decodes the manifest file `name`.
@@ -111,6 +111,9 @@ extension ManifestCopy {
   }
 
   /// Replays the edits in `bytes`, stopping at the first invalid edit.
+  ///
+  /// - Throws: `FormatError` if the header is invalid, there is no valid first edit, or the header
+  ///   or an edit has an unsupported format.
   package static func scan(_ bytes: Bytes) throws(FormatError) -> ManifestScan {
     let header = try ManifestHeader(decoding: bytes.span)
     var replay = ManifestReplay(group: header.group, incarnation: header.incarnation)

@@ -2,7 +2,8 @@ import LogBuffers
 import LogFormat
 package import LogIO
 
-// Detects that an unsealed segment file has shrunk, if no trusted manifest records its size.
+// Detects whether an unsealed segment file has lost bytes at its end. This check is needed when no
+// trusted manifest is available to supply the expected file size.
 extension SegmentScan {
   /// Returns whether the file has less space after its last frame than any writer would leave.
   ///
@@ -21,8 +22,10 @@ extension SegmentScan {
     return max(known, last.offset + (frame?.extent ?? Layout.page))
   }
 
-  /// The minimum space after the last frame. A writer reserves space for the footer, and a copy
-  /// that was never appended to has at least one free page.
+  /// The minimum number of bytes that a complete file has after its last frame.
+  ///
+  /// A writer leaves enough space for the segment's footer. A copy that no writer has appended to
+  /// is only guaranteed one free page, which is the size of an empty footer.
   private var trailingBytesMin: Int {
     let wasActive = header.purpose == .roll || hasAppendedFrames
     // Require only one page for a damaged segment too, because the scan may count more batches than

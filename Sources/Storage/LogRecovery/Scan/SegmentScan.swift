@@ -48,8 +48,9 @@ package struct SegmentBreak: Hashable, Sendable {
   package var lastIndex: LogIndex?
   /// The lowest index that a frame lost at this break may have truncated.
   ///
-  /// Any lost frame may have been a truncation. The value is `nil` if the frame header, the batch
-  /// header or a later frame shows the index at which the log continued.
+  /// A frame whose header is lost could have recorded a truncation, which would make earlier
+  /// entries stale. The value is `nil` if there is no such doubt, because the frame header, the
+  /// batch header or a later frame shows the index at which the log continued.
   package var possiblyTruncatedFrom: LogIndex?
   /// If the broken frame truncated the log, the log's last index before that truncation.
   package var truncatedThrough: LogIndex?
@@ -60,8 +61,9 @@ package struct SegmentBreak: Hashable, Sendable {
   /// A human-readable description of the check that failed.
   package var detail: String
 
-  /// Returns the last index lost at this break, or `nil` if it is unknown or later frames are
-  /// missing too. `watermark` is the segment's durable watermark.
+  /// Returns the last index lost at this break. Returns `nil` if that index is unknown, or if
+  /// further frames may be missing and no valid frame follows them. `watermark` is the segment's
+  /// durable watermark.
   func lastIndex(durableThrough watermark: UInt32) -> LogIndex? {
     isMissingLaterFrames(durableThrough: watermark) ? nil : lastIndex
   }
@@ -102,7 +104,11 @@ struct FrameClaim: Hashable, Sendable {
 }
 
 extension SegmentBreak {
-  /// Narrows the lost and possibly truncated ranges, using the first frame that recovery discards.
+  /// Narrows this break's ranges of lost and possibly truncated entries.
+  ///
+  /// `claim` comes from the first frame of the discarded tail, which lies after this break.
+  /// Although recovery discards that frame, its header shows how far the log extended when it was
+  /// written.
   fileprivate mutating func refine(with claim: FrameClaim) {
     if let index = claim.truncateAfter {
       // The discarded truncation is not applied, but it proves that the entries through `index`
@@ -149,7 +155,8 @@ package struct SegmentScan: Sendable {
   package internal(set) var highestDurableOrdinal: UInt32 = 0
   /// The highest manifest edit number that any valid frame references.
   package internal(set) var manifestEdit: UInt64 = 0
-  /// The breaks in file order. Empty if the valid prefix extends to the scan's limit.
+  /// The breaks in file order. Reaching the zero-filled free space or the end of the file also
+  /// counts as a break, with the shape `zeros`, so an undamaged segment can have one.
   package internal(set) var breaks: [SegmentBreak] = []
   /// The valid batches after the first break, used for reports, salvage and repair.
   package internal(set) var batchesAfterBreak: [BatchLocation] = []
@@ -176,8 +183,9 @@ package struct SegmentScan: Sendable {
   }
   /// Returns whether unreadable bytes could change the verdict for a break.
   ///
-  /// They may contain a later frame that proves the broken frame durable. If the broken frame's
-  /// length is unknown, they may also be part of that frame.
+  /// The unreadable bytes may contain a later frame header, which could record that the broken
+  /// frame was synced. If the broken frame's length is unknown, they may also be part of the broken
+  /// frame itself.
   func mayHaveUnreadableProof(for segmentBreak: SegmentBreak) -> Bool {
     switch segmentBreak.shape {
     case .frameCorrupt, .fileTruncated: unreadable.contains { $0.upperBound > segmentBreak.offset }
@@ -210,7 +218,8 @@ package struct SegmentScan: Sendable {
     digest = 0
   }
 
-  /// Returns the segment end at frame `ordinal`, excluding entries that later frames truncated.
+  /// Returns the end that the segment would have if frame `ordinal` were its last frame.
+  /// Truncations in later frames of the valid prefix still apply to the result's index and terms.
   package func end(at ordinal: UInt32) -> SegmentEnd {
     precondition(ordinal <= end.ordinal, "ordinal is past the end of the valid prefix")
     var end = end
@@ -239,7 +248,10 @@ package struct SegmentScan: Sendable {
   /// manifest edit or a synced ordinal, whereas copied frames reference neither.
   var hasAppendedFrames: Bool { manifestEdit > 0 || highestDurableOrdinal > 0 }
 
-  /// Returns a segment end, on a frame boundary, that keeps only the entries before `index`.
+  /// Returns the end that the segment would have if it kept only the entries before `index`.
+  ///
+  /// The result's offset is a frame boundary. If `index` is in the middle of a batch, the entire
+  /// frame is kept, and the result's last index excludes the rest of that batch.
   func end(before index: LogIndex) -> SegmentEnd {
     guard index <= end.index else { return end(at: end.ordinal) }
     let last = batches.last { $0.firstIndex < index }
@@ -280,7 +292,8 @@ package struct SegmentScan: Sendable {
     }
   }
 
-  /// Returns whether `others` contain every readable entry of this segment in an identical batch.
+  /// Returns whether each readable batch of this segment has an identical batch in one of `others`
+  /// that provides at least the same entries.
   ///
   /// Only the valid prefixes of `others` are searched unless `includingAfterBreaks` is true.
   func isContained(in others: [SegmentScan], includingAfterBreaks: Bool = false) -> Bool {
@@ -356,8 +369,9 @@ extension SegmentScan {
   {
     guard discardPoint == breaks.first else {
       var retained = try SegmentScan.scan(file, header: header, limit: discardPoint.offset)
-      // Truncations in the discarded tail do not apply, so take the extent of each loss from the
-      // shorter scan.
+      // Keep the original breaks before the discard point, but take their lost ranges from the
+      // rescan. The original ranges reflect truncations in the discarded tail, which no longer
+      // apply.
       let rescannedBreaks = Dictionary(
         retained.breaks.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
       retained.breaks = breaks.filter { $0.offset < discardPoint.offset }

@@ -42,7 +42,8 @@ struct SegmentScanner {
     isShort = window.size < capacity ?? 0
     self.limit = min(limit ?? Int.max, window.size)
     scansPastBreaks = true
-    // Use the expected header, because recovery restores a corrupt header before sealing the file.
+    // Start the digest from the expected header instead of the bytes on disk. If the stored header
+    // is corrupt, recovery restores it before sealing the file.
     scan.digest = CRC32C.checksum(header.encoded().span)
   }
 
@@ -311,8 +312,11 @@ struct SegmentScanner {
         lastIndex: batch.header.lastIndex))
   }
 
-  /// Ends the lost range of every unresolved break just before `index`. An unexplained gap in the
-  /// indexes is attributed to the most recent break.
+  /// Sets the last lost index of each break in `openEndedBreaks`, now that the log is known to
+  /// continue at `index`.
+  ///
+  /// If there are no such breaks but `index` is higher than expected, the skipped entries are
+  /// counted as lost at the most recent break.
   private mutating func endOpenLosses(before index: LogIndex) {
     if openEndedBreaks.isEmpty, index > nextIndex, !scan.breaks.isEmpty {
       openEndedBreaks = [scan.breaks.count - 1]
@@ -351,6 +355,9 @@ struct SegmentScanner {
 
   /// Records a break and advances to the next valid frame header. Returns false if the scan should
   /// stop.
+  ///
+  /// No break is recorded if `scansPastBreaks` is false, which stops the scan, or if a concurrent
+  /// writer has since completed the frame, which the scan then reads again.
   private mutating func recordBreak(
     _ shape: BreakShape, _ frame: Frame?, _ body: BatchHeader?, _ detail: String
   ) throws(StorageError) -> Bool {
@@ -429,8 +436,9 @@ struct SegmentScanner {
   /// Returns whether a concurrent writer has completed the frame at `offset` since it was read. If
   /// not, sets `trailingFrames`.
   ///
-  /// The scanner may read this frame before a write and later frames after that write, which would
-  /// look like corruption. The frame is therefore read again if any valid frame follows it.
+  /// The scanner may read this position just before the writer fills it, and then find frames that
+  /// the writer appended afterward. An invalid frame followed by valid frames looks like
+  /// corruption, so in that case the frame is read a second time.
   private mutating func wasWrittenConcurrently(nextOffset next: Int) throws(StorageError) -> Bool {
     let frames = try collectTrailingFrames(from: next)
     if frames.containsFrame(from: next) {
@@ -459,7 +467,8 @@ struct SegmentScanner {
     let isFirst = expectedOrdinal == 1
     let first = isFirst ? max(body.firstIndex, scan.header.firstIndex) : body.firstIndex
     guard first >= scan.header.firstIndex, first <= body.lastIndex else { return nil }
-    // A gap is plausible only if an earlier break lost an unknown number of entries.
+    // The batch may start after `nextIndex` only if an earlier break lost an unknown number of
+    // entries. `openEndedBreaks` already includes the current break, hence the comparison with 1.
     guard first <= nextIndex || openEndedBreaks.count > 1 else { return nil }
     let end = offset + Layout.roundUpToPage(Layout.frameHeader + body.bodyBytes)
     if let later {

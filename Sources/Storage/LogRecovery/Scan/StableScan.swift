@@ -10,7 +10,7 @@ public import LogIO
 public struct StableScan: Sendable {
   /// The diagnosis from the last scan, including unconfirmed findings.
   package let diagnosis: Diagnosis
-  /// The confirmed findings.
+  /// The findings from the last scan, excluding those attributed to a race with a writer.
   public let findings: [Finding]
   /// Whether a writer had the directory locked at the last check.
   public let isLive: Bool
@@ -34,7 +34,8 @@ public struct StableScan: Sendable {
     _ directory: any StorageDirectory, depth: ScanDepth = .recovery,
     progress: ProgressHandler? = nil, pause: () -> Void = {}
   ) throws(StorageError) {
-    // The findings common to all scans that ran concurrently with a writer, or nil if no scan has.
+    // The findings that appeared in every scan that started while a writer held the lock. The value
+    // is nil until the first such scan.
     var confirmed: Set<FindingKey>?
     for attempt in 1... {
       let wasLive = try directory.isLocked()
@@ -95,10 +96,12 @@ public struct StableScan: Sendable {
     return false
   }
 
-  /// Returns the findings that an update in progress does not explain.
+  /// Returns the diagnosis's findings, excluding those that a manifest or vote update in progress
+  /// could have caused.
   ///
-  /// A writer updates the two manifest or vote copies one after the other. If it crashes in
-  /// between, a later scan without a writer reports the mismatch.
+  /// A writer updates the two copies one after the other, so one copy may briefly be one update
+  /// behind. If the writer crashes between the two writes, the mismatch is reported by a later
+  /// scan, which finds the directory unlocked.
   private static func unexplainedFindings(_ diagnosis: Diagnosis) -> [Finding] {
     diagnosis.findings.filter { finding in
       switch finding.verdict {

@@ -1,7 +1,10 @@
 /// Skips an optional action for exponentially more rounds after each consecutive failure.
 ///
-/// Batching uses it to stop waiting for clients that do not return in time. It counts rounds, not
-/// time: the first failure skips one round, and each further failure doubles that, up to 64.
+/// A round is one opportunity to perform the action. After the first failure, one round is skipped.
+/// Each further failure doubles that number, up to 64.
+///
+/// For example, `GroupCommitDelay` uses this type to stop delaying writes when the expected appends
+/// do not arrive in time.
 package struct ExponentialBackoff: Sendable {
   private static var roundsMax: Int { 64 }
 

@@ -9,12 +9,14 @@ package import Synchronization
   import Glibc
 #endif
 
-/// Briefly delays the next write so that the appenders of the previous batch can join it.
+/// Briefly delays the next write, so that callers whose appends have just completed can add their
+/// next entries to it.
 ///
-/// Without the delay, appenders that a sync releases arrive just after the next write has started.
-/// They then split into two alternating sets, and each batch is half as large as it could be.
+/// Without the delay, those callers would append again just after the next write has started, and
+/// would have to wait for the write after that. The callers would split into two groups that take
+/// turns, and each batch would be half as large as it could be.
 ///
-/// A single appender is never delayed.
+/// There is no delay if the previous write released at most one waiter.
 package struct GroupCommitDelay {
   private static let delayMax = Duration.microseconds(100)
   /// Disables the delay for some batches after a wait times out.

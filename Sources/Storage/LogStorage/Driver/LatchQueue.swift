@@ -1,6 +1,6 @@
 package import LogIO
 
-/// The latches on which blocking appenders wait, in ticket order.
+/// The latches on which threads in `appendBlocking` wait, in ticket order.
 ///
 /// Threads that arrive between the starts of two writer jobs share a latch, so one futex call wakes
 /// them all.
@@ -19,7 +19,10 @@ package struct LatchQueue {
 
   package var isEmpty: Bool { entries.isEmpty }
 
-  /// Registers a waiting thread and returns a latch that opens after `ticket` completes.
+  /// Registers a waiting thread and returns the latch to wait on.
+  ///
+  /// The driver opens the latch when `ticket` and all other tickets that share the latch have
+  /// completed. It opens the latch earlier if any request fails or the log stops.
   package mutating func join(_ ticket: Ticket) -> Latch {
     if needsNewLatch || entries.isEmpty {
       entries.append(Entry(latch: Latch(), lastTicket: ticket, waiterCount: 0))

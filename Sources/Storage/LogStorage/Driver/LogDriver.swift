@@ -70,7 +70,8 @@ final class LogDriver: Sendable {
     /// Whether the writer's next job is blocked on the background lane.
     var writerIsBlocked = false
     var isStopping = false
-    /// The number of running lane threads, plus blocking appenders that are executing a job.
+    /// The number of running lane threads, plus the threads that are executing a job in
+    /// `appendBlocking`.
     var activeThreads = 2
   }
 
@@ -132,7 +133,8 @@ final class LogDriver: Sendable {
   private func updateState<Result, Failure: Error>(
     _ body: (inout State) throws(Failure) -> Result
   ) throws(Failure) -> (result: Result, released: Int) {
-    // Filled in place, because returning it in a tuple with a generic result would copy it.
+    // The closure fills in this variable instead of returning the notifications. Returning them in
+    // a tuple with the generic result would copy them.
     var notifications = Notifications()
     let result = try state.withLock { state throws(Failure) in
       let result = try body(&state)
@@ -214,16 +216,17 @@ final class LogDriver: Sendable {
 
   /// Returns the writer thread's next action.
   ///
-  /// Finding no job and clearing `writerIsAwake` happen in one critical section, so a later request
-  /// always wakes the thread.
+  /// If there is no job, this method clears `writerIsAwake` before it releases the mutex. A request
+  /// that arrives afterward therefore sees that the thread must be woken.
   private func nextWriterAction() -> LaneAction {
     let now = monotonicNow()
     return updateState { state in
       if state.isStopping { return .stop }
       if let job = state.nextWriterJob(now: now) { return .job(job) }
       state.writerIsAwake = false
-      // While a blocking appender executes jobs, each job sets a new sync marker deadline. Sleep
-      // with a timeout, which is cheaper than having the appender wake this thread after every job.
+      // If a job is in flight, a thread in `appendBlocking` is executing it, and its completion may
+      // set a sync marker deadline. Sleep with a timeout and check for that deadline afterward.
+      // This is cheaper than having the other thread wake this one after each job.
       let pollTime = state.engine.isWriting ? now + state.engine.options.syncMarkerDelay : nil
       state.writerWakesAt = state.engine.deadline ?? pollTime
       return .sleep(state.writerWakesAt.map { $0 - now })
@@ -240,8 +243,8 @@ final class LogDriver: Sendable {
     }.result
   }
 
-  /// Executes a job, then reports its result to the engine and calls `body` in one critical
-  /// section.
+  /// Executes a job without holding the mutex. Then, in one critical section, reports the result to
+  /// the engine and calls `body`.
   @discardableResult
   private func execute<Result>(
     _ job: DiskJob, _ lane: Lane, then body: (inout State) -> Result
@@ -398,7 +401,7 @@ extension LogDriver.State {
     return job
   }
 
-  /// Returns the next action of a blocking appender that is waiting for `ticket`.
+  /// Returns the next action of a thread that is waiting for `ticket` in `appendBlocking`.
   fileprivate mutating func nextAction(for ticket: Ticket, now: Duration)
     -> LogDriver.AppenderAction
   {
@@ -407,7 +410,8 @@ extension LogDriver.State {
       activeThreads += 1
       return .execute(job)
     }
-    // Polling for a job may have failed the request because of the quota.
+    // Check the outcome again, because `nextWriterJob` fails queued requests that would exceed the
+    // quota.
     recordFailures()
     if let result = outcome(of: .completed(ticket)) { return .finished(result) }
     return .wait(latches.join(ticket))
@@ -445,9 +449,11 @@ extension LogDriver.State {
     }
   }
 
-  /// Whether the sleeping writer thread has new work or an earlier deadline.
+  /// Whether the writer thread is asleep and must be woken, either because it has work that is not
+  /// blocked or because a deadline falls before the end of its sleep.
   ///
-  /// This is `false` while a job is in flight, because completing the job repeats the check.
+  /// This is `false` while a writer job is in flight. The driver checks again when the job
+  /// completes.
   private var shouldWakeWriter: Bool {
     guard !writerIsAwake, !engine.isWriting else { return false }
     if engine.hasWork(.writer) { return !writerIsBlocked }

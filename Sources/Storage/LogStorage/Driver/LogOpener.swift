@@ -45,7 +45,8 @@ package enum LogOpener {
   /// Recovers the log in `directory`, or creates a new log. The caller must hold the directory
   /// lock.
   ///
-  /// If recovery runs out of space, this method deletes the reserve and retries once.
+  /// If recovery runs out of space, this method deletes the reserve and retries once. It does not
+  /// retry if the operation that failed was a sync, or if it cannot delete the reserve.
   ///
   /// - Parameters:
   ///   - directory: The log's directory.
@@ -69,7 +70,8 @@ package enum LogOpener {
     var reported: Set<Finding> = []
     func attempt(seed: UInt64) throws(LogError) -> RecoveryPlan {
       let plan = try plan(directory, recoveryOptions, seed: seed)
-      // Report first: a recovery that fails or crashes may already have removed the evidence.
+      // Report the findings before executing the plan. If recovery fails or crashes partway, it may
+      // already have removed the damage, and the next recovery could not report it.
       for finding in plan.findings where reported.insert(finding).inserted {
         reporter.report(finding)
       }
@@ -115,7 +117,8 @@ package enum LogOpener {
     do {
       var random = SplitMix64(seed: seed)
       let evidence = try DirectoryEvidence.collect(directory)
-      // Only the node may write to its log, because the rest of the cluster relies on the contents.
+      // Refuse to open a cluster node's log as a standalone log. The rest of the cluster relies on
+      // its contents, so only the node may write to it.
       guard options.isMember || !evidence.belongsToNode else {
         throw RecoveryError(
           .foreign,
@@ -137,7 +140,8 @@ package enum LogOpener {
   private static func releaseReserve(_ directory: any StorageDirectory) -> Bool {
     do {
       try directory.remove(DirectoryEvidence.FileNames.reserve)
-      // A journaling file system may not reuse the freed blocks until the directory is synced.
+      // Sync the directory, because a journaling file system might not reuse the freed blocks
+      // before then.
       try directory.sync(nil)
       return true
     } catch {

@@ -3,7 +3,8 @@ import LogRecovery
 /// A queue of waiters, sorted by the ticket or index that each is waiting for.
 ///
 /// Waiters with the same target are in FIFO order. Reading the first target is O(1). Removing an
-/// arbitrary waiter is amortized O(log n) and leaves a tombstone.
+/// arbitrary waiter is amortized O(log n), because its slot stays in the array as a tombstone that
+/// is pruned later.
 ///
 /// Invariant: tombstones outnumber live waiters by at most 256.
 package struct WaitQueue<Target: Comparable, Waiter> {
@@ -81,7 +82,8 @@ package struct WaitQueue<Target: Comparable, Waiter> {
     return entries[i].waiter
   }
 
-  /// Advances `head` past tombstones, and compacts the array if it has too many.
+  /// Advances `head` to the first live waiter, and compacts the array if it has too many
+  /// tombstones.
   private mutating func pruneTombstones() {
     while head < entries.count, entries[head].waiter == nil { head += 1 }
     if head == entries.count {

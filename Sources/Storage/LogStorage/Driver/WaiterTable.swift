@@ -3,7 +3,8 @@ import LogFormat
 /// The waiters of a log, in one queue per kind of `WaitCondition`.
 ///
 /// Each queue is sorted in the order in which its conditions become true, so waiters are normally
-/// released from the front. A failed request requires a full scan.
+/// released from the front. Requests can fail out of order, however, so after a failure the driver
+/// checks every waiter that is waiting for a request.
 struct WaiterTable {
   struct Finished: Sendable {
     let waiter: Waiter
@@ -17,7 +18,7 @@ struct WaiterTable {
   private var completed = WaitQueue<Ticket, Waiter>()
   private var durable = WaitQueue<Ticket, Waiter>()
   private var readable = WaitQueue<LogIndex, Waiter>()
-  /// In arrival order. All of these waiters are released together.
+  /// The waiters for space in the write queue, in arrival order. They are all released together.
   private var capacity = WaitQueue<UInt64, Waiter>()
   private var nextID: UInt64 = 1
   /// The log's truncation count when the `readable` waiters were added. It is the same for all of
@@ -58,7 +59,8 @@ struct WaiterTable {
 
   /// Returns the condition of the first waiter in `queue`.
   ///
-  /// While this condition is false, a later waiter can finish only if its request fails.
+  /// While this condition is false, the conditions of the later waiters in the queue are false too.
+  /// Their waits can still end with an error, for example if their requests fail.
   func first(in queue: QueueKind) -> WaitCondition? {
     switch queue {
     case .completed: completed.firstTarget.map { .completed($0) }

@@ -9,8 +9,9 @@ public enum SyncMode: Hashable, Sendable {
   case always
   /// Acknowledges an append after writing it, and schedules a sync within the given interval.
   ///
-  /// A power failure can lose the entries of one interval, extended by the time needed to finish
-  /// the I/O in flight and the sync. The interval must be positive.
+  /// A power failure can lose the entries that were acknowledged shortly before it. That period is
+  /// at most the interval, plus the time to finish any I/O in flight and to perform the sync. The
+  /// interval must be positive.
   case interval(Duration)
   /// Acknowledges an append after writing it, and schedules no sync.
   ///
@@ -48,8 +49,9 @@ public struct EngineOptions: Sendable {
   /// The number of bytes to zero-fill after a small write, up to 1 MiB. The default is 512 KiB.
   ///
   /// Later appends then overwrite initialized blocks, which halves sync latency compared with
-  /// writing to preallocated, unwritten extents. Larger values reduce the total cost but delay the
-  /// write that carries the zeros: 512 KiB adds 2 ms on a device that syncs in 0.1 ms.
+  /// writing to preallocated, unwritten extents. A larger value makes zero fill less frequent and
+  /// cheaper overall, but slows each write that includes the zeros. For example, 512 KiB adds 2 ms
+  /// on a device that syncs in 0.1 ms.
   ///
   /// Zero fill applies only to `SyncMode.always`. Set this to 0 to disable it.
   public var zeroFillBytes: Int = 512 << 10
@@ -61,7 +63,8 @@ public struct EngineOptions: Sendable {
   ///
   /// Appending a larger payload fails with `LogError.Code.entryTooLarge`.
   public var entryBytesMax: Int = 4 << 20
-  /// The maximum uncompressed size of a batch. Must be positive. The default is 1 MiB.
+  /// The maximum total size of the payloads in a batch, before compression. Must be positive. The
+  /// default is 1 MiB.
   ///
   /// A batch is a run of entries that are compressed and written together. An entry that exceeds
   /// this size gets its own batch.
@@ -81,7 +84,8 @@ public struct EngineOptions: Sendable {
   ///
   /// An append that would exceed the quota fails with `LogError.Code.quotaExceeded`. The quota must
   /// cover four initial segments, the reserve and two manifests, which is just over 6 MiB by
-  /// default. Segments stop growing at one sixteenth of the quota.
+  /// default. Segments stop growing at one sixteenth of the quota, or at `initialSegmentBytes` if
+  /// that is larger.
   ///
   /// Actual disk usage can be higher. The quota does not limit the data that crash recovery copies
   /// (at most one segment), the temporary file of a manifest rewrite, or the `quarantine/`

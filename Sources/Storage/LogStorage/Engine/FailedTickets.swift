@@ -12,7 +12,8 @@ package struct FailedTickets {
     let error: LogError
   }
 
-  /// Sorted by ticket. A new range extends an adjacent earlier range with the same error code.
+  /// The failed ranges, sorted by ticket. If a new range directly follows a stored range and has
+  /// the same error code, the two are merged.
   private var failures: [Failure] = []
   /// The newest evicted failure. The result of every ticket up to the end of its range is unknown.
   private var lastEvicted: Failure?

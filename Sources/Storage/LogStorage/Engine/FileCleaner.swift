@@ -73,15 +73,18 @@ struct FileCleaner: ~Copyable {
 
   mutating func didQuarantine() { corruptSegments.removeFirst() }
 
-  /// Gives up on the file that `step` could not delete. The others are retried.
+  /// Stops trying to delete the file on which `step` failed. The other files stay scheduled. If
+  /// `step` failed on the directory itself, all of `names` are abandoned.
   mutating func didFailToDelete(temporaryFiles names: [String], at step: DiskStep) {
     let abandoned = Self.files(among: names, affectedBy: step)
     temporaryFiles.removeAll { abandoned.contains($0) }
   }
 
-  /// Gives up on the segment that `step` could not delete. The others are retried.
+  /// Stops trying to delete the segment on which `step` failed. The other segments stay scheduled.
+  /// If `step` failed on the directory itself, all of `names` are abandoned.
   ///
-  /// The manifest still lists the segment as dropped, so the next recovery deletes it.
+  /// The manifest still lists an abandoned segment as dropped, so the next recovery tries again to
+  /// delete it.
   mutating func didFailToDelete(segments names: [SegmentName], at step: DiskStep) {
     let abandoned = Self.files(among: names.map(\.description), affectedBy: step)
     droppedSegments.removeAll { abandoned.contains($0.description) }

@@ -17,7 +17,8 @@ struct HardStateStore: ~Copyable {
 
   /// The contents that are durable in both files.
   private(set) var stored: Contents
-  /// The contents after all queued writes. A request changes one field and keeps the other.
+  /// The contents that the files will have after all queued writes. Each request updates either the
+  /// hard state or the loss record, and takes the other value from here.
   private var requested: Contents
   private var generation: UInt64
   private let isClusterMember: Bool

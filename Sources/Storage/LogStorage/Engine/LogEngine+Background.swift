@@ -43,12 +43,13 @@ extension LogEngine {
   /// Returns the preallocated segment if it can hold a batch of `bytes`.
   ///
   /// Otherwise, this method requests a large enough segment and returns `nil`. If that segment
-  /// would exceed the quota, the queued writes fail.
+  /// would exceed the quota, the method tries to free space by dropping obsolete segments. If it
+  /// cannot, it fails the queued writes.
   ///
   /// - Parameters:
   ///   - bytes: The space that the batch occupies in a segment.
-  ///   - freesSpace: Whether the operation frees more space than it uses, and so may exceed the
-  ///     quota.
+  ///   - freesSpace: Whether the caller will drop segments, as a truncation or a reset does. If so,
+  ///     the new segment is allowed to exceed the quota.
   mutating func acquireSegment(requiredBytes bytes: Int, freesSpace: Bool = false)
     -> PreallocatedSegment?
   {
@@ -148,8 +149,8 @@ extension LogEngine {
 
   /// Handles a failed step that had no effect on disk, and records a warning.
   ///
-  /// If a preallocated segment or the reserve could not be created, its name is not scheduled for
-  /// deletion, because an unrelated file may have that name.
+  /// If the job could not create a preallocated segment or the reserve, this method does not try to
+  /// delete that file. Creation may have failed because an unrelated file has the same name.
   ///
   /// - Returns: `false` if the log cannot continue after this failure.
   private mutating func tolerateFailure(_ work: BackgroundWork, _ failure: StepFailure) -> Bool {

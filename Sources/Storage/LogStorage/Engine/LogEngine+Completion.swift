@@ -26,8 +26,9 @@ extension LogEngine {
       if ticket != nil { _ = queue.removeFirst() }
       if resetTicket == ticket { resetTicket = nil }
       if let ticket { watermarks.didWriteRequests(through: ticket) }
-      // Callers may now rely on the synced entries, so the `interval` and `never` modes need a sync
-      // marker too.
+      // In the `interval` and `never` modes, this is the point at which entries become durable.
+      // Schedule a sync marker to record that fact for recovery, as `always` mode does after a
+      // write.
       if !appender.isSynced { markerDeadline = now + options.syncMarkerDelay }
       didSync(through: ordinal)
     case .roll(let record, let update):

@@ -111,9 +111,11 @@ extension LogEngine {
       syncs ? [step, .sync(file)] : [step])
   }
 
-  /// Merges the encoded batches at the head of the queue into `first`, so that they share a sync.
+  /// Removes encoded batches from the head of the queue and adds their frames to the write `first`,
+  /// so that one write and one sync cover all of them.
   ///
-  /// A follower often receives many such batches at once.
+  /// A follower often receives many encoded batches at once. Merging stops before the write would
+  /// exceed `batchBytesMax` or the free space of the segment.
   ///
   /// - Returns: The merged write and its last ticket, or `nil` if no batch could be added.
   private mutating func mergeEncodedBatches(
@@ -144,11 +146,12 @@ extension LogEngine {
     bytes <= appender.bytesFree && !appender.isTainted
   }
 
-  /// Zeroes the first page of each frame of a failed write.
+  /// Erases a failed write by zeroing the first page of each of its frames and syncing the segment.
   ///
-  /// Erasing the first frame is enough for normal recovery. The other frames are erased because a
-  /// repair without a manifest treats every readable frame as possibly acknowledged. The sync
-  /// prevents the failed batches from reappearing after a power failure.
+  /// For normal recovery, erasing the first frame would be enough. However, if the manifest is
+  /// lost, offline repair assumes that any readable frame may have been acknowledged, so the other
+  /// frames are erased too. The sync prevents the failed batches from reappearing after a power
+  /// failure.
   private mutating func eraseJob(
     _ tickets: ClosedRange<Ticket>, _ cause: LogError, frameOffsets: [Int]
   ) -> DiskJob? {
@@ -160,10 +163,15 @@ extension LogEngine {
       frameOffsets.map { .write(file, page, at: $0) } + [.sync(file)])
   }
 
-  /// Appends a sync marker, which proves to recovery that the preceding frames were durable.
+  /// Appends and syncs a sync marker, which proves to recovery that the preceding frames were
+  /// durable.
   ///
-  /// The marker is synced because the next frame will record it as durable. Otherwise, a marker
-  /// lost in a crash would look like corruption.
+  /// The marker itself must be synced, because the header of the next frame will state that the
+  /// marker is durable. If a crash lost the marker but kept that frame, recovery would report
+  /// corruption.
+  ///
+  /// Returns `nil` and skips the marker if the segment is full, has unsynced frames, or has had a
+  /// failed write.
   private mutating func markerJob() -> DiskJob? {
     markerDeadline = nil
     guard appender.bytesFreeForMarker >= Layout.page, appender.isSynced, !appender.isTainted
@@ -174,8 +182,10 @@ extension LogEngine {
       .marker(write), [.write(file, write.bytes, at: write.offset), .sync(file)])
   }
 
-  /// Makes the writes of the `interval` and `never` modes durable. `ticket` is `nil` for a timed
-  /// sync.
+  /// Syncs the active segment. If the segment is already synced, the job has no steps.
+  ///
+  /// `ticket` identifies the request that the job completes. It is `nil` for a timed sync in
+  /// `SyncMode.interval`.
   private mutating func syncJob(ticket: Ticket?) -> DiskJob? {
     syncDeadline = nil
     let steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
@@ -184,7 +194,10 @@ extension LogEngine {
 
   // MARK: New segments
 
-  /// Ends the active segment and activates the next one, once a large enough file is preallocated.
+  /// Ends the active segment and activates the preallocated segment.
+  ///
+  /// If no large enough file is ready, the log does not roll yet. The method then returns a job for
+  /// any pending manifest changes, or `nil` if there are none.
   private mutating func rollJob(requiredBytes bytes: Int) -> DiskJob? {
     guard let preallocated = acquireSegment(requiredBytes: bytes) else { return flushManifestJob() }
     let record = makeSegmentRecord(
@@ -214,8 +227,8 @@ extension LogEngine {
 
   /// Truncates the log to an index before the active segment.
   ///
-  /// One atomic manifest edit drops the later segments, ends the segment that contains `index` at
-  /// that entry, and adds a new active segment.
+  /// One atomic manifest edit drops the segments that start after `index`, makes `index` the last
+  /// entry of the segment that contains it, and adds a new active segment.
   private mutating func truncateSegmentsJob(after index: LogIndex, _ ticket: Ticket) -> DiskJob? {
     guard let preallocated = acquireSegment(requiredBytes: Layout.page, freesSpace: true) else {
       return flushManifestJob()
@@ -327,15 +340,17 @@ extension LogEngine {
     guard index >= manifest.firstIndex else {
       return start(.sync(ordinal: appender.durableOrdinal, ticket: ticket), [])
     }
-    // The log can end before `index` if an earlier request truncated it and the append of the
-    // replacement entries then failed.
+    // `index` was valid when the compaction was accepted, but the log can end before it now. This
+    // happens if earlier requests replaced the entry at `index`, and the truncation succeeded but
+    // the append failed.
     guard index <= appender.end.index else {
       _ = queue.removeFirst()
       let error = LogError(
         .outOfRange,
         "cannot compact through entry \(index): the log ends at \(appender.end.index)")
       failures.append(FailedRequests(tickets: [ticket...ticket], error: error))
-      // Compactions that are still queued continue to limit truncation.
+      // The failed compaction no longer restricts how far the log may be truncated. Recompute that
+      // limit from the compactions that are still queued.
       compactingThrough = queue.compactsThrough ?? firstIndex - 1
       return nil
     }
@@ -360,7 +375,10 @@ extension LogEngine {
     return start(.hardState(contents, ticket), steps)
   }
 
-  /// Records a clean shutdown as the last manifest edit, once all background work has finished.
+  /// Records a clean shutdown as the last manifest edit.
+  ///
+  /// The method first discards the preallocated segment and any pending replacement. It returns
+  /// `nil` until the remaining background work has finished and is recorded in the manifest.
   private mutating func closeJob(_ ticket: Ticket) -> DiskJob? {
     allocator.cancelRequest()
     discardReplacement()

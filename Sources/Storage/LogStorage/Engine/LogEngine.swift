@@ -38,8 +38,8 @@ public struct AppendReceipt: Hashable, Sendable {
 /// - Each lane has at most one job in flight, so its jobs run in order.
 /// - Nothing is durable until the job that syncs it is reported as successful.
 /// - Once a failed write or sync has poisoned the log, nothing more becomes durable.
-/// - `firstIndex <= durableIndex + 1` and `durableIndex <= writtenIndex`. When no writes are
-///   pending, `writtenIndex == lastIndex`.
+/// - `firstIndex <= durableIndex + 1` and `durableIndex <= writtenIndex`. If no writes are pending
+///   and the log is not poisoned, `writtenIndex == lastIndex`.
 package struct LogEngine: ~Copyable {
   private let passByAddress = PassByAddress()
   package let options: EngineOptions
@@ -67,7 +67,8 @@ package struct LogEngine: ~Copyable {
   var writer = WriterState.idle
   /// A write that ran out of space. Its frames must be erased before its failure is reported.
   var erasure: (tickets: ClosedRange<Ticket>, cause: LogError, frameOffsets: [Int])?
-  /// Work whose manifest rewrite ran out of space and is retried after releasing the reserve.
+  /// A job that ran out of disk space while rewriting the manifest. The engine deletes the reserve
+  /// and then retries the rewrite.
   var interruptedWork: WriterWork?
   var background = BackgroundState.idle
   /// The rebuilt segment that will replace a corrupt one.
@@ -87,7 +88,7 @@ package struct LogEngine: ~Copyable {
   /// The error that poisoned the log. Once it is set, the engine issues no jobs and rejects
   /// requests.
   package internal(set) var poison: LogError?
-  /// The time at which the oldest unsynced write is due for a sync, in `SyncMode.interval`.
+  /// In `SyncMode.interval`, the time at which the next sync is due, or `nil` if none is scheduled.
   var syncDeadline: Duration?
   /// The time at which an idle writer appends a sync marker.
   var markerDeadline: Duration?
@@ -116,7 +117,8 @@ package struct LogEngine: ~Copyable {
 
   /// The durable manifest.
   package var manifest: ManifestState {
-    // Yields in place: a getter would retain each array for a caller that reads a single field.
+    // `_read` lends the manifest without copying it. A getter would retain all of the manifest's
+    // arrays, even if the caller reads a single field.
     _read { yield manifestWriter.state }
   }
   package var group: UID { manifestWriter.state.group }
@@ -143,14 +145,16 @@ package struct LogEngine: ~Copyable {
   var isClosing: Bool { closeTicket != nil }
   package var isClosed: Bool { if case .closed = writer { true } else { false } }
 
-  /// The size of the log's files, including preallocated space and the reserve.
+  /// The size of the log's files, including preallocated space and the reserve. Dropped segments
+  /// and quarantined files are not counted.
   package var diskBytes: Int {
     manifest.segments.reduce(0) { $0 + ($1.seal?.size ?? $1.capacity) }
       + (allocator.preallocated?.bytes ?? 0) + manifestWriter.diskBytes + 2 * Layout.voteFile
       + (reserve.exists || background.isCreatingReserve ? reserve.bytes : 0)
   }
 
-  /// Returns the total size of the segments that contain the entries after `index`.
+  /// Returns the total size of the segments that contain the entries after `index`. The used part
+  /// of the active segment is counted even if it contains no such entries.
   package func bytes(after index: LogIndex) -> Int {
     var bytes = 0
     for segment in manifest.segments.reversed() {
@@ -160,10 +164,10 @@ package struct LogEngine: ~Copyable {
     return bytes
   }
 
-  /// Returns the index at which the last `bytes` bytes of the log start, counting only entire
-  /// segments.
+  /// Selects as many of the newest segments as fit in `bytes`, and returns the index of their first
+  /// entry that is not compacted.
   ///
-  /// The newest non-empty segment is always included.
+  /// The newest non-empty segment is selected even if it does not fit.
   package func startIndex(ofLastBytes bytes: Int) -> LogIndex {
     var remaining = bytes
     var start = lastIndex + 1
@@ -180,8 +184,8 @@ package struct LogEngine: ~Copyable {
     return segment.seal?.size ?? segment.end?.offset ?? segment.capacity
   }
 
-  /// The number of completed truncations. It increases in the same step in which the truncated
-  /// entries become unreadable.
+  /// The number of completed truncations, including resets that discarded all entries. The count
+  /// increases in the same call that makes the removed entries unreadable.
   package var truncationCount: Int { truncationHistory.count }
 
   /// The active segment and its batch index.
@@ -243,7 +247,8 @@ package struct LogEngine: ~Copyable {
     return enqueue(payloads, kind: kind, term: term)
   }
 
-  /// Queues the deletion of all entries after `index`. The next append may share its write.
+  /// Queues the deletion of all entries after `index`. If an append follows in the queue, the
+  /// engine may combine the two requests into one write.
   package mutating func truncate(after index: LogIndex) throws(LogError) -> Ticket {
     try requireAppendable()
     try validateTruncation(after: index)
@@ -349,8 +354,9 @@ package struct LogEngine: ~Copyable {
 
   private mutating func enqueue(truncationAfter index: LogIndex) -> Ticket {
     let ticket = makeTicket()
-    // Queue the truncation even if `lastIndex` already equals `index`. That may be the result of an
-    // earlier queued truncation, which can still fail.
+    // Queue the truncation even if `lastIndex` already equals `index`. An earlier truncation that
+    // is still queued may have lowered `lastIndex`. If that truncation fails, the entries remain in
+    // the log, so this request cannot be reported as complete yet.
     terms.truncate(after: index)
     queue.append(.truncate(after: index, ticket))
     return ticket
@@ -473,7 +479,14 @@ package struct LogEngine: ~Copyable {
     }
   }
 
-  /// Returns whether `lane` has pending work, including work that is blocked on the other lane.
+  /// Returns whether the driver should poll `lane` for a job. Returns `false` if the log is
+  /// poisoned.
+  ///
+  /// For the writer lane, the result includes requests that are blocked on the background lane. For
+  /// the background lane, the result is `false` while a job is in flight.
+  ///
+  /// The result does not cover timed work (see `deadline`), rolling a corrupt active segment, or
+  /// writing the replacement for a corrupt segment.
   package func hasWork(_ lane: Lane) -> Bool {
     guard poison == nil else { return false }
     switch lane {
@@ -487,7 +500,11 @@ package struct LogEngine: ~Copyable {
     }
   }
 
-  /// The time at which the driver must poll the writer lane for a sync or a sync marker, if any.
+  /// The time at which the driver must poll the writer lane to start a timed sync or write a sync
+  /// marker.
+  ///
+  /// The value is `nil` if neither is scheduled, if a writer job is in flight, or if the log is
+  /// closed or poisoned.
   package var deadline: Duration? {
     guard poison == nil, case .idle = writer else { return nil }
     // Sync markers are written only when the queue is empty. Reporting their deadline while a
@@ -537,6 +554,6 @@ package struct LogEngine: ~Copyable {
     // truncation is accepted, and `writtenIndex` when it completes.
     let isIdle = queue.isEmpty && writer.isIdle && erasure == nil && poison == nil
     precondition(!isIdle || writtenIndex == lastIndex, "idle log has unwritten changes")
-    precondition(appender.durableOrdinal <= appender.end.ordinal, "unwritten frame is durable")
+    precondition(appender.durableOrdinal <= appender.end.ordinal, "durable ordinal exceeds the last written ordinal")
   }
 }

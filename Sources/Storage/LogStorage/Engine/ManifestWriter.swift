@@ -33,8 +33,8 @@ private struct PendingManifestChanges {
 
 /// Owns the manifest, encodes edits to it, and collects changes that can wait for a later edit.
 ///
-/// Preparing an update has no effect until it is committed, so a failed job needs no rollback. Only
-/// one update may be in flight.
+/// `prepare` does not modify the writer. An update takes effect when it is passed to `commit`, so a
+/// failed job needs no rollback. Only one update may be in flight.
 ///
 /// Invariant: `state` is durable in both manifest files.
 struct ManifestWriter: ~Copyable {
@@ -59,7 +59,8 @@ struct ManifestWriter: ~Copyable {
 
   // MARK: Edits
 
-  /// Prepares an edit that applies `changes`. If it does not fit, both files are rewritten.
+  /// Prepares an edit that applies `changes`. The update appends the edit to both manifest files,
+  /// or rewrites the files if they have too little space left.
   func prepare(_ changes: [ManifestChange]) -> ManifestUpdate {
     var state = state
     for change in changes {
@@ -83,8 +84,8 @@ struct ManifestWriter: ~Copyable {
     next.number = number
     next.checksum = edit.checksum
     next.end += edit.bytes.count
-    // Sync each copy in turn. A crash can then tear at most one, and both contain the edit before
-    // the log relies on it.
+    // Sync the first copy before writing the second, so that a crash can tear at most one copy. The
+    // edit is durable in both copies before the log relies on it.
     let steps: [DiskStep] = ManifestHeader.names.flatMap { name -> [DiskStep] in
       [.write(name, edit.bytes, at: position.end), .sync(name)]
     }

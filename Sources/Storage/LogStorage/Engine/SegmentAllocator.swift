@@ -26,7 +26,8 @@ struct SegmentAllocator: ~Copyable {
   }
 
   private var state = State.idle
-  /// Set after a failure. A file is then requested only when the writer needs one.
+  /// Whether requests in advance are disabled because a preallocation failed. A blocked writer can
+  /// still request a file.
   private var isSuspended = false
   private var nextFileNumber: UInt64 = 1
   private var nextSegmentBytes: Int
@@ -38,8 +39,9 @@ struct SegmentAllocator: ~Copyable {
   init(options: EngineOptions, lastSequence: UInt64, seed: UInt64) {
     initialSegmentBytes = min(options.segmentBytes, options.initialSegmentBytes)
     nextSegmentBytes = initialSegmentBytes
-    // Limit a segment to one sixteenth of the quota. Compaction deletes only entire segments, so
-    // with large segments the log could reach its quota before any of them can be deleted.
+    // Stop segments from growing beyond one sixteenth of the quota. Compaction deletes only entire
+    // segments, so with large segments the log could reach its quota before any of them can be
+    // deleted.
     let quotaShare = options.bytesMax.map {
       max(Layout.roundUpToPage($0 / 16), options.initialSegmentBytes)
     }
@@ -76,7 +78,7 @@ struct SegmentAllocator: ~Copyable {
     Layout.segmentHeader + bytes + Layout.page + SegmentFooter.size(termRuns: 3, batches: 2)
   }
 
-  /// Makes the next segment as small as the first one.
+  /// Resets the size of the next segment to `initialSegmentBytes`.
   mutating func resetGrowth() { nextSegmentBytes = initialSegmentBytes }
 
   // MARK: Preallocation
@@ -104,7 +106,8 @@ struct SegmentAllocator: ~Copyable {
     return true
   }
 
-  /// Withdraws the request, if there is one. A job already in flight still delivers its file.
+  /// Withdraws the request, if there is one. If a job is already creating the file, the file still
+  /// becomes available as `preallocated`.
   mutating func cancelRequest() {
     if hasRequest { state = .idle }
   }
@@ -162,8 +165,8 @@ struct SegmentAllocator: ~Copyable {
 
   /// Returns the local sequence number for a segment received from another node.
   ///
-  /// It never equals the number in `header`, because that mismatch distinguishes a received file
-  /// from one created locally.
+  /// The result differs from the sender's sequence number, which stays in `header`. A received file
+  /// can therefore be recognized by the mismatch between its name and its header.
   mutating func nextSequence(adopting header: SegmentHeader) -> UInt64 {
     lastSequence += 1
     if lastSequence == header.sequence { lastSequence += 1 }

@@ -54,7 +54,8 @@ struct SegmentAppender {
   private let seed: FrameSeed
   /// Cached because every write and sync needs it.
   let fileName: String
-  /// Whether a failed write may have left bytes after `end`. No more frames may be written then.
+  /// Whether a failed write may have left bytes after `end`. If so, no more frames may be written
+  /// to this segment.
   private(set) var isTainted = false
   /// Whether a scrub found corruption. The log then rolls as soon as another segment is ready.
   private(set) var isCorrupt = false
@@ -63,8 +64,9 @@ struct SegmentAppender {
     record = active.record
     fileName = active.record.fileName
     end = active.end
-    // Skip the range that an earlier boot may have zero-filled. Zero fill is crash-safe only in
-    // unwritten extents; in initialized blocks, a torn write could leave garbage.
+    // Do not zero-fill a range again if an earlier boot may have filled it. Zero fill is crash-safe
+    // only in unwritten extents, which read as zeros until the new data is on disk. In blocks that
+    // were written before, a torn write could leave garbage.
     if end.ordinal > 0 { zeroedEnd = end.offset + EngineOptions.zeroFillBytesMax }
     durableOrdinal = active.durableOrdinal
     batches = active.batches
@@ -175,8 +177,8 @@ struct SegmentAppender {
 
   /// Returns the number of bytes to zero-fill after `write`.
   ///
-  /// The result is 0 unless the sync mode is `always` and the write is smaller than
-  /// `bulkWriteBytes` and extends past the zero-filled range.
+  /// The result is 0 unless three conditions hold: the sync mode is `always`, the write is smaller
+  /// than `bulkWriteBytes`, and the write ends beyond the range that is already zero-filled.
   func trailingZeros(after write: FramedWrite, _ options: EngineOptions) -> Int {
     guard options.syncMode == .always, write.bytes.count < options.bulkWriteBytes,
       write.end.offset > zeroedEnd

@@ -12,7 +12,8 @@ struct SegmentSealer: ~Copyable {
       case needsFooter
       /// The footer is durable, but the manifest does not record the seal yet.
       case footerWritten
-      /// The file disappeared. A scrub will detect that and fetch its entries from peers.
+      /// The file disappeared. A scrub reports the missing file, so that a cluster node can fetch
+      /// the entries from its peers.
       case fileMissing
     }
 
@@ -87,7 +88,8 @@ struct SegmentSealer: ~Copyable {
   }
 
   private var nextIndex: Int? {
-    // The driver polls after every request, and there is usually nothing to seal.
+    // Return early in the common case that there is nothing to seal, because the driver evaluates
+    // this property after each request.
     guard !segments.isEmpty, !isSuspended else { return nil }
     return segments.firstIndex { $0.state == .needsFooter }
   }

@@ -23,6 +23,8 @@ struct SpaceReserve: ~Copyable {
   let bytes: Int
   private var state: State
 
+  /// Initializes the state from the reserve file that recovery found, if any.
+  ///
   /// - Parameters:
   ///   - bytes: The configured size.
   ///   - existingBytes: The size of the file that recovery found. A file of a different size is
@@ -63,7 +65,8 @@ struct SpaceReserve: ~Copyable {
 
   /// The steps that delete the reserve and the partial manifest that ran out of space.
   ///
-  /// A journaling file system may not reuse the freed blocks until the directory is synced.
+  /// The last step syncs the directory, because a journaling file system might not reuse the freed
+  /// blocks before then.
   var releaseSteps: [DiskStep] {
     [.remove(Self.fileName), .remove(ManifestHeader.temporaryName), .syncDirectory(nil)]
   }

@@ -33,8 +33,9 @@ package final class TruncationHistory: Sendable {
       while let last = truncations.last, last.lastIndex >= lastIndex { truncations.removeLast() }
       truncations.append(Truncation(number: next, lastIndex: lastIndex))
       if truncations.count > Self.truncationsMax {
-        // Merge the two oldest records and keep the lower index. A reader that has seen only the
-        // first will rewind further than necessary.
+        // Limit memory use by merging the two oldest records into one that has the newer number and
+        // the lower index. A reader that last checked between those two truncations will rewind
+        // further than necessary, which is safe.
         truncations[1] = Truncation(
           number: truncations[1].number, lastIndex: truncations[0].lastIndex)
         truncations.removeFirst()

@@ -142,9 +142,10 @@ enum PendingWrite {
 /// batching never reorders requests.
 struct WriteQueue {
   private var items = Deque<PendingWrite>()
-  /// The total size of the queued payloads and their entry table rows.
+  /// The total size of the queued batches. An encoded batch counts with its encoded size. Other
+  /// batches count with the size of their payloads and entry table rows.
   private(set) var pendingBytes = 0
-  /// The payload bytes that the current multi-entry append has yet to add.
+  /// While a multi-entry append is being queued, the total size of its remaining payloads.
   private var expectedBytes = 0
 
   var isEmpty: Bool { items.isEmpty }
@@ -164,7 +165,8 @@ struct WriteQueue {
   /// Announces the total size of upcoming payloads, so that new batches reserve enough capacity.
   mutating func expect(bytes: Int) { expectedBytes = bytes }
 
-  /// Adds an entry to the last batch, or starts a new batch.
+  /// Adds an entry to the batch at the end of the queue. Starts a new batch if the queue does not
+  /// end with a batch that can accept the entry.
   mutating func append(
     _ payload: RawSpan, kind: EntryKind, term: Term, index: LogIndex, group: UID, ticket: Ticket,
     limit: Int

@@ -16,9 +16,9 @@ package struct StoredBatch: Sendable {
 
 /// Describes a read of consecutive batches from one segment.
 ///
-/// Another thread can execute the request while the engine continues. It returns the entries that
-/// the log contained when the request was created. If the file has been deleted since then, the
-/// read reports compaction instead of corruption.
+/// Another thread can execute the request while the engine continues. The read returns the entries
+/// that the log contained when the request was created. If the file no longer exists, the read
+/// assumes that compaction deleted it and throws `compacted`.
 package struct SegmentReadRequest: Sendable {
   private let record: SegmentRecord
   private let header: SegmentHeader
@@ -107,8 +107,8 @@ package struct SegmentReadRequest: Sendable {
     var bytes = 0
     var next = first
     for location in batches where location.firstIndex <= last {
-      // An index built by scanning omits corrupt batches. Stop at the gap; the next read reports
-      // it.
+      // A batch index that was built by scanning the file omits corrupt batches, so it can have
+      // gaps. Stop at a gap. A read that starts in the gap reports the corruption.
       guard location.firstIndex <= next else { break }
       let batch = try reader.verifiedBatch(at: location)
       bytes += batch.bytes.count

@@ -28,8 +28,8 @@ final class SegmentedLogReader: Sendable {
   private struct SegmentSlice {
     let record: SegmentRecord
     let header: SegmentHeader
-    /// The batches from the first requested entry onward, or `nil` if the index must be loaded from
-    /// the file.
+    /// The batch locations from the first requested entry onward, or `nil` if they must be loaded
+    /// from the file.
     let batches: [BatchLocation]?
     /// The index of the last entry in the slice.
     let last: LogIndex
@@ -46,7 +46,7 @@ final class SegmentedLogReader: Sendable {
     var entries: [Entry] = []
     var bytes = 0
     var next = first
-    // The number of truncations that `entries` accounts for.
+    // The log's truncation count when this read last checked for truncations.
     var truncations = driver.state.withLock { _ in history.count }
     repeat {
       var chunk: (entries: [Entry], isLast: Bool) = ([], false)
@@ -169,7 +169,7 @@ final class SegmentedLogReader: Sendable {
     }
   }
 
-  /// Copies the locations of the batches that overlap `range`.
+  /// Copies the locations of the batches that overlap `range`, up to `locationsMax` of them.
   ///
   /// Retaining the engine's array instead would trigger copy-on-write at the next append.
   private static func locations(
@@ -197,7 +197,8 @@ final class SegmentedLogReader: Sendable {
         let first = max(range.lowerBound, location.firstIndex)
         let last = min(range.upperBound, location.lastIndex)
         guard first <= last else { break }
-        // An index built by scanning omits corrupt batches, so check for a gap.
+        // A batch index that was built by scanning the file omits corrupt batches, so check for a
+        // gap.
         let next = range.lowerBound + LogIndex(entries.count)
         guard first == next else { throw Self.missingEntryError(next, in: slice) }
         for entry in try reader.entries(at: location, in: first...last) {

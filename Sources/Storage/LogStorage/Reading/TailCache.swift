@@ -25,8 +25,10 @@ struct TailCache {
 
   init(bytesMax: Int) { self.bytesMax = bytesMax }
 
-  /// Adds a written batch and evicts the oldest batches as needed. An oversized batch empties the
-  /// cache.
+  /// Adds a written batch and evicts the oldest batches as needed.
+  ///
+  /// A batch that is larger than the entire cache is not added. In that case the cache is emptied,
+  /// because the cached batches must be consecutive.
   mutating func append(_ item: Item) {
     guard item.retainedBytes <= bytesMax else {
       removeAll()

@@ -35,8 +35,10 @@ extension LogEngine {
 
   /// Returns a scrub that verifies a segment.
   ///
-  /// Returns `nil` if the segment has unsynced writes, is waiting to be sealed, is active and
-  /// already known to be corrupt, or is no longer part of the log.
+  /// Returns `nil` if the segment:
+  /// - is active, and has unsynced writes or is already known to be corrupt;
+  /// - has ended, and is waiting to be sealed or contains no live entries; or
+  /// - is no longer part of the log.
   package func makeScrub(of uid: UID) -> SegmentScrub? {
     guard let (record, end, first) = scrubBounds(of: uid) else { return nil }
     return SegmentScrub(record, group: group, end: end, first: first)
@@ -63,7 +65,7 @@ extension LogEngine {
     of uid: UID
   ) -> (record: SegmentRecord, end: SegmentEnd, first: LogIndex)? {
     guard let record = manifest.segments.first(where: { $0.uid == uid }) else { return nil }
-    // Compacted entries do not need to be recoverable.
+    // Skip compacted entries, because a rebuilt segment does not need to contain them.
     let first = max(record.firstIndex, manifest.firstIndex)
     if uid == appender.record.uid {
       return appender.isSynced && !appender.isCorrupt ? (record, appender.end, first) : nil

@@ -19,7 +19,8 @@ package enum SegmentHealth: Sendable {
 ///
 /// Invariants:
 /// - An entry from a peer is used only if its index and term match the local log (Log Matching,
-///   Raft paper, section 5.3). If the local checksum of the entry survived, that must match too.
+///   Raft paper, section 5.3). If the entry's checksum is still readable in the corrupt segment,
+///   the peer's entry must also have that checksum.
 /// - A rebuilt segment contains every live entry of the original.
 package struct SegmentScrub: Sendable {
   private let record: SegmentRecord
@@ -161,7 +162,11 @@ package struct SegmentScrub: Sendable {
     return terms.entries(of: batch, from: index, through: min(batches[i].lastIndex, end.index))
   }
 
-  /// Returns the peer batch that contains `index`, restricted to entries that match the local log.
+  /// Returns the peer batch that contains `index`, restricted to the entries from `index` onward
+  /// whose terms match the local log.
+  ///
+  /// Returns `nil` if there are no such entries, or if any of their checksums conflicts with
+  /// `localRows`.
   private func peerBatch(_ index: LogIndex, _ localRows: [LogIndex: BatchRow]) -> StoredBatch? {
     let i = peerBatches.partitioningIndex { $0.indices.upperBound >= index }
     guard i < peerBatches.count, peerBatches[i].indices.contains(index) else { return nil }
@@ -170,8 +175,8 @@ package struct SegmentScrub: Sendable {
     return stored.flatMap { checksumsMatch($0, with: localRows) ? $0 : nil }
   }
 
-  /// Returns whether a peer's entries match every surviving local checksum for the same index and
-  /// term.
+  /// Returns whether the checksums of a peer's entries agree with `localRows`. An entry is compared
+  /// only if `localRows` has a row with the same index and term.
   private func checksumsMatch(_ stored: StoredBatch, with localRows: [LogIndex: BatchRow]) -> Bool {
     guard !localRows.isEmpty, let rows = try? stored.batch.rows() else { return localRows.isEmpty }
     return stored.indices.allSatisfy { index in
@@ -181,7 +186,7 @@ package struct SegmentScrub: Sendable {
     }
   }
 
-  /// Returns the entry table rows that survive in corrupt batches.
+  /// Returns the entry table rows that are still readable in corrupt batches, keyed by entry index.
   ///
   /// A table has its own checksum, so it can be trusted even if the payloads are corrupt.
   private func survivingRows(
@@ -202,10 +207,11 @@ package struct SegmentScrub: Sendable {
 }
 
 extension TermTable {
-  /// Returns the longest run of entries in `batch`, starting at `index`, whose terms match this
-  /// table.
+  /// Returns the entries of `batch` from `index` through `last`, stopping before the first entry
+  /// whose term differs from this table.
   ///
-  /// Returns `nil` if the entry at `index` does not match.
+  /// Returns `nil` if that leaves no entries, if the batch does not contain `index`, or if its
+  /// entry table cannot be decoded.
   package func entries(
     of batch: Batch, from index: LogIndex, through last: LogIndex
   ) -> StoredBatch? {

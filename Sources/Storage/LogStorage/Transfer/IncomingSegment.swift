@@ -50,8 +50,9 @@ package struct IncomingSegment: Sendable {
 
   /// Reads and verifies the entire file.
   ///
-  /// - Returns: The verified segment, or `nil` if the file is corrupt or does not match `info`.
-  /// - Throws: `LogError` if the file cannot be read.
+  /// - Returns: The verified segment, or `nil` if the file is corrupt or does not match `info`. An
+  ///   unreadable frame or footer also results in `nil`.
+  /// - Throws: `LogError` for other I/O errors, such as a failure to open the file.
   package func run(in directory: any StorageDirectory) throws(LogError) -> VerifiedSegment? {
     do throws(StorageError) {
       let file = try directory.open(fileName, .read)

@@ -4,11 +4,12 @@ import LogRecovery
 
 // Transfers sealed segments between nodes as files.
 //
-// The log adopts a received segment by appending the entire file with one manifest edit. None of
-// the segment's entries are acknowledged until that edit is durable, so a crash before then leaves
-// only an unused file.
+// The log adopts a received segment by renaming the file and adding it to the manifest in one edit.
+// None of the segment's entries are acknowledged until that edit is durable, so it is safe to
+// discard the file after an earlier crash.
 extension LogEngine {
-  /// Returns the sealed segment whose first entry is `index + 1`, if there is one.
+  /// Returns the sealed segment whose first entry is `index + 1`, or `nil` if there is no such
+  /// segment or that entry is compacted.
   package func sealedSegment(after index: LogIndex) -> SegmentInfo? {
     guard let record = segment(containing: index + 1), record.firstIndex == index + 1,
       let end = record.end, let seal = record.seal, end.index > index
@@ -90,8 +91,9 @@ extension LogEngine {
     // preallocation would be wasted.
     allocator.resetGrowth()
     requestPreallocation()
-    // Acknowledged entries depend on this manifest edit, but no frame refers to it yet. A sync
-    // marker records the edit number, so that recovery can detect the loss of the edit.
+    // Schedule a sync marker. The adopted entries belong to the log only through this manifest
+    // edit, and no frame records the number of that edit yet. The marker records it, so that
+    // recovery can detect a manifest that has lost the edit.
     markerDeadline = now + options.syncMarkerDelay
   }
 }

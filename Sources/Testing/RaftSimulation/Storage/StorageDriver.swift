@@ -379,8 +379,8 @@ final class StorageDriver {
 
   /// Recovers the log, checks it against the model and starts a new engine.
   ///
-  /// - Parameter supersededCount: The number of states at the start of `expectation.logs` that are
-  ///   too old to be a valid result.
+  /// - Parameter supersededCount: The number of oldest states to drop from `expectation.logs`.
+  ///   Recovery must not produce these states, because they lack writes that had completed.
   private func open(excludingOldest supersededCount: Int = 0) throws(SimulationFailure) {
     let opened = try RecoveredImage.open(disk, options: options, seed: random.next())
     var possible = expectation

@@ -78,7 +78,8 @@ private struct DiffReport {
 
   init(asJSON: Bool) { self.asJSON = asJSON }
 
-  /// Counts a difference that spans `count` entries and returns whether to print it.
+  /// Adds `count` entries to `differences`. Returns `true` if the caller should print this
+  /// difference, or `false` if `reportsMax` differences have already been printed.
   private mutating func countDifference(_ count: UInt64) -> Bool {
     differences += count
     reportCount += 1

@@ -41,8 +41,8 @@ struct Dump: InspectCommand {
   private func mayOverlapRange(_ segment: SegmentEvidence) -> Bool {
     let indices = range.indices
     if segment.record.firstIndex > indices.upperBound { return false }
-    // The recorded end is an upper bound only for a sealed segment. An unsealed file can contain
-    // more frames after that end.
+    // Do not skip an unsealed segment based on the end that the manifest records. Its file can
+    // contain more frames after that end, and the dump includes them.
     guard segment.record.seal != nil, let end = segment.record.end else { return true }
     return !range.isLimited || end.index >= indices.lowerBound
   }
@@ -60,7 +60,8 @@ private struct SegmentPrinter {
   private var logBatches: [Int: BatchLocation] = [:]
   /// The ordinal that the next frame should have.
   private var expectedOrdinal: UInt32 = 1
-  /// The checksum that the next frame should chain to.
+  /// The checksum of the previous frame, or of the segment header before the first frame is read.
+  /// The next frame should store this value in its `previousChecksum` field.
   private var previousChecksum: UInt32
 
   private static let format = "walinspect.dump/1"
@@ -151,7 +152,8 @@ private struct SegmentPrinter {
         + "crc \(Hex.string(header.checksum))\(state)")
   }
 
-  /// Prints a region other than a frame, unless the dump is limited to an index range.
+  /// Prints the type, offset and size of a region that is not a frame. Prints nothing if the dump
+  /// is limited to an index range.
   private func print(_ type: String, _ byteRange: Range<Int>, to output: inout Output) throws {
     guard !range.isLimited else { return }
     if asJSON {

@@ -54,7 +54,8 @@ struct Explain: InspectCommand {
     return lines.enumerated().map { ($0 == 0 ? "" : "  ") + $1 }
   }
 
-  /// Suggests the next step if there are findings that recovery cannot resolve.
+  /// Returns advice to append to the last line of the report, or an empty string if recovery can
+  /// resolve all findings.
   private static func advice(_ inspection: Inspection) -> String {
     let blocking = inspection.findings.filter(\.verdict.preventsOpen)
     if blocking.isEmpty { return "" }

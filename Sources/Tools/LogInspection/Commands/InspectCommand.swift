@@ -32,8 +32,8 @@ extension InspectCommand {
       Program.terminateOnBrokenPipe()
     } catch {
       let failure = CommandFailure(error)
-      // The partial output is still valid. Ignore a flush error so that it does not mask the
-      // original failure.
+      // Flush the output that the command produced before it failed. Ignore an error from the
+      // flush, so that it does not mask the original failure.
       try? output.flush()
       Output.printDiagnostic(failure.message)
       throw ExitCode(failure.status)

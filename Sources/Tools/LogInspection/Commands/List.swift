@@ -38,7 +38,7 @@ struct List: InspectCommand {
     return .clean
   }
 
-  /// Prints the number of segments that were not fully checked.
+  /// Prints the number of segments that were not fully checked, if there are any.
   private static func printScanCoverage(_ unread: Int, to output: inout Output) throws {
     guard unread > 0 else { return }
     let terminal = Terminal.output
@@ -81,8 +81,10 @@ struct List: InspectCommand {
 
 /// Lays out the text output of `ls` to fit the terminal width.
 ///
-/// A segment's bar is printed to the right of its row if it fits, and below the row otherwise. If
-/// the columns do not fit either, each file name is followed by indented details.
+/// Each segment has a table row and a usage bar. The bar is printed to the right of the row if
+/// there is enough space, and below the row otherwise. If the terminal is too narrow for the table,
+/// a stacked layout is used instead: each file name is on its own line, with indented details
+/// below.
 private struct FileTable {
   private let terminal: Terminal
   private let segments: [SegmentSummary]
@@ -96,10 +98,13 @@ private struct FileTable {
   /// Whether each column is numeric and therefore right-aligned.
   private static let numeric = [false, true, false, false, true]
   private static let stateColumn = 2
-  /// The minimum number of columns in the table layout. A narrow terminal omits `BATCHES`.
+  /// The number of columns to print if the terminal is too narrow for the full table. The omitted
+  /// column is `BATCHES`.
   private static let columnsMin = 4
   private static let barWidthMin = 24
-  /// Non-segment file names wider than this are ignored when sizing the `FILE` column.
+  /// The `FILE` column is sized to fit the longest file name. The name of an `AuxiliaryFile` is
+  /// left out of that calculation if it is wider than this limit, so that it does not widen every
+  /// row.
   private static let nameWidthMax = 40
   /// The minimum width for a note. If less space remains, the note is printed below the file name.
   private static let noteWidthMin = 16

@@ -80,7 +80,8 @@ struct Salvage: InspectCommand {
     /// The exported ranges in index order, with adjacent ranges merged.
     private(set) var written: [ClosedRange<LogIndex>] = []
     private(set) var missing: [Loss] = []
-    /// Exported entries that a batch in an ambiguous tail may have replaced.
+    /// Exported entries that may be stale, because a frame in an ambiguous tail may have truncated
+    /// or replaced them.
     var possiblyReplaced: [ClosedRange<LogIndex>] = []
 
     mutating func add(_ range: ClosedRange<LogIndex>) {

@@ -75,7 +75,8 @@ private struct LogSummary {
     self.diskUsage = bytes
   }
 
-  /// Whether a manifest was read from disk or synthesized from segment headers.
+  /// Whether a manifest is available. It may have been read from disk or synthesized from segment
+  /// headers.
   private var hasManifest: Bool { log.manifest != nil }
   /// Whether the log was reconstructed from segment headers.
   private var isReconstructed: Bool { inspection.manifest == nil && hasManifest }
@@ -130,8 +131,8 @@ private struct LogSummary {
     return json
   }
 
-  /// Adds the boots, hard state and manifest status, unless a single segment file is being
-  /// inspected.
+  /// Adds the boot history, hard state and manifest status to `json`. Adds nothing if a single
+  /// segment file is being inspected.
   private func addDirectoryFields(_ json: inout JSONWriter) {
     guard !inspection.isDetached else { return }
     let manifest = inspection.manifest
@@ -288,8 +289,10 @@ private struct LogSummary {
     try output.line(" " + terminal.legend(extentMap.extents.map(\.kind)))
   }
 
-  /// Returns a line with each segment's first index under the cell where the segment starts. Labels
-  /// that do not fit are omitted.
+  /// Returns the line of labels to print below the usage bar.
+  ///
+  /// Each label is the first index of a segment, placed at the column where that segment starts in
+  /// the bar. A label is omitted if it does not fit or if its segment is empty.
   private func ruler(_ width: Int) -> String {
     var ruler = ""
     var bytes = 0

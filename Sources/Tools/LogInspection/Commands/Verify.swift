@@ -30,7 +30,8 @@ struct Verify: InspectCommand {
     }
     let snapshots = inspection.snapshots(isDeep: true)
     let faults = snapshots.compactMap(\.fault)
-    // An I/O error has the highest severity, because unreadable data may hide other damage.
+    // The exit status reflects the most severe problem in the log or its snapshots. An I/O error
+    // ranks highest, because unreadable data may hide other damage.
     let status = ExitStatus(faults.map(\.severity).reduce(inspection.severity, max))
     for finding in inspection.findings {
       if options.json {

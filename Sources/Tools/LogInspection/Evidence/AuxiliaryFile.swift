@@ -15,7 +15,7 @@ struct AuxiliaryFile {
     /// A file that is named like a segment but is not in the manifest.
     case unknown
     case quarantine
-    /// A file whose name the log does not use.
+    /// A file whose name does not match any of raftlog's file name patterns.
     case unrecognized
   }
 

@@ -16,12 +16,15 @@ struct DetachedSegment {
   /// The end of the segment, or `nil` if no footer was found. A segment without a footer may still
   /// be active.
   private(set) var end: SegmentEnd?
-  /// The seal, or `nil` if no footer was found.
+  /// The file size and digest that a manifest records for a sealed segment, or `nil` if no footer
+  /// was found.
   private(set) var seal: SegmentSeal?
   /// The frame scan, or `nil` if a valid footer made the scan unnecessary.
   private var scan: SegmentScan?
-  /// A lower bound on the original file size in bytes. Exceeds `fileBytes` if the file was
-  /// truncated.
+  /// The file size in bytes to record in the synthesized manifest.
+  ///
+  /// If the file appears to have been truncated, its original size is unknown. The value is then
+  /// `fileBytes + 1`, so that a scan reports the file as too short.
   private var capacity: Int
 
   /// Reads the header and footer, and scans the frames if there is no valid footer.
@@ -146,8 +149,9 @@ extension DetachedSegment {
 
   /// The segment's sequence number in this directory.
   ///
-  /// The file name takes precedence over the header, because a segment transferred from another
-  /// node has that node's sequence number in its header.
+  /// The number is taken from the file name, because a segment transferred from another node has
+  /// that node's sequence number in its header. The header's number is used if the file name is not
+  /// a segment name, or if the name and the header disagree on the first index.
   private var sequence: UInt64 {
     SegmentName(fileName).flatMap { $0.firstIndex == header.firstIndex ? $0.sequence : nil }
       ?? header.sequence
@@ -169,7 +173,8 @@ extension DetachedSegment {
     record.seal = seal
     record.end = end
     guard let next else { return record }
-    // The record covers every index before `next`. Entries that the file lacks show as missing.
+    // Segments in a manifest must be contiguous, so make the record end just before `next`. If the
+    // file ends earlier, the remaining entries are reported as missing.
     var end = readableEnd
     end.index = next - 1
     end.termRuns.removeAll { $0.firstIndex >= next }
@@ -227,8 +232,9 @@ extension DetachedSegment {
 
   private static let placeholderBytes = Layout.segmentHeader + Layout.page
 
-  /// Returns the header of an empty segment to follow a sealed last segment, because every log must
-  /// end with an active segment.
+  /// Returns the header of an empty placeholder segment that follows `last`.
+  ///
+  /// A log must end with an active segment, so the placeholder is needed if `last` is sealed.
   private static func placeholderHeader(
     after last: DetachedSegment, _ end: SegmentEnd
   ) -> SegmentHeader {
@@ -240,8 +246,12 @@ extension DetachedSegment {
   /// The ID of the placeholder segment, which exists only in memory.
   static let placeholderUID = UID(high: 0, low: 0)
 
-  /// Sorts segments into log order. Drops segments that are fully replaced, are empty (except the
-  /// first), or have a different group ID than the oldest segment.
+  /// Returns the segments that form the log, sorted by sequence number.
+  ///
+  /// A segment is omitted if any of the following is true:
+  /// - Its group ID differs from that of the oldest segment.
+  /// - It has no frames and is not the oldest segment.
+  /// - A newer segment replaces it by starting at the same or a lower index.
   private static func inLogOrder(_ segments: [DetachedSegment]) -> [DetachedSegment] {
     let ordered = segments.sorted { $0.sequence < $1.sequence }
     var log: [DetachedSegment] = []

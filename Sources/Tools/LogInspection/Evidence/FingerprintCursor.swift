@@ -20,7 +20,8 @@ struct EntryFingerprint: Hashable {
 struct FingerprintCursor {
   enum ReadResult {
     case entry(EntryFingerprint)
-    /// All entries from the requested index through the given index are unreadable.
+    /// The requested entry is unreadable, and so are all later entries up to and including the
+    /// index `through`.
     case unreadable(through: LogIndex)
   }
 
@@ -140,8 +141,8 @@ extension Batch {
 }
 
 extension SegmentEvidence {
-  /// Returns the locations of the log's batches in this segment, reading them from `file` if the
-  /// scan did not load them.
+  /// Returns the locations of this segment's batches that are part of the log. If the directory
+  /// scan did not load the locations, they are read from `file`.
   func batches(
     in file: any StorageFile, header: SegmentHeader
   ) throws(StorageError) -> [BatchLocation] {
@@ -149,8 +150,8 @@ extension SegmentEvidence {
     return try SegmentIndex.load(record, header: header, from: file).batches
   }
 
-  /// Returns the index at which corruption of unknown extent starts in this segment, or `nil` if
-  /// there is none. Ignores a damaged tail that recovery would discard.
+  /// Returns the first index of a damaged range in this segment whose last index is unknown, or
+  /// `nil` if there is no such range. A damaged tail that recovery would discard does not count.
   fileprivate func openEndedDamageStart(_ inspection: Inspection) -> LogIndex? {
     let name = inspection.fileName(record)
     return inspection.findings

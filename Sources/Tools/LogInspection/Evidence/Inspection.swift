@@ -22,8 +22,10 @@ struct Inspection {
   let directory: any StorageDirectory
   private let scan: StableScan
   var diagnosis: Diagnosis { scan.diagnosis }
-  /// The findings that `StableScan` confirmed, with on-disk file names. If the manifest is lost,
-  /// this includes findings from checking the segments without it.
+  /// The findings that `StableScan` confirmed. Each refers to its file by the name on disk.
+  ///
+  /// If the manifest is lost or unreadable, the list also includes the damage that `reconstruction`
+  /// found in the segments.
   let findings: [Finding]
   /// Whether a writer holds the directory lock.
   let isLive: Bool
@@ -32,15 +34,20 @@ struct Inspection {
   /// Whether this inspection uses a manifest synthesized from segment headers in place of a lost
   /// manifest.
   let isReconstructed: Bool
-  /// The findings of a second scan that reads only what recovery reads.
+  /// The findings of a second scan, limited to the data that recovery reads.
   ///
-  /// A deeper scan can find damage that recovery would miss, so these findings determine whether
-  /// the log opens. `nil` if the second scan was unnecessary.
+  /// The main scan reads more than recovery does, so it can find damage that recovery would not
+  /// notice. The second scan determines whether the log would still open. The value is `nil` if the
+  /// second scan was skipped, which happens if the main scan found nothing that could prevent the
+  /// log from opening, or if the manifest is unusable or synthesized.
   private let recoveryFindings: [Finding]?
   /// Maps the file names in a synthesized manifest to the names on disk.
   private let onDiskNames: [String: String]
-  /// The inspection reconstructed from segment headers if the manifest is lost. Holds at most one
-  /// element; it is an array because a struct cannot contain an optional of its own type.
+  /// A second inspection of the log that uses a manifest synthesized from segment headers. Empty if
+  /// the real manifest is usable or the log cannot be reconstructed.
+  ///
+  /// The array has at most one element. It is not an optional, because a struct cannot store an
+  /// optional of its own type.
   private let reconstruction: [Inspection]
 
   /// Scans the log directory or segment file at `path`.
@@ -186,8 +193,10 @@ extension Inspection {
   /// The suffix added to the detail of findings that were made without the real manifest.
   private static let noManifestSuffix = "; segment checked without a manifest"
 
-  /// The findings of a reconstructed log that concern segment contents. The other findings are
-  /// omitted because they result from the synthesized manifest.
+  /// The findings about segment headers, frames and footers.
+  ///
+  /// These are the findings to report for a reconstructed log. Its other findings may be artifacts
+  /// of the synthesized manifest.
   private var segmentFindings: [Finding] {
     let lastIndices = Dictionary(
       segments.map { (fileName($0.record), $0.record.end?.index) }, uniquingKeysWith: { $1 })
@@ -227,7 +236,8 @@ extension Inspection {
   /// The state recorded in the manifest, or `nil` if no copy is usable.
   var manifest: ManifestState? { evidence.manifest?.state }
 
-  /// The segments in log order, excluding the placeholder segment of a synthetic manifest.
+  /// The segments in log order, excluding the empty placeholder that `DetachedSegment` may add to a
+  /// synthesized manifest.
   var segments: [SegmentEvidence] {
     evidence.segments.filter { $0.record.uid != DetachedSegment.placeholderUID }
   }
@@ -260,7 +270,10 @@ extension Inspection {
     return view
   }
 
-  /// Returns `effective`, with a warning on standard error if it is a reconstruction.
+  /// Returns the inspection from which entries can be read.
+  ///
+  /// If the manifest is usable, the result is `self`. Otherwise, this method prints a warning to
+  /// standard error and returns the inspection that was reconstructed from segment headers.
   ///
   /// - Throws: `CommandFailure` if the manifest is unusable and the log cannot be reconstructed.
   func requireReadable() throws -> Inspection {

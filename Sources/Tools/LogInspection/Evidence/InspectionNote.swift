@@ -50,8 +50,8 @@ extension Inspection {
     }
   }
 
-  /// One note for each range of entries that a repair would discard. Empty unless the manifest is
-  /// lost, because otherwise the findings identify the damaged entries.
+  /// One note for each range in `KnownLosses`, if the manifest is lost. Otherwise the list is
+  /// empty, because the findings already identify the damaged entries.
   private var lossNotes: [InspectionNote] {
     guard let lost = findings.first(where: { $0.verdict == .manifestLost }) else { return [] }
     return KnownLosses(self).losses.map { loss in

@@ -4,17 +4,20 @@ import LogRecovery
 
 /// Lost entries that a sequential read of the log may not reveal.
 ///
-/// These are the entries that `repair --keep before` would discard. Without a usable manifest, they
-/// also include the entries of segments that have no readable header. The repair is only planned,
-/// never applied.
+/// The losses are found by planning `repair --keep before`, without applying it, and collecting the
+/// entries that the plan would discard. If there is no usable manifest, the entries of segments
+/// with an unreadable header also count as lost.
 struct KnownLosses {
-  /// Sorted, disjoint index ranges. They may include readable entries that follow a gap.
+  /// The lost index ranges, sorted and disjoint. They may include readable entries, because the
+  /// repair would also discard the entries that follow a gap.
   private(set) var losses: [Loss] = []
-  /// Caveats from the repair plan. Nonempty if the manifest is lost.
+  /// Warnings for the operator, for example that the log's original index range is unknown. Empty
+  /// if the manifest is usable.
   private(set) var notes: [String] = []
 
   init(_ inspection: Inspection) {
-    // A single segment has no other files to compare with, and a log that opens needs no repair.
+    // Report no losses for a single segment file, which cannot be repaired on its own, or for a log
+    // whose findings recovery can resolve.
     guard !inspection.isDetached, !inspection.diagnosis.blockingFindings.isEmpty else { return }
     let hasManifest = inspection.manifest != nil && !inspection.diagnosis.isManifestUnreadable
     var generator = SystemRandomNumberGenerator()
@@ -61,7 +64,7 @@ extension Loss {
     guard other.first <= last ?? .max, first <= other.last ?? .max else { return [self] }
     var rest: [Loss] = []
     if first < other.first { rest.append(Loss(first...other.first - 1)) }
-    // Nothing remains after an open-ended range.
+    // Keep the part after `other`. There is no such part if `other` is open-ended.
     if let end = other.last, end < last ?? .max { rest.append(Loss(first: end + 1, last: last)) }
     return rest
   }

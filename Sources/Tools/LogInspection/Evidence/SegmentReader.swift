@@ -3,7 +3,7 @@ import LogFormat
 import LogIO
 import LogRecovery
 
-/// Reads frames and batches from one segment file through a bounded buffer.
+/// Reads frames and batches from one segment file, buffering part of the file at a time.
 struct SegmentReader {
   let fileBytes: Int
   private let file: any StorageFile
@@ -68,7 +68,8 @@ struct SegmentReader {
   /// Returns the entries in `range` that pass their own checksums, even if other payloads in the
   /// batch are corrupt.
   ///
-  /// Returns no entries if the batch header or the entry table is corrupt.
+  /// Returns no entries if the batch header or the entry table is corrupt, or if the batch is
+  /// compressed and fails to decode.
   mutating func intactEntries(
     of frame: Frame, at offset: Int, in range: ClosedRange<LogIndex>
   ) throws(StorageError) -> [Entry] {
@@ -77,7 +78,8 @@ struct SegmentReader {
       batch.header.checksum == frame.bodyChecksum, batch.header.group == header.group,
       let rows = try? batch.rows()
     else { return [] }
-    // A compressed payload is a single block, so any corruption loses all of its entries.
+    // The payloads of a compressed batch form a single block, so they cannot be salvaged
+    // individually.
     guard batch.header.codec == .none else { return (try? batch.entries(in: range)) ?? [] }
     var entries: [Entry] = []
     var start = 0
@@ -146,7 +148,10 @@ struct RegionIterator {
   }
 
   /// Advances to the next valid frame, the footer or the end of the file, and returns the skipped
-  /// region. Zeros that follow corrupt data are queued as a separate region.
+  /// region.
+  ///
+  /// If the skipped bytes are corrupt data followed by zeros, this method returns the corrupt
+  /// region and stores the zeros in `pending` for the following call to `next()`.
   private mutating func scanGap() throws(StorageError) -> Region {
     let start = offset
     var dataEnd = start

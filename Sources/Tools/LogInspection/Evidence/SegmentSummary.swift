@@ -24,15 +24,15 @@ struct SegmentSummary {
   let firstIndex: LogIndex
   /// The index of the last log entry in the segment. Less than `firstIndex` if there is none.
   let lastIndex: LogIndex
-  /// The number of batches, or `nil` if counting them would require scanning the file.
+  /// The number of batches, or `nil` if neither the frames nor the footer's batch index were read.
   let batchCount: Int?
   /// The file size in bytes, or `nil` if the file is missing.
   let fileBytes: Int?
   let termRuns: [TermRun]
   /// Whether the frames were scanned. If not, the summary is based on the footer and the manifest.
   let isScanned: Bool
-  /// The space usage, including every damaged range. The extents add up to the file size, or to the
-  /// expected size if the file is missing.
+  /// The classification of the file's bytes as live, free, corrupt and so on. The extents add up to
+  /// the file size, or to the expected size if the file is missing.
   let extentMap: ExtentMap
 
   init(_ segment: SegmentEvidence, in inspection: Inspection) throws {

@@ -85,8 +85,8 @@ extension Inspection {
     return assigningFallbacks(checks)
   }
 
-  /// Assigns a fallback to unusable snapshots and downgrades corruption to recoverable if a
-  /// fallback exists.
+  /// Returns `checks` with `fallback` set on the unusable snapshots, if a fallback exists. The
+  /// severity of a corrupt snapshot that has a fallback is lowered to `recoverable`.
   ///
   /// The fallback is the newest valid snapshot from which the log continues without a gap. A
   /// snapshot from a newer version or another cluster gets no fallback, because it prevents the

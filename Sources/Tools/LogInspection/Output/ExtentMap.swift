@@ -13,10 +13,11 @@ enum ExtentKind: Int, CaseIterable, Sendable {
   case free
   /// Corrupt or unreadable data.
   case corrupt
-  /// The expected size of a missing file.
+  /// The space that a missing file would occupy.
   case missing
 
-  /// Whether this kind is drawn even if it covers only a small part of a cell.
+  /// Whether this kind represents damage. A cell of a usage bar shows damage even if most of the
+  /// cell's bytes are of another kind.
   fileprivate var isDamage: Bool { self == .corrupt || self == .missing }
 
   var name: String {
@@ -85,10 +86,11 @@ struct ExtentMap: Hashable, Sendable {
     extents.reduce(0) { $0 + ($1.kind == kind ? $1.bytes : 0) }
   }
 
-  /// Scales the map to exactly `width` cells, or to no cells if the map is empty.
+  /// Divides the bytes evenly into `width` cells, one per character of a usage bar, and returns the
+  /// kind to draw in each cell. Returns an empty array if the map is empty.
   ///
-  /// Each cell shows the kind that covers most of it. Corrupt and missing bytes take precedence, so
-  /// scaling never hides damage.
+  /// A cell normally shows the kind with the most bytes in that cell. If the cell has any corrupt
+  /// or missing bytes, it shows that damage instead, so that small damaged ranges remain visible.
   func cells(_ width: Int) -> [ExtentKind] {
     guard width > 0, bytes > 0 else { return [] }
     var cells: [ExtentKind] = []
