@@ -71,7 +71,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
 extension ReplicatedLogError {
   package static let unknownOutcome = ReplicatedLogError(
     .unknownOutcome,
-    "outcome unknown: the leader was lost before it replied; check whether the request took "
+    "outcome unknown: the request may have been committed; check whether it took "
       + "effect before retrying")
   static let stopped = ReplicatedLogError(.stopped, "the node was stopped")
   package static let cancelled = ReplicatedLogError(

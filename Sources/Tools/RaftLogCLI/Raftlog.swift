@@ -17,7 +17,7 @@ struct Raftlog: ParsableCommand {
          2  corrupt data
          3  a segment or the manifest is lost
          4  unsupported format, or the directory belongs to another cluster
-         5  I/O error, no leader, or unreachable node
+         5  I/O error, no leader, or a required node is unreachable
          6  the log is locked by another process
          7  disk full, or quota exceeded
         64  invalid usage

@@ -57,7 +57,7 @@ class TestCorruptLastBatch:
 
     def test_explain_locates_the_batch(self, sample, first):
         text = quiet(walinspect("explain", sample)).stdout
-        assert has_line(text, "^@F corrupt")
+        assert has_line(text, r"^\[F\] corrupt")
         assert f"{sample.active_segment.name}, byte {sample.last_batch['offset']}" in text
         assert f"  entries {first}-" in text
         assert "evidence  " in text
@@ -179,7 +179,7 @@ class TestMissingManifest:
         assert "[P]" in verify.stdout and f"[F] {name} at byte {FIRST_FRAME}" in verify.stdout
         assert verify.lines[-1] == "verdict: lost: 2 findings"
         text = quiet(walinspect("explain", sample)).stdout
-        assert has_line(text, "^@P ") and has_line(text, "^@F ")
+        assert has_line(text, r"^\[P\] ") and has_line(text, r"^\[F\] ")
         assert has_line(self.inspect("ls", "--deep", sample).stdout, f"^{name} .* corrupt ")
 
     def test_segment_with_corrupt_header_is_an_orphan(self, sample):

@@ -44,7 +44,7 @@ extension Leader {
     let names = unreachable.map { "\($0)" }.joined(separator: ", ")
     throw ConfigurationError(
       .quorumUnreachable,
-      "the new configuration would have no reachable quorum (unreachable voters: \(names)); "
+      "the new configuration would have no reachable quorum (unreachable voter IDs: \(names)); "
         + "start or replace those nodes first"
     )
   }

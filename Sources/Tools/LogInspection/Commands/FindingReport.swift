@@ -52,7 +52,7 @@ struct FindingReport {
   func lines(on terminal: Terminal) -> [String] {
     let verdict = finding.verdict
     let tone: TextStyle = finding.severity >= .corrupt ? .bad : .warning
-    var lines = [terminal.styled("@\(verdict.rawValue) \(verdict.title)", tone)]
+    var lines = [terminal.styled("[\(verdict.rawValue)] \(verdict.title)", tone)]
     func add(_ name: String, _ text: String) {
       lines += Self.wrapped(name, text, width: terminal.width)
     }

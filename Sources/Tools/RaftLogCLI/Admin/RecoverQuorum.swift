@@ -121,8 +121,9 @@ struct RecoverQuorum: ParsableCommand {
       snapshot index      \(recovery.snapshot.index)
       kept                all entries through \(recovery.last.index), including uncommitted entries
       lost                any entries that only other nodes have (e.g. after \(recovery.last.index))
-      do not restart      the old directories of \(members.map { "node \($0)" }.joined(separator: ", "))
+      do not restart      any of these nodes with its old data directory:
       """)
+    for member in members { print(String(repeating: " ", count: 22) + "node \(member)") }
   }
 
   /// Throws if `path` is missing but its staging directory exists. A node started on `path` would
