@@ -8,9 +8,13 @@
 @_exported public import RaftRuntime
 @_exported public import RaftTransport
 
+@_exported public import struct Raft.ConfigurationEntry
+@_exported public import enum Raft.HaltReason
+@_exported public import struct Raft.Member
 @_exported public import enum Raft.MemberChange
 @_exported public import enum Raft.MembershipChange
 @_exported public import struct Raft.RaftOptions
 @_exported public import struct Raft.RaftOptionsError
 @_exported public import enum Raft.RoleKind
 @_exported public import struct Raft.Status
+@_exported public import enum Raft.Suffrage

@@ -58,6 +58,8 @@ public struct SnapshotHeader: Hashable, Sendable {
   /// The snapshot's unique identifier.
   public var uid: UID
   package var name: SnapshotName
+  /// The last entry that the snapshot includes. Replay continues with the next index.
+  public var position: LogPosition { LogPosition(term: name.term, index: name.index) }
   /// The index of the log entry that contained `configuration`.
   public var configurationIndex: LogIndex
   /// The encoded cluster configuration as of the last included index. The storage layer does not

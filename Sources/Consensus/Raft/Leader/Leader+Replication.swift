@@ -181,7 +181,8 @@ extension Leader {
     case .stale: return nil
     case .conflicting:
       let violation = ProtocolViolation(
-        .conflictingBoots, "two boots have the same counter: the data directory was copied or restored")
+        .conflictingBoots,
+        "two boots have the same counter: the data directory was copied or restored")
       server.effects.append(.protocolViolation(id, violation))
       return nil
     }

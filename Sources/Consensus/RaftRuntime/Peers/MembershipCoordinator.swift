@@ -106,7 +106,8 @@ final class MembershipCoordinator: @unchecked Sendable {
       guard peer == localAddress else {
         throw ReplicatedLogError(
           .invalidRequest,
-          "this node (ID \(peer.id)) is not listening on \(peer.address); restart it with that address")
+          "this node (ID \(peer.id)) is not listening on \(peer.address); restart it with that address"
+        )
       }
       return propose(.change([.address(peer.id, peer.address)]), new.reply)
     }

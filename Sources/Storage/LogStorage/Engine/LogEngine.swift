@@ -554,6 +554,8 @@ package struct LogEngine: ~Copyable {
     // truncation is accepted, and `writtenIndex` when it completes.
     let isIdle = queue.isEmpty && writer.isIdle && erasure == nil && poison == nil
     precondition(!isIdle || writtenIndex == lastIndex, "idle log has unwritten changes")
-    precondition(appender.durableOrdinal <= appender.end.ordinal, "durable ordinal exceeds the last written ordinal")
+    precondition(
+      appender.durableOrdinal <= appender.end.ordinal,
+      "durable ordinal exceeds the last written ordinal")
   }
 }
