@@ -116,7 +116,8 @@ private final class ReadPausingFile: ForwardingFile {
 /// Checks that a read concurrent with a truncation returns the replacement entries instead of the
 /// truncated entries.
 @Suite struct ConcurrentTruncationTests {
-  /// Reads from a new log, and truncates the log while the read is blocked in the first segment.
+  /// Creates a log with `count` entries and starts a read. While the read is paused in the first
+  /// segment, truncates the log and appends any replacement entries. Then lets the read finish.
   ///
   /// - Parameters:
   ///   - range: The indices to read.

@@ -38,7 +38,8 @@ private final class JournaledDisk: ForwardingDirectory, @unchecked Sendable {
   }
 }
 
-/// A disk on which the nth file sync fails with `ENOSPC`, where n is `failingSync` and starts at 1.
+/// A disk on which one file sync fails with `ENOSPC`. `failingSync` selects that sync, counting
+/// from 1.
 private final class SyncFailingDisk: ForwardingDirectory, @unchecked Sendable {
   let directory: any StorageDirectory
   private let failingSync: Int

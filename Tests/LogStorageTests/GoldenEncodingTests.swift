@@ -76,7 +76,8 @@ import Testing
       payload: Bytes([UInt8](repeating: 0, count: 1000))),
   ]
 
-  /// Covers an uncompressed batch whose frame has a nonzero value in every non-reserved field.
+  /// Covers an uncompressed batch. Every field of its frame header, except the reserved fields, has
+  /// a nonzero value.
   @Test func batchMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """

@@ -83,9 +83,9 @@ import Testing
     #expect(fixture.engine.poison?.code == .poisoned)
   }
 
-  /// `ENOSPC` poisons the log if it occurs in the manifest, but not in a preallocated segment. The
-  /// engine must identify the file from the failed step, because a custom `StorageDirectory` may
-  /// put any text in the error's path.
+  /// A write that fails with `ENOSPC` poisons the log if the file is the manifest, but not if it is
+  /// a preallocated segment. The engine must take the file name from the disk step that failed. It
+  /// cannot rely on the path in the error, which a custom `StorageDirectory` may set to any text.
   @Test(arguments: [false, true])
   func failedStepDecidesWhetherAFullDiskPoisonsTheLog(failsInManifest: Bool) throws {
     let fixture = try EngineFixture()
@@ -225,8 +225,11 @@ import Testing
     #expect(fixture.engine.durableIndex == 6)
   }
 
-  /// Regression test (simulation with `--faults`, seed 2): a second truncation to the same index
-  /// was reported as successful even though the first truncation had failed.
+  /// A truncation must report success if and only if the entries were removed.
+  ///
+  /// Regression test (simulation with `--faults`, seed 2): of two pending truncations to the same
+  /// index, the second was reported as successful even though the first had failed and the entries
+  /// remained.
   @Test func repeatedTruncationReportsItsActualOutcome() throws {
     let fixture = try EngineFixture()
     for i in 1...5 { _ = try fixture.append("entry \(i)") }
@@ -266,9 +269,9 @@ import Testing
     #expect(job?.steps.first == .create("spare-1", zeros: 256 << 10))
   }
 
-  /// A small write that extends past the zero-filled range is followed by more zeros, so that later
-  /// writes go to blocks that are already initialized. A large write adds no zeros, because zero
-  /// fill for large writes would double the number of bytes written.
+  /// When a small write extends past the zero-filled range, the engine writes more zeros after it,
+  /// so that later writes go to blocks that are already initialized. The engine does not do this
+  /// for large writes, because it would double the number of bytes written.
   @Test func onlySmallWritesAddZeroFill() throws {
     let fixture = try EngineFixture {
       $0.segmentBytes = 1 << 20
@@ -294,8 +297,8 @@ import Testing
     #expect(try zeroFill(after: [950_000, 100]) == [0, 12288])
   }
 
-  /// A reopened log does not zero-fill a range that an earlier boot may have filled. A torn write
-  /// to those initialized blocks could leave garbage after the last frame.
+  /// A reopened log does not zero-fill a range that an earlier boot may already have filled. If a
+  /// crash interrupted the rewriting of those blocks, it could leave garbage after the last frame.
   @Test func reopenedLogDoesNotRepeatZeroFill() throws {
     let fixture = try EngineFixture()
     _ = try fixture.append("before")

@@ -119,7 +119,8 @@ import Testing
       change(&options)
       #expect(errorCode { try options.validate() } == .invalidOptions, "change \(i)")
     }
-    // The minimum quota depends on `segmentBytes`, even if `initialSegmentBytes` is larger.
+    // A small quota is valid with small segments. The minimum quota is computed from
+    // `segmentBytes`, so the larger default value of `initialSegmentBytes` does not raise it.
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
     options.bytesMax = 4 << 20

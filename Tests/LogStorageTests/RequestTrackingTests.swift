@@ -107,9 +107,9 @@ import Testing
 }
 
 @Suite struct TruncationHistoryTests {
-  /// The index that `lowest(since:)` reports is at most the lowest index to which the log was
-  /// truncated in the queried period. The reported index may be lower, because the history merges
-  /// old records to bound its size.
+  /// `lowest(since:)` must not report that more of the log survived a series of truncations than
+  /// actually did. It may report a lower index than the true one, because the history merges old
+  /// records to bound its size.
   @Test func reportedIndexNeverExceedsLowestTruncation() {
     let history = TruncationHistory()
     var all: [LogIndex] = []

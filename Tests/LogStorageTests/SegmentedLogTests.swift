@@ -59,8 +59,8 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     try await log.close()
   }
 
-  /// A read that reaches its byte limit in the tail cache must not continue on disk. The test makes
-  /// the segments impossible to open, so any disk access fails.
+  /// If the entries in the tail cache are enough to reach a read's byte limit, the read must not
+  /// access the disk. The test makes opening a segment file fail, so a read from disk would throw.
   @Test func boundedTailReadIsServedFromCache() async throws {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: smallSegments(), seed: 1)

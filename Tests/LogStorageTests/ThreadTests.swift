@@ -241,9 +241,9 @@ private func runOnThreads(_ bodies: [@Sendable () -> Void]) async {
     #expect(delay.backoff.remainingRounds == 0)
   }
 
-  /// After a wait times out, the delay is skipped for the next batch. Each consecutive timeout
-  /// doubles the number of batches that skip the delay, up to 64. A successful wait resets the
-  /// backoff.
+  /// The writer delays a batch to wait for more appenders. If that wait times out, the writer does
+  /// not wait for the next batch's appenders. The number of skipped waits doubles with each
+  /// consecutive timeout, up to 64. A successful wait resets this backoff.
   @Test func delayBacksOffExponentiallyAfterTimeouts() {
     var delay = GroupCommitDelay()
     let arrivals = Atomic(7)

@@ -55,8 +55,8 @@ import Testing
     joining.replaced = 3
     let four = try three.applying([.joining(joining)])
     #expect(four.quorum == three.quorum && four[4]?.replaced == 3 && four[4]?.suffrage == .joining)
-    // Removing node 3 cancels its pending replacement. Otherwise promoting node 4 could remove a
-    // later member with ID 3.
+    // Once node 3 is removed, node 4 is no longer marked as its replacement. Otherwise, if a new
+    // member were added with ID 3, promoting node 4 would remove that member.
     #expect(try four.applying([.remove(3)])[4]?.replaced == nil)
     let joint = try four.enteringJoint([.voter(joining), .remove(3)], transition: .automatic)
     #expect(joint[4]?.suffrage == .incoming && joint[3]?.suffrage == .outgoing)
@@ -83,7 +83,8 @@ import Testing
     #expect(errorCode { try Configuration([joint], joint: .automatic) } == .noVoters)
   }
 
-  /// Returns whether two disjoint sets of nodes can satisfy `a` and `b`.
+  /// Returns whether the nodes can be split into two groups such that one group wins a vote under
+  /// `a` and the other wins a vote under `b`.
   private func haveDisjointQuorums(_ a: Quorum, _ b: Quorum) -> Bool {
     let ids = Array(Set([a, b].flatMap { $0.incoming.voters + $0.outgoing.voters })).sorted()
     return (0..<1 << ids.count).contains { subset in

@@ -7,7 +7,8 @@ import Testing
 extension CoreCluster {
   /// Creates a cluster with one node per log. Each log lists the terms of its entries.
   ///
-  /// `terms` gives each node's current term, which is at least the term of its last entry.
+  /// `terms` gives each node's current term. A node uses the term of its last entry instead if that
+  /// term is higher, or if `terms` is `nil`.
   convenience init(
     logs: [[Term]], terms: [Term]? = nil, learners: Int = 0, options: RaftOptions = RaftOptions(),
     optionOverrides: [NodeID: RaftOptions] = [:]
@@ -24,8 +25,8 @@ extension CoreCluster {
     }
   }
 
-  /// Advances the clock past the vote lease during which a newly started node rejects vote
-  /// requests.
+  /// Advances the clock by one election timeout, so that vote leases expire. A newly started node
+  /// grants no votes until that much time has passed.
   func expireVoteLeases() { now += options.electionTimeout }
 
   /// Fires the node's election timer, delivers all messages and requires that the node becomes

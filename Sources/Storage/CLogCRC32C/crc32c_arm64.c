@@ -32,7 +32,8 @@ TARGET RAFTLOG_CRC32C_INLINE uint64_t carryless_product(uint32_t a, uint32_t b) 
     return vgetq_lane_u64(vreinterpretq_u64_p128(vmull_p64((poly64_t)a, (poly64_t)b)), 0);
 }
 
-// Not benchmarked on Arm. The value comes from x86-64, which has similar instruction latencies.
+// The input length, in words, from which three streams are used. The value was not benchmarked on
+// Arm. It comes from x86-64, which has similar instruction latencies.
 #define STREAMS_MIN_WORDS 11
 #include "crc32c_streams.h"
 
@@ -40,7 +41,8 @@ TARGET static uint32_t extend_crc_and_pmull(uint32_t state, const uint8_t *bytes
     if (count < 8) {
         return extend_short(state, bytes, count);
     }
-    // Process count % 8 bytes first, while an 8-byte load is in bounds. Only full words remain.
+    // Process the first count % 8 bytes, so that only full words remain. This step loads a full
+    // word, so at the end of the input it would read out of bounds.
     state = extend_part(state, load_word(bytes), count & 7);
     return extend_words(state, bytes + (count & 7), count >> 3);
 }

@@ -33,12 +33,14 @@ struct raftlog_crc32c_kernel {
     raftlog_crc32c_implementation implementation;
     // Returns the state after processing `count` bytes.
     uint32_t (*extend)(uint32_t state, const uint8_t *bytes, size_t count);
-    // Implements raftlog_crc32c_combine. Takes final CRC values, because the inversions cancel out.
+    // Implements raftlog_crc32c_combine. Unlike `extend`, it takes and returns finished checksums
+    // rather than states, because the initial and final inversions cancel out in the calculation.
     uint32_t (*combine)(uint32_t crc_a, uint32_t crc_b, uint64_t count_b);
 };
 
-// Each function returns NULL if the CPU or build target does not support its kernel. Feature
-// detection runs on every call, so callers should cache the result.
+// The kernels. The portable kernel is always available. Each of the three functions returns NULL if
+// the CPU or build target does not support its kernel. They detect CPU features on every call, so
+// callers should cache the result.
 RAFTLOG_CRC32C_HIDDEN extern const struct raftlog_crc32c_kernel raftlog_crc32c_internal_portable;
 RAFTLOG_CRC32C_HIDDEN const struct raftlog_crc32c_kernel *raftlog_crc32c_internal_sse42(void);
 RAFTLOG_CRC32C_HIDDEN const struct raftlog_crc32c_kernel *raftlog_crc32c_internal_vpclmulqdq(void);
@@ -61,9 +63,13 @@ RAFTLOG_CRC32C_HIDDEN extern const struct raftlog_crc32c_powers raftlog_crc32c_i
 // Defines the combine function `name` using `multiply(a, b)`, which must return a * b * x^33 mod P.
 // This is a macro so that each multiplication is compiled and inlined for its own instruction set.
 //
-// The word count is split into base-64 digits, whose powers are multiplied as a tree. The
-// dependency chain is two multiplications long below 32 KiB and at most four otherwise. The order
-// of x modulo P is 2^31 - 1, so the length can first be reduced to 31 bits.
+// The function advances `crc_a` over `count_b` zero bytes and XORs the result with `crc_b`. To get
+// the required power of x, it splits the length in words into base-64 digits, looks up a power for
+// each digit, and multiplies those powers. The multiplications are arranged so that the CPU can
+// overlap them: the longest dependency chain has two for lengths below 32 KiB, and four otherwise.
+//
+// The powers of x modulo P repeat with a period of 2^31 - 1, so larger lengths are first reduced
+// modulo that period.
 #define RAFTLOG_CRC32C_DEFINE_COMBINE(name, attributes, multiply)                                 \
     attributes static uint32_t name(uint32_t crc_a, uint32_t crc_b, uint64_t count_b) {           \
         const struct raftlog_crc32c_powers *powers = &raftlog_crc32c_internal_powers;             \

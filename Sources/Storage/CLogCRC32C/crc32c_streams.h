@@ -24,8 +24,9 @@ TARGET RAFTLOG_CRC32C_INLINE uint32_t multiply(uint32_t a, uint32_t b) {
     return crc_word(0, carryless_product(a, b));
 }
 
-// Returns the factor that advances a state over `words` words, which must be less than 4096. To
-// apply it, XOR the carry-less product of the state and the factor into the last of those words.
+// Returns the power of x that advances a state over the given number of words, which must be less
+// than 4096. To apply the factor, compute its carry-less product with the state, and XOR that
+// product into the last of those words before passing the word to crc_word.
 TARGET RAFTLOG_CRC32C_INLINE uint32_t shift_factor(size_t words) {
     const struct raftlog_crc32c_powers *powers = &raftlog_crc32c_internal_powers;
     if (words < 64) {
@@ -95,7 +96,8 @@ TARGET RAFTLOG_CRC32C_INLINE uint32_t extend_streams(uint32_t state, const uint8
                           shift_factor(words - 2 * stride), 0);
 }
 
-// A state is shifted by up to two thirds of this length, which must be less than 4096 words.
+// The maximum input length of extend_streams, in words. That function passes about two thirds of
+// its input length to shift_factor, whose argument must be less than 4096.
 #define STREAMS_MAX_WORDS ((size_t)6000)
 
 // Processes any number of words.

@@ -28,18 +28,22 @@ TARGET static uint32_t extend_sse42(uint32_t state, const uint8_t *bytes, size_t
     if (count < 8) {
         return extend_short(state, bytes, count);
     }
-    // Process count % 8 bytes first, while an 8-byte load is in bounds. Only full words remain.
+    // Process the first count % 8 bytes, so that only full words remain. This step loads a full
+    // word, so at the end of the input it would read out of bounds.
     state = extend_part(state, load_word(bytes), count & 7);
     return extend_words(state, bytes + (count & 7), count >> 3);
 }
 
 RAFTLOG_CRC32C_DEFINE_COMBINE(combine, TARGET, multiply)
 
-// The vectors hold a value that is congruent modulo P to the input processed so far. A fold
-// multiplies both qwords of each 16-byte lane by the power of x for the fold distance, then XORs
-// the products into later input. The table's factor of x^-33 cancels here too: a 127-bit product in
-// a 128-bit lane contributes x^1, and placing the power in the low half of a qword contributes
-// x^32.
+// The VPCLMULQDQ kernel uses folding: it keeps a value in vector registers that is congruent modulo
+// P to the input processed so far. To fold a 16-byte lane into input that lies n words later, it
+// multiplies each 64-bit half of the lane by the power of x that advances it to that position, and
+// XORs both products into the later input.
+//
+// The powers come from the table in crc32c_powers.c, whose entries are divided by x^33. A fold
+// cancels that divisor: storing a 127-bit product in a 128-bit lane multiplies by x, and storing
+// the 32-bit power in the low half of a 64-bit operand multiplies by x^32.
 #define TARGET_AVX2 __attribute__((target("avx2,vpclmulqdq,sse4.2,pclmul")))
 
 TARGET_AVX2 RAFTLOG_CRC32C_INLINE __m128i fold_powers(size_t words) {
@@ -62,7 +66,8 @@ TARGET_AVX2 RAFTLOG_CRC32C_INLINE __m256i load_vector(const uint8_t *bytes) {
 // ratio was the fastest tested on AMD Zen 3. Below HYBRID_MIN_WORDS, streams alone are faster.
 #define ROUND_WORDS ((size_t)20)
 #define HYBRID_MIN_WORDS ((size_t)64)
-// A state is shifted by up to three fifths of this length, which must be less than 4096 words.
+// The maximum input length of extend_hybrid, in words. That function passes about three fifths of
+// its input length to shift_factor, whose argument must be less than 4096.
 #define HYBRID_MAX_WORDS ((size_t)6000)
 
 // Processes between ROUND_WORDS and HYBRID_MAX_WORDS words. About the first two fifths are folded,

@@ -28,9 +28,11 @@ public struct LogError: Error, Sendable {
     /// Acknowledged entries are safe. Appends succeed again once space is available, without
     /// reopening the log.
     public static let diskFull = Code(description: "diskFull")
-    /// The log has reached `EngineOptions.bytesMax`. Compact it to free space.
+    /// The request needs more disk space than `EngineOptions.bytesMax` allows. Compact the log to
+    /// free space.
     public static let quotaExceeded = Code(description: "quotaExceeded")
-    /// A write or sync failed, and the log rejects all further changes.
+    /// A write or sync failed, or a required file became inaccessible. The log rejects all further
+    /// changes.
     ///
     /// The log never retries a failed sync, because the kernel may have discarded the data.
     /// Acknowledged entries remain readable. Close the log, fix the cause, and reopen it. Requests
@@ -182,8 +184,8 @@ public struct LogError: Error, Sendable {
 }
 
 extension LogError {
-  /// Whether the cause is a problem of the process or host, such as a shortage of file descriptors
-  /// or memory, and not of a particular file. If so, a retry may succeed.
+  /// Whether a retry may succeed. This is `true` if a system call failed for a reason that is not
+  /// specific to the file, such as a shortage of file descriptors or memory.
   ///
   /// A poisoned log must be reopened before retrying.
   public var isTransient: Bool { storageError.map { !$0.isFileSpecific } ?? false }

@@ -3,8 +3,9 @@ public import Logging
 
 /// The options for opening a `SegmentedLog`.
 ///
-/// With the defaults, every acknowledged append survives a power failure. This example lowers the
-/// latency of appends, but a power failure can lose about the last 100 ms of them:
+/// With the defaults, every acknowledged append survives a power failure. The following example
+/// trades durability for lower latency. A power failure can lose the entries that were appended in
+/// roughly the last 100 ms:
 ///
 /// ```swift
 /// var options = LogOptions()
@@ -18,7 +19,7 @@ public struct LogOptions: Sendable {
   ///
   /// If this is `false`, opening a missing log fails with `LogError.Code.noLog`.
   public var createsIfMissing = true
-  /// The group ID that an existing log must have, and that a new log is given.
+  /// The expected group ID. An existing log must have this ID, and a new log is created with it.
   ///
   /// Opening a log with a different ID fails with `LogError.Code.foreign`. The default, `nil`,
   /// accepts any existing log and gives a new log a random ID.

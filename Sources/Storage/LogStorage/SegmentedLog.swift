@@ -135,8 +135,9 @@ public final class SegmentedLog: Sendable {
       lock.release()
       throw error
     }
-    // Invert the seed, so that the engine does not repeat the random values that recovery
-    // generated. The first of those values is visible in the manifest.
+    // Invert the seed, so that the engine's random values differ from those that recovery
+    // generated. Otherwise, the engine would be seeded with recovery's first random value, which
+    // can be read from the manifest.
     var random = SplitMix64(seed: ~seed)
     let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
     let driver = LogDriver(engine: engine, directory: directory, lock: lock, reporter: reporter)
@@ -278,9 +279,9 @@ public final class SegmentedLog: Sendable {
 
   /// Waits until queued entries are as durable as the sync mode requires.
   ///
-  /// The log remembers at least the last 512 write failures. Once it forgets a failure, it no
-  /// longer knows the outcome of that append or of any earlier one. This method throws for all such
-  /// appends, even those that succeeded.
+  /// The log keeps a limited history of write failures, which covers at least the last 512. When it
+  /// discards an old failure, the outcomes of the failed append and of all earlier appends become
+  /// unknown. This method throws for all such appends, even those that succeeded.
   ///
   /// - Parameter receipt: A receipt that this instance returned.
   /// - Throws: The `LogError` that caused the append to fail.
@@ -488,7 +489,8 @@ public final class SegmentedLog: Sendable {
         (continuation: CheckedContinuation<Result<Void, LogError>, Never>) in
         let registered = driver.wait(.task(continuation), for: condition)
         registration.withLock { $0 = registered }
-        // If the task was cancelled before registration, the handler had nothing to cancel.
+        // If the task was cancelled before the waiter was registered, the cancellation handler
+        // found no waiter to cancel. Cancel the waiter here instead.
         if let registered, Task.isCancelled { driver.cancel(registered) }
       }
     } onCancel: {
@@ -578,7 +580,8 @@ public struct LogEntries: AsyncSequence, Sendable {
       }
     }
 
-    /// After a truncation, discards the buffer and rewinds to the first deleted index if necessary.
+    /// Discards the buffer if the log has been truncated since the last check. If the iterator has
+    /// already delivered deleted entries, it also rewinds to deliver their replacements.
     private mutating func rewindIfTruncated() {
       guard let (last, count) = history.lowest(since: truncationCount) else { return }
       truncationCount = count

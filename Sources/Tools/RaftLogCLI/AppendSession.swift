@@ -12,8 +12,9 @@ struct AppendSession {
   private let input: StandardInput
   private let acknowledger: Acknowledger
   private var splitter: LineSplitter
-  /// The index that the next line must receive. The log rejects an append at any other index, so it
-  /// holds a gapless prefix of the input even after a failed append.
+  /// The index that the next line must receive. It is passed with each append, and the log rejects
+  /// the append if it would start at another index. After a failed append, later lines are
+  /// therefore rejected too, instead of being stored with lines missing before them.
   private var expectedIndex: LogIndex
   private let start = ContinuousClock.now
   private let progress = ProgressLine("appending")
@@ -87,7 +88,8 @@ struct AppendSession {
         "line \(error.line) is longer than \(TextFormat.ungroupedCount(error.limit, "byte", "bytes")); "
           + "the preceding lines were appended. Raise --max-entry-bytes or shorten the line.")
     case let error as OutputError:
-      // Report even a broken pipe, because part of the input may not have been appended.
+      // A broken pipe normally ends a command silently. Here it is reported like any other output
+      // error, because part of the input may not have been appended.
       CommandFailure(
         .ioError,
         "cannot print acknowledgements: \(error.errno); the lines read so far were appended, "

@@ -8,7 +8,7 @@ import LogBuffers
   import Glibc
 #endif
 
-/// An input line exceeds the maximum entry size.
+/// The error for an input line that is longer than the splitter's limit.
 struct LineTooLong: Error {
   /// The line number, starting at 1.
   let line: UInt64

@@ -158,9 +158,12 @@ import Testing
     #expect(writes.complete(WriteID(rawValue: 99), at: .zero).isKnown == false)
   }
 
-  /// Each completion restarts the stall timeout, which is four times the recent peak latency. A
-  /// latency sample is capped at the current timeout, so an hour-long hang only quadruples the
-  /// timeout.
+  /// The stall timeout is four times the recent peak write latency, clamped to `stallTimeoutRange`,
+  /// and starts over whenever a write completes.
+  ///
+  /// A write that takes longer than the current timeout is recorded as if it had taken exactly that
+  /// timeout. Even an hour-long hang therefore increases the timeout by no more than a factor of
+  /// four.
   @Test func stallDeadlineAdaptsToWriteLatency() {
     var writes = PendingWrites(stallTimeoutRange: .milliseconds(10) ... .seconds(1))
     #expect(writes.stallDeadline == nil)
@@ -211,7 +214,8 @@ import Testing
     }
   }
 
-  /// Only the last message may overshoot the byte limit.
+  /// `exceeds` allows the most recent message to take the window over the byte limit. It returns
+  /// `true` if another message is added after that, or if the window holds too many messages.
   @Test func inflightsDetectExceededLimits() {
     var options = RaftOptions()
     options.inflightBytesMax = 100

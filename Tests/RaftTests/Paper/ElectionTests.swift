@@ -229,7 +229,8 @@ import Testing
     #expect(cluster[1].role == .leader && cluster[1].commit == 1)
   }
 
-  /// The candidate adopts the higher term without recording a vote in it (regression 13).
+  /// A candidate becomes a follower if its vote request is rejected by a node with a higher term.
+  /// It adopts that term, and must not carry over the vote that it cast for itself (regression 13).
   @Test func voteRejectionWithHigherTermEndsCampaign() {
     let cluster = CoreCluster(voters: 3)
     cluster.fireTimer(1)

@@ -94,8 +94,8 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// The follower times out and starts a pre-vote, but the leader does not change, so the reply is
-  /// still valid.
+  /// A follower accepts the reply to a forwarded proposal even if it has started a pre-vote in the
+  /// meantime. A pre-vote does not change the term, so the reply is still valid.
   @Test func delayedReplyIsAcceptedDuringPreVote() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -134,8 +134,9 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// A former leader cannot report a rejection, because the message could be a duplicate of a
-  /// proposal that it has already appended.
+  /// A node that is no longer the leader answers a forwarded proposal with an unknown outcome. It
+  /// cannot reject the proposal, because the message could be a duplicate of a proposal that it
+  /// appended while it was the leader.
   @Test func formerLeaderRepliesWithUnknownOutcome() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -149,8 +150,9 @@ import Testing
     #expect(cluster.outcome(2, request) == .unknown)
   }
 
-  /// The reply claims that three entries end at index 2. The follower must not pass on this
-  /// position, because callers compute the proposal's first index from it.
+  /// The reply claims that a proposal of three entries ends at index 2, which is impossible. The
+  /// follower reports a protocol violation and an unknown outcome. If it returned the position
+  /// instead, the caller would compute an invalid first index for the proposal.
   @Test func replyWithImpossibleIndexIsProtocolViolation() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -166,8 +168,9 @@ import Testing
     }
   }
 
-  /// The leader keeps deduplication state for each boot of a peer. A peer that fabricates boots
-  /// must not exhaust the leader's memory or block other peers.
+  /// To detect duplicate proposals, the leader keeps state for each boot of a peer. It limits the
+  /// number of boots per peer, so that a peer that sends made-up boots can neither exhaust the
+  /// leader's memory nor block the proposals of other peers.
   @Test func leaderLimitsTrackedBootsPerPeer() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)

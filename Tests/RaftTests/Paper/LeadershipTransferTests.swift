@@ -22,7 +22,8 @@ import Testing
     #expect(cluster.violation == nil)
   }
 
-  /// The leader rejects new proposals during the transfer, so that the target can catch up.
+  /// The leader does not send TimeoutNow until the target has all of the leader's entries. It
+  /// rejects new proposals during the transfer, so that the target can catch up.
   @Test func targetCatchesUpBeforeTimeoutNow() throws {
     let cluster = try makeCluster()
     for _ in 0..<5 { _ = cluster.propose(1) }

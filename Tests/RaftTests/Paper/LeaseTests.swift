@@ -5,7 +5,9 @@ import Testing
 
 /// Tests lease-based reads (Raft dissertation 6.4.1).
 ///
-/// A leader serves reads without contacting its followers while no other leader can be elected.
+/// A leader holds a lease while a quorum has promised not to vote for another candidate. No other
+/// leader can be elected during that time, so the leader serves reads without contacting its
+/// followers.
 @Suite struct LeaseTests {
   private func makeCluster(drift: Int? = 0) throws -> CoreCluster {
     var options = RaftOptions()
@@ -37,8 +39,8 @@ import Testing
     }
   }
 
-  /// The leader gives up its lease when it starts a leadership transfer, because the target can be
-  /// elected before the lease expires.
+  /// The leader gives up its lease when it sends TimeoutNow to the target of a leadership transfer,
+  /// because the target can then be elected before the lease expires.
   @Test func leadershipTransferRevokesLease() throws {
     let cluster = try makeCluster()
     _ = cluster.transferLeadership(1, to: 2)

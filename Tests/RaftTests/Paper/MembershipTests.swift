@@ -64,6 +64,8 @@ import Testing
     #expect(cluster.outcome(1, first) == .done(LogPosition(term: 1, index: 2)))
   }
 
+  /// The leader rejects a change if it cannot reach a quorum of the resulting configuration.
+  ///
   /// With node 3 down, removing node 2 would leave one of two voters available. The cluster could
   /// then commit nothing, not even a change that undoes the removal.
   @Test func changeIsRejectedIfNewQuorumIsUnreachable() throws {
@@ -83,7 +85,9 @@ import Testing
     #expect(cluster.outcome(1, replacement) != nil && cluster.violation == nil)
   }
 
-  /// A change to more than one voter uses joint consensus.
+  /// A change that adds or removes more than one voter uses joint consensus. Once the joint
+  /// configuration is committed, the leader appends the final configuration without a further
+  /// request.
   @Test func jointConfigurationIsLeftAutomatically() throws {
     let cluster = try makeCluster(voters: 3, spares: 2)
     let change = cluster.changeMembers(
@@ -98,7 +102,9 @@ import Testing
     #expect(cluster[1].commit == 3 && cluster[5].commit == 3 && cluster.violation == nil)
   }
 
-  /// A majority of only one voter set, or of their union, is not enough (regression 25).
+  /// In a joint configuration, an entry commits once a majority of the old voters and a majority of
+  /// the new voters have stored it. A majority of just one set, or of both sets combined, is not
+  /// enough (regression 25).
   @Test(arguments: [[2, 3], [4, 5], [2, 4], [3, 4, 5]] as [[NodeID]])
   func jointConfigurationRequiresBothMajorities(_ up: [NodeID]) throws {
     let cluster = try makeCluster(voters: 3, spares: 3)
@@ -135,7 +141,8 @@ import Testing
     #expect(suffrages(cluster) == [1: .voter, 2: .voter, 4: .voter] && cluster.violation == nil)
   }
 
-  /// The leader that started the transition crashes before completing it (regression 26).
+  /// If the leader crashes after replicating a joint configuration, the next leader completes the
+  /// transition to the final configuration (regression 26).
   @Test func newLeaderCompletesJointTransition() throws {
     let cluster = try makeCluster(voters: 3, spares: 2)
     _ = cluster.changeMembers(
@@ -246,7 +253,8 @@ import Testing
     #expect(cluster[1].role == .leader && suffrages(cluster, on: 3)[3] == .voter)
   }
 
-  /// A node with the same ID but a different data directory is not the same voter.
+  /// A node rejects a vote request that is addressed to another incarnation. A node with the same
+  /// ID but a different data directory is not the voter that the candidate's configuration lists.
   @Test func voteRequestForOtherIncarnationIsRejected() {
     let cluster = CoreCluster(voters: 3)
     cluster.expireVoteLeases()

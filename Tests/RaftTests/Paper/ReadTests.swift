@@ -120,8 +120,10 @@ import Testing
     #expect(cluster.readOutcome(1, later) != nil)
   }
 
-  /// Followers with stalled disks acknowledge heartbeats but not entries, so a new leader keeps its
-  /// role without committing anything. Its reads fail after an election timeout.
+  /// A read times out if a new leader cannot commit an entry in its term. This can happen when the
+  /// followers' disks stall: the followers acknowledge heartbeats but not entries, so the leader
+  /// neither commits nor steps down. The test simulates this by withholding appends that carry
+  /// entries.
   @Test func readTimesOutIfLeaderCannotCommit() throws {
     let cluster = CoreCluster(voters: 3)
     cluster.fireTimer(1)

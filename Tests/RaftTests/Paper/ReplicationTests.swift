@@ -42,7 +42,8 @@ import Testing
   }
 
   /// "Once a follower learns that a log entry is committed, it applies the entry to its local state
-  /// machine (in log order)." This must not require a further proposal.
+  /// machine (in log order)." Followers must learn the latest commit index even if no more entries
+  /// are proposed.
   @Test func followersApplyCommittedEntries() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
@@ -120,7 +121,8 @@ import Testing
     #expect(cluster.messages(from: 1, to: 2).first?.matched == index + LogIndex(terms.count))
   }
 
-  /// Uses the follower logs from figure 7, and an empty log.
+  /// A new leader brings each follower's log into agreement with its own. The arguments are the
+  /// follower logs from figure 7, and an empty log.
   @Test(
     arguments: [
       [1, 1, 1, 4, 4, 5, 5, 6, 6], [1, 1, 1, 4], [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6],
@@ -229,7 +231,9 @@ import Testing
     #expect(cluster[3].commit == 51 && cluster.violation == nil)
   }
 
-  /// A proposal that exceeds the limit by itself is accepted if no other proposal is pending.
+  /// The leader rejects a proposal that would take its uncommitted entries over
+  /// `uncommittedBytesMax`. As an exception, it accepts a proposal larger than the limit if no
+  /// other proposal is pending.
   @Test func proposalIsRejectedAboveUncommittedByteLimit() throws {
     var options = RaftOptions()
     options.uncommittedBytesMax = 1000
@@ -315,8 +319,9 @@ import Testing
     #expect(cluster.outcome(1, valid) == .done(LogPosition(term: 1, index: 2)))
   }
 
-  /// A duplicate append or a heartbeat needs no write of its own, but its reply must not
-  /// acknowledge entries that are still being written (regression 16).
+  /// A follower replies to a duplicate append or a heartbeat without starting a new write. The
+  /// reply must not acknowledge entries from an earlier append that are still being written
+  /// (regression 16).
   @Test func followerAcknowledgesOnlyDurableEntries() {
     let cluster = CoreCluster(voters: 3)
     cluster.autoCompletes = false

@@ -78,9 +78,9 @@ import Testing
     #expect(cluster.messages(from: 1).compactMap(\.voteReply?.isGranted) == [isGranted])
   }
 
-  /// A node clears its loss record once it has durably stored an entry from the leader's term and
-  /// all entries through `firstContactIndex`, the leader's last index when it learned of the
-  /// restart.
+  /// A node clears its loss record once it has caught up. It must have durably stored an entry from
+  /// the leader's term, as well as all entries through `firstContactIndex`. That index is where the
+  /// leader's log ended when the leader learned that the node had restarted.
   @Test func lossRecordIsClearedOnceCaughtUpDurably() throws {
     let cluster = makeCluster(lossRecord: LossRecord(term: 2, upperBound: nil))
     cluster.crash(1)
@@ -237,8 +237,9 @@ import Testing
     }
   }
 
-  /// Two boots with the same counter mean that the data directory was copied. A reply from the
-  /// second boot must not confirm a read.
+  /// The leader reports a protocol violation if a follower replies with a boot that has the same
+  /// counter as its known boot but a different random value. This indicates that the follower's
+  /// data directory was copied. The reply must not count toward the quorum that confirms a read.
   @Test func conflictingBootIsProtocolViolation() throws {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)

@@ -30,7 +30,8 @@ import Testing
   }
 
   /// Reproduces figure 8 (section 5.4.2). An entry from an earlier term can be overwritten even
-  /// after it reaches a majority. It commits only with an entry from the leader's own term.
+  /// after a majority has stored it. The leader therefore commits such an entry indirectly, by
+  /// committing a later entry from its own term.
   @Test(arguments: [false, true])
   func earlierTermEntryIsNotCommittedByCountingReplicas(_ isReplaced: Bool) throws {
     let cluster = CoreCluster(

@@ -127,7 +127,9 @@ import Testing
     return CorePacket(scripted: Envelope(from: 2, to: 1, term: 9, .chunk(chunk)))
   }
 
-  /// Like an append, a segment is accepted only if the preceding entry matches.
+  /// A follower applies the same consistency check to a segment as to an append: its log must
+  /// contain the entry that precedes the segment. If the check passes, the segment replaces the
+  /// follower's conflicting uncommitted entries.
   @Test func segmentReplacesConflictingUncommittedEntries() throws {
     let cluster = CoreCluster(voters: 3)
     cluster.crash(1)

@@ -64,7 +64,8 @@ import Testing
     #expect(arrived[0] == 1, "the transfer restarted from the beginning")
   }
 
-  /// The retry backoff that builds up during a partition must not delay the transfer afterward.
+  /// The leader waits longer between retries while the follower is partitioned. Once the partition
+  /// heals, the transfer must resume without waiting for that delay to expire.
   @Test func snapshotTransferResumesPromptlyAfterPartition() throws {
     let cluster = try makeCluster()
     cluster.start(3)
@@ -156,8 +157,9 @@ import Testing
     #expect(cluster[3].applied >= 21 && cluster.violation == nil)
   }
 
-  /// Under write load, the leader pauses a transfer so that chunks are in flight only one sixth of
-  /// the time. It does not pause if the load is so high that the follower would never catch up.
+  /// Under write load, the leader throttles a snapshot transfer by pausing it, so that chunks are
+  /// in flight about one sixth of the time. The leader does not pause if the log grows so fast that
+  /// a throttled follower could not catch up.
   ///
   /// - Parameters:
   ///   - bytes: The size of the proposal made every 10 ms, or `nil` for no load.
@@ -229,7 +231,7 @@ import Testing
   /// "If instead the follower receives a snapshot that describes a prefix of its log [...], then
   /// log entries covered by the snapshot are deleted but entries following the snapshot are still
   /// valid and must be retained." If the terms differ at the snapshot's index, the follower
-  /// discards its entire log and configuration (regression 23).
+  /// discards its entire log and adopts the configuration in the snapshot (regression 23).
   @Test(
     arguments: [(LogPosition(term: 2, index: 2), [3, 3]), (LogPosition(term: 4, index: 2), [])]
       as [(LogPosition, [Term])])

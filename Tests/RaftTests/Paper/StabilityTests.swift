@@ -45,7 +45,8 @@ import Testing
     #expect(cluster[1].role == .leader && cluster[1].hardState.term == 6)
   }
 
-  /// The candidate must adopt the voter's higher term for its next pre-vote to succeed.
+  /// A pre-candidate that is rejected by a voter with a higher term adopts that term, which allows
+  /// its next pre-vote to succeed.
   @Test func rejectedPreVoteUpdatesCandidateTerm() {
     let cluster = CoreCluster(logs: [[1], [1]], terms: [2, 7])
     cluster.fireTimer(1)

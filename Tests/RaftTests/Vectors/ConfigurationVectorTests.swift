@@ -8,8 +8,8 @@ import Testing
 /// raftlog rejects it, because silently skipping part of a change would hide the caller's mistake.
 @Suite(.enabled(if: VectorFile.isAvailable, "set RAFTLOG_VECTORS to the test vector directory"))
 struct ConfigurationVectorTests {
-  /// The files in which raftlog rejects exactly one block that etcd accepts, with the expected
-  /// error.
+  /// The error that raftlog is expected to throw where it differs from etcd, keyed by file name.
+  /// Each listed file has exactly one test case that etcd accepts and raftlog rejects.
   private static let knownDifferences: [String: ConfigurationError.Code] = [
     "confchange/zero.txt": .malformed
   ]

@@ -3,7 +3,8 @@ import Raft
 import TestSupport
 import Testing
 
-/// Fails if `RAFTLOG_VECTORS` is wrong, which would otherwise silently skip the conformance tests.
+/// Fails if `RAFTLOG_VECTORS` names a directory that does not contain the test vectors. Without
+/// this check, a wrong path would cause the conformance tests to be skipped silently.
 @Suite(.enabled(if: !VectorFile.folder.isEmpty, "RAFTLOG_VECTORS is not set"))
 struct VectorFileTests {
   @Test func configuredDirectoryContainsVectors() {
@@ -18,7 +19,9 @@ struct QuorumVectorTests {
     (list ?? []).compactMap { NodeID($0) }
   }
 
-  /// Parses a block's quorum and assigns the values of the list `argument` to the voters in order.
+  /// Returns the quorum that a block describes, and a value for each voter. The values are taken in
+  /// order from the block's list argument with the name `argument`. If the list is too short, the
+  /// remaining voters have no value.
   private static func parse(
     _ block: VectorBlock, _ argument: String
   ) throws -> (quorum: Quorum, valueByID: [NodeID: String]) {

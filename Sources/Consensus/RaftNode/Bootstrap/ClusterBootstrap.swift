@@ -44,8 +44,8 @@ extension BootstrapError: CustomStringConvertible {
   package var description: String { message }
 }
 
-/// The protocol by which nodes with empty directories form a cluster, as a state machine without
-/// I/O.
+/// A state machine with which nodes that have empty data directories form a new cluster. It
+/// performs no I/O, and instead returns effects for the caller to execute.
 ///
 /// Each node collects the incarnations of all peers, saves the resulting initial configuration and
 /// announces the configuration's hash as the group ID. A node finishes when all peers have

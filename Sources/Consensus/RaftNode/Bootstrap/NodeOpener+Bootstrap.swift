@@ -18,8 +18,8 @@ package enum BootstrapState: Hashable, Sendable {
 // file until the first snapshot is durable. The bootstrap can therefore resume after a crash at any
 // step.
 extension NodeOpener {
-  /// Returns the bootstrap state of a directory. An empty directory is durably assigned an
-  /// incarnation.
+  /// Returns the bootstrap state of a directory. If the directory is empty, this method first
+  /// generates an incarnation and saves it durably in a new bootstrap file.
   ///
   /// - Throws: `LogError` with the code `foreign` for a standalone log, or the error that
   ///   `LogOpener.open` would throw if the directory cannot be opened.

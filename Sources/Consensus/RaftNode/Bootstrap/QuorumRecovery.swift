@@ -10,8 +10,8 @@ package import Raft
 /// Invariants:
 /// - The survivor's directory is never modified.
 /// - The new cluster has a new group ID, so returning members of the old cluster cannot take part.
-/// - The survivor's entries after its snapshot are preserved even if they may be uncommitted,
-///   because without a quorum there is no way to determine which of them were committed.
+/// - The entries that follow the survivor's snapshot are copied to the new cluster, including any
+///   uncommitted entries. Without a quorum, there is no way to determine which were committed.
 package struct QuorumRecovery: Sendable {
   /// The group ID of the old cluster.
   package let group: UID
@@ -183,8 +183,8 @@ package struct QuorumRecovery: Sendable {
     }
   }
 
-  /// Copies the snapshot and replaces its configuration, so that joining nodes do not try to
-  /// contact the old members.
+  /// Copies the survivor's snapshot, if there is one, into `target`. The copy has the new cluster's
+  /// group ID and configuration, so that joining nodes do not try to contact the old members.
   private func copySnapshot(
     to group: UID, of members: Configuration, in target: any StorageDirectory, uid: UID
   ) throws {

@@ -14,8 +14,9 @@ struct DurabilityTracker {
   private var held: [(after: WriteID, effect: NodeEffect)] = []
   /// The maximum number of held messages. Further messages are dropped, which Raft tolerates.
   ///
-  /// The limit bounds memory use if the disk is stalled or full for hours. Held messages are small:
-  /// a node sends entries only after its term is durable, so messages with entries are not held.
+  /// The limit bounds memory use if the disk is stalled or full for hours. No byte limit is needed,
+  /// because messages with entries are not held: a leader's term is already durable when it sends
+  /// them.
   private static let heldMax = 4096
   /// All writes through this ID are durable.
   private var durable = WriteID(rawValue: 0)

@@ -55,9 +55,11 @@ struct EntryCache {
       .prefix { $0.indices.lowerBound <= indices.upperBound }
   }
 
-  /// Returns the entries from `index` through `end`, or `nil` if `index` is not cached.
+  /// Returns the batches that contain the entries from `index` through `end`, or `nil` if `index`
+  /// is not cached.
   ///
-  /// The result is limited to `bytesMax` bytes, but always includes the first batch.
+  /// The result stops before the batch that would take its total size above `bytesMax` bytes. The
+  /// first batch is included regardless of its size.
   func batches(from index: LogIndex, through end: LogIndex, bytesMax: Int) -> [StoredBatch]? {
     guard index >= firstIndex, let last = items.last, index <= last.indices.upperBound else {
       return nil

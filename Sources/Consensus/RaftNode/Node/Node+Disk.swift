@@ -109,7 +109,9 @@ extension Node {
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }
 
-  /// Notifies the core of writes that have become durable or have failed.
+  /// Handles the engine requests that have become durable or have failed. This method notifies the
+  /// core, releases the messages that were waiting for durable writes, and advances the
+  /// installation of a received snapshot or segment.
   ///
   /// - Returns: Whether any progress was made, in which case the caller should poll again.
   mutating func pollStorage() -> Bool {
@@ -152,8 +154,9 @@ extension Node {
 }
 
 extension LogError {
-  /// Whether the error is a failure to allocate disk space or to create a file. Unless the log is
-  /// poisoned, such a failure loses no data and a retry may succeed.
+  /// Whether the error may come from allocating disk space or creating a file. This includes all
+  /// errors with the general code `storage`, so the caller must also check that the log is not
+  /// poisoned. In that case, no data was lost and a retry may succeed.
   fileprivate var isAllocationFailure: Bool {
     code == .diskFull || code == .quotaExceeded || code == .storage
   }

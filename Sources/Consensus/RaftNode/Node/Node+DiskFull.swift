@@ -12,8 +12,8 @@ import Raft
 /// Invariants:
 /// - Entries that the engine could not write stay in the entry cache, and messages that depend on
 ///   them are not sent.
-/// - A retry truncates only entries that do not match the core's log. It never deletes and rewrites
-///   a matching entry, which may already be on disk.
+/// - A retry truncates only entries that do not match the core's log. Matching entries may already
+///   be on disk, and are kept instead of being deleted and written again.
 enum DiskFullState {
   /// No entries are submitted to the engine until the given time.
   case waiting(until: Duration)

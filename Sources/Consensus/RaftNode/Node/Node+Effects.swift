@@ -243,7 +243,8 @@ extension Node {
     receiver.write(packet.chunk, at: chunk.offset, of: chunk.file.uid, on: &snapshotLane)
   }
 
-  /// Requests a snapshot if the log has grown enough since the previous one.
+  /// Requests a snapshot if the snapshot policy calls for one, unless a snapshot is already being
+  /// taken or installed.
   mutating func takeSnapshotIfDue() {
     let newest = snapshots.newest
     let last = newest?.position.index ?? 0
@@ -277,9 +278,11 @@ extension Node {
 
   /// Starts to write a snapshot of the state captured at `index`.
   ///
-  /// The captured state must be more recent than the newest snapshot, or have the same index if
-  /// that snapshot is corrupt. Otherwise it is ignored. It is also ignored if another local
-  /// snapshot is in progress or the core does not allow a snapshot at `index`.
+  /// The captured state is ignored in these cases:
+  /// - Another local snapshot is in progress.
+  /// - The core does not allow a snapshot at `index`.
+  /// - The state is no more recent than the newest snapshot. As an exception, a corrupt snapshot
+  ///   can be replaced by a snapshot at the same index.
   mutating func snapshotCaptured(at index: LogIndex) {
     let newest = snapshots.newest
     guard let (position, configuration) = core.snapshotMetadata(at: index), !snapshots.isTaking,

@@ -28,8 +28,8 @@ package struct Node: ~Copyable {
   package internal(set) var applied: LogIndex
   /// The last index of the log when the node started.
   let recoveredLastIndex: LogIndex
-  /// Whether a sync of a snapshot or received file has failed. A later sync could succeed without
-  /// persisting the data, so the log must not record a clean shutdown.
+  /// Whether a sync of a snapshot or received file has failed. If so, the node does not record a
+  /// clean shutdown in the log, because later syncs could report success without persisting data.
   var hasSyncFailed = false
   /// The retry state while the disk is full, and `nil` otherwise.
   var diskFull: DiskFullState?
@@ -173,7 +173,8 @@ package struct Node: ~Copyable {
     }
   }
 
-  /// Steps the core and executes its effects, which take their bytes from `attachment`.
+  /// Passes `event` to the core and executes the resulting effects. `attachment` supplies the
+  /// entries or file data that those effects write or send.
   mutating func step(_ event: consuming Event, with attachment: Attachment = .none) {
     var effects: [Effect] = []
     swap(&effects, &coreEffects)
@@ -187,7 +188,8 @@ package struct Node: ~Copyable {
   private mutating func finishStep() {
     advanceRepairs()
     var job = engine.nextJob(.writer, now: now)
-    // `nextJob` can itself complete or fail a request, so poll after every call.
+    // Asking for a writer job can itself complete or fail a request, so poll the engine again after
+    // each such call.
     while handleDeferredEvent() || pollStorage() { job = job ?? engine.nextJob(.writer, now: now) }
     if let job { effects.append(.execute(.writer, job)) }
     if let job = engine.nextJob(.background, now: now) {
@@ -212,7 +214,8 @@ package struct Node: ~Copyable {
     return true
   }
 
-  /// Halts the core, and closes the log after all pending writes have completed.
+  /// Halts the core and starts to close the log, which first completes the pending writes. If a
+  /// storage failure prevents a clean close, this method emits `closed` immediately.
   private mutating func close() {
     step(.stop(.closed))
     diskFull = nil
@@ -339,7 +342,8 @@ extension Node {
 }
 
 extension Message {
-  /// Whether the message is valid only if it comes from the member's configured incarnation.
+  /// Whether to drop the message if the sender's incarnation differs from the incarnation that the
+  /// configuration lists for the sender.
   ///
   /// This applies to vote, pre-vote, append, chunk and repair replies. It also applies to an
   /// unsuccessful proposal reply: a new incarnation cannot know whether the member accepted the

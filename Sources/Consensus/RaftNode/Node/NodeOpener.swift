@@ -28,8 +28,8 @@ public struct NodeOptions: Sendable {
 
   /// Creates the default options.
   public init() {
-    // Write few zeros at a time. All members zero-fill at the same point in the log, so a long zero
-    // fill would slow all of them at once, and no quorum could acknowledge the entry quickly.
+    // Zero-fill in small steps. All members zero-fill at the same point in the log, so a large step
+    // would delay their acknowledgements at the same time, and therefore delay commits.
     engine.zeroFillBytes = 64 << 10
     // Wait briefly before announcing a new commit index, so that the next AppendEntries request can
     // carry it. A separate message would wake a thread on the follower, and the reply would wake a
@@ -154,7 +154,8 @@ package enum NodeOpener {
 
   /// Throws unless the directory contains an empty log and no snapshot.
   ///
-  /// Replacing an existing configuration would make this node disagree with its peers on quorums.
+  /// This check protects the configuration of an existing member. If that configuration were
+  /// replaced, the node would disagree with its peers on which members form a quorum.
   private static func requireEmptyLog(
     _ directory: any StorageDirectory, _ group: UID
   ) throws(LogError) {
@@ -175,11 +176,11 @@ package enum NodeOpener {
     }
   }
 
-  /// Resets the log to start after the snapshot if the snapshot's last entry is beyond the end of
-  /// the log or conflicts with a log entry.
+  /// Completes a snapshot installation that a crash has interrupted.
   ///
-  /// This happens after a crash between publishing a snapshot from the leader and resetting the
-  /// log.
+  /// A node can crash after publishing a snapshot from the leader but before resetting its log. The
+  /// log may then end before the snapshot's last index, or have a different term at that index. In
+  /// both cases, this method resets the log to start after the snapshot.
   private static func completeInstallation(
     _ info: SnapshotInfo, _ engine: inout LogEngine, _ directory: any StorageDirectory
   ) throws(LogError) {

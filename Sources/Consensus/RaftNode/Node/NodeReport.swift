@@ -20,8 +20,8 @@ package enum NodeReport: Sendable {
   /// proposals.
   case diskFull(LogError)
   /// A snapshot could not be written, verified or removed, or a file operation on an incoming
-  /// segment failed. The string gives the reason. If the file is still needed, it is created or
-  /// transferred again, unless the failure was a failed sync, which halts the node.
+  /// segment failed. The string gives the reason. A failed sync halts the node. After other
+  /// failures, the file is created or transferred again if it is still needed.
   case snapshotFailed(String)
   /// A background file operation failed, but the log remains usable. Pass the error to
   /// `StorageReporter`.

@@ -38,14 +38,15 @@ extension Node {
         )))
   }
 
-  /// Scrubs every segment, one at a time, and the newest snapshot.
+  /// Queues every segment for a scrub, and starts to verify the newest snapshot.
   mutating func scrub() {
     segmentScrubber.resetBackoff()
     for segment in engine.manifest.segments { segmentScrubber.enqueue(segment) }
     scrubSnapshot()
   }
 
-  /// Whether a scrub or repair is in progress, excluding retries of repairs that have failed.
+  /// Whether a scrub or repair is queued or in progress. Work that has already failed or timed out
+  /// once does not count, so that a client's scrub request does not wait for retries.
   package var isScrubbingOrRepairing: Bool {
     snapshotScrubber.isBusy || segmentScrubber.suspects.contains { !$0.wasAttempted }
   }
@@ -88,7 +89,8 @@ extension Node {
     }
   }
 
-  /// Removes the suspect segments that have been replaced or compacted.
+  /// Removes segments from the scrub queue if they have been replaced or the log no longer needs
+  /// them.
   private mutating func removeObsoleteSuspects() {
     let manifest = engine.manifest
     let needed = Set(manifest.segments.filter(manifest.needs).map(\.uid))
@@ -265,9 +267,11 @@ extension Node {
   }
 
   /// Requests the leader's snapshot to replace corrupt entries that this node has not applied and
-  /// its peers have already compacted.
+  /// at least one peer has already compacted.
   ///
-  /// If this node is the leader, it must first give up leadership to another voter.
+  /// Nothing happens unless the first unapplied entry in `range` is committed. A follower requests
+  /// the snapshot only if the leader has replied that it compacted this entry. A leader cannot
+  /// receive a snapshot, so it first tries to give up leadership to another voter.
   private mutating func requestLeaderSnapshot(
     for range: ClosedRange<LogIndex>, _ fetch: RepairFetch
   ) {
@@ -304,7 +308,8 @@ extension Node {
     let isLatestPeer = fetch.queriedPeers.last == peer
     if next == range.lowerBound { fetch.recordEmptyReply(peer, compacted: reply.compacted) }
     segmentScrubber.advance(to: .fetching(fetch))
-    // After a late, empty reply from an earlier peer, keep waiting for the latest peer.
+    // Continue if the reply supplied entries or came from the peer that was queried last. Otherwise
+    // it is a late reply to an earlier request, and the latest request is still outstanding.
     if next > range.lowerBound || isLatestPeer { continueFetch(fetch) }
   }
 
@@ -338,8 +343,9 @@ extension Node {
 
   /// Sends a repair message, bypassing the core.
   ///
-  /// The message carries the term stored on disk, which may be lower than the core's term. Peers
-  /// remember the terms that they receive and assume that the sender has persisted them.
+  /// The message carries the term stored on disk, because the core's term may not be durable yet.
+  /// Peers remember the terms that they receive. If this node restarted with a lower term than it
+  /// had sent, it would appear to have lost its hard state and would halt.
   private mutating func send(_ message: Message, _ batches: [Batch] = [], to peer: NodeID) {
     let envelope = Envelope(from: id, to: peer, term: durableState.term, message)
     effects.append(.send(Packet(envelope, batches: batches)))

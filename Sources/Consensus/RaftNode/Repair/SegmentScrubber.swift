@@ -19,8 +19,9 @@ struct SegmentScrubber {
   private var nextScrubTime: Duration?
   /// The segment that the periodic scrub queued most recently.
   private var lastScheduled: (firstIndex: LogIndex, sequence: UInt64)?
-  /// Selects the segment at which periodic scrubbing starts. With a fixed starting point, a node
-  /// that restarts often would never reach the later segments.
+  /// A random value that selects the segment at which periodic scrubbing starts. If scrubbing
+  /// always started at the first segment, a node that restarts often might never reach the later
+  /// ones.
   private let seed: UInt64
 
   init(cycle: Duration?, seed: UInt64) {
@@ -63,7 +64,7 @@ struct SegmentScrubber {
     }
   }
 
-  /// Resets the backoff of all idle segments, so that they are retried immediately.
+  /// Resets the backoff of all idle segments, so that each is retried as soon as its turn comes.
   mutating func resetBackoff() {
     for i in suspects.indices where suspects[i].isIdle {
       suspects[i].stage = .waiting(until: nil)
@@ -141,7 +142,7 @@ extension Duration {
 /// A segment that may be corrupt, and the progress of its scrub or repair.
 struct SuspectSegment {
   enum Stage {
-    /// An attempt failed. The next one starts at the given time.
+    /// An attempt failed. The next attempt starts no earlier than the given time.
     case backingOff(until: Duration)
     /// The segment is waiting for its turn, or waiting to be synced or sealed. `until` is the
     /// deadline after which a client's scrub request may complete without this segment.

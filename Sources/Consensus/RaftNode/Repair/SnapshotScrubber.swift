@@ -3,7 +3,8 @@ import Raft
 
 /// Periodically verifies the newest snapshot, and requests a replacement if verification fails.
 ///
-/// The repair needs no peer, because the local state machine already contains the snapshot's state.
+/// A corrupt snapshot is replaced by taking a new snapshot of the local state machine, so the
+/// repair needs no peer.
 ///
 /// Invariant: if the newest snapshot is found to be corrupt, its file is kept until it has been
 /// replaced, but it is no longer sent to peers and does not become the fallback snapshot.
@@ -78,7 +79,9 @@ struct SnapshotScrubber {
     state = .corrupt(info, attempts: 0, retryAt: now)
   }
 
-  /// Returns whether to request a replacement snapshot now, and schedules the next attempt.
+  /// Returns whether to request a replacement snapshot now. This is the case if an attempt is due
+  /// and no snapshot is already being taken (`isTaking`). Whenever an attempt is due, this method
+  /// also schedules the next attempt.
   mutating func shouldRequestReplacement(at now: Duration, isTaking: Bool) -> Bool {
     guard case .corrupt(let info, let attempts, let time) = state, time <= now else { return false }
     state = .corrupt(

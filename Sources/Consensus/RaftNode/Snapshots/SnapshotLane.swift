@@ -49,7 +49,8 @@ struct SnapshotLane {
     case verifying(StagedSnapshot)
   }
 
-  /// Queued chunks are merged into one job until it has this many steps.
+  /// The limit for merging consecutive chunk writes into one job. Merging stops once the job has at
+  /// least this many disk steps.
   ///
   /// Chunks are acknowledged when their job completes, and the sender limits the amount of
   /// unacknowledged data. If one job wrote all outstanding chunks, the sender would stall during

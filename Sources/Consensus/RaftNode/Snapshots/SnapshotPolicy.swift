@@ -26,8 +26,9 @@ public struct SnapshotPolicy: Hashable, Sendable {
   ///
   /// The delay doubles with each consecutive failure, up to 10 minutes.
   public var retryInterval = Duration.seconds(10)
-  /// The number of entries that stay in the log although the newest snapshot covers them. They let
-  /// a lagging follower catch up without a snapshot transfer. The default is 10,000.
+  /// The number of entries to keep for lagging followers, counting back from the newest snapshot's
+  /// last index. These entries let a follower catch up without a snapshot transfer. The default is
+  /// 10,000.
   public var entriesKept: UInt64 = 10_000
   /// The maximum number of bytes of the log to keep for lagging followers. The default is 256 MiB.
   ///
@@ -36,8 +37,9 @@ public struct SnapshotPolicy: Hashable, Sendable {
   /// larger.
   public var bytesKept = 256 << 20
 
-  /// An upper bound on the log growth, in bytes, that is required to trigger a snapshot. It is a
-  /// quarter of the log's quota, or `Int.max` if there is no quota.
+  /// The log growth, in bytes, at which a snapshot is due even if `logBytes` or the previous
+  /// snapshot is larger. It is a quarter of the log's quota, or `Int.max` if there is no quota. It
+  /// has no effect if `logBytes` is `nil`.
   private(set) var logBytesMax = Int.max
 
   /// Creates the default policy.
@@ -84,8 +86,9 @@ struct SnapshotSchedule {
     backoff = policy.retryInterval
   }
 
-  /// Adds the worst-case disk usage of a batch: its size rounded up to pages, plus one page for the
-  /// sync marker that follows if the log becomes idle.
+  /// Records the growth of the log for an appended batch. The estimate is the worst case: the
+  /// frame's size rounded up to whole pages, plus one page for the sync marker that follows if the
+  /// log becomes idle.
   mutating func didAppend(batchBytes: Int) {
     let bytes = Layout.roundUpToPage(Layout.frameHeader + batchBytes) + Layout.page
     bytesSinceSnapshot += bytes
@@ -109,16 +112,16 @@ struct SnapshotSchedule {
 
   /// Returns whether to request a snapshot now.
   ///
-  /// After returning `true`, this method returns `false` until the retry interval has passed or a
-  /// snapshot has been published. This limits the rate of requests if the state machine declines to
-  /// take a snapshot.
+  /// A result of `true` delays the next request by `policy.retryInterval`. This limits the rate of
+  /// requests if the state machine declines to take a snapshot. Publishing a snapshot ends the
+  /// delay.
   ///
   /// - Parameters:
   ///   - entries: The number of entries applied since the last snapshot.
-  ///   - bytes: While the node replays its log at startup, the size of the entries applied since
-  ///     the last snapshot. Otherwise `nil`, which uses the log's total growth since that snapshot.
-  ///     The total includes unapplied entries, so it could trigger a snapshot at the start of the
-  ///     replay and leave most entries to be replayed again after the next restart.
+  ///   - bytes: The log growth to compare with the policy, or `nil` to use the total growth since
+  ///     the last snapshot. While the node replays its log at startup, it passes the size of the
+  ///     entries that it has applied since that snapshot. The total includes unapplied entries, so
+  ///     it could trigger a snapshot early in the replay, which would cover few of the entries.
   ///   - lastSnapshotBytes: The size of the last snapshot.
   ///   - now: The current monotonic time.
   mutating func isDue(

@@ -9,7 +9,8 @@ import Raft
 ///
 /// Invariants:
 /// - A snapshot is removed only after a newer one has been durably published.
-/// - The second newest snapshot is kept as a fallback while the log contains all entries after it.
+/// - The second newest snapshot is kept as a fallback while the log contains all entries after it,
+///   unless that snapshot is known to be corrupt.
 struct SnapshotStore {
   /// The newest published snapshot.
   private(set) var newest: SnapshotInfo?
@@ -65,7 +66,8 @@ struct SnapshotStore {
 
   // MARK: Published snapshots
 
-  /// Adds a snapshot whose final name is durable.
+  /// Records a snapshot that has been durably renamed to its final name. It becomes `newest` unless
+  /// a more recent snapshot has already been published.
   mutating func didPublish(_ staged: StagedSnapshot, on lane: inout SnapshotLane) {
     if let newest, newest.name > staged.info.name {
       older.append(staged.info.name)

@@ -105,7 +105,8 @@ struct FileReceiver {
 
   // MARK: Segments
 
-  /// Syncs a complete segment and renames it, so that the next file can arrive during verification.
+  /// Queues a job that syncs a fully received segment and renames its file. The rename lets the
+  /// next transfer reuse the temporary file name while this segment is being verified.
   mutating func stageSegment(_ segment: IncomingSegment, on lane: inout SnapshotLane) {
     staged = segment
     lane.append(
@@ -139,7 +140,7 @@ struct FileReceiver {
 
   // MARK: Snapshots
 
-  /// Syncs a complete snapshot and queues its verification.
+  /// Queues a job that syncs a fully received snapshot. Verification starts when the job succeeds.
   func stageSnapshot(_ info: SnapshotInfo, on lane: inout SnapshotLane) {
     let snapshot = StagedSnapshot(info: info, origin: .received, file: Self.file)
     lane.append([.sync(Self.file), .close(Self.file)], for: .stageSnapshot(snapshot))

@@ -76,7 +76,9 @@ extension Node {
     }
   }
 
-  /// Resubmits an adoption that was waiting for disk space.
+  /// Resubmits a received segment that was waiting for disk space, and returns the request's
+  /// ticket. Returns `nil` if no such segment starts at `matchIndex + 1`, or if the engine rejects
+  /// the request.
   ///
   /// - Parameter matchIndex: The last index at which the engine's log matches the core's log.
   mutating func retryAdoption(after matchIndex: LogIndex) -> Ticket? {

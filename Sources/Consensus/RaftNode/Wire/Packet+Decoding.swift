@@ -85,9 +85,9 @@ extension Packet {
 }
 
 extension AppendRequest {
-  /// Returns a copy of the request whose `entries` describes the entries in `batches` from
-  /// `previous.index + 1` through `last`. A heartbeat, for which `last` is 0, is returned
-  /// unchanged.
+  /// Returns a copy of the request with its entry metadata filled in from `batches`. The metadata
+  /// covers the indices from `previous.index + 1` through `last`. A heartbeat, for which `last` is
+  /// 0, is returned unchanged.
   fileprivate func with(
     _ batches: [Batch], through last: LogIndex
   ) throws(FormatError) -> AppendRequest {

@@ -59,7 +59,8 @@ package struct Packet: Sendable {
   /// The size limit for the fields of a message. The largest field is a configuration.
   static let fieldBytesMax = 2 << 20
 
-  /// Boxes the contents, because they are large and packets are copied often.
+  /// Heap storage for the packet's fields. The fields are large and packets are copied often, so a
+  /// packet holds only a reference to them.
   private final class Contents: Sendable {
     let envelope: Envelope
     let batches: [Batch]

@@ -187,7 +187,8 @@ struct PacketReader: ~Escapable {
     guard let kind = OutcomeKind(rawValue: raw) else {
       throw FormatError(.unsupported, "unknown proposal outcome \(raw)")
     }
-    // A node ID can be any 64-bit value. All other arguments are bounded counters.
+    // The first argument of `transferring` is a node ID, which can be any 64-bit value. All other
+    // arguments are read with `counter()`, which rejects values large enough to risk an overflow.
     let a = kind == .transferring ? try reader.u64() : try reader.counter()
     let b = try reader.counter()
     return switch kind {

@@ -2,9 +2,9 @@ package import LogFormat
 
 /// Validates handshakes against the boots that this node has seen from each peer.
 ///
-/// A peer is rejected if its boot history lacks the boot in which it last connected. This indicates
-/// that its data directory was copied or restored from a backup, so the peer may have lost entries
-/// that it acknowledged.
+/// Each handshake lists the peer's recent boots. The peer is rejected if the list should include
+/// the boot in which it last connected, but does not. This indicates that its data directory was
+/// copied or restored from a backup, so the peer may have lost entries that it acknowledged.
 package struct PeerRegistry: Sendable {
   private struct KnownPeer {
     var id: NodeID

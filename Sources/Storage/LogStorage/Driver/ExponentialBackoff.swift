@@ -1,4 +1,5 @@
-/// Skips an optional action for exponentially more rounds after each consecutive failure.
+/// Decides when to skip an optional action that keeps failing. The more often the action fails in a
+/// row, the longer it is skipped.
 ///
 /// A round is one opportunity to perform the action. After the first failure, one round is skipped.
 /// Each further failure doubles that number, up to 64.
@@ -23,12 +24,13 @@ package struct ExponentialBackoff: Sendable {
     return true
   }
 
-  /// Starts skipping rounds, and doubles their number for the next failure.
+  /// Records that the action failed, which causes the next rounds to be skipped. A further failure
+  /// will skip twice as many rounds, up to `roundsMax`.
   package mutating func recordFailure() {
     remainingRounds = roundsAfterNextFailure
     roundsAfterNextFailure = min(roundsAfterNextFailure * 2, Self.roundsMax)
   }
 
-  /// Makes the next failure skip a single round again.
+  /// Records that the action succeeded. After the next failure, only one round is skipped.
   package mutating func recordSuccess() { roundsAfterNextFailure = 1 }
 }

@@ -16,7 +16,7 @@ package import Synchronization
 /// would have to wait for the write after that. The callers would split into two groups that take
 /// turns, and each batch would be half as large as it could be.
 ///
-/// There is no delay if the previous write released at most one waiter.
+/// There is no delay unless at least two callers were waiting for the previous write.
 package struct GroupCommitDelay {
   private static let delayMax = Duration.microseconds(100)
   /// Disables the delay for some batches after a wait times out.

@@ -2,8 +2,8 @@ package import LogIO
 
 /// The latches on which threads in `appendBlocking` wait, in ticket order.
 ///
-/// Threads that arrive between the starts of two writer jobs share a latch, so one futex call wakes
-/// them all.
+/// A new latch is used each time a writer job starts. All threads that begin waiting before the
+/// next job starts share that latch, so one futex call wakes them all.
 package struct LatchQueue {
   private struct Entry {
     let latch: Latch

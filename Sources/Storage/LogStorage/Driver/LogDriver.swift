@@ -43,7 +43,8 @@ enum WaitCondition: Sendable {
   case completed(Ticket)
   /// The request is synced.
   case durable(Ticket)
-  /// The entry at this index is written, or the truncation count no longer equals `truncations`.
+  /// The entry at this index is written, or the log has been truncated since the caller last
+  /// checked. `truncations` is the truncation count that the caller saw at that time.
   case readable(LogIndex, truncations: Int)
   /// The write queue can accept more appends.
   case capacity
@@ -106,7 +107,8 @@ final class LogDriver: Sendable {
   private let stopped = Latch()
   private let writerLane: LaneExecutor
   private let backgroundLane: LaneExecutor
-  /// Counts appends, so that `GroupCommitDelay` can detect new ones without locking the mutex.
+  /// The number of accepted appends. `GroupCommitDelay` polls it to detect new appends without
+  /// locking the mutex.
   private let arrivals = Atomic<Int>(0)
 
   init(
@@ -224,9 +226,10 @@ final class LogDriver: Sendable {
       if state.isStopping { return .stop }
       if let job = state.nextWriterJob(now: now) { return .job(job) }
       state.writerIsAwake = false
-      // If a job is in flight, a thread in `appendBlocking` is executing it, and its completion may
-      // set a sync marker deadline. Sleep with a timeout and check for that deadline afterward.
-      // This is cheaper than having the other thread wake this one after each job.
+      // If a job is in flight, a thread in `appendBlocking` is executing it. Completing that job
+      // may schedule a sync marker, which the writer thread must write. The writer thread therefore
+      // sleeps with a timeout and then checks whether a marker is due. This is cheaper than being
+      // woken by the appending thread after each job.
       let pollTime = state.engine.isWriting ? now + state.engine.options.syncMarkerDelay : nil
       state.writerWakesAt = state.engine.deadline ?? pollTime
       return .sleep(state.writerWakesAt.map { $0 - now })
@@ -393,7 +396,8 @@ extension LogDriver.State {
 
   fileprivate mutating func nextWriterJob(now: Duration) -> DiskJob? {
     guard let job = engine.nextJob(.writer, now: now) else {
-      // An idle lane that has work but no job is waiting for the background lane.
+      // If the writer lane is idle and has work, but the engine returned no job, that work is
+      // blocked until a background job finishes.
       writerIsBlocked = !engine.isWriting && engine.hasWork(.writer)
       return nil
     }
@@ -480,7 +484,8 @@ extension LogDriver.State {
     case .capacity:
       if engine.hasQueueCapacity { return .success(()) }
     }
-    // Checked last, so that a completed request still succeeds after the log stops or is poisoned.
+    // Check for a stopped or poisoned log last, so that a request that completed earlier is still
+    // reported as successful.
     if isStopping { return .failure(LogError(.closed, "the log is closed")) }
     return engine.poison.map { .failure($0) }
   }
@@ -488,7 +493,8 @@ extension LogDriver.State {
   /// Removes and returns the waiters whose results are known.
   mutating func removeFinishedWaiters() -> [WaiterTable.Finished] {
     guard !waiters.isEmpty else { return [] }
-    // Each queue is in completion order, so stop at the first waiter that has no result.
+    // Each queue is sorted in the order in which its conditions become true, so stop at the first
+    // waiter that must keep waiting.
     var finished: [WaiterTable.Finished] = []
     for queue in WaiterTable.QueueKind.allCases {
       while let condition = waiters.first(in: queue), let result = outcome(of: condition) {

@@ -140,8 +140,8 @@ package enum LogOpener {
   private static func releaseReserve(_ directory: any StorageDirectory) -> Bool {
     do {
       try directory.remove(DirectoryEvidence.FileNames.reserve)
-      // Sync the directory, because a journaling file system might not reuse the freed blocks
-      // before then.
+      // Sync the directory. A journaling file system might not reuse the freed blocks until the
+      // deletion is durable.
       try directory.sync(nil)
       return true
     } catch {

@@ -4,8 +4,8 @@ package import Logging
 
 /// Logs storage events in the same way for the standalone log and for replicated nodes.
 ///
-/// `LogOpener.open` requires a reporter, so no driver can recover a directory without deciding
-/// where the findings go.
+/// The reporter is a required argument of `LogOpener.open`, so that callers cannot forget to log
+/// the findings of recovery.
 package struct StorageReporter: Sendable {
   private let logger: Logger?
 
@@ -37,7 +37,7 @@ package struct StorageReporter: Sendable {
       "background file operation failed", metadata: ["path": "\(error.path)", "error": "\(error)"])
   }
 
-  /// Logs the error after which the engine rejects all requests.
+  /// Logs the error that poisoned the log.
   func report(poison error: LogError) {
     logger?.error("storage failed; log is poisoned", metadata: ["error": "\(error)"])
   }

@@ -21,8 +21,9 @@ struct WaiterTable {
   /// The waiters for space in the write queue, in arrival order. They are all released together.
   private var capacity = WaitQueue<UInt64, Waiter>()
   private var nextID: UInt64 = 1
-  /// The log's truncation count when the `readable` waiters were added. It is the same for all of
-  /// them, because every truncation empties that queue.
+  /// The log's truncation count when the `readable` waiters were added. One value suffices, because
+  /// a truncation resumes all of these waiters. The current waiters were therefore all added after
+  /// the latest truncation.
   private var truncations = 0
 
   var isEmpty: Bool { completed.isEmpty && durable.isEmpty && readable.isEmpty && capacity.isEmpty }

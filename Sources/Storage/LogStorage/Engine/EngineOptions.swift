@@ -9,9 +9,9 @@ public enum SyncMode: Hashable, Sendable {
   case always
   /// Acknowledges an append after writing it, and schedules a sync within the given interval.
   ///
-  /// A power failure can lose the entries that were acknowledged shortly before it. That period is
-  /// at most the interval, plus the time to finish any I/O in flight and to perform the sync. The
-  /// interval must be positive.
+  /// A power failure can lose the entries that were acknowledged since the last sync. An entry
+  /// stays unsynced for at most the interval, plus the time to finish any I/O in flight and to
+  /// perform the sync. The interval must be positive.
   case interval(Duration)
   /// Acknowledges an append after writing it, and schedules no sync.
   ///
@@ -46,7 +46,8 @@ public struct EngineOptions: Sendable {
   /// The default is 1 MiB. Later segments grow fourfold until they reach `segmentBytes`. If
   /// `segmentBytes` is smaller than this value, the log uses `segmentBytes` from the start.
   public var initialSegmentBytes: Int = 1 << 20
-  /// The number of bytes to zero-fill after a small write, up to 1 MiB. The default is 512 KiB.
+  /// The number of zero bytes that the log writes ahead of small appends, up to 1 MiB. The default
+  /// is 512 KiB.
   ///
   /// Later appends then overwrite initialized blocks, which halves sync latency compared with
   /// writing to preallocated, unwritten extents. A larger value makes zero fill less frequent and
@@ -91,11 +92,12 @@ public struct EngineOptions: Sendable {
   /// (at most one segment), the temporary file of a manifest rewrite, or the `quarantine/`
   /// directory, which the log never empties.
   public var bytesMax: Int?
-  /// The idle time after a sync before the log writes a sync marker. Must be positive. The default
-  /// is 5 ms.
+  /// How long the log must be idle after a sync before it writes a sync marker. Must be positive.
+  /// The default is 5 ms.
   ///
-  /// The marker proves that the last batch was durable. Without it, crash recovery cannot
-  /// distinguish corruption in that batch from a torn write.
+  /// A sync marker is a small record which states that the preceding batches were synced. Without a
+  /// marker, crash recovery cannot tell whether an invalid last batch was corrupted after it was
+  /// synced or was torn by the crash.
   public var syncMarkerDelay: Duration = .milliseconds(5)
   /// The space that each manifest file leaves for future edits, up to 16 MiB. The default is 32
   /// KiB.
@@ -104,8 +106,9 @@ public struct EngineOptions: Sendable {
   public var manifestHeadroomBytes: Int = 32 << 10
   /// The size of the reserve file, up to 4 GiB. The default is 2 MiB.
   ///
-  /// The log deletes this file if recovery or a manifest rewrite runs out of space, so that it can
-  /// still be opened and compacted on a full disk. Set this to 0 to disable the reserve.
+  /// The reserve file sets aside disk space so that the log can still be opened and compacted on a
+  /// full disk. The log deletes the file if recovery or a manifest rewrite runs out of space. Set
+  /// this option to 0 to disable the reserve.
   public var reserveBytes: Int = 2 << 20
 
   /// Creates the default options.

@@ -15,7 +15,8 @@ package struct FailedTickets {
   /// The failed ranges, sorted by ticket. If a new range directly follows a stored range and has
   /// the same error code, the two are merged.
   private var failures: [Failure] = []
-  /// The newest evicted failure. The result of every ticket up to the end of its range is unknown.
+  /// The newest failure that was evicted to stay within `rangesMax`. For its tickets and all
+  /// earlier tickets, `error(for:)` reports an unknown outcome.
   private var lastEvicted: Failure?
   /// Whether a failure was added since the driver last notified waiters.
   package var hasNewFailures = false
@@ -74,8 +75,9 @@ package struct FailedTickets {
 
   /// Returns the error of a request, or `nil` if the request has not failed.
   ///
-  /// At least the last `rangesMax / 2` ranges are retained. If a ticket's history was evicted, this
-  /// returns an error that reports an unknown outcome, with the code of the newest evicted failure.
+  /// At least the last `rangesMax / 2` failed ranges are retained. If `ticket` is in or before an
+  /// evicted range, this method returns an error even if the request succeeded. The error says that
+  /// the outcome is unknown, and has the code of the newest evicted failure.
   package func error(for ticket: Ticket) -> LogError? {
     if let evicted = lastEvicted, ticket <= evicted.tickets.upperBound {
       return LogError(

@@ -27,7 +27,8 @@ struct FileCleaner: ~Copyable {
 
   mutating func delete(segments names: [SegmentName]) { droppedSegments += names }
 
-  /// Reschedules a segment from deletion to quarantine, unless `quarantineSlots` is exhausted.
+  /// Schedules a corrupt segment to be quarantined instead of deleted. If `quarantineSlots` is
+  /// zero, the segment stays scheduled for deletion.
   mutating func quarantine(_ name: SegmentName, replacedByEdit edit: UInt64) {
     guard quarantineSlots > 0 else { return }
     quarantineSlots -= 1
@@ -37,8 +38,8 @@ struct FileCleaner: ~Copyable {
 
   /// Returns the next deletion or quarantine job.
   ///
-  /// Each job syncs the directories that it changes. Otherwise, a file could reappear after a
-  /// crash, when the manifest no longer lists it.
+  /// Each job syncs the directories that it changes. Otherwise, a crash could bring back a file
+  /// that the manifest already records as deleted.
   func nextTask() -> BackgroundTask? {
     if !temporaryFiles.isEmpty {
       return BackgroundTask(

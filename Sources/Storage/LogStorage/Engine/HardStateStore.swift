@@ -17,8 +17,9 @@ struct HardStateStore: ~Copyable {
 
   /// The contents that are durable in both files.
   private(set) var stored: Contents
-  /// The contents that the files will have after all queued writes. Each request updates either the
-  /// hard state or the loss record, and takes the other value from here.
+  /// The contents that the files will have after all queued writes. A request changes either the
+  /// hard state or the loss record, but each write stores both. This property supplies the value
+  /// that the request does not change.
   private var requested: Contents
   private var generation: UInt64
   private let isClusterMember: Bool
@@ -54,8 +55,9 @@ struct HardStateStore: ~Copyable {
 
   /// Returns the steps that store `contents`. Only one such write may be in flight.
   ///
-  /// The first copy is synced before the second is written, so a crash can tear at most one. The
-  /// second is synced too, so that losing either copy cannot make the node vote twice.
+  /// The first vote file is synced before the second is written, so a crash can tear at most one of
+  /// them. The second file is also synced before the request completes. If either file is lost
+  /// later, the other still has the vote, so the node cannot vote twice in the same term.
   func steps(storing contents: Contents, group: UID, incarnation: UID) -> [DiskStep] {
     let vote = VoteFile(
       generation: generation + 1, state: contents.hardState, incarnation: incarnation, group: group,

@@ -35,7 +35,8 @@ extension LogEngine {
   /// Requests the next segment in advance. Does nothing if a segment is already requested or ready,
   /// if preallocation is suspended after a failure, or if the segment would exceed the quota.
   mutating func requestPreallocation() {
-    // Checked first because this runs for most writes, and `remainingQuota` visits every segment.
+    // Return early to avoid computing `remainingQuota`, which iterates over all segments. This
+    // method is called for most writes.
     guard allocator.canRequestAhead else { return }
     allocator.requestAhead(allowance: remainingQuota)
   }
@@ -43,8 +44,9 @@ extension LogEngine {
   /// Returns the preallocated segment if it can hold a batch of `bytes`.
   ///
   /// Otherwise, this method requests a large enough segment and returns `nil`. If that segment
-  /// would exceed the quota, the method tries to free space by dropping obsolete segments. If it
-  /// cannot, it fails the queued writes.
+  /// would exceed the quota, the method tries to free space by dropping the segments that recovery
+  /// replaced with a copy. If no such segment can be dropped, the queued writes fail with
+  /// `quotaExceeded`.
   ///
   /// - Parameters:
   ///   - bytes: The space that the batch occupies in a segment.
@@ -147,7 +149,8 @@ extension LogEngine {
     }
   }
 
-  /// Handles a failed step that had no effect on disk, and records a warning.
+  /// Handles a failed step that had no effect on disk. If the log can continue, the error is
+  /// recorded as a warning.
   ///
   /// If the job could not create a preallocated segment or the reserve, this method does not try to
   /// delete that file. Creation may have failed because an unrelated file has the same name.

@@ -26,9 +26,9 @@ extension LogEngine {
       if ticket != nil { _ = queue.removeFirst() }
       if resetTicket == ticket { resetTicket = nil }
       if let ticket { watermarks.didWriteRequests(through: ticket) }
-      // In the `interval` and `never` modes, this is the point at which entries become durable.
-      // Schedule a sync marker to record that fact for recovery, as `always` mode does after a
-      // write.
+      // If this sync made new frames durable, schedule a sync marker to record that for recovery.
+      // This applies to the `interval` and `never` modes. In `always` mode, the write itself syncs
+      // the frames and schedules the marker.
       if !appender.isSynced { markerDeadline = now + options.syncMarkerDelay }
       didSync(through: ordinal)
     case .roll(let record, let update):
@@ -108,7 +108,8 @@ extension LogEngine {
     syncCount += 2
   }
 
-  /// Completes a segment replacement and schedules the corrupt file for quarantine.
+  /// Completes a segment replacement. The corrupt file will be quarantined, or deleted if the limit
+  /// on quarantined files has been reached.
   private mutating func didReplace(_ corrupt: SegmentRecord) {
     pendingReplacement = nil
     cleaner.quarantine(corrupt.name, replacedByEdit: manifestWriter.editNumber)
@@ -155,8 +156,8 @@ extension LogEngine {
       return
     }
     if step.fileName == ManifestHeader.temporaryName, reserve.exists {
-      // One manifest copy may already be replaced, so the rewrite must finish. Release the reserve
-      // and retry.
+      // A manifest rewrite ran out of space. It may already have replaced one of the two manifest
+      // files, so it cannot be abandoned. Delete the reserve to free space, and then retry.
       interruptedWork = work
       reserve.requestRelease()
       return

@@ -23,8 +23,8 @@ extension LogEngine {
     if appender.isCorrupt, let job = rollCorruptSegmentJob() { return job }
     while let item = queue.first {
       if let job = job(for: item) { return job }
-      // If the request is still queued, it is blocked on the background lane. Otherwise it failed,
-      // and the next request can run.
+      // No job was started. If the request is still queued, it must wait for other work, such as
+      // the preallocation of a segment. Otherwise the request has failed, so try the next request.
       if let next = queue.first, next.tickets == item.tickets { return nil }
     }
     if let markerDeadline, now >= markerDeadline { return markerJob() }
@@ -47,7 +47,8 @@ extension LogEngine {
         return frameJob(requiredBytes: bytes, truncateAfter: index)
       }
       if index == appender.end.index { return syncJob(ticket: ticket) }
-      // Write the truncation alone. A following batch that does not fit goes to the next segment.
+      // Write the truncation in its own frame. Either no batch follows it in the queue, or that
+      // batch does not fit in the active segment.
       return frameJob(requiredBytes: Layout.page, truncateAfter: index)
     case .hardState(let contents, let ticket):
       return hardStateJob(contents, ticket)
@@ -65,8 +66,9 @@ extension LogEngine {
 
   // MARK: Frames
 
-  /// Writes the batch or truncation at the head of the queue, or rolls to a new segment if it does
-  /// not fit.
+  /// Returns a job that writes the batch or truncation at the head of the queue. If the active
+  /// segment has too little space or has had a failed write, the method tries to roll to a new
+  /// segment instead (see `rollJob`).
   ///
   /// In `SyncMode.always`, the job also syncs the segment, so that acknowledged entries survive a
   /// power failure.
@@ -167,8 +169,8 @@ extension LogEngine {
   /// durable.
   ///
   /// The marker itself must be synced, because the header of the next frame will state that the
-  /// marker is durable. If a crash lost the marker but kept that frame, recovery would report
-  /// corruption.
+  /// marker is durable. Without the sync, a crash could lose the marker but keep the next frame,
+  /// and recovery would then report corruption.
   ///
   /// Returns `nil` and skips the marker if the segment is full, has unsynced frames, or has had a
   /// failed write.
@@ -225,7 +227,7 @@ extension LogEngine {
     return rollJob(requiredBytes: Layout.page)
   }
 
-  /// Truncates the log to an index before the active segment.
+  /// Deletes the entries after `index` when some of them precede the active segment.
   ///
   /// One atomic manifest edit drops the segments that start after `index`, makes `index` the last
   /// entry of the segment that contains it, and adds a new active segment.
@@ -297,7 +299,8 @@ extension LogEngine {
   mutating func makeSegmentRecord(
     firstIndex: LogIndex, previousTerm: Term, capacity: Int
   ) -> SegmentRecord {
-    // Each attempt gets a new sequence number, so a retry never reuses a failed roll's file name.
+    // Each call takes a new sequence number. If a roll fails, the retry therefore uses a different
+    // file name.
     let header = allocator.makeHeader(
       purpose: .roll, firstIndex: firstIndex, previousTerm: previousTerm, in: manifestWriter.state)
     return SegmentRecord(header: header, capacity: capacity)
@@ -319,7 +322,8 @@ extension LogEngine {
 
   // MARK: Manifest and hard state
 
-  /// Whether finished background work is waiting to be recorded in the manifest.
+  /// Whether any changes, such as seals, deletions or an approved segment replacement, are waiting
+  /// to be recorded in the manifest.
   var needsManifestEdit: Bool {
     if case .approved? = pendingReplacement?.stage { return true }
     return manifestWriter.hasPendingChanges
@@ -331,7 +335,8 @@ extension LogEngine {
     let replacement = validateApprovedReplacement()
     guard replacement != nil || manifestWriter.hasPendingChanges else { return nil }
     let update = manifestWriter.preparePendingChanges(with: replacement)
-    // These steps sync the directory, so that the edit never refers to a missing file.
+    // Rename the replacement file and sync the directory before the edit, so that a crash cannot
+    // leave the manifest referring to a missing file.
     let renameSteps = replacement?.segment.renameSteps ?? []
     return start(.flushManifest(update, replacement?.corruptUID), renameSteps + update.steps)
   }
@@ -340,9 +345,9 @@ extension LogEngine {
     guard index >= manifest.firstIndex else {
       return start(.sync(ordinal: appender.durableOrdinal, ticket: ticket), [])
     }
-    // `index` was valid when the compaction was accepted, but the log can end before it now. This
-    // happens if earlier requests replaced the entry at `index`, and the truncation succeeded but
-    // the append failed.
+    // Fail the compaction if the log now ends before `index`. This can happen even though `index`
+    // was valid when the compaction was accepted: an earlier truncation in the queue removed that
+    // entry, and the append that should have replaced it failed.
     guard index <= appender.end.index else {
       _ = queue.removeFirst()
       let error = LogError(

@@ -31,7 +31,8 @@ public struct AppendReceipt: Hashable, Sendable {
 /// `ManifestWriter` and `SegmentAllocator`, each own their state and never call each other.
 ///
 /// Each request returns a ticket. The request is complete when `writtenTicket` reaches that ticket,
-/// and durable when `durableTicket` does, unless `drainFailures()` reports that the request failed.
+/// and durable when `durableTicket` reaches it. Both values also advance past failed requests, so
+/// callers must check `drainFailures()` first.
 ///
 /// Invariants:
 /// - The engine performs no I/O, reads no clock, and derives all randomness from its seed.
@@ -77,7 +78,8 @@ package struct LogEngine: ~Copyable {
   var resetTicket: Ticket?
   /// The ticket of the `close` request. It stays set after the log has closed.
   var closeTicket: Ticket?
-  /// The highest index that an accepted compaction removes. Truncations must not go below it.
+  /// The highest index that any accepted compaction removes, even if that compaction is still
+  /// queued. The engine rejects `truncate(after:)` for a lower index.
   var compactingThrough: LogIndex = 0
 
   // Results and timers.
@@ -90,7 +92,8 @@ package struct LogEngine: ~Copyable {
   package internal(set) var poison: LogError?
   /// In `SyncMode.interval`, the time at which the next sync is due, or `nil` if none is scheduled.
   var syncDeadline: Duration?
-  /// The time at which an idle writer appends a sync marker.
+  /// The time at which the next sync marker is due, or `nil` if none is scheduled. The marker is
+  /// written only if the write queue is empty.
   var markerDeadline: Duration?
   var tailCache: TailCache
   /// Lets readers detect truncations.
@@ -164,10 +167,11 @@ package struct LogEngine: ~Copyable {
     return bytes
   }
 
-  /// Selects as many of the newest segments as fit in `bytes`, and returns the index of their first
-  /// entry that is not compacted.
+  /// Returns the index at which approximately the last `bytes` bytes of the log begin.
   ///
-  /// The newest non-empty segment is selected even if it does not fit.
+  /// The method selects whole segments, newest first, as long as their total size does not exceed
+  /// `bytes`. It selects the newest non-empty segment even if that segment is too large. The result
+  /// is the first index of the oldest selected segment, or `firstIndex` if that is higher.
   package func startIndex(ofLastBytes bytes: Int) -> LogIndex {
     var remaining = bytes
     var start = lastIndex + 1
@@ -439,7 +443,7 @@ package struct LogEngine: ~Copyable {
     return ticket
   }
 
-  /// Queues a sync of all earlier requests, regardless of the sync mode.
+  /// Queues a sync that makes all earlier successful requests durable, regardless of the sync mode.
   package mutating func sync() throws(LogError) -> Ticket {
     try requireOpen()
     let ticket = makeTicket()
@@ -482,8 +486,8 @@ package struct LogEngine: ~Copyable {
   /// Returns whether the driver should poll `lane` for a job. Returns `false` if the log is
   /// poisoned.
   ///
-  /// For the writer lane, the result includes requests that are blocked on the background lane. For
-  /// the background lane, the result is `false` while a job is in flight.
+  /// For the writer lane, the result is `true` even if the queued requests are blocked on the
+  /// background lane. For the background lane, the result is `false` while a job is in flight.
   ///
   /// The result does not cover timed work (see `deadline`), rolling a corrupt active segment, or
   /// writing the replacement for a corrupt segment.
@@ -507,8 +511,9 @@ package struct LogEngine: ~Copyable {
   /// closed or poisoned.
   package var deadline: Duration? {
     guard poison == nil, case .idle = writer else { return nil }
-    // Sync markers are written only when the queue is empty. Reporting their deadline while a
-    // request is blocked on the background lane would make the driver spin.
+    // Ignore the marker deadline unless the queue is empty, because no marker is written while
+    // requests are queued. Otherwise, while a request is blocked on the background lane, the driver
+    // would keep seeing an expired deadline and poll in a busy loop.
     switch (syncDeadline, queue.isEmpty ? markerDeadline : nil) {
     case (let a?, let b?): return min(a, b)
     case (let a, let b): return a ?? b

@@ -12,13 +12,13 @@ struct ManifestUpdate {
   fileprivate var flushed = PendingManifestChanges()
 }
 
-/// Seals and deletions that the manifest does not record yet.
+/// Changes to segments that the manifest does not record yet.
 private struct PendingManifestChanges {
   /// Ended segments whose footers are durable.
   var sealed: [(uid: UID, seal: SegmentSeal)] = []
   /// Dropped segments whose files are gone.
   var deleted: [SegmentName] = []
-  /// Segments that no longer hold any entry of the log.
+  /// Segments to drop because recovery copied their entries to a new segment.
   var superseded: [UID] = []
 
   var isEmpty: Bool { sealed.isEmpty && deleted.isEmpty && superseded.isEmpty }

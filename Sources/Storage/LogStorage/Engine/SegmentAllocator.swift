@@ -26,8 +26,8 @@ struct SegmentAllocator: ~Copyable {
   }
 
   private var state = State.idle
-  /// Whether requests in advance are disabled because a preallocation failed. A blocked writer can
-  /// still request a file.
+  /// Whether the allocator has stopped creating files in advance because a preallocation failed. It
+  /// still creates a file when the writer cannot continue without a new segment.
   private var isSuspended = false
   private var nextFileNumber: UInt64 = 1
   private var nextSegmentBytes: Int
@@ -39,9 +39,9 @@ struct SegmentAllocator: ~Copyable {
   init(options: EngineOptions, lastSequence: UInt64, seed: UInt64) {
     initialSegmentBytes = min(options.segmentBytes, options.initialSegmentBytes)
     nextSegmentBytes = initialSegmentBytes
-    // Stop segments from growing beyond one sixteenth of the quota. Compaction deletes only entire
-    // segments, so with large segments the log could reach its quota before any of them can be
-    // deleted.
+    // Limit the segment size to one sixteenth of the quota, or to the initial size if that is
+    // larger. Compaction deletes only entire segments, so with large segments the log could reach
+    // its quota before any of them can be deleted.
     let quotaShare = options.bytesMax.map {
       max(Layout.roundUpToPage($0 / 16), options.initialSegmentBytes)
     }
@@ -83,8 +83,9 @@ struct SegmentAllocator: ~Copyable {
 
   // MARK: Preallocation
 
-  /// Requests a file in advance, if `canRequestAhead` is true and `nextSegmentBytes` does not
-  /// exceed `allowance`, the number of bytes that the quota still permits.
+  /// Requests a file for the next segment before the writer needs it. Does nothing if
+  /// `canRequestAhead` is `false` or the file would be larger than `allowance`, the remaining quota
+  /// in bytes.
   mutating func requestAhead(allowance: Int) {
     if canRequestAhead, allowance >= nextSegmentBytes {
       state = .requested(bytes: nextSegmentBytes)

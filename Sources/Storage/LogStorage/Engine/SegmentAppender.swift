@@ -52,12 +52,13 @@ struct SegmentAppender {
   /// The CRC32C of the file up to `end`.
   private(set) var digest: UInt32
   private let seed: FrameSeed
-  /// Cached because every write and sync needs it.
+  /// The name of the segment file, cached because every write and sync needs it.
   let fileName: String
   /// Whether a failed write may have left bytes after `end`. If so, no more frames may be written
   /// to this segment.
   private(set) var isTainted = false
-  /// Whether a scrub found corruption. The log then rolls as soon as another segment is ready.
+  /// Whether the segment is known to be corrupt. If so, the log rolls as soon as another segment is
+  /// ready.
   private(set) var isCorrupt = false
 
   init(_ active: ActiveSegment, group: UID) {

@@ -37,7 +37,7 @@ struct SegmentSealer: ~Copyable {
     segments.contains { $0.record.uid == uid && $0.state == .fileMissing }
   }
 
-  /// Schedules the footer of a segment that has just ended.
+  /// Schedules writing the footer of a segment that has just ended.
   mutating func enqueue(_ record: SegmentRecord, footer: SegmentFooter) {
     segments.append(Segment(record: record, footer: footer))
   }
@@ -77,7 +77,7 @@ struct SegmentSealer: ~Copyable {
   /// Continues writing footers, after disk space was freed.
   mutating func resume() { isSuspended = false }
 
-  /// Stops tracking the segments that `manifest` has sealed or no longer contains.
+  /// Stops tracking the segments that `manifest` records as sealed or no longer contains.
   mutating func didCommit(_ manifest: ManifestState) {
     segments.removeAll { segment in
       guard let record = manifest.segments.last(where: { $0.uid == segment.record.uid }) else {

@@ -5,8 +5,8 @@ import LogRecovery
 /// Manages a file that holds back disk space, so that recovery and compaction can run on a full
 /// disk.
 ///
-/// The background lane creates the file. The writer lane deletes it when a manifest rewrite, which
-/// must not be abandoned halfway, runs out of space.
+/// The background lane creates the file. If a manifest rewrite runs out of space, the writer lane
+/// deletes the file and retries, because a rewrite must not be abandoned halfway.
 struct SpaceReserve: ~Copyable {
   private enum State {
     case missing
@@ -40,7 +40,8 @@ struct SpaceReserve: ~Copyable {
 
   // MARK: Creation
 
-  /// Creates the file, and syncs it and the directory so that it is available to crash recovery.
+  /// The task that creates the reserve. It syncs the file and the directory, so that the reserve
+  /// survives a crash and recovery can use its space.
   var creationTask: BackgroundTask {
     let name = Self.fileName
     return BackgroundTask(
@@ -63,10 +64,10 @@ struct SpaceReserve: ~Copyable {
   /// Schedules the deletion of the file, which must exist.
   mutating func requestRelease() { state = .releasing }
 
-  /// The steps that delete the reserve and the partial manifest that ran out of space.
+  /// The steps that delete the reserve and the temporary file of the failed manifest rewrite.
   ///
-  /// The last step syncs the directory, because a journaling file system might not reuse the freed
-  /// blocks before then.
+  /// The last step syncs the directory. A journaling file system might not reuse the freed blocks
+  /// until the deletions are durable.
   var releaseSteps: [DiskStep] {
     [.remove(Self.fileName), .remove(ManifestHeader.temporaryName), .syncDirectory(nil)]
   }

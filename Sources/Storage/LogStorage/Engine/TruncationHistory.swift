@@ -16,8 +16,8 @@ package final class TruncationHistory: Sendable {
   }
 
   private let counter = Atomic<Int>(0)
-  /// The recorded truncations, in increasing order of both number and index. A truncation is
-  /// removed when a later one truncates to the same or a lower index.
+  /// The recorded truncations, oldest first. A new truncation removes all records whose `lastIndex`
+  /// is at or above its own, so the array is also sorted by `lastIndex`.
   private let truncations = Mutex<[Truncation]>([])
   private static let truncationsMax = 64
 
@@ -44,8 +44,9 @@ package final class TruncationHistory: Sendable {
     }
   }
 
-  /// Returns the lowest index that the log has been truncated to since the caller observed `count`,
-  /// together with the current count.
+  /// Returns the lowest index that the log has been truncated to since the caller last checked,
+  /// together with the current truncation count. `count` is the truncation count that the caller
+  /// saw at its last check.
   ///
   /// Returns `nil` if there have been no further truncations.
   package func lowest(since count: Int) -> (lastIndex: LogIndex, count: Int)? {

@@ -5,7 +5,7 @@ import LogFormat
 /// The sequence number of a storage request. Tickets start at 1 each time the log is opened.
 package typealias Ticket = UInt64
 
-/// A queued batch that can still accept entries.
+/// A queued batch that is not encoded yet, so that more entries can be added to it.
 ///
 /// This is a class because the queue cannot store the noncopyable `BatchBuilder` directly.
 final class PendingBatch {
@@ -142,8 +142,8 @@ enum PendingWrite {
 /// batching never reorders requests.
 struct WriteQueue {
   private var items = Deque<PendingWrite>()
-  /// The total size of the queued batches. An encoded batch counts with its encoded size. Other
-  /// batches count with the size of their payloads and entry table rows.
+  /// The total size of the queued batches. For a batch that is not encoded yet, the size is that of
+  /// its uncompressed payloads plus one entry table row per entry.
   private(set) var pendingBytes = 0
   /// While a multi-entry append is being queued, the total size of its remaining payloads.
   private var expectedBytes = 0
@@ -152,7 +152,7 @@ struct WriteQueue {
   var first: PendingWrite? { items.first }
   var second: PendingWrite? { items.count > 1 ? items[1] : nil }
 
-  /// The highest index that a queued compaction removes.
+  /// The highest index that any queued compaction will remove, or `nil` if none is queued.
   var compactsThrough: LogIndex? {
     items.compactMap { if case .compact(let index, _) = $0 { index } else { nil } }.max()
   }
@@ -185,8 +185,8 @@ struct WriteQueue {
     items.append(.batch(PendingBatch(builder: builder, ticket: ticket)))
   }
 
-  /// Estimates the buffer size of a batch, including metadata. Many tiny entries can exceed the
-  /// estimate.
+  /// Estimates the buffer size that a batch needs for `payloadBytes` of payloads and their
+  /// metadata. The estimate can be too low for a batch of many tiny entries.
   private static func capacity(for payloadBytes: Int) -> Int {
     Layout.roundUpToPage(
       Layout.frameHeader + Layout.bodyHeader + Layout.tableRow + payloadBytes + payloadBytes / 64)

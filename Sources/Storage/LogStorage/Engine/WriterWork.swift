@@ -18,7 +18,8 @@ indirect enum WriterWork {
   case frame(FramedWrite, tickets: ClosedRange<Ticket>, index: LogIndex, syncs: Bool)
   /// Writes and syncs a sync marker.
   case marker(FramedWrite)
-  /// Erases a failed write before the failure is reported, so that its entries cannot reappear.
+  /// Erases the frames of a failed write, so that recovery cannot restore its entries. The failure
+  /// is reported to the callers only afterward.
   case erase(tickets: ClosedRange<Ticket>, LogError)
   /// Syncs the frames through `ordinal`.
   case sync(ordinal: UInt32, ticket: Ticket?)

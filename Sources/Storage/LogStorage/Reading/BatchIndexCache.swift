@@ -4,9 +4,10 @@ import Synchronization
 
 /// Caches the batch index of the most recently read segment.
 ///
-/// Without it, each sequential read would reload the footer, or scan every frame if a crash left
-/// the segment without a footer. The key is the entire manifest record, so any change to the record
-/// invalidates the cache.
+/// A batch index lists the location of each batch in a segment file. Without this cache, each read
+/// would load the index from the footer again, or scan every frame if a crash left the segment
+/// without a footer. The cache key is the segment's entire manifest record, so any change to that
+/// record causes a cache miss.
 package final class BatchIndexCache: Sendable {
   private let cached = Mutex<(record: SegmentRecord, batches: [BatchLocation])?>(nil)
 

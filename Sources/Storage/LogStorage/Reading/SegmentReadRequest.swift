@@ -91,7 +91,8 @@ package struct SegmentReadRequest: Sendable {
       let start = batches.partitioningIndex { $0.lastIndex >= first }
       try read(batches[start...], bytesMax, &reader, &result)
     } catch {
-      // Return the batches read so far. The next read starts at the bad batch and gets the error.
+      // If some batches were read before the error, return them. The caller's next read starts at
+      // the batch that failed, and throws if that batch fails again.
       if result.isEmpty { throw error }
     }
     guard result.first?.indices.lowerBound == first else {

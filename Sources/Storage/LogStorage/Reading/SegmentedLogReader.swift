@@ -74,8 +74,8 @@ final class SegmentedLogReader: Sendable {
     return entries
   }
 
-  /// Reads entries from the tail cache or from one segment. `isLast` means that the byte limit was
-  /// reached.
+  /// Reads entries from the tail cache or from one segment. In the result, `isLast` tells the
+  /// caller not to read another chunk, normally because the byte limit was reached.
   private func readChunk(
     _ range: ClosedRange<LogIndex>, bytesLeft: Int, atLeastOne: Bool
   ) throws(LogError) -> (entries: [Entry], isLast: Bool) {
@@ -171,7 +171,8 @@ final class SegmentedLogReader: Sendable {
 
   /// Copies the locations of the batches that overlap `range`, up to `locationsMax` of them.
   ///
-  /// Retaining the engine's array instead would trigger copy-on-write at the next append.
+  /// If the reader kept a reference to the engine's array instead, the next append would have to
+  /// copy the entire array (copy-on-write).
   private static func locations(
     of range: ClosedRange<LogIndex>, in batches: [BatchLocation]?
   ) -> [BatchLocation]? {

@@ -12,7 +12,8 @@ import LogRecovery
 struct TailCache {
   struct Item: Sendable {
     let first: LogIndex
-    /// The last live entry. A truncation can make this lower than the batch's last index.
+    /// The index of the batch's last entry that is still in the log. A truncation lowers this value
+    /// without changing `body`.
     var last: LogIndex
     let body: Bytes
     /// The memory that `body` retains, including the frame header and padding.

@@ -20,8 +20,9 @@ struct SegmentReplacement {
 
 // Scrubs segments and replaces corrupt ones.
 //
-// A replacement is read back and verified before one manifest edit swaps it in. That edit runs on
-// the writer lane, so it cannot race with a truncation of the old segment.
+// The replacement file is written, read back and verified. A single manifest edit then substitutes
+// it for the corrupt segment. That edit runs on the writer lane, so it cannot race with a
+// truncation of the corrupt segment.
 extension LogEngine {
   /// Returns the segment that contains `index`, or `nil` if the entry is compacted or not written
   /// yet.
@@ -44,7 +45,8 @@ extension LogEngine {
     return SegmentScrub(record, group: group, end: end, first: first)
   }
 
-  /// Returns a scrub that also rebuilds a corrupt segment, filling its gaps from `peerBatches`.
+  /// Returns a scrub that verifies a segment and, if it is corrupt, tries to rebuild it. Entries
+  /// that cannot be read locally are taken from `peerBatches`.
   ///
   /// Returns `nil` for the active segment and in the same cases as `makeScrub(of:)`.
   package mutating func makeRebuildingScrub(_ uid: UID, with peerBatches: [StoredBatch])
@@ -84,7 +86,8 @@ extension LogEngine {
 
   /// Schedules writing the replacement for a corrupt segment. Only one replacement may be pending.
   ///
-  /// - Returns: `false` if keeping both files would exceed the quota.
+  /// - Returns: `false` if the replacement does not fit in the remaining quota. In that case,
+  ///   nothing is scheduled.
   package mutating func writeReplacement(_ segment: RebuiltSegment, for corruptUID: UID) -> Bool {
     precondition(pendingReplacement == nil, "a segment replacement is already pending")
     guard segment.record.capacity <= remainingQuota else { return false }

@@ -150,8 +150,8 @@ package struct SegmentScrub: Sendable {
     return .rebuilt(copy.sealed())
   }
 
-  /// Returns the intact local batch that contains `index`, restricted to live entries from `index`
-  /// onward.
+  /// Reads the batch that contains `index` from the segment file, and restricts it to the live
+  /// entries from `index` onward. Returns `nil` if the file has no intact copy of that entry.
   private func localBatch(
     _ index: LogIndex, _ file: (any StorageFile)?, _ batches: [BatchLocation]
   ) -> StoredBatch? {
@@ -188,7 +188,8 @@ package struct SegmentScrub: Sendable {
 
   /// Returns the entry table rows that are still readable in corrupt batches, keyed by entry index.
   ///
-  /// A table has its own checksum, so it can be trusted even if the payloads are corrupt.
+  /// A batch's entry table has one row per entry, which includes the entry's term and checksum. The
+  /// table has its own checksum, so it can be trusted even if the payloads are corrupt.
   private func survivingRows(
     _ file: (any StorageFile)?, _ scan: SegmentScan?
   ) -> [LogIndex: BatchRow] {

@@ -4,9 +4,9 @@ import LogRecovery
 
 // Transfers sealed segments between nodes as files.
 //
-// The log adopts a received segment by renaming the file and adding it to the manifest in one edit.
-// None of the segment's entries are acknowledged until that edit is durable, so it is safe to
-// discard the file after an earlier crash.
+// To adopt a received segment, the log renames the file and then adds it to the manifest. None of
+// the segment's entries are acknowledged until that manifest edit is durable. If the node crashes
+// before then, the file can safely be discarded.
 extension LogEngine {
   /// Returns the sealed segment whose first entry is `index + 1`, or `nil` if there is no such
   /// segment or that entry is compacted.
@@ -44,9 +44,12 @@ extension LogEngine {
     return ticket
   }
 
-  /// Adds a received segment to the log, followed by a new active segment.
+  /// Returns a job that adds a received segment to the log, followed by a new active segment. The
+  /// old active segment is ended, or dropped if it is empty.
   ///
-  /// The old active segment is ended, or dropped if it is empty.
+  /// If the received segment would exceed the quota, this method fails the queued writes and
+  /// returns `nil`. If no file is ready for the new active segment, it returns the result of
+  /// `flushManifestJob()` instead.
   mutating func adoptJob(_ segment: VerifiedSegment, _ ticket: Ticket) -> DiskJob? {
     guard segment.info.bytes <= remainingQuota else {
       failQueuedWrites(
@@ -91,9 +94,10 @@ extension LogEngine {
     // preallocation would be wasted.
     allocator.resetGrowth()
     requestPreallocation()
-    // Schedule a sync marker. The adopted entries belong to the log only through this manifest
-    // edit, and no frame records the number of that edit yet. The marker records it, so that
-    // recovery can detect a manifest that has lost the edit.
+    // Schedule a sync marker. So far, this manifest edit is the only record that the adopted
+    // entries belong to the log. Like every frame, the marker stores the number of the latest
+    // manifest edit. If the manifest later loses the edit, recovery can detect the loss from that
+    // number.
     markerDeadline = now + options.syncMarkerDelay
   }
 }

@@ -120,9 +120,10 @@ extension Cluster {
 
   /// Chooses the target of an action.
   ///
-  /// Half of the actions go to the current leader. A quarter go to each node in turn for about one
-  /// second, so that a node that one action crashes also receives requests right after it restarts.
-  /// The rest go to a possibly stale leader or to `randomMember`.
+  /// Half of the actions go to the current leader. A quarter go to a target that rotates through
+  /// the nodes, changing about once per second. Because this target receives several actions in a
+  /// short time, it is likely to get requests right after a crash and restart. The remaining
+  /// actions go to a possibly stale leader or to `randomMember`.
   private func chooseTarget(_ bits: UInt64, or randomMember: SimulatedMember) -> SimulatedMember {
     switch bits & 7 {
     case 0: return randomMember

@@ -3,8 +3,9 @@ import LogStorage
 import Raft
 import RaftNode
 
-// Per-node checks and coverage tracking. These never modify a node. They affect the run only by
-// clearing a member's corruption flags, which allows the next data loss to be injected.
+// Per-node checks and coverage tracking. The checks do not modify a node, but they can affect the
+// run: `checkMember` clears a member's corruption flags once the member has recovered, and no
+// further data loss is injected while those flags are set.
 extension Cluster {
   /// Validates the member's loss record and counts the coverage points reached by its last step.
   func checkMember(_ member: SimulatedMember) {
@@ -77,7 +78,8 @@ extension Cluster {
     }
   }
 
-  /// Returns whether an entry was durable on a quorum before `member` truncated it.
+  /// Returns whether `member`, which has just truncated the entry at `position`, forms a quorum
+  /// together with the nodes that still store the entry durably.
   private func isOnMajority(_ position: LogPosition, with member: SimulatedMember) -> Bool {
     member.node.status.configuration.configuration.quorum.voteResult { id in
       let log = self.member(id).durableLog

@@ -38,8 +38,9 @@ extension Cluster {
 
   /// Simulates a power loss, in which each unsynced write may or may not survive.
   ///
-  /// If `withGarbage` is set, unsynced sectors may also end up with arbitrary bytes. Garbage can
-  /// cause a loss record, so it is allowed on only one node at a time.
+  /// If `withGarbage` is set, unsynced sectors may also end up with arbitrary bytes. Recovery can
+  /// respond to such garbage by saving a loss record. To limit loss records to one node at a time,
+  /// `withGarbage` is ignored while any member has `mayHaveLossRecord` set.
   func cutPower(_ member: SimulatedMember, weakDirectory: Bool, withGarbage: Bool) {
     oracle.recordStop(member.id)
     if member.isUp { member.stop() }

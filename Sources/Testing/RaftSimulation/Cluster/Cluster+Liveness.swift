@@ -17,7 +17,8 @@ extension Cluster {
     for member in members {
       member.pausedUntil = 0
       member.slowUntil = 0
-      // Restart a node that has halted or has hit an injected I/O error, which could still halt it.
+      // Restart a node that has halted. Also restart a node that has hit an injected I/O error,
+      // because the node may halt later, when it handles the error.
       let needsRestart = member.disk.failureCount > 0 || (member.isHalted && !member.isClosing)
       clearDiskFaults(of: member)
       if needsRestart { kill(member) }
@@ -85,8 +86,9 @@ extension Cluster {
   }
 
   private func injectPermanentFault(_ member: SimulatedMember) {
-    // Without check-quorum, a leader that receives nothing never steps down (Raft dissertation
-    // 6.2). The only tolerable fault is then a stopped node.
+    // Without check-quorum, a leader that can send but not receive never steps down (Raft
+    // dissertation 6.2), and its heartbeats prevent a new election. If this member has check-quorum
+    // disabled, stop it instead of choosing a fault that leaves it running.
     let choiceCount: UInt64 = plan.options(of: member.id).raft.checkQuorum ? 3 : 1
     switch random.next() % choiceCount {
     case 0:
@@ -122,8 +124,9 @@ extension Cluster {
 
   /// Returns whether every healthy member has served a read and reached the leader's state.
   ///
-  /// The leader must be a voter in a non-joint configuration and must have applied `index`. Only
-  /// flaky members may still have pending requests.
+  /// Convergence also requires that the leader is a voter in a non-joint configuration and has
+  /// applied `index`, and that only flaky members have pending requests. Unless the plan has a
+  /// faulty minority, the healthy members must also have cleared their loss records.
   private func hasConverged(_ leader: SimulatedMember, through index: LogIndex) -> Bool {
     guard leader.isUp else { return false }
     let status = leader.node.status
@@ -150,8 +153,13 @@ extension Cluster {
     !hasElectableNode(ignoringDataLoss: false) && hasElectableNode(ignoringDataLoss: true)
   }
 
-  /// Returns whether some voter's log is at least as up to date as the logs of a quorum in that
-  /// voter's configuration (Raft paper, section 5.4.1).
+  /// Returns whether some voter could win an election (Raft paper, section 5.4.1). A voter can win
+  /// if, in its own configuration, a quorum of nodes have logs that are no more up to date than its
+  /// log.
+  ///
+  /// Nodes that are down or have a permanent fault are excluded. Unless `ignoringDataLoss` is
+  /// `true`, so are nodes that have a loss record or were wiped after they joined the
+  /// configuration.
   private func hasElectableNode(ignoringDataLoss: Bool) -> Bool {
     let healthy = members.filter { $0.isUp && $0.permanentFault == nil }
     return healthy.contains { candidate in

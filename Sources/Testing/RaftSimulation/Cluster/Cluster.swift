@@ -14,8 +14,9 @@ import SimulatedIO
 final class Cluster {
   /// A future event for one node.
   ///
-  /// The `Int` is the member's `boot` at the time of scheduling, or its `timerGeneration` for a
-  /// timer. The event is dropped if that value has since changed.
+  /// In a `timer` event, the `Int` is the member's `timerGeneration` at the time of scheduling. In
+  /// the other events, it is the member's `boot`. The event is dropped if that value has since
+  /// changed.
   enum ScheduledEvent {
     case deliver(Packet, from: UID)
     case timer(NodeID, Int)
@@ -258,7 +259,9 @@ final class Cluster {
   /// Checks invariants, executes the step's effects and rearms the node's timer.
   private func finishStep(_ member: SimulatedMember) {
     member.updateObservation()
-    // Executing an effect never steps the node. Even an immediate result is scheduled as an event.
+    // Effects do not step the node recursively. Their results are scheduled as events, even if they
+    // are available immediately. The exception is a failed snapshot restore, which is reported to
+    // the node at once.
     var stepEffects: [NodeEffect] = []
     swap(&stepEffects, &effects)
     oracle.check(member, in: self)

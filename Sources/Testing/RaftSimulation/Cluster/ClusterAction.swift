@@ -32,8 +32,9 @@ package struct ClusterAction: Hashable, Sendable {
     /// Whether this is a client request.
     var isRequest: Bool { self == .propose || self == .read }
 
-    /// The upper limit of the relative frequency that a `ClusterPlan` chooses for this kind. In
-    /// clusters of one or two nodes, the plan then multiplies the frequency of client requests.
+    /// The maximum weight of this kind of action. A `ClusterPlan` chooses a random weight up to
+    /// this value, which determines how often the action occurs. In clusters of one or two nodes,
+    /// the plan then scales up the weights of client requests, so those can exceed the maximum.
     var weight: UInt64 {
       switch self {
       case .propose: 300

@@ -6,12 +6,13 @@ import RaftNode
 /// Checks cluster-wide safety properties after every step of every node.
 ///
 /// The properties are those in figure 3 of the Raft paper, plus durability, proposal atomicity and
-/// read linearizability. Checks are incremental, so the cost per step does not grow during a run.
+/// read linearizability. The checks are incremental: the oracle remembers what it has verified
+/// instead of comparing entire logs after each step.
 struct ClusterOracle {
   /// A description of the first violation, if any.
   private(set) var violation: String?
   private var leaders: [Term: NodeID] = [:]
-  /// The term of the node that first reported the highest commit index.
+  /// The term in which the cluster's commit index (`commit`) last advanced.
   private var commitTerm: Term = 0
   /// The term of each committed entry, starting at index 1.
   private(set) var committedTerms: [Term] = []
@@ -104,8 +105,9 @@ struct ClusterOracle {
     }
   }
 
-  /// Records a configuration change. On a leader, the new quorums must intersect those of every
-  /// configuration that may still be in use.
+  /// Records the member's active configuration if it has changed. If the member is the leader, also
+  /// checks that each quorum of the new configuration intersects each quorum of the earlier
+  /// configurations that may still be in use.
   private mutating func recordConfiguration(of member: SimulatedMember) {
     let index = member.observation.configurationIndex
     let known = recentConfigurations[member.id] ?? []
@@ -311,8 +313,9 @@ struct ClusterOracle {
     }
     switch envelope.message {
     case .voteReply(let reply) where reply.isGranted:
-      // Skip the check if the disk already has a later term. One write can release the replies of
-      // several terms, but stores only the latest vote.
+      // Skip the check if the disk already has a later term. A node can vote in several terms
+      // before its hard state is written. That write stores only the latest vote, but the replies
+      // for all of those terms are sent when it completes.
       if state.term <= reply.term, state != HardState(term: reply.term, vote: envelope.to) {
         recordViolation("node \(member.id) granted a vote before it was durable")
       }
@@ -328,8 +331,9 @@ struct ClusterOracle {
 extension SimulatedMember {
   /// Returns whether the leader of `leaderTerm` may count this member as storing the entry.
   ///
-  /// The entry must be durable. A lost entry still counts if the member had reached `leaderTerm`
-  /// before the loss, because the member may have acknowledged the entry to that leader.
+  /// The member counts if its copy of the entry is durable or was compacted. A member that has lost
+  /// the entry also counts if it had reached `leaderTerm` before the loss, because it may have
+  /// acknowledged the entry to that leader.
   func countsTowardQuorum(_ index: LogIndex, term: Term, leaderTerm: Term) -> Bool {
     if durableLog.contains(index, term: term) { return true }
     guard let stateBeforeLoss, leaderTerm <= stateBeforeLoss.hardState.term else { return false }

@@ -41,8 +41,8 @@ package struct ClusterPlan: Sendable {
   /// The number of nodes that start outside the cluster and may be added later.
   package let standbyNodes: Int
   private let options: NodeOptions
-  /// Two bits per node that disable pre-vote and check-quorum, or `nil` if all nodes use the same
-  /// options.
+  /// Per-node election options, or `nil` if all nodes use the same options. If set, bit `2 * id`
+  /// disables pre-vote on node `id`, and bit `2 * id + 1` disables check-quorum.
   private let electionOptionBits: UInt64?
   let lossesPerThousand: UInt64
   let duplicatesPerThousand: UInt64
@@ -57,8 +57,9 @@ package struct ClusterPlan: Sendable {
   let actionInterval: UInt64
   /// Whether a minority of the voters stays faulty during the liveness phase.
   let hasFaultyMinority: Bool
-  /// Whether each election heals the network and then silences the new leader after a few messages.
-  /// This produces partially replicated entries that are later overwritten (Raft paper, figure 8).
+  /// Whether the simulator heals the network after each election, lets the new leader send a few
+  /// messages, and then drops the leader's further messages. This produces partially replicated
+  /// entries that are later overwritten (Raft paper, figure 8).
   let silencesLeaders: Bool
   /// Whether nodes may crash during recovery.
   let interruptsRecovery: Bool

@@ -41,7 +41,8 @@ package enum CoveragePoint: String, Sendable, CaseIterable {
   case minorityFlaky = "member permanently flaky"
   case incarnationMismatch = "incarnation mismatch detected"
 
-  /// The minimum number of seeds at which `--require-coverage` enforces this point.
+  /// The number of seeds that a simulation must run before `--require-coverage` treats a failure to
+  /// reach this point as an error.
   package var seedsMin: Int { self == .snapshotForLostEntries ? 50_000 : 1 }
 }
 

@@ -39,14 +39,15 @@ final class SimulatedMember {
   var hasReadCorruption = false
   /// Whether the disk has ever been replaced.
   private(set) var wasWiped = false
-  /// The members that this node has seen joining but not yet seen promoted.
+  /// The nodes that were joining members in one of this node's configurations, and whose promotion
+  /// this node has not yet seen.
   var joining: Set<NodeID> = []
   /// The term of the last joint configuration, or `nil` once the node has left it.
   var jointTerm: Term?
   /// The file ID and end offset of the last chunk sent to each peer.
   var sentFiles: [NodeID: (uid: UID, end: Int)] = [:]
-  /// Whether injected corruption or garbage from a power loss justifies a loss record. Cleared once
-  /// the node has fully recovered.
+  /// Whether the node is allowed to have a loss record, because the simulator corrupted a sector or
+  /// a power loss left garbage on the disk. Cleared once the node has fully recovered.
   var mayHaveLossRecord = false
   /// The fault that persists through the liveness phase, if any.
   var permanentFault: PermanentFault?
@@ -256,7 +257,8 @@ final class SimulatedMember {
 
   /// Corrupts one durable sector, usually at the end of the log or in the newest snapshot.
   ///
-  /// If the node is running, the file's last page is excluded because it may still be written to.
+  /// If the node is running, the last page's worth of written sectors in the file is excluded,
+  /// because the node may still write to them.
   ///
   /// - Returns: Whether a sector was changed.
   func injectCorruption(_ bits: UInt64) -> Bool {
@@ -275,8 +277,9 @@ final class SimulatedMember {
     var candidates = DiskState.writtenSectors(content)[...]
     if isUp { candidates = candidates.dropLast(sectorsInPage) }
     if bits % 8 > 2 {
-      // Choose among the last written sectors, and prefer the first of them. The frame header is at
-      // the start of a page, and the other sectors are mostly padding.
+      // Choose among the last page's worth of written sectors. Prefer the first of these sectors,
+      // because a frame header is at the start of a page and the rest of the page is mostly
+      // padding.
       candidates = candidates.dropFirst().suffix(sectorsInPage)
       if bits >> 24 & 3 > 0 { candidates = candidates.prefix(1) }
     }

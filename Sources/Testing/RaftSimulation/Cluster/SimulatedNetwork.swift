@@ -22,8 +22,8 @@ struct SimulatedNetwork {
     blockedLinks.insert(Link(from: from, to: to))
   }
 
-  /// Drops all messages from a node after the next `count`, which can interrupt a broadcast
-  /// partway.
+  /// Lets a node send `count` more messages and drops its messages after that. As a result, a
+  /// broadcast may reach only some of its recipients.
   mutating func silence(_ id: NodeID, after count: Int) { sendBudgets[id] = count }
 
   func isSilent(_ id: NodeID) -> Bool { sendBudgets[id] == 0 }

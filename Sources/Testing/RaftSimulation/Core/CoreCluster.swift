@@ -15,7 +15,7 @@ package final class CoreCluster {
   package let options: RaftOptions
   /// Per-node replacements for `options`.
   private let optionOverrides: [NodeID: RaftOptions]
-  /// The number of entries covered by a snapshot that compaction keeps in the log.
+  /// The number of applied entries to keep in the log when it is compacted after a snapshot.
   package var entriesKept: UInt64 = 10_000
   private let seed: UInt64
   /// Generates snapshot sizes and UIDs. All nodes share this generator so that UIDs are unique.
@@ -122,8 +122,8 @@ package final class CoreCluster {
     step(id, .deadline)
   }
 
-  /// Advances the clock and fires all timers in order. Matching messages are delivered without
-  /// delay.
+  /// Advances the clock by `time` and fires, in order, the timers that expire in that period.
+  /// Messages that match `predicate` are delivered without delay.
   package func advanceTime(_ time: Duration, where predicate: (Envelope) -> Bool = { _ in true }) {
     let end = now + time
     deliver(where: predicate)

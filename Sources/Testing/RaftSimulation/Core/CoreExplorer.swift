@@ -207,8 +207,8 @@ package struct CoreExplorer {
     }
   }
 
-  /// Crashes a voter and deletes its last entries. Does nothing if the cluster started with fewer
-  /// than three voters or if any node already has a loss record.
+  /// Crashes a voter and deletes its last entries. Does nothing if the node is not a voter, if the
+  /// cluster started with fewer than three voters, or if any node already has a loss record.
   private func loseTail(_ id: NodeID, _ count: Int, _ cluster: CoreCluster) {
     guard plan.voters >= 3, cluster.nodes.allSatisfy({ $0.disk.lossRecord == nil }),
       cluster[id].configuration.configuration.isVoter(id)
@@ -332,8 +332,8 @@ extension CoreCluster {
   }
 
   /// Returns whether all members have applied the leader's entire log and all requests are
-  /// resolved. The leader must be a voter, and no automatic exit from joint consensus may be
-  /// pending.
+  /// resolved. Returns `false` if the leader is not a voter, or if an automatic exit from joint
+  /// consensus is still pending.
   func hasConverged(_ leader: NodeID) -> Bool {
     let status = self[leader]
     guard status.configuration.configuration.isVoter(leader),
@@ -362,8 +362,11 @@ extension CoreCluster {
     } == .won
   }
 
-  /// Returns whether some voter's log is at least as up to date as the logs of a quorum of its own
-  /// configuration (Raft section 5.4.1).
+  /// Returns whether some voter could win an election (Raft section 5.4.1). A voter can win if, in
+  /// its own configuration, a quorum of nodes have logs that are no more up to date than its log.
+  ///
+  /// Unless `ignoringLossRecords` is `true`, nodes with a loss record count neither as candidates
+  /// nor toward the quorum.
   private func hasElectableNode(ignoringLossRecords: Bool) -> Bool {
     func isEligible(_ node: CoreNode) -> Bool { ignoringLossRecords || node.disk.lossRecord == nil }
     return nodes.contains { candidate in

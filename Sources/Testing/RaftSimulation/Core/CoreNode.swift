@@ -69,9 +69,11 @@ package struct CorePacket: Sendable {
 }
 
 extension CorePacket {
-  /// Returns synthetic entries for a segment, or no entries if its index range is empty or reaches
-  /// 1000. The last entry has the term of `info.last`, and the others normally have the term of
-  /// `info.previous`.
+  /// Returns synthetic entries for a segment. The result is empty if the segment has no entries or
+  /// if its last index is 1000 or higher.
+  ///
+  /// The last entry has the term of `info.last`. The others have the term of `info.previous`,
+  /// raised to at least 1 and then capped at the last entry's term.
   private static func scripted(_ info: SegmentInfo) -> [CoreRecord] {
     guard info.last.index > info.previous.index, info.last.index < 1000 else { return [] }
     return (info.previous.index + 1...info.last.index).map { index in
@@ -106,7 +108,7 @@ struct CoreLog {
   }
 
   /// Resets the log to start after `position`. Later entries are kept only if the log has a
-  /// matching entry at that position.
+  /// matching entry at that position. Does nothing if the position is already compacted.
   mutating func reset(at position: LogPosition) {
     if self[position.index]?.term == position.term {
       compact(through: position.index)
@@ -124,8 +126,8 @@ struct CoreLog {
 /// Runs a `RaftCore` with a minimal in-memory log, disk and state machine.
 ///
 /// The node handles effects in order, within the step that produced them. Writes stay pending until
-/// the caller completes them, and a message that depends on a write is held until then. Only the
-/// contents of `disk` survive a crash.
+/// the caller completes them, and a message that depends on a write is held until then. After a
+/// crash, the core is rebuilt from the contents of `disk`.
 package final class CoreNode {
   package let id: NodeID
   let incarnation: UID
@@ -542,6 +544,9 @@ package final class CoreNode {
 
   /// Takes a snapshot at the applied index and compacts the log, keeping `entriesKept` applied
   /// entries.
+  ///
+  /// Does nothing if the node is down or is installing a snapshot, if it has applied nothing since
+  /// its last snapshot, or if the applied index is not yet in its durable log.
   package func takeSnapshot(
     bytes: Int, entriesKept: UInt64, at now: Duration, using random: inout SplitMix64
   ) -> [CorePacket] {
@@ -605,8 +610,9 @@ package final class CoreNode {
   /// Returns whether a leader of `leaderTerm` may count this node's copy of an entry toward a
   /// quorum.
   ///
-  /// The entry must be on disk. A lost entry still counts if the node had reached `leaderTerm`
-  /// before the loss, because the node may have acknowledged the entry to that leader.
+  /// The copy counts if the entry is on disk or was compacted. An entry that `loseTail` deleted
+  /// also counts if the node had reached `leaderTerm` before the loss, because the node may have
+  /// acknowledged the entry to that leader.
   func countsTowardQuorum(_ index: LogIndex, term: Term, leaderTerm: Term) -> Bool {
     func containsEntry(_ log: CoreLog) -> Bool {
       index <= log.base.index || log.term(at: index) == term

@@ -7,7 +7,7 @@ import Raft
 /// - Log Matching, Leader Completeness and State Machine Safety: all nodes commit the same entry at
 ///   each index, and that entry never changes.
 /// - A committed entry is durable on a quorum.
-/// - A node's active configuration is no older than the last one at or before its commit index.
+/// - A node uses the latest configuration that its commit index covers, or a newer configuration.
 /// - A read index is at least the cluster's commit index at the time the read started.
 struct CoreOracle {
   private var leaders: [Term: NodeID] = [:]

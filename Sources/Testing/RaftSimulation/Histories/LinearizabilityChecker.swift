@@ -107,8 +107,9 @@ package struct LinearizabilityChecker<Model: SequentialModel>: Sendable {
         }
         continue
       }
-      // The search reached the return of an operation that is not linearized yet. Applying an
-      // operation with an unknown outcome may make its result valid.
+      // The search is stuck: it has reached the return event of an operation that is not linearized
+      // yet. Try the operations with unknown outcomes, because one of them may produce a state in
+      // which the stuck operation's result is valid.
       let time = operations[event.operation].end
       var didAdvance = false
       while nextIndeterminate < indeterminate.count, !didAdvance {

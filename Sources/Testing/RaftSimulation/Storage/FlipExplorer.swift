@@ -13,7 +13,8 @@ package struct FlipReport: Sendable {
   package var lengths = 0
   /// The number of misdirected pages tested.
   package var pages = 0
-  /// The number of cases, keyed by the letter of their most severe verdict.
+  /// The number of cases, keyed by the letter of their most severe verdict. A case without findings
+  /// counts as `A`.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
 

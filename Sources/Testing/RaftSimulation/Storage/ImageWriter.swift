@@ -13,7 +13,7 @@ package final class ImageWriter: CrashVisitor {
   private let total: Int
   /// The target number of images per origin.
   private let totals: [CrashOrigin: Int]
-  /// The part of `totals` allotted to the seeds explored so far.
+  /// The number of images per origin that should exist once the current seed has been explored.
   private var quotas: [CrashOrigin: Int] = [:]
   package private(set) var written: [CrashOrigin: Int] = [:]
   /// The I/O error that stopped the writer, if any.
@@ -83,7 +83,8 @@ package final class ImageWriter: CrashVisitor {
     let number = String(count + 1)
     let name = String(repeating: "0", count: max(0, 5 - number.count)) + number
     do {
-      // Create this file first, because the call fails if the image already exists.
+      // Create the `.expected` file first. If an image with this number already exists, the call
+      // fails before the image's directory is modified.
       let expected = try directory.open("\(name).expected", .create)
       try directory.makeDirectory(name)
       try crashed.write(to: POSIXDirectory(path: "\(path)/\(name)"))

@@ -33,7 +33,7 @@ struct LogModel: Hashable, Sendable {
   }
 
   /// Resets the log to start after a snapshot position. Later entries are kept only if the log has
-  /// an entry with this index and term.
+  /// an entry with this index and term. Does nothing if `index` is already compacted.
   mutating func reset(after index: LogIndex, of term: Term) {
     if index < firstIndex { return }
     if index <= lastIndex, entries[Int(index - firstIndex)].term == term {

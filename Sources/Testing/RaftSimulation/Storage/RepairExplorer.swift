@@ -11,7 +11,8 @@ package struct RepairReport: Sendable {
   package var repairs = 0
   /// The number of repairs that reported data loss.
   package var repairsWithLoss = 0
-  /// The number of logs with a torn write that would have replaced a suffix.
+  /// The number of logs that crashed while their last entry was being replaced, leaving a torn
+  /// write.
   package var tornTails = 0
   /// The number of byte ranges zeroed before a torn tail.
   package var corruptionsBeforeTornTail = 0
@@ -22,7 +23,8 @@ package struct RepairReport: Sendable {
   /// The number of crash images in which the first repair had not taken effect, so that the log
   /// still refused to open.
   package var unrepairedImages = 0
-  /// The number of damaged logs that refused to open with each verdict letter.
+  /// For each verdict letter, the number of damaged logs that refused to open because of that
+  /// verdict.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
 
@@ -48,8 +50,9 @@ package struct RepairReport: Sendable {
 ///
 /// - The second repair reports no loss beyond the losses that the first repair reported.
 /// - The log has exactly the same entries as after an uninterrupted repair.
-/// - `quarantine/` contains the original of every modified or removed file, and quarantined files
-///   never change.
+/// - `quarantine/` contains the original of each manifest or segment that was modified or removed,
+///   except for empty and dropped segments. The second repair leaves existing quarantined files
+///   unchanged.
 package struct RepairExplorer {
   private enum InjectedFault: String, CaseIterable {
     /// Flips one bit after the header of a segment.
@@ -193,8 +196,9 @@ package struct RepairExplorer {
       var damaged = image
       var descriptions: [String] = []
       var faults: [InjectedFault] = []
-      // Target the data before a torn frame, because that frame may be the only proof that the data
-      // was durable.
+      // If the log ends in a torn frame, sometimes zero part of the data before that frame. This is
+      // a difficult case, because the torn frame's header may be the only proof that the earlier
+      // data was durable.
       let zeroedRange = isTorn && random.next() % 2 == 0 ? zeroBeforeTornTail(&damaged) : nil
       if let zeroedRange {
         faults.append(.bitFlip)
@@ -203,8 +207,8 @@ package struct RepairExplorer {
       for _ in 0..<(descriptions.isEmpty ? 1 : 0) + random.next() % 2 {
         let fault = InjectedFault.allCases[
           Int(random.next() % UInt64(InjectedFault.allCases.count))]
-        // Allow at most one fault other than a bit flip. Without a manifest, a missing segment may
-        // be undetectable.
+        // Allow at most one fault other than a bit flip. If the manifest and a segment were both
+        // lost, repair might be unable to detect that the segment is missing.
         let canCombine = faults.allSatisfy { $0 == .bitFlip } || fault == .bitFlip
         guard canCombine, let description = inject(fault, into: &damaged) else { continue }
         faults.append(fault)
@@ -406,8 +410,8 @@ package struct RepairExplorer {
     }
   }
 
-  /// Checks that each manifest and nonempty segment is either unchanged or has an exact copy in
-  /// `quarantine/`.
+  /// Checks that each manifest and segment of `damaged` is either unchanged on `disk` or has an
+  /// exact copy in `quarantine/`. Empty and dropped segments are exempt.
   private func checkOriginalsPreserved(
     _ damaged: DiskImage, on disk: SimulatedDisk
   ) throws(SimulationFailure) {

@@ -35,7 +35,8 @@ package struct SectorReport: Sendable {
 ///   entries are available once the fault is removed.
 package struct SectorExplorer {
   private let log: StoppedLog
-  /// The number of leading bytes of each file in which a read error must be reported.
+  /// For each file name, the length of the prefix that the log uses. A full scan must report an I/O
+  /// error if any sector in this prefix is unreadable.
   private let extents: [String: Int]
   package private(set) var report = SectorReport()
 
@@ -128,8 +129,8 @@ package struct SectorExplorer {
     }
   }
 
-  /// Runs recovery once for each read that it performs, and injects a transient error into that
-  /// read.
+  /// Counts the reads in a fault-free recovery, then repeats the recovery that many times. In the
+  /// Nth run, the Nth read fails with a transient error.
   package mutating func failEachRead() {
     let baseline = SimulatedDisk(log.image.state)
     guard (try? LogOpener.open(baseline, options: log.options, seed: 1, reporter: .silent)) != nil,
@@ -227,7 +228,8 @@ package struct SectorExplorer {
     }
   }
 
-  /// Checks that repair does not rebuild a manifest that is merely unreadable. Planning may fail.
+  /// Checks that repair does not rebuild a manifest that is merely unreadable. The check also
+  /// passes if no repair plan can be made.
   private func checkRepairPlan(
     _ diagnosis: Diagnosis, _ disk: SimulatedDisk
   ) throws(SimulationFailure) {

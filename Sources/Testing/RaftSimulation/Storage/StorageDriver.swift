@@ -8,7 +8,8 @@ import SimulatedIO
 /// A step of a storage workload: a request, an idle period or a process exit.
 package enum StorageOperation: String, Sendable, CaseIterable {
   case append, batch, large, truncate, compact, hardState, idle, sync, kill, close
-  /// Submits several requests without waiting for disk I/O in between.
+  /// Submits several requests. Unless the driver runs serially, most are submitted without waiting
+  /// for the disk I/O of the preceding requests.
   case burst
 }
 
@@ -170,7 +171,8 @@ final class StorageDriver {
     }
   }
 
-  /// Submits requests that truncate the last entry, if possible, and append a new entry.
+  /// Submits a request to truncate the last entry and a request to append a new entry, without
+  /// running their disk I/O. The truncation is skipped if there is no entry to remove.
   func requestReplacement() throws(SimulationFailure) {
     let model = self.model
     let lowest = max(model.firstIndex - 1, pendingCompactionIndex)
@@ -480,8 +482,8 @@ final class StorageDriver {
     return true
   }
 
-  /// Advances the durable state past completed requests. Recovery must no longer produce an older
-  /// state.
+  /// Updates `expectation` for the requests that have become durable. From now on, recovery must
+  /// not produce a state that lacks these requests.
   private func acknowledge() {
     let last = engine!.engine.durableTicket
     let count = pendingStates.prefix { $0.ticket <= last }.count

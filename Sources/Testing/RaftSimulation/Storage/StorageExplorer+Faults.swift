@@ -101,7 +101,8 @@ extension StorageExplorer {
     // After a process restart, the page cache may contain data that never reached the disk.
     let recovered = try RecoveredImage.open(disk, options: options, seed: nextRandom())
     try recovered.check(expectation, hasGarbage: false)
-    // Recovery must have made that data durable, so a power loss must not change the log.
+    // Recovery must have made everything that it kept durable, so a power loss must not change the
+    // log.
     var random = SplitMix64(seed: nextRandom())
     var failure: SimulationFailure?
     var remaining = 40

@@ -53,7 +53,7 @@ package struct StorageReport: Sendable {
 package struct ExplorationOptions: Sendable {
   /// The maximum number of images to recover per crash point.
   package var imagesPerPoint = 600
-  /// One in this many images is crashed again during recovery.
+  /// For one in this many images, the explorer also simulates crashes during the image's recovery.
   package var recoveryCrashEvery: UInt64 = 40
   /// One in this many recovered logs is also appended to, closed and reopened.
   package var continueEvery: UInt64 = 25
@@ -131,7 +131,9 @@ package final class StorageExplorer {
     return options
   }
 
-  /// Runs the operations, then tests recovery from a crash before each disk mutation.
+  /// Runs the operations, then tests recovery at the crash points, which lie before each disk
+  /// mutation and after each operation. If `pointsEvery` is greater than 1, a sample of the points
+  /// is tested.
   package func explore(_ operations: [StorageOperation]) {
     report.sequences += 1
     self.operations = operations

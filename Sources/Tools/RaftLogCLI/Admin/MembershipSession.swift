@@ -6,7 +6,8 @@ import RaftLogToolSupport
 
 /// Sends membership changes to the leader and waits for them to complete.
 ///
-/// A change is retried only after `CLUSTERDOWN`, which guarantees that it had no effect.
+/// A change is retried only after a `CLUSTERDOWN` error reply, which guarantees that the change had
+/// no effect.
 struct MembershipSession {
   private let client: AdminClient
   /// How long to wait for a leader.
@@ -97,8 +98,9 @@ struct MembershipSession {
     try waitUntilCommitted()
   }
 
-  /// Waits until all entries now in the leader's log, including the new configuration, are
-  /// committed. Until then, the quorum may still depend on a member that is being replaced.
+  /// Waits until the leader has committed the entries that are in its log at the time of the call,
+  /// which include the new configuration. Until then, the quorum may still depend on a member that
+  /// is being replaced.
   private func waitUntilCommitted() throws {
     var last = LogIndex.max
     while true {

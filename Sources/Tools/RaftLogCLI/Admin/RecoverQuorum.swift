@@ -126,8 +126,9 @@ struct RecoverQuorum: ParsableCommand {
     for member in members { print(String(repeating: " ", count: 22) + "node \(member)") }
   }
 
-  /// Throws if `path` is missing but its staging directory exists. A node started on `path` would
-  /// bootstrap an empty cluster instead of using the recovered data.
+  /// Throws if `path` is missing but its staging directory exists, which means that
+  /// `recover-quorum` did not finish. Without this check, a node started on `path` would bootstrap
+  /// an empty cluster instead of using the recovered data.
   static func checkForInterruptedRecovery(at path: String) throws {
     let staging = "\(FilePath(path).lexicallyNormalized())\(Self.stagingSuffix)"
     guard (try? POSIXDirectory(path: path)) == nil, (try? POSIXDirectory(path: staging)) != nil

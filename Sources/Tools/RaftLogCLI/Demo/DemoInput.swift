@@ -31,8 +31,8 @@ struct DemoInput: Sendable {
     lines.isEmpty ? Array("line \(number) of the demo".utf8) : lines[number % lines.count].array
   }
 
-  /// Returns the largest batch size, up to `limit` lines, at which even a batch of the longest
-  /// lines fits in 4 MiB.
+  /// Returns the number of lines to put in one batch. The result is `limit`, reduced if necessary
+  /// so that a batch fits in 4 MiB even if it consists of the input's longest lines.
   func batchSize(atMost limit: Int) -> Int {
     guard !lines.isEmpty else { return limit }
     let repetitions = (count + lines.count - 1) / lines.count

@@ -19,7 +19,8 @@ final class DemoRun: Sendable {
   init(_ cluster: LocalCluster, _ input: DemoInput) {
     self.cluster = cluster
     self.input = input
-    // A short input gets small batches, so that writes are still in flight when the leader dies.
+    // Use smaller batches for a short input, so that the clients still have writes in flight when
+    // the leader is killed.
     batchSize = input.batchSize(atMost: min(250, input.count / (8 * Self.clients) + 1))
     report = Mutex(DemoReport(directory: cluster.path))
   }
@@ -113,7 +114,8 @@ final class DemoRun: Sendable {
 }
 
 extension Reply {
-  /// Decodes a stream entry whose only field maps a line number to the line.
+  /// The reply decoded as a stream entry written by the demo, or `nil` if it has another form. Such
+  /// an entry has one field, whose name is the line number and whose value is the line's text.
   fileprivate var line: (id: String, number: Int, text: [UInt8])? {
     guard case .array(let parts) = self, parts.count == 2, case .bulk(let id) = parts[0],
       case .array(let fields) = parts[1], fields.count == 2, case .bulk(let number) = fields[0],

@@ -3,7 +3,8 @@ import Synchronization
 
 /// A swift-metrics backend that exports the Prometheus text format.
 ///
-/// Metrics with the same label and dimensions share one value. Updating a value takes no lock.
+/// Metrics with the same type, label and dimensions share one value. Updating a value takes no
+/// lock.
 package final class MetricsRegistry: MetricsFactory {
   private enum Value {
     case counter(CounterValue)
@@ -75,7 +76,8 @@ package final class MetricsRegistry: MetricsFactory {
   }
 
   private func gauge(_ label: String, _ dimensions: [(String, String)]) -> GaugeValue {
-    // If another metric type already uses this name, return a gauge that is not exported.
+    // If a metric of another type already has this name and these dimensions, return a gauge that
+    // is not exported.
     guard case .gauge(let value) = findOrCreate(label, "", dimensions, { .gauge(GaugeValue()) })
     else {
       return GaugeValue()
@@ -163,8 +165,9 @@ package final class MetricsRegistry: MetricsFactory {
       + line(name + "_count", labels, Double(cumulative))
   }
 
-  /// Returns a timer's bucket bounds in seconds and its non-cumulative counts. The final, extra
-  /// count is for values above the highest bound.
+  /// Returns a timer's bucket bounds in seconds and its non-cumulative counts, or `nil` if no timer
+  /// has this label. `counts` has one more element than `bounds`, for values above the highest
+  /// bound.
   package func timerBuckets(_ label: String) -> (bounds: [Double], counts: [UInt64])? {
     values.withLock { values in
       guard

@@ -7,7 +7,7 @@ import RaftNode
 /// Implements the endpoints of the admin HTTP server.
 ///
 /// - `/metrics` returns Prometheus metrics.
-/// - `/healthz` returns 200 while the node is running or shutting down gracefully.
+/// - `/healthz` returns 200 while the node is bootstrapping, running or shutting down gracefully.
 /// - `/readyz` returns 200 if the node knows a leader and its applied index is within `lagMax`
 ///   entries of the leader's commit index.
 /// - `/status` returns the node's status as JSON.
@@ -16,7 +16,8 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
   private let node: ReplicatedLog<Machine>
   private let metrics: MetricsRegistry
 
-  /// The maximum number of committed but unapplied entries on a node that counts as ready.
+  /// The lag limit for `/readyz`. A node is not ready if it has more than this many committed
+  /// entries left to apply.
   private static var lagMax: LogIndex { 10_000 }
 
   package init(_ node: ReplicatedLog<Machine>, _ metrics: MetricsRegistry) {

@@ -13,8 +13,8 @@ import RaftTransport
 /// With `--stdin`, each proposed line produces one output line, in order. An index is printed only
 /// after its entry is committed. A line with an unknown outcome is never proposed again.
 struct ServeSession {
-  /// A node that maintains the keyspace. The keyspace is needed even without `--client`, because
-  /// peers may install this node's snapshots.
+  /// A node whose state machine is the Redis keyspace. The node maintains the keyspace even without
+  /// `--client`, because peers that serve clients may install this node's snapshots.
   typealias Node = ReplicatedLog<KeyspaceMachine>
 
   private let node: Node
@@ -130,7 +130,8 @@ struct ServeSession {
         return try printIndices(lines.count) { position.index + 1 - LogIndex(lines.count - $0) }
       case .failure(let error) where error.code == .unknownOutcome:
         return try printIndices(lines.count) { _ in nil }
-      // `node.run()` reports why the node stopped.
+      // Stop reading input without throwing an error, because `node.run()` reports why the node
+      // stopped.
       case .failure(let error) where error.code == .stopped: return input.stop()
       case .failure(let error) where error.code == .tooLarge:
         throw CommandFailure(.badInput, "cannot propose the input lines: \(error)")

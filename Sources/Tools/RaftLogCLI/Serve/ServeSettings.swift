@@ -35,8 +35,9 @@ struct ServeSettings {
     self.id = number
     path = try sources.required("data")
     peers = try Self.parsePeers(try sources.required("peers"), localID: number)
-    // Reject an empty value, which usually comes from an unset shell variable. Ignoring it would
-    // make the node bootstrap a separate cluster.
+    // Keep empty parts, so that an empty `join` value is rejected below. Such a value usually comes
+    // from an unset shell variable, and ignoring it would make the node bootstrap a separate
+    // cluster.
     let joinAddresses =
       sources["join"]?.split(separator: ",", omittingEmptySubsequences: false) ?? []
     join = try joinAddresses.map { part in
