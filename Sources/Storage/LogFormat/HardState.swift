@@ -57,7 +57,8 @@ public struct LossRecord: Hashable, Sendable {
 ///         82    6  zero
 ///         88    8  term of the loss record
 ///         96   16  upper bound of the loss record: term, index
-///        112       zero up to 512
+///        112    8  manifest edit number (since version 1.1)
+///        120       zero up to 512
 package struct VoteFile: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_4554_4F56_4C52  // "RLVOTE\0\u{1}"
 
@@ -76,12 +77,16 @@ package struct VoteFile: Hashable, Sendable {
   /// Whether the data directory belongs to a cluster member. Peers rely on a member's
   /// acknowledgements, so recovery and repair must write a loss record if data may have been lost.
   package var isClusterMember: Bool
+  /// The last manifest edit that was durable when a cluster member wrote this file, or 0 if none is
+  /// recorded. It exposes manifests that were replaced by older copies.
+  package var manifestEdit: UInt64
 
   package init(
     generation: UInt64, state: HardState, incarnation: UID, group: UID,
     lossRecord: LossRecord? = nil,
-    isClusterMember: Bool = false
+    isClusterMember: Bool = false, manifestEdit: UInt64 = 0
   ) {
+    self.manifestEdit = manifestEdit
     self.lossRecord = lossRecord
     self.isClusterMember = isClusterMember
     self.generation = generation
@@ -95,7 +100,7 @@ package struct VoteFile: Hashable, Sendable {
     writer.u64(Self.magic)
     writer.u32(0)
     writer.u16(FormatVersion.major)
-    writer.u16(FormatVersion.minor)
+    writer.u16(manifestEdit == 0 ? FormatVersion.minor : FormatVersion.watermarkMinor)
     writer.u64(generation)
     writer.u64(state.term)
     writer.u64(state.vote ?? 0)
@@ -109,6 +114,7 @@ package struct VoteFile: Hashable, Sendable {
     writer.u64(lossRecord?.term ?? 0)
     writer.u64(lossRecord?.upperBound?.term ?? 0)
     writer.u64(lossRecord?.upperBound?.index ?? 0)
+    writer.u64(manifestEdit)
     writer.fill(0, count: Layout.voteFile - writer.count)
     let checksum = writer.crc32c(12..<Layout.voteFile)
     writer.replace(at: 8, with: checksum)
@@ -143,6 +149,7 @@ package struct VoteFile: Hashable, Sendable {
     try reader.skip(6)
     let lossTerm = try reader.counter()
     let lossBound = LogPosition(term: try reader.counter(), index: try reader.counter())
+    manifestEdit = try reader.counter()
     guard major == FormatVersion.major else {
       throw FormatError(.unsupported, "unsupported vote file format version \(major)", at: 12)
     }

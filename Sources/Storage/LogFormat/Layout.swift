@@ -50,7 +50,10 @@
 /// The on-disk format version that raftlog writes.
 package enum FormatVersion {
   package static let major: UInt16 = 1
+  /// The minor version of the files that have not changed since version 1.0.
   package static let minor: UInt16 = 0
+  /// The minor version that added the watermark file and the manifest edit number in vote files.
+  package static let watermarkMinor: UInt16 = 1
 }
 
 /// The optional format features that a file uses, grouped by their effect on older readers.

@@ -50,14 +50,19 @@ package struct ManifestHeader: Hashable, Sendable {
   package static let temporaryName = "MANIFEST.tmp"
 
   package var major: UInt16 = FormatVersion.major
-  package var minor: UInt16 = FormatVersion.minor
+  /// From `FormatVersion.watermarkMinor` onward, the directory must contain a watermark file.
+  package var minor: UInt16
   package var features = FeatureBits()
   package var group: UID
   package var incarnation: UID
   package var firstEditNumber: UInt64
   package private(set) var checksum: UInt32 = 0
 
-  package init(group: UID, incarnation: UID, firstEditNumber: UInt64) {
+  package init(
+    group: UID, incarnation: UID, firstEditNumber: UInt64,
+    minor: UInt16 = FormatVersion.watermarkMinor
+  ) {
+    self.minor = minor
     self.group = group
     self.incarnation = incarnation
     self.firstEditNumber = firstEditNumber
@@ -246,9 +251,12 @@ package struct ManifestImage: Sendable {
   package let end: Int
 
   /// Encodes `state` as edit `number`, followed by at least `headroom` zero bytes.
-  package init(state: ManifestState, number: UInt64, headroom: Int) {
+  package init(
+    state: ManifestState, number: UInt64, headroom: Int,
+    minor: UInt16 = FormatVersion.watermarkMinor
+  ) {
     let header = ManifestHeader(
-      group: state.group, incarnation: state.incarnation, firstEditNumber: number)
+      group: state.group, incarnation: state.incarnation, firstEditNumber: number, minor: minor)
     let edit = ManifestEdit(number: number, changes: state.changes)
       .encoded(previousChecksum: header.checksum)
     let used = Layout.manifestHeader + edit.bytes.count

@@ -131,14 +131,6 @@ struct SegmentScrubber {
   }
 }
 
-extension Duration {
-  /// Returns the earlier of two deadlines, where `nil` means no deadline.
-  static func earlier(_ a: Duration?, _ b: Duration?) -> Duration? {
-    guard let a, let b else { return a ?? b }
-    return min(a, b)
-  }
-}
-
 /// A segment that may be corrupt, and the progress of its scrub or repair.
 struct SuspectSegment {
   enum Stage {

@@ -10,6 +10,8 @@ package enum Evidence: Hashable, Sendable {
   case unsealed
   case manifest(ManifestFacts)
   case votes(VoteFacts)
+  /// The watermark file is missing or is not intact.
+  case watermark(isNewerFormat: Bool)
   /// A segment listed in the manifest is missing.
   case missing(holdsEntries: Bool)
   /// A file is not listed in the manifest. `isLive` is true if a writer has the directory locked.
@@ -201,6 +203,7 @@ extension Verdict {
     case .footer(.valid): .clean
     case .footer(.corrupt), .footer(.unreadable): .badFooter
     case .unsealed: .unsealed
+    case .watermark(let isNewerFormat): isNewerFormat ? .unsupported : .badWatermark
     case .manifest(let facts): decide(facts)
     case .votes(let facts): decide(facts)
     case .missing(holdsEntries: true): .lostFile

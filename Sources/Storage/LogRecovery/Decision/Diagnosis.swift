@@ -25,7 +25,7 @@ package struct Diagnosis: Sendable {
     self.evidence = evidence
     let manifests = Self.manifestFindings(evidence)
     isManifestUnreadable = manifests.contains { $0.verdict == .inputOutput }
-    var findings = Self.voteFindings(evidence)
+    var findings = Self.voteFindings(evidence) + Self.watermarkFindings(evidence)
     for segment in evidence.segments { findings += Self.findings(segment, in: evidence) }
     findings += evidence.unlistedFiles.compactMap { Self.finding($0, in: evidence) }
     if isManifestUnreadable {
@@ -70,22 +70,23 @@ package struct Diagnosis: Sendable {
     return failed.isEmpty ? [finding] : failed
   }
 
-  /// Returns the highest manifest edit number that any frame references.
-  ///
-  /// Unlisted segments are included. If both manifest copies were replaced by older versions, the
-  /// frames that reference the lost edits may all be in segments that those versions do not list.
-  /// While a writer is running, however, unlisted segments are ignored, because the writer may have
-  /// added them after the scan read the manifest.
-  private static func highestReferencedEdit(_ evidence: DirectoryEvidence) -> UInt64 {
-    let unlisted = evidence.isLive ? [] : evidence.unlistedFiles.compactMap(\.scan)
-    let scans = evidence.segments.compactMap(\.scan) + unlisted
-    return scans.map(\.manifestEdit).max() ?? 0
+  private static func watermarkFindings(_ evidence: DirectoryEvidence) -> [Finding] {
+    let watermark = evidence.watermark
+    guard let manifest = evidence.manifest, let fault = watermark.fault,
+      manifest.expectsWatermark || !watermark.isMissing
+    else { return [] }
+    return [
+      Finding(
+        deciding: .watermark(isNewerFormat: fault.code == .unsupported),
+        file: WatermarkRecord.fileName, offset: fault.offset, detail: fault.message,
+        failure: watermark.failure)
+    ]
   }
 
   private static func manifestFindings(_ evidence: DirectoryEvidence) -> [Finding] {
     let (first, second) = (evidence.manifests[0], evidence.manifests[1])
     let latestEdit = evidence.manifest?.lastEditNumber ?? 0
-    let referencedEdit = highestReferencedEdit(evidence)
+    let referencedEdit = evidence.highestReferencedEdit
     let facts = ManifestFacts(
       first: condition(first), second: condition(second), order: order(first.scan, second.scan),
       referencesMissingEdit: referencedEdit > latestEdit, isInitialized: evidence.isInitialized)
@@ -95,7 +96,7 @@ package struct Diagnosis: Sendable {
     let conflict = facts.order == .conflict ? ["the manifest copies contradict each other"] : []
     let missingEdit =
       referencedEdit > latestEdit
-      ? ["a frame references edit \(referencedEdit), which was found in neither copy"] : []
+      ? ["another file references edit \(referencedEdit), which was found in neither copy"] : []
     let reported = copyToReport(first, second, latestEdit: latestEdit)
     let finding = Finding(
       deciding: .manifest(facts), file: ManifestHeader.names[reported],
@@ -362,6 +363,12 @@ package struct Diagnosis: Sendable {
         if let lastIndex = findings.last?.lastIndex {
           findings[findings.count - 1].lastIndex = max(lastIndex, restored.upperBound)
         }
+      }
+      if segment.isActive, segmentBreak.resumesAt == nil, let synced = evidence.watermark.record,
+        synced.segment == record.uid, synced.ordinal >= segmentBreak.ordinal
+      {
+        findings[findings.count - 1].detail +=
+          "; the log had been synced at least through entry \(synced.last.index)"
       }
       let end = discardsTail ? Int.max : segmentBreak.resumesAt ?? .max
       findings[findings.count - 1].failure = scan.failure?.within(

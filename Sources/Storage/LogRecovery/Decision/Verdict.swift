@@ -65,6 +65,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case inputOutput = "Y"
   /// Verdict Z: An I/O error affects only bytes that the log does not need.
   case unusedSpace = "Z"
+  /// Verdict AA: The watermark file is missing, corrupt or unreadable.
+  case badWatermark = "AA"
 
   /// The seriousness of a finding, in increasing order.
   public enum Severity: Int, Sendable, Comparable, CaseIterable {
@@ -94,7 +96,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     switch self {
     case .clean, .uninitialized, .unusedSpace: .clean
     case .tornBody, .tornFrame, .tornMultiple, .dataAfterClose, .badFooter, .badHeader,
-      .badVoteCopy, .badManifestCopy, .unsealed, .tornEdit, .orphan, .leftover:
+      .badVoteCopy, .badManifestCopy, .unsealed, .tornEdit, .orphan, .leftover, .badWatermark:
       .recoverable
     // A standalone log opens after `voteLost`, but an acknowledged term and vote may be lost.
     case .ambiguousTail, .corruptBatch, .corruptOrder, .corruptManifest, .unlistedContinuation,
@@ -126,7 +128,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     case .ambiguousTail: "ambiguous tail"
     case .unlistedContinuation: "unlisted segment"
     case .corruptBatch, .corruptOrder, .corruptManifest: "corrupt"
-    case .dataAfterClose, .badFooter, .badHeader, .badVoteCopy, .badManifestCopy: "recoverable"
+    case .dataAfterClose, .badFooter, .badHeader, .badVoteCopy, .badManifestCopy, .badWatermark:
+      "recoverable"
     case .unsealed: "unsealed"
     case .tornEdit: "torn edit"
     case .manifestLost: "manifest lost"
@@ -160,6 +163,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     case .badFooter:
       "no entries are affected; recovery rebuilds the footer if it detects the problem; if the "
         + "finding remains after the log is opened, run `walinspect repair`"
+    case .badWatermark: "no entries are affected; recovery rewrites the watermark file"
     case .badHeader: "recovery restores the header from the manifest"
     case .badVoteCopy: "recovery rewrites both vote files from the newest valid copy"
     case .badManifestCopy: "recovery rewrites both manifests from the newest valid copy"

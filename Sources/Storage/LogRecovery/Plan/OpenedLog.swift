@@ -59,6 +59,8 @@ package struct OpenedLog: Sendable {
   /// The dropped segments whose files the plan deletes.
   package var removed: [SegmentName] = []
   package var isClusterMember = false
+  /// The newest valid record that recovery found in the watermark file.
+  package var watermark: WatermarkRecord?
 }
 
 /// Options for recovering or creating a log.

@@ -89,6 +89,8 @@ extension RecoveryPlan {
       isClusterMember: options.isMember)
     var steps: [DiskStep] = evidence.unlistedFiles.map { .remove($0.file.name) }
     for name in VoteFile.names { steps += Self.newFile(name, vote.encoded()) }
+    steps += Self.newFile(
+      WatermarkRecord.fileName, WatermarkRecord(incarnation: state.incarnation).encodedFile())
     steps += [
       .create(record.fileName, zeros: record.capacity),
       .write(record.fileName, header.encoded(), at: 0),
@@ -238,6 +240,22 @@ extension RecoveryPlan {
     }
   }
 
+  /// Returns the steps that overwrite and sync the vote files one at a time, so that a crash tears at
+  /// most one. Both files must already be durable.
+  package static func overwriteVotes(with vote: VoteFile) -> [DiskStep] {
+    let bytes = vote.encoded()
+    return VoteFile.names.flatMap { [.write($0, bytes, at: 0), .sync($0)] }
+  }
+
+  /// Returns the steps that replace the watermark file by rename, so that a crash cannot lose a valid
+  /// record in the old file.
+  package static func replaceWatermark(_ record: WatermarkRecord) -> [DiskStep] {
+    let temporary = WatermarkRecord.temporaryName
+    return newFile(temporary, record.encodedFile()) + [
+      .rename(temporary, to: WatermarkRecord.fileName), .syncDirectory(nil),
+    ]
+  }
+
   /// Returns the steps that replace the manifests one at a time, so that one copy is always intact
   /// and durable.
   package static func replaceManifests(_ image: ManifestImage) -> [DiskStep] {
@@ -278,6 +296,7 @@ extension DirectoryEvidence {
     let copies =
       Array(zip(ManifestHeader.names, manifests.map(\.failure)))
       + Array(zip(VoteFile.names, votes.map(\.failure)))
+      + [(WatermarkRecord.fileName, watermark.failure)]
     var steps: [DiskStep] = []
     for (name, failure) in copies where failure?.error.isNotRegularFile == true {
       steps.append(.rename(name, to: try directory.quarantineName(name)))

@@ -16,13 +16,18 @@ extension RecoveryPlanner {
     guard let segment = evidence.segments.last, let scan = segment.scan else {
       throw RecoveryError(.corrupt, "\(evidence.path): the manifest lists no active segment")
     }
-    let record = state.segments.last!
+    var record = segment.record
     let watermark = max(record.durableThrough, scan.durableOrdinal)
+    // Store the watermark in the manifest, because the watermark file may lag behind the segment and
+    // is not updated until the next write. Trailing sync markers need no such protection.
+    let lastChange = scan.frames.prefix(Int(watermark)).lastIndex { $0.kind != .marker }
+    record.durableThrough = max(record.durableThrough, lastChange.map { UInt32($0 + 1) } ?? 0)
     // The segment cannot be reused if it ends before the compaction point. A read error also rules
     // out reuse, because the digest is unknown and the file's sectors are unreliable.
     let isReusable =
       scan.breaks.allSatisfy { $0.shape == .zeros } && scan.end.index >= state.previousIndex
       && scan.failure == nil
+    if isReusable { state.segments[state.segments.count - 1] = record }
     if isReusable, watermark >= scan.end.ordinal, scan.fileBytes == record.capacity {
       var end = scan.end
       end.termRuns = scan.termRuns

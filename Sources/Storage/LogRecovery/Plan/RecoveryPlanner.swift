@@ -48,12 +48,20 @@ struct RecoveryPlanner {
     dropSuperseded()
     apply(.opened(boot))
     // The new manifest commits the removal of the tail, so any loss record must be durable first.
-    let votes = rewriteVotes(active, wasClosed: wasClosed)
+    var votes = rewriteVotes(active, wasClosed: wasClosed)
+    steps += evidence.watermark.repairSteps(incarnation: state.incarnation)
     // Use a new edit number to distinguish the new manifest from the manifest it replaces.
     var position = rewriteManifests(number: lastEditNumber + 1)
     // Seal only after the manifest is durable. The edit that ended a segment may have been only in
     // the page cache, and a footer in a segment that has not ended looks like corruption.
     if sealEndedSegments() { position = rewriteManifests(number: lastEditNumber + 2) }
+    if isMember {
+      // Record the edit that contains this boot before any peer sees the boot. If the manifests are
+      // later replaced by older copies, recovery detects it and does not reuse a boot counter.
+      votes.generation += 1
+      votes.manifestEdit = position.number
+      steps += RecoveryPlan.overwriteVotes(with: votes)
+    }
     try cleanUp()
     opened = OpenedLog(
       manifest: state, manifestPosition: position, hardState: votes.state,
@@ -61,7 +69,8 @@ struct RecoveryPlanner {
       lastSequence: lastSequence, boot: boot,
       reserveBytes: evidence.files.first {
         $0.name == DirectoryEvidence.FileNames.reserve && $0.isRegular
-      }?.size, removed: removableSegments, isClusterMember: isMember)
+      }?.size, removed: removableSegments, isClusterMember: isMember,
+      watermark: evidence.watermark.record)
   }
 
   /// Applies a change to the planned manifest state. An invalid change is a bug in the planner and
@@ -185,7 +194,8 @@ struct RecoveryPlanner {
     let generation = highest < generationMax ? highest + 1 : 1
     let vote = VoteFile(
       generation: generation, state: hardState, incarnation: state.incarnation,
-      group: state.group, lossRecord: lossRecord, isClusterMember: isMember)
+      group: state.group, lossRecord: lossRecord, isClusterMember: isMember,
+      manifestEdit: evidence.vote?.manifestEdit ?? 0)
     steps += RecoveryPlan.replaceVotes(evidence.votes, with: vote)
     return vote
   }

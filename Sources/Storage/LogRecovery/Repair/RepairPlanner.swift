@@ -52,10 +52,7 @@ struct RepairPlanner {
     let listed = states.flatMap { $0.segments.map(\.sequence) + $0.dropped.map(\.sequence) }
     let present = evidence.files.compactMap { SegmentName($0.name)?.sequence }
     lastSequence = (listed + present).max() ?? 0
-    let listedEdit = evidence.segments.compactMap(\.scan?.manifestEdit).max() ?? 0
-    let unlistedEdit = evidence.unlistedFiles.compactMap(\.scan?.manifestEdit).max() ?? 0
-    lastEditNumber = max(
-      evidence.manifests.compactMap(\.scan?.lastEditNumber).max() ?? 0, listedEdit, unlistedEdit)
+    lastEditNumber = max(evidence.manifest?.lastEditNumber ?? 0, evidence.highestReferencedEdit)
   }
 
   mutating func plan(
@@ -137,6 +134,7 @@ struct RepairPlanner {
     steps += try evidence.quarantineNonRegularCopies(in: directory)
     steps += segmentSteps
     steps += lossRecordSteps
+    steps += evidence.watermark.repairSteps(incarnation: state.incarnation)
     let (image, _) = RecoveryPlan.manifestImage(state, number: lastEditNumber + 1, options)
     steps += RecoveryPlan.replaceManifests(image)
     for name in filesToQuarantine {
@@ -151,10 +149,7 @@ struct RepairPlanner {
   /// The entries may have counted toward a quorum, so the record must be durable before the new
   /// manifest is. If the vote is lost, nothing is written and the member still refuses to open.
   private var lossRecordSteps: [DiskStep] {
-    let files = evidence.votes.compactMap(\.file)
-    guard evidence.isClusterMember, rebuildsManifest || !losses.isEmpty,
-      var vote = files.max(by: { $0.generation < $1.generation }),
-      files.allSatisfy({ $0.generation < vote.generation || $0 == vote })
+    guard evidence.isClusterMember, rebuildsManifest || !losses.isEmpty, var vote = evidence.vote
     else { return [] }
     vote.generation += 1
     vote.isClusterMember = true
@@ -298,6 +293,9 @@ struct RepairPlanner {
   /// Reads a segment's footer and all its frames.
   private func read(_ unread: ChainLink) throws(RecoveryError) -> ChainLink {
     var link = unread
+    if link.record?.end == nil {
+      link.syncedOrdinal = evidence.watermark.durableOrdinal(of: link.header.uid)
+    }
     do throws(StorageError) {
       let file = try directory.open(link.fileName, .read)
       let size = try file.size()

@@ -22,6 +22,8 @@ struct ChainLink {
   /// Whether the file is shorter than any writer would have left it. Set only if there is no footer
   /// and no trusted record of the file size.
   var isFileTruncated = false
+  /// The ordinal through which the watermark file proves this segment durable.
+  var syncedOrdinal: UInt32 = 0
 
   var firstIndex: LogIndex { header.firstIndex }
 
@@ -72,7 +74,9 @@ struct ChainLink {
   }
 
   /// The highest ordinal known to have been synced.
-  private var watermark: UInt32 { max(record?.durableThrough ?? 0, scan?.durableOrdinal ?? 0) }
+  private var watermark: UInt32 {
+    max(record?.durableThrough ?? 0, scan?.durableOrdinal ?? 0, syncedOrdinal)
+  }
 
   private func preventsOpen(_ segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Shutdown) -> Bool {
     let facts = BreakFacts(

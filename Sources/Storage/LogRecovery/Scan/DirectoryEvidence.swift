@@ -76,6 +76,7 @@ package struct DirectoryEvidence: Sendable {
   package var manifests: [ManifestCopy]
   /// The two copies of the hard state.
   package var votes: [VoteCopy]
+  package var watermark = WatermarkEvidence.missing
   package var segments: [SegmentEvidence] = []
   package var unlistedFiles: [UnlistedFileEvidence] = []
   /// Files that do not belong to the log.
@@ -104,6 +105,31 @@ package struct DirectoryEvidence: Sendable {
   package var belongsToNode: Bool {
     isClusterMember || files.contains { $0.name == FileNames.bootstrap }
   }
+  /// The newest usable vote file, or `nil` if there is none or the two contradict each other.
+  package var vote: VoteFile? {
+    let files = votes.compactMap(\.file)
+    guard let newest = files.max(by: { $0.generation < $1.generation }) else { return nil }
+    let isConsistent = files.allSatisfy {
+      $0 == newest || $0.generation < newest.generation && $0.incarnation == newest.incarnation
+    }
+    return isConsistent ? newest : nil
+  }
+
+  /// The highest manifest edit number that a frame, a vote file or the watermark references.
+  ///
+  /// Unlisted segments are included. If both manifest copies were replaced by older versions, the
+  /// frames that reference the lost edits may all be in segments that those versions do not list.
+  /// While a writer is running, unlisted segments and vote files are ignored, because the writer may
+  /// have written them after the scan read the manifest.
+  var highestReferencedEdit: UInt64 {
+    var edits = segments.compactMap(\.scan?.manifestEdit) + [watermark.record?.manifestEdit ?? 0]
+    if !isLive {
+      edits +=
+        unlistedFiles.compactMap(\.scan?.manifestEdit) + votes.compactMap(\.file?.manifestEdit)
+    }
+    return edits.max() ?? 0
+  }
+
   package var hasSnapshot: Bool { files.contains { SnapshotName($0.name) != nil } }
 
   var shutdown: BreakFacts.Shutdown {
@@ -152,7 +178,8 @@ extension DirectoryEvidence {
     /// because recovery deletes these files, and a similar name may belong to a user's file.
     static func isTemporary(_ name: String) -> Bool {
       name == ManifestHeader.temporaryName || name == VoteFile.temporaryName
-        || name == bootstrapTemporary || isPreallocated(name) || isTemporarySegment(name)
+        || name == WatermarkRecord.temporaryName || name == bootstrapTemporary
+        || isPreallocated(name) || isTemporarySegment(name)
     }
     /// Returns the temporary name of a segment that is being built or received.
     package static func temporary(_ segment: String) -> String { segment + temporarySuffix }
@@ -163,7 +190,7 @@ extension DirectoryEvidence {
     }
     static func isAuxiliaryFile(_ name: String) -> Bool {
       name == lock || name == reserve || name == bootstrap || ManifestHeader.names.contains(name)
-        || VoteFile.names.contains(name)
+        || VoteFile.names.contains(name) || name == WatermarkRecord.fileName
     }
     /// Returns whether `name` is a subdirectory that is allowed in a new or existing log directory.
     static func isExpectedDirectory(_ name: String) -> Bool {
@@ -205,6 +232,9 @@ extension DirectoryEvidence {
       },
       manifests: [], votes: [],
       isLive: isLive)
+    // Read the watermark first, so that a running writer cannot advance it beyond the manifest edits
+    // and frames that this scan sees.
+    evidence.watermark = try WatermarkEvidence.read(in: directory)
     var manifest: ManifestCopy.CachedScan?
     for name in ManifestHeader.names {
       evidence.manifests.append(try ManifestCopy.read(name, in: directory, cache: &manifest))
@@ -212,13 +242,21 @@ extension DirectoryEvidence {
     for name in VoteFile.names {
       evidence.votes.append(try VoteCopy.read(name, in: directory))
     }
-    if let state = evidence.manifest?.state { evidence.checkVotes(against: state) }
+    if let state = evidence.manifest?.state {
+      evidence.checkVotes(against: state)
+      evidence.watermark.require(incarnation: state.incarnation)
+    }
     let sizes = Dictionary(evidence.files.map { ($0.name, $0.size) }, uniquingKeysWith: { $1 })
     let total = sizes.values.reduce(0) { Self.saturatingSum($0, $1) }
     var done = 0
     let state = evidence.manifest?.state
     let records = state?.segments ?? []
-    for (i, record) in records.enumerated() {
+    for (i, var record) in records.enumerated() {
+      // Once a segment has ended, the end in the manifest supersedes the watermark file.
+      if record.end == nil {
+        record.durableThrough = max(
+          record.durableThrough, evidence.watermark.durableOrdinal(of: record.uid))
+      }
       var segment = try readSegment(
         record, group: state!.group, in: directory, isActive: i == records.count - 1,
         depth: depth, listedBytes: sizes[record.fileName])
@@ -284,9 +322,9 @@ extension DirectoryEvidence {
         continue
       }
       // The log creates only regular files under these names, so report anything else for the
-      // operator to remove. Manifest and vote copies have their own findings.
+      // operator to remove. Manifests, vote files and the watermark have their own findings.
       if !file.isRegular, FileNames.isAuxiliaryFile(file.name) || FileNames.isTemporary(file.name) {
-        let copyNames = ManifestHeader.names + VoteFile.names
+        let copyNames = ManifestHeader.names + VoteFile.names + [WatermarkRecord.fileName]
         if !copyNames.contains(file.name) { unlistedFiles.append(nonRegularFileEvidence(file)) }
         continue
       }

@@ -20,6 +20,8 @@ indirect enum BackgroundWork {
   case deleteSegments([SegmentName])
   /// Creates the reserve file.
   case createReserve
+  /// Updates the watermark file.
+  case watermark
   /// Moves a corrupt segment to the quarantine directory after it has been replaced.
   case quarantine(SegmentName)
   /// Writes the replacement for a corrupt segment.

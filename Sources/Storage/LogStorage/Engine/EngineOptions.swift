@@ -99,6 +99,14 @@ public struct EngineOptions: Sendable {
   /// marker, crash recovery cannot tell whether an invalid last batch was corrupted after it was
   /// synced or was torn by the crash.
   public var syncMarkerDelay: Duration = .milliseconds(5)
+
+  /// The time between a sync and the update of the watermark file. Must be positive. The default is
+  /// 100 ms.
+  ///
+  /// The watermark lets recovery detect that synced entries have disappeared from the end of the log.
+  /// Entries that were synced within this interval before a crash do not have that protection. Each
+  /// update costs one small write and one sync in the background.
+  public var watermarkInterval: Duration = .milliseconds(100)
   /// The space that each manifest file leaves for future edits, up to 16 MiB. The default is 32
   /// KiB.
   ///
@@ -141,11 +149,11 @@ public struct EngineOptions: Sendable {
           + "between \(Self.segmentBytesMin) and \(Layout.segmentBytesMax)")
     }
     guard batchBytesMax >= 1, pendingBytesMax >= 1, manifestHeadroomBytes >= 0, reserveBytes >= 0,
-      tailCacheBytesMax >= 0, syncMarkerDelay > .zero
+      tailCacheBytesMax >= 0, syncMarkerDelay > .zero, watermarkInterval > .zero
     else {
       throw LogError(
         .invalidOptions,
-        "batchBytesMax, pendingBytesMax and syncMarkerDelay must be positive; "
+        "batchBytesMax, pendingBytesMax, syncMarkerDelay and watermarkInterval must be positive; "
           + "manifestHeadroomBytes, reserveBytes and tailCacheBytesMax must not be negative")
     }
     if case .interval(let interval) = syncMode, interval <= .zero {

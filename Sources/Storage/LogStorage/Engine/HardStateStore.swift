@@ -58,14 +58,14 @@ struct HardStateStore: ~Copyable {
   /// The first vote file is synced before the second is written, so a crash can tear at most one of
   /// them. The second file is also synced before the request completes. If either file is lost
   /// later, the other still has the vote, so the node cannot vote twice in the same term.
-  func steps(storing contents: Contents, group: UID, incarnation: UID) -> [DiskStep] {
+  func steps(storing contents: Contents, group: UID, incarnation: UID, manifestEdit: UInt64)
+    -> [DiskStep]
+  {
     let vote = VoteFile(
       generation: generation + 1, state: contents.hardState, incarnation: incarnation, group: group,
-      lossRecord: contents.lossRecord, isClusterMember: isClusterMember)
-    let bytes = vote.encoded()
-    return VoteFile.names.flatMap { name -> [DiskStep] in
-      [.write(name, bytes, at: 0), .sync(name)]
-    }
+      lossRecord: contents.lossRecord, isClusterMember: isClusterMember,
+      manifestEdit: isClusterMember ? manifestEdit : 0)
+    return RecoveryPlan.overwriteVotes(with: vote)
   }
 
   /// Records that `contents` are durable in both files.

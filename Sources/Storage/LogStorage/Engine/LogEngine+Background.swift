@@ -12,7 +12,8 @@ extension LogEngine {
   }
 
   private mutating func nextBackgroundTask() -> BackgroundTask? {
-    // Deletions come first because they free space for the other jobs.
+    if let task = watermarkWriter.nextTask(manifestEdit: manifestWriter.editNumber) { return task }
+    // Deletions free space for the jobs below.
     if let task = cleaner.nextTask() { return task }
     if let task = allocator.nextTask() { return task }
     if let task = sealer.nextTask(group: group) { return task }
@@ -108,6 +109,7 @@ extension LogEngine {
       sealer.resume()
     case .createReserve:
       reserve.didCreate()
+    case .watermark: break
     case .quarantine(let name):
       cleaner.didQuarantine()
       manifestWriter.recordDeletion(of: [name])
@@ -143,6 +145,7 @@ extension LogEngine {
       reserve.didFailToCreate()
     case .seal:
       sealer.didRunOutOfSpace()
+    case .watermark: warnings.append(error)
     case .writeReplacement(let uid): discardReplacement(uid)
     case .deleteSegments, .deleteTemporaryFiles, .quarantine:
       poison(LogError(poisoning: error))
@@ -175,6 +178,8 @@ extension LogEngine {
     case .seal(let uid, _):
       guard error.isNotFound else { return false }
       sealer.didFindFileMissing(uid)
+    // The previous record remains a valid lower bound.
+    case .watermark: break
     case .quarantine: return false
     }
     warnings.append(error)

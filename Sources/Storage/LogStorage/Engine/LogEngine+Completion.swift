@@ -15,7 +15,11 @@ extension LogEngine {
       for batch in write.batches { tailCache.append(batch.cacheItem) }
       watermarks.didWriteEntries(through: index, truncatingAfter: write.truncateAfter)
       watermarks.didWriteRequests(through: tickets.upperBound)
-      if syncs { didSync(through: appender.end.ordinal) } else { scheduleSync(now) }
+      if syncs {
+        didSyncChanges(through: appender.end.ordinal, now: now)
+      } else {
+        scheduleSync(now)
+      }
       if case .always = options.syncMode { markerDeadline = now + options.syncMarkerDelay }
     case .marker(let write):
       appender.commit(write)
@@ -30,7 +34,7 @@ extension LogEngine {
       // This applies to the `interval` and `never` modes. In `always` mode, the write itself syncs
       // the frames and schedules the marker.
       if !appender.isSynced { markerDeadline = now + options.syncMarkerDelay }
-      didSync(through: ordinal)
+      didSyncChanges(through: ordinal, now: now)
     case .roll(let record, let update):
       commitManifest(update)
       syncCount += 1
@@ -69,7 +73,7 @@ extension LogEngine {
       commitManifest(update)
       terms.compact(through: index)
       watermarks.didWriteRequests(through: ticket)
-      didSync(through: appender.end.ordinal)
+      didSyncChanges(through: appender.end.ordinal, now: now)
     case .hardState(let contents, let ticket):
       _ = queue.removeFirst()
       hardStateStore.didStore(contents)
@@ -84,6 +88,16 @@ extension LogEngine {
     case .releaseReserve:
       reserve.didRelease()
     }
+  }
+
+  /// Handles a sync of batches or truncations, and schedules an update of the watermark file.
+  ///
+  /// Sync markers are left out of the watermark, so that a damaged marker does not count as a loss.
+  private mutating func didSyncChanges(through ordinal: UInt32, now: Duration) {
+    if !appender.isSynced, ordinal == appender.end.ordinal {
+      watermarkWriter.didSync(appender.record.uid, through: appender.end, now: now)
+    }
+    didSync(through: ordinal)
   }
 
   private mutating func didSync(through ordinal: UInt32) {
@@ -155,7 +169,7 @@ extension LogEngine {
       poison(cause)
       return
     }
-    if step.fileName == ManifestHeader.temporaryName, reserve.exists {
+    if step.fileName == ManifestHeader.temporaryName, work.update != nil, reserve.exists {
       // A manifest rewrite ran out of space. It may already have replaced one of the two manifest
       // files, so it cannot be abandoned. Delete the reserve to free space, and then retry.
       interruptedWork = work

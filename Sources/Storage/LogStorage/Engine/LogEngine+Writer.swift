@@ -376,7 +376,8 @@ extension LogEngine {
     -> DiskJob?
   {
     let steps = hardStateStore.steps(
-      storing: contents, group: group, incarnation: manifest.incarnation)
+      storing: contents, group: group, incarnation: manifest.incarnation,
+      manifestEdit: manifestWriter.editNumber)
     return start(.hardState(contents, ticket), steps)
   }
 
@@ -388,7 +389,10 @@ extension LogEngine {
     allocator.cancelRequest()
     discardReplacement()
     discardPreallocatedSegment()
-    guard background.isIdle, !needsManifestEdit, !sealer.hasWork, !cleaner.hasWork else {
+    watermarkWriter.expedite()
+    guard background.isIdle, !needsManifestEdit, !watermarkWriter.isDue, !sealer.hasWork,
+      !cleaner.hasWork
+    else {
       return nil
     }
     // Sync the segment first, because the edit declares all of its frames durable.

@@ -56,6 +56,7 @@ package struct LogEngine: ~Copyable {
   var sealer = SegmentSealer()
   var cleaner = FileCleaner()
   var reserve: SpaceReserve
+  var watermarkWriter: WatermarkWriter
 
   // Accepted requests.
   var queue = WriteQueue()
@@ -108,6 +109,7 @@ package struct LogEngine: ~Copyable {
     hardStateStore = HardStateStore(opened)
     appender = SegmentAppender(opened.active, group: opened.manifest.group)
     boot = opened.boot
+    watermarkWriter = WatermarkWriter(opened, interval: options.watermarkInterval)
     reserve = SpaceReserve(bytes: options.reserveBytes, existingBytes: opened.reserveBytes)
     allocator = SegmentAllocator(options: options, lastSequence: opened.lastSequence, seed: seed)
     tailCache = TailCache(bytesMax: options.tailCacheBytesMax)
@@ -463,6 +465,20 @@ package struct LogEngine: ~Copyable {
     return ticket
   }
 
+  /// The last entry that was recorded as committed, possibly in an earlier boot. After a loss, the
+  /// log may no longer contain this entry.
+  package var commitHint: LogPosition { watermarkWriter.record.commit }
+
+  /// Stores a committed, durable entry as the commit hint with the next watermark update.
+  package mutating func setCommitHint(_ position: LogPosition, now: Duration) {
+    if !isClosing { watermarkWriter.setCommitHint(position, now: now) }
+  }
+
+  /// Stores the size of the cluster in the watermark file (see `WatermarkRecord.memberCount`).
+  package mutating func setMemberCount(_ count: Int) {
+    if !isClosing { watermarkWriter.setMemberCount(UInt32(clamping: count)) }
+  }
+
   /// Returns the requests that have failed since the last call.
   package mutating func drainFailures() -> [FailedRequests] {
     defer { failures = [] }
@@ -477,6 +493,7 @@ package struct LogEngine: ~Copyable {
   package mutating func nextJob(_ lane: Lane, now: Duration) -> DiskJob? {
     defer { checkInvariants() }
     guard poison == nil else { return nil }
+    watermarkWriter.advance(to: now)
     switch lane {
     case .writer: return nextWriterJob(now: now)
     case .background: return nextBackgroundJob()
@@ -499,25 +516,23 @@ package struct LogEngine: ~Copyable {
         || reserve.needsRelease
     case .background:
       guard background.isIdle else { return false }
-      return cleaner.hasWork || allocator.hasRequest || sealer.hasWork
+      return cleaner.hasWork || allocator.hasRequest || sealer.hasWork || watermarkWriter.isDue
         || (shouldCreateReserve && !isClosed)
     }
   }
 
-  /// The time at which the driver must poll the writer lane to start a timed sync or write a sync
-  /// marker.
+  /// The time at which the driver must poll the writer lane to start a timed sync, write a sync
+  /// marker or update the watermark file.
   ///
-  /// The value is `nil` if neither is scheduled, if a writer job is in flight, or if the log is
+  /// The value is `nil` if none of these is scheduled, if a writer job is in flight, or if the log is
   /// closed or poisoned.
   package var deadline: Duration? {
     guard poison == nil, case .idle = writer else { return nil }
     // Ignore the marker deadline unless the queue is empty, because no marker is written while
     // requests are queued. Otherwise, while a request is blocked on the background lane, the driver
     // would keep seeing an expired deadline and poll in a busy loop.
-    switch (syncDeadline, queue.isEmpty ? markerDeadline : nil) {
-    case (let a?, let b?): return min(a, b)
-    case (let a, let b): return a ?? b
-    }
+    return .earlier(
+      .earlier(syncDeadline, watermarkWriter.deadline), queue.isEmpty ? markerDeadline : nil)
   }
 
   /// Reports the result of an in-flight job. `failure` is `nil` if every step succeeded.
@@ -562,5 +577,13 @@ package struct LogEngine: ~Copyable {
     precondition(
       appender.durableOrdinal <= appender.end.ordinal,
       "durable ordinal exceeds the last written ordinal")
+  }
+}
+
+extension Duration {
+  /// Returns the earlier of two deadlines, where `nil` means no deadline.
+  @inlinable package static func earlier(_ a: Duration?, _ b: Duration?) -> Duration? {
+    guard let a, let b else { return a ?? b }
+    return min(a, b)
   }
 }

@@ -20,6 +20,7 @@ extension Evidence {
     case .unsealed: "unsealed"
     case .manifest: "manifest"
     case .votes: "votes"
+    case .watermark: "watermark"
     case .missing: "missing"
     case .unlisted: "unknown"
     case .unknownKind: "unknownKind"
@@ -43,6 +44,7 @@ extension Evidence {
       ]
     case .manifest(let facts): facts.fields
     case .votes(let facts): facts.fields
+    case .watermark: []
     case .missing(let holdsEntries):
       [
         EvidenceField(
