@@ -162,6 +162,15 @@ package struct Batch: Sendable {
     self.bytes = bytes[0..<header.bodyBytes]
   }
 
+  /// Encodes one or more consecutive entries that fit in a batch.
+  package init(encoding entries: [Entry], group: UID, compression: Compression = .none)
+    throws(FormatError)
+  {
+    var builder = BatchBuilder(group: group, firstIndex: entries[0].index)
+    for entry in entries { builder.append(entry.payload.span, kind: entry.kind, term: entry.term) }
+    try self.init(builder.finish(compression).body)
+  }
+
   /// The concatenated payloads, which may be compressed.
   package var storedPayload: Bytes {
     bytes[Layout.bodyHeader..<Layout.bodyHeader + header.storedBytes]
@@ -236,6 +245,23 @@ package struct Batch: Sendable {
     entries.reserveCapacity(header.count)
     while let entry = try reader.next() { entries.append(entry) }
     return entries
+  }
+
+  /// Returns the entries in `range` that pass their own checksums, even if other entries do not.
+  ///
+  /// The payloads of a compressed batch form one block, so it yields all of those entries or none.
+  package func intactEntries(in range: ClosedRange<LogIndex>) -> [Entry] {
+    guard header.codec == .none, let rows = try? rows() else {
+      return (try? entries(in: range)) ?? []
+    }
+    var start = 0
+    return zip(header.indices, rows).compactMap { index, row in
+      let payload = storedPayload[start..<start + row.length]
+      start += row.length
+      guard range.contains(index), CRC32C.checksum(payload.span) == row.checksum else { return nil }
+      return Entry(
+        index: index, term: row.term, kind: row.kind, payload: payload, checksum: row.checksum)
+    }
   }
 
   /// Returns a reader that yields the entries in `range` without allocating an array.

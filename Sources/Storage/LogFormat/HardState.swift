@@ -33,6 +33,14 @@ public struct LossRecord: Hashable, Sendable {
     self.term = term
     self.upperBound = upperBound
   }
+
+  /// Returns a record that covers both losses. It has a bound only if both records have one.
+  package func merged(with other: LossRecord?) -> LossRecord {
+    guard let other else { return self }
+    return LossRecord(
+      term: max(term, other.term),
+      upperBound: upperBound.flatMap { bound in other.upperBound.map { max(bound, $0) } })
+  }
 }
 
 /// One of the two on-disk copies of a node's hard state.

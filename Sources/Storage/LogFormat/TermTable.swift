@@ -22,6 +22,14 @@ public struct TermTable: Hashable, Sendable {
   /// The term of the last entry, or `previousTerm` if the log is empty.
   public var lastTerm: Term { runs.last?.term ?? previousTerm }
 
+  /// The position of the last entry, or of the entry before `firstIndex` if the log is empty.
+  package var last: LogPosition { LogPosition(term: lastTerm, index: lastIndex) }
+
+  /// Returns whether the table has the given term at the given index.
+  package func contains(_ position: LogPosition) -> Bool {
+    term(at: position.index) == position.term
+  }
+
   /// Returns the term at `index`, or `nil` if the table does not cover that index.
   ///
   /// The term at `firstIndex - 1` is available because the AppendEntries consistency check needs

@@ -51,6 +51,20 @@ public struct RecoveryError: Error, Sendable {
     self.init(.storage, "\(error)", storageError: error)
   }
 
+  /// Creates the error for a cluster member that has lost its hard state.
+  package init(
+    voteLostIn diagnosis: Diagnosis,
+    because reason: String = "the two vote files are unusable or contradict each other"
+  ) {
+    self.init(
+      .corrupt,
+      "\(diagnosis.evidence.path) was not modified: its vote is lost because \(reason); opening "
+        + "it could let this member vote twice in a term and lose committed entries; replace this "
+        + "member by starting a new node with `--join` and running `raftlog members replace`, or, "
+        + "if it is the cluster's only member, run `raftlog recover-quorum`",
+      findings: diagnosis.findings)
+  }
+
   /// Creates an error that describes the most severe of `findings`, which must not be empty.
   package init(blockedBy findings: [Finding], path: String) {
     let mostSevere = findings.max { $0.severity < $1.severity }!

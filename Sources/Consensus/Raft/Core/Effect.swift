@@ -46,6 +46,8 @@ public enum Effect: Sendable {
   case steppedDown(StepDownReason)
   /// Persist the loss record, or clear it if the value is `nil`.
   case saveLossRecord(LossRecord?)
+  /// Delete the entries after this index, then report `Event.durable`.
+  case truncate(WriteID, after: LogIndex)
   /// Close the connection to a peer that violated the protocol.
   case protocolViolation(NodeID, ProtocolViolation)
   /// Stop the node. The core no longer participates in the protocol.

@@ -39,6 +39,16 @@ public enum Event: Sendable {
   /// A committed, unapplied entry is unreadable and cannot be repaired because the peers have
   /// compacted it.
   case entryLost(LogIndex)
+  /// Entries in `RecoveredState.unknownConfigurations` have become readable.
+  indirect case entriesRepaired(LogSlice)
+  /// The leader cannot read the entry at this index, and the members with these incarnations do not
+  /// have it. Each of them must have replied in the current term, without a loss record.
+  ///
+  /// If they form a quorum, the entry was never committed. The leader then steps down and deletes the
+  /// entry and all later entries.
+  case entryAbsent(LogIndex, from: Set<UID>)
+  /// The cluster's initial configuration, which this node had lost, is durable again.
+  indirect case initialConfigurationRestored(Configuration)
   /// A local snapshot is corrupt, so compaction must not rely on it.
   case snapshotCorrupt(UID)
   /// An `Effect.installSnapshot` completed. The snapshot is durable, the log starts after it and

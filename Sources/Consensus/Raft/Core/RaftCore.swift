@@ -51,6 +51,7 @@ public struct RaftCore: ~Copyable {
 
   /// The time at which the caller must deliver `Event.deadline`, or `nil` if no timer is running.
   public var deadline: Duration? {
+    if server.hasEntriesToApply, role.kind == .follower { return server.now }
     guard let proposalDeadline = server.forwardedProposals.deadline else { return role.deadline }
     return role.deadline.map { min($0, proposalDeadline) } ?? proposalDeadline
   }
@@ -129,6 +130,10 @@ public struct RaftCore: ~Copyable {
     case .compact(let index):
       if !isHalted, !server.isInstallingSnapshot { server.compact(through: index) }
     case .entryLost(let index): handleLostEntry(index)
+    case .entriesRepaired(let entries): server.didRepair(entries)
+    case .entryAbsent(let index, let members): discardIfUncommitted(index, absentFrom: members)
+    case .initialConfigurationRestored(let configuration):
+      server.restoreInitialConfiguration(configuration)
     case .snapshotCorrupt(let uid): server.corruptSnapshot = uid
     case .snapshotInstalled(let uid): snapshotInstalled(uid)
     case .segmentVerified(let uid, let entries): segmentVerified(uid, entries)
@@ -207,6 +212,25 @@ public struct RaftCore: ~Copyable {
     if let successor = reason.successor { server.send(.timeoutNow, to: successor) }
   }
 
+  /// Deletes a leader's unreadable entry if a quorum does not have it. The leader could otherwise
+  /// never commit again, because it cannot replicate the entry.
+  ///
+  /// The first commit of an entry uses the configuration before that entry or its direct successor,
+  /// and their quorums intersect. The members replied in this term, so an earlier leader can no longer
+  /// give them the entry. The node steps down so that it does not reuse the indices in the same term.
+  private mutating func discardIfUncommitted(_ index: LogIndex, absentFrom members: Set<UID>) {
+    guard role.kind == .leader, index > server.log.commit, index <= server.log.last.index else {
+      return
+    }
+    let configuration = server.log.configurations.active(index - 1).configuration
+    let result = configuration.quorum.voteResult { id in
+      configuration[id].map { members.contains($0.incarnation) }
+    }
+    guard !configuration.members.isEmpty, result == .won else { return }
+    stepDown(.uncommittedEntryCorrupt(index))
+    server.truncate(after: index - 1)
+  }
+
   mutating func halt(_ reason: HaltReason) {
     guard !isHalted else { return }
     server.abandonForwardedProposals()
@@ -231,6 +255,8 @@ public struct RaftCore: ~Copyable {
     case .leader: withLeader { leader, server in leader.handleDeadline(&server) }
     case .preCandidate, .candidate: handleCampaignDeadline()
     case .follower:
+      // Apply the entries up to the commit hint, which needs no leader.
+      server.scheduleApply()
       withFollower { follower, server in
         follower.failReads(.timedOut, dueBy: server.now, &server)
         return nil

@@ -78,12 +78,14 @@ struct ServerState: ~Copyable {
   }
 
   /// Whether this node may start an election, which requires it to be a voter without a loss
-  /// record.
+  /// record and to know the latest configuration in its log.
   ///
   /// A voter that is being removed remains eligible until it knows that the removal is committed.
   /// It may be the only node that can win an election and then commit the removal (Raft
   /// dissertation 4.2.2, figure 4.6).
-  var mayCampaign: Bool { lossRecord == nil && hasSuffrage(\.votes) }
+  var mayCampaign: Bool {
+    lossRecord == nil && log.unknownConfigurations.isEmpty && hasSuffrage(\.votes)
+  }
 
   /// Whether this node is a member that has finished joining.
   var isActiveMember: Bool { hasSuffrage { $0 != .joining } }
@@ -165,6 +167,19 @@ struct ServerState: ~Copyable {
     return id
   }
 
+  /// Deletes the uncommitted entries after `index` without replacing them.
+  mutating func truncate(after index: LogIndex) {
+    log.truncate(after: index)
+    writes.truncate(after: index)
+    effects.append(.truncate(writes.issue(last: index, bytes: 0, at: now), after: index))
+  }
+
+  mutating func didRepair(_ entries: LogSlice) { log.didRepair(entries) }
+
+  mutating func restoreInitialConfiguration(_ configuration: Configuration) {
+    log.restoreInitialConfiguration(configuration)
+  }
+
   mutating func nextFetchID() -> FetchID {
     lastFetchID += 1
     return FetchID(rawValue: lastFetchID)
@@ -184,11 +199,15 @@ struct ServerState: ~Copyable {
     scheduleApply()
   }
 
+  /// Whether `scheduleApply` has entries to request. Between steps, this is true only after starting
+  /// with a commit hint.
+  var hasEntriesToApply: Bool { applyingIndex < min(log.commit, log.durable) }
+
   /// Emits `Effect.apply` for entries that are both committed and locally durable.
   ///
   /// Applying an entry before it is locally durable could leave a persistent state machine ahead of
   /// its log after a power failure.
-  private mutating func scheduleApply() {
+  mutating func scheduleApply() {
     let index = min(log.commit, log.durable)
     guard index > applyingIndex else { return }
     applyingIndex = index

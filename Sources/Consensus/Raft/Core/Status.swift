@@ -138,6 +138,18 @@ extension RaftCore {
   /// The log index of the active configuration.
   public var configurationIndex: LogIndex { server.log.configurations.latest.index }
 
+  /// The number of members in the active configuration.
+  package var memberCount: Int { server.configuration.members.count }
+
+  /// The unreadable entries that may be configurations. While there are any, the active configuration
+  /// may be out of date and the node does not campaign.
+  public var unknownConfigurations: RangeSet<LogIndex> { server.log.unknownConfigurations }
+
+  /// The last entry that is both committed and locally durable.
+  package var durableCommit: LogPosition? {
+    server.log.position(at: min(server.log.commit, server.log.durable))
+  }
+
   /// Whether this node is a member that has finished joining.
   ///
   /// A node that is being removed remains active until it knows that the removal is committed.
@@ -162,6 +174,7 @@ extension RaftCore {
     guard index > 0, index <= log.applied, let position = log.position(at: index) else {
       return nil
     }
+    guard log.unknownConfigurations.ranges.allSatisfy({ $0.lowerBound > index }) else { return nil }
     let configuration = log.configurations.active(index)
     // A joining node may not have received a configuration yet.
     guard !configuration.configuration.members.isEmpty else { return nil }

@@ -14,11 +14,13 @@ public enum StepDownReason: Hashable, Sendable {
   case removed(successor: NodeID?)
   /// The leader lost a committed entry before applying it, and needs a snapshot from a new leader.
   case entryLost(successor: NodeID)
+  /// The leader deleted a corrupt entry at this index after learning that it was never committed.
+  case uncommittedEntryCorrupt(LogIndex)
 
   /// The node that should receive TimeoutNow, if any.
   var successor: NodeID? {
     switch self {
-    case .quorumLost, .diskStalled: nil
+    case .quorumLost, .diskStalled, .uncommittedEntryCorrupt: nil
     case .removed(let successor): successor
     case .entryLost(let successor): successor
     }
@@ -31,6 +33,8 @@ extension StepDownReason: CustomStringConvertible {
     switch self {
     case .quorumLost: "no contact with a quorum for an election timeout"
     case .diskStalled: "a disk write stalled"
+    case .uncommittedEntryCorrupt(let index):
+      "entry \(index) is corrupt and was never committed, so the log was truncated before it"
     case .removed: "this node is no longer a voter"
     case .entryLost: "a committed entry was lost before it was applied"
     }

@@ -40,6 +40,11 @@ struct ConfigurationHistory {
     entries.append(entry)
   }
 
+  /// Adds an entry that may precede existing entries.
+  mutating func insert(_ entry: ConfigurationEntry) {
+    entries.insert(entry, at: entries.firstIndex { $0.index > entry.index } ?? entries.count)
+  }
+
   mutating func truncate(after index: LogIndex) {
     require(index >= base.index, "cannot truncate the base configuration")
     while let last = entries.last, last.index > index { entries.removeLast() }

@@ -39,6 +39,8 @@ struct ReplicaLog {
   private(set) var durable: LogIndex
   private(set) var commit: LogIndex
   private(set) var applied: LogIndex
+  /// The unreadable entries that may be configurations and are missing from `configurations`.
+  private(set) var unknownConfigurations: RangeSet<LogIndex>
 
   init(_ recovered: RecoveredState) {
     terms = recovered.terms
@@ -47,8 +49,9 @@ struct ReplicaLog {
     for entry in recovered.configurations { configurations.append(entry) }
     snapshot = recovered.snapshot
     durable = recovered.terms.lastIndex
-    // The commit index is not persisted. Applied and compacted entries give a lower bound.
-    commit = max(recovered.applied, recovered.terms.firstIndex - 1)
+    let hint = recovered.terms.contains(recovered.commitHint) ? recovered.commitHint.index : 0
+    commit = max(recovered.applied, recovered.terms.firstIndex - 1, hint)
+    unknownConfigurations = recovered.unknownConfigurations
     applied = recovered.applied
   }
 
@@ -71,19 +74,38 @@ struct ReplicaLog {
   /// until the cache exceeds `tailBytesMax`.
   mutating func append(_ slice: LogSlice, minPeerMatch: LogIndex, _ options: RaftOptions) {
     let previousIndex = slice.first - 1
-    require(previousIndex >= commit, "cannot truncate committed entries")
+
     require(previousIndex <= last.index, "append would leave a gap in the log")
-    if previousIndex < last.index {
-      terms.truncate(after: previousIndex)
-      tail.truncate(after: previousIndex)
-      configurations.truncate(after: previousIndex)
-      durable = min(durable, previousIndex)
-    }
+    if previousIndex < last.index { truncate(after: previousIndex) }
     terms.append(slice.runs, through: slice.last)
     tail.append(through: slice.last, bytes: slice.bytes)
     tail.trim(to: options.tailBytesMax)
     tail.trim(to: options.tailBytesKept, through: min(minPeerMatch, applied))
     for entry in slice.configurations { configurations.append(entry) }
+  }
+
+  mutating func truncate(after index: LogIndex) {
+    require(index >= commit, "cannot truncate committed entries")
+    terms.truncate(after: index)
+    tail.truncate(after: index)
+    configurations.truncate(after: index)
+    unknownConfigurations.remove(contentsOf: index + 1..<LogIndex.max)
+    durable = min(durable, index)
+  }
+
+  /// Adds the configurations among entries that were unreadable when the node started.
+  mutating func didRepair(_ entries: LogSlice) {
+    guard contains(entries.lastPosition) else { return }
+    for entry in entries.configurations where unknownConfigurations.contains(entry.index) {
+      configurations.insert(entry)
+    }
+    unknownConfigurations.remove(contentsOf: Range(entries.indices))
+  }
+
+  /// Sets the configuration at index 0, unless the node already knows a configuration.
+  mutating func restoreInitialConfiguration(_ initial: Configuration) {
+    guard configuration.members.isEmpty else { return }
+    configurations = ConfigurationHistory(ConfigurationEntry(index: 0, configuration: initial))
   }
 
   /// Records that no entries are cached in memory. This is the case after a segment file from the
@@ -141,7 +163,13 @@ struct ReplicaLog {
     if contains(info.position) {
       terms.compact(through: info.position.index)
       tail.compact(through: info.position.index)
+      // The snapshot's configuration may come from an entry that this node cannot read.
+      if unknownConfigurations.contains(info.configuration.index) {
+        configurations.insert(info.configuration)
+      }
       configurations.compact(through: info.position.index)
+      unknownConfigurations.remove(contentsOf: 0..<info.position.index + 1)
+      restoreInitialConfiguration(info.configuration.configuration)
     } else {
       require(info.position.index > commit, "snapshot conflicts with committed entries")
       // The log either ends before the snapshot's last entry or conflicts with it. In both cases no
@@ -150,6 +178,7 @@ struct ReplicaLog {
       tail = CachedTail(after: info.position.index)
       configurations = ConfigurationHistory(info.configuration)
       durable = 0
+      unknownConfigurations = RangeSet()
     }
     durable = max(durable, info.position.index)
     // The commit and applied indices may already be past the snapshot if it was sent to replace a

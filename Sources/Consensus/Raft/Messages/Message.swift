@@ -322,15 +322,18 @@ public struct ProposeReply: Hashable, Sendable {
 
 /// A request for copies of entries that the sender can no longer read from its own disk.
 public struct RepairRequest: Hashable, Sendable {
-  /// The index of the first requested entry.
+  /// The index of the first requested entry, or 0 to request the cluster's initial configuration.
   public var first: LogIndex
   /// The index of the last requested entry.
   public var last: LogIndex
+  /// Whether the recipient may reply with the intact entries of a batch that is partly corrupt.
+  public var acceptsPartialBatch: Bool
 
   /// Creates a request for the entries `first...last`.
-  public init(first: LogIndex, last: LogIndex) {
+  public init(first: LogIndex, last: LogIndex, acceptsPartialBatch: Bool = false) {
     self.first = first
     self.last = last
+    self.acceptsPartialBatch = acceptsPartialBatch
   }
 }
 
@@ -343,11 +346,19 @@ public struct RepairReply: Hashable, Sendable {
   public var first: LogIndex
   /// The sender's last compacted index. Entries up to this index exist only in its snapshots.
   public var compacted: LogIndex
+  /// The term of the sender's entry at `first`, even if that entry is corrupt, or 0 if there is none.
+  public var term: Term
+  /// Whether the sender may have lost entries, in which case a missing entry proves nothing.
+  public var mayHaveLostEntries: Bool
 
   /// Creates a reply to the request that starts at `first`.
-  public init(first: LogIndex, compacted: LogIndex) {
+  public init(
+    first: LogIndex, compacted: LogIndex, term: Term = 0, mayHaveLostEntries: Bool = false
+  ) {
     self.first = first
     self.compacted = compacted
+    self.term = term
+    self.mayHaveLostEntries = mayHaveLostEntries
   }
 }
 

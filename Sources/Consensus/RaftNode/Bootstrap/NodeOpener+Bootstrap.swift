@@ -46,6 +46,7 @@ extension NodeOpener {
         return .member(of: group)
       }
       let diagnosis = Diagnosis(evidence)
+      if evidence.isClusterMember { return .member(of: try NodeRecovery.group(of: diagnosis)) }
       guard diagnosis.isUninitialized else {
         throw RecoveryError(blockedBy: diagnosis.blockingFindings, path: directory.path)
       }

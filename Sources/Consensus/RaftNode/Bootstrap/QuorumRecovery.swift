@@ -76,7 +76,7 @@ package struct QuorumRecovery: Sendable {
       let votes = diagnosis.evidence.votes.compactMap { $0.file?.state.term }
       term = max(last.term, votes.max() ?? 0)
     } catch {
-      throw Self.logError(error)
+      throw LogError(wrapping: error)
     }
   }
 
@@ -114,16 +114,6 @@ package struct QuorumRecovery: Sendable {
       }
     }
     throw LogError(.corrupt, "\(directory.path) has no valid snapshot: \(reason)")
-  }
-
-  private static func logError(_ error: any Error) -> LogError {
-    switch error {
-    case let error as LogError: error
-    case let error as RecoveryError: LogError(error)
-    case let error as StorageError: LogError(error)
-    case let error as FormatError: LogError(.corrupt, error.message)
-    default: preconditionFailure("unexpected error type: \(error)")
-    }
   }
 
   // MARK: Creating the new cluster
@@ -179,7 +169,7 @@ package struct QuorumRecovery: Sendable {
       try copySnapshot(to: group, of: Configuration([member]), in: target, uid: UID(using: &random))
       return group
     } catch {
-      throw Self.logError(error)
+      throw LogError(wrapping: error)
     }
   }
 
@@ -225,9 +215,7 @@ private struct QuorumRecoveryWriter: ~Copyable {
 
   /// Appends the entries as one batch.
   mutating func append(_ entries: [Entry]) throws {
-    var builder = BatchBuilder(group: engine.group, firstIndex: entries[0].index)
-    for entry in entries { builder.append(entry.payload.span, kind: entry.kind, term: entry.term) }
-    let batch = try Batch(builder.finish(compression).body)
+    let batch = try Batch(encoding: entries, group: engine.group, compression: compression)
     try submit { (engine) throws(LogError) in try engine.append(batch, from: entries[0].index) }
   }
 

@@ -91,10 +91,6 @@ extension StoredBatch {
   func trimmedBatch() throws(FormatError) -> Batch {
     guard indices.upperBound < batch.header.lastIndex else { return batch }
     let entries = try batch.entries(in: batch.header.firstIndex...indices.upperBound)
-    var builder = BatchBuilder(group: batch.header.group, firstIndex: batch.header.firstIndex)
-    for entry in entries {
-      builder.append(entry.payload.span, kind: entry.kind, term: entry.term)
-    }
-    return try Batch(builder.finish(.none).body)
+    return try Batch(encoding: entries, group: batch.header.group)
   }
 }

@@ -32,6 +32,7 @@ extension Node {
     case .publish(let staged):
       snapshots.didPublish(staged, on: &snapshotLane)
       switch staged.origin {
+      case .local where staged.info.position.index == 0: didPublishInitialSnapshot(staged.info)
       case .local: didPublishLocalSnapshot(staged.info)
       case .received: install(staged.info)
       }

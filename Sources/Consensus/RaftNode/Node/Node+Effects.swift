@@ -14,10 +14,18 @@ extension Node {
       submit { (engine) throws(LogError) in try engine.save(state) }.map {
         writes.begin(write, $0)
       }
+    case .truncate(let write, let index):
+      entryCache.truncate(after: index)
+      writes.begin(
+        write,
+        isWaitingForSpace
+          ? nil : submit { (engine) throws(LogError) in try engine.truncate(after: index) })
     case .send(let envelope, let write): send(envelope, after: write, with: attachment)
     case .fetch(let fetch, _, let after, let bytesMax, let allowsSegment):
       self.fetch(fetch, after, bytesMax, allowsSegment: allowsSegment)
-    case .apply(let index): effects.append(.apply(through: index))
+    case .apply(let index):
+      isCommitHintOutdated = true
+      effects.append(.apply(through: index))
     case .resolve(let id, let outcome): effects.append(.resolve(id, outcome))
     case .readReady(let id, let index): effects.append(.readReady(id, at: index))
     case .readFailed(let id, let reason): effects.append(.readFailed(id, reason))
@@ -29,6 +37,7 @@ extension Node {
       submit { (engine) throws(LogError) in try engine.compact(through: index) }
       snapshots.removeObsolete(logStart: index + 1, on: &snapshotLane)
     case .roleChanged(let role, let term, let leader):
+      if leader != nil { segmentScrubber.retryNow() }
       effects.append(.roleChanged(role, term, leader: leader))
     case .steppedDown(let reason): report(.steppedDown(reason))
     case .saveLossRecord(let record):

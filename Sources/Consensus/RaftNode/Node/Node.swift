@@ -41,6 +41,13 @@ package struct Node: ~Copyable {
   var segmentScrubber: SegmentScrubber
   var snapshotScrubber: SnapshotScrubber
   var fetches = PendingFetches()
+  var configurationRepair = ConfigurationRepair()
+  /// Whether the commit index has advanced since it was last passed to the engine.
+  var isCommitHintOutdated = false
+  /// The index of the configuration whose size was last passed to the engine.
+  private var countedConfiguration: LogIndex?
+  /// Whether no event has been handled yet. The first step starts any repairs.
+  private var isStarting = true
   /// Whether the engine has started to close the log and has not finished.
   private var isClosing = false
   /// The first fatal storage error of this step. `pollStorage` passes it to the core.
@@ -97,6 +104,7 @@ package struct Node: ~Copyable {
     time = .earlier(time, diskFull?.retryDeadline)
     // A halted node does not scrub or repair.
     if core.roleKind == .halted { return time }
+    if isStarting, !segmentScrubber.suspects.isEmpty { return now }
     return .earlier(time, .earlier(segmentScrubber.deadline, snapshotScrubber.deadline))
   }
 
@@ -159,10 +167,11 @@ package struct Node: ~Copyable {
     case .notSent(let envelope):
       switch envelope.message {
       case .propose(let request): step(.notForwarded(request.proposal.id))
-      case .repair: repairRequestNotSent()
+      case .repair(let request) where request.first > 0: repairRequestNotSent()
       default: break
       }
     case .peerObservedTerm(let term):
+      segmentScrubber.retryNow()
       let stored = durableState.term
       if term > stored { step(.stop(.voteLost(observed: term, stored: stored))) }
     case .receivedPartialMessage(let peer, let incarnation):
@@ -186,12 +195,14 @@ package struct Node: ~Copyable {
 
   /// Ends a step by advancing repairs, handling storage completions and starting new disk jobs.
   private mutating func finishStep() {
+    isStarting = false
     advanceRepairs()
     var job = engine.nextJob(.writer, now: now)
     // Asking for a writer job can itself complete or fail a request, so poll the engine again after
     // each such call.
     while handleDeferredEvent() || pollStorage() { job = job ?? engine.nextJob(.writer, now: now) }
     if let job { effects.append(.execute(.writer, job)) }
+    updateWatermarkHints()
     if let job = engine.nextJob(.background, now: now) {
       effects.append(.execute(.background, job))
     }
@@ -205,6 +216,20 @@ package struct Node: ~Copyable {
     // core's durable index, because during a pending truncation the engine's durable index still
     // counts the old entries, whose replacements are not on disk yet.
     entryCache.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
+  }
+
+  /// Passes the commit hint and the size of the cluster to the engine.
+  private mutating func updateWatermarkHints() {
+    // Wait until the term is durable. After restarting in an earlier term, this node could follow a
+    // deposed leader that lacks the committed entry, and would halt because of the hint.
+    if isCommitHintOutdated, engine.hardState.term == core.term, let commit = core.durableCommit {
+      isCommitHintOutdated = false
+      engine.setCommitHint(commit, now: now)
+    }
+    if countedConfiguration != core.configurationIndex, !mayHaveOutdatedConfiguration {
+      countedConfiguration = core.configurationIndex
+      engine.setMemberCount(core.incarnation(of: id) == incarnation ? core.memberCount : 0)
+    }
   }
 
   /// Passes the oldest deferred event to the core. Returns `false` if there is none.
@@ -236,6 +261,9 @@ package struct Node: ~Copyable {
   /// out of date.
   private mutating func receive(_ packet: Packet, from incarnation: UID) {
     let peer = packet.envelope.from
+    if configurationRepair.isActive, mayHaveOutdatedConfiguration {
+      configurationRepair.recordContact(peer)
+    }
     if packet.envelope.message.requiresMatchingIncarnation, let known = core.incarnation(of: peer),
       known != incarnation
     {
@@ -244,7 +272,7 @@ package struct Node: ~Copyable {
     }
     switch packet.envelope.message {
     case .repair(let request): handleRepairRequest(request, from: peer)
-    case .repairReply(let reply): receive(reply, packet.batches, from: peer)
+    case .repairReply(let reply): receive(reply, packet, from: incarnation)
     default:
       step(.received(packet.envelope), with: .packet(packet))
       if case .chunkReply(let reply) = packet.envelope.message { scrubSnapshotIfDeclined(reply) }
@@ -283,14 +311,15 @@ package struct Node: ~Copyable {
   private mutating func fetchCompleted(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>)
   {
     guard let pending = fetches.finish(fetch) else { return }
-    if case .failure(let error) = result, !error.isTransient {
+    if case .failure(let error) = result, !error.isTransient || pending.peer == id {
       entryUnreadable(pending.first, isRequired: false)
     }
     let batches = (try? result.get()) ?? []
-    if let peer = pending.peer {
-      // Do not reply after a failed read. An empty reply would claim that the entries are absent.
-      return batches.isEmpty ? () : sendRepairReply(pending.first, with: batches, to: peer)
+    if pending.peer == id {
+      for batch in batches { loadConfigurations(from: batch) }
+      return
     }
+    if let peer = pending.peer { return sendRepairReply(pending.first, with: batches, to: peer) }
     // After a short or failed read, the core gets the remaining entries from another source or
     // retries on the follower's next reply.
     step(
@@ -345,15 +374,16 @@ extension Message {
   /// Whether to drop the message if the sender's incarnation differs from the incarnation that the
   /// configuration lists for the sender.
   ///
-  /// This applies to vote, pre-vote, append, chunk and repair replies. It also applies to an
+  /// This applies to vote, pre-vote, append and chunk replies. It also applies to an
   /// unsuccessful proposal reply: a new incarnation cannot know whether the member accepted the
   /// proposal before its disk was wiped, so its rejection may be wrong. A successful proposal reply
   /// is accepted from any incarnation, even one that this node's configuration does not list yet.
   fileprivate var requiresMatchingIncarnation: Bool {
     switch self {
     case .proposeReply(let reply): if case .done = reply.outcome { false } else { true }
-    case .preVoteReply, .voteReply, .appendReply, .chunkReply, .repairReply: true
-    case .preVote, .vote, .append, .chunk, .timeoutNow, .read, .readReply, .propose, .repair:
+    case .preVoteReply, .voteReply, .appendReply, .chunkReply: true
+    case .preVote, .vote, .append, .chunk, .timeoutNow, .read, .readReply, .propose, .repair,
+      .repairReply:
       false
     }
   }

@@ -51,6 +51,10 @@ package struct OpenedNode: ~Copyable {
   let olderSnapshots: [SnapshotName]
   /// The corrupt snapshots that recovery skipped and quarantined.
   package let corruptSnapshots: [CorruptSnapshot]
+  /// The conditions that recovery found in the directory.
+  package let findings: [Finding]
+  let unreadable: RangeSet<LogIndex>
+  let unknownConfigurations: RangeSet<LogIndex>
 
   /// The last index covered by `snapshot`, or 0 if there is no snapshot.
   package var snapshotIndex: LogIndex { snapshot?.info.position.index ?? 0 }
@@ -64,10 +68,16 @@ package struct OpenedNode: ~Copyable {
   ///   - now: The current time, on the monotonic clock used for `Node.step`.
   package consuming func start(applied: LogIndex, seed: UInt64, at now: Duration) -> Node {
     let info = snapshotIndex > 0 ? snapshot?.info : nil
-    let recovered = RecoveredState(
+    // A state machine that persists its state may be ahead of a damaged log. The node then counts
+    // from the snapshot, and the state machine skips the entries that it has already applied.
+    let isDamaged = engine.lossRecord != nil || !unknownConfigurations.isEmpty
+    let applied = isDamaged ? min(applied, snapshotIndex) : applied
+    var recovered = RecoveredState(
       id: id, incarnation: incarnation, boot: engine.boot, hardState: engine.hardState,
       terms: engine.terms, snapshot: info, base: baseConfiguration, configurations: configurations,
       applied: applied, lossRecord: engine.lossRecord)
+    recovered.commitHint = engine.commitHint
+    recovered.unknownConfigurations = unknownConfigurations
     var raft = options.raft
     // Limit the size of received segments, so that the rest of the log still fits in the quota.
     if let quota = engine.options.bytesMax {
@@ -75,9 +85,29 @@ package struct OpenedNode: ~Copyable {
     }
     let core = RaftCore(recovered, options: raft, seed: seed, at: now)
     let store = SnapshotStore(newest: snapshot?.info, older: olderSnapshots)
-    return Node(
+    let segments = segmentsToScrub
+    var node = Node(
       core: core, engine: engine, snapshots: store, options: options, applied: applied,
       seed: seed ^ 0x9E37_79B9_7F4A_7C15)
+    for segment in segments { node.segmentScrubber.enqueue(segment) }
+    return node
+  }
+
+  /// The amount of the log that a node scrubs right after it starts.
+  private static var startupScrubBytes: Int { 1 << 30 }
+
+  /// The segments with known damage, followed by the newest ended segments if scrubbing is enabled.
+  /// Recovery does not read the entries before the snapshot, which a lagging peer may still need.
+  private var segmentsToScrub: [SegmentRecord] {
+    let files = Set(findings.filter { $0.verdict.preventsOpen || $0.failure != nil }.map(\.file))
+    let ended = engine.manifest.segments.dropLast()
+    let damaged = ended.filter {
+      files.contains($0.fileName)
+        || !unreadable.isDisjoint(RangeSet($0.firstIndex..<$0.end!.index + 1))
+    }
+    guard options.scrubCycle != nil else { return damaged }
+    let start = engine.startIndex(ofLastBytes: Self.startupScrubBytes)
+    return damaged + ended.filter { $0.end!.index >= start }
   }
 }
 
@@ -98,8 +128,8 @@ package enum NodeOpener {
   ///   - options: The options of the node.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings and tolerated I/O errors.
-  /// - Throws: `LogError` if the sync mode is not `always`, if `SnapshotSelector` or
-  ///   `LogOpener.open` fails, or if the log cannot be read or reset.
+  /// - Throws: `LogError` if the sync mode is not `always`, if `NodeRecovery` refuses the
+  ///   directory, or if the log cannot be read or reset.
   package static func open(
     _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64,
     reporter: StorageReporter
@@ -110,20 +140,69 @@ package enum NodeOpener {
         "a cluster member must sync entries before acknowledging them; set the sync mode to "
           + "`always`")
     }
-    let snapshots = try SnapshotSelector(group: group, in: directory)
-    let plan = try LogOpener.open(
-      directory, options: options.engine, group: group, isMember: true, seed: seed,
-      reporter: reporter)
+    try options.engine.validate()
+    var recovery: NodeRecovery?
+    let plan = try LogOpener.recover(directory, seed: seed, reporter: reporter) {
+      (seed) throws(LogError) in
+      let result = try planRecovery(directory, group: group, options.engine, seed: seed)
+      recovery = result.recovery
+      return result.plan
+    }
+    try recovery?.snapshots.quarantineCorruptSnapshots(in: directory)
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
-    let snapshot = snapshots.newest
+    let snapshot = recovery?.snapshot
     if let info = snapshot?.info { try completeInstallation(info, &engine, directory) }
     for warning in engine.drainWarnings() { reporter.report(warning: warning) }
-    let (base, configurations) = try configurations(engine, snapshot?.info, directory)
+    let committed =
+      snapshot?.info.configuration ?? ConfigurationEntry(index: 0, configuration: Configuration())
+    let compacted = engine.firstIndex - 1
+    // The base normally represents the configuration in effect before the log's first entry. The
+    // snapshot's configuration may be more recent than that, but is safe to use instead: it is
+    // committed, so a truncation cannot make an earlier configuration active again.
+    let base = ConfigurationEntry(
+      index: min(committed.index, compacted), configuration: committed.configuration)
+    let configurations =
+      (committed.index > compacted ? [committed] : []) + (recovery?.configurations ?? [])
     return OpenedNode(
       id: id, incarnation: plan.opened.manifest.incarnation, options: options, snapshot: snapshot,
       engine: engine, baseConfiguration: base, configurations: configurations,
-      olderSnapshots: snapshots.older,
-      corruptSnapshots: snapshots.corrupt)
+      olderSnapshots: recovery?.snapshots.older ?? [],
+      corruptSnapshots: recovery?.snapshots.corrupt ?? [], findings: plan.findings,
+      unreadable: recovery?.unreadable ?? RangeSet(),
+      unknownConfigurations: recovery?.unknownConfigurations ?? RangeSet())
+  }
+
+  /// Plans the recovery of a member's directory. If the directory has no log, the plan creates one
+  /// and `recovery` is `nil`.
+  private static func planRecovery(
+    _ directory: any StorageDirectory, group: UID, _ engine: EngineOptions, seed: UInt64
+  ) throws(LogError) -> (plan: RecoveryPlan, recovery: NodeRecovery?) {
+    var options = LogOpener.makeRecoveryOptions(engine, group: group)
+    options.isMember = true
+    var random = SplitMix64(seed: seed)
+    do {
+      let diagnosis = Diagnosis(try DirectoryEvidence.collect(directory))
+      guard !diagnosis.isUninitialized || diagnosis.evidence.hasSnapshot else {
+        return (
+          try RecoveryPlan.make(for: diagnosis, in: directory, options: options, using: &random),
+          nil
+        )
+      }
+      let found = try NodeRecovery.group(of: diagnosis)
+      guard found == group else {
+        throw LogError(
+          .foreign,
+          "\(directory.path) belongs to another cluster (group ID \(found), expected \(group))")
+      }
+      let recovery = try NodeRecovery(diagnosis, in: directory)
+      if let refusal = recovery.refusal { throw refusal }
+      let plan = try RecoveryPlan.make(
+        for: recovery.log, findings: recovery.findings, in: directory, options: options,
+        using: &random)
+      return (plan, recovery)
+    } catch {
+      throw LogError(wrapping: error)
+    }
   }
 
   /// Makes the node a member by writing a snapshot at index 0 with the initial configuration.
@@ -193,53 +272,4 @@ package enum NodeOpener {
     try driver.run(&engine, untilDurable: ticket)
   }
 
-  /// Loads the configuration history with which the core starts.
-  ///
-  /// - Returns: The base configuration and a list of configuration entries. The base is the
-  ///   snapshot's configuration, or an empty configuration if there is no snapshot. The list starts
-  ///   with the entry for the snapshot's configuration, if that entry is still in the log, and
-  ///   continues with the configuration entries after the snapshot.
-  private static func configurations(
-    _ engine: borrowing LogEngine, _ info: SnapshotInfo?, _ directory: any StorageDirectory
-  ) throws(LogError) -> (ConfigurationEntry, [ConfigurationEntry]) {
-    let committed =
-      info?.configuration ?? ConfigurationEntry(index: 0, configuration: Configuration())
-    let compacted = engine.firstIndex - 1
-    // The base normally represents the configuration in effect before the log's first entry. The
-    // snapshot's configuration may be more recent than that, but is safe to use instead: it is
-    // committed, so a truncation cannot make an earlier configuration active again.
-    let base = ConfigurationEntry(
-      index: min(committed.index, compacted), configuration: committed.configuration)
-    var entries = committed.index > compacted ? [committed] : []
-    // The snapshot records the latest configuration up to its index, so scan only later entries.
-    var next = max(engine.firstIndex, (info?.position.index ?? 0) + 1)
-    let index = BatchIndexCache()
-    while next <= engine.lastIndex, let request = engine.readRequest(from: next) {
-      for stored in try request.read(bytesMax: 1 << 20, in: directory, index) {
-        entries += try configurations(in: stored)
-        next = stored.indices.upperBound + 1
-      }
-    }
-    return (base, entries)
-  }
-
-  private static func configurations(
-    in stored: StoredBatch
-  ) throws(LogError) -> [ConfigurationEntry] {
-    do throws(FormatError) {
-      var entries: [ConfigurationEntry] = []
-      for (i, row) in try stored.batch.rows().enumerated() where row.kind == .configuration {
-        let index = stored.batch.header.firstIndex + LogIndex(i)
-        guard stored.indices.contains(index) else { continue }
-        let entry = try stored.batch.entries(in: index...index)[0]
-        entries.append(
-          ConfigurationEntry(
-            index: index, configuration: try Configuration(decoding: entry.payload.span)))
-      }
-      return entries
-    } catch {
-      throw LogError(
-        .corrupt, "cannot decode a configuration in entries \(stored.indices): \(error.message)")
-    }
-  }
 }

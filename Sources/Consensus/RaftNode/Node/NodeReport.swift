@@ -10,6 +10,8 @@ package enum NodeReport: Sendable {
   case corrupt(file: String, String, missing: [ClosedRange<LogIndex>])
   /// A corrupt file has been replaced or is no longer needed.
   case repaired(file: String)
+  /// Repeated attempts have found no reachable intact copy of these entries. The node keeps trying.
+  case unrepairable(file: String, ClosedRange<LogIndex>)
   /// This node has stepped down as leader.
   case steppedDown(StepDownReason)
   /// A peer's incarnation differs from the configured one, for example after its disk was wiped.

@@ -8,7 +8,8 @@ struct PendingFetches {
   struct Fetch {
     /// The first index to read.
     let first: LogIndex
-    /// The peer that needs the entries for a repair, or `nil` if the core requested them.
+    /// The node that needs the entries for a repair, which may be this node, or `nil` if the core
+    /// requested them.
     let peer: NodeID?
   }
 

@@ -52,7 +52,7 @@ extension Node {
   }
 
   /// Whether this node has no peers.
-  package var isSoleMember: Bool { repairPeers.isEmpty }
+  package var isSoleMember: Bool { repairPeers.isEmpty && !mayHaveOutdatedConfiguration }
 
   /// The nodes with which this node exchanges repair requests.
   ///
@@ -61,16 +61,15 @@ extension Node {
   /// have to be repaired before it can do so.
   private var repairPeers: [NodeID] {
     let members = core.status.configuration.configuration.members.map(\.id).filter { $0 != id }
-    guard let leader = core.leaderHint, leader != id, !members.contains(leader) else {
-      return members
-    }
-    return members + [leader]
+    let others = Set(configurationRepair.contacts + [core.leaderHint ?? id])
+    return members + others.subtracting(members + [id]).sorted()
   }
 
   /// Starts the scrubs that are due and advances the current repair.
   mutating func advanceRepairs() {
     guard core.roleKind != .halted else { return }
     advanceSnapshotScrub()
+    if configurationRepair.isActive { advanceConfigurationRepair() }
     segmentScrubber.enqueueNextIfDue(from: engine, at: now)
     guard !segmentScrubber.suspects.isEmpty else { return }
     removeObsoleteSuspects()
@@ -106,6 +105,7 @@ extension Node {
     default: break
     }
     if suspect.missing != nil { report(.repaired(file: suspect.file)) }
+    if configurationRepair.isActive { advanceConfigurationRepair() }
   }
 
   /// Starts to scrub the first suspect segment that is ready.
@@ -134,14 +134,14 @@ extension Node {
   mutating func segmentScrubbed(_ uid: UID, _ result: Result<SegmentHealth, LogError>) {
     guard let suspect = segmentScrubber.current, suspect.segment == uid else { return }
     switch (suspect.stage, result) {
-    case (.scrubbing, .success(.corrupt(let fault, let missing))):
+    case (.scrubbing, .success(.corrupt(let fault, let missing, let partial))):
       reportCorruption(fault.description, missing)
       if uid == engine.active.record.uid {
         // The active segment cannot be rebuilt. Roll over to a new one, then scrub this one again.
         engine.markActiveSegmentCorrupt()
         segmentScrubber.advance(to: .waiting(until: nil))
       } else {
-        startRepair(missing)
+        startRepair(RepairFetch(missing: missing, partial: partial))
       }
     case (.scrubbing, .success), (.rebuilding, .success(.intact)): removeSuspect(0)
     case (.rebuilding, .success(.rebuilt(let segment))):
@@ -172,10 +172,8 @@ extension Node {
   ///
   /// A node without peers cannot fetch them. It halts if its state machine needs a missing entry,
   /// and otherwise postpones the repair.
-  private mutating func startRepair(_ missing: [ClosedRange<LogIndex>]) {
-    guard isSoleMember, !missing.isEmpty else {
-      return continueFetch(RepairFetch(missing: missing))
-    }
+  private mutating func startRepair(_ fetch: RepairFetch) {
+    guard isSoleMember, !fetch.missing.isEmpty else { return continueFetch(fetch) }
     if let suspect = segmentScrubber.current, let requiredIndex = suspect.requiredIndex,
       suspect.isMissing(requiredIndex)
     {
@@ -199,14 +197,19 @@ extension Node {
     guard let range = fetch.missing.first else { return rebuildSegment(with: fetch.batches) }
     // If this node has compacted the start of the range since the scrub, postpone the repair. The
     // retry scrubs the segment again to determine which entries are still missing.
-    guard range.lowerBound >= engine.firstIndex else { return postponeRepair() }
+    guard range.lowerBound >= engine.firstIndex, range.lowerBound <= engine.lastIndex else {
+      return postponeRepair()
+    }
     guard let suspect = segmentScrubber.current, let peer = fetch.nextPeer(among: repairPeers)
     else {
       return handleUnavailableEntries(range, fetch)
     }
     fetch.recordRequest(peer, deadline: now + suspect.timeout)
     segmentScrubber.advance(to: .fetching(fetch))
-    send(.repair(RepairRequest(first: range.lowerBound, last: range.upperBound)), to: peer)
+    let request = RepairRequest(
+      first: range.lowerBound, last: range.upperBound,
+      acceptsPartialBatch: fetch.partialBatch(containing: range.lowerBound) != nil)
+    send(.repair(request), to: peer)
   }
 
   private mutating func rebuildSegment(with batches: [StoredBatch]) {
@@ -228,23 +231,30 @@ extension Node {
       } else {
         requestLeaderSnapshot(for: range, fetch)
       }
-    } else if core.roleKind == .leader, range.lowerBound > commitIndex,
-      isMajority(fetch.peersWithoutEntries)
+    } else if let suspect = segmentScrubber.current, suspect.timeout > SuspectSegment.timeoutMin * 2
     {
-      // This leader cannot replicate the entries, so it can never commit again. Halt so that the
-      // other members can elect a new leader.
-      return step(
-        .stop(
-          .corrupt(
-            "uncommitted entries from index \(range.lowerBound) are corrupt on this leader, and a "
-              + "majority of the cluster does not have them")))
+      // The first attempts after a start often fail only because the peers are not connected yet.
+      report(.unrepairable(file: suspect.file, range))
     }
     postponeRepair()
   }
 
-  private func isMajority(_ members: Set<NodeID>) -> Bool {
-    let quorum = core.status.configuration.configuration.quorum
-    return quorum.voteResult { members.contains($0) ? true : nil } == .won
+  /// Records why a peer did not supply the entry at `reply.first`. On a leader, the core deletes the
+  /// entry once a quorum is known not to have it.
+  private mutating func recordFailure(
+    _ reply: RepairReply, _ envelope: Envelope, from incarnation: UID, in fetch: inout RepairFetch
+  ) {
+    guard reply.compacted < reply.first else {
+      return fetch.recordCompaction(by: envelope.from, through: reply.compacted)
+    }
+    guard core.roleKind == .leader, envelope.term == term, !reply.mayHaveLostEntries,
+      let expected = core.terms.term(at: reply.first), reply.term != expected
+    else { return }
+    fetch.recordAbsence(from: incarnation, in: term)
+    // A batch is replicated atomically, so these peers have none of its entries.
+    let first = fetch.partialBatch(containing: reply.first)?.lowerBound ?? reply.first
+    let members = fetch.absenceTerms.filter { $0.value == envelope.term }.keys
+    step(.entryAbsent(first, from: Set(members)))
   }
 
   /// Compacts corrupt entries that this node has applied and at least one peer has already
@@ -293,7 +303,9 @@ extension Node {
         )))
   }
 
-  mutating func receive(_ reply: RepairReply, _ batches: [Batch], from peer: NodeID) {
+  mutating func receive(_ reply: RepairReply, _ packet: Packet, from incarnation: UID) {
+    let (peer, batches) = (packet.envelope.from, packet.batches)
+    guard reply.first > 0 else { return receiveInitialConfiguration(batches) }
     guard case .fetching(var fetch)? = segmentScrubber.current?.stage,
       fetch.queriedPeers.contains(peer),
       let range = fetch.missing.first, range.lowerBound == reply.first
@@ -303,10 +315,13 @@ extension Node {
       guard let matching = engine.terms.entries(of: batch, from: next, through: range.upperBound)
       else { break }
       fetch.add(matching, from: peer)
+      loadConfigurations(from: matching)
       next = matching.indices.upperBound + 1
     }
     let isLatestPeer = fetch.queriedPeers.last == peer
-    if next == range.lowerBound { fetch.recordEmptyReply(peer, compacted: reply.compacted) }
+    if next == range.lowerBound {
+      recordFailure(reply, packet.envelope, from: incarnation, in: &fetch)
+    }
     segmentScrubber.advance(to: .fetching(fetch))
     // Continue if the reply supplied entries or came from the peer that was queried last. Otherwise
     // it is a late reply to an earlier request, and the latest request is still outstanding.
@@ -318,15 +333,18 @@ extension Node {
   /// Sends a peer the entries that it needs for a repair, or an empty reply if they are absent.
   mutating func handleRepairRequest(_ request: RepairRequest, from peer: NodeID) {
     guard repairPeers.contains(peer) else { return }
+    guard request.first > 0 else { return sendInitialConfiguration(to: peer) }
     let last = min(request.last, engine.writtenIndex)
     guard request.first >= engine.firstIndex, last >= request.first,
       let source = entries(from: request.first, through: last, bytesMax: Self.repairReplyBytesMax)
     else { return sendRepairReply(request.first, with: [], to: peer) }
     switch source {
     case .memory(let batches): sendRepairReply(request.first, with: batches, to: peer)
-    case .disk:
+    case .disk(let read):
       guard let fetch = fetches.beginRepair(for: peer, from: request.first) else { return }
-      effects.append(.fetch(fetch, source, bytesMax: Self.repairReplyBytesMax))
+      let term = request.acceptsPartialBatch ? engine.terms.term(at: request.first) : nil
+      effects.append(
+        .fetch(fetch, .disk(read.salvaging(term: term)), bytesMax: Self.repairReplyBytesMax))
     }
   }
 
@@ -337,7 +355,10 @@ extension Node {
       return result
     }
     guard let outgoing else { return }
-    let reply = RepairReply(first: first, compacted: engine.firstIndex - 1)
+    let reply = RepairReply(
+      first: first, compacted: max(engine.firstIndex, core.terms.firstIndex) - 1,
+      term: core.terms.term(at: first) ?? 0,
+      mayHaveLostEntries: core.lossRecord != nil || core.roleKind == .halted)
     send(.repairReply(reply), outgoing, to: peer)
   }
 
@@ -346,11 +367,11 @@ extension Node {
   /// The message carries the term stored on disk, because the core's term may not be durable yet.
   /// Peers remember the terms that they receive. If this node restarted with a lower term than it
   /// had sent, it would appear to have lost its hard state and would halt.
-  private mutating func send(_ message: Message, _ batches: [Batch] = [], to peer: NodeID) {
+  mutating func send(_ message: Message, _ batches: [Batch] = [], to peer: NodeID) {
     let envelope = Envelope(from: id, to: peer, term: durableState.term, message)
     effects.append(.send(Packet(envelope, batches: batches)))
   }
 
   /// The approximate size limit for the entries in one repair reply, in bytes.
-  private static var repairReplyBytesMax: Int { 1 << 20 }
+  static var repairReplyBytesMax: Int { 1 << 20 }
 }

@@ -73,6 +73,14 @@ struct SegmentScrubber {
     }
   }
 
+  /// Ends the delay of the segments that are backing off, because a peer has become available.
+  mutating func retryNow() {
+    for i in suspects.indices {
+      guard case .backingOff = suspects[i].stage else { continue }
+      suspects[i].stage = .waiting(until: nil)
+    }
+  }
+
   /// Makes the idle segment at position `i` the current segment.
   mutating func beginScrub(at i: Int) {
     suspects.insert(suspects.remove(at: i), at: 0)
@@ -194,16 +202,28 @@ struct RepairFetch {
   private(set) var batches: [StoredBatch] = []
   /// The peers that were sent a request for the first missing range, in order.
   private(set) var queriedPeers: [NodeID] = []
-  /// The peers that replied without usable entries for a reason other than compaction, for example
-  /// because their logs are shorter or have different terms at these indices.
-  private(set) var peersWithoutEntries: Set<NodeID> = []
+  /// The incarnations that do not have the first missing entry and have lost no entries, with the
+  /// term in which each one replied.
+  private(set) var absenceTerms: [UID: Term] = [:]
+  /// The corrupt batches whose intact entries are taken from the local file.
+  private let partial: [ClosedRange<LogIndex>]
   /// The queried peers that have compacted the entries, with their last compacted index.
   private(set) var compactedIndexByPeer: [NodeID: LogIndex] = [:]
   private(set) var deadline = Duration.zero
   /// The peer that most recently supplied entries. It is queried first for the next range.
   private var preferredPeer: NodeID?
 
-  init(missing: [ClosedRange<LogIndex>]) { self.missing = missing }
+  init(missing: [ClosedRange<LogIndex>], partial: [PartialBatch]) {
+    var needed = RangeSet(missing.map { Range($0) })
+    for batch in partial { needed.subtract(batch.intact) }
+    self.missing = needed.ranges.map { ClosedRange($0) }
+    self.partial = partial.map(\.indices)
+  }
+
+  /// Returns the indices of the batch that contains `index`, if its entry table is intact.
+  func partialBatch(containing index: LogIndex) -> ClosedRange<LogIndex>? {
+    partial.first { $0.contains(index) }
+  }
 
   /// Returns the next peer to query, or `nil` if all have been queried.
   func nextPeer(among members: [NodeID]) -> NodeID? {
@@ -226,15 +246,14 @@ struct RepairFetch {
       missing.insert(batch.indices.upperBound + 1...range.upperBound, at: 0)
     }
     preferredPeer = peer ?? preferredPeer
-    (queriedPeers, peersWithoutEntries, compactedIndexByPeer) = ([], [], [:])
+    (queriedPeers, absenceTerms, compactedIndexByPeer) = ([], [:], [:])
   }
 
-  /// Records that a peer replied without usable entries.
-  mutating func recordEmptyReply(_ peer: NodeID, compacted index: LogIndex) {
-    if index >= missing[0].lowerBound {
-      compactedIndexByPeer[peer] = index
-    } else {
-      peersWithoutEntries.insert(peer)
-    }
+  mutating func recordCompaction(by peer: NodeID, through index: LogIndex) {
+    compactedIndexByPeer[peer] = index
+  }
+
+  mutating func recordAbsence(from incarnation: UID, in term: Term) {
+    absenceTerms[incarnation] = term
   }
 }

@@ -128,6 +128,9 @@ extension Node {
       // Abort any transfers of the corrupt snapshot, so that the core sends the new one instead.
       step(.fileUnavailable(corrupt.uid))
     } else if snapshotScrubber.shouldRequestReplacement(at: now, isTaking: snapshots.isTaking) {
+      if corrupt.position.index == 0 {
+        return writeInitialSnapshot(corrupt.configuration.configuration)
+      }
       effects.append(.captureSnapshot)
     }
   }

@@ -3,11 +3,10 @@ import LogIO
 import LogRecovery
 import LogStorage
 
-/// Selects the newest valid snapshot in a directory when a node starts.
+/// Selects the newest valid snapshot in a directory, without modifying the directory.
 ///
-/// Corrupt snapshots are skipped and moved to `quarantine/`. Selection fails, without changing the
-/// directory, if it encounters a snapshot in a newer format or from another cluster. It also fails
-/// if all snapshots are corrupt, because the cluster membership is then unknown.
+/// Corrupt snapshots are skipped. Selection fails if it encounters a snapshot in a newer format or
+/// from another cluster.
 struct SnapshotSelector {
   /// The newest valid snapshot, or `nil` if the directory has no snapshots.
   private(set) var newest: SnapshotFile?
@@ -25,13 +24,7 @@ struct SnapshotSelector {
     for name in names.sorted(by: >) {
       if newest == nil { try selectIfValid(name, group, directory) } else { older.append(name) }
     }
-    if newest == nil, let snapshot = corrupt.first {
-      throw LogError(
-        .corrupt,
-        "\(directory.path)/\(snapshot.name) is corrupt (\(snapshot.reason)), and no other snapshot "
-          + "records the cluster membership; replace this member")
-    }
-    try quarantineCorruptSnapshots(in: directory)
+
   }
 
   private mutating func selectIfValid(
@@ -63,7 +56,7 @@ struct SnapshotSelector {
     }
   }
 
-  private func quarantineCorruptSnapshots(in directory: any StorageDirectory) throws(LogError) {
+  func quarantineCorruptSnapshots(in directory: any StorageDirectory) throws(LogError) {
     guard !corrupt.isEmpty else { return }
     let quarantine = DirectoryEvidence.FileNames.quarantine
     do {

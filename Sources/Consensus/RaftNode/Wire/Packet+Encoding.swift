@@ -88,10 +88,13 @@ extension ByteWriter {
     case .repair(let request):
       u64(request.first)
       u64(request.last)
+      u8(request.acceptsPartialBatch ? 1 : 0)
       return .repair
     case .repairReply(let reply):
       u64(reply.first)
       u64(reply.compacted)
+      u64(reply.term)
+      u8(reply.mayHaveLostEntries ? 1 : 0)
       return .repairReply
     }
   }

@@ -12,7 +12,7 @@ package import Raft
 ///
 ///     offset size
 ///          0    4  CRC32C of bytes 4 ..< 40 + n
-///          4    1  version: 1
+///          4    1  version: 2
 ///          5    1  kind (see below)
 ///          6    2  reserved, zero
 ///          8    8  sender ID
@@ -40,8 +40,8 @@ package import Raft
 ///     11 read reply      request ID, boot, index?
 ///     12 propose         request ID, boot, sequence, fence term?                   one batch
 ///     13 propose reply   request ID, boot, u8 outcome, two outcome arguments
-///     14 repair          first index, last index
-///     15 repair reply    first requested index, last compacted index               batches
+///     14 repair          first index, last index, partial batch flag
+///     15 repair reply    first index, compacted index, term, loss flag             batches
 ///     16 segment         segment, offset, epoch, first contact index, u32 CRC32C   chunk
 ///
 /// The compound fields are:
@@ -54,7 +54,7 @@ package import Raft
 ///               file size
 ///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
-  static let version: UInt8 = 1
+  static let version: UInt8 = 2
   static let headerBytes = 40
   /// The size limit for the fields of a message. The largest field is a configuration.
   static let fieldBytesMax = 2 << 20

@@ -173,12 +173,15 @@ struct PacketReader: ~Escapable {
 
   @_lifetime(self: copy self)
   mutating func repair() throws(FormatError) -> RepairRequest {
-    RepairRequest(first: try reader.counter(), last: try reader.counter())
+    RepairRequest(
+      first: try reader.counter(), last: try reader.counter(), acceptsPartialBatch: try flag())
   }
 
   @_lifetime(self: copy self)
   mutating func repairReply() throws(FormatError) -> RepairReply {
-    RepairReply(first: try reader.counter(), compacted: try reader.counter())
+    RepairReply(
+      first: try reader.counter(), compacted: try reader.counter(), term: try reader.counter(),
+      mayHaveLostEntries: try flag())
   }
 
   @_lifetime(self: copy self)

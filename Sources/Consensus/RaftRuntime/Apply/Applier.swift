@@ -75,7 +75,8 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
       if applied > previouslyApplied { try machine.didApplyBatch(at: applied) }
     }
     completeReadyReaders()
-    return applied
+    // A state machine that persists its state can be ahead of a log that is still catching up.
+    return min(applied, batches.last?.indices.upperBound ?? 0)
   }
 
   private func apply(_ entry: consuming Entry, to machine: inout Machine) throws {

@@ -178,6 +178,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     case .corrupt(let file, let fault, let unreadable):
       member.scrubs.recordCorruption(file, fault)
       reporter.fileCorrupt(file, fault: fault, unreadable: unreadable)
+    case .unrepairable(let file, let entries): reporter.entriesUnrepairable(file, entries)
     case .repaired(let file):
       member.scrubs.recordRepair(file)
       reporter.fileRepaired(file)

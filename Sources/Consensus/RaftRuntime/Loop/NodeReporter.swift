@@ -138,6 +138,17 @@ final class NodeReporter: @unchecked Sendable {
       ])
   }
 
+  func entriesUnrepairable(_ file: String, _ entries: ClosedRange<LogIndex>) {
+    let action =
+      "start all members; if none has an intact copy, stop them and run `raftlog recover-quorum`"
+    logger.error(
+      "no reachable peer has an intact copy of corrupt entries",
+      metadata: [
+        "file": "\(file)", "entries": "\(entries.lowerBound)-\(entries.upperBound)",
+        "action": "\(action)",
+      ])
+  }
+
   func fileRepaired(_ file: String) {
     metrics.repairedFiles.increment()
     logger.notice("corrupt file repaired", metadata: ["file": "\(file)"])

@@ -64,7 +64,8 @@ package struct AddressBook {
     // Keep departing members until their removal commits, which may need their acknowledgements.
     if !isConfigurationCommitted { next.merge(members) { new, _ in new } }
     members = next
-    configurationIndex = entry.index
+    // An empty configuration can be replaced by the initial configuration, which also has index 0.
+    configurationIndex = next.isEmpty ? nil : entry.index
     pruneInboundPeers()
   }
 

@@ -12,6 +12,8 @@ package enum Evidence: Hashable, Sendable {
   case votes(VoteFacts)
   /// The watermark file is missing or is not intact.
   case watermark(isNewerFormat: Bool)
+  /// A snapshot of a cluster member is corrupt, or a required snapshot is missing.
+  case snapshot(isMissing: Bool)
   /// A segment listed in the manifest is missing.
   case missing(holdsEntries: Bool)
   /// A file is not listed in the manifest. `isLive` is true if a writer has the directory locked.
@@ -203,6 +205,7 @@ extension Verdict {
     case .footer(.valid): .clean
     case .footer(.corrupt), .footer(.unreadable): .badFooter
     case .unsealed: .unsealed
+    case .snapshot(let isMissing): isMissing ? .snapshotLost : .corruptSnapshot
     case .watermark(let isNewerFormat): isNewerFormat ? .unsupported : .badWatermark
     case .manifest(let facts): decide(facts)
     case .votes(let facts): decide(facts)

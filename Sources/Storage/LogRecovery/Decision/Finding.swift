@@ -19,6 +19,9 @@ public struct Finding: Hashable, Sendable {
   public var possiblyTruncated: ClosedRange<LogIndex>?
   /// A human-readable description of the check that failed.
   public var detail: String
+  /// How recovery handles the condition, including any manual step. A cluster member repairs damage
+  /// that keeps a standalone log from opening, so this can differ from `Verdict.action`.
+  public var action: String
   /// The read errors associated with the finding, if any.
   public var failure: ReadFailure?
 
@@ -33,6 +36,7 @@ public struct Finding: Hashable, Sendable {
     failure: ReadFailure? = nil
   ) {
     self.verdict = verdict
+    action = verdict.action
     self.evidence = evidence
     self.file = file
     self.offset = offset
@@ -43,7 +47,7 @@ public struct Finding: Hashable, Sendable {
     possiblyTruncated = nil
   }
 
-  init(
+  package init(
     deciding evidence: Evidence, file: String, offset: Int? = nil, firstIndex: LogIndex? = nil,
     lastIndex: LogIndex? = nil, detail: String, failure: ReadFailure? = nil
   ) {

@@ -67,6 +67,10 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case unusedSpace = "Z"
   /// Verdict AA: The watermark file is missing, corrupt or unreadable.
   case badWatermark = "AA"
+  /// Verdict AB: A snapshot of a cluster member fails verification.
+  case corruptSnapshot = "AB"
+  /// Verdict AC: No valid snapshot holds the state or the membership that precedes a member's log.
+  case snapshotLost = "AC"
 
   /// The seriousness of a finding, in increasing order.
   public enum Severity: Int, Sendable, Comparable, CaseIterable {
@@ -100,9 +104,9 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
       .recoverable
     // A standalone log opens after `voteLost`, but an acknowledged term and vote may be lost.
     case .ambiguousTail, .corruptBatch, .corruptOrder, .corruptManifest, .unlistedContinuation,
-      .voteLost:
+      .voteLost, .corruptSnapshot:
       .corrupt
-    case .manifestLost, .lostFile: .lost
+    case .manifestLost, .lostFile, .snapshotLost: .lost
     case .unsupported, .foreign: .refused
     case .inputOutput: .inputOutput
     }
@@ -127,7 +131,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
     case .tornBody, .tornFrame, .tornMultiple: "torn write"
     case .ambiguousTail: "ambiguous tail"
     case .unlistedContinuation: "unlisted segment"
-    case .corruptBatch, .corruptOrder, .corruptManifest: "corrupt"
+    case .corruptBatch, .corruptOrder, .corruptManifest, .corruptSnapshot: "corrupt"
+    case .snapshotLost: "snapshot lost"
     case .dataAfterClose, .badFooter, .badHeader, .badVoteCopy, .badManifestCopy, .badWatermark:
       "recoverable"
     case .unsealed: "unsealed"
@@ -164,6 +169,8 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
       "no entries are affected; recovery rebuilds the footer if it detects the problem; if the "
         + "finding remains after the log is opened, run `walinspect repair`"
     case .badWatermark: "no entries are affected; recovery rewrites the watermark file"
+    case .corruptSnapshot: "the node moves the file to quarantine/ and starts without it"
+    case .snapshotLost: "the node fetches the missing state from the leader"
     case .badHeader: "recovery restores the header from the manifest"
     case .badVoteCopy: "recovery rewrites both vote files from the newest valid copy"
     case .badManifestCopy: "recovery rewrites both manifests from the newest valid copy"

@@ -46,19 +46,26 @@ extension RecoveryPlan {
     if options.isMember || diagnosis.evidence.isClusterMember,
       diagnosis.findings.contains(where: { $0.verdict == .voteLost })
     {
-      throw RecoveryError(
-        .corrupt,
-        "\(diagnosis.evidence.path) was not modified: its vote is lost because the two vote files "
-          + "are unusable or contradict each other; opening it could let this member vote twice "
-          + "in a term and lose committed entries; replace this member or, if it is the cluster's "
-          + "only member, run `raftlog recover-quorum` to create a new cluster from its data",
-        findings: diagnosis.findings)
+      throw RecoveryError(voteLostIn: diagnosis)
     }
-    var planner = RecoveryPlanner(diagnosis, manifest, directory, options)
+    var planner = RecoveryPlanner(
+      diagnosis, manifest.state, lastEdit: manifest.lastEditNumber, directory, options)
     try planner.plan(using: &generator)
     try requireValid(planner.opened!, path: diagnosis.evidence.path)
     return RecoveryPlan(
       steps: planner.steps, opened: planner.opened!, findings: diagnosis.findings)
+  }
+
+  /// Plans the recovery of a cluster member's log. The plan reports `findings`.
+  package static func make(
+    for log: MemberLog, findings: [Finding], in directory: any StorageDirectory,
+    options: RecoveryOptions, using generator: inout some RandomNumberGenerator
+  ) throws(RecoveryError) -> RecoveryPlan {
+    var planner = RecoveryPlanner(
+      log.diagnosis, log.state, lastEdit: log.lastEditNumber, directory, options, member: log)
+    try planner.plan(using: &generator)
+    try requireValid(planner.opened!, path: directory.path)
+    return RecoveryPlan(steps: planner.steps, opened: planner.opened!, findings: findings)
   }
 
   /// Plans the creation of a new log. The first manifest rename is the commit point, so the vote

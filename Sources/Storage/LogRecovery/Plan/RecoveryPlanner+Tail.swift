@@ -13,6 +13,12 @@ extension RecoveryPlanner {
   mutating func recoverTail(
     using generator: inout some RandomNumberGenerator
   ) throws(RecoveryError) -> ActiveSegment {
+    if let member, state.segments.last.map({ $0.end != nil }) ?? true {
+      let end = state.segments.last?.end
+      let previous = LogPosition(
+        term: end?.term ?? state.previousTerm, index: end?.index ?? state.previousIndex)
+      return try addSegment(after: previous, copying: member.copy, using: &generator)
+    }
     guard let segment = evidence.segments.last, let scan = segment.scan else {
       throw RecoveryError(.corrupt, "\(evidence.path): the manifest lists no active segment")
     }
@@ -85,15 +91,29 @@ extension RecoveryPlanner {
     let end = scan.end(at: lastKeptOrdinal)
     // If the surviving entries end before the compaction point, start an empty segment at the log's
     // first index.
-    let isCompactedAway = scan.end.index < state.firstIndex - 1
+    guard scan.end.index >= state.previousIndex else {
+      for segment in state.segments { apply(.dropped(segment.uid)) }
+      let start = LogPosition(term: state.previousTerm, index: state.previousIndex)
+      return try addSegment(after: start, copying: nil, using: &generator)
+    }
+    apply(.ended(record.uid, end, hasDiscardedTail: true))
+    let tail = TailCopy(
+      source: record, batches: scan.batches.filter { $0.ordinal > lastKeptOrdinal })
+    return try addSegment(
+      after: LogPosition(term: end.term, index: end.index), copying: tail, using: &generator)
+  }
+
+  /// Adds an active segment that starts after `previous` and contains the batches of `tail`.
+  private mutating func addSegment(
+    after previous: LogPosition, copying tail: TailCopy?,
+    using generator: inout some RandomNumberGenerator
+  ) throws(RecoveryError) -> ActiveSegment {
     lastSequence += 1
     let header = SegmentHeader(
       purpose: .copyForward, group: state.group, uid: state.freshUID(using: &generator),
       salt: generator.next(), sequence: lastSequence,
-      firstIndex: isCompactedAway ? state.firstIndex : end.index + 1,
-      previousTerm: isCompactedAway ? state.previousTerm : end.term)
-    let copy = try copyBatches(
-      scan, record, after: isCompactedAway ? scan.end.ordinal : lastKeptOrdinal, to: header)
+      firstIndex: previous.index + 1, previousTerm: previous.term)
+    let copy = try copyBatches(tail, to: header)
     let capacity = max(
       options.segmentBytes, Layout.roundUpToPage(copy.end.offset + options.segmentBytes / 4))
     let next = SegmentRecord(header: header, capacity: capacity, durableThrough: copy.end.ordinal)
@@ -101,31 +121,31 @@ extension RecoveryPlanner {
     steps.append(.write(next.fileName, header.encoded(), at: 0))
     for chunk in copy.chunks { steps.append(.write(next.fileName, chunk.bytes, at: chunk.offset)) }
     steps += [.sync(next.fileName), .syncDirectory(nil)]
-    if isCompactedAway {
-      for segment in state.segments { apply(.dropped(segment.uid)) }
-    } else {
-      apply(.ended(record.uid, end, hasDiscardedTail: true))
-    }
+
     apply(.added(next))
     return ActiveSegment(
       record: next, end: copy.end, durableOrdinal: copy.end.ordinal, batches: copy.batches,
       digest: copy.digest)
   }
 
-  /// Copies the batches after frame `ordinal` into new frames for the segment with `header`.
-  private func copyBatches(
-    _ scan: SegmentScan, _ record: SegmentRecord, after ordinal: UInt32, to header: SegmentHeader
-  ) throws(RecoveryError) -> SegmentCopy {
+  /// Copies the batches of `tail` into new frames for the segment with `header`.
+  private func copyBatches(_ tail: TailCopy?, to header: SegmentHeader) throws(RecoveryError)
+    -> SegmentCopy
+  {
     var copy = SegmentCopy(header: header)
+    guard let tail else { return copy }
+    let record = tail.source
+    let seed = record.header(group: state.group).seed
     let file: any StorageFile
     do {
       file = try directory.open(record.fileName, .read)
     } catch {
       throw RecoveryError(error)
     }
-    for location in scan.batches where location.ordinal > ordinal {
+    for var location in tail.batches where location.lastIndex >= header.firstIndex {
+      location.firstIndex = max(location.firstIndex, header.firstIndex)
       do throws(FormatError) {
-        try copy.append(location, from: file, seed: scan.header.seed)
+        try copy.append(location, from: file, seed: seed)
       } catch {
         // The batch was valid during the scan, so the device returned inconsistent data.
         throw RecoveryError(
@@ -137,4 +157,10 @@ extension RecoveryPlanner {
     copy.finish()
     return copy
   }
+}
+
+/// The batches of the old active segment that recovery copies to the new one.
+struct TailCopy {
+  let source: SegmentRecord
+  let batches: [BatchLocation]
 }

@@ -15,26 +15,30 @@ struct RecoveryPlanner {
   let directory: any StorageDirectory
   let options: RecoveryOptions
   let lastEditNumber: UInt64
+  /// The log to produce if a cluster member is starting, which may require changes beyond the tail.
+  let member: MemberLog?
   var state: ManifestState
   var lastSequence: UInt64
 
   init(
-    _ diagnosis: Diagnosis, _ manifest: ManifestScan, _ directory: any StorageDirectory,
-    _ options: RecoveryOptions
+    _ diagnosis: Diagnosis, _ state: ManifestState, lastEdit: UInt64,
+    _ directory: any StorageDirectory,
+    _ options: RecoveryOptions, member: MemberLog? = nil
   ) {
     self.diagnosis = diagnosis
     self.directory = directory
     self.options = options
     evidence = diagnosis.evidence
-    state = manifest.state
-    lastEditNumber = manifest.lastEditNumber
+    self.state = state
+    self.member = member
+    lastEditNumber = lastEdit
     // Find the highest sequence number in use, ignoring `quarantine/`. A new segment may therefore
     // get the same number as a quarantined file. This is harmless: segments are identified by UID,
     // and `quarantineName` adds a suffix if a name is already taken.
     let unlisted = evidence.unlistedFiles.compactMap { SegmentName($0.file.name)?.sequence }
-    let dropped = manifest.state.dropped.map(\.sequence)
+    let dropped = state.dropped.map(\.sequence)
     lastSequence =
-      (manifest.state.segments.map(\.sequence) + unlisted + dropped).max() ?? 0
+      (evidence.segments.map(\.record.sequence) + unlisted + dropped).max() ?? 0
   }
 
   mutating func plan(using generator: inout some RandomNumberGenerator) throws(RecoveryError) {
@@ -42,13 +46,13 @@ struct RecoveryPlanner {
     steps += try evidence.quarantineNonRegularCopies(in: directory)
     removeLeftovers()
     try quarantineAmbiguousTail(boot)
-    restoreHeaders()
     let wasClosed = state.isClosed
     let active = try recoverTail(using: &generator)
     dropSuperseded()
     apply(.opened(boot))
     // The new manifest commits the removal of the tail, so any loss record must be durable first.
     var votes = rewriteVotes(active, wasClosed: wasClosed)
+    restoreHeaders()
     steps += evidence.watermark.repairSteps(incarnation: state.incarnation)
     // Use a new edit number to distinguish the new manifest from the manifest it replaces.
     var position = rewriteManifests(number: lastEditNumber + 1)
@@ -95,17 +99,23 @@ struct RecoveryPlanner {
     }
   }
 
-  /// Copies a tail that may have been acknowledged (verdict E) to `quarantine/` before it is
-  /// discarded.
+  /// Copies a tail that may have been acknowledged to `quarantine/` before it is discarded.
   private mutating func quarantineAmbiguousTail(_ boot: Boot) throws(RecoveryError) {
     let quarantine = DirectoryEvidence.FileNames.quarantine
-    let ambiguous = diagnosis.findings.filter { $0.verdict == .ambiguousTail }
-    guard !ambiguous.isEmpty else { return }
+    let ambiguous = diagnosis.findings.first { $0.verdict == .ambiguousTail }
+    var tails = [member?.discardedTail ?? ambiguous.map { ($0.file, $0.offset ?? 0) }].compactMap(
+      \.self)
+    if member?.isRebuilt == true {
+      tails = state.segments.compactMap { record in record.end.map { (record.fileName, $0.offset) }
+      }
+      // The new manifest declares these segments durable.
+      steps += tails.flatMap { [.sync($0.file), .close($0.file)] }
+    }
+    guard !tails.isEmpty else { return }
     steps.append(.makeDirectory(quarantine))
-    for finding in ambiguous {
-      let copy = try directory.quarantineName(
-        "\(finding.file).from-\(finding.offset ?? 0).boot-\(boot.counter)")
-      steps += [.copy(finding.file, from: finding.offset ?? 0, to: copy), .sync(copy)]
+    for (file, offset) in tails {
+      let copy = try directory.quarantineName("\(file).from-\(offset).boot-\(boot.counter)")
+      steps += [.copy(file, from: offset, to: copy), .sync(copy), .close(copy)]
     }
     steps += [.syncDirectory(quarantine), .syncDirectory(nil)]
   }
@@ -133,13 +143,13 @@ struct RecoveryPlanner {
   /// Rebuilds bad footers and seals ended segments. Returns whether any footer will be written.
   private mutating func sealEndedSegments() -> Bool {
     var sealed = false
-    let kept = Set(state.segments.map(\.uid))
+    let kept = Set(state.segments.filter { !$0.hasDiscardedTail }.map(\.uid))
     for segment in evidence.segments where kept.contains(segment.record.uid) {
       let record = segment.record
       let name = record.fileName
       let header = record.header(group: state.group)
       // The seal's digest covers every byte, so a segment with a read error cannot be sealed.
-      guard let end = record.end, !record.hasDiscardedTail, let scan = segment.scan,
+      guard let end = record.end, let scan = segment.scan,
         segment.footer == nil,
         scan.end.ordinal >= end.ordinal, scan.failure == nil
       else { continue }
@@ -170,7 +180,7 @@ struct RecoveryPlanner {
     let files = evidence.votes.compactMap(\.file)
     let verdict = diagnosis.findings.first { $0.file.hasPrefix("vote-") }?.verdict
     let generationMax = Layout.indexMax - RecoveryPlan.counterHeadroom
-    if verdict == nil, wasClosed, !needsLossRecord, let file = files.first,
+    if verdict == nil, wasClosed, newLoss == nil, let file = files.first,
       file.generation < generationMax, file.isClusterMember == isMember
     {
       return file
@@ -183,10 +193,7 @@ struct RecoveryPlanner {
     } else if let highest = files.map(\.state.term).max() {
       hardState.term = max(hardState.term, highest + 1)
     }
-    // No lost entry has a term above the hard state's term, because a node persists a term before
-    // it stores entries from that term. The last lost index is unknown, because the damage may span
-    // several batches.
-    if needsLossRecord { lossRecord = LossRecord(term: hardState.term, upperBound: nil) }
+    lossRecord = newLoss?.merged(with: lossRecord) ?? lossRecord
     // Restart the generation at 1 if it is near its limit, which no real log reaches. After a crash
     // between the two renames, the remaining old file then has the higher generation, so the next
     // recovery uses the old file.
@@ -202,10 +209,13 @@ struct RecoveryPlanner {
 
   private var isMember: Bool { options.isMember || evidence.isClusterMember }
 
-  /// Whether a cluster member is about to discard entries that it may have acknowledged.
-  private var needsLossRecord: Bool {
-    isMember
-      && diagnosis.findings.contains { $0.verdict == .ambiguousTail }
+  /// The loss record for the entries that a cluster member is about to discard, if any.
+  private var newLoss: LossRecord? {
+    if let member { return member.loss }
+    guard isMember, diagnosis.findings.contains(where: { $0.verdict == .ambiguousTail }) else {
+      return nil
+    }
+    return evidence.vote.map { LossRecord(term: $0.state.term, upperBound: nil) }
   }
 
   /// The dropped segments to delete. Paths that are not regular files are excluded, because the log
@@ -222,20 +232,23 @@ struct RecoveryPlanner {
       steps.append(.remove(name.description))
       needsSync = true
     }
+    var orphans = evidence.segments.filter { $0.fileBytes != nil }.map(\.record.fileName)
     for file in evidence.unlistedFiles {
-      switch Verdict.decide(.unlisted(file.content, isLive: false)) {
-      // The file is deleted above or by `removeLeftovers`, but the directory still needs a sync.
-      case .leftover: needsSync = true
-      case .orphan:
-        let quarantine = DirectoryEvidence.FileNames.quarantine
-        steps += [
-          .makeDirectory(quarantine),
-          .rename(file.file.name, to: try directory.quarantineName(file.file.name)),
-          .syncDirectory(quarantine),
-        ]
+      if Verdict.decide(.unlisted(file.content, isLive: false)) == .leftover {
+        // The file is deleted above or by `removeLeftovers`, but the directory still needs a sync.
         needsSync = true
-      default: break
+      } else {
+        orphans.append(file.file.name)
       }
+    }
+    let known = Set(state.segments.map(\.fileName) + state.dropped.map(\.description))
+    let quarantine = DirectoryEvidence.FileNames.quarantine
+    for name in orphans where !known.contains(name) {
+      steps += [
+        .makeDirectory(quarantine), .rename(name, to: try directory.quarantineName(name)),
+        .syncDirectory(quarantine),
+      ]
+      needsSync = true
     }
     if needsSync { steps.append(.syncDirectory(nil)) }
   }

@@ -187,13 +187,7 @@ struct RepairPlanner {
       let vote = votes.max { $0.generation < $1.generation }
       state = ManifestState(
         group: group, incarnation: vote?.incarnation ?? UID(using: &generator))
-      // Peers remember this node's boot counter, which was lost with the manifest. Choose a large
-      // random value to avoid reusing an earlier one.
-      if evidence.isClusterMember {
-        state.boots = [
-          Boot(counter: 1 << 40 | generator.next() >> 24, random: generator.next())
-        ]
-      }
+      if evidence.isClusterMember, let vote { state.boots = [Boot(afterLosing: [], vote: vote)] }
     }
   }
 

@@ -9,6 +9,8 @@ package struct SegmentEvidence: Sendable {
   package var fileBytes: Int?
   package var header: HeaderFacts = .valid
   package var headerDetail = ""
+  /// Whether the header consists of zeros or is missing from the file.
+  var isHeaderErased = false
   /// The footer of a sealed segment, if it matches the manifest. At `ScanDepth.recovery`, the
   /// footer's batch index is not loaded.
   package var footer: SegmentFooter?
@@ -529,6 +531,7 @@ extension SegmentEvidence {
     } catch {
       header = error.code == .unsupported ? .newerFormat : .corrupt
       headerDetail = error.message
+      isHeaderErased = bytes.span.isZero
     }
   }
 

@@ -22,9 +22,11 @@ package enum LogOpener {
         _ = try plan(directory, recoveryOptions, seed: seed)
       }
     } catch {
+      // Findings show that the directory contains a log, which a member may be able to repair.
+      let mayBeRepairable = isMember && !error.findings.isEmpty
       // Ignore the error if the lock file exists now, because the check may have raced with another
       // process that was creating the log.
-      guard try hasLockFile(directory) else { throw error }
+      if !mayBeRepairable, try !hasLockFile(directory) { throw error }
     }
     do {
       return try directory.lock()
@@ -67,9 +69,20 @@ package enum LogOpener {
     var recoveryOptions = makeRecoveryOptions(options, group: group)
     recoveryOptions.incarnation = incarnation
     recoveryOptions.isMember = isMember
+    return try recover(directory, seed: seed, reporter: reporter) { (seed) throws(LogError) in
+      try plan(directory, recoveryOptions, seed: seed)
+    }
+  }
+
+  /// Reports and executes the plan that `makePlan` returns for a seed. If the disk is full, this
+  /// method deletes the reserve and calls `makePlan` once more.
+  package static func recover(
+    _ directory: any StorageDirectory, seed: UInt64, reporter: StorageReporter,
+    makePlan: (UInt64) throws(LogError) -> RecoveryPlan
+  ) throws(LogError) -> RecoveryPlan {
     var reported: Set<Finding> = []
     func attempt(seed: UInt64) throws(LogError) -> RecoveryPlan {
-      let plan = try plan(directory, recoveryOptions, seed: seed)
+      let plan = try makePlan(seed)
       // Report the findings before executing the plan. If recovery fails or crashes partway, it may
       // already have removed the damage, and the next recovery could not report it.
       for finding in plan.findings where reported.insert(finding).inserted {
@@ -90,7 +103,7 @@ package enum LogOpener {
     }
   }
 
-  private static func makeRecoveryOptions(_ options: EngineOptions, group: UID?) -> RecoveryOptions
+  package static func makeRecoveryOptions(_ options: EngineOptions, group: UID?) -> RecoveryOptions
   {
     let segmentBytes = min(options.segmentBytes, options.initialSegmentBytes)
     return RecoveryOptions(

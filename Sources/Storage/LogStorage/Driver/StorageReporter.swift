@@ -27,7 +27,7 @@ package struct StorageReporter: Sendable {
       level: level, "recovery finding",
       metadata: [
         "verdict": "\(finding.verdict.rawValue)", "file": "\(finding.file)",
-        "finding": "\(finding)", "action": "\(finding.verdict.action)",
+        "finding": "\(finding)", "action": "\(finding.action)",
       ])
   }
 

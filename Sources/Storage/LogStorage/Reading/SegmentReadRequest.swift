@@ -26,6 +26,8 @@ package struct SegmentReadRequest: Sendable {
   private let batches: [BatchLocation]?
   private let first: LogIndex
   private var last: LogIndex
+  /// The term of the first entry, if the read may return part of a corrupt batch.
+  private var salvagedTerm: Term?
 
   /// The maximum number of batch locations to copy from the engine.
   private static let locationsMax = 1024
@@ -40,6 +42,14 @@ package struct SegmentReadRequest: Sendable {
     self.batches = batches.map { Array($0[start...].prefix(Self.locationsMax)) }
     self.first = first
     self.last = last
+  }
+
+  /// Returns a copy of the request that falls back to the intact entries of a corrupt batch. `term`
+  /// is the term of the first requested entry.
+  package func salvaging(term: Term?) -> SegmentReadRequest {
+    var request = self
+    request.salvagedTerm = term
+    return request
   }
 
   /// Returns a copy of the request that reads no further than `index`.
@@ -66,6 +76,7 @@ package struct SegmentReadRequest: Sendable {
     } catch let error as RecoveryError {
       // The cached index may come from a faulty read, so reload it next time.
       cache.clear()
+      if let salvaged = try? salvage(in: directory) { return [salvaged] }
       throw LogError(error)
     } catch let error as StorageError {
       guard error.isNotFound else { throw LogError(error) }
@@ -73,6 +84,22 @@ package struct SegmentReadRequest: Sendable {
     } catch {
       preconditionFailure("unexpected error type: \(error)")
     }
+  }
+
+  /// Returns the consecutive intact entries at the start of the requested range, re-encoded as one
+  /// batch, or `nil` if there are none or the request does not allow it.
+  private func salvage(in directory: any StorageDirectory) throws -> StoredBatch? {
+    guard let salvagedTerm else { return nil }
+    var frames = try SurvivingFrames(
+      directory.open(record.fileName, .read), header: header, limit: record.end?.offset)
+    while let item = try frames.next() {
+      guard let batch = item.batch, batch.header.indices.contains(first) else { continue }
+      let entries = zip(first..., batch.intactEntries(in: first...last))
+        .prefix { $0 == $1.index && $1.term == salvagedTerm }.map(\.1)
+      guard let end = entries.last?.index else { continue }
+      return StoredBatch(try Batch(encoding: entries, group: header.group), first...end)
+    }
+    return nil
   }
 
   private func read(
@@ -115,6 +142,12 @@ package struct SegmentReadRequest: Sendable {
       bytes += batch.bytes.count
       if bytes > bytesMax, !result.isEmpty { break }
       let indices = max(first, location.firstIndex)...min(last, location.lastIndex)
+      // A scan that missed a damaged truncation frame lists entries that were since replaced.
+      if let run = record.end?.termRuns.last(where: { $0.firstIndex <= indices.upperBound }) {
+        guard batch.header.indices.contains(indices.upperBound),
+          (try? batch.termRuns(from: indices.upperBound))?.first?.term == run.term
+        else { break }
+      }
       result.append(StoredBatch(batch, indices))
       next = indices.upperBound + 1
     }

@@ -7,10 +7,18 @@ package import LogRecovery
 package enum SegmentHealth: Sendable {
   /// The segment passed all checks.
   case intact
-  /// The segment is corrupt. `missing` lists the entries that could not be recovered, if any.
-  case corrupt(SegmentFault, missing: [ClosedRange<LogIndex>])
+  /// The segment is corrupt. `missing` lists the entries of the unreadable batches, if any, and
+  /// `partial` describes the batches among them whose entry table is intact.
+  case corrupt(SegmentFault, missing: [ClosedRange<LogIndex>], partial: [PartialBatch] = [])
   /// The segment is corrupt, and a complete replacement was built.
   case rebuilt(RebuiltSegment)
+}
+
+/// A corrupt batch whose entries can be verified and repaired individually.
+package struct PartialBatch: Sendable {
+  package let indices: ClosedRange<LogIndex>
+  /// The entries that pass their own checksums and need not be fetched.
+  package let intact: RangeSet<LogIndex>
 }
 
 /// Verifies a segment and optionally rebuilds it if it is corrupt.
@@ -127,14 +135,33 @@ package struct SegmentScrub: Sendable {
   ) -> SegmentHealth {
     var copy = replacementHeader.map { SegmentCopy(header: $0) }
     let batches = scan?.readableBatches ?? []
-    let localRows = peerBatches.isEmpty ? [:] : survivingRows(file, scan)
+    let corruptBatches = corruptBatches(file, scan)
     var missing: [ClosedRange<LogIndex>] = []
+    var partial: [PartialBatch] = []
     var next = first
     while next <= end.index {
-      guard let stored = localBatch(next, file, batches) ?? peerBatch(next, localRows) else {
+      var found = localBatch(next, file, batches)
+      var last = next
+      if found == nil,
+        let corrupt = corruptBatches.lazy.compactMap({ [next] in
+          terms.entries(of: $0, from: next, through: end.index)
+        }).first
+      {
+        let intact = corrupt.batch.intactEntries(in: corrupt.indices)
+        found = reassemble(corrupt, intact: intact)
+        last = corrupt.indices.upperBound
+        if found == nil {
+          partial.append(
+            PartialBatch(
+              indices: corrupt.indices, intact: RangeSet(intact.map { $0.index..<$0.index + 1 })))
+        }
+      } else if found == nil {
+        found = peerBatch(next)
+      }
+      guard let stored = found else {
         let begin = missing.last?.upperBound == next - 1 ? missing.removeLast().lowerBound : next
-        missing.append(begin...next)
-        next += 1
+        missing.append(begin...last)
+        next = last + 1
         continue
       }
       // The segment cannot be rebuilt with a gap. Continue only to list the missing entries.
@@ -146,7 +173,9 @@ package struct SegmentScrub: Sendable {
       }
       next = stored.indices.upperBound + 1
     }
-    guard missing.isEmpty, let copy else { return .corrupt(fault, missing: missing) }
+    guard missing.isEmpty, let copy else {
+      return .corrupt(fault, missing: missing, partial: partial)
+    }
     return .rebuilt(copy.sealed())
   }
 
@@ -164,46 +193,51 @@ package struct SegmentScrub: Sendable {
 
   /// Returns the peer batch that contains `index`, restricted to the entries from `index` onward
   /// whose terms match the local log.
-  ///
-  /// Returns `nil` if there are no such entries, or if any of their checksums conflicts with
-  /// `localRows`.
-  private func peerBatch(_ index: LogIndex, _ localRows: [LogIndex: BatchRow]) -> StoredBatch? {
+  private func peerBatch(_ index: LogIndex) -> StoredBatch? {
     let i = peerBatches.partitioningIndex { $0.indices.upperBound >= index }
     guard i < peerBatches.count, peerBatches[i].indices.contains(index) else { return nil }
     let last = min(peerBatches[i].indices.upperBound, end.index)
-    let stored = terms.entries(of: peerBatches[i].batch, from: index, through: last)
-    return stored.flatMap { checksumsMatch($0, with: localRows) ? $0 : nil }
+    return terms.entries(of: peerBatches[i].batch, from: index, through: last)
   }
 
-  /// Returns whether the checksums of a peer's entries agree with `localRows`. An entry is compared
-  /// only if `localRows` has a row with the same index and term.
-  private func checksumsMatch(_ stored: StoredBatch, with localRows: [LogIndex: BatchRow]) -> Bool {
-    guard !localRows.isEmpty, let rows = try? stored.batch.rows() else { return localRows.isEmpty }
-    return stored.indices.allSatisfy { index in
-      let row = rows[Int(index - stored.batch.header.firstIndex)]
-      guard let local = localRows[index], local.term == row.term else { return true }
-      return local.checksum == row.checksum
-    }
-  }
-
-  /// Returns the entry table rows that are still readable in corrupt batches, keyed by entry index.
+  /// Combines the intact entries of a corrupt batch with entries from peers. The result is one batch,
+  /// so that a proposal is still replicated atomically.
   ///
-  /// A batch's entry table has one row per entry, which includes the entry's term and checksum. The
-  /// table has its own checksum, so it can be trusted even if the payloads are corrupt.
-  private func survivingRows(
-    _ file: (any StorageFile)?, _ scan: SegmentScan?
-  ) -> [LogIndex: BatchRow] {
-    var localRows: [LogIndex: BatchRow] = [:]
+  /// Returns `nil` if an entry is unavailable or its checksum differs from the local entry table.
+  private func reassemble(_ corrupt: StoredBatch, intact: [Entry]) -> StoredBatch? {
+    guard let rows = try? corrupt.batch.rows() else { return nil }
+    var available = Dictionary(uniqueKeysWithValues: intact.map { ($0.index, $0) })
+    var entries: [Entry] = []
+    for index in corrupt.indices {
+      if available[index] == nil, let fetched = peerBatch(index) {
+        for entry in fetched.batch.intactEntries(in: fetched.indices) {
+          available[entry.index] = entry
+        }
+      }
+      let row = rows[Int(index - corrupt.batch.header.firstIndex)]
+      guard let entry = available[index], entry.checksum == row.checksum,
+        entry.payload.count == row.length
+      else { return nil }
+      entries.append(entry)
+    }
+    let batch = try? Batch(
+      encoding: entries, group: header.group,
+      compression: corrupt.batch.header.codec == .none ? .none : .automatic)
+    return batch.map { StoredBatch($0, corrupt.indices) }
+  }
+
+  /// Returns the corrupt batches whose headers are valid.
+  private func corruptBatches(_ file: (any StorageFile)?, _ scan: SegmentScan?) -> [Batch] {
+    var batches: [Batch] = []
     for segmentBreak in scan?.breaks ?? [] {
       guard let file, let page = try? file.read(Layout.frameHeader, at: segmentBreak.offset),
         let frame = try? Frame(decoding: page.span, seed: header.seed), frame.kind == .batch,
         let body = try? file.read(frame.bodyBytes, at: segmentBreak.offset + Layout.frameHeader),
-        let batch = try? Batch(body), batch.header.checksum == frame.bodyChecksum,
-        let rows = try? batch.rows()
+        let batch = try? Batch(body), batch.header.checksum == frame.bodyChecksum
       else { continue }
-      for (i, row) in rows.enumerated() { localRows[batch.header.firstIndex + LogIndex(i)] = row }
+      batches.append(batch)
     }
-    return localRows
+    return batches
   }
 }
 
@@ -217,6 +251,13 @@ extension TermTable {
     of batch: Batch, from index: LogIndex, through last: LogIndex
   ) -> StoredBatch? {
     guard batch.header.indices.contains(index), let rows = try? batch.rows() else { return nil }
+    // By Log Matching, the earlier entries match if the last one does.
+    let limit = min(last, batch.header.lastIndex)
+    if limit >= index, rows[Int(limit - batch.header.firstIndex)].term == term(at: limit),
+      term(at: index) != nil
+    {
+      return StoredBatch(batch, index...limit)
+    }
     var end = index
     while end <= min(last, batch.header.lastIndex),
       rows[Int(end - batch.header.firstIndex)].term == term(at: end)

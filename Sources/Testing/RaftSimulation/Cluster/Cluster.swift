@@ -372,7 +372,9 @@ final class Cluster {
         "node \(member.id) reported a protocol violation by node \(peer): \(reason)")
     case .halt(let reason): handleHalt(reason, member)
     case .report(.diskFull): report.reach(.fullDisk)
-    case .report(.snapshotFailed), .report(.steppedDown), .report(.storageWarning): break
+    case .report(.snapshotFailed), .report(.steppedDown), .report(.storageWarning),
+      .report(.unrepairable):
+      break
     case .closed: queue.add(.exit(member.id, member.boot), at: time + 1000)
     }
   }

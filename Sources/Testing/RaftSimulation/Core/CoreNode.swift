@@ -313,6 +313,9 @@ package final class CoreNode {
       disk.log.compact(through: index)
     case .roleChanged(let role, let term, _): if role == .leader { termsLed.append(term) }
     case .steppedDown: break
+    case .truncate(let write, let index):
+      log.replace(from: index + 1, with: [])
+      pendingWrites.append((write, .append(from: index + 1, [])))
     case .saveLossRecord(let lossRecord): disk.lossRecord = lossRecord
     case .protocolViolation(let peer, let message):
       violations.append(.protocolViolation(peer, message))

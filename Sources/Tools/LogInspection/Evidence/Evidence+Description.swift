@@ -20,6 +20,7 @@ extension Evidence {
     case .unsealed: "unsealed"
     case .manifest: "manifest"
     case .votes: "votes"
+    case .snapshot: "snapshot"
     case .watermark: "watermark"
     case .missing: "missing"
     case .unlisted: "unknown"
@@ -44,7 +45,7 @@ extension Evidence {
       ]
     case .manifest(let facts): facts.fields
     case .votes(let facts): facts.fields
-    case .watermark: []
+    case .watermark, .snapshot: []
     case .missing(let holdsEntries):
       [
         EvidenceField(

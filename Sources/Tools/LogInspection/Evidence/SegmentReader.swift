@@ -75,26 +75,10 @@ struct SegmentReader {
   ) throws(StorageError) -> [Entry] {
     let bytes = try bytes(offset..<offset + Layout.frameHeader + frame.bodyBytes)
     guard let batch = try? Batch(bytes[min(Layout.frameHeader, bytes.count)..<bytes.count]),
-      batch.header.checksum == frame.bodyChecksum, batch.header.group == header.group,
-      let rows = try? batch.rows()
+      batch.header.checksum == frame.bodyChecksum, batch.header.group == header.group
     else { return [] }
-    // The payloads of a compressed batch form a single block, so they cannot be salvaged
-    // individually.
-    guard batch.header.codec == .none else { return (try? batch.entries(in: range)) ?? [] }
-    var entries: [Entry] = []
-    var start = 0
-    for (i, row) in rows.enumerated() {
-      let index = batch.header.firstIndex + LogIndex(i)
-      let payload = batch.storedPayload[start..<start + row.length]
-      start += row.length
-      guard range.contains(index), i >= frame.skip,
-        CRC32C.checksum(payload.span) == row.checksum
-      else { continue }
-      entries.append(
-        Entry(
-          index: index, term: row.term, kind: row.kind, payload: payload, checksum: row.checksum))
-    }
-    return entries
+    let first = batch.header.firstIndex + LogIndex(frame.skip)
+    return batch.intactEntries(in: range).filter { $0.index >= first }
   }
 
   /// The decoded body of a frame.

@@ -22,6 +22,9 @@ extension Event {
     case .snapshotTaken(let info, _): "snapshot taken at \(info.position)"
     case .compact(let index): "compact through \(index)"
     case .entryLost(let index): "entry \(index) lost"
+    case .entriesRepaired(let entries): "repaired \(entries.transcriptText)"
+    case .entryAbsent(let index, let members): "entry \(index) absent from \(members.count) members"
+    case .initialConfigurationRestored: "initial configuration restored"
     case .snapshotInstalled: "snapshot installed"
     case .segmentVerified(_, let entries): "segment verified \(entries.transcriptText)"
     case .fileTransferFailed: "file transfer failed"
@@ -57,6 +60,7 @@ extension Effect {
     case .roleChanged(let role, let term, let leader):
       "became \(role.rawValue) in term \(term)\(leader.map { ", leader \($0)" } ?? "")"
     case .steppedDown(let reason): "stepped down: \(reason)"
+    case .truncate(let write, let index): "\(write) truncate after \(index)"
     case .saveLossRecord(let record): record == nil ? "clear loss record" : "save loss record"
     case .protocolViolation(let peer, let message): "protocol violation by \(peer): \(message)"
     case .halt(let reason): "halt: \(reason)"

@@ -1,0 +1,211 @@
+package import LogFormat
+package import LogIO
+package import LogRecovery
+package import LogStorage
+package import Raft
+
+/// The state in which a cluster member would start from a data directory.
+///
+/// Creating this value only reads the directory. `NodeOpener`, `walinspect` and `recover-quorum`
+/// all use it, so they reach the same verdict.
+package struct NodeRecovery: Sendable {
+  package private(set) var log: MemberLog
+  let snapshots: SnapshotSelector
+  /// The findings for the log and the snapshots, with the actions that a member takes.
+  package private(set) var findings: [Finding] = []
+  /// The readable configuration entries after the snapshot, in index order.
+  package private(set) var configurations: [ConfigurationEntry] = []
+  /// The entries after the snapshot that must be fetched from peers.
+  package private(set) var unreadable = RangeSet<LogIndex>()
+  /// The unreadable entries that are or may be configuration entries.
+  package private(set) var unknownConfigurations = RangeSet<LogIndex>()
+  /// The reason that the node must not start, which is set if it needs peers and has none.
+  package private(set) var refusal: LogError?
+
+  /// The newest valid snapshot.
+  package var snapshot: SnapshotFile? { snapshots.newest }
+
+  /// The loss record with which the node would start.
+  package var lossRecord: LossRecord? {
+    log.loss?.merged(with: log.vote.lossRecord) ?? log.vote.lossRecord
+  }
+
+  /// The latest readable configuration, which is empty if there is none.
+  package var configuration: Configuration {
+    (configurations.last ?? snapshot?.info.configuration)?.configuration ?? Configuration()
+  }
+
+  /// Examines the directory of a cluster member.
+  ///
+  /// - Throws: `LogError` if the node cannot start even with healthy peers: its hard state is lost,
+  ///   or a file is inaccessible, has an unsupported format or belongs to another cluster.
+  package init(_ diagnosis: Diagnosis, in directory: any StorageDirectory) throws(LogError) {
+    do {
+      snapshots = try SnapshotSelector(group: Self.group(of: diagnosis), in: directory)
+      let position = snapshots.newest?.info.position ?? LogPosition()
+      log = try MemberLog(diagnosis, snapshot: position, in: directory)
+      // A log that does not contain the snapshot's last entry will be reset.
+      if log.terms.contains(position) {
+        for segment in log.sources { try read(segment, after: position.index, in: directory) }
+      }
+    } catch {
+      throw LogError(wrapping: error)
+    }
+    if isSoleVoter { log.acceptAmbiguousTail() }
+    collectFindings()
+    refuseIfPeersAreNeeded(directory.path)
+  }
+
+  /// Returns the group ID of a member's directory, which survives in a manifest or a vote file.
+  static func group(of diagnosis: Diagnosis) throws(RecoveryError) -> UID {
+    let evidence = diagnosis.evidence
+    if let group = evidence.manifest?.state.group ?? evidence.vote?.group { return group }
+    let fatal = diagnosis.findings.filter(\.preventsMemberOpen)
+    throw fatal.isEmpty
+      ? RecoveryError(voteLostIn: diagnosis) : RecoveryError(blockedBy: fatal, path: evidence.path)
+  }
+
+  /// Finds the configurations and the unreadable entries among a segment's entries after `index`.
+  private mutating func read(
+    _ segment: SegmentRecord, after index: LogIndex, in directory: any StorageDirectory
+  ) throws {
+    let first = max(segment.firstIndex, index + 1)
+    guard let end = segment.end, first <= end.index else { return }
+    unreadable.insert(contentsOf: first..<end.index + 1)
+    unknownConfigurations.insert(contentsOf: first..<end.index + 1)
+    guard log.diagnosis.evidence.files.contains(where: { $0.name == segment.fileName }) else {
+      return
+    }
+    let file = try directory.open(segment.fileName, .read)
+    var frames = try SurvivingFrames(
+      file, header: segment.header(group: log.vote.group), limit: end.offset)
+    while let item = try frames.next() {
+      // Comparing terms excludes the entries that a later frame truncated.
+      guard let batch = item.batch,
+        let stored = log.terms.entries(
+          of: batch, from: max(first, batch.header.firstIndex + LogIndex(item.frame.skip)),
+          through: end.index)
+      else { continue }
+      if item.isIntact {
+        unreadable.remove(contentsOf: Range(stored.indices))
+        configurations += try stored.configurations().filter {
+          unknownConfigurations.contains($0.index)
+        }
+      } else if try batch.rows().contains(where: { $0.kind == .configuration }) {
+        continue
+      }
+      unknownConfigurations.remove(contentsOf: Range(stored.indices))
+    }
+    configurations.sort { $0.index < $1.index }
+  }
+
+  /// The size of the cluster according to the watermark file, or 0 if it is unknown.
+  private var recordedMemberCount: UInt32 {
+    log.diagnosis.evidence.watermark.record?.memberCount ?? 0
+  }
+
+  /// Whether this node forms a quorum by itself in every configuration that may be in effect.
+  private var isSoleVoter: Bool {
+    guard unknownConfigurations.isEmpty, recordedMemberCount <= configuration.members.count else {
+      return false
+    }
+    let hint = log.diagnosis.evidence.watermark.record?.commit ?? LogPosition()
+    let commit = log.terms.contains(hint) ? hint.index : 0
+    let history = [snapshot?.info.configuration].compactMap(\.self) + configurations
+    let current = history[(history.lastIndex { $0.index <= commit } ?? 0)...].map(\.configuration)
+    return !current.isEmpty
+      && current.allSatisfy { configuration in
+        configuration.quorum.voteResult {
+          configuration[$0]?.incarnation == log.vote.incarnation ? true : nil
+        } == .won
+      }
+  }
+
+  private mutating func collectFindings() {
+    findings = log.diagnosis.findings
+    findings += snapshots.corrupt.map {
+      Finding(deciding: .snapshot(isMissing: false), file: $0.name.description, detail: $0.reason)
+    }
+    if log.isSnapshotMissing, let state = log.diagnosis.evidence.manifest?.state {
+      findings.append(
+        Finding(
+          deciding: .snapshot(isMissing: true), file: "snapshot-*",
+          firstIndex: (snapshot?.info.position.index ?? 0) + 1, lastIndex: state.previousIndex,
+          detail: "these entries were compacted, and no valid snapshot covers them"))
+    } else if configuration.members.isEmpty, recordedMemberCount > 0 {
+      findings.append(
+        Finding(
+          deciding: .snapshot(isMissing: true), file: SnapshotName(index: 0, term: 0).description,
+          detail: "no snapshot or entry records the cluster membership"))
+    }
+  }
+
+  /// Sets `refusal` if the node is the only member and cannot recover by itself. The directory then
+  /// stays unchanged, so that an operator can still restore the damaged files.
+  private mutating func refuseIfPeersAreNeeded(_ path: String) {
+    let members = configuration.members
+    // After a loss, the readable configuration may predate the addition of other members.
+    let mayBeOutdated = lossRecord != nil || !unknownConfigurations.isEmpty || members.isEmpty
+    let isAlone =
+      mayBeOutdated
+      ? recordedMemberCount == 1 && members.count <= 1
+      : members.map(\.incarnation) == [log.vote.incarnation]
+    guard isAlone, mayBeOutdated || !unreadable.isEmpty else {
+      let action =
+        log.loss == nil
+        ? "the node starts and rebuilds this file with entries from its peers"
+        : "the node saves the unusable data in quarantine/, writes a loss record and catches up "
+          + "from the leader"
+      for i in findings.indices where findings[i].verdict.preventsOpen {
+        findings[i].action = action
+      }
+      return
+    }
+    var problems = findings.filter { $0.verdict.severity >= .corrupt }.prefix(3).map(\.description)
+    if let range = unreadable.ranges.first,
+      let segment = log.sources.last(where: { $0.firstIndex <= range.lowerBound })
+    {
+      problems.append(
+        "\(RangeFormat.entries(range.lowerBound, range.upperBound - 1)) in \(segment.fileName) cannot be read"
+      )
+    }
+    if lossRecord != nil {
+      problems.append("acknowledged entries after index \(log.terms.lastIndex) may be lost")
+    }
+    refusal = LogError(
+      .corrupt,
+      "cannot open \(path): \(problems.joined(separator: "; ")). The cluster has no other member to "
+        + "repair it from, and the directory was not modified. Restore the damaged files, or run "
+        + "`raftlog recover-quorum --data \(path)` to continue with the remaining data",
+      findings: findings)
+  }
+}
+
+extension StoredBatch {
+  /// Decodes the configuration entries at `indices`.
+  func configurations() throws(FormatError) -> [ConfigurationEntry] {
+    var entries: [ConfigurationEntry] = []
+    for (i, row) in try batch.rows().enumerated() where row.kind == .configuration {
+      let index = batch.header.firstIndex + LogIndex(i)
+      guard indices.contains(index) else { continue }
+      let entry = try batch.entries(in: index...index)[0]
+      entries.append(
+        ConfigurationEntry(
+          index: index, configuration: try Configuration(decoding: entry.payload.span)))
+    }
+    return entries
+  }
+}
+
+extension LogError {
+  /// Converts an error from any of the storage modules.
+  init(wrapping error: any Error) {
+    switch error {
+    case let error as LogError: self = error
+    case let error as RecoveryError: self.init(error)
+    case let error as StorageError: self.init(error)
+    case let error as FormatError: self.init(.corrupt, error.message)
+    default: preconditionFailure("unexpected error type: \(error)")
+    }
+  }
+}

@@ -1,0 +1,262 @@
+package import LogFormat
+package import LogIO
+
+/// The log with which a cluster member restarts. Computing it does not modify the directory.
+///
+/// A standalone log refuses to open if durable data is damaged. A member opens anyway, because its
+/// peers have copies (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage"). It
+/// keeps each entry whose index and term it knows, readable or not, and later fetches the payloads.
+///
+/// Invariants:
+/// - `terms` is a prefix of some leader's log, so Log Matching holds.
+/// - If the evidence shows that a durable entry may be missing from `terms`, `loss` is set.
+/// - Entries that may have been acknowledged leave the log only by way of `quarantine/`.
+package struct MemberLog: Sendable {
+
+  package let diagnosis: Diagnosis
+  package let vote: VoteFile
+  /// The index and term of each entry in the recovered log.
+  package private(set) var terms = TermTable(firstIndex: 1, previousTerm: 0)
+  /// The segments from which those entries can be read before recovery has run. Each has an `end`.
+  package private(set) var sources: [SegmentRecord] = []
+  /// The loss that this recovery has found, not including a record in `vote`.
+  package private(set) var loss: LossRecord?
+  /// Whether the loss consists only of an ambiguous tail, which may never have been synced.
+  package private(set) var isLossAmbiguous = false
+  /// Whether the log starts later than the newest valid snapshot ends.
+  package private(set) var isSnapshotMissing = false
+
+  /// The new manifest. If it has no active segment, recovery adds one.
+  private(set) var state: ManifestState
+  private(set) var lastEditNumber: UInt64
+  private(set) var copy: TailCopy?
+  /// The part of the active segment to save in `quarantine/`.
+  private(set) var discardedTail: (file: String, offset: Int)?
+  /// Whether `state` was rebuilt from the segment files.
+  private(set) var isRebuilt = false
+
+  private var evidence: DirectoryEvidence { diagnosis.evidence }
+
+  /// Determines the recovered log.
+  ///
+  /// - Parameters:
+  ///   - diagnosis: The diagnosis of a directory that contains a log.
+  ///   - snapshot: The position of the newest valid snapshot, or zero if there is none.
+  ///   - directory: The data directory.
+  /// - Throws: `RecoveryError` if the hard state is lost or out of date, or if a file is
+  ///   inaccessible, has an unsupported format or belongs to another cluster.
+  package init(_ diagnosis: Diagnosis, snapshot: LogPosition, in directory: any StorageDirectory)
+    throws(RecoveryError)
+  {
+    let evidence = diagnosis.evidence
+    let fatal = diagnosis.findings.filter(\.preventsMemberOpen)
+    guard fatal.isEmpty else { throw RecoveryError(blockedBy: fatal, path: evidence.path) }
+    try evidence.requireWritable()
+    guard let vote = evidence.vote else { throw RecoveryError(voteLostIn: diagnosis) }
+    self.diagnosis = diagnosis
+    self.vote = vote
+    state =
+      evidence.manifest?.state ?? ManifestState(group: vote.group, incarnation: vote.incarnation)
+    lastEditNumber = max(evidence.manifest?.lastEditNumber ?? 0, evidence.highestReferencedEdit)
+    do throws(StorageError) {
+      try recover(snapshot, directory)
+    } catch {
+      throw RecoveryError(error)
+    }
+    guard max(terms.lastTerm, snapshot.term) <= vote.state.term else {
+      throw RecoveryError(
+        voteLostIn: diagnosis,
+        because: "the vote files have term \(vote.state.term), which is older than the log")
+    }
+  }
+
+  /// Continues without a loss record for an ambiguous tail, as a standalone log does. This is safe
+  /// only for a sole voter, whose log no other node can correct.
+  package mutating func acceptAmbiguousTail() {
+    if isLossAmbiguous { loss = nil }
+  }
+
+  private mutating func recover(_ snapshot: LogPosition, _ directory: any StorageDirectory)
+    throws(StorageError)
+  {
+    let manifestVerdicts: [Verdict] = [.corruptManifest, .manifestLost, .unlistedContinuation]
+    guard let active = evidence.segments.last, !diagnosis.isManifestUnreadable,
+      !diagnosis.findings.contains(where: { manifestVerdicts.contains($0.verdict) })
+    else {
+      recordLoss(upperBound: nil)
+      state.boots = [Boot(afterLosing: state.boots, vote: vote)]
+      return try rebuild(from: snapshot, directory)
+    }
+    try recoverActiveSegment(active, directory)
+    let stored = Self.terms(of: sources)
+    let start = LogPosition(term: state.previousTerm, index: state.previousIndex)
+    isSnapshotMissing = snapshot.index < start.index
+    guard !isSnapshotMissing, stored.contains(start),
+      snapshot.index > start.index || snapshot == start
+    else {
+      recordLoss(upperBound: max(stored.last, start))
+      return try rebuild(from: snapshot, directory)
+    }
+    terms = stored
+    terms.compact(through: start.index)
+    prepareDamagedSegments()
+  }
+
+  private mutating func recordLoss(upperBound: LogPosition?) {
+    // A node persists a term before it stores entries of that term, so no lost entry is newer.
+    loss = LossRecord(term: vote.state.term, upperBound: upperBound).merged(with: loss)
+    isLossAmbiguous = false
+  }
+
+  private static func terms(of segments: [SegmentRecord]) -> TermTable {
+    var terms = TermTable(
+      firstIndex: segments[0].firstIndex, previousTerm: segments[0].previousTerm)
+    for end in segments.compactMap(\.end) {
+      terms.append(TermRuns(end.termRuns), through: end.index)
+    }
+    return terms
+  }
+
+  // MARK: With a manifest
+
+  /// Sets `sources`, and ends the active segment if it has damage that a crash cannot explain.
+  private mutating func recoverActiveSegment(
+    _ active: SegmentEvidence, _ directory: any StorageDirectory
+  ) throws(StorageError) {
+    let (record, last) = (active.record, state.segments.count - 1)
+    let header = record.header(group: state.group)
+    sources = state.segments
+    guard let scan = active.scan else {
+      recordLoss(upperBound: nil)
+      sources[last].end = SegmentScan(header: header, fileBytes: 0).end
+      state.segments.removeLast()
+      return
+    }
+    sources[last].end = scan.end(at: scan.end.ordinal)
+    let damage = diagnosis.findings.filter {
+      $0.file == record.fileName && $0.verdict.severity >= .corrupt
+    }
+    guard !damage.isEmpty else {
+      // A crash cannot erase the header. Whatever did may also have erased frames that the
+      // watermark does not cover yet.
+      if active.isHeaderErased, scan.end.ordinal == 0, !state.isClosed {
+        recordLoss(upperBound: nil)
+        isLossAmbiguous = true
+      }
+      return
+    }
+    let found = try reconstruct(record, directory)
+    if found.end.ordinal < found.durableOrdinal
+      || damage.contains(where: { $0.offset ?? 0 >= found.end.offset })
+    {
+      let isBounded = evidence.watermark.record != nil && active.fileBytes == record.capacity
+      recordLoss(upperBound: isBounded ? found.upperBound.map { max($0, found.terms.last) } : nil)
+      isLossAmbiguous = damage.allSatisfy { $0.verdict == .ambiguousTail }
+      discardedTail = (record.fileName, found.end.offset)
+    }
+    // Normal tail recovery handles a segment whose durable frames are intact.
+    guard damage.contains(where: \.verdict.preventsOpen) else { return }
+    sources[last].end = found.end
+    state.segments[last] = record.abandoned(at: found.durableEnd)
+    copy = TailCopy(source: record, batches: found.unsyncedBatches)
+  }
+
+  private func reconstruct(_ record: SegmentRecord, _ directory: any StorageDirectory)
+    throws(StorageError) -> SegmentReconstruction
+  {
+    try SegmentReconstruction(
+      directory.open(record.fileName, .read), header: record.header(group: state.group),
+      durableThrough: record.durableThrough, watermark: evidence.watermark.record,
+      termMax: vote.state.term)
+  }
+
+  /// Removes the damaged segments that the log does not need, and lets the scrubber rebuild the
+  /// others. The scrubber would otherwise wait for a seal that cannot be written.
+  private mutating func prepareDamagedSegments() {
+    let damaged = Set(
+      diagnosis.findings.filter { $0.verdict.preventsOpen || $0.failure != nil }.map(\.file))
+    guard !damaged.isEmpty else { return }
+    state.segments = state.segments.filter(state.needs).map { record in
+      guard let end = record.end, record.seal == nil, damaged.contains(record.fileName) else {
+        return record
+      }
+      return record.abandoned(at: end)
+    }
+  }
+
+  // MARK: Without a manifest
+
+  /// Builds a log from the segment files that continue `snapshot` without a gap.
+  ///
+  /// A segment is added only if the log contains the index and term that precede it. The result may
+  /// be an earlier state of the log, which the loss record makes safe.
+  private mutating func rebuild(from snapshot: LogPosition, _ directory: any StorageDirectory)
+    throws(StorageError)
+  {
+    var candidates = evidence.segments.filter { $0.fileBytes != nil && $0.header != .otherSegment }
+      .map(\.record)
+    for file in evidence.unlistedFiles where file.content != .redundantCopy {
+      guard let header = file.scan?.header, header.group == state.group,
+        let name = SegmentName(file.file.name), name.firstIndex == header.firstIndex
+      else { continue }
+      candidates.append(
+        SegmentRecord(header: header, localSequence: name.sequence, capacity: file.file.size))
+    }
+    (sources, copy, isRebuilt) = ([], nil, true)
+    terms = TermTable(firstIndex: snapshot.index + 1, previousTerm: snapshot.term)
+    for record in candidates.sorted(by: {
+      ($0.firstIndex, $0.sequence) < ($1.firstIndex, $1.sequence)
+    }) {
+      let join = max(record.previousIndex, snapshot.index)
+      guard let term = terms.term(at: join) else { break }
+      let found = try reconstruct(record, directory)
+      if record.origin == nil { lastEditNumber = max(lastEditNumber, found.manifestEdit) }
+      guard found.terms.term(at: join) == term, found.terms.last > terms.last else { continue }
+      sources.removeAll { $0.firstIndex > join || join == snapshot.index }
+      if let previous = sources.popLast(), let end = previous.end {
+        sources.append(
+          previous.abandoned(at: end.clamped(before: join + 1, previousTerm: previous.previousTerm))
+        )
+      }
+      sources.append(record.abandoned(at: found.end))
+      terms.truncate(after: join)
+      terms.append(TermRuns(found.terms.runs), through: found.terms.lastIndex)
+    }
+    state.segments = sources
+    (state.firstIndex, state.previousTerm) = (terms.firstIndex, terms.previousTerm)
+  }
+}
+
+extension SegmentRecord {
+  /// Returns the record for this segment if it ends at `end` and will never be sealed.
+  fileprivate func abandoned(at end: SegmentEnd) -> SegmentRecord {
+    var record = self
+    (record.end, record.seal, record.hasDiscardedTail) = (end, nil, true)
+    record.durableThrough = end.ordinal
+    record.capacity = max(capacity, end.offset)
+    return record
+  }
+}
+
+extension Boot {
+  /// Creates a boot that replaces a lost or outdated boot history.
+  ///
+  /// Peers remember the last boot counter and reject a lower one. The vote generation increases
+  /// with every boot, so a counter derived from it exceeds all earlier counters.
+  init(afterLosing history: [Boot], vote: VoteFile) {
+    let derived = 1 << 41 + min(vote.generation, 1 << 40) << 8
+    self.init(counter: max(derived, history.last?.counter ?? 0), random: 0)
+  }
+}
+
+extension Finding {
+  /// Whether a cluster member refuses to open because of this finding.
+  ///
+  /// Unreadable sectors count as damage that peers can repair. A file that cannot be opened at all
+  /// points to a configuration error, such as wrong permissions.
+  package var preventsMemberOpen: Bool {
+    guard verdict == .inputOutput else { return verdict.severity == .refused }
+    if case .votes = evidence { return true }
+    return failure?.affectsEntireFile == true
+  }
+}
