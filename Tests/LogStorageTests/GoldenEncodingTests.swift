@@ -223,11 +223,15 @@ import Testing
       00005a00 00000000 000003c1 00000000 000000c2 00000000 00000002 000000 a5..1024
       00..4096
       """)
-    let image = ManifestImage(state: Self.state, number: 30, headroom: 0)
+    let image = ManifestImage(state: Self.state, number: 30, headroom: 0, minor: 0)
     #expect(hexDump(image.bytes) == hexDump(golden))
     let scan = try ManifestCopy.scan(golden)
     #expect(scan.state == Self.state)
     #expect(scan.lastEditNumber == 30 && scan.isClean && scan.isWritable)
+    #expect(!scan.expectsWatermark)
+    #expect(
+      try ManifestCopy.scan(ManifestImage(state: Self.state, number: 30, headroom: 0).bytes)
+        .expectsWatermark)
   }
 
   /// Checks the encoding of the manifest changes `ended`, `sealed`, `dropped` and `deleted`. The
@@ -259,6 +263,40 @@ import Testing
   }
 
   // MARK: Hard state
+
+  @Test func watermarkMatchesGoldenBytes() throws {
+    let golden = try parseHex(
+      """
+      524c574d 41524b01 b0e5dff5 01000100 09000000 00000000 01000000 00000000 02000000
+      00000000 03000000 00000000 04000000 00000000 11000000 03000000 06000000 00000000
+      96000000 00000000 05000000 00000000 8c000000 00000000 1f000000 00000000 00..512
+      """)
+    var record = WatermarkRecord(incarnation: UID(high: 1, low: 2))
+    (record.generation, record.segment, record.ordinal) = (9, UID(high: 3, low: 4), 17)
+    (record.last, record.commit) = (
+      LogPosition(term: 6, index: 150), LogPosition(term: 5, index: 140)
+    )
+    (record.memberCount, record.manifestEdit) = (3, 31)
+    #expect(hexDump(record.encoded()) == hexDump(golden))
+    #expect(try WatermarkRecord(decoding: golden.span) == record)
+  }
+
+  @Test func memberVoteFileMatchesGoldenBytes() throws {
+    let golden = try parseHex(
+      """
+      524c564f 54450001 fd424fc4 01000100 0c000000 00000000 07000000 00000000 03000000
+      00000000 01000000 00000000 01000000 00000000 02000000 00000000 03000000 00000000
+      04000000 00000000 02010000 00000000 07000000 00000000 06000000 00000000 96000000
+      00000000 1f000000 00000000 00..512
+      """)
+    let vote = VoteFile(
+      generation: 12, state: HardState(term: 7, vote: 3), incarnation: UID(high: 1, low: 2),
+      group: UID(high: 3, low: 4),
+      lossRecord: LossRecord(term: 7, upperBound: LogPosition(term: 6, index: 150)),
+      isClusterMember: true, manifestEdit: 31)
+    #expect(hexDump(vote.encoded()) == hexDump(golden))
+    #expect(try VoteFile(decoding: golden.span) == vote)
+  }
 
   @Test func voteFileMatchesGoldenBytes() throws {
     let golden = try parseHex(

@@ -80,11 +80,12 @@ extension Verdict {
     switch self {
     case .tornBody, .tornFrame, .tornMultiple, .ambiguousTail, .corruptBatch, .corruptOrder,
       .corruptManifest, .manifestLost, .lostFile, .unlistedContinuation, .unsupported, .foreign,
-      .inputOutput:
+      .inputOutput, .snapshotLost:
       true
     // A torn manifest edit loses no entries, because no frame refers to that edit.
     case .tornEdit, .clean, .dataAfterClose, .badFooter, .badHeader, .badVoteCopy,
-      .badManifestCopy, .unsealed, .voteLost, .orphan, .leftover, .uninitialized, .unusedSpace:
+      .badManifestCopy, .unsealed, .voteLost, .orphan, .leftover, .uninitialized, .unusedSpace,
+      .badWatermark, .corruptSnapshot:
       false
     }
   }
