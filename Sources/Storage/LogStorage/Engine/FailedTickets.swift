@@ -82,8 +82,9 @@ package struct FailedTickets {
     if let evicted = lastEvicted, ticket <= evicted.tickets.upperBound {
       return LogError(
         evicted.error.code,
-        "request \(ticket) is too old for its outcome to be known, and may have failed "
-          + "(\(evicted.error.message)); read the log to check")
+        "request \(ticket) is too old for its outcome to be known, and may have failed; "
+          + "read the log to check (an old failure, possibly of a different request, was: "
+          + "\(evicted.error.message))")
     }
     let i = failures.partitioningIndex { $0.tickets.upperBound >= ticket }
     guard i < failures.count, failures[i].tickets.contains(ticket) else { return nil }

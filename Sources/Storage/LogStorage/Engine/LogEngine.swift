@@ -320,7 +320,9 @@ package struct LogEngine: ~Copyable {
     try requireAppendable()
     guard index >= max(firstIndex, compactingThrough) else {
       throw LogError(
-        .compacted, "cannot reset to compacted index \(index): the log begins at \(firstIndex)")
+        .compacted,
+        "cannot reset to compacted index \(index): the log begins at "
+          + "\(max(firstIndex, compactingThrough + 1))")
     }
     guard index < Layout.indexMax, term <= Layout.indexMax else {
       throw LogError(

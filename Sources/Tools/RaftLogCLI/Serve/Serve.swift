@@ -106,8 +106,10 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
-      The maximum number of entries that compaction retains for lagging followers. A follower \
-      that needs older entries receives a snapshot. (default: 10000)
+      The number of entries that compaction retains for lagging followers, subject to a size \
+      limit. More may remain, because the log also keeps the entries after the previous \
+      snapshot, which is the fallback if the newest is corrupt. A follower that needs compacted \
+      entries receives a snapshot. (default: 10000)
       """, valueName: "count"))
   var keepEntries: String?
 
