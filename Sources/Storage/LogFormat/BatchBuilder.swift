@@ -2,7 +2,8 @@ package import LogBuffers
 
 /// The policy for compressing batches of entries.
 public enum Compression: Sendable, Hashable, CaseIterable {
-  /// Uses LZ4 if a batch has at least 4 KiB of payload and compression saves at least 12.5%.
+  /// Uses LZ4 if a batch has at least 4 KiB of payload and compression saves at least 12.5%. A
+  /// large batch is sampled first, and is stored uncompressed if no sample saves that much.
   case automatic
   /// Stores all batches uncompressed.
   case none
@@ -12,8 +13,9 @@ public enum Compression: Sendable, Hashable, CaseIterable {
 
 /// Encodes consecutive entries into a `Batch`.
 ///
-/// Each payload is copied once, directly to its final offset. The buffer starts with space for the
-/// frame header, so the finished batch can be written to disk without another copy.
+/// The builder copies each payload into a buffer that starts with space for the frame header and
+/// the batch header. The headers are filled in later, without moving the payloads. If the batch is
+/// compressed, the result goes into a second buffer with the same layout.
 package struct BatchBuilder: ~Copyable {
   package let group: UID
   package let firstIndex: LogIndex
@@ -53,8 +55,11 @@ package struct BatchBuilder: ~Copyable {
     Layout.roundUpToPage(payloadOffset + payload + Layout.tableRow)
   }
 
-  /// Returns whether an entry of `payload` bytes can be appended without exceeding `limit` bytes of
-  /// total payload or a limit of the format. The first entry always fits.
+  /// Returns whether the batch has room for an entry of `payload` bytes in `term`.
+  ///
+  /// The total payload must not exceed `limit` bytes. The format also limits the total payload, the
+  /// number of entries, and the difference between the first and last term. For an empty batch,
+  /// this method returns `true` without checking any limit.
   package func fits(payload: Int, term: Term, limit: Int) -> Bool {
     guard count > 0 else { return true }
     return count < Layout.batchEntriesMax && rawBytes + payload <= min(limit, Layout.entryBytesMax)
@@ -115,8 +120,8 @@ package struct BatchBuilder: ~Copyable {
       termRuns: termRuns)
   }
 
-  /// Returns a new buffer with the payloads compressed, or `nil` if compression is disabled or
-  /// saves too little.
+  /// Returns a new buffer with the payloads compressed, or `nil` if the `compression` policy leaves
+  /// this batch uncompressed.
   private func compressed(_ compression: Compression) -> ByteWriter? {
     let raw = rawBytes
     let limit: Int
@@ -135,7 +140,8 @@ package struct BatchBuilder: ~Copyable {
 }
 
 extension BatchBuilder {
-  /// Whether any of up to three 4 KiB samples compresses well. Always true for a small batch.
+  /// Whether LZ4 shrinks at least one sample of the payload by 12.5% or more. Up to three samples
+  /// of 4 KiB are tried. A payload below 16 KiB is not sampled and is assumed to be compressible.
   ///
   /// Sampling avoids running LZ4 over a large incompressible batch, which takes as long as writing
   /// the batch.
@@ -161,7 +167,8 @@ package struct FramedBatch: ~Copyable {
   package let bodyChecksum: UInt32
   package let firstIndex: LogIndex
   package let count: Int
-  /// The terms of the batch's entries, excluding any leading entries that `Frame.skip` omits.
+  /// The terms of the batch's entries. If the caller supplied these runs, they may start after
+  /// `firstIndex` (see `Frame.skip`).
   package let termRuns: TermRuns
 
   package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }

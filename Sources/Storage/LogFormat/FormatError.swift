@@ -25,7 +25,8 @@ public struct FormatError: Error, Hashable, Sendable {
   public let code: Code
   /// A human-readable explanation.
   public let message: String
-  /// The byte offset of the error from the start of the structure being decoded.
+  /// The byte offset of the error, usually from the start of the structure being decoded. Most
+  /// errors in a snapshot's blocks or footer give the file offset of that block or footer instead.
   public let offset: Int
 
   /// Creates an error. Omit the offset if the error applies to the entire structure.

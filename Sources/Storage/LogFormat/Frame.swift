@@ -54,9 +54,9 @@ package struct FrameSeed: Hashable, Sendable {
 /// An unknown flag or a nonzero reserved byte indicates a newer format version.
 ///
 /// The salt ensures that a frame from another file, or stale data in reused disk blocks, fails the
-/// checksum. Each frame also stores its predecessor's checksum, and this chain protects the order,
-/// offsets and sizes of all earlier frames. The header is verified independently of the body, so
-/// recovery can use the header even if the body is torn.
+/// checksum. Each frame also stores its predecessor's checksum, so a reader can detect a missing,
+/// reordered or replaced frame. The header is verified independently of the body, so recovery can
+/// use the header even if the body is torn.
 package struct Frame: Hashable, Sendable {
   static let magic: UInt32 = 0x3146_4C52  // "RLF1"
 
@@ -76,8 +76,10 @@ package struct Frame: Hashable, Sendable {
   package var bodyChecksum: UInt32
   /// The number of the frame's sectors that were written with at most one bit set.
   ///
-  /// If recovery finds more all-zero sectors than this, the write was torn. Counting sectors with
-  /// one set bit prevents a single bit flip from looking like a torn write.
+  /// If recovery finds more all-zero sectors than this, it concludes that some sectors never
+  /// reached the disk (a torn write). The count includes sectors with exactly one set bit, because
+  /// a single bit flip could turn such a sector into zeros. That corruption would otherwise be
+  /// mistaken for a torn write.
   package var blankSectors: Int
   /// The number of leading entries in the batch that are not part of this segment. Readers ignore
   /// them.
@@ -130,8 +132,8 @@ package struct Frame: Hashable, Sendable {
     guard CRC32C.extend(seed.crc, with: bytes.extracting(8..<Layout.frameHeader)) == checksum else {
       throw FormatError(.badChecksum, "frame header checksum mismatch", at: 4)
     }
-    // The checksum is valid, so unexpected bits come from a newer version. Unknown frame kinds are
-    // exempt because they may define their own use for these fields.
+    // The checksum is valid, so an unknown flag or a nonzero reserved byte was written by a newer
+    // version. Skip this check for unknown frame kinds, which may use these fields differently.
     guard !kind.isKnown || (flags & ~1 == 0 && reservedA == 0 && reservedB == 0) else {
       throw FormatError(.unsupported, "frame has unknown flags or nonzero reserved bytes", at: 9)
     }

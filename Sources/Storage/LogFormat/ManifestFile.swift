@@ -20,7 +20,8 @@ package enum ManifestChange: Hashable, Sendable {
   case logStart(LogIndex, previousTerm: Term)
   /// The segment was removed from the log, and its file may be deleted.
   case dropped(UID)
-  /// Carries a dropped file that still awaits deletion over to a rewritten manifest.
+  /// Lists the file of a dropped segment as awaiting deletion. A rewritten manifest uses this
+  /// change instead of `dropped`, because it has no record of the segment for a UID to refer to.
   case droppedName(SegmentName)
   /// The file of a dropped segment was deleted.
   case deleted(SegmentName)
@@ -46,7 +47,8 @@ package struct ManifestHeader: Hashable, Sendable {
 
   /// The file names of the two copies.
   package static let names = ["MANIFEST-0", "MANIFEST-1"]
-  /// The name under which a replacement copy is written before it is renamed. Never read.
+  /// The temporary name of a new manifest copy, which is renamed to one of `names` once complete.
+  /// Recovery does not read a file with this name.
   package static let temporaryName = "MANIFEST.tmp"
 
   package var major: UInt16 = FormatVersion.major
@@ -145,9 +147,10 @@ package struct ManifestEdit: Hashable, Sendable {
 
   /// Throws if `changes` exceed the size limit of an edit.
   ///
-  /// A segment needs about 120 bytes, plus 16 per leader change, so the full state reaches the
-  /// limit at about two million segments. That is 130 TB of log with 64 MiB segments, or 35 GB with
-  /// the minimum segment size of 16 KiB.
+  /// The first edit of a manifest file lists all segments, so this limit also bounds the number of
+  /// segments in a log. Each segment takes about 120 bytes of the edit, plus 16 per leader change,
+  /// which allows about two million segments. That is 130 TB of log with 64 MiB segments, or 35 GB
+  /// with the minimum segment size of 16 KiB.
   package static func requireEncodable(_ changes: [ManifestChange]) throws(FormatError) {
     let count = encodedSize(of: changes)
     guard count <= Layout.editBytesMax else {

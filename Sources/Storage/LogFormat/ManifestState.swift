@@ -57,7 +57,8 @@ package struct SegmentRecord: Hashable, Sendable {
   package var salt: UInt64
   package var firstIndex: LogIndex
   package var previousTerm: Term
-  /// The checksum of the segment header. The record contains enough to rebuild a corrupt header.
+  /// The checksum of the segment header. `header(group:)` uses this checksum and the other fields
+  /// of the record to reconstruct the header, for example if the one in the file is corrupt.
   package var headerChecksum: UInt32
   package var purpose: SegmentPurpose
   /// The original header fields if `purpose` is `transferred`, otherwise `nil`.
@@ -65,11 +66,12 @@ package struct SegmentRecord: Hashable, Sendable {
   /// The file size in bytes, including preallocated space, when the segment was added to the log.
   /// Until the segment is sealed, a crash cannot leave the file shorter than this.
   package var capacity: Int
-  /// The ordinal through which frames are known to be durable, or 0 if none are.
+  /// The ordinal of the last frame that the manifest records as durable, or 0 if it records none.
+  /// Later frames may be durable too.
   package var durableThrough: UInt32
   /// The end of the log's entries in this segment, or `nil` for the active segment.
   package var end: SegmentEnd?
-  /// Set once the file is sealed.
+  /// The size and digest of the sealed file, or `nil` if the manifest does not record it as sealed.
   package var seal: SegmentSeal?
   /// Whether recovery excluded the data after `end` from the log following an unclean shutdown.
   /// That data remains in the file for diagnosis, and the segment is never sealed or transferred.
@@ -128,8 +130,8 @@ package struct SegmentRecord: Hashable, Sendable {
     var header = SegmentHeader(
       purpose: origin?.purpose ?? purpose, group: group, uid: uid, salt: salt,
       sequence: origin?.sequence ?? sequence, firstIndex: firstIndex, previousTerm: previousTerm)
-    // Use the recorded checksum, which the first frame is chained to. A recomputed checksum would
-    // differ if a newer minor version added header fields.
+    // Use the recorded checksum, because the first frame stores that value as `previousChecksum`. A
+    // recomputed checksum would differ if a newer minor version added header fields.
     header.checksum = headerChecksum
     return header
   }
@@ -248,7 +250,8 @@ package struct ManifestState: Hashable, Sendable {
     record.end.map { $0.index >= max(record.firstIndex, firstIndex) } ?? true
   }
 
-  /// Returns a UID that no current segment uses, even if `generator` repeats an earlier seed.
+  /// Returns a random UID that no segment in `segments` uses. The check for duplicates is needed
+  /// because `generator` may have the same seed as the generator that produced the existing UIDs.
   package func freshUID(using generator: inout some RandomNumberGenerator) -> UID {
     UID(using: &generator) { uid in segments.contains { $0.uid == uid } }
   }

@@ -5,8 +5,9 @@ package struct BatchLocation: Hashable, Sendable {
   /// The file offset of the batch's frame.
   package var offset: Int
   package var ordinal: UInt32
-  /// The first entry of the batch that belongs to the log. The stored batch may also contain
-  /// skipped or truncated entries, so readers must clamp to `firstIndex...lastIndex`.
+  /// The index of the first entry in this batch that is part of the log. The stored batch may also
+  /// contain skipped or truncated entries, so readers must ignore entries outside
+  /// `firstIndex...lastIndex`.
   package var firstIndex: LogIndex
   package var lastIndex: LogIndex
 
@@ -204,7 +205,8 @@ package struct SegmentFooter: Hashable, Sendable {
     }
   }
 
-  /// Computes the size of the footer at `offset` from its first bytes, without verifying checksums.
+  /// Returns the size of the footer that starts at file offset `offset`. The size is computed from
+  /// the batch and term run counts in `bytes`, a prefix of the footer. Checksums are not verified.
   ///
   /// - Throws: `FormatError` if the magic number is wrong or the counts are impossibly large. Each
   ///   batch needs at least a page before the footer, and each term run at least one entry table

@@ -2,8 +2,8 @@ package import LogBuffers
 
 /// The reason a segment was created.
 ///
-/// A segment that the manifest does not list can be a continuation of the log only if its purpose
-/// is `roll`.
+/// If recovery finds a segment that the manifest does not list, it can accept that segment as a
+/// continuation of the log only if the purpose is `roll`.
 package enum SegmentPurpose: UInt8, Sendable, CaseIterable {
   /// Created for normal appends, as the first segment or by rolling over from the previous one.
   case roll = 0

@@ -1,4 +1,4 @@
-/// The description of a sealed segment that nodes exchange during a segment transfer.
+/// The metadata of a sealed segment. Nodes exchange this metadata during a segment transfer.
 public struct SegmentInfo: Hashable, Sendable {
   /// The segment's unique identifier.
   public var uid: UID

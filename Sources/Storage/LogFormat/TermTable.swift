@@ -56,7 +56,8 @@ public struct TermTable: Hashable, Sendable {
     lastIndex = index
   }
 
-  /// Extends the table through index `last` using `newRuns`, skipping indices it already covers.
+  /// Extends the table through index `last`, taking the terms from `newRuns`. Indices that the
+  /// table already covers keep their terms.
   public mutating func append(_ newRuns: TermRuns, through last: LogIndex) {
     for i in 0..<newRuns.count {
       let run = newRuns[i]

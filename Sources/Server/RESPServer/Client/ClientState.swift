@@ -4,9 +4,10 @@ import RESPKeyspace
 /// The authentication, protocol and `MULTI` state of one connection.
 ///
 /// An unauthenticated client may run only `HELLO`, `AUTH`, `RESET` and `QUIT`. After `MULTI`,
-/// commands are queued until `EXEC`.
+/// keyspace commands, `PING` and `ECHO` are queued until `EXEC`.
 ///
-/// The type is noncopyable to prevent costly implicit copies, because every request accesses it.
+/// This state is accessed for each request, so implicit copies would be costly. The type is
+/// noncopyable to prevent them.
 struct ClientState: ~Copyable {
   let id: UInt64
   let options: ServerOptions
@@ -100,7 +101,8 @@ struct ClientState: ~Copyable {
     return .queue(isWrite: false)
   }
 
-  /// Advances the reply mode by one reply and returns whether to send that reply.
+  /// Returns whether `replyMode` allows the next reply to be sent. Call this once per reply,
+  /// because it also counts down the replies that `CLIENT REPLY SKIP` suppresses.
   mutating func advanceReplyMode() -> Bool {
     switch replyMode {
     case .all: return true

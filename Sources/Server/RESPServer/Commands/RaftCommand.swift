@@ -135,7 +135,8 @@ extension Status {
 }
 
 extension ScrubReport {
-  /// The number of segments and of repaired files, or an error if any file is still corrupt.
+  /// The reply to `RAFT SCRUB`: the number of segments and the number of repaired files, or an
+  /// error if any file is still corrupt.
   fileprivate var reply: Reply {
     guard corruptFiles.isEmpty else {
       return .error(

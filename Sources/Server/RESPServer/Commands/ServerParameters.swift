@@ -36,7 +36,8 @@ extension String {
   func matches(glob: String) -> Bool {
     let (text, pattern) = (Array(utf8), Array(glob.utf8))
     var (i, j) = (0, 0)
-    // The backtracking point, which is the index of the latest `*` and the end of its match so far.
+    // Where to resume after a mismatch. `pattern` is the index of the latest `*`, and `text` is the
+    // index just past the bytes that this `*` currently matches.
     var star: (pattern: Int, text: Int)?
     while i < text.count {
       if j < pattern.count, pattern[j] == UInt8(ascii: "*") {

@@ -54,7 +54,8 @@ struct ServerReport {
     ]
   }
 
-  /// Every node accepts writes, so every node reports itself as a master to Redis tools.
+  /// The fields of the `Replication` section. Followers also report the role `master`, because they
+  /// accept writes just as the leader does.
   private var replication: [(String, String)] {
     [("role", "master"), ("connected_slaves", "\(status?.peers.count ?? 0)")]
   }

@@ -7,10 +7,12 @@ import RESPKeyspace
 /// The caller feeds in received bytes and operation results, and executes the actions that `next`
 /// returns.
 ///
-/// At most one operation is in flight. Requests that arrive in the meantime are batched into the
-/// next operation, which preserves their order and lets pipelined writes share a log entry. Reading
-/// pauses while the client is not accepting replies. The work per event loop turn is limited so
-/// that one client cannot starve the node or other clients.
+/// At most one operation is in flight, so requests execute in order. Requests that arrive in the
+/// meantime are buffered. Consecutive keyspace commands among them are then batched into one
+/// operation, which lets pipelined writes share a log entry.
+///
+/// Reading pauses while the client is not accepting replies. The work per event loop turn is
+/// limited so that one client cannot starve the node or other clients.
 struct ConnectionStateMachine: ~Copyable {
   /// Identifies an operation and carries the connection settings that it needs.
   struct Ticket {
@@ -24,7 +26,8 @@ struct ConnectionStateMachine: ~Copyable {
   /// An action for the caller to execute.
   enum Action {
     case send(ByteBuffer)
-    /// Execute the batch. If a transaction is given, the batch contains only its `EXEC`.
+    /// Execute the batch. For `EXEC`, the queued transaction is also given, and the batch consists
+    /// of a single request that holds the transaction's commands.
     case execute(RequestBatch, QueuedTransaction?, Ticket)
     /// Evaluate the remaining replies of a transaction that has already been applied.
     case evaluateReplies([PendingReply], Ticket)
@@ -143,7 +146,8 @@ struct ConnectionStateMachine: ~Copyable {
     if !isClosing { inbox.add(bytes) }
   }
 
-  /// Queues the reply to the current request, or an unsolicited error.
+  /// Queues the reply to the current request, or an unsolicited error. The reply is dropped if the
+  /// client has suppressed it with `CLIENT REPLY`.
   mutating func enqueue(_ reply: Reply) { enqueue(OutboundReply(reply, client.version)) }
 
   private mutating func enqueue(_ reply: consuming OutboundReply) {

@@ -4,8 +4,8 @@ import RESPCodec
 
 /// A reply that is ready to be queued for sending.
 ///
-/// The event loop also handles the node's Raft messages and must not stall. Large replies are
-/// therefore encoded before they reach the loop, and are sent in chunks.
+/// The event loop also handles the node's Raft messages and must not stall. Large replies to
+/// keyspace commands are therefore encoded before they reach the loop, and are sent in chunks.
 enum OutboundReply: Sendable {
   /// A reply that is small enough to encode on the event loop.
   case small(Reply, ProtocolVersion)
@@ -19,7 +19,8 @@ enum OutboundReply: Sendable {
 
   /// Prepares a reply, or substitutes an error if it exceeds the size limit.
   ///
-  /// A large reply is encoded immediately, so create it off the event loop.
+  /// This initializer encodes a large reply on the calling thread. Avoid calling it on the event
+  /// loop if the reply may be large.
   init(_ reply: Reply, _ version: ProtocolVersion) {
     let size = reply.estimatedSize
     let limit = if case .bulk = reply { Self.valueBytesMax } else { Self.aggregateBytesMax }

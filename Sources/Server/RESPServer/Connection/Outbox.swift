@@ -56,8 +56,9 @@ struct Outbox {
     }
   }
 
-  /// Keeps a sent buffer for the next chunk. The channel has usually released the buffer by now, so
-  /// clearing it does not allocate.
+  /// Reuses `sent` as the buffer of the next chunk, unless `sent` is too large or the chunk already
+  /// has a buffer. The channel has usually released its reference to `sent` by now, in which case
+  /// clearing the buffer does not trigger a copy-on-write allocation.
   mutating func reuse(_ sent: consuming ByteBuffer) {
     guard chunk.capacity == 0, sent.capacity <= Self.reusedCapacityMax else { return }
     sent.clear()

@@ -39,7 +39,8 @@ final class BlockedReaders {
     let reply = keyspace.execute(.streamRead(read))
     guard reply == .nullArray else { return reader.complete(reply) }
     lastID += 1
-    // Resolve `$` now. Otherwise every retry would skip the entries that were just added.
+    // Replace `$` with the stream's current last ID. If each retry evaluated `$` again, it would
+    // skip the entries that were added while the reader waited.
     waiting[lastID] = (keyspace.resolvePositions(read), reader)
     let keys = Set(read.sources.map(\.key))
     for key in keys { readerIDsByKey[key, default: []].append(lastID) }

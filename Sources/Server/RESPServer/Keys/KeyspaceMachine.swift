@@ -17,8 +17,9 @@ package struct KeyspaceMachine: StateMachine {
   }
 
   package private(set) var keyspace = Keyspace()
-  /// Becomes `false` after applying an entry that is not a transaction. Snapshots do not contain
-  /// such entries, so compacting the log would lose them.
+  /// Whether the node may take snapshots automatically. Becomes `false` once the state machine
+  /// applies an entry that is not a transaction. Snapshots do not contain such entries, so the
+  /// compaction that follows a snapshot would lose them.
   package private(set) var allowsAutomaticSnapshots = true
   let blockedReaders = BlockedReaders()
 
@@ -30,7 +31,7 @@ package struct KeyspaceMachine: StateMachine {
   ///   Skipping the entry would make this node diverge from the others.
   package mutating func apply(_ entry: CommittedEntry) throws(FormatError) -> Output {
     let payload = entry.payload
-    // Other entries, such as lines of text appended to the same log, do not affect the keyspace.
+    // An entry that is not a transaction, such as a line of text, does not affect the keyspace.
     guard let transaction = try CommittedTransaction(decoding: payload.span) else {
       allowsAutomaticSnapshots = false
       return Output(index: entry.index, replies: [])

@@ -20,7 +20,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// The blocking command that the client is waiting on.
   private enum BlockedState {
     case none
-    /// `XREAD BLOCK`, with its timer once started. A timeout of zero waits indefinitely.
+    /// `XREAD BLOCK`. The timer is `nil` until `startBlockTimeout(_:)` starts it. If the timeout is
+    /// zero, the command waits indefinitely and has no timer.
     case streamRead(
       ConnectionStateMachine.Ticket, BlockedReader, timeoutMilliseconds: Int64,
       Scheduled<Void>? = nil)
@@ -49,8 +50,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var chargedBytes = 0
   /// Disconnects the client if the channel is unwritable and its write buffer stops shrinking.
   private var writeStallTimer: Scheduled<Void>?
-  /// Disconnects the client if it is too slow to read its final replies, or if it stalls while
-  /// deferred replies hold a copy of the keyspace.
+  /// Disconnects a client that reads its replies too slowly. The timer runs while a closing
+  /// connection flushes its final replies. It also runs while replies wait to be evaluated
+  /// (`Remainder.replies`), because those replies can keep a copy of the keyspace in memory.
   private var drainTimer: Scheduled<Void>?
   /// The log index of this client's latest write, for `WAIT`.
   private var lastWriteIndex: LogIndex = 0
@@ -59,8 +61,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   /// The idle time before TCP keepalive probes start.
   static let keepaliveIdleSeconds: SocketOptionValue = 300
-  /// The write buffer sizes at which backpressure starts and ends. They are large because some
-  /// clients send an entire long pipeline before they read any reply.
+  /// The write buffer sizes at which the handler stops (`high`) and resumes (`low`) reading
+  /// requests. They are large because some clients send an entire long pipeline before they read
+  /// any reply. Such a client would stall if the handler stopped reading partway through.
   static let writeBufferWaterMark = ChannelOptions.Types.WriteBufferWaterMark(
     low: 16 << 20, high: 64 << 20)
   /// The timeout of `writeStallTimer` and `drainTimer`.
@@ -221,8 +224,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       return
     }
     if output.index > 0 { lastWriteIndex = output.index }
-    // Cancel the drain timer. An operation starts only while the client is accepting replies, so
-    // the client has made progress.
+    // Cancel the drain timer, because the client has made progress: the operation that just
+    // finished could not have started unless the channel had room for more replies.
     drainTimer?.cancel()
     drainTimer = nil
     if case .replies? = output.remainder {
@@ -274,7 +277,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       let reply = await service.execute(request, lastWriteIndex: writeIndex)
       service.host.execute { [self] in finish(ticket, reply) }
     }
-    // Only `WAIT` can block indefinitely. Other requests run to completion even after a half-close.
+    // `WAIT` can block indefinitely, so keep its task in order to cancel it when the connection
+    // closes. Other server requests are not canceled and run to completion.
     guard case .waitForReplicas = request else { return }
     blockedState = .replication(task)
     // Do not block a connection that is closing.
@@ -381,7 +385,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// budget.
   private func updateMemoryUsage() {
     guard let connectionBytes = connection.memoryBytes else { return }
-    // Sampling the write buffer is not worth its cost after only a few small writes.
+    // Querying the size of the write buffer is slow. Skip the query if the buffer was empty at the
+    // last sample and few bytes have been written since.
     if sampledWriteBufferBytes > 0 || bytesWrittenSinceSample >= Self.sampleIntervalBytes {
       (sampledWriteBufferBytes, bytesWrittenSinceSample) = (writeBufferBytes, 0)
     }

@@ -128,8 +128,9 @@ final class ClientOperation: @unchecked Sendable {
     }
   }
 
-  /// Evaluates about `replyBytesMax` bytes of replies and returns the rest as the remainder. This
-  /// can be slow, so do not call it on the event loop.
+  /// Evaluates the `pending` replies in order until their total size reaches about `replyBytesMax`.
+  /// Any replies not yet evaluated become the output's `remainder`. Evaluation can be slow, so do
+  /// not call this method on the event loop.
   private func makeOutput(_ pending: [PendingReply], at index: LogIndex = 0) -> Output {
     var replies: [OutboundReply] = []
     PendingReply.evaluate(pending, bytesMax: Self.replyBytesMax) {

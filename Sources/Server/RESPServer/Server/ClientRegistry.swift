@@ -3,9 +3,10 @@ import Synchronization
 
 /// Tracks the open connections and enforces their shared memory budget.
 ///
-/// The budget bounds the memory used for requests and replies, however much clients send and
-/// however slowly they read. Use the registry only on its event loop, unless a method says
-/// otherwise.
+/// The budget covers the memory used for requests and replies. It is a soft limit: while the total
+/// exceeds it, a client is disconnected if its own use grows and is above `guaranteedBytes`.
+///
+/// Use the registry only on its event loop, unless a method says otherwise.
 final class ClientRegistry: @unchecked Sendable {
   private let memoryBytesMax: Int
   private var handlers: [UInt64: ClientHandler] = [:]

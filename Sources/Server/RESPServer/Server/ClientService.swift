@@ -73,8 +73,9 @@ package final class ClientService: Sendable {
   /// Implements `WAIT` by polling until `count` nodes other than the leader have the entry at
   /// `index`, or until the timeout expires. Returns the number of such nodes.
   ///
-  /// Only the leader tracks replication progress. Any other node immediately returns the size of a
-  /// majority minus one, because an acknowledged write is on a majority of the voters.
+  /// The result is at least the size of a majority minus one, because an acknowledged write is on a
+  /// majority of the voters. A node that is not the leader does not track replication progress, so
+  /// it returns that minimum immediately. If the node's status is unavailable, the result is 0.
   private func waitForReplicas(of index: LogIndex, atLeast count: Int64, timeoutMilliseconds: Int64)
     async -> Int64
   {

@@ -93,6 +93,8 @@ package final class RESPServer: Service, @unchecked Sendable {
   }
 
   /// Stops accepting connections and closes the open ones after processing their pending requests.
+  /// Connections that are still open after `shutdownGracePeriod` are closed forcibly. This method
+  /// returns without waiting for the connections to close.
   package func stop() {
     let isScheduled = host.execute { [self] in
       guard !isStopping else { return }
@@ -103,7 +105,7 @@ package final class RESPServer: Service, @unchecked Sendable {
         service.clients.disconnectAll()
       }
     }
-    // The host has already shut down, which closed all connections.
+    // If scheduling failed, the host has already shut down and closed all connections.
     if !isScheduled { service.clients.completeShutdown() }
   }
 

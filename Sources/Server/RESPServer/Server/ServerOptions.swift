@@ -18,8 +18,8 @@ package struct ServerOptions: Sendable {
   package var memoryBytesMax = 1 << 30
   /// How long a command waits for a leader before it fails with `CLUSTERDOWN`.
   ///
-  /// The server does the retrying instead of the node, so that retries stop when the client
-  /// disconnects. The node's `ReplicatedLogOptions.leaderTimeout` must therefore be zero.
+  /// The server retries the command until this timeout expires or the client disconnects. The node
+  /// must not retry as well, so its `ReplicatedLogOptions.leaderTimeout` must be zero.
   package var leaderTimeout = Duration.seconds(3)
   /// The raftlog version that `INFO` reports.
   package var version = ""

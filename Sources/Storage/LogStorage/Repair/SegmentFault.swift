@@ -13,9 +13,9 @@ package enum SegmentFault: Error {
   case endMismatch(offset: Int, expected: Int)
   /// The header is corrupt or differs from the manifest.
   case headerMismatch
-  /// All frames are valid, but the digest of the file differs from its seal.
+  /// All frames are valid, but the file's digest differs from the digest in the manifest.
   case digestMismatch
-  /// The footer is valid, but its digest differs from the seal.
+  /// The footer is valid, but its digest differs from the digest in the manifest.
   case footerMismatch
   /// The footer cannot be decoded.
   case invalidFooter(FormatError)
