@@ -23,6 +23,8 @@ struct Campaign: ~Copyable {
     votes.append((voter, isGranted))
   }
 
+  var grantedVotes: [NodeID] { votes.filter(\.isGranted).map(\.voter) }
+
   func result(_ quorum: Quorum) -> VoteResult {
     quorum.voteResult { id in votes.first { $0.voter == id }?.isGranted }
   }

@@ -95,6 +95,7 @@ package struct Node: ~Copyable {
   /// The identity of this node's data directory.
   package var incarnation: UID { engine.manifest.incarnation }
   package var status: Status { core.status }
+  package var beliefs: Beliefs { core.beliefs }
   package var boot: Boot { engine.boot }
   /// The most recent boots of the data directory, ending with the current boot.
   package var boots: [Boot] { engine.manifest.boots }

@@ -37,6 +37,7 @@ final class Cluster {
   var queue = EventQueue<ScheduledEvent>()
   var network = SimulatedNetwork()
   var oracle = ClusterOracle()
+  private lazy var beliefs = BeliefOracle(self)
   var report = ClusterReport()
   var random: SplitMix64
   /// Whether faults are injected cluster-wide. This becomes `false` in the liveness phase.
@@ -246,6 +247,7 @@ final class Cluster {
     let (name, received) =
       observer == nil ? ("", nil) : (event.traceName, event.receivedMessage)
     let isRead = if case .read = event { true } else { false }
+    beliefs.record(event, on: member)
     member.node.step(event, at: member.localTime(time), into: &effects)
     if isRead, !member.node.isSoleMember,
       effects.contains(where: { if case .readReady = $0 { true } else { false } })
@@ -265,6 +267,7 @@ final class Cluster {
     var stepEffects: [NodeEffect] = []
     swap(&stepEffects, &effects)
     oracle.check(member, in: self)
+    beliefs.check(member, stepEffects)
     checkMember(member)
     if steps % 500 == 0 { checkDurableState(of: member) }
     for effect in stepEffects { execute(effect, of: member) }
