@@ -113,7 +113,7 @@ let package = Package(
     cModule("Tools/CLogProbe"),
     module("Tools/RaftLogToolSupport", "LogRecovery", arguments),
     module("Tools/RaftClusterTools", "RaftLogToolSupport", "RaftTransport", "RESPCodec"),
-    module("Tools/LogInspection", "RaftLogToolSupport"),
+    module("Tools/LogInspection", "RaftLogToolSupport", "RaftNode", "RESPKeyspace"),
     program("Tools/walinspect", "LogInspection"),
     program("Tools/raftlog-sim", "RaftSimulation", "RaftLogToolSupport"),
     program(

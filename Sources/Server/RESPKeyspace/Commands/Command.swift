@@ -46,6 +46,25 @@ package enum Command: Hashable, Sendable {
   }
 }
 
+extension Command {
+  /// The keys that the command names, in order.
+  package var keys: [[UInt8]] {
+    switch self {
+    case .read(.get(let key)), .read(.length(let key)), .read(.type(let key)),
+      .read(.streamLength(let key)), .write(.set(let key, _, _)), .write(.setIfAbsent(let key, _)),
+      .write(.increment(let key, _)), .write(.append(let key, _)), .write(.trimStream(let key, _)):
+      [key]
+    case .read(.exists(let keys)), .read(.getMany(let keys)), .write(.delete(let keys)): keys
+    case .read(.streamRange(let range)): [range.key]
+    case .read(.streamRead(let read)): read.sources.map(\.key)
+    case .write(.setMany(let pairs)): stride(from: 0, to: pairs.count, by: 2).map { pairs[$0] }
+    case .write(.appendToStream(let append)): [append.key]
+    case .write(.session(.perform(let write, _, _))): Command.write(write).keys
+    case .read(.keyCount), .write(.clear), .write(.session(.open)): []
+    }
+  }
+}
+
 extension CommandError {
   /// Returns Redis's "unknown command" error, which quotes the start of the request.
   package static func unknown(_ arguments: [[UInt8]]) -> CommandError {

@@ -1,5 +1,5 @@
 package import LogBuffers
-import LogFormat
+package import LogFormat
 
 /// A client request that receives exactly one reply.
 package enum Request: Hashable, Sendable {
@@ -44,6 +44,7 @@ package struct Transaction: Hashable, Sendable {
   package var requests: [Request]
 
   static let magic = Bytes("\nKV:")
+  private static let requestCountOffset = 13
   private static let headerBytes = 17
   static let version: UInt8 = 1
   /// The version of transactions that contain `RAFT SESSION`.
@@ -52,6 +53,27 @@ package struct Transaction: Hashable, Sendable {
   package init(time: UInt64, requests: [Request]) {
     self.time = time
     self.requests = requests
+  }
+
+  /// Decodes an entry payload, keeping the arguments as the client sent them. Returns `nil` if the
+  /// payload is not a transaction.
+  ///
+  /// - Throws: `FormatError` if `CommittedTransaction` rejects the payload.
+  package init?(decoding payload: Bytes) throws(FormatError) {
+    guard let validated = try CommittedTransaction(decoding: payload.span) else { return nil }
+    var reader = ByteReader(payload.span)
+    try reader.skip(Self.requestCountOffset)
+    var requests: [Request] = []
+    for _ in 0..<(try reader.u32()) {
+      let isExec = try reader.u8() == 1
+      var commands: [[[UInt8]]] = []
+      for _ in 0..<(isExec ? try reader.u32() : 1) {
+        let arguments = try reader.arguments()
+        commands.append(arguments.rest)
+      }
+      requests.append(isExec ? .exec(commands) : .command(commands[0]))
+    }
+    self.init(time: validated.time, requests: requests)
   }
 
   private var hasSessions: Bool {

@@ -11,13 +11,14 @@ struct Dump: InspectCommand {
     abstract: "Prints every frame and entry in the segment files.",
     discussion: """
       The output includes compacted and truncated entries that are still on disk. They are labeled \
-      "compacted" or "not in the log".
+      "compacted" or "not in the log". Redis commands and configuration entries are decoded.
       """)
 
   @OptionGroup var options: CommonOptions
   @OptionGroup var range: RangeOptions
+  @OptionGroup var keys: KeyFilter
 
-  @Flag(help: "Print payloads as escaped text, or as base64 with --json.")
+  @Flag(help: "Print entire payloads, as decoded or escaped text, or as base64 with --json.")
   var payload = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
@@ -27,7 +28,8 @@ struct Dump: InspectCommand {
     let total = inspection.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }
     for segment in inspection.segments where mayOverlapRange(segment) {
       var printer = SegmentPrinter(
-        segment, in: inspection, range: range, withPayload: payload, asJSON: options.json)
+        segment, in: inspection, range: range, keys: keys, withPayload: payload,
+        asJSON: options.json)
       // If the dump goes to a terminal, the output itself shows the progress.
       try printer.print(to: &output) { offset in
         if !Terminal.output.isTerminal { progress.show(done + offset, of: total) }
@@ -54,6 +56,7 @@ private struct SegmentPrinter {
   private let inspection: Inspection
   private let name: String
   private let range: RangeOptions
+  private let keys: KeyFilter
   private let withPayload: Bool
   private let asJSON: Bool
   /// The batches in this file that are part of the log, keyed by offset.
@@ -65,14 +68,17 @@ private struct SegmentPrinter {
   private var previousChecksum: UInt32
 
   private static let format = "walinspect.dump/1"
+  /// The number of bytes that the text shows of each argument without `--payload`.
+  private static let argumentBytesMax = 64
 
   init(
-    _ segment: SegmentEvidence, in inspection: Inspection, range: RangeOptions, withPayload: Bool,
-    asJSON: Bool
+    _ segment: SegmentEvidence, in inspection: Inspection, range: RangeOptions, keys: KeyFilter,
+    withPayload: Bool, asJSON: Bool
   ) {
     self.segment = segment
     self.inspection = inspection
     self.range = range
+    self.keys = keys
     self.withPayload = withPayload
     self.asJSON = asJSON
     name = inspection.fileName(segment.record)
@@ -153,9 +159,9 @@ private struct SegmentPrinter {
   }
 
   /// Prints the type, offset and size of a region that is not a frame. Prints nothing if the dump
-  /// is limited to an index range.
+  /// is limited to an index range, except that a search for keys always reports corrupt regions.
   private func print(_ type: String, _ byteRange: Range<Int>, to output: inout Output) throws {
-    guard !range.isLimited else { return }
+    guard keys.isActive ? type == "corrupt" : !range.isLimited else { return }
     if asJSON {
       var json = makeRecord(type, byteRange.lowerBound)
       json.field("bytes", byteRange.count)
@@ -178,10 +184,12 @@ private struct SegmentPrinter {
     if range.isLimited {
       guard let header, header.indices.overlaps(range.indices) else { return }
     }
-    if asJSON {
-      try printJSON(frame, header, at: offset, isInOrder, error, to: &output)
-    } else {
-      try printText(frame, header, at: offset, isInOrder, error, to: &output)
+    if !keys.isActive || error != nil {
+      if asJSON {
+        try printJSON(frame, header, at: offset, isInOrder, error, to: &output)
+      } else {
+        try printText(frame, header, at: offset, isInOrder, error, to: &output)
+      }
     }
     guard let header, !rows.isEmpty else { return }
     try print(rows, header, body, at: offset, to: &output)
@@ -250,7 +258,7 @@ private struct SegmentPrinter {
     to output: inout Output
   ) throws {
     var payloads: [LogIndex: Bytes] = [:]
-    if withPayload, case .batch(let batch, _) = body, let entries = try? batch.entries() {
+    if case .batch(let batch, _) = body, let entries = try? batch.entries() {
       for entry in entries { payloads[entry.index] = entry.payload }
     }
     let location = logBatches[offset]
@@ -259,6 +267,8 @@ private struct SegmentPrinter {
       guard range.indices.contains(index) else { continue }
       let status = entryStatus(of: index, location)
       let payload = payloads[index]
+      let contents = payload.map { DecodedPayload($0, kind: row.kind) } ?? .undecodable
+      guard let decoded = keys.apply(to: contents) else { continue }
       if asJSON {
         var json = JSONWriter(format: Self.format)
         json.field("type", "entry")
@@ -268,25 +278,31 @@ private struct SegmentPrinter {
         json.field("length", row.length)
         json.checksum("crc", row.checksum)
         json.field("status", status.rawValue)
+        decoded.write(to: &json)
         if withPayload {
           if let payload { json.base64("payload", payload) } else { json.nullPayload() }
         }
         try output.line(json)
       } else {
-        try output.line(text(row, index, status, payload))
+        try output.line(text(row, index, status, payload, decoded))
       }
     }
   }
 
   private func text(
-    _ row: BatchRow, _ index: LogIndex, _ status: EntryStatus, _ payload: Bytes?
+    _ row: BatchRow, _ index: LogIndex, _ status: EntryStatus, _ payload: Bytes?,
+    _ decoded: DecodedPayload
   ) -> String {
     var line =
       "  entry \(index): term \(row.term), \(row.kind), "
       + "\(TextFormat.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
     if status != .live { line += Terminal.output.styled(", \(status.label)", .warning) }
-    if withPayload {
+    if let text = decoded.text(argumentBytesMax: withPayload ? .max : Self.argumentBytesMax) {
+      line += text
+    } else if withPayload {
       line += payload.map { " \"\(TextFormat.escaped($0))\"" } ?? ", payload not readable"
+    } else if keys.isActive {
+      line += ", keys unknown"
     }
     return line
   }

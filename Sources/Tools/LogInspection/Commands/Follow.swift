@@ -9,10 +9,12 @@ struct Follow: InspectCommand {
     abstract: "Prints entries as they are appended, until interrupted.",
     discussion: """
       Entries are printed as soon as they are written, so they may not be synced yet. Without \
-      --from, output starts after the current last entry.
+      --from, output starts after the current last entry. Redis commands and configuration \
+      entries are decoded.
       """)
 
   @OptionGroup var options: CommonOptions
+  @OptionGroup var keys: KeyFilter
 
   @Option(help: "The first index to print.")
   var from: UInt64?
@@ -46,12 +48,17 @@ struct Follow: InspectCommand {
   }
 
   private func print(_ entry: Entry, to output: inout Output) throws {
+    guard let decoded = keys.apply(to: DecodedPayload(entry.payload, kind: entry.kind)) else {
+      return
+    }
     if options.json {
-      try output.line(JSONWriter(format: "walinspect.follow/1", entry: entry))
+      var json = JSONWriter(format: "walinspect.follow/1", entry: entry)
+      decoded.write(to: &json)
+      try output.line(json)
     } else {
       try output.line(
-        "\(entry.index) term \(entry.term) \(entry.kind) \(Hex.string(entry.checksum)) "
-          + "\"\(TextFormat.escaped(entry.payload))\"")
+        "\(entry.index) term \(entry.term) \(entry.kind) \(Hex.string(entry.checksum))"
+          + (decoded.text() ?? " \"\(TextFormat.escaped(entry.payload))\""))
     }
   }
 }

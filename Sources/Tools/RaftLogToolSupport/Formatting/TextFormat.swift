@@ -102,7 +102,8 @@ package enum TextFormat {
   /// Escapes only the unprintable characters in `text`.
   package static func escaped(_ text: String) -> String { escaped(Array(text.utf8), quotes: false) }
 
-  private static func escaped(_ bytes: [UInt8], quotes: Bool = true) -> String {
+  /// Escapes `bytes`. Double quotes and backslashes are escaped only if `quotes` is set.
+  package static func escaped(_ bytes: [UInt8], quotes: Bool = true) -> String {
     var result = ""
     var offset = 0
     while offset < bytes.count {

@@ -1,0 +1,56 @@
+import LogBuffers
+import LogFormat
+import RESPKeyspace
+import Raft
+import RaftLogToolSupport
+import RaftNode
+
+/// The contents of an entry, as `dump` and `follow` print them.
+enum DecodedPayload {
+  case requests([DecodedRequest], timeMilliseconds: UInt64)
+  case configuration(Configuration)
+  /// A payload in a format that `walinspect` does not know, such as application data.
+  case opaque
+  /// A payload that is unreadable, or a transaction that is malformed or needs a newer version.
+  case undecodable
+
+  init(_ payload: Bytes, kind: EntryKind) {
+    if kind == .configuration, let configuration = try? Configuration(decoding: payload.span) {
+      self = .configuration(configuration)
+      return
+    }
+    do {
+      if kind == .data, let transaction = try Transaction(decoding: payload) {
+        let requests = try transaction.requests.map(DecodedRequest.init)
+        self = .requests(requests, timeMilliseconds: transaction.time)
+      } else {
+        self = .opaque
+      }
+    } catch {
+      self = .undecodable
+    }
+  }
+
+  /// Returns the text to append to the entry's line, with the contents on further indented lines.
+  /// Returns `nil` if the payload was not decoded.
+  func text(argumentBytesMax: Int = .max) -> String? {
+    func indented(_ lines: [String]) -> String { lines.map { "\n    \($0)" }.joined() }
+    switch self {
+    case .requests(let requests, let time):
+      return ", received \(TextFormat.time(milliseconds: time))"
+        + indented(requests.flatMap { $0.lines(argumentBytesMax: argumentBytesMax) })
+    case .configuration(let configuration): return indented(configuration.lines)
+    case .opaque, .undecodable: return nil
+    }
+  }
+
+  func write(to json: inout JSONWriter) {
+    switch self {
+    case .requests(let requests, let time):
+      json.field("timeMilliseconds", time)
+      json.objects("requests", requests) { $1.write(to: &$0) }
+    case .configuration(let configuration): configuration.write(to: &json)
+    case .opaque, .undecodable: break
+    }
+  }
+}
