@@ -79,7 +79,7 @@ struct Walinspect: ParsableCommand {
       """,
     version: Program.version,
     subcommands: [
-      List.self, Stat.self, Terms.self, Dump.self, Verify.self, Explain.self, Diff.self,
-      Follow.self, Salvage.self, Repair.self,
+      List.self, Stat.self, Terms.self, Dump.self, Snapshots.self, Verify.self, Explain.self,
+      Diff.self, Follow.self, Salvage.self, Repair.self,
     ])
 }

@@ -1,0 +1,106 @@
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+import RESPKeyspace
+import Raft
+import RaftLogToolSupport
+import RaftNode
+
+/// The members and the state in a valid snapshot.
+struct SnapshotSummary {
+  private let configuration: Configuration
+  private let stateBytes: Int
+  /// The contents, or `nil` if the state is empty or is not a keyspace.
+  private let keyspace: KeyspaceSummary?
+
+  /// The number of streams that the text lists.
+  private static let streamsMax = 10
+
+  init(_ check: SnapshotCheck, in directory: any StorageDirectory) throws {
+    let content = try SnapshotContent(check.name.description, in: directory)
+    configuration = try SnapshotInfo(content.header, bytes: check.bytes).configuration.configuration
+    stateBytes = content.state.remaining
+    keyspace = stateBytes > 0 ? try Self.keyspace(in: content) : nil
+  }
+
+  /// Decodes the length-prefixed records that `StateWriter` writes. A snapshot does not name its
+  /// state machine, so the state counts as a keyspace if every record decodes.
+  private static func keyspace(in content: SnapshotContent) throws -> KeyspaceSummary? {
+    var state = content.state
+    var buffer = Bytes()
+    func read(_ count: Int) throws -> Bytes? {
+      guard count - buffer.count <= state.remaining else { return nil }
+      if buffer.count < count {
+        var writer = ByteWriter(capacity: SnapshotEncoder.blockBytes)
+        writer.bytes(buffer.span)
+        while writer.count < count {
+          guard let block = try state.next() else { return nil }
+          writer.bytes(block.span)
+        }
+        buffer = writer.finish()
+      }
+      defer { buffer = buffer[count..<buffer.count] }
+      return buffer[0..<count]
+    }
+    let progress = ProgressLine("counting keys")
+    let total = state.remaining
+    var summary = KeyspaceSummary()
+    while state.remaining > 0 || !buffer.isEmpty {
+      guard let prefix = try read(4) else { return nil }
+      var reader = ByteReader(prefix.span)
+      guard let record = try read(Int(try reader.u32())) else { return nil }
+      do { try summary.add(record) } catch { return nil }
+      progress.show(total - state.remaining, of: total)
+    }
+    return summary
+  }
+
+  /// The streams, longest first.
+  private var streams: [(key: [UInt8], value: (entryCount: Int, lastID: StreamID))] {
+    (keyspace?.streams ?? [:]).sorted { a, b in
+      a.value.entryCount == b.value.entryCount
+        ? a.key.lexicographicallyPrecedes(b.key) : a.value.entryCount > b.value.entryCount
+    }
+  }
+
+  /// The label and the lines of each field of the text output.
+  var fields: [(String, [String])] {
+    let members = ("members", configuration.lines)
+    guard let keyspace else {
+      let state = stateBytes == 0 ? "empty" : "\(TextFormat.bytes(stateBytes)) in an unknown format"
+      return [members, ("state", [state])]
+    }
+    var streamLines = streams.prefix(Self.streamsMax).map { key, stream in
+      let entries = TextFormat.count(stream.entryCount, "entry", "entries")
+      return "\(TextFormat.argument(key)): \(entries), last ID \(stream.lastID)"
+    }
+    let omitted = keyspace.streams.count - streamLines.count
+    if omitted > 0 { streamLines.append("and \(TextFormat.count(omitted)) more") }
+    let types =
+      TextFormat.count(keyspace.stringCount, "string", "strings") + ", "
+      + TextFormat.count(keyspace.streams.count, "stream", "streams")
+    return [
+      members,
+      ("keys", ["\(TextFormat.count(keyspace.keyCount)) (\(types))"]),
+      ("streams", streamLines),
+      ("sessions", [TextFormat.count(keyspace.sessionCount)]),
+    ]
+  }
+
+  func write(to json: inout JSONWriter) {
+    configuration.write(to: &json)
+    json.field("stateBytes", stateBytes)
+    guard let keyspace else { return }
+    json.object("keyspace") { json in
+      json.field("keys", keyspace.keyCount)
+      json.field("strings", keyspace.stringCount)
+      json.objects("streams", streams) { json, stream in
+        json.field("key", TextFormat.escaped(stream.key))
+        json.field("entries", stream.value.entryCount)
+        json.field("lastID", stream.value.lastID.description)
+      }
+      json.field("sessions", keyspace.sessionCount)
+    }
+  }
+}
