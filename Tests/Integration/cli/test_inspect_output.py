@@ -8,7 +8,7 @@ from select import select as wait_for_descriptors
 import pytest
 
 from harness.log import Log
-from harness.output import quiet
+from harness.output import has_line, quiet
 from harness.process import TIMEOUT, Exit, spawn, walinspect
 from harness.sample import FIRST_FRAME, SampleLog, select
 
@@ -137,3 +137,11 @@ def test_output_fits_the_terminal_width(sample, steps):
 def test_output_for_unusual_segments_fits_the_terminal_width(detached, log_with_empty_segment):
     assert_output_fits(detached)
     assert_output_fits(log_with_empty_segment)
+
+
+def test_terms_and_dump_label_their_values(log):
+    log.append(["a", "b"], "--codec", "none")
+    assert walinspect("terms", log).lines == ["term 1: entries 1-2"]
+    text = walinspect("dump", log).stdout
+    assert has_line(text, r"^byte 4096, frame 1: batch, entries 1-2, codec none, \d+ bytes stored")
+    assert "origin roll" in text and "entry 2: term 1, kind data, 1 byte" in text

@@ -154,7 +154,7 @@ private struct SegmentPrinter {
     try output.line(
       Terminal.output.styled(TextFormat.escaped(name), .heading)
         + ": first index \(header.firstIndex), previous term \(header.previousTerm), "
-        + "\(header.purpose), uid \(header.uid), group \(header.group), "
+        + "origin \(header.purpose.name), uid \(header.uid), group \(header.group), "
         + "crc \(Hex.string(header.checksum))\(state)")
   }
 
@@ -169,7 +169,7 @@ private struct SegmentPrinter {
     } else {
       let tone: TextStyle = type == "corrupt" ? .bad : .faint
       try output.line(
-        "@\(byteRange.lowerBound) " + Terminal.output.styled(type, tone)
+        "byte \(byteRange.lowerBound), " + Terminal.output.styled(type, tone)
           + ": \(TextFormat.count(byteRange.count, "byte", "bytes"))")
     }
   }
@@ -235,15 +235,16 @@ private struct SegmentPrinter {
     _ frame: Frame, _ header: BatchHeader?, at offset: Int, _ isInOrder: Bool,
     _ error: FormatError?, to output: inout Output
   ) throws {
-    var line = "@\(offset) frame \(frame.ordinal): \(frame.kind.name)"
+    var line = "byte \(offset), frame \(frame.ordinal): \(frame.kind.name)"
     if let header {
       line +=
-        " \(TextFormat.indices(header.firstIndex, header.lastIndex)), \(header.codec), "
-        + "\(TextFormat.count(header.storedBytes)) of \(TextFormat.count(header.rawBytes, "byte", "bytes"))"
+        ", \(RangeFormat.entries(header.indices)), codec \(header.codec), "
+        + "\(TextFormat.count(header.storedBytes, "byte", "bytes")) stored, "
+        + "\(TextFormat.count(header.rawBytes)) uncompressed"
     }
-    line += ", durable \(frame.durableOrdinal), edit \(frame.manifestEdit)"
-    if let truncation = frame.truncateAfter { line += ", truncates after \(truncation)" }
-    if frame.skip > 0 { line += ", skips \(frame.skip)" }
+    line += ", durable through frame \(frame.durableOrdinal), manifest edit \(frame.manifestEdit)"
+    if let truncation = frame.truncateAfter { line += ", truncates after entry \(truncation)" }
+    if frame.skip > 0 { line += ", skips \(TextFormat.count(frame.skip, "entry", "entries"))" }
     line += ", crc \(Hex.string(frame.checksum))"
     let terminal = Terminal.output
     if !isInOrder { line += terminal.styled(", not chained to the previous frame", .warning) }
@@ -294,7 +295,7 @@ private struct SegmentPrinter {
     _ decoded: DecodedPayload
   ) -> String {
     var line =
-      "  entry \(index): term \(row.term), \(row.kind), "
+      "  entry \(index): term \(row.term), kind \(row.kind), "
       + "\(TextFormat.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
     if status != .live { line += Terminal.output.styled(", \(status.label)", .warning) }
     if let text = decoded.text(argumentBytesMax: withPayload ? .max : Self.argumentBytesMax) {
@@ -331,6 +332,10 @@ private struct SegmentPrinter {
 extension JSONWriter {
   /// Writes a null payload for an unreadable entry.
   fileprivate mutating func nullPayload() { field("payload", String?.none) }
+}
+
+extension SegmentPurpose {
+  fileprivate var name: String { self == .copyForward ? "copy-forward" : "\(self)" }
 }
 
 extension FrameKind {

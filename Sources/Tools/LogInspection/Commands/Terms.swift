@@ -6,7 +6,7 @@ import RaftLogToolSupport
 /// The `walinspect terms` command.
 struct Terms: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Prints one line per term: first index, last index, term.")
+    abstract: "Prints the index range of each term.")
 
   @OptionGroup var options: CommonOptions
 
@@ -22,7 +22,8 @@ struct Terms: InspectCommand {
         json.field("term", span.term)
         try output.line(json)
       } else {
-        try output.line("\(span.firstIndex) \(span.lastIndex) \(span.term)")
+        try output.line(
+          "term \(span.term): \(RangeFormat.entries(span.firstIndex, span.lastIndex))")
       }
     }
     let last = segments.last?.lastIndex ?? 0
