@@ -523,8 +523,7 @@ extension SegmentEvidence {
         headerDetail = "header has group ID \(actual.group), expected \(expected.group)"
       } else if actual.checksum != expected.checksum {
         header = .otherSegment
-        headerDetail =
-          "header does not match the manifest (segment UID \(actual.uid), expected \(expected.uid))"
+        headerDetail = "header does not match the manifest"
       } else {
         isReadOnly = actual.isReadOnly
       }
