@@ -145,3 +145,16 @@ def test_terms_and_dump_label_their_values(log):
     text = walinspect("dump", log).stdout
     assert has_line(text, r"^byte 4096, frame 1: batch, entries 1-2, codec none, \d+ bytes stored")
     assert "origin roll" in text and "entry 2: term 1, kind data, 1 byte" in text
+
+
+def test_explain_prints_no_internal_identifiers(sample):
+    old_manifest = (sample.path / "MANIFEST-1").read_bytes()
+    sample.append(["more"])
+    (sample.path / "MANIFEST-1").write_bytes(old_manifest)
+    (sample.path / "vote-0").unlink()
+    shutil.copy(sample.first_segment, sample.path / sample.sealed[1]["file"])
+    sample.corrupt_sealed_batch()
+    text = walinspect("explain", sample, env={"COLUMNS": 200}).stdout
+    assert all(f"[{row}]" in text for row in "FKLR")
+    assert "vote-0 is missing" in text
+    assert not has_line(text, r"[a-z][A-Z]|\(\w+: \w+\)|UID|(frame|edit|generation) \d")

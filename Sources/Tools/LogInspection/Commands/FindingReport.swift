@@ -58,7 +58,7 @@ struct FindingReport {
     }
     add("file", TextFormat.escaped(finding.file) + offsetSuffix)
     add("affects", affectedData)
-    if !finding.detail.isEmpty { add("detail", TextFormat.escaped(finding.detail)) }
+    if showsDetail { add("detail", TextFormat.escaped(finding.detail)) }
     if let failure = finding.failure {
       for range in failure.unreadable {
         let length = TextFormat.count(range.count, "byte", "bytes")
@@ -67,18 +67,20 @@ struct FindingReport {
       add("error", TextFormat.escaped("\(failure.error)"))
     }
     for (i, fact) in finding.evidence.fields.enumerated() {
-      let name = i == 0 ? "evidence" : ""
-      let value = "(\(fact.name): \(fact.value))"
-      // Wrap before coloring so that escape sequences do not count toward the line width.
-      let rows = Self.wrapped(name, "\(fact.explanation) \(value)", width: terminal.width)
-      lines += rows.map { row in
-        guard row.hasSuffix(value) else { return row }
-        return String(row.dropLast(value.count)) + terminal.styled(value, .faint)
-      }
+      add(i == 0 ? "evidence" : "", fact.explanation)
     }
     add("severity", ExitStatus(finding.severity).label)
     add("recovery", action)
     return lines
+  }
+
+  /// Whether the text includes the finding's detail. The details of the manifest and vote files
+  /// compare edit numbers and generations, which the evidence already describes in words.
+  private var showsDetail: Bool {
+    switch finding.evidence {
+    case .manifest, .votes: finding.verdict == .unsupported
+    default: !finding.detail.isEmpty
+    }
   }
 
   /// Formats a labeled field, wrapping the text with a hanging indent.

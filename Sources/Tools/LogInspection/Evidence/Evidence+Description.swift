@@ -186,9 +186,9 @@ extension ManifestFacts {
   fileprivate var fields: [EvidenceField] {
     [
       EvidenceField(
-        name: "first", value: "\(first)", explanation: "the first copy " + first.explanation),
+        name: "first", value: "\(first)", explanation: "MANIFEST-0 " + first.explanation),
       EvidenceField(
-        name: "second", value: "\(second)", explanation: "the second copy " + second.explanation),
+        name: "second", value: "\(second)", explanation: "MANIFEST-1 " + second.explanation),
       EvidenceField(name: "order", value: "\(order)", explanation: order.explanation),
       EvidenceField(
         name: "referencesMissingEdit", value: "\(referencesMissingEdit)",
@@ -221,8 +221,8 @@ extension ManifestFacts.Order {
   fileprivate var explanation: String {
     switch self {
     case .same: "neither copy is ahead of the other"
-    case .firstIsLonger: "the first copy has edits that are missing from the second"
-    case .secondIsLonger: "the second copy has edits that are missing from the first"
+    case .firstIsLonger: "MANIFEST-0 has edits that are missing from MANIFEST-1"
+    case .secondIsLonger: "MANIFEST-1 has edits that are missing from MANIFEST-0"
     case .conflict: "the copies have different contents for the same edit"
     }
   }
@@ -232,9 +232,9 @@ extension VoteFacts {
   fileprivate var fields: [EvidenceField] {
     [
       EvidenceField(
-        name: "first", value: "\(first)", explanation: "the first copy " + first.explanation),
+        name: "first", value: "\(first)", explanation: "vote-0 " + first.explanation),
       EvidenceField(
-        name: "second", value: "\(second)", explanation: "the second copy " + second.explanation),
+        name: "second", value: "\(second)", explanation: "vote-1 " + second.explanation),
       EvidenceField(name: "order", value: "\(order)", explanation: order.explanation),
     ]
   }
