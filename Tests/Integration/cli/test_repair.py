@@ -106,3 +106,12 @@ def test_lost_vote_is_repaired_without_accepting_a_loss(sample):
     assert has_line(quiet(apply(sample)).lines[-1], r"vote.*term \d+")
     assert plan(sample)["isEmpty"]
     assert plan_text(sample) == "nothing to repair\n"
+
+
+def test_repair_is_reported_as_applied_only_after_it_succeeds(sample, inject):
+    sample.corrupt_last_batch()
+    command = ["repair", sample, "--apply", "--json", "--accept-loss", "1-"]
+    fault = inject(sample.path.absolute(), "pwrite", "EIO")
+    failed = walinspect(*command, env=fault.env, status=Exit.IO_ERROR)
+    assert select(failed, type="plan") and not select(failed, isApplied=True)
+    assert select(walinspect(*command), type="result", isApplied=True)

@@ -161,7 +161,6 @@ struct Repair: InspectCommand {
     json.field("path", options.path)
     json.field("isEmpty", plan.isNoOp)
     json.field("isAccepted", plan.isAccepted)
-    json.field("isApplied", apply && plan.isAccepted)
     json.strings("reasons", plan.reasons)
     json.strings("notes", plan.notes)
     json.objects("losses", plan.losses) { Self.write($1, to: &$0) }
@@ -209,6 +208,7 @@ struct Repair: InspectCommand {
     if options.json {
       var json = JSONWriter(format: Self.format)
       json.field("type", "result")
+      json.field("isApplied", true)
       json.field("path", options.path)
       json.field("verdict", status.label)
       json.field("findings", diagnosis.findings.count)
