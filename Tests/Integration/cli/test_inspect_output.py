@@ -158,3 +158,10 @@ def test_explain_prints_no_internal_identifiers(sample):
     assert all(f"[{row}]" in text for row in "FKLR")
     assert "vote-0 is missing" in text
     assert not has_line(text, r"[a-z][A-Z]|\(\w+: \w+\)|UID|(frame|edit|generation) \d")
+
+
+@pytest.mark.parametrize("command", ["ls", "stat"])
+def test_unopenable_segment_is_unreadable_instead_of_corrupt(sample, command):
+    sample.first_segment.chmod(0)
+    text = walinspect(command, sample).stdout
+    assert "unreadable" in text and "corrupt" not in text

@@ -15,7 +15,7 @@ struct List: InspectCommand {
 
       Segment states: active (receives appends), ended (complete, no footer yet), sealed \
       (complete, with a footer), cut (its tail was discarded, typically after a crash), corrupt, \
-      missing.
+      unreadable (the file cannot be opened), missing.
       """)
 
   @OptionGroup var options: CommonOptions
@@ -237,7 +237,7 @@ private struct FileTable {
     switch state {
     case .active, .sealed, .ended: .plain
     case .cut: .warning
-    case .corrupt, .missing: .bad
+    case .corrupt, .unreadable, .missing: .bad
     }
   }
 

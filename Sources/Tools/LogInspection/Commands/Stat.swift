@@ -91,7 +91,9 @@ private struct LogSummary {
   private var isClosed: Bool? { inspection.isLive ? nil : inspection.manifest?.isClosed }
 
   private var stateCounts: [(String, Int)] {
-    let order: [SegmentSummary.State] = [.sealed, .ended, .cut, .active, .corrupt, .missing]
+    let order: [SegmentSummary.State] = [
+      .sealed, .ended, .cut, .active, .corrupt, .unreadable, .missing,
+    ]
     return order.map { state in
       (state.rawValue, segments.count { $0.state == state })
     }

@@ -16,6 +16,8 @@ struct SegmentSummary {
     /// diagnosis.
     case cut
     case corrupt
+    /// The file exists but cannot be opened, so its contents may be intact.
+    case unreadable
     case missing
   }
 
@@ -65,7 +67,8 @@ struct SegmentSummary {
 
   private static func state(_ segment: SegmentEvidence, _ findings: [Finding]) -> State {
     if segment.fileBytes == nil { return .missing }
-    if segment.isUnopenable || findings.contains(where: { $0.verdict.severity >= .corrupt }) {
+    if segment.isUnopenable { return .unreadable }
+    if findings.contains(where: { $0.verdict.severity >= .corrupt }) {
       return .corrupt
     }
     if segment.record.hasDiscardedTail { return .cut }
@@ -124,7 +127,7 @@ private struct ExtentMapBuilder {
     }
     let isWrongFile = segment.header == .otherSegment || segment.header == .otherGroup
     if isWrongFile || segment.isUnopenable {
-      extentMap.append(.corrupt, fileBytes)
+      extentMap.append(segment.isUnopenable ? .unreadable : .corrupt, fileBytes)
       return
     }
     let first = inspection.manifest?.firstIndex ?? 1

@@ -11,14 +11,16 @@ enum ExtentKind: Int, CaseIterable, Sendable {
   case cut
   /// Preallocated, unused space.
   case free
-  /// Corrupt or unreadable data.
+  /// Corrupt data or bad sectors.
   case corrupt
+  /// The contents of a file that cannot be opened.
+  case unreadable
   /// The space that a missing file would occupy.
   case missing
 
   /// Whether this kind represents damage. A cell of a usage bar shows damage even if most of the
   /// cell's bytes are of another kind.
-  fileprivate var isDamage: Bool { self == .corrupt || self == .missing }
+  fileprivate var isDamage: Bool { self == .corrupt || self == .unreadable || self == .missing }
 
   var name: String {
     switch self {
@@ -27,6 +29,7 @@ enum ExtentKind: Int, CaseIterable, Sendable {
     case .cut: "cut"
     case .free: "free"
     case .corrupt: "corrupt"
+    case .unreadable: "unreadable"
     case .missing: "missing"
     }
   }
@@ -40,6 +43,7 @@ enum ExtentKind: Int, CaseIterable, Sendable {
     case .cut: hasUnicode ? "▒" : "~"
     case .free: hasUnicode ? "·" : "."
     case .corrupt: "X"
+    case .unreadable: "!"
     case .missing: "?"
     }
   }
@@ -49,7 +53,7 @@ enum ExtentKind: Int, CaseIterable, Sendable {
     case .live: .good
     case .compacted, .free: .faint
     case .cut: .warning
-    case .corrupt, .missing: .bad
+    case .corrupt, .unreadable, .missing: .bad
     }
   }
 }
