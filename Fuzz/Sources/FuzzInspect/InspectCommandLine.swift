@@ -38,11 +38,11 @@ struct InspectCommandLine {
     InspectCommandLine(["repair", path, "--keep", keep])
   }
 
-  /// Returns a `repair --apply` command that accepts the loss of any range of entries with a known
-  /// end. Exit status 6 (directory locked) is allowed only if `isLocked` is set.
+  /// Returns a `repair --apply` command that accepts the loss of any entries. Exit status 6
+  /// (directory locked) is allowed only if `isLocked` is set.
   static func applyRepair(_ path: String, keep: String, isLocked: Bool) -> InspectCommandLine {
     InspectCommandLine(
-      ["repair", path, "--keep", keep, "--accept-loss", "1-\(UInt64.max)", "--apply"],
+      ["repair", path, "--keep", keep, "--accept-loss", "1-", "--apply"],
       alsoAllowing: isLocked ? [6] : [])
   }
 
