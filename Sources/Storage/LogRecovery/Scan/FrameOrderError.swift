@@ -3,11 +3,11 @@ import LogFormat
 /// The reason that a frame with a valid checksum cannot belong at its position in a segment.
 enum FrameOrderError: Error {
   /// The ordinal exceeds the number of frames that fit in the file.
-  case ordinalTooLarge(UInt32, limit: UInt32)
+  case ordinalTooLarge
   /// The ordinal does not increase. Applies after a break, where gaps in the ordinals are allowed.
-  case ordinalRegressed(UInt32, previous: UInt32)
+  case ordinalRegressed
   /// The ordinal does not directly follow the previous one.
-  case unexpectedOrdinal(UInt32, expected: UInt32)
+  case unexpectedOrdinal
   /// The frame does not carry the checksum of the previous frame.
   case brokenChain
   /// The frame truncates to an index outside the segment.
@@ -25,12 +25,9 @@ enum FrameOrderError: Error {
 extension FrameOrderError: CustomStringConvertible {
   var description: String {
     switch self {
-    case .ordinalTooLarge(let ordinal, let limit):
-      "frame ordinal \(ordinal) exceeds the file's capacity of \(limit) frames"
-    case .ordinalRegressed(let ordinal, let previous):
-      "found frame \(ordinal) after frame \(previous)"
-    case .unexpectedOrdinal(let ordinal, let expected):
-      "found frame \(ordinal), expected frame \(expected)"
+    case .ordinalTooLarge: "frame's sequence number is too high for a file of this size"
+    case .ordinalRegressed: "frame is not newer than the previous frame"
+    case .unexpectedOrdinal: "frame is out of sequence"
     case .brokenChain: "frame is not chained to the previous frame's checksum"
     case .truncationOutOfRange(let index, let lastIndex):
       "truncation after index \(index) is outside the segment, which ends at \(lastIndex)"

@@ -192,14 +192,14 @@ struct SegmentScanner {
   /// Describes why a frame with a valid checksum does not belong here, or returns `nil` if it does.
   private func orderError(_ frame: Frame) -> FrameOrderError? {
     if frame.ordinal > ordinalMax {
-      return .ordinalTooLarge(frame.ordinal, limit: ordinalMax)
+      return .ordinalTooLarge
     }
     if isPastBreak {
       return frame.ordinal < expectedOrdinal
-        ? .ordinalRegressed(frame.ordinal, previous: expectedOrdinal - 1) : nil
+        ? .ordinalRegressed : nil
     }
     if frame.ordinal != expectedOrdinal {
-      return .unexpectedOrdinal(frame.ordinal, expected: expectedOrdinal)
+      return .unexpectedOrdinal
     }
     if frame.previousChecksum != scan.end.checksum {
       return .brokenChain
