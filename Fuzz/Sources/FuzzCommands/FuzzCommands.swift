@@ -60,6 +60,9 @@ private func checkRequests(_ bytes: [UInt8]) {
     expect(
       committed?.commands == command.map { Array(repeating: $0, count: 3) },
       "command does not round-trip through a log entry")
+    expect(
+      (try? Transaction(decoding: entry)) == (command == nil ? nil : transaction),
+      "arguments do not round-trip through a log entry")
     let replies = committed.map { keyspace.apply($0) }
     let reply = replies.map { Reply.array($0.map(\.reply)) } ?? Reply.null
     for version in [ProtocolVersion.resp2, .resp3] {
