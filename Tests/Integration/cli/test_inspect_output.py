@@ -141,10 +141,10 @@ def test_output_for_unusual_segments_fits_the_terminal_width(detached, log_with_
 
 def test_terms_and_dump_label_their_values(log):
     log.append(["a", "b"], "--codec", "none")
-    assert walinspect("terms", log).lines == ["term 1: entries 1-2"]
+    assert walinspect("terms", log).lines == ["term 0: entries 1-2"]
     text = walinspect("dump", log).stdout
     assert has_line(text, r"^byte 4096, frame 1: batch, entries 1-2, codec none, \d+ bytes stored")
-    assert "origin roll" in text and "entry 2: term 1, kind data, 1 byte" in text
+    assert "origin roll" in text and "entry 2: term 0, kind data, 1 byte" in text
 
 
 def test_explain_prints_no_internal_identifiers(sample):

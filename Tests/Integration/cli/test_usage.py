@@ -10,7 +10,7 @@ from harness.output import has_line, quiet
 from harness.process import Exit, raftlog, run, walinspect
 from harness.toolchain import run_tool
 
-INSPECTIONS = ["ls", "stat", "terms", "dump", "verify", "explain", "follow", "repair"]
+INSPECTIONS = ["ls", "stat", "terms", "dump", "snapshots", "verify", "explain", "follow", "repair"]
 OPENING_COMMANDS = ["raftlog append --data", "raftlog read --data", "walinspect verify"]
 
 # Command lines, each with a pattern for its error message.
