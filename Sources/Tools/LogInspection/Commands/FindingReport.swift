@@ -53,8 +53,8 @@ struct FindingReport {
     let verdict = finding.verdict
     let tone: TextStyle = finding.severity >= .corrupt ? .bad : .warning
     var lines = [terminal.styled("[\(verdict.rawValue)] \(verdict.title)", tone)]
-    func add(_ name: String, _ text: String) {
-      lines += Self.wrapped(name, text, width: terminal.width)
+    func add(_ name: String, _ text: String, bullet: String = "") {
+      lines += Self.wrapped(name, text, bullet: bullet, width: terminal.width)
     }
     add("file", TextFormat.escaped(finding.file) + offsetSuffix)
     add("affects", affectedData)
@@ -67,7 +67,7 @@ struct FindingReport {
       add("error", TextFormat.escaped("\(failure.error)"))
     }
     for (i, fact) in finding.evidence.fields.enumerated() {
-      add(i == 0 ? "evidence" : "", fact.explanation)
+      add(i == 0 ? "evidence" : "", fact.explanation, bullet: "- ")
     }
     add("severity", ExitStatus(finding.severity).label)
     add("recovery", action)
@@ -84,10 +84,14 @@ struct FindingReport {
   }
 
   /// Formats a labeled field, wrapping the text with a hanging indent.
-  private static func wrapped(_ name: String, _ text: String, width: Int) -> [String] {
+  private static func wrapped(_ name: String, _ text: String, bullet: String, width: Int)
+    -> [String]
+  {
     let indent = 12
-    return TextFormat.wrapped(text, width: width - indent).enumerated().map { i, row in
-      "  " + (i == 0 ? name : "").padded(indent - 2) + row
+    return TextFormat.wrapped(text, width: width - indent - bullet.count).enumerated().map {
+      i, row in
+      "  " + (i == 0 ? name : "").padded(indent - 2) + (i == 0 ? bullet : "").padded(bullet.count)
+        + row
     }
   }
 
