@@ -30,6 +30,8 @@ final class SingleNodeFixture {
   private(set) var jobCount = 0
   /// Called before each segment scrub, so that a test can inject corruption.
   var beforeScrub: () throws -> Void = {}
+  /// Replaces `disk` for the verification of snapshots and metadata files.
+  var scrubDirectory: (any StorageDirectory)?
   /// Set to `false` to simulate a stalled state machine.
   var appliesEntries = true
   /// Set to `false` to queue disk jobs until `runPendingJobs()` is called.
@@ -156,7 +158,7 @@ final class SingleNodeFixture {
     case .captureSnapshot: snapshotRequestCount += 1
     case .saveSnapshot(let header): return .snapshotSaved(header.uid, Result { try save(header) })
     case .verifySnapshot(let file, let info):
-      let isValid = SnapshotFile.isValid(info, file, group: node.group, in: disk)
+      let isValid = SnapshotFile.isValid(info, file, group: node.group, in: scrubDirectory ?? disk)
       return .snapshotVerified(info.uid, isValid: isValid)
     case .fetch(let fetch, let source, let bytesMax):
       return .fetched(
@@ -165,6 +167,7 @@ final class SingleNodeFixture {
       do { try beforeScrub() } catch { preconditionFailure("fault injection failed: \(error)") }
       return .segmentScrubbed(
         uid, Result { () throws(LogError) in try scrub.run(in: disk) })
+    case .scrubFiles(let scrub): return .filesScrubbed(scrub.run(in: scrubDirectory ?? disk))
     case .verifySegment(let segment):
       return .segmentVerified(
         segment.info.uid, Result { () throws(LogError) in try segment.run(in: disk) })

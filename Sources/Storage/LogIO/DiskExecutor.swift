@@ -61,6 +61,14 @@ package struct DiskExecutor: ~Copyable {
     }
   }
 
+  /// Opens `name` again, so that later steps use the file that has this name now. If that fails,
+  /// the executor keeps its current handle.
+  package mutating func reopen(_ name: String) {
+    guard let file = try? directory.open(name, .update) else { return }
+    close(name)
+    openFiles.append((name, file))
+  }
+
   /// Returns the handle for `name`, opening the file if necessary.
   private mutating func file(_ name: String) throws(StorageError) -> any StorageFile {
     // Search backward, because most steps use the most recently opened file.

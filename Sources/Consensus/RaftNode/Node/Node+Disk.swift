@@ -69,11 +69,13 @@ extension Node {
     }
   }
 
-  mutating func snapshotVerified(_ uid: UID, isValid: Bool) {
-    if snapshotScrubber.isVerifying(uid) { return snapshotScrubbed(isValid: isValid) }
+  mutating func snapshotVerified(_ uid: UID, isValid result: Bool?) {
+    if snapshotScrubber.isVerifying(uid) { return snapshotScrubbed(isValid: result) }
+    let isValid = result == true
     if !isValid {
       schedule.didFail(at: now)
-      report(.snapshotFailed("the snapshot file failed verification after it was written"))
+      let problem = result == nil ? "could not be read" : "failed verification"
+      report(.snapshotFailed("the snapshot file \(problem) after it was written"))
     }
     guard let staged = snapshotLane.finishVerification(of: uid, isValid: isValid) else { return }
     if !isValid { discard(staged) }

@@ -40,6 +40,7 @@ package struct Node: ~Copyable {
   let segmentTransferBytesMin: Int
   var segmentScrubber: SegmentScrubber
   var snapshotScrubber: SnapshotScrubber
+  var fileScrubber = FileScrubber()
   var fetches = PendingFetches()
   var configurationRepair = ConfigurationRepair()
   /// Whether the commit index has advanced since it was last passed to the engine.
@@ -106,6 +107,7 @@ package struct Node: ~Copyable {
     // A halted node does not scrub or repair.
     if core.roleKind == .halted { return time }
     if isStarting, !segmentScrubber.suspects.isEmpty { return now }
+    time = .earlier(time, fileScrubber.deadline)
     return .earlier(time, .earlier(segmentScrubber.deadline, snapshotScrubber.deadline))
   }
 
@@ -154,6 +156,7 @@ package struct Node: ~Copyable {
     case .fetched(let fetch, let result): fetchCompleted(fetch, result)
     case .entryUnreadable(let index, let isRequired): entryUnreadable(index, isRequired: isRequired)
     case .segmentScrubbed(let uid, let result): segmentScrubbed(uid, result)
+    case .filesScrubbed(let result): filesScrubbed(result)
     case .scrub: scrub()
     case .applied(let index):
       applied = max(applied, index)

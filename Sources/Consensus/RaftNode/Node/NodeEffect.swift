@@ -33,6 +33,8 @@ package enum NodeEffect: Sendable {
   indirect case verifySegment(IncomingSegment)
   /// Verify or rebuild a local segment, then report `segmentScrubbed`. There is no time limit.
   indirect case scrubSegment(UID, SegmentScrub)
+  /// Run the scrub on `FileScrub.lane`, between two disk steps, then report `filesScrubbed`.
+  indirect case scrubFiles(FileScrub)
   /// Complete a proposal, membership change or leadership transfer.
   case resolve(RequestID, RequestOutcome)
   /// Serve a linearizable read once the state machine has applied this index.

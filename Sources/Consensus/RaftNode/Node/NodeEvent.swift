@@ -29,7 +29,9 @@ package enum NodeEvent: Sendable {
   case entryUnreadable(LogIndex, isRequired: Bool)
   /// A `scrubSegment` effect finished.
   indirect case segmentScrubbed(UID, Result<SegmentHealth, LogError>)
-  /// A client requests a scrub of the entire log and the newest snapshot.
+  /// A `scrubFiles` effect finished.
+  indirect case filesScrubbed(Result<[FileScrub.Fault], StorageError>)
+  /// A client requests a scrub of the log, its metadata and the snapshots.
   case scrub
   /// The state machine has applied all entries through this index.
   case applied(LogIndex)
@@ -40,8 +42,8 @@ package enum NodeEvent: Sendable {
   case snapshotCaptured(LogIndex)
   /// A `saveSnapshot` effect finished. The result is the size of the synced file in bytes.
   case snapshotSaved(UID, Result<Int, any Error>)
-  /// A `verifySnapshot` effect finished.
-  case snapshotVerified(UID, isValid: Bool)
+  /// A `verifySnapshot` effect finished. `isValid` is `nil` after a transient error.
+  case snapshotVerified(UID, isValid: Bool?)
   /// A `verifySegment` effect finished. The segment is `nil` if the file does not match the
   /// sender's description.
   indirect case segmentVerified(UID, Result<VerifiedSegment?, LogError>)

@@ -15,7 +15,7 @@ public struct NodeOptions: Sendable {
   public var engine = EngineOptions()
   /// The policy for automatic snapshots. The default, `nil`, uses the state machine's policy.
   public var snapshots: SnapshotPolicy?
-  /// The duration of one scrub pass, which verifies the entire log and the newest snapshot.
+  /// The duration of one scrub pass, which verifies the log, its metadata and the snapshots.
   ///
   /// Scrubbing finds corruption while peers still have the entries to repair it. The default is 24
   /// hours, and `nil` disables background scrubbing.
@@ -90,6 +90,7 @@ package struct OpenedNode: ~Copyable {
       core: core, engine: engine, snapshots: store, options: options, applied: applied,
       seed: seed ^ 0x9E37_79B9_7F4A_7C15)
     for segment in segments { node.segmentScrubber.enqueue(segment) }
+    if let cycle = options.scrubCycle { node.fileScrubber.start(cycle: cycle, at: now) }
     return node
   }
 

@@ -38,17 +38,19 @@ extension Node {
         )))
   }
 
-  /// Queues every segment for a scrub, and starts to verify the newest snapshot.
+  /// Queues or starts a scrub of every file that the next start depends on.
   mutating func scrub() {
     segmentScrubber.resetBackoff()
     for segment in engine.manifest.segments { segmentScrubber.enqueue(segment) }
+    fileScrubber.enqueueAll()
     scrubSnapshot()
   }
 
   /// Whether a scrub or repair is queued or in progress. Work that has already failed or timed out
   /// once does not count, so that a client's scrub request does not wait for retries.
   package var isScrubbingOrRepairing: Bool {
-    snapshotScrubber.isBusy || segmentScrubber.suspects.contains { !$0.wasAttempted }
+    snapshotScrubber.isBusy || fileScrubber.isBusy
+      || segmentScrubber.suspects.contains { !$0.wasAttempted }
   }
 
   /// Whether this node has no peers.
@@ -69,6 +71,8 @@ extension Node {
   mutating func advanceRepairs() {
     guard core.roleKind != .halted else { return }
     advanceSnapshotScrub()
+    fileScrubber.enqueueIfDue(at: now)
+    if fileScrubber.isBusy { advanceFileScrub() }
     if configurationRepair.isActive { advanceConfigurationRepair() }
     segmentScrubber.enqueueNextIfDue(from: engine, at: now)
     guard !segmentScrubber.suspects.isEmpty else { return }
@@ -134,6 +138,9 @@ extension Node {
   mutating func segmentScrubbed(_ uid: UID, _ result: Result<SegmentHealth, LogError>) {
     guard let suspect = segmentScrubber.current, suspect.segment == uid else { return }
     switch (suspect.stage, result) {
+    case (.scrubbing, .success(.corrupt(.shortFile, _, _))) where uid != engine.active.record.uid:
+      // The segment was ended during the scrub, and sealing shortens the file. Scrub it again.
+      segmentScrubber.advance(to: .waiting(until: nil))
     case (.scrubbing, .success(.corrupt(let fault, let missing, let partial))):
       reportCorruption(fault.description, missing)
       if uid == engine.active.record.uid {

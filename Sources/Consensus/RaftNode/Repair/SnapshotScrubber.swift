@@ -18,7 +18,7 @@ struct SnapshotScrubber {
     case corrupt(SnapshotInfo, attempts: Int, retryAt: Duration)
   }
 
-  /// How long to wait for the state machine to start a snapshot before repeating the request.
+  /// How long to wait before repeating an inconclusive scrub or a request for a snapshot.
   private static let retryInterval = Duration.seconds(10)
 
   private var state = State.idle
@@ -60,9 +60,9 @@ struct SnapshotScrubber {
 
   /// Returns whether a periodic scrub is due. The first call starts the timer.
   mutating func isDue(at now: Duration) -> Bool {
-    guard case .idle = state, let cycle else { return false }
+    guard case .idle = state else { return false }
     guard let nextScrubTime else {
-      nextScrubTime = now + cycle
+      nextScrubTime = cycle.map { now + $0 }
       return false
     }
     return nextScrubTime <= now
@@ -73,6 +73,12 @@ struct SnapshotScrubber {
   mutating func becomeIdle(at now: Duration) {
     state = .idle
     nextScrubTime = cycle.map { now + $0 }
+  }
+
+  /// Schedules another scrub after a transient error.
+  mutating func postpone(at now: Duration) {
+    state = .idle
+    nextScrubTime = now + Self.retryInterval
   }
 
   mutating func markCorrupt(_ info: SnapshotInfo, at now: Duration) {
@@ -99,8 +105,9 @@ extension Node {
     effects.append(.verifySnapshot(file: newest.name.description, newest))
   }
 
-  mutating func snapshotScrubbed(isValid: Bool) {
+  mutating func snapshotScrubbed(isValid: Bool?) {
     guard let scrubbed = snapshotScrubber.current else { return }
+    guard let isValid else { return snapshotScrubber.postpone(at: now) }
     if !isValid { snapshots.markCorrupt(scrubbed, on: &snapshotLane) }
     // A newer snapshot may have been published during the scrub.
     guard let newest = snapshots.newest, newest.uid == scrubbed.uid else {

@@ -45,17 +45,25 @@ package struct SnapshotFile: Sendable {
     while try reader.next() != nil {}
   }
 
-  /// Returns whether the named file is readable, is intact on disk and matches `info`.
+  /// Verifies the named file, bypassing the page cache, and returns its description.
+  static func verifyOnDevice(_ name: String, group: UID, in directory: any StorageDirectory) throws
+    -> SnapshotInfo
+  {
+    try directory.open(name, .read).dropPageCache()
+    let file = try SnapshotFile(name, group: group, in: directory)
+    try file.verify()
+    return file.info
+  }
+
+  /// Returns whether the named file is readable, is intact on disk and matches `info`, or `nil` if a
+  /// transient error such as `EMFILE` prevented the check.
   package static func isValid(
     _ info: SnapshotInfo, _ name: String, group: UID, in directory: any StorageDirectory
-  ) -> Bool {
-    guard let file = try? SnapshotFile(name, group: group, in: directory), file.info == info else {
-      return false
-    }
+  ) -> Bool? {
     do {
-      file.content.dropPageCache()
-      try file.verify()
-      return true
+      return try verifyOnDevice(name, group: group, in: directory) == info
+    } catch let error as StorageError where !error.isFileSpecific {
+      return nil
     } catch {
       return false
     }

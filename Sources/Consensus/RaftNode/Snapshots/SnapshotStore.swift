@@ -79,7 +79,11 @@ struct SnapshotStore {
 
   private mutating func replaceNewest(by info: SnapshotInfo, on lane: inout SnapshotLane) {
     if let newest, newest.name != info.name {
-      if newest.uid == corrupt { quarantine(newest, on: &lane) } else { older.append(newest.name) }
+      if newest.uid == corrupt {
+        quarantine(newest.name, suffix: "\(newest.uid)", on: &lane)
+      } else {
+        older.append(newest.name)
+      }
     }
     newest = info
   }
@@ -93,17 +97,27 @@ struct SnapshotStore {
       corrupt = info.uid
     } else if newest?.name != info.name, older.contains(info.name) {
       older.removeAll { $0 == info.name }
-      quarantine(info, on: &lane)
+      quarantine(info.name, suffix: "\(info.uid)", on: &lane)
     }
   }
 
-  private mutating func quarantine(_ info: SnapshotInfo, on lane: inout SnapshotLane) {
-    let (name, quarantine) = (info.name.description, DirectoryEvidence.FileNames.quarantine)
+  /// Stops using a fallback snapshot that failed a scrub, and quarantines or deletes its file.
+  mutating func discardFallback(
+    _ name: SnapshotName, isMissing: Bool, boot: Boot, on lane: inout SnapshotLane
+  ) {
+    older.removeAll { $0 == name }
+    if !isMissing { quarantine(name, suffix: "boot-\(boot.counter)", on: &lane) }
+  }
+
+  private mutating func quarantine(
+    _ snapshot: SnapshotName, suffix: String, on lane: inout SnapshotLane
+  ) {
+    let (name, quarantine) = (snapshot.description, DirectoryEvidence.FileNames.quarantine)
     guard !hasQuarantined else { return lane.remove(name) }
     hasQuarantined = true
     lane.append(
       [
-        .makeDirectory(quarantine), .rename(name, to: "\(quarantine)/\(name).\(info.uid)"),
+        .makeDirectory(quarantine), .rename(name, to: "\(quarantine)/\(name).\(suffix)"),
         .syncDirectory(quarantine), .syncDirectory(nil),
       ], for: .cleanup)
   }

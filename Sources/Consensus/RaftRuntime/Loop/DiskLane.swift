@@ -14,6 +14,16 @@ final class DiskLane: @unchecked Sendable {
 
   func execute(_ job: DiskJob) -> StepFailure? { executor.execute(job.steps) }
 
+  func scrub(_ scrub: FileScrub) -> Result<[FileScrub.Fault], StorageError> {
+    let result = scrub.run(in: executor.directory)
+    // A file that was replaced by an identical copy passes the scrub. Without a new handle, later
+    // writes would go to the unlinked original.
+    if case .metadata = scrub, case .success(let faults) = result, faults.isEmpty {
+      for file in scrub.files { executor.reopen(file) }
+    }
+    return result
+  }
+
   /// Aborts current and future snapshot writes at their next block. Thread-safe.
   func cancelSnapshotWrites() { isCancelled.store(true, ordering: .relaxed) }
 

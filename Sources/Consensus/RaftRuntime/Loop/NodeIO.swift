@@ -81,6 +81,14 @@ final class NodeIO: Sendable {
     }
   }
 
+  func scrubFiles(_ scrub: FileScrub, context: some NodeContext) {
+    run(on: HostLane(scrub.lane)) { [self] _ in
+      diskLanes[scrub.lane.rawValue].scrub(scrub)
+    } then: {
+      context.step(.filesScrubbed($0))
+    }
+  }
+
   /// Verifies a segment that a peer has sent. This runs on the unthrottled reader lane, because
   /// both the sender and this node are waiting for the result.
   func verifySegment(_ segment: IncomingSegment, context: some NodeContext) {

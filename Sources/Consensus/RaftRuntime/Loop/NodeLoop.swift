@@ -152,6 +152,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     case .fetch(let id, let source, let bytesMax):
       io.fetch(id, from: source, bytesMax: bytesMax, context: self)
     case .scrubSegment(let uid, let scrub): io.scrubSegment(uid, scrub, context: self)
+    case .scrubFiles(let scrub): io.scrubFiles(scrub, context: self)
     case .verifySegment(let segment): io.verifySegment(segment, context: self)
     case .verifySnapshot(let file, let info):
       io.verifySnapshot(file, info, group: member.node.group, context: self)

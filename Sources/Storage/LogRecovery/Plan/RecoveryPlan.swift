@@ -241,8 +241,13 @@ extension RecoveryPlan {
       (a.1.file?.generation ?? 0, a.1.file == nil ? 0 : 1)
         < (b.1.file?.generation ?? 0, b.1.file == nil ? 0 : 1)
     }
+    return replaceVotes(named: names.map(\.0), with: vote)
+  }
+
+  /// Returns the steps that replace the named vote files by rename, in the given order.
+  package static func replaceVotes(named names: [String], with vote: VoteFile) -> [DiskStep] {
     let temporary = VoteFile.temporaryName
-    return names.flatMap { name, _ in
+    return names.flatMap { name in
       newFile(temporary, vote.encoded()) + [.rename(temporary, to: name), .syncDirectory(nil)]
     }
   }

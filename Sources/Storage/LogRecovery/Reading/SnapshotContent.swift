@@ -36,9 +36,6 @@ public struct SnapshotContent: Sendable {
     decoder = SnapshotDecoder(header: headerBytes.span, footer: footer)
   }
 
-  /// Evicts the file from the page cache so that later reads come from the disk.
-  public func dropPageCache() { file.dropPageCache() }
-
   /// A new reader positioned at the start of the state machine data.
   public var state: SnapshotStateReader { SnapshotStateReader(file, decoder) }
 }

@@ -22,6 +22,10 @@ struct HardStateStore: ~Copyable {
   /// that the request does not change.
   private var requested: Contents
   private var generation: UInt64
+  /// The generation of the last write that succeeded in both files.
+  private(set) var durableGeneration: UInt64
+  /// Whether a vote file is damaged, so that the next write must replace both files.
+  private(set) var needsRewrite = false
   private let isClusterMember: Bool
 
   init(_ opened: OpenedLog) {
@@ -29,6 +33,7 @@ struct HardStateStore: ~Copyable {
     stored = contents
     requested = contents
     generation = opened.voteGeneration
+    durableGeneration = opened.voteGeneration
     isClusterMember = opened.isClusterMember
   }
 
@@ -65,6 +70,7 @@ struct HardStateStore: ~Copyable {
       generation: generation + 1, state: contents.hardState, incarnation: incarnation, group: group,
       lossRecord: contents.lossRecord, isClusterMember: isClusterMember,
       manifestEdit: isClusterMember ? manifestEdit : 0)
+    if needsRewrite { return RecoveryPlan.replaceVotes(named: VoteFile.names, with: vote) }
     return RecoveryPlan.overwriteVotes(with: vote)
   }
 
@@ -72,5 +78,16 @@ struct HardStateStore: ~Copyable {
   mutating func didStore(_ contents: Contents) {
     stored = contents
     generation += 1
+    durableGeneration = generation
+  }
+
+  mutating func requestRewrite() { needsRewrite = true }
+
+  /// Ends a rewrite. A failed rewrite also uses up its generation, because it may have replaced one
+  /// of the files.
+  mutating func didRewrite(succeeded: Bool) {
+    needsRewrite = false
+    generation += 1
+    if succeeded { durableGeneration = generation }
   }
 }

@@ -109,7 +109,7 @@ extension LogEngine {
       sealer.resume()
     case .createReserve:
       reserve.didCreate()
-    case .watermark: break
+    case .watermark: watermarkWriter.didWrite()
     case .quarantine(let name):
       cleaner.didQuarantine()
       manifestWriter.recordDeletion(of: [name])

@@ -80,6 +80,8 @@ extension LogEngine {
       syncCount += 2
       watermarks.didWriteRequests(through: ticket)
       if appender.isSynced { watermarks.didPersistRequests(through: ticket) }
+    case .rewriteVotes:
+      hardStateStore.didRewrite(succeeded: true)
     case .close(let update, let ticket):
       commitManifest(update)
       didSync(through: appender.end.ordinal)
@@ -165,6 +167,11 @@ extension LogEngine {
       // The replacement was not renamed and is not in the manifest. Keep the corrupt segment.
       return discardReplacement()
     }
+    if case .rewriteVotes = work, error.hadNoEffect || error.isOutOfSpace, !error.isSyncFailure {
+      // Each vote file is either unchanged or durably replaced, so the scrubber can retry later.
+      hardStateStore.didRewrite(succeeded: false)
+      return warnings.append(error)
+    }
     guard cause.code == .diskFull else {
       poison(cause)
       return
@@ -191,7 +198,8 @@ extension LogEngine {
       // The preallocated file was not renamed, so it is not part of the log and can be discarded.
       discardPreallocatedSegment()
       failQueuedWrites(cause, [])
-    case .flushManifest, .compact, .close, .hardState, .sync, .releaseReserve, .erase:
+    case .flushManifest, .compact, .close, .hardState, .rewriteVotes, .sync, .releaseReserve,
+      .erase:
       poison(LogError(poisoning: error))
     }
   }

@@ -18,6 +18,7 @@ extension LogEngine {
       return start(work, work.update?.steps ?? [])
     }
     if let job = flushManifestJob() { return job }
+    if hardStateStore.needsRewrite { return rewriteVotesJob() }
     // Check the sync deadline before the queue, which may never drain under sustained load.
     if let syncDeadline, now >= syncDeadline { return syncJob(ticket: nil) }
     if appender.isCorrupt, let job = rollCorruptSegmentJob() { return job }
@@ -379,6 +380,13 @@ extension LogEngine {
       storing: contents, group: group, incarnation: manifest.incarnation,
       manifestEdit: manifestWriter.editNumber)
     return start(.hardState(contents, ticket), steps)
+  }
+
+  private mutating func rewriteVotesJob() -> DiskJob {
+    let steps = hardStateStore.steps(
+      storing: hardStateStore.stored, group: group, incarnation: manifest.incarnation,
+      manifestEdit: manifestWriter.editNumber)
+    return start(.rewriteVotes, steps)
   }
 
   /// Records a clean shutdown as the last manifest edit.

@@ -515,7 +515,7 @@ package struct LogEngine: ~Copyable {
     switch lane {
     case .writer:
       return !queue.isEmpty || needsManifestEdit || erasure != nil || interruptedWork != nil
-        || reserve.needsRelease
+        || reserve.needsRelease || hardStateStore.needsRewrite
     case .background:
       guard background.isIdle else { return false }
       return cleaner.hasWork || allocator.hasRequest || sealer.hasWork || watermarkWriter.isDue

@@ -20,14 +20,17 @@ private struct PendingManifestChanges {
   var deleted: [SegmentName] = []
   /// Segments to drop because recovery copied their entries to a new segment.
   var superseded: [UID] = []
+  /// Whether a manifest file is damaged, so that the edit must replace both files.
+  var needsRewrite = false
 
-  var isEmpty: Bool { sealed.isEmpty && deleted.isEmpty && superseded.isEmpty }
+  var isEmpty: Bool { sealed.isEmpty && deleted.isEmpty && superseded.isEmpty && !needsRewrite }
 
   mutating func subtract(_ other: Self) {
     let sealedUIDs = Set(other.sealed.map(\.uid))
     sealed.removeAll { sealedUIDs.contains($0.uid) }
     deleted.removeAll { other.deleted.contains($0) }
     superseded.removeAll { other.superseded.contains($0) }
+    if other.needsRewrite { needsRewrite = false }
   }
 }
 
@@ -39,7 +42,7 @@ private struct PendingManifestChanges {
 /// Invariant: `state` is durable in both manifest files.
 struct ManifestWriter: ~Copyable {
   private(set) var state: ManifestState
-  private var position: ManifestPosition
+  private(set) var position: ManifestPosition
   private var pending: PendingManifestChanges
   /// The space that a rewritten manifest leaves for later edits.
   private let headroomBytes: Int
@@ -60,7 +63,7 @@ struct ManifestWriter: ~Copyable {
   // MARK: Edits
 
   /// Prepares an edit that applies `changes`. The update appends the edit to both manifest files,
-  /// or rewrites the files if they have too little space left.
+  /// or rewrites the files if they are damaged or have too little space left.
   func prepare(_ changes: [ManifestChange]) -> ManifestUpdate {
     var state = state
     for change in changes {
@@ -73,7 +76,7 @@ struct ManifestWriter: ~Copyable {
     let number = position.number + 1
     let edit = ManifestEdit(number: number, changes: changes)
       .encoded(previousChecksum: position.checksum)
-    guard position.end + edit.bytes.count <= position.fileBytes else {
+    guard !needsRewrite, position.end + edit.bytes.count <= position.fileBytes else {
       var options = RecoveryOptions()
       options.manifestHeadroomBytes = headroomBytes
       let (image, position) = RecoveryPlan.manifestImage(state, number: number, options)
@@ -123,6 +126,9 @@ struct ManifestWriter: ~Copyable {
   // MARK: Pending changes
 
   var hasPendingChanges: Bool { !pending.isEmpty }
+  var needsRewrite: Bool { pending.needsRewrite }
+
+  mutating func requestRewrite() { pending.needsRewrite = true }
 
   mutating func recordSeal(_ seal: SegmentSeal, of uid: UID) { pending.sealed.append((uid, seal)) }
 

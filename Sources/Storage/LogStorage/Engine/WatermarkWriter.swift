@@ -12,11 +12,16 @@ struct WatermarkWriter: ~Copyable {
   private(set) var deadline: Duration?
   /// Whether a write is waiting for the background lane.
   private(set) var isDue = false
+  /// Whether the file is damaged, so that the next write must replace it.
+  private(set) var needsRewrite = false
+  /// The generation of the last write that succeeded.
+  private(set) var durableGeneration: UInt64
   private let interval: Duration
 
   init(_ opened: OpenedLog, interval: Duration) {
     self.interval = interval
     record = opened.watermark ?? WatermarkRecord(incarnation: opened.manifest.incarnation)
+    durableGeneration = opened.watermark?.generation ?? 0
   }
 
   /// Records that `segment` is durable up to `end`.
@@ -54,11 +59,18 @@ struct WatermarkWriter: ~Copyable {
     if deadline != nil { (deadline, isDue) = (nil, true) }
   }
 
+  mutating func requestRewrite() { (deadline, isDue, needsRewrite) = (nil, true, true) }
+
+  mutating func didWrite() { durableGeneration = record.generation }
+
   mutating func nextTask(manifestEdit: UInt64) -> BackgroundTask? {
     guard isDue else { return nil }
     isDue = false
     record.generation += 1
     record.manifestEdit = manifestEdit
+    if exchange(&needsRewrite, with: false) {
+      return BackgroundTask(work: .watermark, steps: RecoveryPlan.replaceWatermark(record))
+    }
     let name = WatermarkRecord.fileName
     // Without the sync, a power failure could leave a record that is much older than the interval.
     return BackgroundTask(

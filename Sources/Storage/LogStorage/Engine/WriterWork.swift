@@ -37,6 +37,8 @@ indirect enum WriterWork {
   case compact(ManifestUpdate, through: LogIndex, Ticket)
   /// Writes both vote files.
   case hardState(HardStateStore.Contents, Ticket)
+  /// Replaces both vote files after a scrub has found damage.
+  case rewriteVotes
   /// Records a clean shutdown.
   case close(ManifestUpdate, Ticket)
   /// Deletes the reserve so that a manifest rewrite can finish.
@@ -61,7 +63,7 @@ extension WriterWork {
       .adopt(_, let update, _),
       .flushManifest(let update, _), .compact(let update, _, _), .close(let update, _):
       update
-    case .frame, .marker, .erase, .sync, .hardState, .releaseReserve: nil
+    case .frame, .marker, .erase, .sync, .hardState, .rewriteVotes, .releaseReserve: nil
     }
   }
 }

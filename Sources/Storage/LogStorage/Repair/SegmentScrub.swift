@@ -113,6 +113,9 @@ package struct SegmentScrub: Sendable {
     guard let written = try? SegmentHeader(decoding: headerBytes.span),
       written.checksum == header.checksum
     else { return .headerMismatch }
+    if record.end == nil, case let bytes = try file.size(), bytes < record.capacity {
+      return .shortFile(bytes: bytes, expected: record.capacity)
+    }
     return record.seal.flatMap { findFault($0, file, scan) }
   }
 

@@ -337,6 +337,8 @@ final class Cluster {
       let result = Result { () throws(LogError) in try scrub.run(in: member.disk) }
       scheduleEvent(
         member, .segmentScrubbed(uid, result), after: 100_000 + random.next() % 5_000_000)
+    case .scrubFiles(let scrub):
+      scheduleEvent(member, .filesScrubbed(scrub.run(in: member.disk)), after: 100_000)
     case .verifySegment(let segment):
       let result = Result { () throws(LogError) in try segment.run(in: member.disk) }
       if case .success(.some) = result { report.reach(.segmentReceived) }

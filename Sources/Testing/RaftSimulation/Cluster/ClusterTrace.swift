@@ -39,6 +39,7 @@ extension NodeEvent {
     case .entryUnreadable: "entryUnreadable"
     case .segmentScrubbed: "segmentScrubbed"
     case .segmentVerified: "segmentVerified"
+    case .filesScrubbed: "filesScrubbed"
     case .scrub: "scrub"
     case .applied: "applied"
     case .stateMachineFailed: "stateMachineFailed"

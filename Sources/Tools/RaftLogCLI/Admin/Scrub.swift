@@ -8,7 +8,7 @@ struct Scrub: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Verifies the logs of running nodes and repairs corruption.",
     discussion: """
-      Each node in turn reads its log and newest snapshot from disk, and repairs corrupt entries \
+      Each node in turn reads its log and snapshots from disk, and repairs corrupt entries \
       from its peers. Nodes also scrub in the background, by default once a day.
 
       Exit status:

@@ -116,7 +116,7 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
-      How often to check the log and the newest snapshot for corruption. Use `off` \
+      How often to check the log and the snapshots for corruption. Use `off` \
       to disable. (default: 24h)
       """, valueName: "duration"))
   var scrubEvery: String?
