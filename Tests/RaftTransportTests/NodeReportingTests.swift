@@ -34,19 +34,21 @@ import Testing
     return handler.entries.filter { $0.message == message }
   }
 
-  @Test func findingsAreLoggedDuringBootstrapAndRestart() async throws {
-    let bootstrap = try await run(until: "recovery finding")
-    #expect(bootstrap.contains { $0.metadata["verdict"] == "V" && $0.level == .info })
+  @Test func findingsAreLoggedOnlyAfterDamage() async throws {
+    try await run(until: "node started")
+    #expect(!handler.entries.contains { $0.message == "recovery finding" })
 
     try POSIXDirectory(path: temporary.path).open("vote-0", .update).write(Bytes("garbage"), at: 0)
     let restart = try await run(until: "recovery finding")
     let entry = try #require(restart.first { $0.metadata["file"] == "vote-0" })
     #expect(entry.level == .notice)
     #expect(entry.metadata["node"] == "1")
+    let repairs = handler.entries.filter { $0.message == "corrupt file repaired" }
+    #expect(repairs.map { $0.metadata["file"] } == ["vote-0"])
   }
 
   @Test func toleratedBackgroundErrorIsLogged() async throws {
-    try await run(until: "recovery finding")
+    try await run(until: "node started")
     try POSIXDirectory(path: temporary.path).makeDirectory("reserve")
     let entries = try await run(until: "background file operation failed", reserveBytes: 4096)
     #expect(entries.map(\.level) == [.warning])

@@ -103,7 +103,7 @@ package final class NodeRuntime: Sendable {
 
   /// Returns the log's disk usage, or nil while the node is starting.
   package func storage() async throws(ReplicatedLogError) -> StorageStatus? {
-    try await inspect { $0.node.storage }
+    try await inspect { $0.storage }
   }
 
   private func inspect<Value: Sendable>(

@@ -1,7 +1,11 @@
-"""A node logs recovery findings and the I/O errors that it tolerates."""
+"""A node reports findings, repairs and the I/O errors that it tolerates."""
+
+import json
+import shutil
 
 from harness.cluster import Node
-from harness.faults import overwrite
+from harness.faults import flip_bits, overwrite
+from harness.process import raftlog
 
 
 def logged(node, *parts):
@@ -18,18 +22,109 @@ def test_node_logs_recovery_finding(cluster):
     node.start()
     cluster.wait_until_ready()
     assert node.call("GET", "key") == "value"
+    assert node.status()["damage0"].startswith("file=vote-0,state=repaired,entries=none,fault=")
+    assert "node 1: vote-0 (repaired)" in raftlog("status", "--at", node.client_address).stdout
+    (file,) = json.loads(node.get("/status")[1])["damagedFiles"]
+    assert (file["file"], file["state"]) == ("vote-0", "repaired")
+    assert 'raftlog_recovery_findings_total{node="1",verdict="K"} 1' in node.get("/metrics")[1]
+    assert node.metric("raftlog_corrupt_files_total") == 1
+    assert node.metric("raftlog_repaired_files_total") == 1
     cluster.stop_and_verify()
     assert len(logged(node, " notice ", "recovery finding", "file=vote-0", "verdict=K")) == 1
 
 
-def test_joining_node_logs_recovery_finding(cluster):
+def test_first_start_logs_no_finding(cluster):
     member = cluster.start(size=1)[1]
     node = Node(cluster, 2)
     node.start("--join", member.peer_address, peers=[node])
+    cluster.wait_until(lambda: logged(node, "node started"), f"{node} has started")
+    assert logged(member, "recovery finding") == logged(node, "recovery finding") == []
+
+
+def test_node_with_loss_record_and_no_leader_names_range_and_command(cluster):
+    cluster.start()
+    cluster.retry_on_election(lambda: cluster.leader().call("SET", "key", "value"))
+    cluster.stop()
+    node = cluster[1]
+    for segment in node.log.segments():
+        segment.unlink()
+    for manifest in node.log.path.glob("MANIFEST-*"):
+        manifest.unlink()
+    role_changes = len(logged(node, "role changed"))
+
+    node.start()
+    message = ["no leader is available", "entries after 0", "raftlog recover-quorum"]
+    cluster.wait_until(lambda: logged(node, *message), f"{node} asks for an operator")
+    assert len(logged(node, "role changed")) <= role_changes + 1
+    assert node.metric("raftlog_has_loss_record") == 1
+    assert node.metric("raftlog_unrepaired_files") > 0
+    assert "state=repairing" in node.status()["damage0"]
+
+    cluster[2].start()
+    cluster[3].start()
+    cluster.wait_until(lambda: logged(node, "loss record cleared"), f"{node} has caught up")
+    assert node.status()["unrepaired"] == 0
+    assert len(logged(node, *message)) == 1
+    cluster.stop_and_verify()
+
+
+def test_node_is_not_ready_while_committed_entry_is_unrepairable(cluster):
+    cluster.start()
+    marker = "qZ3xK9vB7mW1"
+    for value in [marker, "later"]:
+        cluster.retry_on_election(lambda value=value: cluster.leader().call("SET", "key", value))
+    cluster.stop()
+    for node in cluster:
+        (segment,) = [file for file in node.log.segments() if marker.encode() in file.read_bytes()]
+        flip_bits(segment, segment.read_bytes().index(marker.encode()))
+        node.start()
+
     cluster.wait_until(
-        lambda: logged(node, " info ", "recovery finding", "verdict=V"),
-        f"{node} logs that its directory is uninitialized",
+        lambda: f"file={segment.name},state=unrepairable" in node.status().get("damage0", ""),
+        f"{node} finds no intact copy",
     )
+    cluster.wait_until(
+        lambda: node.get("/readyz") == (503, "waiting for the repair of unreadable entries\n"),
+        f"{node} knows a leader but is not ready",
+    )
+    assert node.metric("raftlog_corrupt_files_total") == 1
+
+
+def test_scrub_restores_deleted_metadata_and_discards_corrupt_fallback(cluster):
+    node = cluster.start(size=1)[1]
+    node.call("SET", "key", "value")
+    node.call("RAFT", "SNAPSHOT")
+    assert node.call("RAFT", "SCRUB")[1] == 0
+    metadata = ["MANIFEST-0", "MANIFEST-1", "vote-0", "vote-1", "watermark"]
+    for name in metadata:
+        (node.log.path / name).unlink()
+    flip_bits(node.log.path / "snapshot-0-0", 20)
+
+    assert node.call("RAFT", "SCRUB")[1] == 6
+    for name in [*metadata, "snapshot-0-0"]:
+        assert len(logged(node, "corrupt file detected", f"file={name}")) == 1
+        assert len(logged(node, "corrupt file repaired", f"file={name}")) == 1
+    cluster.stop_and_verify()
+
+
+def test_scrub_redirects_writes_to_file_replaced_by_identical_copy(cluster):
+    node = cluster.start(size=1)[1]
+    node.call("RAFT", "SCRUB")
+    manifest = node.log.path / "MANIFEST-0"
+    shutil.move(shutil.copy(manifest, "copy"), manifest)
+    node.call("RAFT", "SCRUB")
+    # The shutdown appends an edit to both manifests.
+    cluster.stop_and_verify()
+    assert manifest.read_bytes() == (node.log.path / "MANIFEST-1").read_bytes()
+
+
+def test_frequent_scrubs_under_load_find_nothing(cluster):
+    node = cluster.start("--scrub-every", "10ms", size=1)[1]
+    for _ in range(4):
+        node.fill(500, 100, 4000)
+        node.call("RAFT", "SNAPSHOT")
+    cluster.stop_and_verify()
+    assert logged(node, "corrupt file detected") == []
 
 
 def test_node_logs_background_io_error_and_keeps_serving(cluster):

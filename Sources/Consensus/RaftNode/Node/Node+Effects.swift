@@ -42,6 +42,7 @@ extension Node {
     case .steppedDown(let reason): report(.steppedDown(reason))
     case .saveLossRecord(let record):
       submit { (engine) throws(LogError) in try engine.save(lossRecord: record) }
+      report(.lossRecordChanged(record))
     case .protocolViolation(let peer, let violation):
       effects.append(.protocolViolation(peer, violation))
     case .halt(let reason):

@@ -12,6 +12,8 @@ package enum NodeReport: Sendable {
   case repaired(file: String)
   /// Repeated attempts have found no reachable intact copy of these entries. The node keeps trying.
   case unrepairable(file: String, ClosedRange<LogIndex>)
+  /// The node is writing this loss record, or is clearing its loss record if the value is `nil`.
+  case lossRecordChanged(LossRecord?)
   /// This node has stepped down as leader.
   case steppedDown(StepDownReason)
   /// A peer's incarnation differs from the configured one, for example after its disk was wiped.

@@ -1,7 +1,8 @@
 public import LogFormat
+package import LogRecovery
 import LogStorage
 
-/// The disk usage of a node's log, for diagnostics.
+/// The disk usage and health of a node's log, for diagnostics.
 public struct StorageStatus: Hashable, Sendable {
   /// The index range and size of one segment file.
   public struct Segment: Hashable, Sendable {
@@ -21,6 +22,13 @@ public struct StorageStatus: Hashable, Sendable {
   public var bytes: Int
   /// The number of syncs that the log writer has performed since the node started.
   public var syncs: Int
+  /// Up to 32 files that were found to be damaged during or since the node's start. The files that
+  /// are still damaged come first, followed by the most recent repairs.
+  public var damagedFiles: [DamagedFile] = []
+  /// The number of files that are still damaged, including any that `damagedFiles` omits.
+  public var unrepairedFileCount = 0
+  /// Whether the state machine cannot catch up until unreadable entries have been repaired.
+  public var isBlockedOnRepair = false
 }
 
 extension Node {
@@ -34,6 +42,15 @@ extension Node {
           bytes: segment.seal?.size ?? segment.capacity,
           isSealed: segment.seal != nil)
       },
-      bytes: engine.diskBytes, syncs: engine.syncCount)
+      bytes: engine.diskBytes, syncs: engine.syncCount,
+      isBlockedOnRepair: hasUnknownConfiguration
+        || segmentScrubber.suspects.contains { $0.missing?.last?.upperBound ?? 0 > applied })
+  }
+
+  /// Returns whether the node has yet to verify or replace the data that a finding of its recovery
+  /// refers to.
+  package func isRepairing(_ finding: Finding) -> Bool {
+    if finding.verdict.severity >= .corrupt, lossRecord != nil || memberCount == 0 { return true }
+    return segmentScrubber.suspects.contains { $0.file == finding.file }
   }
 }

@@ -1,5 +1,5 @@
 import LogBuffers
-import LogFormat
+package import LogFormat
 import LogIO
 import LogStorage
 import Raft
@@ -23,6 +23,13 @@ struct ConfigurationRepair {
 extension Node {
   /// Whether unreadable entries may be configurations.
   package var hasUnknownConfiguration: Bool { !core.unknownConfigurations.isEmpty }
+
+  /// The range from the first to the last unreadable entry that may be a configuration.
+  package var unknownConfigurationRange: ClosedRange<LogIndex>? {
+    let ranges = core.unknownConfigurations.ranges
+    guard let first = ranges.first, let last = ranges.last else { return nil }
+    return first.lowerBound...last.upperBound - 1
+  }
 
   /// The number of members in the active configuration.
   package var memberCount: Int { core.memberCount }

@@ -186,6 +186,9 @@ extension Node {
     {
       return haltForLostEntry(requiredIndex)
     }
+    if let suspect = segmentScrubber.current {
+      report(.unrepairable(file: suspect.file, fetch.missing[0]))
+    }
     postponeRepair()
   }
 

@@ -28,6 +28,8 @@ final class ApplyScheduler: @unchecked Sendable {
 
   /// The index of the last entry that may be applied.
   private(set) var target: LogIndex
+  /// The first index of the most recent batch that could not be read, or 0 if there was none.
+  private(set) var unreadableIndex: LogIndex = 0
   private var state = State.idle
   /// The highest index that has been passed to `expedite`. Entries up to it are applied without
   /// delay.
@@ -114,7 +116,8 @@ final class ApplyScheduler: @unchecked Sendable {
     state = .waitingToRetry
     if error.code != .compacted { reporter.entriesUnreadable(error) }
     if !error.isTransient, let member = context.stage.member {
-      context.step(.entryUnreadable(member.node.applied + 1, isRequired: true))
+      unreadableIndex = member.node.applied + 1
+      context.step(.entryUnreadable(unreadableIndex, isRequired: true))
     }
     host.execute(at: host.now + Self.readRetryDelay) { [self] in
       state = .idle

@@ -10,6 +10,7 @@ final class MemberNode: @unchecked Sendable {
   let snapshots: SnapshotCoordinator
   let membership: MembershipCoordinator
   var scrubs = ScrubRequests()
+  var damage = DamageTracker()
   /// The timer for `Node.deadline`.
   var timer = TimerCoalescer()
   private var events = Deque<NodeEvent>()
@@ -25,6 +26,15 @@ final class MemberNode: @unchecked Sendable {
     self.applyScheduler = applyScheduler
     self.snapshots = snapshots
     self.membership = membership
+  }
+
+  /// The node's storage status, completed with the state that only the runtime has.
+  var storage: StorageStatus {
+    var storage = node.storage
+    storage.damagedFiles = damage.listedFiles
+    storage.unrepairedFileCount = damage.unrepaired.count
+    if applyScheduler.unreadableIndex > node.applied { storage.isBlockedOnRepair = true }
+    return storage
   }
 
   /// Queues an event.

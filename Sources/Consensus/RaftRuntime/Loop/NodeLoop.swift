@@ -1,5 +1,6 @@
 import LogFormat
 import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 import RaftNode
@@ -91,8 +92,9 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 
   private func runPeriodicTasks() {
     guard let member = stage.member else { return }
-    reporter.record(member.node.status, member.node.storage)
+    reporter.record(member.node.status, member.storage)
     let now = host.now
+    reporter.reportMissingEntries(of: member.node, at: now)
     member.applyScheduler.expireWaiters(waitingSince: now - options.node.raft.electionTimeoutMax)
     host.execute(at: now + .seconds(1)) { [self] in runPeriodicTasks() }
   }
@@ -125,8 +127,10 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     member.applyScheduler.applyPendingEntries(of: member)
     member.snapshots.update(
       newestIndex: member.node.snapshotIndex, isSaving: member.node.isTakingSnapshot)
+    if !member.damage.pendingFindings.isEmpty { resolveFindings(member) }
     if member.scrubs.hasWaiters, !member.node.isScrubbingOrRepairing {
-      member.scrubs.finish(segmentCount: member.node.storage.segments.count)
+      member.scrubs.finish(
+        segmentCount: member.node.storage.segments.count, unrepaired: member.damage.unrepaired)
     }
     subscriptions.resumeSubscribers(of: member, context: self)
     proposals.proposeReadyBatches(context: self)
@@ -177,12 +181,17 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   private func handle(_ report: NodeReport, _ member: MemberNode) {
     switch report {
     case .corrupt(let file, let fault, let unreadable):
-      member.scrubs.recordCorruption(file, fault)
+      let damaged = DamagedFile(
+        name: file, fault: fault, firstIndex: unreadable.first?.lowerBound,
+        lastIndex: unreadable.last?.upperBound)
+      guard member.damage.record(damaged) else { return }
       reporter.fileCorrupt(file, fault: fault, unreadable: unreadable)
-    case .unrepairable(let file, let entries): reporter.entriesUnrepairable(file, entries)
-    case .repaired(let file):
-      member.scrubs.recordRepair(file)
-      reporter.fileRepaired(file)
+    case .unrepairable(let file, let entries):
+      member.damage.markUnrepairable(file)
+      reporter.entriesUnrepairable(file, entries)
+    case .repaired(let file): fileRepaired(file, member)
+    case .lossRecordChanged(let record):
+      reporter.lossRecordChanged(to: record, last: member.node.lastPosition.index)
     case .snapshotFailed(let reason): member.snapshots.recordFailure(reason)
     case .incarnationMismatch(let peer, let incarnation):
       reporter.incarnationMismatch(peer, incarnation)
@@ -190,6 +199,21 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     case .storageWarning(let error): reporter.storage.report(warning: error)
     case .steppedDown(let reason): reporter.steppedDown(reason)
     }
+  }
+
+  /// Reports the repair of the files that were damaged at startup and need no further work.
+  private func resolveFindings(_ member: MemberNode) {
+    let findings = member.damage.pendingFindings
+    let repairing = Set(findings.filter { member.node.isRepairing($0) }.map(\.file))
+    for finding in findings where !repairing.contains(finding.file) {
+      fileRepaired(finding.file, member)
+    }
+  }
+
+  private func fileRepaired(_ file: String, _ member: MemberNode) {
+    guard member.damage.markRepaired(file) else { return }
+    member.scrubs.recordRepair()
+    reporter.fileRepaired(file)
   }
 
   // MARK: Administrative requests

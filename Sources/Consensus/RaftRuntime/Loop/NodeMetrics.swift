@@ -1,5 +1,6 @@
 package import CoreMetrics
 package import LogFormat
+import LogRecovery
 import Raft
 import RaftNode
 
@@ -11,8 +12,10 @@ struct NodeMetrics {
   private let indices: [(gauge: Gauge, value: (Status) -> LogIndex)]
   private let diskBytes: Gauge
   private let segments: Gauge
+  private let unrepairedFiles: Gauge
+  private let hasLossRecord: Gauge
   private let leaderChanges: Counter
-  /// The number of segments and snapshots that were found to be corrupt.
+  /// The number of files that were found to be corrupt.
   let corruptFiles: Counter
   let repairedFiles: Counter
   let scrubbedBytes: Counter
@@ -51,6 +54,8 @@ struct NodeMetrics {
     ]
     diskBytes = gauge("disk_bytes")
     segments = gauge("segments")
+    unrepairedFiles = gauge("unrepaired_files")
+    hasLossRecord = gauge("has_loss_record")
     leaderChanges = Counter(label: "raftlog.leader_changes", dimensions: [node], factory: factory)
     corruptFiles = Counter(label: "raftlog.corrupt_files", dimensions: [node], factory: factory)
     repairedFiles = Counter(label: "raftlog.repaired_files", dimensions: [node], factory: factory)
@@ -61,6 +66,12 @@ struct NodeMetrics {
 
   func leaderChanged() { leaderChanges.increment() }
 
+  func countFinding(_ verdict: Verdict) {
+    let dimensions = [nodeDimension, ("verdict", verdict.rawValue)]
+    Counter(label: "raftlog.recovery_findings", dimensions: dimensions, factory: factory)
+      .increment()
+  }
+
   mutating func record(_ status: Status, _ storage: StorageStatus) {
     term.record(status.hardState.term)
     isLeader.record(status.role == .leader ? 1 : 0)
@@ -68,6 +79,8 @@ struct NodeMetrics {
     for (gauge, value) in indices { gauge.record(value(status)) }
     diskBytes.record(storage.bytes)
     segments.record(storage.segments.count)
+    unrepairedFiles.record(storage.unrepairedFileCount)
+    hasLossRecord.record(status.lossRecord == nil ? 0 : 1)
     for (id, peer) in peers where !status.peers.contains(where: { $0.id == id }) {
       for gauge in [peer.lag, peer.receivedBytes, peer.totalBytes] { gauge.destroy() }
       peers[id] = nil

@@ -1,5 +1,6 @@
 import CoreMetrics
 import LogFormat
+import LogRecovery
 import LogStorage
 import Logging
 import Raft
@@ -12,6 +13,9 @@ final class NodeReporter: @unchecked Sendable {
   /// The maximum number of mismatched incarnations to log. The limit bounds memory and log volume,
   /// because any peer that can connect can invent incarnations.
   private static let reportedIncarnationsMax = 100
+  /// How long a node with missing entries waits for a leader before it asks for an operator.
+  private static let missingEntriesDelay = Duration.seconds(5)
+  private static let missingEntriesInterval = Duration.seconds(60)
 
   /// Logs recovery findings and non-fatal I/O errors. Thread-safe.
   let storage: StorageReporter
@@ -22,6 +26,10 @@ final class NodeReporter: @unchecked Sendable {
   private let writeTimer: Timer
   private let applyTimer: Timer
   private var reportedIncarnations: Set<UID> = []
+  /// The roles that have been logged since the term or the leader last changed.
+  private var reportedRoles: (term: Term, leader: NodeID?, roles: Set<RoleKind>) = (0, nil, [])
+  /// The time at which to log the missing entries, or `nil` if the node is not waiting for any.
+  private var missingEntriesTime: Duration?
 
   init(_ options: ReplicatedLogOptions) {
     var logger = options.logger
@@ -64,13 +72,10 @@ final class NodeReporter: @unchecked Sendable {
       metadata: ["addresses": "\(addresses.map(\.address).joined(separator: " "))"])
   }
 
-  func snapshotQuarantined(_ snapshot: CorruptSnapshot) {
-    metrics.corruptFiles.increment()
-    // Falling back to the previous snapshot counts as a repair.
-    metrics.repairedFiles.increment()
-    logger.warning(
-      "corrupt snapshot skipped and kept in quarantine/",
-      metadata: ["snapshot": "\(snapshot.name)", "reason": "\(snapshot.reason)"])
+  /// Counts a finding of recovery. `storage` has already logged it.
+  func count(_ finding: Finding, addsCorruptFile: Bool) {
+    metrics.countFinding(finding.verdict)
+    if addsCorruptFile { metrics.corruptFiles.increment() }
   }
 
   func started(_ node: borrowing Node, at address: PeerAddress?) {
@@ -82,11 +87,39 @@ final class NodeReporter: @unchecked Sendable {
         "waiting to be added to the cluster",
         metadata: ["command": "RAFT ADD \(address.id) \(address.address)"])
     }
-    if let lossRecord = node.lossRecord {
-      logger.warning(
-        "node may have lost acknowledged entries; it cannot lead until it has caught up",
-        metadata: ["loss_record": "\(lossRecord)"])
+    if let record = node.lossRecord { lossRecordChanged(to: record, last: last.index) }
+  }
+
+  // MARK: Lost entries
+
+  func lossRecordChanged(to record: LossRecord?, last: LogIndex) {
+    guard let record else {
+      return logger.notice("loss record cleared", metadata: ["last": "\(last)"])
     }
+    logger.warning(
+      "node may have lost acknowledged entries; it cannot lead until it has caught up",
+      metadata: ["missing": "\(record.missingEntries(after: last))", "term": "\(record.term)"])
+  }
+
+  /// Names the missing entries and the remedy if they keep the node from campaigning and no other
+  /// node leads. Call this periodically.
+  func reportMissingEntries(of node: borrowing Node, at now: Duration) {
+    let missing = [
+      node.unknownConfigurationRange.map { "entries \($0.lowerBound)-\($0.upperBound)" },
+      node.lossRecord?.missingEntries(after: node.lastPosition.index),
+    ].compactMap(\.self)
+    guard !missing.isEmpty, node.status.leader == nil else {
+      missingEntriesTime = nil
+      return
+    }
+    let time = missingEntriesTime ?? now + Self.missingEntriesDelay
+    missingEntriesTime = time <= now ? now + Self.missingEntriesInterval : time
+    guard time <= now else { return }
+    let action =
+      "start all members; if they elect no leader, stop them and run `raftlog recover-quorum`"
+    logger.error(
+      "no leader is available to restore missing entries",
+      metadata: ["missing": "\(missing.joined(separator: " and "))", "action": "\(action)"])
   }
 
   // MARK: Consensus
@@ -94,6 +127,11 @@ final class NodeReporter: @unchecked Sendable {
   func roleChanged(to role: RoleKind, term: Term, leader: NodeID?) {
     guard role != .halted else { return }
     if leader != nil { metrics.leaderChanged() }
+    // Without a leader, a node enters the same roles again after every election timeout.
+    if reportedRoles.term != term || reportedRoles.leader != leader {
+      reportedRoles = (term, leader, [])
+    }
+    guard reportedRoles.roles.insert(role).inserted else { return }
     logger.notice(
       "role changed",
       metadata: [
@@ -165,5 +203,15 @@ final class NodeReporter: @unchecked Sendable {
   func automaticSnapshotDeclined() {
     logger.notice(
       "state machine declined an automatic snapshot; the log grows until a snapshot is taken")
+  }
+}
+
+extension LossRecord {
+  /// Describes the entries that may be missing from a log that ends at `last`.
+  fileprivate func missingEntries(after last: LogIndex) -> String {
+    guard let bound = upperBound else { return "entries after \(last)" }
+    // The lost entries may have replaced entries of an earlier term that the log still contains.
+    guard bound.index > last else { return "entries through \(bound.index) of term \(bound.term)" }
+    return "entries \(last + 1)-\(bound.index)"
   }
 }

@@ -1,5 +1,6 @@
 import LogFormat
 import LogIO
+import LogRecovery
 import Raft
 import RaftNode
 
@@ -201,11 +202,13 @@ final class NodeStartup: @unchecked Sendable {
       let opened = try NodeOpener.open(
         options.id, directory, group: group, options: options.node, seed: seed,
         reporter: reporter.storage)
-      let corruptSnapshots = opened.corruptSnapshots
+      let findings = opened.findings
       let applied = try openStateMachine(from: opened.snapshot)
-      return (makeMember(opened.start(applied: applied, seed: ~seed, at: now)), corruptSnapshots)
-    } then: { [self] (member: MemberNode, corruptSnapshots: [CorruptSnapshot]) in
-      for snapshot in corruptSnapshots { reporter.snapshotQuarantined(snapshot) }
+      return (makeMember(opened.start(applied: applied, seed: ~seed, at: now)), findings)
+    } then: { [self] (member: MemberNode, findings: [Finding]) in
+      for finding in findings {
+        reporter.count(finding, addsCorruptFile: member.damage.record(finding))
+      }
       didOpen(member)
     }
   }

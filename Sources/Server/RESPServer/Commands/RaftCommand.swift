@@ -65,12 +65,12 @@ enum RaftCommand {
       case .promote(let id): try await log.promote(id)
       case .remove(let id): try await log.remove(id)
       case .status, .members, .leader:
-        guard let status = try await log.status() else {
+        guard let status = try await log.status(), let storage = try await log.storage() else {
           return .error(
             "CLUSTERDOWN this node is not a cluster member yet; check that all nodes in --peers, "
               + "or at least one node in --join, are running")
         }
-        return describe(status)
+        return describe(status, storage)
       }
       return .ok
     } catch {
@@ -78,7 +78,7 @@ enum RaftCommand {
     }
   }
 
-  private func describe(_ status: Status) -> Reply {
+  private func describe(_ status: Status, _ storage: StorageStatus) -> Reply {
     switch self {
     case .members:
       .array(
@@ -86,7 +86,7 @@ enum RaftCommand {
           .array([.integer(Int64($0.id)), .bulk($0.address), .bulk("\($0.suffrage)")])
         })
     case .leader: status.leader.map { .integer(Int64($0)) } ?? .null
-    default: .text(status.infoFields.map { "\($0):\($1)\r\n" }.joined())
+    default: .text((status.infoFields + storage.infoFields).map { "\($0):\($1)\r\n" }.joined())
     }
   }
 }
@@ -131,6 +131,17 @@ extension Status {
       lines.append(("member\(member.id)", fields.joined(separator: ",")))
     }
     return lines
+  }
+}
+
+extension StorageStatus {
+  /// The fields for `RAFT STATUS`. The fault comes last in its line, because it may contain commas.
+  fileprivate var infoFields: [(String, String)] {
+    let files = damagedFiles.map {
+      "file=\($0.name),state=\($0.state.rawValue),entries=\($0.entries),fault=\($0.fault)"
+    }
+    return [("unrepaired", "\(unrepairedFileCount)")]
+      + files.enumerated().map { ("damage\($0)", $1) }
   }
 }
 

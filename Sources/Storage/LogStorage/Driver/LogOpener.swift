@@ -86,6 +86,8 @@ package enum LogOpener {
       // Report the findings before executing the plan. If recovery fails or crashes partway, it may
       // already have removed the damage, and the next recovery could not report it.
       for finding in plan.findings where reported.insert(finding).inserted {
+        // Every new member starts without a log, and reports that it has bootstrapped or joined.
+        if finding.verdict == .uninitialized, plan.opened.isClusterMember { continue }
         reporter.report(finding)
       }
       try execute(plan, in: directory)

@@ -378,7 +378,7 @@ final class Cluster {
     case .halt(let reason): handleHalt(reason, member)
     case .report(.diskFull): report.reach(.fullDisk)
     case .report(.snapshotFailed), .report(.steppedDown), .report(.storageWarning),
-      .report(.unrepairable):
+      .report(.unrepairable), .report(.lossRecordChanged):
       break
     case .closed: queue.add(.exit(member.id, member.boot), at: time + 1000)
     }

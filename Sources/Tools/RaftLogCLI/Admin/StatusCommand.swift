@@ -21,6 +21,8 @@ struct StatusCommand: ParsableCommand {
                      cannot become leader until it has caught up
         LAG          the highest LAST of all listed nodes minus this node's LAST
 
+      Damaged files and the state of their repair are listed below the table.
+
       FIRST, LAST and APPLIED are omitted as needed to fit the terminal. Without a terminal, the \
       width is $COLUMNS or 80. Scripts should use the RAFT STATUS command.
 

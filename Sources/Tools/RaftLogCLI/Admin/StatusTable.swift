@@ -42,6 +42,24 @@ struct StatusTable {
         lines.append(terminal.styled(line, node["role"] == "leader" ? .heading : .plain))
       }
     }
+    let damage = nodes.flatMap(Self.damagedFiles).flatMap {
+      TextFormat.wrapped($0, width: max(terminal.width, 20))
+    }
+    return damage.isEmpty ? lines : lines + [""] + damage
+  }
+
+  /// Describes each file in the fields `damage0`, `damage1` and so on.
+  private static func damagedFiles(of node: NodeStatusReport) -> [String] {
+    var lines: [String] = []
+    while let field = node["damage\(lines.count)"] {
+      let values = field.split(separator: ",", maxSplits: 3).map {
+        $0.drop { $0 != "=" }.dropFirst()
+      }
+      guard values.count == 4 else { break }
+      let (file, state, entries, fault) = (values[0], values[1], values[2], values[3])
+      let range = entries == "none" ? "" : ", entries \(entries)"
+      lines.append("node \(node["id"] ?? "-"): \(file) (\(state)\(range)): \(fault)")
+    }
     return lines
   }
 

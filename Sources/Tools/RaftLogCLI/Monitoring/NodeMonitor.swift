@@ -9,7 +9,7 @@ import RaftNode
 /// - `/metrics` returns Prometheus metrics.
 /// - `/healthz` returns 200 while the node is bootstrapping, running or shutting down gracefully.
 /// - `/readyz` returns 200 if the node knows a leader and its applied index is within `lagMax`
-///   entries of the leader's commit index.
+///   entries of the leader's commit index, unless its state machine is waiting for a repair.
 /// - `/status` returns the node's status as JSON.
 /// - `/` returns the status page, which polls `/status` every second.
 package struct NodeMonitor<Machine: StateMachine>: Sendable {
@@ -50,11 +50,14 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
   }
 
   private func readiness() async -> AdminResponse {
-    guard let status = try? await node.status() else {
+    guard let status = try? await node.status(), let storage = try? await node.storage() else {
       return AdminResponse("the node is not a cluster member yet\n", status: 503)
     }
     if status.role == .halted { return .halted }
     if status.leader == nil { return AdminResponse("no leader\n", status: 503) }
+    if storage.isBlockedOnRepair {
+      return AdminResponse("waiting for the repair of unreadable entries\n", status: 503)
+    }
     guard let commit = status.leaderCommit else {
       return AdminResponse("waiting for the leader's commit index\n", status: 503)
     }
@@ -97,6 +100,14 @@ package struct NodeMonitor<Machine: StateMachine>: Sendable {
       json.field("last", segment.lastIndex)
       json.field("bytes", segment.bytes)
       json.field("isSealed", segment.isSealed)
+    }
+    json.field("unrepairedFiles", storage.unrepairedFileCount)
+    json.objects("damagedFiles", storage.damagedFiles) { json, file in
+      json.field("file", file.name)
+      json.field("state", file.state.rawValue)
+      json.field("first", file.firstIndex)
+      json.field("last", file.lastIndex)
+      json.field("fault", file.fault)
     }
     let writes = metrics.timerBuckets("raftlog.write")
     json.field("writeSeconds", writes?.bounds ?? [], places: 5)

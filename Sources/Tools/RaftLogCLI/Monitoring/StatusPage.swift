@@ -46,6 +46,8 @@ enum StatusPage {
     #segments { display: flex; gap: 2px; height: 1.6rem; }
     #segments i { background: var(--accent); border-radius: 2px; min-width: 3px; opacity: .55; }
     #segments i.open { opacity: 1; }
+    .repairing { color: var(--warn); }
+    .unrepairable { color: var(--bad); }
     .scroll { overflow-x: auto; }
     </style>
     </head>
@@ -55,6 +57,9 @@ enum StatusPage {
     <section><h2>Members</h2><div class="scroll"><table>
     <thead><tr><th>Node</th><th>Role</th><th>Address</th><th>Match index</th><th>Lag (entries)</th></tr></thead>
     <tbody id="members"></tbody></table></div></section>
+    <section id="damage" hidden><h2>Damaged files</h2><div class="scroll"><table>
+    <thead><tr><th>File</th><th>State</th><th>Entries</th><th>Fault</th></tr></thead>
+    <tbody id="files"></tbody></table></div></section>
     <div class="cards">
     <section><h2>Commit rate</h2><div class="big" id="rate">–</div><div class="muted">entries/s</div><svg id="rates" viewBox="0 0 60 10" preserveAspectRatio="none" aria-hidden="true"><path/></svg></section>
     <section><h2>Median write latency</h2><div class="big" id="sync">–</div><div class="muted" id="p99"></div><svg id="syncs" viewBox="0 0 60 10" preserveAspectRatio="none" aria-hidden="true"><path/></svg></section>
@@ -115,6 +120,14 @@ enum StatusPage {
       return tr;
     }
 
+    function fileRow(file) {
+      const tr = document.createElement("tr");
+      tr.className = file.state;
+      const entries = file.first == null ? "–" : number(file.first) + (file.last == null ? " onward" : " to " + number(file.last));
+      for (const text of [file.file, file.state, entries, file.fault]) tr.insertCell().textContent = text;
+      return tr;
+    }
+
     function render(s) {
       const now = performance.now();
       $("title").textContent = "raftlog, node " + s.id;
@@ -123,6 +136,8 @@ enum StatusPage {
       $("state").textContent = s.role === "halted" ? "Halted; see the node's error output" :
         s.leader ? (s.leader === s.id ? "Leader" : "Following node " + s.leader) + " in term " + s.term : "No leader in term " + s.term;
       $("members").replaceChildren(...s.members.map(m => row(m, s)));
+      $("damage").hidden = !s.damagedFiles.length;
+      $("files").replaceChildren(...s.damagedFiles.map(fileRow));
       const rate = previous ? Math.max(0, s.commit - previous.commit) / ((now - previousTime) / 1000) : 0;
       $("rate").textContent = previous ? number(rate) : "–";
       draw("rates", rate);
