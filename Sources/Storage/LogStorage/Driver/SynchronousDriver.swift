@@ -25,7 +25,7 @@ package struct SynchronousDriver: ~Copyable {
 
   /// Runs jobs until the request with `ticket` is durable.
   ///
-  /// - Throws: The error that prevented the request from becoming durable.
+  /// - Throws: The error of the first request that failed, which may be an earlier request.
   package mutating func run(_ engine: inout LogEngine, untilDurable ticket: Ticket) throws(LogError)
   {
     do {
@@ -33,9 +33,10 @@ package struct SynchronousDriver: ~Copyable {
     } catch {
       throw LogError(error)
     }
+    // The durable ticket also advances past failed requests.
+    if let failure = engine.drainFailures().first { throw failure.error }
     guard engine.durableTicket >= ticket else {
-      throw engine.drainFailures().first?.error ?? engine.poison
-        ?? LogError(.poisoned, "the log stalled before a request became durable")
+      throw engine.poison ?? LogError(.poisoned, "the log stalled before a request became durable")
     }
   }
 
