@@ -1,5 +1,6 @@
 """`raftlog recover-quorum` creates a new cluster from one surviving node."""
 
+import random
 import re
 from pathlib import Path
 
@@ -66,6 +67,78 @@ def test_recovery_lists_old_members_and_the_command_to_start(cluster, survivor):
     output = recover_quorum(survivor, "--into", "new").stdout
     expected = [survivor.log, cluster[2].peer_address, cluster[3].peer_address, "serve --id 1"]
     assert re.search(".*".join(re.escape(str(text)) for text in expected), output, re.DOTALL)
+
+
+def start_recovered(node):
+    node.log = Log("new")
+    node.start(peers=[node])
+    node.cluster.wait_until_ready()
+
+
+def recover_accepting_loss(node):
+    """Checks that recovery needs the range that the dry run prints, and starts the new cluster."""
+    before = node.log.fingerprint()
+    plan = recover_quorum(node).stdout
+    loss, first = re.search(r"--accept-loss ((\d+)\S*)", plan).groups()
+    for too_little in [], ["--accept-loss", first]:
+        refusal = recover_quorum(node, "--into", "new", *too_little, status=Exit.CORRUPT)
+        assert f"--accept-loss {loss}" in refusal.stderr
+    recover_quorum(node, "--into", "new", "--accept-loss", loss)
+    assert node.log.fingerprint() == before
+    start_recovered(node)
+    return plan
+
+
+@pytest.mark.parametrize("pattern", ["MANIFEST-*", "vote-*"])
+@pytest.mark.parametrize("fault", ["stale", "deleted"])
+def test_recovery_keeps_all_entries_without_current_metadata(cluster, pattern, fault):
+    node = cluster.start(size=1)[1]
+    node.stop()
+    old = {path: path.read_bytes() for path in node.log.path.glob(pattern)}
+    node.start()
+    values = {f"key{n}": random.Random(n).randbytes(16_000).hex() for n in range(50)}
+    for key, value in values.items():
+        write(node, key, value)
+    node.kill()
+    for path, content in old.items():
+        if fault == "stale":
+            path.write_bytes(content)
+        else:
+            path.unlink()
+    recover_accepting_loss(node)
+    assert [key for key in values if node.call("GET", key) != values[key]] == []
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_recovery_keeps_the_prefix_before_an_entry_without_intact_copy(cluster, size):
+    survivor = cluster.start(size=size)[1]
+    value = random.Random(1).randbytes(64)
+    write(survivor, "before", 1)
+    write(survivor, "corrupt", value)
+    write(survivor, "after", 1)
+    cluster.stop()
+    for node in cluster:
+        for segment in node.log.segments():
+            segment.write_bytes(segment.read_bytes().replace(value[24:40], b"x" * 16))
+    assert re.search(r"^unreadable +entr", recover_accepting_loss(survivor), re.MULTILINE)
+    assert [survivor.call("GET", key) for key in ("before", "corrupt", "after")] == [
+        "1",
+        None,
+        None,
+    ]
+
+
+def test_recovery_without_initial_snapshot_needs_id_and_address(cluster):
+    node = cluster.start(size=1)[1]
+    write(node, "key", 1)
+    node.stop()
+    (snapshot,) = node.log.path.glob("snapshot-*")
+    snapshot.unlink()
+    assert re.search(rf"^finding .*{snapshot.name}", recover_quorum(node).stdout, re.MULTILINE)
+    assert "--id" in recover_quorum(node, "--into", "new", status=Exit.USAGE).stderr
+    recover_quorum(node, "--into", "new", "--id", 1, "--address", node.peer_address)
+    start_recovered(node)
+    assert node.call("GET", "key") == "1"
 
 
 def test_recovered_cluster_keeps_data_grows_and_rejects_old_member(cluster, survivor):

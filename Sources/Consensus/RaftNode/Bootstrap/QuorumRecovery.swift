@@ -1,7 +1,7 @@
 import LogBuffers
 package import LogFormat
 package import LogIO
-import LogRecovery
+package import LogRecovery
 package import LogStorage
 package import Raft
 
@@ -12,108 +12,135 @@ package import Raft
 /// - The new cluster has a new group ID, so returning members of the old cluster cannot take part.
 /// - The entries that follow the survivor's snapshot are copied to the new cluster, including any
 ///   uncommitted entries. Without a quorum, there is no way to determine which were committed.
+/// - `loss` covers every entry that the survivor stored or may have stored after `last`.
 package struct QuorumRecovery: Sendable {
-  /// The group ID of the old cluster.
-  package let group: UID
-  /// The identity of the survivor's data directory.
-  package let incarnation: UID
-  /// The position of the survivor's last entry. Any later entries on other members are lost.
-  package let last: LogPosition
-  /// The latest configuration known to the survivor.
-  package let members: Configuration
-  /// The position of the newest valid snapshot, or zero if there is no snapshot.
-  package let snapshot: LogPosition
-  /// The highest term known to the survivor. Failed elections also raise the term, so a high term
-  /// does not mean that the survivor's log is up to date.
-  private let term: Term
+  /// The state in which the survivor would start.
+  package let survivor: NodeRecovery
+  /// The position of the last entry to copy, which precedes the first unreadable entry.
+  package private(set) var last = LogPosition()
+  private let directory: any StorageDirectory
 
-  private let log: LogView
-  /// The newest valid snapshot, or `nil` if the directory has no snapshots. In that case the log
-  /// starts at index 1.
-  private let snapshotFile: SnapshotFile?
-  /// The index of the first entry to copy, or `.max` if the snapshot supersedes the entire log.
-  private let firstIndexToCopy: LogIndex
+  /// The group ID of the old cluster.
+  package var group: UID { survivor.log.vote.group }
+  /// The identity of the survivor's data directory, or zero if no file records it.
+  package var incarnation: UID { survivor.log.vote.incarnation }
+  /// The latest readable configuration, which is empty if there is none.
+  package var members: Configuration { survivor.configuration }
+  /// The position of the newest valid snapshot, or zero if there is no snapshot.
+  package var snapshot: LogPosition { survivor.snapshot?.info.position ?? LogPosition() }
+
+  /// The entries after `last` that are missing or are part of a corrupt batch.
+  package var unreadable: [Loss] {
+    survivor.unreadable.subtracting(RangeSet(0..<last.index + 1)).ranges.map {
+      Loss(ClosedRange($0))
+    }
+  }
+
+  /// The reason that the survivor may have acknowledged entries beyond the end of its log, if any.
+  package var openEndedLossReason: String? {
+    let log = survivor.log
+    if log.vote.lossRecord != nil { return "the node has a loss record" }
+    if log.loss != nil || log.isLossAmbiguous { return "damage hides the end of the log" }
+    if log.isVoteLost { return "the vote files, which record losses, are lost or stale" }
+    let isSuperseded = survivor.snapshots.corrupt.contains {
+      !log.terms.contains(LogPosition(term: $0.name.term, index: $0.name.index))
+    }
+    return isSuperseded ? "a corrupt snapshot is newer than the log" : nil
+  }
+
+  /// The survivor's own entries that the new cluster will or may lack. The operator must accept this
+  /// loss before the caller creates the cluster.
+  package var loss: Loss? {
+    if openEndedLossReason != nil { return Loss(first: last.index + 1) }
+    let terms = survivor.log.terms
+    guard terms.contains(snapshot), last.index < terms.lastIndex else { return nil }
+    return Loss(first: last.index + 1, last: terms.lastIndex)
+  }
+
+  /// The highest term known to the survivor.
+  private var term: Term {
+    max(survivor.log.vote.state.term, survivor.log.terms.lastTerm, last.term)
+  }
 
   /// Reads the directory of a stopped member.
   ///
   /// - Throws: `LogError` with the code `foreign` if the directory does not belong to a cluster
   ///   member, or `corrupt` if its state cannot be reconstructed.
   package init(from directory: any StorageDirectory) throws(LogError) {
+    self.directory = directory
     do {
-      let diagnosis = Diagnosis(try DirectoryEvidence.collect(directory))
-      guard diagnosis.evidence.isClusterMember, let log = LogView(diagnosis, in: directory) else {
+      let evidence = try DirectoryEvidence.collect(directory)
+      guard evidence.isClusterMember || evidence.watermark.record?.memberCount ?? 0 > 0 else {
         throw LogError(.foreign, "\(directory.path) does not contain the log of a cluster member")
       }
-      let snapshotFile = try Self.newestSnapshot(log.state.group, in: directory)
-      let snapshot = snapshotFile?.info.position ?? LogPosition()
-      guard snapshot.index + 1 >= log.firstIndex else {
-        throw LogError(
-          .corrupt,
-          "\(directory.path): the log starts at index \(log.firstIndex), but the newest valid "
-            + "snapshot ends at index \(snapshot.index); recover from another member, or run "
-            + "`walinspect salvage` to extract the remaining entries"
-        )
-      }
-      var last = snapshot
-      var members = snapshotFile?.info.configuration.configuration ?? Configuration()
-      let isContinuous = try Self.logContinues(log, from: snapshot)
-      firstIndexToCopy = isContinuous ? snapshot.index + 1 : .max
-      try log.replay(from: firstIndexToCopy) { entries in
-        for entry in entries {
-          last = LogPosition(term: entry.term, index: entry.index)
-          guard entry.kind == .configuration else { continue }
-          members = try Configuration(decoding: entry.payload.span)
-        }
-        return true
-      }
-      self.log = log
-      self.snapshotFile = snapshotFile
-      self.last = last
-      self.members = members
-      group = log.state.group
-      incarnation = log.state.incarnation
-      self.snapshot = snapshot
-      let votes = diagnosis.evidence.votes.compactMap { $0.file?.state.term }
-      term = max(last.term, votes.max() ?? 0)
+      survivor = try NodeRecovery(
+        Diagnosis(evidence), in: directory, fallbackVote: Self.fallbackVote(evidence))
+      try requireSnapshot()
+      last = try replay { _ in }
     } catch {
       throw LogError(wrapping: error)
     }
   }
 
-  /// Returns whether the log starts after the snapshot or contains the snapshot's last entry.
-  ///
-  /// The result can be `false` if the node crashed between publishing a snapshot from the leader
-  /// and resetting its log.
-  private static func logContinues(_ log: LogView, from snapshot: LogPosition) throws -> Bool {
-    guard snapshot.index >= log.firstIndex else { return true }
-    var term: Term?
-    try log.replay(from: snapshot.index, to: snapshot.index) { entries in
-      term = entries.first?.term
-      return false
+  /// Returns a replacement for lost vote files, with the identity that the other files record. The
+  /// vote itself does not matter, because the new cluster has a new group ID.
+  private static func fallbackVote(_ evidence: DirectoryEvidence) throws(LogError) -> VoteFile {
+    let state = evidence.manifest?.state
+    let header = evidence.unlistedFiles.compactMap(\.scan?.header).first
+    guard let group = state?.group ?? evidence.vote?.group ?? header?.group else {
+      throw LogError(
+        .corrupt,
+        "\(evidence.path) has no usable manifest, vote file or segment; recover from another member"
+      )
     }
-    return term == snapshot.term
+    return VoteFile(
+      generation: 0, state: HardState(), incarnation: state?.incarnation ?? UID(high: 0, low: 0),
+      group: group)
   }
 
-  /// Returns the newest valid snapshot, or `nil` if the directory has no snapshots.
+  /// Throws if no valid snapshot reaches the start of the log.
+  private func requireSnapshot() throws(LogError) {
+    let (log, evidence) = (survivor.log, survivor.log.diagnosis.evidence)
+    var start = evidence.manifest?.state.firstIndex ?? 1
+    if log.sources.isEmpty {
+      // The manifest may be lost or stale, but the file names also show where the log starts.
+      start = max(start, evidence.files.compactMap { SegmentName($0.name)?.firstIndex }.min() ?? 1)
+    }
+    guard start > log.terms.lastIndex + 1 else { return }
+    throw LogError(
+      .corrupt,
+      "\(directory.path): the log starts at index \(start), and no valid snapshot covers the earlier "
+        + "entries; recover from another member, or run `walinspect salvage` to extract the "
+        + "remaining entries", findings: survivor.findings)
+  }
+
+  /// Passes the entries between the snapshot and the first unreadable entry to `body`, in batches.
   ///
-  /// Having no snapshots is not an error: a member that joined after the bootstrap may have
-  /// received the entire log instead. This method throws if snapshots exist but none is valid.
-  private static func newestSnapshot(
-    _ group: UID, in directory: any StorageDirectory
-  ) throws -> SnapshotFile? {
-    let names = try directory.list().filter(\.isRegular).compactMap { SnapshotName($0.name) }
-    guard !names.isEmpty else { return nil }
-    var reason = ""
-    for name in names.sorted(by: >) {
-      do {
-        let file = try SnapshotFile(name.description, group: group, in: directory)
-        try file.verify()
-        return file
-      } catch {
-        reason = "\(name): \(error)"
+  /// - Returns: The position of the last such entry, or of the snapshot if there is none.
+  private func replay(_ body: ([Entry]) throws -> Void) throws -> LogPosition {
+    let log = survivor.log
+    var last = snapshot
+    guard log.terms.contains(snapshot) else { return last }
+    for segment in log.sources {
+      guard let end = segment.end, end.index > last.index else { continue }
+      guard segment.previousIndex <= last.index,
+        log.diagnosis.evidence.files.contains(where: { $0.name == segment.fileName })
+      else { break }
+      var frames = try SurvivingFrames(
+        directory.open(segment.fileName, .read), header: segment.header(group: group),
+        limit: end.offset)
+      while let item = try frames.next() {
+        guard let batch = item.batch,
+          let stored = log.terms.entries(of: batch, from: last.index + 1, through: end.index)
+        else { continue }
+        let entries = zip(stored.indices, batch.intactEntries(in: stored.indices))
+          .prefix { $0 == $1.index }.map(\.1)
+        guard let entry = entries.last else { continue }
+        try body(entries)
+        last = LogPosition(term: entry.term, index: entry.index)
       }
     }
-    throw LogError(.corrupt, "\(directory.path) has no valid snapshot: \(reason)")
+    return last
   }
 
   // MARK: Creating the new cluster
@@ -154,10 +181,15 @@ package struct QuorumRecovery: Sendable {
           try engine.reset(after: snapshot.index, term: snapshot.term)
         }
       }
-      try log.replay(from: firstIndexToCopy) { entries in
+      let copied = try replay { entries in
         try writer.append(entries)
         progress(entries[entries.count - 1].index)
-        return true
+      }
+      guard copied == last else {
+        throw LogError(
+          .corrupt,
+          "\(directory.path) was readable through index \(last.index), but the copy ended at index "
+            + "\(copied.index); check the device")
       }
       // As the only voter, the node will commit this entry and with it all earlier entries.
       try writer.append([
@@ -178,7 +210,7 @@ package struct QuorumRecovery: Sendable {
   private func copySnapshot(
     to group: UID, of members: Configuration, in target: any StorageDirectory, uid: UID
   ) throws {
-    guard let source = snapshotFile else { return }
+    guard let source = survivor.snapshot else { return }
     let info = source.info
     let header = SnapshotHeader(
       group: group, uid: uid, name: info.name, configurationIndex: info.configuration.index,

@@ -35,15 +35,18 @@ package struct NodeRecovery: Sendable {
     (configurations.last ?? snapshot?.info.configuration)?.configuration ?? Configuration()
   }
 
-  /// Examines the directory of a cluster member.
+  /// Examines the directory of a cluster member. See `MemberLog` for `fallbackVote`.
   ///
   /// - Throws: `LogError` if the node cannot start even with healthy peers: its hard state is lost,
   ///   or a file is inaccessible, has an unsupported format or belongs to another cluster.
-  package init(_ diagnosis: Diagnosis, in directory: any StorageDirectory) throws(LogError) {
+  package init(
+    _ diagnosis: Diagnosis, in directory: any StorageDirectory, fallbackVote: VoteFile? = nil
+  ) throws(LogError) {
     do {
-      snapshots = try SnapshotSelector(group: Self.group(of: diagnosis), in: directory)
+      snapshots = try SnapshotSelector(
+        group: fallbackVote?.group ?? Self.group(of: diagnosis), in: directory)
       let position = snapshots.newest?.info.position ?? LogPosition()
-      log = try MemberLog(diagnosis, snapshot: position, in: directory)
+      log = try MemberLog(diagnosis, snapshot: position, in: directory, fallbackVote: fallbackVote)
       // A log that does not contain the snapshot's last entry will be reset.
       if log.terms.contains(position) {
         for segment in log.sources { try read(segment, after: position.index, in: directory) }

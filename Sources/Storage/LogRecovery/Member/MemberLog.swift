@@ -15,6 +15,8 @@ package struct MemberLog: Sendable {
 
   package let diagnosis: Diagnosis
   package let vote: VoteFile
+  /// Whether the vote files are lost or older than the log, which requires a `fallbackVote`.
+  package private(set) var isVoteLost = false
   /// The index and term of each entry in the recovered log.
   package private(set) var terms = TermTable(firstIndex: 1, previousTerm: 0)
   /// The segments from which those entries can be read before recovery has run. Each has an `end`.
@@ -43,16 +45,24 @@ package struct MemberLog: Sendable {
   ///   - diagnosis: The diagnosis of a directory that contains a log.
   ///   - snapshot: The position of the newest valid snapshot, or zero if there is none.
   ///   - directory: The data directory.
+  ///   - fallbackVote: If set, a lost or outdated hard state is not an error, and this value
+  ///     replaces a lost one. A member must not start from the result.
   /// - Throws: `RecoveryError` if the hard state is lost or out of date, or if a file is
   ///   inaccessible, has an unsupported format or belongs to another cluster.
-  package init(_ diagnosis: Diagnosis, snapshot: LogPosition, in directory: any StorageDirectory)
-    throws(RecoveryError)
-  {
+  package init(
+    _ diagnosis: Diagnosis, snapshot: LogPosition, in directory: any StorageDirectory,
+    fallbackVote: VoteFile? = nil
+  ) throws(RecoveryError) {
     let evidence = diagnosis.evidence
-    let fatal = diagnosis.findings.filter(\.preventsMemberOpen)
+    let fatal = diagnosis.findings.filter {
+      if fallbackVote != nil, $0.verdict == .inputOutput, case .votes = $0.evidence { return false }
+      return $0.preventsMemberOpen
+    }
     guard fatal.isEmpty else { throw RecoveryError(blockedBy: fatal, path: evidence.path) }
     try evidence.requireWritable()
-    guard let vote = evidence.vote else { throw RecoveryError(voteLostIn: diagnosis) }
+    guard let vote = evidence.vote ?? fallbackVote else {
+      throw RecoveryError(voteLostIn: diagnosis)
+    }
     self.diagnosis = diagnosis
     self.vote = vote
     state =
@@ -63,7 +73,8 @@ package struct MemberLog: Sendable {
     } catch {
       throw RecoveryError(error)
     }
-    guard max(terms.lastTerm, snapshot.term) <= vote.state.term else {
+    isVoteLost = evidence.vote == nil || max(terms.lastTerm, snapshot.term) > vote.state.term
+    guard !isVoteLost || fallbackVote != nil else {
       throw RecoveryError(
         voteLostIn: diagnosis,
         because: "the vote files have term \(vote.state.term), which is older than the log")

@@ -240,21 +240,6 @@ struct Repair: InspectCommand {
   }
 }
 
-/// The value of `--accept-loss`: `FIRST-LAST`, a single index, or the open range `FIRST-`.
-struct AcceptedLoss: ExpressibleByArgument {
-  var loss: Loss
-
-  init?(argument: String) {
-    if argument.hasSuffix("-") {
-      guard let first = LogIndex(argument.dropLast()), first >= 1 else { return nil }
-      loss = Loss(first: first)
-    } else {
-      guard let range = IndexRange(argument: argument) else { return nil }
-      loss = Loss(range.indices)
-    }
-  }
-}
-
 /// The value of `--keep`.
 enum KeepArgument: String, ExpressibleByArgument, CaseIterable {
   case before, after

@@ -1,6 +1,8 @@
 import ArgumentParser
 import LogFormat
 import LogIO
+import LogInspection
+import LogRecovery
 import LogStorage
 import Logging
 import Raft
@@ -33,6 +35,10 @@ struct RecoverQuorum: ParsableCommand {
          single-node cluster in that directory and leaves --data unchanged.
       5. Start the new node with the printed command, then add empty nodes to it.
 
+      If the directory is damaged, the new cluster keeps the entries before the first unreadable \
+      one. The dry run prints the range that is or may be lost, and --into requires --accept-loss \
+      for that range. Run `walinspect salvage` to export readable entries from it.
+
       NEVER start a node on an old data directory again. The old nodes could elect their own leader \
       and accept writes independently of the new cluster (split brain).
       """)
@@ -51,7 +57,18 @@ struct RecoverQuorum: ParsableCommand {
     help: .init("The node's new peer address. (default: its old address)", valueName: "host:port"))
   var address: String?
 
+  @Option(help: "The node's ID in the new cluster. (default: its old ID)")
+  var id: NodeID?
+
+  @Option(
+    parsing: .singleValue,
+    help: .init(
+      "Entries of this node that may be lost: FIRST-LAST, or FIRST- for FIRST and all later entries.",
+      valueName: "range"))
+  var acceptLoss: [AcceptedLoss] = []
+
   func validate() throws {
+    if id == 0 { throw ValidationError("--id must be at least 1.") }
     if let address, PeerAddress.hostAndPort(address) == nil {
       throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
     }
@@ -69,29 +86,33 @@ struct RecoverQuorum: ParsableCommand {
       let lock = into == nil ? nil : try Self.lock(directory)
       defer { lock?.release() }
       let recovery = try QuorumRecovery(from: directory)
-      guard
-        let survivor = recovery.members.members.first(where: {
-          $0.incarnation == recovery.incarnation
-        })
-      else {
-        throw CommandFailure(
-          .refused,
-          "\(data.path) belongs to a node that is no longer a cluster member; "
-            + "use the directory of a current member")
-      }
-      printSummary(recovery, survivor)
+      let member = try findMember(in: recovery)
+      printSummary(recovery, member)
       guard let into else {
-        print("Dry run: nothing was changed. Add --into DIRECTORY to create the new cluster.")
+        var options = "--into DIRECTORY"
+        if member == nil { options += " --id ID --address HOST:PORT" }
+        if let loss = recovery.loss { options += " --accept-loss \(loss.argumentValue)" }
+        print("Dry run: nothing was changed. Add \(options) to create the new cluster.")
         return .clean
       }
-      let peerAddress = address ?? survivor.address
+      guard let id = id ?? member?.id, let peerAddress = address ?? member?.address else {
+        throw CommandFailure(
+          .usage, "\(data.path) no longer records the node's ID and address; add --id and --address"
+        )
+      }
+      if let loss = recovery.loss, !acceptLoss.map(\.loss).cover([loss]) {
+        throw CommandFailure(
+          .corrupt,
+          "nothing was created because \(loss) may be lost; recover from another member, or retry "
+            + "with --accept-loss \(loss.argumentValue)")
+      }
       let target = FilePath(into).lexicallyNormalized()
-      let group = try createCluster(recovery, survivor, at: peerAddress, in: target)
+      let group = try createCluster(recovery, id, at: peerAddress, in: target)
       print(
         """
         Created cluster \(group) in \(target).
         Start the node with this command, adding any other options that it had before:
-          raftlog serve --id \(survivor.id) --data \(target) --peers \(survivor.id)=\(peerAddress) --client HOST:PORT
+          raftlog serve --id \(id) --data \(target) --peers \(id)=\(peerAddress) --client HOST:PORT
         Start further nodes with empty directories and --join \(peerAddress),
         then add them with `raftlog members add`.
         """)
@@ -109,20 +130,40 @@ struct RecoverQuorum: ParsableCommand {
     }
   }
 
-  private func printSummary(_ recovery: QuorumRecovery, _ survivor: Member) {
-    let others = recovery.members.members.filter { $0.id != survivor.id }.map {
+  /// Returns the survivor's entry in the configuration, or `nil` if damage may have destroyed it.
+  private func findMember(in recovery: QuorumRecovery) throws -> Member? {
+    let members = recovery.members.members
+    let member = members.first { $0.incarnation == recovery.incarnation }
+    guard member != nil || members.isEmpty || recovery.loss != nil else {
+      throw CommandFailure(
+        .refused,
+        "\(data.path) belongs to a node that is no longer a cluster member; "
+          + "use the directory of a current member")
+    }
+    return member
+  }
+
+  private func printSummary(_ recovery: QuorumRecovery, _ survivor: Member?) {
+    let name = survivor.map { "\($0.id)" } ?? "(unknown ID)"
+    let others = recovery.members.members.filter { $0.id != survivor?.id }.map {
       "\($0.id) at \($0.address)"
     }
-    let members = ["\(survivor.id) on \(data.path)"] + others
+    let members = ["\(name) on \(data.path)"] + others
     print(
       """
-      node                \(survivor.id) of cluster \(recovery.group)
+      node                \(name) of cluster \(recovery.group)
       last entry          index \(recovery.last.index), term \(recovery.last.term)
       snapshot index      \(recovery.snapshot.index)
       kept                all entries through \(recovery.last.index), including uncommitted entries
       lost                any entries that only other nodes have (e.g. after \(recovery.last.index))
-      do not restart      any of these nodes with its old data directory:
       """)
+    for finding in recovery.survivor.findings { print("finding             \(finding)") }
+    for range in recovery.unreadable { print("unreadable          \(range)") }
+    if let loss = recovery.loss {
+      let reason = recovery.openEndedLossReason ?? "entry \(loss.first) is unreadable"
+      print("loss to accept      \(loss), because \(reason)")
+    }
+    print("do not restart      any of these nodes with its old data directory:")
     for member in members { print(String(repeating: " ", count: 22) + "node \(member)") }
   }
 
@@ -146,7 +187,7 @@ struct RecoverQuorum: ParsableCommand {
   /// Writes the new log in a staging directory, renames the directory to `target` and returns the
   /// new group ID.
   private func createCluster(
-    _ recovery: QuorumRecovery, _ survivor: Member, at peerAddress: String, in target: FilePath
+    _ recovery: QuorumRecovery, _ id: NodeID, at peerAddress: String, in target: FilePath
   ) throws -> UID {
     let parent = target.removingLastComponent().string
     let parentDirectory = try POSIXDirectory(path: parent.isEmpty ? "." : parent, create: true)
@@ -162,14 +203,14 @@ struct RecoverQuorum: ParsableCommand {
     }
     let lock = try staging.lock()
     defer { lock.release() }
-    let group = try writeLog(recovery, survivor, at: peerAddress, in: staging)
+    let group = try writeLog(recovery, id, at: peerAddress, in: staging)
     try parentDirectory.rename(stagingName, to: name)
     try parentDirectory.sync(nil)
     return group
   }
 
   private func writeLog(
-    _ recovery: QuorumRecovery, _ survivor: Member, at peerAddress: String,
+    _ recovery: QuorumRecovery, _ id: NodeID, at peerAddress: String,
     in staging: POSIXDirectory
   ) throws -> UID {
     let progress = ProgressLine("writing the new log")
@@ -178,7 +219,7 @@ struct RecoverQuorum: ParsableCommand {
     // Hide the `info` message that the directory is empty, which is expected here.
     logger.logLevel = .notice
     return try recovery.createCluster(
-      survivor.id, at: peerAddress, in: staging, options: NodeOptions(),
+      id, at: peerAddress, in: staging, options: NodeOptions(),
       seed: .random(in: 0 ... .max),
       reporter: StorageReporter(logger)
     ) { progress.show(Int($0 - first), of: Int(last - first)) }
