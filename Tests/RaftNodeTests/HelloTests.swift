@@ -31,6 +31,7 @@ import Testing
     let withoutGroup = Hello(PeerIdentity(id: 4, incarnation: UID(high: 1, low: 2)))
     var withTerm = hello()
     withTerm.observedTerm = 12
+    withTerm.isRecipientRolledBack = true
     for hello in [
       hello(), hello(isBootstrapped: false, boots: 1...16), withoutGroup, withTerm, withAddress,
     ] {
@@ -61,8 +62,8 @@ import Testing
     try registry.admit(
       hello(3, group: UID(high: 0, low: 1), isBootstrapped: false), local: localIdentity)
     var newer = hello()
-    newer.versions = 2...3
-    #expect(throws: HandshakeError.unsupportedVersions(2...3)) {
+    newer.versions = 3...4
+    #expect(throws: HandshakeError.unsupportedVersions(3...4)) {
       try registry.admit(newer, local: localIdentity)
     }
   }
@@ -83,6 +84,19 @@ import Testing
     }
     // The peer is accepted if it has restarted so often that its history starts after `lastSeen`.
     try registry.admit(hello(boots: 8...23), local: localIdentity)
+  }
+
+  /// Anyone can claim a boot on an inbound connection. That must not make the real peer save a loss
+  /// record.
+  @Test func onlyConfirmedBootProvesRollback() throws {
+    var registry = PeerRegistry()
+    try registry.admit(hello(boots: 1...5), local: localIdentity)
+    registry.confirmBoot(of: hello(boots: 1...5))
+    try registry.admit(hello(boots: 1...6), local: localIdentity)
+    #expect(!registry.isRolledBack(hello(boots: 1...5)))
+    #expect(!registry.isRolledBack(hello(boots: 8...23)))
+    #expect(registry.isRolledBack(hello(boots: 1...4)))
+    #expect(registry.isRolledBack(hello(boots: 1...5, lastBootVariant: 1)))
   }
 
   /// The registry keeps the highest term received from each incarnation. The handshake reports this

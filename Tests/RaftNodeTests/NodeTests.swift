@@ -79,8 +79,22 @@ import Testing
     let fixture = try SingleNodeFixture()
     fixture.step(.peerObservedTerm(1))
     #expect(fixture.halt == nil)
+    fixture.autoCompletes = false
     fixture.step(.peerObservedTerm(2))
+    #expect(fixture.node.roleKind == .halted)
+    #expect(fixture.halt == nil, "the driver must not stop before the loss record is durable")
+    fixture.autoCompletes = true
+    fixture.runPendingJobs()
     #expect(fixture.halt == .voteLost(observed: 2, stored: 1))
+    #expect(fixture.node.durableLossRecord == LossRecord(term: 2, upperBound: nil))
+  }
+
+  @Test func rolledBackLeaderStepsDownAndSavesLossRecord() throws {
+    let fixture = try SingleNodeFixture()
+    fixture.step(.peerObservedRollback(2))
+    fixture.advanceTime(.seconds(10))
+    #expect(fixture.node.roleKind == .follower)
+    #expect(fixture.node.durableLossRecord == LossRecord(term: 1, upperBound: nil))
   }
 
   /// With both vote files corrupt, the node knows neither its vote nor its loss record. It cannot

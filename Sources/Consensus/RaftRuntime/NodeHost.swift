@@ -76,7 +76,8 @@ package protocol NodeHost: AnyObject, Sendable {
 package protocol PeerDelegate: AnyObject, Sendable {
   /// The handshake that this node sends on each outbound connection.
   var hello: Hello { get }
-  /// Returns this node's reply to the handshake on an inbound connection.
+  /// Returns this node's reply to the handshake on an inbound connection. If the reply has
+  /// `isRecipientRolledBack` set, send it even if the handshake was rejected.
   func handshakeReply(to hello: Hello) -> Hello
   /// Validates the handshake on an inbound connection.
   func validateHandshake(inbound hello: Hello) throws(HandshakeError)

@@ -152,11 +152,15 @@ package final class SimulatedHost: NodeHost {
     // Each node handles its half of the handshake on its own event loop.
     world.schedule(other, at: world.now + Self.messageLatency) { [self] in
       let isAccepted = (try? remoteDelegate.validateHandshake(inbound: hello)) != nil
-      let reply = isAccepted ? remoteDelegate.handshakeReply(to: hello) : nil
+      let reply = remoteDelegate.handshakeReply(to: hello)
       world.schedule(self, at: world.now + Self.messageLatency) { [self] in
         var address = SimulatedWorld.address(of: other.id)
         address.id = peer
-        if let reply, (try? localDelegate.validateHandshake(reply, at: address)) != nil { return }
+        if isAccepted || reply.isRecipientRolledBack,
+          (try? localDelegate.validateHandshake(reply, at: address)) != nil
+        {
+          return
+        }
         if state.withLock({ $0.links[peer]?.host === other }) { scheduleRedial(of: peer) }
       }
     }

@@ -122,6 +122,43 @@ import Testing
     #expect(cluster[2].lossRecord == nil && cluster[2].commit == 5)
   }
 
+  /// The leader reports a loss once, even if it has compacted the lost entries and must send a
+  /// snapshot. The follower has a loss record before any entries or chunks arrive.
+  @Test(arguments: [true, false], [true, false])
+  func leaderReportsFollowerThatLostEntries(isRolledBack: Bool, isCompacted: Bool) throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    _ = cluster.propose(1, count: 3)
+    cluster.deliver()
+    cluster.crash(2)
+    cluster.step(1, .unreachable(2))
+    _ = cluster.propose(1, count: 3)
+    cluster.deliver()
+    if isCompacted {
+      cluster.entriesKept = 0
+      cluster.takeSnapshot(1, bytes: 10)
+      try #require(cluster[1].compacted == 7)
+    }
+    cluster.drop()
+    if isRolledBack {
+      cluster.node(2).replaceState(terms: [1], hardState: HardState(term: 1, vote: 1))
+    }
+    cluster.start(2)
+    let epoch = ReplicationEpoch(boot: cluster.node(2).boot)
+    cluster.inject(.appendReply(AppendReply(.bootMismatch, epoch: epoch)), from: 2, to: 1, term: 1)
+    cluster.deliverOne { $0.to == 2 }
+    #expect((cluster[2].lossRecord != nil) == isRolledBack)
+    let reply = try #require(cluster.inFlight.first { $0.envelope.from == 2 })
+    var reports: [[LogIndex]] = []
+    for _ in 0..<2 {
+      _ = cluster.node(1).step(.received(reply.envelope), at: cluster.now)
+      for case .followerLostEntries(2, let acknowledged, let present) in cluster.node(1).effects {
+        reports.append([acknowledged.index, present.index])
+      }
+    }
+    #expect(reports == (isRolledBack ? [[4, 1]] : []))
+  }
+
   /// Installing a snapshot that ends before `firstContactIndex` does not clear the loss record.
   /// This holds even if the election timer fires during the installation and the leader's next
   /// heartbeat is addressed to a different boot.

@@ -44,6 +44,9 @@ public enum Effect: Sendable {
   case roleChanged(RoleKind, Term, leader: NodeID?)
   /// Reports why the leader stepped down, for diagnostics.
   case steppedDown(StepDownReason)
+  /// Reports that a follower restarted without an entry that it had acknowledged, for diagnostics.
+  /// `present` is its last entry that may match the leader's log. Emitted once per follower boot.
+  indirect case followerLostEntries(NodeID, acknowledged: LogPosition, present: LogPosition)
   /// Persist the loss record, or clear it if the value is `nil`.
   case saveLossRecord(LossRecord?)
   /// Delete the entries after this index, then report `Event.durable`.

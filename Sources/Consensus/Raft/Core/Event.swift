@@ -49,6 +49,9 @@ public enum Event: Sendable {
   case entryAbsent(LogIndex, from: Set<UID>)
   /// The cluster's initial configuration, which this node had lost, is durable again.
   indirect case initialConfigurationRestored(Configuration)
+  /// This node's storage was rolled back, so it may have lost entries that it acknowledged. The node
+  /// becomes a follower and saves a loss record.
+  case rolledBack
   /// A local snapshot is corrupt, so compaction must not rely on it.
   case snapshotCorrupt(UID)
   /// An `Effect.installSnapshot` completed. The snapshot is durable, the log starts after it and

@@ -55,7 +55,8 @@ extension HaltReason: CustomStringConvertible {
       "the data directory is inconsistent: \(detail); replace this member"
     case .voteLost(let observed, let stored):
       "the hard state is stale: a peer has seen this node in term \(observed), but the stored "
-        + "term is \(stored), so the node could vote twice; replace this member"
+        + "term is \(stored), so the node could vote twice; replace this member with "
+        + "`raftlog members replace`"
     case .storage(let detail):
       "storage failed: \(detail). Pending writes were not acknowledged; check the device, then "
         + "restart the node"

@@ -134,6 +134,7 @@ public struct RaftCore: ~Copyable {
     case .entryAbsent(let index, let members): discardIfUncommitted(index, absentFrom: members)
     case .initialConfigurationRestored(let configuration):
       server.restoreInitialConfiguration(configuration)
+    case .rolledBack: handleRollback()
     case .snapshotCorrupt(let uid): server.corruptSnapshot = uid
     case .snapshotInstalled(let uid): snapshotInstalled(uid)
     case .segmentVerified(let uid, let entries): segmentVerified(uid, entries)
@@ -229,6 +230,16 @@ public struct RaftCore: ~Copyable {
     guard !configuration.members.isEmpty, result == .won else { return }
     stepDown(.uncommittedEntryCorrupt(index))
     server.truncate(after: index - 1)
+  }
+
+  private mutating func handleRollback() {
+    switch role.kind {
+    case .halted: return
+    case .leader: stepDown(.rolledBack)
+    case .preCandidate, .candidate: becomeFollower(server.term)
+    case .follower: break
+    }
+    server.recordUnboundedLoss()
   }
 
   mutating func halt(_ reason: HaltReason) {

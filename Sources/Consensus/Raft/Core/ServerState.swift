@@ -145,6 +145,14 @@ struct ServerState: ~Copyable {
     return writes.hardState
   }
 
+  /// Saves a loss record without an upper bound, unless the current record already covers it.
+  mutating func recordUnboundedLoss() {
+    let record = LossRecord(term: term, upperBound: nil).merged(with: lossRecord)
+    guard lossRecord != record else { return }
+    lossRecord = record
+    effects.append(.saveLossRecord(record))
+  }
+
   // MARK: Log
 
   /// Appends entries and issues their write. Truncates existing entries at or after

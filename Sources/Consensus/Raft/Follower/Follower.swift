@@ -168,10 +168,7 @@ struct Follower: ~Copyable {
     guard let acknowledged = request.acknowledged,
       acknowledged.index > server.log.commit, !server.log.contains(acknowledged)
     else { return }
-    let record = LossRecord(term: server.term, upperBound: nil)
-    guard server.lossRecord != record else { return }
-    server.lossRecord = record
-    server.effects.append(.saveLossRecord(record))
+    server.recordUnboundedLoss()
   }
 
   /// Clears the loss record if this node has caught up.

@@ -118,8 +118,10 @@ extension Leader {
   /// The request's previous index is `next - 1`. If an earlier message with entries was lost, the
   /// follower fails the consistency check, and its rejection makes the leader resend the entries.
   mutating func sendHeartbeat(_ i: Int, _ server: inout ServerState) {
-    // If the previous entry was compacted, use index 0, which matches every log.
-    let previous = server.log.position(at: peers[i].next - 1) ?? LogPosition()
+    // If the previous entry was compacted, check that a restarted follower still has the entry that
+    // it acknowledged. Otherwise use index 0, which matches every log.
+    let previous =
+      server.log.position(at: peers[i].next - 1) ?? peers[i].acknowledgedBeforeBoot ?? LogPosition()
     let request = AppendRequest(
       previous: previous, commit: server.log.commit, epoch: peers[i].epoch,
       firstContactIndex: peers[i].firstContactIndex, acknowledged: peers[i].acknowledged,
@@ -176,6 +178,12 @@ extension Leader {
       // This is the first reply from the follower's current boot. The request did not carry that
       // boot, so the follower ignored it. Probe again with the new boot.
       peers[i].lastContact = server.now
+      // Entries that are not cached may be sent as a file, which would hide a loss. Check first.
+      if peers[i].acknowledged != nil,
+        peers[i].next < max(server.log.tail.firstIndex, server.log.compacted + 1)
+      {
+        sendHeartbeat(i, &server)
+      }
       replicate(i, &server)
       return nil
     case .stale: return nil
@@ -234,6 +242,9 @@ extension Leader {
   private mutating func handleRejection(
     _ i: Int, previous: LogIndex, _ hint: LogPosition, _ server: inout ServerState
   ) {
+    if let entry = peers[i].takeLostEntry(hint: hint) {
+      server.effects.append(.followerLostEntries(peers[i].id, acknowledged: entry, present: hint))
+    }
     switch peers[i].state {
     case .sendingFile(let outgoing):
       // During a file transfer, ignore rejections unless the file is a segment and the follower

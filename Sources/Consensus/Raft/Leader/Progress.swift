@@ -28,6 +28,9 @@ struct Progress {
   /// The last entry that the follower acknowledged in this term. Unlike `match`, this is not reset
   /// when the follower restarts.
   private(set) var acknowledged: LogPosition?
+  /// The value of `acknowledged` when the follower's current boot began, or `nil` once the loss of
+  /// that entry has been reported.
+  private(set) var acknowledgedBeforeBoot: LogPosition?
   /// The time of the last replication reply or partially received message from the follower.
   /// Initially, this is the time at which the leader started tracking the follower.
   var lastContact: Duration
@@ -80,6 +83,7 @@ struct Progress {
       }
     }
     epoch.boot = boot
+    acknowledgedBeforeBoot = acknowledged
     firstContactIndex = last
     match = 0
     becomeProbing(from: next)
@@ -90,7 +94,8 @@ struct Progress {
 
   /// Records an acknowledgement through `index` and returns whether `match` advanced.
   ///
-  /// `term` is the term of that entry, or `nil` if the leader has compacted it.
+  /// `term` is the term of that entry, or `nil` if the leader has compacted it. Such an entry was
+  /// committed without this acknowledgement, so `acknowledged` does not need to include it.
   mutating func updateMatch(_ index: LogIndex, term: Term?) -> Bool {
     inflights.free(through: index)
     guard index > match else { return false }
@@ -100,6 +105,16 @@ struct Progress {
       acknowledged = max(acknowledged ?? LogPosition(), LogPosition(term: term, index: index))
     }
     return true
+  }
+
+  /// Returns the last entry that the follower acknowledged before its current boot, if the hint in a
+  /// rejection proves that the entry is lost. Returns an entry at most once per boot.
+  ///
+  /// Acknowledgements from the current boot prove nothing, because a rejection can be delayed.
+  mutating func takeLostEntry(hint: LogPosition) -> LogPosition? {
+    guard let entry = acknowledgedBeforeBoot, hint.index < entry.index || hint.term < entry.term
+    else { return nil }
+    return acknowledgedBeforeBoot.take()
   }
 
   /// Starts pipelining entries from `match + 1`.

@@ -16,11 +16,13 @@ public enum StepDownReason: Hashable, Sendable {
   case entryLost(successor: NodeID)
   /// The leader deleted a corrupt entry at this index after learning that it was never committed.
   case uncommittedEntryCorrupt(LogIndex)
+  /// The leader learned that its storage was rolled back.
+  case rolledBack
 
   /// The node that should receive TimeoutNow, if any.
   var successor: NodeID? {
     switch self {
-    case .quorumLost, .diskStalled, .uncommittedEntryCorrupt: nil
+    case .quorumLost, .diskStalled, .uncommittedEntryCorrupt, .rolledBack: nil
     case .removed(let successor): successor
     case .entryLost(let successor): successor
     }
@@ -35,6 +37,7 @@ extension StepDownReason: CustomStringConvertible {
     case .diskStalled: "a disk write stalled"
     case .uncommittedEntryCorrupt(let index):
       "entry \(index) is corrupt and was never committed, so the log was truncated before it"
+    case .rolledBack: "the data directory was rolled back"
     case .removed: "this node is no longer a voter"
     case .entryLost: "a committed entry was lost before it was applied"
     }

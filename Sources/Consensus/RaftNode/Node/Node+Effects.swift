@@ -39,6 +39,8 @@ extension Node {
     case .roleChanged(let role, let term, let leader):
       if leader != nil { segmentScrubber.retryNow() }
       effects.append(.roleChanged(role, term, leader: leader))
+    case .followerLostEntries(let peer, let acknowledged, let present):
+      report(.followerLostEntries(peer, acknowledged: acknowledged, present: present))
     case .steppedDown(let reason): report(.steppedDown(reason))
     case .saveLossRecord(let record):
       submit { (engine) throws(LogError) in try engine.save(lossRecord: record) }
@@ -48,7 +50,13 @@ extension Node {
     case .halt(let reason):
       writes.dropHeldMessages()
       receiver.dropReply()
-      effects.append(.halt(reason))
+      if case .voteLost(let observed, _) = reason {
+        // The peers forget the evidence when they restart, so it must outlive this process.
+        let record = LossRecord(term: observed, upperBound: nil).merged(with: core.lossRecord)
+        let ticket = submit { (engine) throws(LogError) in try engine.save(lossRecord: record) }
+        pendingHalt = ticket.map { (reason, $0) }
+      }
+      if pendingHalt == nil { effects.append(.halt(reason)) }
     }
   }
 

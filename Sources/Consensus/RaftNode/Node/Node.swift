@@ -53,6 +53,10 @@ package struct Node: ~Copyable {
   private var isClosing = false
   /// The first fatal storage error of this step. `pollStorage` passes it to the core.
   var pendingFailure: LogError?
+  /// A halt that the driver learns of only when the request with `ticket` is durable.
+  var pendingHalt: (reason: HaltReason, ticket: Ticket)?
+  /// Whether a peer has reported a rollback during this boot.
+  private var isRollbackKnown = false
   var random: SplitMix64
   var effects: [NodeEffect] = []
   private var coreEffects: [Effect] = []
@@ -178,6 +182,12 @@ package struct Node: ~Copyable {
       segmentScrubber.retryNow()
       let stored = durableState.term
       if term > stored { step(.stop(.voteLost(observed: term, stored: stored))) }
+    case .peerObservedRollback(let peer):
+      // Peers repeat the report in every handshake, even after this node has caught up.
+      guard !isRollbackKnown else { break }
+      isRollbackKnown = true
+      report(.rolledBack(witness: peer))
+      step(.rolledBack)
     case .receivedPartialMessage(let peer, let incarnation):
       if core.incarnation(of: peer) == incarnation { step(.receivedPartialMessage(peer)) }
     case .unreachable(let peer): step(.unreachable(peer))
@@ -211,6 +221,10 @@ package struct Node: ~Copyable {
       effects.append(.execute(.background, job))
     }
     if let job = snapshotLane.nextJob() { effects.append(.execute(.snapshots, job)) }
+    if let halt = pendingHalt, engine.durableTicket >= halt.ticket || engine.poison != nil {
+      pendingHalt = nil
+      effects.append(.halt(halt.reason))
+    }
     // A storage failure also ends the shutdown, because a clean close is no longer possible.
     if isClosing, engine.isClosed || engine.poison != nil || hasSyncFailed {
       isClosing = false

@@ -54,9 +54,12 @@ package enum NodeEvent: Sendable {
   /// A message was not sent because there is no connection to its recipient.
   indirect case notSent(Envelope)
   /// A peer reports the highest term that it has received from this node's incarnation, possibly
-  /// during an earlier boot. If the stored term is lower, the node has lost its hard state and
-  /// halts.
+  /// during an earlier boot. If the stored term is lower, the node has lost its hard state. It
+  /// saves a loss record and halts.
   case peerObservedTerm(Term)
+  /// This peer has seen a boot that is missing from this node's history. The node saves a loss
+  /// record.
+  case peerObservedRollback(NodeID)
   /// Part of a large message arrived from the peer with the given ID and incarnation.
   case receivedPartialMessage(NodeID, from: UID)
   /// The connection to a peer was lost.

@@ -19,6 +19,11 @@ package enum NodeReport: Sendable {
   /// A peer's incarnation differs from the configured one, for example after its disk was wiped.
   /// Its votes and acknowledgements are ignored until an operator replaces the member.
   case incarnationMismatch(NodeID, UID)
+  /// A follower restarted without an entry that it had acknowledged to this leader. `present` is its
+  /// last entry that may match the leader's log.
+  case followerLostEntries(NodeID, acknowledged: LogPosition, present: LogPosition)
+  /// A peer has shown that this node's data directory was rolled back to an earlier boot.
+  case rolledBack(witness: NodeID)
   /// The disk is full, the quota is reached, or a new segment could not be created. Until a retry
   /// of the write succeeds, the node acknowledges no new entries and, if it is the leader, rejects
   /// proposals.

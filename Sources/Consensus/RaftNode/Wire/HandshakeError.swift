@@ -12,6 +12,8 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
   case groupMismatch(peer: UID, local: UID)
   /// The peer's boot history does not contain the boot in which it last connected.
   case divergedBootHistory(lastSeen: Boot)
+  /// The peer has seen a boot that is missing from this node's history.
+  case rolledBack
   /// This node is bootstrapping a cluster, and the peer is not one of the initial members.
   case notInitialMember(NodeID)
   /// This node wants to join a cluster, and the peer does not belong to one yet.
@@ -31,8 +33,11 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
         + "peer addresses"
     case .divergedBootHistory(let boot):
       "the peer has no record of boot \(boot.counter), in which it last connected, so its data "
-        + "directory was copied or restored from a backup; replace the member, using an empty "
-        + "directory"
+        + "directory was copied or restored from a backup; replace the member with "
+        + "`raftlog members replace`"
+    case .rolledBack:
+      "the peer reports that this node's data directory was copied or restored from a backup; "
+        + "replace this member with `raftlog members replace`"
     case .notInitialMember(let id):
       "node \(id) is not an initial member of the cluster that this node is bootstrapping"
     case .notBootstrapped(let id): "node \(id) does not belong to a cluster yet"

@@ -12,7 +12,8 @@ package import LogFormat
 ///          8    2  oldest supported protocol version
 ///         10    2  newest supported protocol version
 ///         12    1  bootstrap state: 0 no cluster, 1 agreed to bootstrap, 2 bootstrapped
-///         13    3  reserved, zero
+///         13    1  1 if the recipient was rolled back, otherwise 0
+///         14    2  reserved, zero
 ///         16    8  node ID
 ///         24   16  incarnation
 ///         40   16  group ID, or zero
@@ -44,6 +45,9 @@ package struct Hello: Hashable, Sendable {
   /// A node persists a term before sending messages in it. If the recipient's stored term is lower
   /// than this value, the recipient has therefore lost its hard state, including its vote.
   package var observedTerm: Term
+  /// Whether the recipient's handshake lacks a boot in which the sender has reached it. A reply with
+  /// this flag rejects the connection.
+  package var isRecipientRolledBack = false
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.
   package var address: String
@@ -66,7 +70,8 @@ package struct Hello: Hashable, Sendable {
     writer.u16(versions.lowerBound)
     writer.u16(versions.upperBound)
     writer.u8(identity.group == nil ? 0 : identity.isBootstrapped ? 2 : 1)
-    writer.fill(0, count: 3)
+    writer.u8(isRecipientRolledBack ? 1 : 0)
+    writer.fill(0, count: 2)
     writer.u64(identity.id)
     writer.uid(identity.incarnation)
     writer.uid(identity.group ?? UID(high: 0, low: 0))
@@ -94,7 +99,8 @@ package struct Hello: Hashable, Sendable {
     }
     let (oldest, newest) = (try reader.u16(), try reader.u16())
     let state = try reader.u8()
-    try reader.skip(3)
+    isRecipientRolledBack = try reader.u8() != 0
+    try reader.skip(2)
     let id = try reader.u64()
     let incarnation = try reader.uid()
     let group = try reader.uid()

@@ -10,6 +10,9 @@ package struct PeerRegistry: Sendable {
     var id: NodeID
     var incarnation: UID
     var boot: Boot
+    /// The last boot seen at the peer's configured address. Anyone who can connect to this node can
+    /// change `boot`, but not this value.
+    var confirmedBoot: Boot?
     /// The highest term received from the peer.
     var term: Term = 0
   }
@@ -45,14 +48,24 @@ package struct PeerRegistry: Sendable {
       return
     }
     let lastSeen = peers[i].boot
-    // A handshake lists only recent boots. If the last seen boot is older than all of them, the
-    // history cannot be checked, and the peer is accepted.
-    guard boots.contains(lastSeen) || lastSeen.counter < boots[0].counter else {
-      throw .divergedBootHistory(lastSeen: lastSeen)
-    }
+    guard !boots.omits(lastSeen) else { throw .divergedBootHistory(lastSeen: lastSeen) }
     var record = peers.remove(at: i)
     record.boot = boot
     peers.append(record)
+  }
+
+  /// Records the boot in an admitted reply that came from the peer's configured address.
+  package mutating func confirmBoot(of hello: Hello) {
+    guard let boot = hello.boots.last,
+      let i = peers.firstIndex(where: { $0.incarnation == hello.identity.incarnation })
+    else { return }
+    peers[i].confirmedBoot = boot
+  }
+
+  /// Returns whether a handshake lacks the sender's last confirmed boot.
+  package func isRolledBack(_ hello: Hello) -> Bool {
+    let peer = peers.first { $0.incarnation == hello.identity.incarnation }
+    return peer?.confirmedBoot.map(hello.boots.omits) ?? false
   }
 
   /// Records the term of a message from a peer, if it is the highest so far. The peer must have
@@ -65,5 +78,14 @@ package struct PeerRegistry: Sendable {
   /// Returns the highest term received from an incarnation, or 0 if none is recorded.
   package func observedTerm(from incarnation: UID) -> Term {
     peers.last { $0.incarnation == incarnation }?.term ?? 0
+  }
+}
+
+extension [Boot] {
+  /// Returns whether this history should contain `boot` but does not. A handshake lists only recent
+  /// boots, so a boot that is older than all of them cannot be checked.
+  fileprivate func omits(_ boot: Boot) -> Bool {
+    guard let first else { return false }
+    return boot.counter >= first.counter && !contains(boot)
   }
 }

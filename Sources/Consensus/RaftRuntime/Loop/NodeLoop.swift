@@ -195,6 +195,9 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     case .snapshotFailed(let reason): member.snapshots.recordFailure(reason)
     case .incarnationMismatch(let peer, let incarnation):
       reporter.incarnationMismatch(peer, incarnation)
+    case .followerLostEntries(let peer, let acknowledged, let present):
+      reporter.followerLostEntries(peer, acknowledged: acknowledged, present: present)
+    case .rolledBack(let witness): reporter.rolledBack(witness: witness)
     case .diskFull(let error): reporter.diskFull(error)
     case .storageWarning(let error): reporter.storage.report(warning: error)
     case .steppedDown(let reason): reporter.steppedDown(reason)

@@ -19,6 +19,8 @@ struct NodeMetrics {
   let corruptFiles: Counter
   let repairedFiles: Counter
   let scrubbedBytes: Counter
+  /// The number of times that a follower restarted without entries that it had acknowledged.
+  let followerLosses: Counter
   /// The gauges that a leader keeps for each follower: how many entries the follower is behind, and
   /// the progress of any file transfer to it.
   private struct PeerGauges {
@@ -60,6 +62,7 @@ struct NodeMetrics {
     corruptFiles = Counter(label: "raftlog.corrupt_files", dimensions: [node], factory: factory)
     repairedFiles = Counter(label: "raftlog.repaired_files", dimensions: [node], factory: factory)
     scrubbedBytes = Counter(label: "raftlog.scrubbed_bytes", dimensions: [node], factory: factory)
+    followerLosses = Counter(label: "raftlog.follower_losses", dimensions: [node], factory: factory)
     writeDuration = Timer(label: "raftlog.write", dimensions: [node], factory: factory)
     applyDuration = Timer(label: "raftlog.apply", dimensions: [node], factory: factory)
   }

@@ -144,6 +144,24 @@ final class NodeReporter: @unchecked Sendable {
     logger.notice("leader stepped down", metadata: ["reason": "\(reason)"])
   }
 
+  func followerLostEntries(_ peer: NodeID, acknowledged: LogPosition, present: LogPosition) {
+    metrics.followerLosses.increment()
+    logger.warning(
+      "follower lost acknowledged entries",
+      metadata: [
+        "peer": "\(peer)", "acknowledged": "\(acknowledged)", "present": "\(present)",
+        "action": "if its data directory was restored from a copy, run `raftlog members replace`",
+      ])
+  }
+
+  func rolledBack(witness: NodeID) {
+    logger.error(
+      "data directory was rolled back; a peer has seen a boot that it does not record",
+      metadata: [
+        "peer": "\(witness)", "action": "replace this member with `raftlog members replace`",
+      ])
+  }
+
   /// Warns that a peer's incarnation differs from the incarnation in the configuration. Each
   /// incarnation is logged once, up to a total of `reportedIncarnationsMax`.
   func incarnationMismatch(_ peer: NodeID, _ incarnation: UID) {

@@ -100,6 +100,7 @@ extension PeerManager: PeerDelegate {
   func handshakeReply(to hello: Hello) -> Hello {
     var reply = self.hello
     reply.observedTerm = registry.observedTerm(from: hello.identity.incarnation)
+    reply.isRecipientRolledBack = registry.isRolledBack(hello)
     return reply
   }
 
@@ -115,15 +116,16 @@ extension PeerManager: PeerDelegate {
     if address.isProbe { return try validateProbeReply(hello) }
     try admit(hello)
     try addresses.validateIncarnation(of: hello.identity)
-    // `observedTerm` is the highest term that the peer has received from this node. If it exceeds
-    // the stored term, this node has lost its hard state and halts. Because a false value could
-    // halt a healthy node, accept it only from a member whose address comes from the log or the
-    // options.
-    if hello.observedTerm > 0, let member, member.node.incarnation(of: address.id) != nil,
-      addresses.isConfigured(address)
-    {
-      context?.step(.peerObservedTerm(hello.observedTerm))
+    // A false report could halt a healthy node or keep it from voting. Accept reports, and the boots
+    // that they are based on, only from an address in the log or the options.
+    if addresses.isConfigured(address) {
+      registry.confirmBoot(of: hello)
+      if let member, member.node.incarnation(of: address.id) != nil {
+        if hello.isRecipientRolledBack { context?.step(.peerObservedRollback(address.id)) }
+        if hello.observedTerm > 0 { context?.step(.peerObservedTerm(hello.observedTerm)) }
+      }
     }
+    if hello.isRecipientRolledBack { throw .rolledBack }
   }
 
   private func validateProbeReply(_ hello: Hello) throws(HandshakeError) {

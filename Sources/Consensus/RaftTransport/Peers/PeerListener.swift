@@ -224,6 +224,8 @@ private final class PeerHandler: ChannelInboundHandler {
     do {
       try delegate.validateHandshake(inbound: hello)
     } catch {
+      let reply = delegate.handshakeReply(to: hello)
+      if reply.isRecipientRolledBack { write(.hello(reply.encoded), context) }
       return reject(error.description, context)
     }
     handshakeTimer?.cancel()

@@ -376,6 +376,7 @@ final class Cluster {
       oracle.recordViolation(
         "node \(member.id) reported a protocol violation by node \(peer): \(reason)")
     case .halt(let reason): handleHalt(reason, member)
+    case .report(.followerLostEntries), .report(.rolledBack): break
     case .report(.diskFull): report.reach(.fullDisk)
     case .report(.snapshotFailed), .report(.steppedDown), .report(.storageWarning),
       .report(.unrepairable), .report(.lossRecordChanged):

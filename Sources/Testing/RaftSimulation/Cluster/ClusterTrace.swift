@@ -43,6 +43,7 @@ extension NodeEvent {
     case .scrub: "scrub"
     case .applied: "applied"
     case .stateMachineFailed: "stateMachineFailed"
+    case .peerObservedRollback: "peerObservedRollback"
     case .peerObservedTerm: "peerObservedTerm"
     case .snapshotCaptured: "snapshotCaptured"
     case .snapshotSaved: "snapshotSaved"

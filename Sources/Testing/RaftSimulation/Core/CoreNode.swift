@@ -312,7 +312,7 @@ package final class CoreNode {
       disk.base = configuration(upTo: index, in: disk)
       disk.log.compact(through: index)
     case .roleChanged(let role, let term, _): if role == .leader { termsLed.append(term) }
-    case .steppedDown: break
+    case .steppedDown, .followerLostEntries: break
     case .truncate(let write, let index):
       log.replace(from: index + 1, with: [])
       pendingWrites.append((write, .append(from: index + 1, [])))

@@ -28,6 +28,7 @@ extension Event {
     case .snapshotInstalled: "snapshot installed"
     case .segmentVerified(_, let entries): "segment verified \(entries.transcriptText)"
     case .fileTransferFailed: "file transfer failed"
+    case .rolledBack: "rolled back"
     case .snapshotCorrupt: "snapshot corrupt"
     case .fileUnavailable: "file unavailable"
     case .notForwarded(let id): "request \(id.rawValue) not forwarded"
@@ -59,6 +60,8 @@ extension Effect {
     case .compact(let index): "compact through \(index)"
     case .roleChanged(let role, let term, let leader):
       "became \(role.rawValue) in term \(term)\(leader.map { ", leader \($0)" } ?? "")"
+    case .followerLostEntries(let peer, let acknowledged, let present):
+      "follower \(peer) lost entries: acknowledged \(acknowledged), present \(present)"
     case .steppedDown(let reason): "stepped down: \(reason)"
     case .truncate(let write, let index): "\(write) truncate after \(index)"
     case .saveLossRecord(let record): record == nil ? "clear loss record" : "save loss record"

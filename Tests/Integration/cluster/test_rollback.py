@@ -1,0 +1,78 @@
+"""A member whose entire data directory is replaced by an earlier copy."""
+
+import os
+import signal
+
+import pytest
+
+from harness.process import Exit, raftlog
+
+
+@pytest.fixture
+def follower(cluster):
+    return cluster.start().follower()
+
+
+def write(cluster):
+    assert cluster.retry_on_election(lambda: cluster.leader().call("SET", "key", "value")) == "OK"
+    cluster.converge()
+
+
+def has_loss_record(node):
+    return "has a loss record" in raftlog("recover-quorum", "--data", node.log).stdout
+
+
+def copy_running(node):
+    node.cluster.converge()
+    node.process.send_signal(signal.SIGSTOP)
+    os.waitpid(node.process.pid, os.WUNTRACED)
+    backup = node.log.copy("backup")
+    node.process.send_signal(signal.SIGCONT)
+    return backup
+
+
+def restore(node, backup):
+    node.stop()
+    node.log = backup
+    node.start()
+
+
+def test_leader_warns_about_rollback_within_a_boot(cluster, follower):
+    leader = cluster.leader()
+    backup = copy_running(follower)
+    write(cluster)
+    restore(follower, backup)
+    write(cluster)
+    assert leader.stderr.count("follower lost acknowledged entries") == 1
+    assert "raftlog members replace" in leader.stderr
+    assert leader.metric("raftlog_follower_losses_total") == 1
+    cluster.stop_and_verify()
+
+
+def test_rollback_to_an_earlier_boot_leaves_a_loss_record(cluster, follower):
+    backup = copy_running(follower)
+    follower.stop()
+    follower.start()
+    write(cluster)
+    restore(follower, backup)
+    cluster.wait_until(
+        lambda: "was rolled back" in follower.stderr, "the node detects the rollback"
+    )
+    follower.stop()
+    assert "raftlog members replace" in follower.stderr
+    assert has_loss_record(follower)
+
+
+def test_rollback_to_an_earlier_term_halts_with_a_loss_record(cluster, follower):
+    backup = copy_running(follower)
+    # The third node stays up and sees the follower in the next term.
+    cluster.leader().stop()
+    write(cluster)
+    follower.kill()
+    # A leader could raise the node's term before the handshake compares it.
+    cluster.wait_until(lambda: cluster.current_leader() is None, "no node is leader")
+    follower.log = backup
+    follower.start()
+    assert follower.wait() == Exit.CORRUPT
+    assert "raftlog members replace" in follower.stderr
+    assert has_loss_record(follower)
