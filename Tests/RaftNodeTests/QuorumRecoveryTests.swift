@@ -1,6 +1,7 @@
 import LogBuffers
 import LogFormat
 import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 import RaftNode
@@ -26,6 +27,7 @@ import Testing
     #expect(
       recovery.last == LogPosition(term: 1, index: 9) && recovery.members.members.map(\.id) == [1])
     #expect(recovery.snapshot.index == snapshot ?? 0)
+    #expect(recovery.loss == nil)
     let disk = SimulatedDisk()
     let group = try recovery.createCluster(
       7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
@@ -56,6 +58,62 @@ import Testing
     let name = try #require(try disk.list().map(\.name).first { SnapshotName($0) != nil })
     let file = try SnapshotFile(name, group: group, in: disk)
     #expect(file.info.configuration.configuration.members.map(\.address) == ["there:1"])
+  }
+
+  /// Creates the new cluster, checks that it ends right after `recovery.last`, and returns its disk.
+  @discardableResult
+  private func createCluster(_ recovery: QuorumRecovery) throws -> SimulatedDisk {
+    let disk = SimulatedDisk()
+    _ = try recovery.createCluster(
+      7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
+    let created = try QuorumRecovery(from: disk)
+    #expect(created.survivor.refusal == nil && created.loss == nil)
+    #expect(created.last == LogPosition(term: 2, index: recovery.last.index + 1))
+    return disk
+  }
+
+  @Test func entriesBeforeCorruptEntryAreKeptEvenInTheSameBatch() throws {
+    var options = NodeOptions()
+    options.engine.compression = .none
+    let fixture = try SingleNodeFixture(options)
+    _ = fixture.propose([Bytes("entry 2"), Bytes("entry 3"), Bytes("entry 4")])
+    _ = fixture.propose([Bytes("entry 5")])
+    fixture.step(.close)
+    for file in try fixture.disk.list() where SegmentName(file.name) != nil {
+      let bytes = try fixture.disk.open(file.name, .read).read(file.size, at: 0).array
+      guard let range = bytes.firstRange(of: Array("entry 3".utf8)) else { continue }
+      try fixture.flipBit(file.name, at: range.lowerBound)
+    }
+    let recovery = try QuorumRecovery(from: fixture.disk)
+    #expect(recovery.survivor.refusal != nil)
+    #expect(recovery.last.index == 2 && recovery.loss == Loss(3...5))
+    try createCluster(recovery)
+  }
+
+  @Test(arguments: [VoteFile.names, ManifestHeader.names, VoteFile.names + ManifestHeader.names])
+  func lostMetadataKeepsAllEntriesButCannotExcludeLoss(_ names: [String]) throws {
+    let fixture = try makeMember(snapshotAt: 5)
+    for name in names { try fixture.disk.remove(name) }
+    let recovery = try QuorumRecovery(from: fixture.disk)
+    #expect(recovery.last.index == 9 && recovery.loss == Loss(first: 10))
+    try createCluster(recovery)
+  }
+
+  @Test func existingLossRecordMustBeAccepted() throws {
+    let fixture = try SingleNodeFixture()
+    fixture.step(.peerObservedRollback(2))
+    fixture.step(.close)
+    let recovery = try QuorumRecovery(from: fixture.disk)
+    #expect(recovery.loss == Loss(first: 2))
+    try createCluster(recovery)
+  }
+
+  @Test func compactedLogWithoutSnapshotIsRejected() throws {
+    // The log of a recovered cluster starts right after its snapshot.
+    let disk = try createCluster(QuorumRecovery(from: makeMember(snapshotAt: 5).disk))
+    try disk.remove(SnapshotName(index: 5, term: 1).description)
+    let error = #expect(throws: LogError.self) { try QuorumRecovery(from: disk) }
+    #expect(error?.message.contains("walinspect salvage") == true)
   }
 
   @Test func emptyDirectoryAndStandaloneLogAreRejected() throws {
