@@ -27,4 +27,13 @@ import Testing
     #expect(text(reply, .resp2) == resp2)
     #expect(text(reply, .resp3) == resp3)
   }
+
+  @Test(arguments: ["~-1\r\n", "%-1\r\n", "\r\n", "*1\r\n\r\n"])
+  func malformedReplyIsRejected(_ text: String) {
+    #expect(throws: ProtocolError.self) {
+      let bytes = Bytes(text)
+      var consumed = 0
+      _ = try Reply(decoding: bytes.span, consumed: &consumed)
+    }
+  }
 }

@@ -27,6 +27,7 @@ extension Reply {
     guard offset < input.byteCount,
       let end = input.firstOffset(of: UInt8(ascii: "\r"), from: offset), end + 1 < input.byteCount
     else { return nil }
+    guard end > offset else { throw ProtocolError("empty line in reply") }
     let prefix = input.byte(at: offset)
     let line = input.extracting(offset + 1..<end)
     offset = end + 2
@@ -72,6 +73,7 @@ extension Reply {
   private static func decodeElements(
     in input: RawSpan, _ offset: inout Int, _ count: Int, _ depth: Int
   ) throws(ProtocolError) -> [Reply]? {
+    guard count >= 0 else { throw ProtocolError("negative element count in reply") }
     var items: [Reply] = []
     for _ in 0..<count {
       guard let item = try decodeReply(in: input, &offset, depth: depth + 1) else { return nil }
