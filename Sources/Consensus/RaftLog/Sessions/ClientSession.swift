@@ -34,23 +34,29 @@ where Base.Output: StorableOutput {
   ) async throws(ReplicatedLogError) -> Base.Output {
     requestNumber += 1
     self.lastCommand = command
-    return try await `repeat`(timeout: timeout)
+    return try await send(timeout: timeout, isRepeat: false)
   }
 
   /// Sends the last command again. It is applied only if it has not been applied before.
   ///
   /// - Parameter timeout: How long to keep retrying, as for `perform`.
   /// - Returns: The output from the one time that the command was applied.
-  /// - Throws: The errors of `perform`.
+  /// - Throws: `sessionExpired` if the session was evicted, or `cancelled`. Any other failure is
+  ///   reported as `unknownOutcome`, because an earlier call may have applied the command.
   /// - Precondition: `perform` has been called on this session.
   public func `repeat`(
     timeout: Duration = .seconds(30)
   ) async throws(ReplicatedLogError) -> Base.Output {
     precondition(requestNumber > 0, "the session has no command to repeat")
+    return try await send(timeout: timeout, isRepeat: true)
+  }
+
+  private func send(timeout: Duration, isRepeat: Bool) async throws(ReplicatedLogError)
+    -> Base.Output
+  {
     let entry = SessionEntry.request(session: id, number: requestNumber, lastCommand)
-    guard case .applied(let output) = try await log.performWithRetries(entry, timeout) else {
-      throw .sessionExpired(id)
-    }
+    let result = try await log.performWithRetries(entry, timeout, isRepeat: isRepeat)
+    guard case .applied(let output) = result else { throw .sessionExpired(id) }
     return output
   }
 }
@@ -76,13 +82,13 @@ extension ReplicatedLog {
   }
 
   fileprivate func performWithRetries<Base>(
-    _ entry: SessionEntry, _ timeout: Duration
+    _ entry: SessionEntry, _ timeout: Duration, isRepeat: Bool = false
   ) async throws(ReplicatedLogError) -> SessionMachine<Base>.Output
   where Machine == SessionMachine<Base> {
     let (deadline, encoded) = (ContinuousClock.now + timeout, entry.encoded)
     // True once an attempt may have been committed. From then on, report a failure as
     // `unknownOutcome`, because the rejection of a retry says nothing about the earlier attempt.
-    var mayBeCommitted = false
+    var mayBeCommitted = isRepeat
     while true {
       do throws(ReplicatedLogError) {
         return try await perform(encoded)
@@ -91,7 +97,7 @@ extension ReplicatedLog {
         mayBeCommitted = mayBeCommitted || isUnknown
         let isRetryable = isUnknown || error.code == .notLeader || error.code == .overloaded
         guard isRetryable, ContinuousClock.now < deadline else {
-          throw mayBeCommitted ? .unknownOutcome : error
+          throw mayBeCommitted && error.code != .cancelled ? .unknownOutcome : error
         }
       }
       do { try await Task.sleep(for: .milliseconds(10)) } catch { throw .cancelled }
