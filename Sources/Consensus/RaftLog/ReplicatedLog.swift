@@ -353,15 +353,16 @@ public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
     try await runtime.changeCluster(.reconfigure(change))
   }
 
-  /// Transfers leadership to another voter and waits until this node has stepped down.
+  /// Transfers leadership to another voter and waits until that voter is the leader.
   ///
   /// Call this on the leader. See the Raft dissertation, section 3.10.
   ///
   /// - Parameter target: The ID of the voter that should become the leader.
   /// - Throws: `notLeader` on a follower. `invalidRequest` if the target is not another voter.
-  ///   `unknownOutcome` if the target did not take over in time; it may still do so.
+  ///   `unknownOutcome` if the target did not take over in time or another node was elected. The
+  ///   target may still take over, and this node may have stepped down.
   public func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
-    _ = try await runtime.changeCluster(.transferLeadership(to: target))
+    try await runtime.transferLeadership(to: target)
   }
 
   // MARK: Maintenance

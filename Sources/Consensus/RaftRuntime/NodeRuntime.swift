@@ -9,6 +9,9 @@ package import RaftNode
 /// Every request completes exactly once, on an unspecified thread. The class is not generic over
 /// the state machine, so that the append path is specialized within this module.
 package final class NodeRuntime: Sendable {
+  /// How long a leadership transfer waits for a new leader after this node has stepped down.
+  private static let successorTimeout = Duration.seconds(5)
+
   package let leaderTimeout: Duration
   private let host: any NodeHost
   private let applier: any AnyApplier
@@ -123,6 +126,19 @@ package final class NodeRuntime: Sendable {
     try await administer { $0.changeCluster(change, $1) }
   }
 
+  /// Transfers leadership and waits until this node follows `target`.
+  package func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
+    // The core completes a transfer when the leader steps down, whatever the reason.
+    _ = try await changeCluster(.transferLeadership(to: target))
+    let deadline = host.now + Self.successorTimeout
+    while let status = try? await status() {
+      if status.leader == target { return }
+      guard status.leader == nil, host.now < deadline, !Task.isCancelled else { break }
+      try? await waitForRetry()
+    }
+    throw Task.isCancelled ? .cancelled : .transferUnconfirmed(to: target)
+  }
+
   package func takeSnapshot() async throws(ReplicatedLogError) -> LogIndex {
     try await administer { $0.takeSnapshot($1) }
   }
@@ -160,8 +176,12 @@ package final class NodeRuntime: Sendable {
           host.now - start < leaderTimeout
         else { throw error }
       }
-      try await onLoop { loop, reply in loop.proposals.waitForRetry(reply, context: loop) }
+      try await waitForRetry()
     }
+  }
+
+  private func waitForRetry() async throws(ReplicatedLogError) {
+    try await onLoop { loop, reply in loop.proposals.waitForRetry(reply, context: loop) }
   }
 
   /// Runs a request on the event loop and waits for its reply.

@@ -96,6 +96,13 @@ extension ReplicatedLogError {
     )
   }
 
+  static func transferUnconfirmed(to target: NodeID) -> ReplicatedLogError {
+    ReplicatedLogError(
+      .unknownOutcome,
+      "this node stepped down, but node \(target) is not known to have taken over; "
+        + "check which node is the leader")
+  }
+
   static func outputUnknown(at index: LogIndex) -> ReplicatedLogError {
     ReplicatedLogError(
       .unknownOutput,
