@@ -87,6 +87,36 @@ import Testing
     #expect(try cluster.read { $0.base.value } == 20)
   }
 
+  /// The code `stopped` would tell the caller that the command had no effect.
+  @Test func failedRepeatOfAppliedCommandHasUnknownOutcome() async throws {
+    let cluster = try TestCluster(nodes: 1) { _ in SessionMachine(Sum()) }
+    let log = cluster[try cluster.leader()]
+    let error = await #expect(throws: ReplicatedLogError.self) {
+      try await cluster.run {
+        var session = try await log.openSession()
+        _ = try await session.perform(Bytes("1"))
+        log.stop()
+        try await log.run()
+        return try await session.repeat()
+      }
+    }
+    #expect(error?.code == .unknownOutcome)
+  }
+
+  /// An isolated leader steps down. With some of the delays, it does so during the transfer.
+  @Test(arguments: [0, 100, 200, 300])
+  func transferFromIsolatedLeaderFails(_ delayMilliseconds: Int) async throws {
+    let cluster = try makeCluster()
+    let leader = try cluster.leader()
+    let log = cluster[leader]
+    cluster.isolate(leader)
+    cluster.advance(by: .milliseconds(delayMilliseconds))
+    let transfer = Task.immediate { try await log.transferLeadership(to: leader % 3 + 1) }
+    await #expect(throws: ReplicatedLogError.self) {
+      try await cluster.run { try await transfer.value }
+    }
+  }
+
   private func suffrages(_ cluster: TestCluster<Sum>) async throws -> [NodeID: Suffrage] {
     let leader = cluster[try cluster.leader()]
     let status = try await cluster.run { try await leader.status() }
