@@ -95,7 +95,8 @@ extension SessionTable {
   ) throws(E) {
     guard lastSessionID > 0 else { return }
     var chunk = emptyChunk
-    for (id, session) in sessions {
+    // Sort the sessions, because their order in the table differs between processes.
+    for (id, session) in sessions.sorted(by: { $0.key < $1.key }) {
       chunk.u64(id)
       chunk.u64(session.lastSequence)
       chunk.u64(session.lastUsed)

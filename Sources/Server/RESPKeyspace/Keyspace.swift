@@ -34,7 +34,13 @@ package struct Keyspace: Sendable {
   }
 
   /// All keys and their values, in unspecified order.
-  var keysAndValues: some Sequence<(key: [UInt8], value: StoredValue)> { values }
+  ///
+  /// A small keyspace is sorted so that simulations are reproducible. The order of the hash tree
+  /// differs between processes, and affects the compressed size of a snapshot.
+  var keysAndValues: AnySequence<(key: [UInt8], value: StoredValue)> {
+    guard count <= 4096 else { return AnySequence(values) }
+    return AnySequence(values.sorted { $0.key.lexicographicallyPrecedes($1.key) })
+  }
 }
 
 /// The value stored under a key.

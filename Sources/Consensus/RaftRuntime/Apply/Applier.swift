@@ -201,9 +201,9 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
   }
 
   private func failProposers(where shouldFail: (AnyProposalWaiter) -> Bool) {
-    for (index, proposer) in proposers where shouldFail(proposer) {
-      proposers[index] = nil
-      proposer.fail(.outputUnknown(at: index))
+    // Use log order, because the order of a dictionary would make simulations irreproducible.
+    for index in proposers.filter({ shouldFail($0.value) }).keys.sorted() {
+      proposers.removeValue(forKey: index)?.fail(.outputUnknown(at: index))
     }
   }
 }

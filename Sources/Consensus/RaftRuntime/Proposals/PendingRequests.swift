@@ -56,8 +56,13 @@ struct PendingRequests {
   /// complete with an unknown outcome, and reads fail with `stopped`.
   mutating func removeAll() -> [() -> Void] {
     defer { self = PendingRequests() }
-    return batches.values.map { item in { item.batch.resolve(.unknown) } }
-      + changes.values.map { reply in { reply(.unknown) } }
-      + reads.values.map { reply in { reply(.failure(.stopped)) } }
+    return Self.inOrder(batches).map { item in { item.batch.resolve(.unknown) } }
+      + Self.inOrder(changes).map { reply in { reply(.unknown) } }
+      + Self.inOrder(reads).map { reply in { reply(.failure(.stopped)) } }
+  }
+
+  /// Sorts requests by ID, because the order of a dictionary would make simulations irreproducible.
+  private static func inOrder<Request>(_ requests: [RequestID: Request]) -> [Request] {
+    requests.sorted { $0.key.rawValue < $1.key.rawValue }.map(\.value)
   }
 }
