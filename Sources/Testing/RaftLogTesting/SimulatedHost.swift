@@ -8,7 +8,7 @@ import Synchronization
 ///
 /// Invariants:
 /// - A killed host runs no more work.
-/// - All messages have the same latency, so those between two nodes arrive in order, as with TCP.
+/// - The packets of a connection arrive in order, as with TCP.
 package final class SimulatedHost: NodeHost {
   private struct State {
     var isUp = true
@@ -28,6 +28,8 @@ package final class SimulatedHost: NodeHost {
     var targets: [NodeID]
     /// The remote host, or nil while disconnected.
     var host: SimulatedHost?
+    /// The time before which no packet arrives, in nanoseconds.
+    var stalledUntil: UInt64 = 0
 
     mutating func rotateTargets() {
       host = nil
@@ -51,7 +53,7 @@ package final class SimulatedHost: NodeHost {
     world.add(self)
   }
 
-  var isUp: Bool { state.withLock { $0.isUp } }
+  package var isUp: Bool { state.withLock { $0.isUp } }
 
   /// Simulates a process crash. Pending work never runs.
   func kill() {
@@ -59,6 +61,30 @@ package final class SimulatedHost: NodeHost {
       state.isUp = false
       state.delegate = nil
       state.links = [:]
+    }
+  }
+
+  /// Delays the work that is submitted to a lane from now on until `time`, in nanoseconds.
+  package func stall(_ lane: HostLane, until time: UInt64) {
+    state.withLock { $0.laneBusyUntil[lane] = max($0.laneBusyUntil[lane] ?? 0, time) }
+  }
+
+  /// Delays the packets that are sent to a peer from now on until `time`, in nanoseconds. Neither
+  /// node is notified.
+  package func stallLink(to peer: NodeID, until time: UInt64) {
+    state.withLock { state in
+      guard let link = state.links[peer] else { return }
+      state.links[peer]?.stalledUntil = max(link.stalledUntil, time)
+    }
+  }
+
+  /// Closes the outbound connections to `other`, notifies both nodes, and reconnects.
+  package func resetConnections(to other: SimulatedHost) {
+    let (links, incarnation) = state.withLock { ($0.links, $0.incarnation) }
+    for peer in links.keys.sorted() where links[peer]?.host === other { dropConnection(peer) }
+    let identity = PeerIdentity(id: id, incarnation: incarnation)
+    world.schedule(other, at: world.now + Self.messageLatency) {
+      other.state.withLock { $0.delegate }?.inboundClosed(identity)
     }
   }
 
@@ -169,17 +195,23 @@ package final class SimulatedHost: NodeHost {
 
   package func send(_ packet: Packet) -> Bool {
     let peer = packet.envelope.to
-    guard let other = state.withLock({ $0.links[peer]?.host }) else { return false }
+    guard let link = state.withLock({ $0.links[peer] }), let other = link.host else { return false }
     guard world.reachableHost(peer, from: id) === other else {
       dropConnection(peer)
       return false
     }
     let incarnation = state.withLock { $0.incarnation }
-    world.schedule(other, at: world.now + Self.messageLatency, as: .message) { [self] in
+    let arrival = max(world.now + Self.messageLatency, link.stalledUntil)
+    world.schedule(other, at: arrival, as: .message) { [self] in
       // The network may have been partitioned while the packet was in flight.
       guard world.reachableHost(other.id, from: id) === other else { return }
       let delegate = other.state.withLock { $0.delegate }
-      if delegate?.acceptedGroup != nil { try? delegate?.received(packet, from: incarnation) }
+      guard let delegate, delegate.acceptedGroup != nil else { return }
+      do {
+        try delegate.received(packet, from: incarnation)
+      } catch {
+        world.protocolViolation = "node \(other.id) rejected a packet from node \(id): \(error)"
+      }
     }
     return true
   }

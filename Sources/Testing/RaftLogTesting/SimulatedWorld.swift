@@ -32,6 +32,9 @@ package final class SimulatedWorld: Sendable {
     var runningHost: ObjectIdentifier?
     /// The nodes that are partitioned from all other nodes.
     var isolated: Set<NodeID> = []
+    /// The pairs of nodes that are partitioned from each other.
+    var separated: [(NodeID, NodeID)] = []
+    var protocolViolation: String?
     var hosts: [NodeID: SimulatedHost] = [:]
   }
 
@@ -64,12 +67,25 @@ package final class SimulatedWorld: Sendable {
   func add(_ host: SimulatedHost) { state.withLock { $0.hosts[host.id] = host } }
   func host(_ id: NodeID) -> SimulatedHost? { state.withLock { $0.hosts[id] } }
   func isolate(_ id: NodeID) { state.withLock { _ = $0.isolated.insert(id) } }
-  func heal() { state.withLock { $0.isolated = [] } }
+  package func separate(_ a: NodeID, from b: NodeID) {
+    state.withLock { $0.separated += [(a, b), (b, a)] }
+  }
+  func heal() { state.withLock { ($0.isolated, $0.separated) = ([], []) } }
+
+  /// Describes the latest packet that its receiver rejected as a violation of the protocol.
+  package var protocolViolation: String? {
+    get { state.withLock { $0.protocolViolation } }
+    set { state.withLock { $0.protocolViolation = newValue } }
+  }
+
+  /// Releases all hosts and events, which hold references to this object.
+  package func shutdown() { state.withLock { ($0.hosts, $0.events) = ([:], EventQueue()) } }
 
   /// Returns the host of node `id`, or nil if it is down or partitioned from `other`.
   func reachableHost(_ id: NodeID, from other: NodeID) -> SimulatedHost? {
     state.withLock { state in
-      guard state.isolated.isDisjoint(with: [id, other]), let host = state.hosts[id], host.isUp
+      guard state.isolated.isDisjoint(with: [id, other]), let host = state.hosts[id], host.isUp,
+        !state.separated.contains(where: { $0 == (id, other) })
       else { return nil }
       return host
     }

@@ -1,11 +1,11 @@
 public import LogBuffers
 public import LogFormat
 import LogStorage
-import Logging
+package import Logging
 import Raft
 public import RaftLog
 public import RaftNode
-import SimulatedIO
+package import SimulatedIO
 
 /// A simulated cluster for testing a state machine and an application's error handling.
 ///
@@ -32,6 +32,7 @@ public final class TestCluster<Machine: StateMachine> {
   private let initialMembers: [PeerAddress]
   private let options: NodeOptions
   private let leaderTimeout: Duration
+  private let logger: Logger
   private let makeMachine: (NodeID) throws -> sending Machine
   private var members: [NodeID: Member] = [:]
 
@@ -50,12 +51,22 @@ public final class TestCluster<Machine: StateMachine> {
   ///   - leaderTimeout: The `ReplicatedLogOptions.leaderTimeout` of every node, in simulated time.
   ///   - machine: Creates a node's state machine each time the node starts.
   /// - Throws: `NodeError` or `LogError` if the options are invalid, or an error from `machine`.
-  public init(
+  public convenience init(
     nodes: Int = 3, seed: UInt64 = 1, options: NodeOptions = .small,
     leaderTimeout: Duration = ReplicatedLogOptions.defaultLeaderTimeout,
     machine: @escaping (NodeID) throws -> sending Machine
   ) throws {
-    world = SimulatedWorld(seed: seed)
+    try self.init(
+      nodes: nodes, in: SimulatedWorld(seed: seed), options: options, leaderTimeout: leaderTimeout,
+      logger: Logger(label: "raftlog") { _ in SwiftLogNoOpLogHandler() }, machine: machine)
+  }
+
+  package init(
+    nodes: Int, in world: SimulatedWorld, options: NodeOptions, leaderTimeout: Duration,
+    logger: Logger, machine: @escaping (NodeID) throws -> sending Machine
+  ) throws {
+    self.world = world
+    self.logger = logger
     initialMembers = (1...NodeID(nodes)).map(SimulatedWorld.address)
     self.options = options
     self.leaderTimeout = leaderTimeout
@@ -68,7 +79,7 @@ public final class TestCluster<Machine: StateMachine> {
     var options = ReplicatedLogOptions(
       id: id, path: "node\(id)",
       peers: isInitialMember ? initialMembers : [SimulatedWorld.address(of: id)],
-      logger: Logger(label: "raftlog") { _ in SwiftLogNoOpLogHandler() })
+      logger: logger)
     if !isInitialMember { options.join = nodes.filter { $0 != id }.map(SimulatedWorld.address) }
     options.node = self.options
     options.leaderTimeout = leaderTimeout
@@ -86,7 +97,13 @@ public final class TestCluster<Machine: StateMachine> {
   public subscript(id: NodeID) -> ReplicatedLog<Machine> { member(id).log }
 
   /// Returns a node's host, so that a server can share its event loop.
-  package func host(of node: NodeID) -> any NodeHost { member(node).host }
+  package func host(of node: NodeID) -> SimulatedHost { member(node).host }
+
+  /// A node's disk. Replace it only after killing the node.
+  package subscript(diskOf node: NodeID) -> SimulatedDisk {
+    get { member(node).disk }
+    set { members[node]!.disk = newValue }
+  }
 
   private func member(_ id: NodeID) -> Member {
     guard let member = members[id] else { preconditionFailure("node \(id) does not exist") }
