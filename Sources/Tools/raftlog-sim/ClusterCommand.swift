@@ -1,5 +1,4 @@
 import ArgumentParser
-import CLogPOSIX
 import RaftLogToolSupport
 import RaftSimulation
 import Synchronization
@@ -44,42 +43,19 @@ struct ClusterCommand: ParsableCommand {
   @Flag(help: "Print every event as a line of JSON. Requires --seed.")
   var trace = false
 
-  /// No new runs start after this many failures.
-  private static let failuresMax = 5
-
-  private struct Totals {
-    var report = ClusterReport()
-    var failedSeeds: [UInt64] = []
-    var hash: UInt64 = 0
-  }
-
   func run() throws {
     if let seed = seedOptions.seed, trace { return try printTrace(of: seed) }
-    raftlog_report_seed_on_trap()
-    let seeds = seedOptions.range(defaultLast: 1000)
-    let next = Mutex<UInt64?>(seeds.lowerBound)
-    let totals = Mutex(Totals())
-    let progress = Mutex(ProgressLine("runs"))
+    let report = Mutex(ClusterReport())
     let start = ContinuousClock.now
-    try runThreads(threads) { _ in
-      while let seed = next.withLock({ claimSeed(&$0, of: seeds) }) {
-        raftlog_set_current_seed(seed)
-        let explorer = ClusterExplorer(seed: seed, steps: steps)
-        let result = explorer.run()
-        let completed = totals.withLock { totals in
-          totals.report.add(result.report)
-          // Combine with XOR so that the hash does not depend on the order in which runs finish.
-          totals.hash ^= result.traceHash &* (seed | 1)
-          if result.violation != nil { totals.failedSeeds.append(seed) }
-          if totals.failedSeeds.count >= Self.failuresMax { next.withLock { $0 = nil } }
-          return totals.report.seeds
-        }
-        progress.withLock { $0.show(completed, of: seeds.count) }
-        if let violation = result.violation { printFailure(violation, explorer, result) }
-      }
+    let search = try SeedSearch.run(seedOptions.range(defaultLast: 1000), threads: threads) {
+      seed in
+      let explorer = ClusterExplorer(seed: seed, steps: steps)
+      let result = explorer.run()
+      report.withLock { $0.add(result.report) }
+      if let violation = result.violation { printFailure(violation, explorer, result) }
+      return (result.traceHash, result.violation != nil)
     }
-    progress.withLock { $0.clear() }
-    try printReport(totals.withLock { $0 }, elapsed: ContinuousClock.now - start)
+    try printReport(report.withLock { $0 }, search, elapsed: ContinuousClock.now - start)
   }
 
   private func printTrace(of seed: UInt64) throws {
@@ -101,12 +77,6 @@ struct ClusterCommand: ParsableCommand {
     throw ExitCode(1)
   }
 
-  private func claimSeed(_ next: inout UInt64?, of seeds: ClosedRange<UInt64>) -> UInt64? {
-    guard let seed = next else { return nil }
-    next = seed < seeds.upperBound ? seed + 1 : nil
-    return seed
-  }
-
   private func printFailure(
     _ violation: String, _ explorer: ClusterExplorer, _ result: ClusterRunResult
   ) {
@@ -121,11 +91,10 @@ struct ClusterCommand: ParsableCommand {
     print(lines.joined(separator: "\n"))
   }
 
-  private func printReport(_ totals: Totals, elapsed time: Duration) throws {
-    let report = totals.report
-    func line(_ label: String, _ value: some CustomStringConvertible) {
-      print(label + String(repeating: " ", count: max(1, 48 - label.count)) + "\(value)")
-    }
+  private func printReport(_ report: ClusterReport, _ search: SeedSearch, elapsed time: Duration)
+    throws
+  {
+    let line = SeedSearch.line
     let hours = Double(report.time) / 3.6e12
     let seconds = Double(time.components.seconds) + Double(time.components.attoseconds) / 1e18
     line("seeds", report.seeds)
@@ -143,13 +112,7 @@ struct ClusterCommand: ParsableCommand {
     }
     print("coverage:")
     for point in CoveragePoint.allCases { line("  \(point.rawValue)", report.coverage[point] ?? 0) }
-    line("trace hash", String(totals.hash, radix: 16))
-    line("failures", totals.failedSeeds.count)
-    guard totals.failedSeeds.isEmpty else {
-      // Repeat the seeds, because the failure reports may have scrolled out of view.
-      line("failed seeds", totals.failedSeeds.map(String.init).joined(separator: " "))
-      throw ExitCode(1)
-    }
+    try search.printVerdict()
     let missing =
       ClusterFault.allCases.filter { report.faultCounts[$0] ?? 0 == 0 }.map(\.rawValue)
       + CoveragePoint.allCases.filter {
