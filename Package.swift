@@ -109,13 +109,16 @@ let package = Package(
     module("Testing/SimulatedIO", "LogFormat", "LogIO", collections("HeapModule")),
     module("Testing/RaftLogTesting", "RaftLog", "SimulatedIO"),
     module("Testing/RaftSimulation", "RaftNode", "SimulatedIO"),
+    module(
+      "Testing/RuntimeSimulation", "RaftSimulation", "RaftLogTesting", "RESPServer",
+      nio("NIOEmbedded")),
 
     cModule("Tools/CLogProbe"),
     module("Tools/RaftLogToolSupport", "LogRecovery", arguments),
     module("Tools/RaftClusterTools", "RaftLogToolSupport", "RaftTransport", "RESPCodec"),
     module("Tools/LogInspection", "RaftLogToolSupport", "RaftNode", "RESPKeyspace"),
     program("Tools/walinspect", "LogInspection"),
-    program("Tools/raftlog-sim", "RaftSimulation", "RaftLogToolSupport"),
+    program("Tools/raftlog-sim", "RuntimeSimulation", "RaftLogToolSupport"),
     program(
       "Tools/RaftLogCLI", "RESPServer", "RaftClusterTools", "LogInspection", configuration,
       nio("NIOHTTP1")),
@@ -141,6 +144,7 @@ let package = Package(
     tests("RESPServer", "RaftLogTesting", nio("NIOEmbedded")),
     tests("RaftLogTesting"),
     tests("RaftSimulation"),
+    tests("RuntimeSimulation", "RaftLogToolSupport"),
     tests("RaftLogToolSupport"),
   ]
 )

@@ -30,6 +30,18 @@ def test_clusters_reach_every_coverage_point(seeds):
     simulate("cluster", seeds(5000), "--require-coverage")
 
 
+def test_runtime(seeds, scale):
+    simulate("runtime", seeds(scale(300, extended=5000)), "--require-coverage")
+
+
+def test_runtime_is_reproducible_across_processes(seeds):
+    def trace_hash(threads):
+        report = simulate("runtime", seeds(40), "--threads", threads).stdout
+        return next(line for line in report.splitlines() if line.startswith("trace hash"))
+
+    assert trace_hash(1) == trace_hash(2)
+
+
 def test_storage_recovers_from_crash_states(seeds, scale):
     states = scale(50_000, extended=1_000_000)
     simulate("storage", seeds(9_000_000), "--sequences=1", "--states", states, "--at-least", states)

@@ -1,0 +1,59 @@
+import LogBuffers
+import NIOCore
+import NIOEmbedded
+import RESPCodec
+import RESPServer
+
+/// The client's end of a connection to the production server handler, over an embedded channel.
+final class RedisConnection: ChannelDuplexHandler {
+  typealias InboundIn = ByteBuffer
+  typealias OutboundIn = ByteBuffer
+
+  private let channel = EmbeddedChannel()
+  private var received: [UInt8] = []
+  private var consumed = 0
+  private var reader: CheckedContinuation<Void, Never>?
+  /// Whether `disconnect` was called, as opposed to the server closing the connection.
+  private(set) var wasDisconnected = false
+
+  init(to service: ClientService) throws {
+    try channel.pipeline.syncOperations.addHandlers([self, service.makeHandler()])
+    channel.connect(to: try SocketAddress(unixDomainSocketPath: "client"), promise: nil)
+  }
+
+  func send(_ bytes: some Sequence<UInt8>) throws {
+    if channel.isActive { try channel.writeInbound(ByteBuffer(bytes: bytes)) }
+  }
+
+  /// Tells the server that no more requests follow.
+  func halfClose() { channel.pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed) }
+
+  func disconnect() {
+    wasDisconnected = true
+    _ = try? channel.finish(acceptAlreadyClosed: true)
+  }
+
+  /// Waits for the next reply. Returns nil if the connection closes first.
+  func nextReply() async throws -> Reply? {
+    while true {
+      if let reply = try decodeReply(in: received) { return reply }
+      guard channel.isActive else { return nil }
+      await withCheckedContinuation { reader = $0 }
+    }
+  }
+
+  private func decodeReply(in bytes: [UInt8]) throws -> Reply? {
+    try Reply(decoding: bytes.rawSpan, consumed: &consumed)
+  }
+
+  func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
+    if !wasDisconnected { received += unwrapOutboundIn(data).readableBytesView }
+    promise?.succeed()
+    reader.take()?.resume()
+  }
+
+  func channelInactive(context: ChannelHandlerContext) {
+    reader.take()?.resume()
+    context.fireChannelInactive()
+  }
+}

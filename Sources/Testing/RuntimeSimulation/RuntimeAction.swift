@@ -1,0 +1,31 @@
+import LogFormat
+
+/// A fault or an administrative request.
+package struct RuntimeAction: Sendable {
+  enum Kind: CaseIterable {
+    case crash, powerCut, blackout, gracefulRestart
+    case isolate, separate, heal, stallLinks, dropConnection, disconnectClients
+    case stallLane, fillDisk
+    case transferLeadership, changeMembers, snapshot
+  }
+
+  let kind: Kind
+  let time: Duration
+  /// Determines the target and the other details, so that removing an action while shrinking a run
+  /// does not change the random choices of the others.
+  let seed: UInt64
+}
+
+extension SplitMix64 {
+  mutating func next(below limit: Int) -> Int { Int(next() % UInt64(limit)) }
+  mutating func oneIn(_ count: Int) -> Bool { next(below: count) == 0 }
+  mutating func pick<Element>(_ choices: [Element]) -> Element {
+    choices[next(below: choices.count)]
+  }
+
+  /// Returns a duration below `limit`. Half of the results are a hundred times shorter, so that
+  /// events often fall within one round of replication.
+  mutating func delay(below limit: Duration) -> Duration {
+    .microseconds(next(below: Int(limit / .microseconds(oneIn(2) ? 100 : 1))))
+  }
+}

@@ -1,0 +1,134 @@
+import LogFormat
+import Raft
+import RaftLog
+import RaftLogTesting
+import SimulatedIO
+
+extension RuntimeCluster {
+  func perform(_ action: RuntimeAction) throws {
+    var random = SplitMix64(seed: action.seed)
+    let node = randomNode(&random)
+    let (host, log) = (nodes.host(of: node), nodes[node])
+    let peers = nodes.nodes.filter { $0 != node }
+    // The cluster is idle most of the time, so delay half of the actions until it is writing.
+    let interrupted = random.oneIn(2) ? runUntilDiskMutation(of: node, &random) : nil
+    let end = world.now + UInt64(random.next(below: 600_000_000))
+    oracle.recordAction("\(action.kind) node \(node)")
+    switch action.kind {
+    case .crash: crash(node, at: interrupted, cutsPower: false, &random)
+    case .powerCut: crash(node, at: interrupted, cutsPower: true, &random)
+    case .blackout:
+      crash(node, at: interrupted, cutsPower: true, &random)
+      for peer in peers { crash(peer, at: nil, cutsPower: true, &random) }
+    case .gracefulRestart: log.stop()
+    case .isolate:
+      nodes.heal()
+      nodes.isolate(node)
+    case .separate: for peer in peers where random.oneIn(2) { world.separate(node, from: peer) }
+    case .heal: heal()
+    case .stallLinks:
+      let (stallsOutbound, stallsInbound) = random.pick([
+        (true, false), (false, true), (true, true),
+      ])
+      for peer in peers {
+        if stallsOutbound { host.stallLink(to: peer, until: end) }
+        if stallsInbound { nodes.host(of: peer).stallLink(to: node, until: end) }
+      }
+    case .dropConnection:
+      for peer in peers where random.oneIn(2) { host.resetConnections(to: nodes.host(of: peer)) }
+    case .disconnectClients: workload.disconnectClients(of: node)
+    case .stallLane:
+      host.stall(random.pick(HostLane.allCases + [.writer, .stateMachine]), until: end)
+    case .fillDisk:
+      let disk = nodes[diskOf: node]
+      disk.capacity = disk.usedBytes + random.pick([0, 20_000])
+    case .transferLeadership: transferLeadership(to: node)
+    case .changeMembers: try changeMembers(node, &random)
+    case .snapshot: request(.snapshot) { try await log.takeSnapshot() }
+    }
+  }
+
+  /// Removes all partitions and limits on disk space.
+  func heal() {
+    nodes.heal()
+    for node in nodes.nodes { nodes[diskOf: node].capacity = nil }
+  }
+
+  /// Runs until the end of the event in which a node performs one of its next disk mutations.
+  ///
+  /// - Returns: The state of the disk before that mutation, or nil if the node stayed idle. The
+  ///   node learns the result of a disk job in a later event, so a crash may return to this state.
+  private func runUntilDiskMutation(of node: NodeID, _ random: inout SplitMix64) -> DiskState? {
+    let (disk, deadline) = (nodes[diskOf: node], world.now + 50_000_000)
+    var remaining = 1 + random.next(below: random.pick([2, 2, 4, 30]))
+    var state: DiskState?
+    disk.willMutate = {
+      remaining -= 1
+      if remaining == 0 { state = $0 }
+    }
+    while state == nil, world.step(until: deadline) {}
+    disk.willMutate = nil
+    return state
+  }
+
+  private func crash(
+    _ node: NodeID, at interrupted: DiskState?, cutsPower: Bool, _ random: inout SplitMix64
+  ) {
+    if nodes.isUp(node) { oracle.count(cutsPower ? .powerCut : .crash) }
+    if interrupted != nil { oracle.count(.interruptedJob) }
+    kill(node, closesSockets: !cutsPower)
+    var state = interrupted ?? nodes[diskOf: node].state
+    if cutsPower {
+      let images = CrashImages(
+        state: state, directory: random.pick([.ordered, .weak]), allowsGarbage: false,
+        exhaustiveMax: 3)
+      state = images.randomImage(using: &random).state
+    }
+    nodes[diskOf: node] = SimulatedDisk(state)
+  }
+
+  // MARK: Administrative requests
+
+  /// Starts a request that may fail but must complete, and counts `event` if it succeeds.
+  private func request(
+    _ event: RuntimeRunResult.Event, _ body: @escaping @Sendable () async throws -> Void
+  ) {
+    tasks.start("\(event) request") { [oracle] in
+      do {
+        try await body()
+        oracle.count(event)
+      } catch {
+        oracle.note("\(event) request failed: \(error)")
+      }
+    }
+  }
+
+  private func transferLeadership(to target: NodeID) {
+    guard let term = oracle.leaders.keys.max(), let leader = lastLeader else { return }
+    request(.transfer) { [oracle, log = nodes[leader]] in
+      try await log.transferLeadership(to: target)
+      if !oracle.leaders.contains(where: { $0.key > term && $0.value == target }) {
+        oracle.recordViolation("a transfer to node \(target) succeeded, but it was not elected")
+      }
+    }
+  }
+
+  /// Adds, promotes, removes or replaces `node`. Removed nodes keep running and receiving requests.
+  private func changeMembers(_ node: NodeID, _ random: inout SplitMix64) throws {
+    let (log, choice) = (nodes[lastLeader ?? node], random.next(below: 6))
+    var added = random.pick(nodes.nodes)
+    if choice < 3, nodes.nodes.count < plan.nodes + 2 {
+      added = NodeID(nodes.nodes.count + 1)
+      try nodes.join(added)
+    }
+    request(.membershipChange) { [address = nodes.address(of: added)] in
+      switch choice {
+      case 0: try await log.add(address)
+      case 1: try await log.add(address, replacing: node)
+      case 2: try await log.addLearner(address)
+      case 3: try await log.promote(node)
+      default: try await log.remove(node)
+      }
+    }
+  }
+}

@@ -1,0 +1,127 @@
+import LogFormat
+import RaftLog
+import RaftLogTesting
+import SimulatedIO
+
+/// One simulation run: a `TestCluster`, its clients, and a supervisor that restarts stopped nodes.
+final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
+  let plan: RuntimePlan
+  let workload: Clients
+  let oracle: RuntimeOracle
+  let nodes: TestCluster<Clients.Machine>
+  let tasks: SimulatedTasks
+  /// Whether the clients may start new requests.
+  private var hasLoad = true
+  private var restartTimes: [NodeID: Duration] = [:]
+  private var random: SplitMix64
+
+  var world: SimulatedWorld { oracle.world }
+  /// The winner of the latest election, which may no longer be the leader.
+  var lastLeader: NodeID? { oracle.leaders.max { $0.key < $1.key }?.value }
+
+  init(_ plan: RuntimePlan, _ workload: Clients, _ oracle: RuntimeOracle, seed: UInt64) throws {
+    (self.plan, self.workload, self.oracle) = (plan, workload, oracle)
+    random = SplitMix64(seed: seed)
+    tasks = SimulatedTasks(in: oracle.world)
+    // The Redis server waits for a leader itself.
+    nodes = try TestCluster(
+      nodes: plan.nodes, in: oracle.world, options: plan.options,
+      leaderTimeout: plan.usesRedis ? .zero : plan.leaderTimeout, logger: oracle.logger
+    ) { _ in Clients.makeMachine() }
+  }
+
+  /// Runs the clients and performs the actions, and starts the liveness phase at `end`.
+  func run(_ actions: [RuntimeAction], until end: Duration) throws {
+    defer { shutdown() }
+    for client in 1...plan.clients {
+      tasks.start("client \(client)") { [self, generator = random.split()] in
+        var random = generator
+        while hasLoad {
+          await workload.runClient(on: self, &random)
+          await pause(&random)
+        }
+      }
+    }
+    for action in actions {
+      try advance(to: action.time)
+      guard oracle.result.violation == nil else { return }
+      try perform(action)
+    }
+    try advance(to: end)
+    hasLoad = false
+    try converge()
+    if oracle.result.violation == nil { oracle.checkHistory() }
+  }
+
+  private func shutdown() {
+    hasLoad = false
+    for node in nodes.nodes { kill(node) }
+    // After a violation, tasks may still be running. Let them finish, so that they free the nodes.
+    nodes.advance(by: .seconds(10))
+    world.shutdown()
+  }
+
+  /// Returns a random node, with a preference for the leader.
+  func randomNode(_ random: inout SplitMix64) -> NodeID {
+    let node = random.pick(nodes.nodes)
+    return random.oneIn(3) ? lastLeader ?? node : node
+  }
+
+  /// Waits between two requests of a client.
+  func pause(_ random: inout SplitMix64) async {
+    await tasks.sleep(for: random.delay(below: .milliseconds(200)))
+  }
+
+  /// Runs the simulation until `time`, a violation, or `isDone` returns true.
+  func advance(to time: Duration, orUntil isDone: () -> Bool = { false }) throws {
+    while nodes.now < time, oracle.result.violation == nil, !isDone() {
+      nodes.advance(by: min(.milliseconds(10), time - nodes.now))
+      if let violation = world.protocolViolation { oracle.recordViolation(violation) }
+      for node in nodes.nodes where !nodes.isUp(node) {
+        kill(node)
+        if restartTimes[node]! <= nodes.now { try restart(node) }
+      }
+    }
+  }
+
+  // MARK: Stopping and restarting
+
+  /// Ends a node's process, if it is running, and schedules its restart.
+  ///
+  /// If `closesSockets` is false, as in a power failure, the peers are not notified.
+  func kill(_ node: NodeID, closesSockets: Bool = true) {
+    guard nodes.host(of: node).isUp else { return }
+    let wasDiskFull = nodes[diskOf: node].diskFullErrors > 0
+    if wasDiskFull { oracle.count(.fullDisk) }
+    switch nodes[node].outcome {
+    case nil: break
+    case .success: oracle.count(.cleanShutdown)
+    case .failure(let error):
+      oracle.note("node \(node) failed: \(error)")
+      if !wasDiskFull || (error as? NodeError)?.code == .inconsistent {
+        oracle.recordViolation("node \(node) failed: \(error)")
+      }
+    }
+    workload.disconnectClients(of: node)
+    nodes.kill(node)
+    if closesSockets { resetConnections(of: node) }
+    restartTimes[node] = nodes.now + random.delay(below: .milliseconds(600))
+  }
+
+  /// Restarts a stopped node.
+  ///
+  /// Every restart goes through this method, so it is the place to damage a stopped node's disk,
+  /// `nodes[diskOf: node]`.
+  private func restart(_ node: NodeID) throws {
+    oracle.note("restart node \(node)")
+    resetConnections(of: node)
+    try nodes.restart(node)
+  }
+
+  private func resetConnections(of node: NodeID) {
+    for peer in nodes.nodes where peer != node {
+      nodes.host(of: node).resetConnections(to: nodes.host(of: peer))
+      nodes.host(of: peer).resetConnections(to: nodes.host(of: node))
+    }
+  }
+}

@@ -1,0 +1,142 @@
+import LogFormat
+import Logging
+import RaftLogTesting
+import RaftSimulation
+
+/// Observes the elections and the client operations of a run, and records the first violation.
+final class RuntimeOracle: @unchecked Sendable {
+  /// An operation on one register.
+  struct Call {
+    let key: Int
+    let input: RegisterModel.Input
+    fileprivate let begin: UInt64
+  }
+
+  enum Outcome: Equatable {
+    case completed(RegisterModel.Output)
+    /// The node promised that the operation has no effect.
+    case rejected
+    case unknown
+  }
+
+  /// The limit on a key's writes that are pending or have an unknown outcome. A new key replaces a
+  /// key that reaches it, because the checker's running time is exponential in this number.
+  private static let unresolvedWritesMax = 6
+
+  let world: SimulatedWorld
+  private(set) var result = RuntimeRunResult()
+  private(set) var leaders: [Term: NodeID] = [:]
+  private let trace: ((String) -> Void)?
+  private var history: [LinearizabilityChecker<RegisterModel>.Operation] = []
+  /// A logical clock, which also orders the calls and returns of one simulated instant.
+  private var clock: UInt64 = 0
+  private var activeKeys = [0, 1, 2]
+  /// Indexed by key.
+  private var unresolvedWrites = [0, 0, 0]
+
+  init(seed: UInt64, trace: ((String) -> Void)?) {
+    world = SimulatedWorld(seed: seed)
+    self.trace = trace
+  }
+
+  /// All keys that have been used.
+  var keys: Range<Int> { unresolvedWrites.indices }
+  var logger: Logger { Logger(label: "raftlog") { _ in Handler(oracle: self) } }
+  private var timestamp: String { "\(world.now / 1000) us" }
+
+  func count(_ event: RuntimeRunResult.Event) { result.counts[event, default: 0] += 1 }
+
+  func note(_ description: @autoclosure () -> String) {
+    hash(world.now)
+    trace?("\(timestamp): \(description())")
+  }
+
+  private func hash(_ value: UInt64) {
+    result.traceHash = (result.traceHash ^ value) &* 0x100_0000_01B3
+  }
+
+  func recordAction(_ description: String) {
+    note(description)
+    result.actionLog.append("\(timestamp): \(description)")
+  }
+
+  func recordViolation(_ description: String) {
+    if result.violation == nil { result.violation = "at \(timestamp): \(description)" }
+  }
+
+  // MARK: Client operations
+
+  func beginRandomCall(allowsRead: Bool = true, _ random: inout SplitMix64) -> Call {
+    let slot = random.next(below: activeKeys.count)
+    if allowsRead, random.oneIn(2) { return begin(.read, key: activeKeys[slot]) }
+    if unresolvedWrites[activeKeys[slot]] == Self.unresolvedWritesMax {
+      activeKeys[slot] = unresolvedWrites.count
+      unresolvedWrites.append(0)
+    }
+    // Values are far apart, so that increments do not turn one into another.
+    let value = (clock + 1) * 1000
+    return begin(
+      random.pick([.increment, .increment, .write(value), .exchange(value)]), key: activeKeys[slot])
+  }
+
+  func begin(_ input: RegisterModel.Input, key: Int) -> Call {
+    clock += 1
+    if input != .read { unresolvedWrites[key] += 1 }
+    note("call \(clock) on key \(key): \(input)")
+    return Call(key: key, input: input, begin: clock)
+  }
+
+  func end(_ call: Call, _ outcome: Outcome) {
+    clock += 1
+    note("call \(call.begin) on key \(call.key): \(outcome)")
+    if call.input != .read, outcome != .unknown { unresolvedWrites[call.key] -= 1 }
+    switch outcome {
+    case .completed(let output):
+      count(.completed)
+      if case .value(let value?) = output { hash(value) }
+      history.append(.init(key: "\(call.key)", call.input, from: call.begin, to: clock, output))
+    // A rejected write stays out of the history, so any read that observes it is a violation.
+    case .rejected: count(.rejected)
+    case .unknown:
+      count(.unknownOutcome)
+      history.append(.init(key: "\(call.key)", call.input, from: call.begin))
+    }
+  }
+
+  func checkHistory() {
+    guard let violation = LinearizabilityChecker(RegisterModel()).violation(in: history) else {
+      return
+    }
+    let call = history[violation.stuckAt]
+    recordViolation(
+      "key \(call.key) is not linearizable: call \(call.begin), \(call.input), "
+        + "cannot return \(call.output!)")
+  }
+
+  // MARK: Node logs
+
+  private func observe(_ message: Logger.Message, _ metadata: Logger.Metadata) {
+    note("\(message) " + metadata.map { "\($0)=\($1)" }.sorted().joined(separator: " "))
+    guard message == "role changed", metadata["role"] == "leader" else { return }
+    let (node, term) = (NodeID("\(metadata["node"]!)")!, Term("\(metadata["term"]!)")!)
+    count(.election)
+    if let other = leaders.updateValue(node, forKey: term), other != node {
+      recordViolation("nodes \(other) and \(node) were both elected in term \(term)")
+    }
+  }
+
+  private struct Handler: LogHandler {
+    let oracle: RuntimeOracle
+    var metadata = Logger.Metadata()
+    var logLevel = Logger.Level.info
+
+    subscript(metadataKey key: String) -> Logger.Metadata.Value? {
+      get { metadata[key] }
+      set { metadata[key] = newValue }
+    }
+
+    func log(event: LogEvent) {
+      oracle.observe(event.message, metadata.merging(event.metadata ?? [:]) { $1 })
+    }
+  }
+}

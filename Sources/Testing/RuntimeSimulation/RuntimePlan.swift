@@ -1,0 +1,47 @@
+import LogFormat
+import Raft
+import RaftLog
+import RaftLogTesting
+
+/// The cluster, clients and kinds of action that a seed selects.
+package struct RuntimePlan: Sendable {
+  let nodes: Int
+  let clients: Int
+  /// Whether the clients use the Redis server instead of calling `ReplicatedLog`.
+  let usesRedis: Bool
+  let leaderTimeout: Duration
+  /// About half of all kinds, so that these are tested more intensively (swarm testing).
+  let kinds: [RuntimeAction.Kind]
+  private(set) var options = NodeOptions.small
+
+  init(_ random: inout SplitMix64) {
+    nodes = random.pick([1, 2, 3, 3, 3, 3, 4, 5])
+    clients = 2 + random.next(below: 4)
+    usesRedis = !random.oneIn(3)
+    leaderTimeout = .milliseconds(random.pick([0, 50, 1000]))
+    kinds = RuntimeAction.Kind.allCases.filter { $0 == .heal || random.oneIn(2) }
+    options.engine.manifestHeadroomBytes = 1 << 10
+    options.raft.electionTimeoutMax = .seconds(1)
+    options.raft.clockDriftMax = random.pick([nil, 0])
+    options.raft.commitDelay = .milliseconds(random.pick([0, 3]))
+    options.raft.messageBytesMax = random.pick([300, 1 << 20])
+    options.raft.uncommittedBytesMax = random.pick([300, 1 << 20])
+    options.raft.tailBytesMax = random.pick([500, 1 << 20])
+    options.raft.tailBytesKept = options.raft.tailBytesMax / 8
+    options.raft.chunkBytes = 9000
+    options.segmentTransferBytesMin = random.pick([0, .max])
+    options.scrubCycle = random.pick([nil, .seconds(2)])
+    var snapshots = SnapshotPolicy()
+    snapshots.entries = random.pick([nil, 10, 40])
+    snapshots.entriesKept = random.pick([0, 20])
+    snapshots.retryInterval = .milliseconds(100)
+    options.snapshots = snapshots
+  }
+
+  /// A one-line description for failure reports.
+  package var summary: String {
+    "\(nodes) nodes; \(clients) \(usesRedis ? "Redis" : "library") clients; "
+      + "leader timeout \(leaderTimeout); actions: "
+      + kinds.map { "\($0)" }.joined(separator: ", ")
+  }
+}

@@ -1,0 +1,28 @@
+/// The result of one run of `RuntimeExplorer`.
+package struct RuntimeRunResult: Sendable {
+  /// An event that a large simulation must reach. Reports use the raw value as the label.
+  package enum Event: String, Sendable, CaseIterable {
+    case completed = "operations completed"
+    case rejected = "operations rejected"
+    case unknownOutcome = "operations with an unknown outcome"
+    case sessionRetry = "session requests sent again"
+    case clientDisconnect = "clients disconnected during a request"
+    case election = "elections won"
+    case transfer = "leadership transfers"
+    case membershipChange = "membership changes"
+    case snapshot = "requested snapshots"
+    case crash = "process crashes"
+    case powerCut = "power failures"
+    case interruptedJob = "disk jobs interrupted"
+    case cleanShutdown = "clean shutdowns"
+    case fullDisk = "disks that ran out of space"
+  }
+
+  /// The time and description of the first violation, or `nil` if the run passed.
+  package var violation: String?
+  package var counts: [Event: Int] = [:]
+  /// A hash of the times of all events and of the values that the clients observed.
+  package var traceHash: UInt64 = 0
+  /// One line of text per performed action.
+  package var actionLog: [String] = []
+}

@@ -1,0 +1,31 @@
+import RaftLogToolSupport
+import RuntimeSimulation
+import Synchronization
+import Testing
+
+@Suite struct RuntimeExplorerTests {
+  /// Uses a separate thread, because the simulation runs the jobs of its own tasks.
+  private func run(seed: UInt64) throws -> RuntimeRunResult {
+    let result = Mutex<RuntimeRunResult?>(nil)
+    try runThreads(1) { _ in result.withLock { $0 = RuntimeExplorer(seed: seed).run() } }
+    return result.withLock { $0! }
+  }
+
+  @Test func randomSeedsFindNoViolation() throws {
+    let first = UInt64.random(in: 1...1_000_000_000)
+    let seeds = first...first + 9
+    // Print the seeds first, because a trap would end the process without a report.
+    StandardError.line("raftlog-sim runtime --seeds \(first)-\(seeds.upperBound)")
+    for seed in seeds {
+      let result = try run(seed: seed)
+      #expect(result.violation == nil, "raftlog-sim runtime --seed \(seed)")
+    }
+  }
+
+  @Test func seedDeterminesTheRun() throws {
+    func hashes() throws -> [UInt64] { try (1...5).map { try run(seed: $0).traceHash } }
+    let (first, second) = (try hashes(), try hashes())
+    #expect(first == second)
+    #expect(Set(first).count == first.count)
+  }
+}
