@@ -278,6 +278,20 @@ import Testing
     #expect(try #require(status?.snapshot).index + 5 > before.last.index)
   }
 
+  /// A handshake that is in flight must not make the killed node dial its peer, because `kill`
+  /// would wait for the retries forever.
+  @Test(arguments: 0..<8)
+  func nodeCanBeKilledDuringHandshake(_ tick: Int) throws {
+    let cluster = try makeCluster()
+    #expect(try cluster.perform(Bytes("1")) == 1)
+    cluster.kill(1)
+    try cluster.restart(1)
+    cluster.advance(by: .microseconds(50 * tick))
+    cluster.kill(2)
+    cluster.advance(by: .seconds(2))
+    #expect(try cluster.read { $0.value } == 1)
+  }
+
   @Test func requestToKilledNodeFailsAsStopped() async throws {
     let cluster = try makeCluster()
     let node = cluster[try cluster.leader()]

@@ -136,8 +136,9 @@ package final class SimulatedHost: NodeHost {
   }
 
   /// Connects to one peer, trying each of its candidate addresses in turn. Does nothing if a link
-  /// with the same addresses already exists.
+  /// with the same addresses already exists, or after `closeAll`.
   package func connect(_ addresses: [PeerAddress]) {
+    guard !state.withLock({ $0.isNetworkClosed }) else { return }
     let (peer, targets) = (addresses[0].id, addresses.map(SimulatedWorld.id(at:)))
     let isKnown = state.withLock { state in
       Set(state.links[peer]?.targets ?? []) == Set(targets)
