@@ -347,7 +347,8 @@ package struct Diagnosis: Sendable {
         Finding(
           deciding: .segmentBreak(facts), file: record.fileName, offset: segmentBreak.offset,
           firstIndex: segmentBreak.firstIndex, lastIndex: loss.last ?? record.end?.index,
-          detail: segmentBreak.detail))
+          detail: facts.shape == .zeros ? "synced data was replaced by zeros" : segmentBreak.detail)
+      )
       if segment.isActive, !discardsTail {
         let first = max(record.firstIndex, evidence.manifest?.state.firstIndex ?? 1)
         findings[findings.count - 1].setPossiblyTruncated(
